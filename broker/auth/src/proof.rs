@@ -1,12 +1,15 @@
-//! The credential with which a client was authenticated. It is kept so that a session of the console can end when the credential
-//! changes, expires or is revoked. A Kafka connection outlives its password or certificate, as in Apache Kafka.
+//! The credential with which a client was authenticated. It is kept so that the session can end when the credential changes,
+//! expires or is revoked.
 
 use std::fmt;
 use std::sync::Arc;
 
-use lockgate_catalog::UserCredentials;
+use lockgate_catalog::{ScramCredential, ScramMechanism, UserCredentials};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
+
+use crate::sasl::SaslMechanism;
+use crate::sasl::plain::strongest_credential;
 
 /// Whether the certificate of a client is revoked by now.
 pub type RevocationCheck = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -39,6 +42,18 @@ impl Proof {
             Self::Certificate { is_revoked: Some(is_revoked), .. } if is_revoked() => false,
             Self::Token { ends_ms } | Self::Certificate { ends_ms, .. } => now_ms < *ends_ms,
         }
+    }
+
+    /// The one credential that a login with this mechanism has checked the password against. `None` without a password.
+    pub fn checked_credential(&self, mechanism: SaslMechanism) -> Option<(ScramMechanism, &ScramCredential)> {
+        let Self::Password(credentials) = self else { return None };
+        let scram_mechanism = match mechanism {
+            SaslMechanism::Plain => return strongest_credential(credentials),
+            SaslMechanism::ScramSha256 => ScramMechanism::Sha256,
+            SaslMechanism::ScramSha512 => ScramMechanism::Sha512,
+            SaslMechanism::OauthBearer | SaslMechanism::Gssapi => return None,
+        };
+        Some((scram_mechanism, credentials.get(&scram_mechanism)?))
     }
 
     pub fn ends_ms(&self) -> Option<i64> {

@@ -31,6 +31,7 @@ pub mod quota;
 pub mod record;
 pub mod replication;
 pub mod retained;
+pub mod revocation;
 mod schema_ids;
 pub mod scram;
 mod shards;
@@ -59,6 +60,7 @@ pub use schema_ids::SchemaIds;
 
 use leader::CatalogLeader;
 use replication::{ControllerClient, NoFollowers};
+use revocation::PasswordWatches;
 use writer::CatalogLogWriter;
 
 #[derive(Clone, Debug, Error)]
@@ -128,6 +130,8 @@ pub struct Catalog {
     controller: Option<Arc<dyn ControllerClient>>,
     /// This lock is held while the broker decides on a change that it proposes to another one.
     proposal_turn: tokio::sync::Mutex<()>,
+    /// This lock is held while the image is replaced, so that no new watch misses a revocation.
+    password_watches: parking_lot::Mutex<PasswordWatches>,
 }
 
 /// Whether this broker is the catalog's leader.
@@ -185,6 +189,7 @@ impl Catalog {
             role: parking_lot::Mutex::default(),
             controller,
             proposal_turn: tokio::sync::Mutex::default(),
+            password_watches: parking_lot::Mutex::default(),
         }
     }
 
@@ -217,7 +222,13 @@ impl Catalog {
     /// Makes `image` the newest one. Callers hold the role's lock, except in a constructor.
     fn publish(&self, image: CatalogImage) {
         let version = image.version;
-        self.image.store(Arc::new(image));
+        let image = Arc::new(image);
+
+        let mut password_watches = self.password_watches.lock();
+        let previous_image = self.image.swap(Arc::clone(&image));
+        password_watches.signal_revocations(&previous_image, &image);
+        drop(password_watches);
+
         self.version.send_replace(version);
     }
 }

@@ -37,8 +37,10 @@ use lockgate_protocol::api::Handler;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
 use lockgate_services::Services;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::ConnectionInfo;
+use super::password_watch::PasswordWatch;
 use super::processing::api_versions_response;
 
 /// Failures are answered late, so that guessing passwords takes time (Kafka's
@@ -57,6 +59,8 @@ pub(super) struct Authentication {
     exchange: Option<SaslExchange>,
     /// When the last reauthentication began. It limits how often a client can start one.
     last_reauthentication: Option<Instant>,
+    /// Closes the connection.
+    stop: CancellationToken,
 }
 
 /// The result of the last successful authentication.
@@ -66,6 +70,8 @@ struct Login {
     mechanism: Option<SaslMechanism>,
     /// When the session expires, unless the client reauthenticates.
     expires: Option<Instant>,
+    /// It is `None` unless the client has logged in with a password.
+    password_watch: Option<PasswordWatch>,
 }
 
 struct SaslExchange {
@@ -103,9 +109,19 @@ enum TokenResult {
 
 impl Authentication {
     /// Starts an exchange on a listener with SASL. On other listeners, the connection gets its session at once.
-    pub(super) fn new(info: &ConnectionInfo, certificate: Option<&[u8]>, services: &Services) -> Self {
+    pub(super) fn new(
+        info: &ConnectionInfo,
+        certificate: Option<&[u8]>,
+        services: &Services,
+        stop: CancellationToken,
+    ) -> Self {
         if info.sasl.is_some() {
-            return Self { login: None, exchange: SaslExchange::start(info, services), last_reauthentication: None };
+            return Self {
+                login: None,
+                exchange: SaslExchange::start(info, services),
+                last_reauthentication: None,
+                stop,
+            };
         }
 
         // A *proof* records the credential with which the principal has authenticated.
@@ -114,8 +130,9 @@ impl Authentication {
             Some(proof) => info.principal.clone().with_proof(proof),
             None => info.principal.clone(),
         };
-        let login = Login { session: new_session(info, principal), mechanism: None, expires: None };
-        Self { login: Some(login), exchange: None, last_reauthentication: None }
+        let login =
+            Login { session: new_session(info, principal), mechanism: None, expires: None, password_watch: None };
+        Self { login: Some(login), exchange: None, last_reauthentication: None, stop }
     }
 
     pub(super) fn session(&self) -> Option<&Arc<Session>> {
@@ -147,6 +164,12 @@ impl Authentication {
     pub(super) fn has_expired(&self) -> bool {
         let Some(login) = &self.login else { return false };
         login.expires.is_some_and(|expires| expires <= Instant::now())
+    }
+
+    /// Whether the session has ended with its password, so that no further request may start.
+    pub(super) fn is_revoked(&self) -> bool {
+        let Some(login) = &self.login else { return false };
+        login.password_watch.as_ref().is_some_and(PasswordWatch::has_ended_session)
     }
 
     /// Handles one frame of the exchange in progress.
@@ -326,7 +349,9 @@ impl Authentication {
     ) {
         services.clients.authorizer.audit().log_login(&session, mechanism.map_or("", mechanism_name));
         let expires = lifetime.map(|lifetime| Instant::now() + lifetime);
-        self.login = Some(Login { session, mechanism, expires });
+        let password_watch =
+            mechanism.and_then(|mechanism| PasswordWatch::start(&session, mechanism, services, self.stop.clone()));
+        self.login = Some(Login { session, mechanism, expires, password_watch });
         self.exchange = None;
     }
 }

@@ -15,6 +15,7 @@ mod measured_future;
 mod memory_budget;
 mod oversized_produce;
 mod page_cache;
+mod password_watch;
 mod pipeline;
 mod processing;
 mod server_name;
@@ -173,7 +174,7 @@ struct Connection<T> {
     /// Whether `client` has the client id from a request.
     is_identified: bool,
     activity: Arc<ClientActivity>,
-    /// Cancelled when the broker stops, or an administrator closes the connection.
+    /// Cancelled when the broker stops, an administrator closes the connection, or its password is revoked.
     stop: CancellationToken,
     transport: T,
     frames: FrameReader,
@@ -214,7 +215,7 @@ impl<T: Transport> Connection<T> {
         memory: Arc<MemoryBudget>,
         stop: CancellationToken,
     ) -> Self {
-        let authentication = Authentication::new(&info, transport.client_certificate(), &services);
+        let authentication = Authentication::new(&info, transport.client_certificate(), &services, stop.clone());
         let traffic = services.metrics.traffic(&info.listener);
         Self {
             id: ConnectionId::unique(),

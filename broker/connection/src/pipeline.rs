@@ -108,7 +108,7 @@ impl<T: Transport> Connection<T> {
 
     /// Takes the first of these that is there: the held request, the refusal of an oversized one, or a new frame.
     async fn start_next_request(&mut self) -> Result<StartProgress, CloseReason> {
-        if self.muted_until.is_some() || self.appending.is_some() {
+        if self.muted_until.is_some() || self.appending.is_some() || self.authentication.is_revoked() {
             return Ok(StartProgress::Blocked);
         }
 

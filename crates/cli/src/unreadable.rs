@@ -16,6 +16,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct ReadCheck {
     partitions: Vec<TopicPartition>,
+    /// The value of [`Admin::password_rotations`] when the consumer started.
+    password_rotations: usize,
     /// When the next check is due.
     next: Instant,
     /// Whether the last check found a refusal.
@@ -27,13 +29,19 @@ pub(super) struct ReadCheck {
 impl ReadCheck {
     /// Fails if the user may not read one of the partitions.
     pub(super) async fn start(admin: &Admin, partitions: Vec<TopicPartition>) -> CliResult<Self> {
-        let mut check = Self { partitions, next: Instant::now(), has_failed: false, reported: BTreeSet::new() };
+        let mut check = Self {
+            partitions,
+            password_rotations: admin.password_rotations(),
+            next: Instant::now(),
+            has_failed: false,
+            reported: BTreeSet::new(),
+        };
         check.ask_brokers(admin).await?;
         Ok(check)
     }
 
-    /// Fails if a topic was deleted or may not be read any more. Only the second refusal in a row counts, since the
-    /// first may come from a broker that has just started.
+    /// Fails if a topic was deleted or may not be read any more, or if the login has ended. Only the second refusal in a row
+    /// counts, since the first may come from a broker that has just started.
     pub(super) async fn check_after_empty_poll(&mut self, admin: &Admin) -> CliResult {
         if Instant::now() < self.next {
             return Ok(());
@@ -47,9 +55,20 @@ impl ReadCheck {
 
     /// Checks all partitions, and schedules the next check. Prints transient errors, and fails with the first refusal.
     async fn ask_brokers(&mut self, admin: &Admin) -> CliResult {
-        // A failed request is ignored, because the consumer itself waits for a broker that cannot be reached.
-        let results = admin.check_readable(&self.partitions).await.unwrap_or_default();
+        let answer = admin.check_readable(&self.partitions).await;
         self.next = Instant::now() + INTERVAL;
+
+        let results = match answer {
+            Ok(results) => results,
+            Err(error @ Error::Authentication { .. }) => return Err(error.into()),
+            // The consumer itself waits for a broker that cannot be reached.
+            Err(_) => return Ok(()),
+        };
+        if admin.password_rotations() != self.password_rotations {
+            return Err(CliError::Text(
+                "The password was rotated, which has ended this session. Run the command again.".to_owned(),
+            ));
+        }
 
         let mut first_refusal = None;
         for (partition, result) in results {

@@ -33,7 +33,7 @@ pub enum UserCommand {
         #[arg(long, default_value_t = DEFAULT_ITERATIONS)]
         iterations: i32,
     },
-    /// Delete users
+    /// Delete users, and end their sessions
     Delete {
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
@@ -93,7 +93,7 @@ fn warn_of_own_user(admin: &Admin, users: &[String]) {
         && users.iter().any(|user| user == own_user)
     {
         warn(vec![format!(
-            "This connection logs in as {own_user}. Once that credential is deleted, later logins with it fail."
+            "This connection logs in as {own_user}. Once that credential is deleted, its connections end and later logins fail."
         )]);
     }
 }

@@ -21,7 +21,7 @@ use crate::discovery;
 use crate::error::{Error, Result};
 use crate::login::SaslSettings;
 use crate::servers::{check_protocol, parse_servers};
-use crate::settings::{Settings, TlsSettings};
+use crate::settings::{AdminUser, Settings, TlsSettings};
 use crate::tunnel::SharedSshSession;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,6 +40,8 @@ pub struct Profile {
     has_system_ca: bool,
     /// The logins to try, in order. Empty means no SASL.
     logins: Vec<Login>,
+    /// The user whose file under the cluster URL has provided `logins`. `None` if they come from elsewhere.
+    admin_user: Option<AdminUser>,
     cluster: Option<ClusterUrl>,
     cluster_id: Option<String>,
     /// The SSH session through which the servers are reached. `None` for direct connections.
@@ -131,6 +133,7 @@ impl Profile {
             tls: Some(TlsCredentials { ca_pem: files.ca_pem, client: None, server_name }),
             has_system_ca: false,
             logins: files.credentials.into_iter().map(Login::Password).collect(),
+            admin_user: Some(settings.admin_user),
             cluster: Some(url),
             cluster_id: Some(files.cluster_id),
             ssh: None,
@@ -166,6 +169,7 @@ impl Profile {
             tls,
             has_system_ca: settings.tls.as_ref().is_some_and(|tls| tls.system_ca),
             logins,
+            admin_user: None,
             cluster: None,
             cluster_id: None,
             ssh: None,
@@ -182,6 +186,7 @@ impl Profile {
             tls: None,
             has_system_ca: false,
             logins: Vec::new(),
+            admin_user: None,
             cluster: None,
             cluster_id: None,
             ssh: None,
@@ -193,7 +198,21 @@ impl Profile {
 
     /// A profile for another user, with the same servers, TLS settings and SSH session.
     pub fn with_user(&self, sasl: &SaslSettings) -> Result<Self> {
-        Ok(Self { logins: vec![sasl.login(&AwsIdentity::default(), ANY_ADDRESS)?], ..self.clone() })
+        let logins = vec![sasl.login(&AwsIdentity::default(), ANY_ADDRESS)?];
+        Ok(Self { logins, admin_user: None, ..self.clone() })
+    }
+
+    /// This profile with the passwords that are now under the cluster URL. `None` if they have not changed, or if the profile
+    /// has another login.
+    pub(crate) async fn after_rotation(&self) -> Result<Option<Self>> {
+        let (Some(url), Some(user)) = (&self.cluster, self.admin_user) else { return Ok(None) };
+        let files = discovery::discover(url, user).await?;
+
+        let logins = files.credentials.into_iter().map(Login::Password).collect();
+        let profile = Self { logins, ..self.clone() };
+        // Another cluster may have taken over the URL, and a change that was meant for this one must not reach it.
+        let is_same_cluster = self.cluster_id == Some(files.cluster_id);
+        Ok(if is_same_cluster && !profile.has_credentials_of(self) { Some(profile) } else { None })
     }
 
     /// The addresses to try, in order.
@@ -228,7 +247,7 @@ impl Profile {
     }
 
     /// Whether both profiles have the same password credentials in the same order. Other kinds of login are not compared.
-    pub(crate) fn has_credentials_of(&self, other: &Self) -> bool {
+    fn has_credentials_of(&self, other: &Self) -> bool {
         let attempts = self.attempts().max(other.attempts());
         (0..attempts).all(|attempt| self.credential(attempt) == other.credential(attempt))
     }

@@ -56,7 +56,7 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), &'static str> {
 }
 
 /// The strongest credential of the user. Credentials are sorted by mechanism, with the strongest last.
-fn strongest_credential(user: &UserCredentials) -> Option<(ScramMechanism, &ScramCredential)> {
+pub(crate) fn strongest_credential(user: &UserCredentials) -> Option<(ScramMechanism, &ScramCredential)> {
     user.iter().next_back().map(|(mechanism, credential)| (*mechanism, credential))
 }
 

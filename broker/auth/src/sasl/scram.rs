@@ -288,7 +288,7 @@ impl ScramExchange {
             .filter(|credentials| credentials.get(&self.mechanism) == Some(&challenge.credential))
             .ok_or_else(|| challenge.credentials_error("the credential changed during the exchange"))?;
 
-        // This `Proof` is not SCRAM's. The principal keeps it, so that a session of the console can end when the password changes.
+        // This `Proof` is not SCRAM's. The principal keeps it, so that the session can end with the password.
         let principal = Principal::user(&challenge.user).with_proof(Proof::Password(current_credentials.clone()));
         let bytes = format!("v={}", BASE64_STANDARD.encode(server_signature)).into();
         Ok(SaslStep::Done { principal, bytes, ends_ms: None })

@@ -13,7 +13,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -23,7 +23,7 @@ use tokio::sync::{Mutex, OnceCell};
 
 use crate::connection::{AnyRequest, BrokerConnection, ConnectionError, Login, decode};
 use crate::error::{Error, ErrorContext, Result};
-use crate::profile::Profile;
+use crate::profile::{FIRST_ATTEMPT, Profile};
 use crate::records::SocksServer;
 use crate::settings::Settings;
 
@@ -96,10 +96,30 @@ pub struct Admin {
 }
 
 pub(crate) struct AdminShared {
-    profile: Profile,
+    first_profile: ProfileVersion,
     connections: Mutex<Connections>,
     /// The local proxy for producers and consumers, which use the library krafka. It is started on first use.
     pub(crate) socks: OnceCell<SocksServer>,
+}
+
+/// A profile, and the one that has replaced it after a rotation of the password. Earlier ones are kept, because callers borrow them.
+struct ProfileVersion {
+    profile: Profile,
+    next: OnceLock<Box<ProfileVersion>>,
+}
+
+impl ProfileVersion {
+    fn new(profile: Profile) -> Self {
+        Self { profile, next: OnceLock::new() }
+    }
+
+    fn newest(&self) -> &Self {
+        let mut version = self;
+        while let Some(next) = version.next.get() {
+            version = next;
+        }
+        version
+    }
 }
 
 #[derive(Default)]
@@ -113,35 +133,20 @@ struct Connections {
 
 impl fmt::Debug for Admin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Admin").field("profile", &self.shared.profile).finish_non_exhaustive()
+        f.debug_struct("Admin").field("profile", self.profile()).finish_non_exhaustive()
     }
 }
 
 impl Admin {
     /// Creates a handle without connecting. The first request opens the connection.
     pub fn new(profile: Profile) -> Self {
-        Self { shared: Arc::new(AdminShared { profile, connections: Mutex::default(), socks: OnceCell::new() }) }
+        let first_profile = ProfileVersion::new(profile);
+        Self { shared: Arc::new(AdminShared { first_profile, connections: Mutex::default(), socks: OnceCell::new() }) }
     }
 
-    /// Finds the cluster that the settings name, and connects. After a refused login it reads the credentials again, and
-    /// retries if they have changed: the password may have just been rotated.
+    /// Finds the cluster that the settings name, and connects.
     pub async fn open(settings: Settings) -> Result<Self> {
-        let mut profile = Profile::from_settings(settings.clone()).await?;
-        loop {
-            let refusal = match Self::connect(profile.clone()).await {
-                Ok(admin) => return Ok(admin),
-                Err(error @ Error::Authentication { .. }) => error,
-                Err(error) => return Err(error),
-            };
-
-            let mut new_profile = Profile::from_settings(settings.clone()).await?;
-            // Keep the SSH session that is already open.
-            new_profile.ssh = profile.ssh.clone();
-            if new_profile.has_credentials_of(&profile) {
-                return Err(refusal);
-            }
-            profile = new_profile;
-        }
+        Self::connect(Profile::from_settings(settings).await?).await
     }
 
     /// Creates a handle and connects at once, so that a wrong address or password fails here and not in the first request.
@@ -158,7 +163,12 @@ impl Admin {
     }
 
     pub fn profile(&self) -> &Profile {
-        &self.shared.profile
+        &self.shared.first_profile.newest().profile
+    }
+
+    /// How often this handle has read a rotated password. Producers and consumers keep the one that they were created with.
+    pub fn password_rotations(&self) -> usize {
+        std::iter::successors(self.shared.first_profile.next.get(), |version| version.next.get()).count()
     }
 
     /// Index of the profile's credential that the broker accepted, for [`Profile::security`].
@@ -274,20 +284,19 @@ impl Admin {
         }
 
         let servers = [server.to_owned()];
-        let connection = connect_any_server(&self.shared.profile, &servers, connections.credential).await?;
-        let connection = Arc::new(connection);
+        let connection = self.log_in(&servers, &mut connections).await?;
         connections.brokers.insert(server.to_owned(), connection.clone());
         Ok(connection)
     }
 
     pub(super) fn error_context<'a>(&self, connection: &'a BrokerConnection, api: Api) -> ErrorContext<'a> {
-        let timeout = self.shared.profile.request_timeout;
+        let timeout = self.profile().request_timeout;
         ErrorContext { server: connection.server(), operation: api.name, user: None, timeout }
     }
 
     /// The timeout to put into a request. It is 90% of the client's own, so that the broker's response arrives in time.
     pub(super) fn broker_timeout_ms(&self) -> i32 {
-        let millis = self.shared.profile.request_timeout.as_millis() * 9 / 10;
+        let millis = self.profile().request_timeout.as_millis() * 9 / 10;
         i32::try_from(millis).unwrap_or(i32::MAX)
     }
 
@@ -300,11 +309,31 @@ impl Admin {
             return Ok(connection.clone());
         }
 
-        let (connection, credential) = connect_any_credential(&self.shared.profile, connections.credential).await?;
-        let connection = Arc::new(connection);
+        let connection = self.log_in(self.profile().servers(), &mut connections).await?;
         connections.bootstrap = Some(connection.clone());
-        connections.credential = credential;
         Ok(connection)
+    }
+
+    /// Connects to one of the servers. After a refused login it reads the password under the cluster URL again, and retries if
+    /// that has been rotated.
+    async fn log_in(&self, servers: &[String], connections: &mut Connections) -> Result<Arc<BrokerConnection>> {
+        loop {
+            let version = self.shared.first_profile.newest();
+            let refusal = match connect_any_credential(&version.profile, servers, connections.credential).await {
+                Ok((connection, credential)) => {
+                    connections.credential = credential;
+                    return Ok(Arc::new(connection));
+                }
+                Err(error @ Error::Authentication { .. }) => error,
+                Err(error) => return Err(error),
+            };
+
+            // The future is boxed, because that of every request would otherwise have space for the bucket's client.
+            let rotation: BoxFuture<'_, _> = Box::pin(version.profile.after_rotation());
+            let Some(profile) = rotation.await? else { return Err(refusal) };
+            version.next.get_or_init(|| Box::new(ProfileVersion::new(profile)));
+            connections.credential = FIRST_ATTEMPT;
+        }
     }
 
     /// Drops the bootstrap connection, unless another caller has already replaced it.
@@ -316,16 +345,20 @@ impl Admin {
     }
 }
 
-/// Tries each credential at each bootstrap server, beginning with `preferred`. Returns the connection and the accepted
+/// Tries each credential at each server, beginning with `preferred`. Returns the connection and the accepted
 /// credential, or the first refusal if all are refused.
-async fn connect_any_credential(profile: &Profile, preferred: usize) -> Result<(BrokerConnection, usize)> {
+async fn connect_any_credential(
+    profile: &Profile,
+    servers: &[String],
+    preferred: usize,
+) -> Result<(BrokerConnection, usize)> {
     // A profile without SASL counts as having one credential.
     let credential_count = profile.attempts();
     let mut first_refusal = None;
     for step in 0..credential_count {
         // After the last credential, go on with those before `preferred`.
         let credential = (preferred + step) % credential_count;
-        match connect_any_server(profile, profile.servers(), credential).await {
+        match connect_any_server(profile, servers, credential).await {
             Ok(connection) => return Ok((connection, credential)),
             Err(error @ Error::Authentication { .. }) => {
                 first_refusal.get_or_insert(error);

@@ -10,8 +10,10 @@ use anyhow::{Result, ensure};
 use kafka_protocol::messages::MetadataRequest;
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::cluster::Cluster;
-use lockgate_harness::operator::admin_login;
-use lockgate_harness::wire::{Connection, tls_config};
+use lockgate_harness::guide::Prompt;
+use lockgate_harness::operator::{Operator, admin_login, login_of};
+use lockgate_harness::wire::{Connection, Login, tls_config};
+use lockgate_harness::{step, until};
 
 /// Runs a command with the cluster's URL, and fails unless it succeeds.
 fn lockgate(bucket: &Path, args: &[&str]) -> Result<()> {
@@ -22,15 +24,74 @@ fn lockgate(bucket: &Path, args: &[&str]) -> Result<()> {
 }
 
 #[test]
-fn rotate_password_keeps_clients_connected() -> Result<()> {
-    let cluster = Cluster::start(1, &Options::default())?;
-    let broker = &cluster.brokers[0];
-    let old = admin_login(broker)?;
-    let tls = tls_config(&broker.ca_path())?;
-    lockgate(broker.data(), &["cluster", "rotate-password", "admin"])?;
-    lockgate(broker.data(), &["topic", "list"])?;
-    ensure!(Connection::login(broker.address(), tls.clone(), &old).is_err(), "the old password is still accepted");
-    Connection::login(broker.address(), tls, &admin_login(broker)?).map(drop)
+fn sessions_end_on_all_brokers_after_a_rotation_or_the_deletion_of_their_user() -> Result<()> {
+    let cluster = Cluster::start(2, &Options::default())?;
+    let first = &cluster.brokers[0];
+    let tls = tls_config(&first.ca_path())?;
+    let operator = Operator::of(first)?;
+    let user = |name: &str| -> Result<Login> {
+        operator.user(name, "old")?;
+        Ok(Login { user: name.to_owned(), password: "old".to_owned() })
+    };
+    let old_admin = admin_login(first)?;
+    let ended_logins = [old_admin.clone(), user("deleted")?, user("recreated")?];
+    let kept_logins = [login_of(first, "terraform")?, user("changed")?];
+
+    let mut ended = Vec::new();
+    let mut kept = Vec::new();
+    for broker in &cluster.brokers {
+        for (logins, connections) in [(&ended_logins[..], &mut ended), (&kept_logins[..], &mut kept)] {
+            for login in logins {
+                connections.push(Connection::login(broker.address(), tls.clone(), login)?);
+            }
+        }
+    }
+    let mut reauthenticated = Connection::login(first.address(), tls.clone(), &old_admin)?;
+
+    step("change, delete and rotate");
+    operator.user("changed", "new")?;
+    lockgate(first.data(), &["user", "delete", "deleted", "recreated", "--yes"])?;
+    operator.user("recreated", "new")?;
+    operator.wait(operator.admin().rotate_password("admin"))?;
+    reauthenticated.authenticate(&admin_login(first)?)?;
+    kept.push(reauthenticated);
+
+    step("wait for the ends");
+    for connection in &mut ended {
+        until(Duration::from_secs(10), "the session ends", || connection.api_versions().err())?;
+    }
+    for connection in &mut kept {
+        connection.call(&MetadataRequest::default(), 12)?;
+    }
+    ensure!(Connection::login(first.address(), tls, &old_admin).is_err(), "the old password is still accepted");
+
+    step("go on with the client that has the cluster's URL");
+    operator.wait(operator.admin().list_deleted_topics())?;
+    operator.topic("orders", 1, &[]).map(drop)
+}
+
+#[test]
+fn consume_fails_when_its_session_ends() -> Result<()> {
+    let broker = Broker::start(&Options::default())?;
+    Operator::of(&broker)?.user("app", "secret")?;
+    let prompt = Prompt::new(format!("url=file://{}", broker.data().display()))?;
+    prompt.run(&format!(
+        "admin() {{ lockgate --cluster $url \"$@\"; }}
+        admin topic create orders; echo first | admin produce orders; admin acl create -p User:app -t orders -o Read
+        consume() {{ status=0; timeout 60 lockgate \"$@\" consume orders -b 2>&1 || status=$?; echo status $status; }}
+        consume --cluster $url > rotated &
+        LOCKGATE_SASL_PASSWORD=secret consume --bootstrap-servers {} --tls-ca-file {:?} --sasl-username app > deleted &
+        timeout 60 sh -c 'until grep -q first rotated && grep -q first deleted; do sleep 0.1; done'
+        admin user delete app --yes; admin cluster rotate-password admin; wait",
+        broker.bootstrap(),
+        broker.ca_path()
+    ))?;
+
+    for (file, reason) in [("rotated", "The password was rotated"), ("deleted", "refused to authenticate")] {
+        let output = prompt.prints(&format!("cat {file}"), reason)?;
+        ensure!(output.ends_with("status 1\n"), "{output}");
+    }
+    Ok(())
 }
 
 /// Clients that reload a changed `public/ca.pem` always trust the brokers' certificates.

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     MetadataRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use lockgate_client::admin::{AclOperation, AclResourceType, ScramMechanism};
+use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::authority::Authority;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::issuer::{Issuer, now};
@@ -291,19 +291,16 @@ fn reauthentication_needs_same_principal_and_mechanism() -> Result<()> {
 }
 
 #[test]
-fn deleted_user_stays_connected_until_reauthentication() -> Result<()> {
+fn session_outlasts_a_change_of_its_password_until_reauthentication() -> Result<()> {
     let fixture = Fixture::start(&["connections_max_reauth_ms = 600000"])?;
     let operator = Operator::of(&fixture.broker)?;
     operator.user("mallory", "a password")?;
     let login = Login { user: "mallory".to_owned(), password: "a password".to_owned() };
     let mut connection = fixture.connect()?;
     connection.authenticate(&login)?;
-    let deletions = [("mallory", ScramMechanism::Sha256), ("mallory", ScramMechanism::Sha512)];
-    for (_, result) in operator.wait(operator.admin().alter_users(Vec::new(), &deletions))? {
-        result?;
-    }
-    works(&mut connection).context("an open connection outlives its user, as in Kafka")?;
-    let refused = connection.authenticate(&login).err().context("a deleted user authenticated again")?.to_string();
+    operator.user("mallory", "another password")?;
+    works(&mut connection).context("an open connection outlives its password, as in Kafka")?;
+    let refused = connection.authenticate(&login).err().context("the old password is still accepted")?.to_string();
     ensure!(refused.contains("(58)"), "{refused}");
     closed(&mut connection)
 }
