@@ -17,6 +17,9 @@
       - {module: topic, arguments: &reset {name: app.kept, config: {retention.ms: "{{ none }}"}}, error: losing records}
       - {module: topic, arguments: {name: app.kept, config: {retention.ms: ""}}, error: INVALID_CONFIG}
       - {module: topic, arguments: {topics: [*never, *reset]}, error: losing records}
+      - {module: topic, arguments: &typo {name: app.kept, config: {retention.ms: 7}}, error: 'confirm_record_loss: {retention.ms: "7"}'}
+      - {module: topic, arguments: {topics: [*typo], confirm_record_loss: {retention.ms: 70}}, error: losing records}
+      - {module: topic, arguments: {<<: *typo, confirm_record_loss: {retention: 7}}, error: unknown key}
       - {module: topic, arguments: {<<: *removal, topics: [*reset], deletion_protection: false}, error: losing records}
       - {module: topic, arguments: {<<: *removal, topics: [*never]}, error: protected from deletion}
       - {module: topic, arguments: {<<: *removal, topics: [], deletion_protection: false}, error: neither may be empty}
@@ -35,6 +38,9 @@
         error: "Delete is missing for: own.kept"
       - {module: acl, arguments: {<<: [*owner, *reader], acls: [{resource_name: own.never}, {resource_name: a}]}, error: needs Alter}
       - {module: acl, arguments: {<<: [*owner, *reader], resource_name: own.never, acls: [{}, {permission: Deny}]}, error: needs Alter}
+      - {module: acl, arguments: {<<: *reader, acls: [{resource_name: pii.*, permission: Deny}]}, error: denies nothing}
+      - {module: acl, arguments: {<<: *reader, resource_name: pii.*, permission: Deny}, error: denies nothing}
+      - {module: acl, arguments: {<<: *reader, principal: "User:admin", resource_name: pii, permission: Deny}, error: is a super user}
     steps:
       - {module: acl, arguments: {<<: [*owner, *reader], acls: [{resource_name: own.kept}]}}
       - module: topic
@@ -43,11 +49,13 @@
         arguments: {topics: [{name: a, partitions: 9, config: {retention.ms: null}}, {name: b, state: absent, deletion_protection: false}]}
       - {module: topic, arguments: {topics: [{name: a}], reset_unlisted: true}}
       - {module: topic, arguments: {topics: [{name: b}]}, warning: topic restore b}
-      - {module: topic, arguments: {topics: [{name: app.kept, config: {cleanup.policy: [compact, delete]}}]}, warning: compaction keeps}
+      - module: topic
+        arguments: {topics: [{name: app.kept, config: {cleanup.policy: [compact, delete]}, confirm_record_loss: {cleanup.policy: compact}}]}
+        warning: compaction keeps
       - {module: topic, arguments: {topics: [{name: app.kept, partitions: 3}]}, warning: key}
       - {module: topic, arguments: {name: app.kept, partitions: 4}, warning: key}
       - {module: topic, arguments: {<<: *removal, topics: [{name: app.kept}], deletion_protection: false}, warning: removes app.old}
-      - {module: acl, arguments: {<<: *reader, acls: [{resource_name: pii.*, permission: Deny}]}, warning: not a wildcard}
+      - {module: acl, arguments: {<<: *reader, acls: [{resource_name: pii.*}]}, warning: not a wildcard}
       - {module: acl, arguments: {<<: *reader, acls: [{resource_name: a, operations: [ALL, read], pattern_type: literal}]}}
       - {module: acl, arguments: {<<: *reader, state: absent, acls: [{resource_name: a, operations: [All]}]}, warning: "stays: Allow Read"}
       - {module: acl, arguments: {<<: [*removal, *reader], acls: [{resource_name: app.kept}]}, warning: "to User:old"}

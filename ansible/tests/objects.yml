@@ -10,7 +10,7 @@
       - {module: topic, arguments: {name: -orders, config: {cleanup.policy: compact}, reset_unlisted: true}}
       - {module: topic, arguments: {name: half, partitions: "{{ 4 / 2 }}", config: {retention.ms: "{{ 86400000 / 2 }}"}}}
       - module: acl
-        arguments: {<<: &pii {principal: "User:a", resource_type: Topic, resource_name: pii.*, permission: Deny}, operations: [All, Read]}
+        arguments: {<<: &pii {principal: "User:a", resource_type: Topic, resource_name: pii.*}, operations: [All, Read]}
         warning: not a wildcard
       - {module: acl, arguments: {<<: *pii, operations: [All], state: absent}, warning: keeps Read}
       - {module: acl, arguments: &acl {principal: "User:a b", resource_type: Topic, resource_name: $HOME, operations: [Read, Write]}}

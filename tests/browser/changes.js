@@ -55,7 +55,8 @@ module.exports = {
   },
 
   async "a star that is not a wildcard gets a warning"({ admin }) {
-    const preview = (name) => admin.visit("change", { ...ACL, kind: "create-acl", principal: "billing", pattern: "Literal", name, preview: 1 });
+    const allow = { ...ACL, kind: "create-acl", principal: "billing", permission: "Allow", pattern: "Literal" };
+    const preview = (name) => admin.visit("change", { ...allow, name, preview: 1 });
     assert.match(await preview("billing-*"), /not a wildcard. You probably meant the name "billing-" with the pattern type Prefixed/);
     assert.doesNotMatch(await preview("*"), /wildcard/);
   },

@@ -7,6 +7,7 @@ module: acl
 short_description: Manage the ACLs of a principal on a resource, or a list of ACLs
 description:
   - Operations that are not named stay as they are. C(All) is an operation of its own.
+  - A Deny that denies nothing, such as one on C(secret-*) or for a super user, is refused unless its state is absent.
   - Types, operations and permissions may also be written as other tools do, such as C(topic) or C(DESCRIBE_CONFIGS).
 options:
   principal: &principal {description: "C(User:NAME) or C(Group:NAME).", type: str}
@@ -94,6 +95,11 @@ def resource_option(acl: dict[str, Any]) -> str:
     return "--cluster-resource"
 
 
+def one_acl_per_operation(entry: dict[str, Any]) -> list[dict[str, Any]]:
+    shared = {key: value for key, value in entry.items() if key != "operations"}
+    return [{**shared, "operation": operation} for operation in entry["operations"]]
+
+
 def apply_single(cli: CommandLine) -> None:
     acl = cli.params
     operations = set(acl["operations"])
@@ -110,8 +116,8 @@ def apply_single(cli: CommandLine) -> None:
     before = {existing["operation"] for existing in cli.run("acl", "list", *filter_options)}
     if acl["state"] == "present":
         after = before | operations
-        # The dry run only collects warnings, which also apply in check mode and to an ACL that already exists.
-        cli.attempt("acl", "create", "--dry-run", *create_options, "--operation=" + ",".join(sorted(operations)))
+        # The dry run warns, and refuses a Deny that denies nothing. Both also apply in check mode and to an ACL that already exists.
+        cli.run("acl", "create", "--dry-run", *create_options, "--operation=" + ",".join(sorted(operations)))
     else:
         after = before - operations
         if "All" in operations and after:
@@ -151,7 +157,7 @@ def main() -> None:
     if cli.params["acls"] is None:
         apply_single(cli)
     else:
-        cli.finish_list("acls", [{**entry, "operation": operation} for entry in entries for operation in entry["operations"]])
+        cli.finish_list("acls", [acl for entry in entries for acl in one_acl_per_operation(entry)])
 
 
 if __name__ == "__main__":

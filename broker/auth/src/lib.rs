@@ -150,6 +150,10 @@ impl Access {
                 .any(|namespace| self.allows_as_owner(operation, &[(resource, &namespace.spec.prefix)]))
     }
 
+    pub fn super_users(&self) -> &[Principal] {
+        &self.super_users
+    }
+
     pub fn is_super_user(&self) -> bool {
         self.super_users.contains(&self.session.principal)
     }

@@ -40,7 +40,7 @@ pub enum AclCommand {
         /// Deny instead of allow; a deny wins over every allow
         #[arg(long)]
         deny: bool,
-        /// Print the ACLs and their warnings, without asking the cluster
+        /// Print the ACLs and their warnings, create nothing
         #[arg(long)]
         dry_run: bool,
     },
@@ -172,6 +172,9 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
                 .collect();
 
             // Clap requires an operation, so there is an ACL. The others differ from it only in the operation.
+            if deny {
+                check_deny(&acls[0], connection).await?;
+            }
             warn_about_literal_stars(&acls[0]);
             if dry_run {
                 return output.print(&acls, || table(&acls));
@@ -185,6 +188,19 @@ pub(super) async fn run(command: AclCommand, connection: &ConnectionArgs, output
             }
             delete(&connection.admin().await?, filter, yes, output).await
         }
+    }
+}
+
+/// Refuses a Deny that denies nothing.
+async fn check_deny(acl: &Acl, connection: &ConnectionArgs) -> CliResult {
+    if let Some(hint) = literal_star_hint(acl) {
+        return Err(CliError::Text(format!("This Deny denies nothing: {hint}")));
+    }
+
+    let super_users = connection.admin().await?.super_users().await?;
+    match acl.deny_problem(&super_users) {
+        Some(problem) => Err(CliError::Text(problem)),
+        None => Ok(()),
     }
 }
 

@@ -6,7 +6,9 @@ use super::logs::line::format_time;
 use super::output::{Output, Table, dash_if_empty, join_list, or_dash};
 
 pub(super) async fn run(connection: &ConnectionArgs, output: Output) -> CliResult {
-    let identity = connection.admin().await?.identity().await?;
+    let mut identity = connection.admin().await?.identity().await?;
+    // The output is only about the caller.
+    identity.super_users.clear();
 
     let mut table = Table::new(&["PROPERTY", "VALUE"]);
     for (name, value) in [

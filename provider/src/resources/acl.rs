@@ -25,10 +25,11 @@ use super::{
     read_error, unreachable_warning,
 };
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
-use crate::session::{ChangeKind, ClusterConnection, Session};
+use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
 /// The name of the only resource of type Cluster.
 const CLUSTER_RESOURCE_NAME: &str = "kafka-cluster";
+const INEFFECTIVE_DENY: &str = "Deny without effect";
 
 model! {
     pub(crate) struct AclModel {
@@ -118,7 +119,7 @@ impl Resource for AclResource {
                      `ClusterAction`, `DescribeConfigs`, \
                      `AlterConfigs`, `IdempotentWrite`, `CreateTokens`, `DescribeTokens`. Changed in place.",
                 ),
-                Attribute::optional("permission", Type::String, "`Allow` or `Deny`; `Deny` wins. Default `Allow`.")
+                Attribute::optional("permission", Type::String, "`Allow` or `Deny`; `Deny` wins, and is refused if it would deny nothing. Default `Allow`.")
                     .default("Allow")
                     .replaces(),
             ],
@@ -162,7 +163,17 @@ impl Resource for AclResource {
         // This registers the planned ACLs. If an update gives up one that has another holder, it may become a replacement.
         let changed_attributes = [("operations", plan.changes(|acl| &acl.operations))];
         plan_objects(&self.session, plan, private, AclModel::object_names, &changed_attributes);
-        unreachable_warning(&self.session, plan).await
+
+        let mut diagnostics = unreachable_warning(&self.session, plan).await;
+        if let Some(problem) = self.planned_deny_problem(&plan.state).await {
+            // An error about an unchanged resource would also stop its destruction, which begins with an ordinary plan.
+            diagnostics.push(if plan.has_changes() {
+                Diagnostic::error(INEFFECTIVE_DENY, problem)
+            } else {
+                Diagnostic::warning(INEFFECTIVE_DENY, problem)
+            });
+        }
+        diagnostics
     }
 
     async fn plan_destroy(&self, prior: &AclModel, private: &mut PrivateState) -> Diagnostics {
@@ -277,7 +288,30 @@ impl AclChange {
     }
 }
 
+/// Why the scope's ACLs deny nothing although they are a Deny. Without a connection, super users are not recognized.
+async fn deny_problem(scope: &AclScope, connection: Option<&ClusterConnection>) -> ClientResult<Option<String>> {
+    if scope.permission != AclPermission::Deny {
+        return Ok(None);
+    }
+
+    let super_users = match connection.and_then(|connection| connection.admin.client()) {
+        Some(client) => client.super_users().await?,
+        None => Vec::new(),
+    };
+    Ok(scope.acl(AclOperation::All).deny_problem(&super_users))
+}
+
 impl AclResource {
+    /// The [`deny_problem`] as far as a plan can tell. The apply checks again, with all values and a connection.
+    async fn planned_deny_problem(&self, planned: &AclModel) -> Option<String> {
+        let scope = planned.parse().ok()?.scope;
+        let connection = match self.session.plan_connection().await {
+            PlanConnection::Ready(connection) => Some(connection),
+            PlanConnection::Unknown | PlanConnection::Failed(_) => None,
+        };
+        deny_problem(&scope, connection.as_ref()).await.ok()?
+    }
+
     /// Registers the resource as a holder of its ACLs. Returns its state without the operations whose ACLs another resource
     /// already plans to delete, so that Terraform plans to create them again.
     fn without_removed_operations(&self, state: AclModel) -> AclModel {
@@ -304,6 +338,16 @@ impl AclResource {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(change.prior().cloned(), private).with(error),
         };
+
+        if change.planned().is_some() {
+            let refusal = match deny_problem(&scope, Some(&connection)).await {
+                Ok(problem) => problem.map(|problem| Diagnostic::error(INEFFECTIVE_DENY, problem)),
+                Err(error) => Some(Diagnostic::error(format!("Could not {what}"), error.to_string())),
+            };
+            if refusal.is_some() {
+                return ResourceOutcome::new(change.prior().cloned(), private).with(refusal);
+            }
+        }
 
         // Only the plan of a deletion can pass on which ACLs other resources still list.
         let acls_to_keep = match change {

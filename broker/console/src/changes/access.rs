@@ -276,6 +276,10 @@ fn describe_acl(acl: &Acl, subcommand: &str) -> Result<AclDescription, PageError
 
 async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let acl = acl_of(context)?;
+    if let Some(problem) = acl.deny_problem(&context.admin.super_users().await?) {
+        return Err(PageError::invalid(problem));
+    }
+
     let AclDescription { words, mut command, terraform } = describe_acl(&acl, "acl create")?;
     if acl.pattern_type == AclPatternType::Prefixed {
         command.push("--prefixed".to_owned());

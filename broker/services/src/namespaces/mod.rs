@@ -256,9 +256,10 @@ fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNames
     let rules = Rules::new(namespace);
     let defaults = services.topic_defaults(image);
 
-    // Pass 0 for the number of ACLs: their limit is never reported as a violation.
+    let namespaces = alone(namespace);
+    let acl_count = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some()).count();
     let exceeded_limits = services
-        .namespace_limits(namespace, namespace.partitions(image), 0)
+        .namespace_limits(namespace, namespace.partitions(image), acl_count as u64)
         .into_iter()
         .filter(|limit| limit.max.is_some_and(|max| limit.used > max))
         .map(|limit| format!("{}: {}", limit.name, limit.text()));
@@ -307,11 +308,18 @@ fn names_line(kind: &str, names: &[String]) -> String {
 }
 
 pub fn identity(access: &Access) -> Identity {
+    let mut super_users = Vec::new();
+    // Whoever may read the ACLs has to know to whom they do not apply.
+    if access.allows_on_cluster(Operation::Describe) {
+        super_users.extend(access.super_users().iter().map(ToString::to_string));
+    }
+
     let session = access.session();
     Identity {
         principal: session.principal.to_string(),
         groups: session.principal.groups().iter().map(|group| group.to_string()).collect(),
         is_super_user: access.is_super_user(),
+        super_users,
         namespaces: access.own_prefixes(),
         // The proof is the credential with which the client has logged in. Only tokens and certificates expire.
         expires_ms: session.principal.proof().and_then(Proof::ends_ms),

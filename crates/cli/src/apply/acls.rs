@@ -19,6 +19,7 @@ use crate::failure::{CliError, CliResult, ItemErrors};
 
 /// An ACL in the list, with its fields not yet parsed.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Entry {
     principal: String,
     resource_type: String,
@@ -107,6 +108,7 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
 
     let wanted_acls: Vec<Acl> =
         wanted_states.into_iter().filter(|(_, state)| *state == State::Present).map(|(acl, _)| acl).collect();
+    check_denies(admin, &wanted_acls).await?;
     warn_about_literal_stars(&wanted_acls);
     let to_create: Vec<Acl> = wanted_acls.into_iter().filter(|acl| !existing_acls.contains(acl)).collect();
 
@@ -129,6 +131,22 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
         send_changes(admin, &to_create, to_delete).await?;
     }
     Ok(report)
+}
+
+/// Refuses each Deny that denies nothing. That includes existing ones, on which the list's author relies just as much.
+async fn check_denies(admin: &Admin, acls: &[Acl]) -> CliResult {
+    if acls.iter().all(|acl| acl.permission == AclPermission::Allow) {
+        return Ok(());
+    }
+
+    let super_users = admin.super_users().await?;
+    let mut refusals = Vec::new();
+    for acl in acls {
+        if let Some(problem) = acl.deny_problem(&super_users) {
+            refusals.push(format!("{}: {problem}", name(acl)));
+        }
+    }
+    if refusals.is_empty() { Ok(()) } else { Err(CliError::Items(refusals)) }
 }
 
 /// Warns about each star that looks like a wildcard, but that Kafka takes literally.
@@ -194,6 +212,8 @@ fn reason_to_spare(acl: &Acl, caller_principals: &[String]) -> Option<&'static s
         Some("Deny")
     } else if caller_principals.contains(&acl.principal) {
         Some("own right")
+    } else if lockgate_common::names::is_mirror_principal(&acl.principal) {
+        Some("login of a mirror")
     } else {
         None
     }

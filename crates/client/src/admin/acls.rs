@@ -11,6 +11,7 @@ use lockgate_common::extensions::SUBJECT_ACLS_TAG;
 use serde::Serialize;
 
 use super::client::{Admin, Api};
+use super::literal_star::LiteralStar;
 use super::names::str_bytes;
 use crate::error::{Result, check_code};
 
@@ -191,6 +192,27 @@ impl AclFilter {
 }
 
 impl Acl {
+    /// Why this is a Deny that denies nothing, and what works instead. Brokers accept such an ACL, as Kafka's do.
+    ///
+    /// `super_users` are those of [`Admin::super_users`].
+    pub fn deny_problem(&self, super_users: &[String]) -> Option<String> {
+        if self.permission != AclPermission::Deny {
+            return None;
+        }
+        if let Some(star) = LiteralStar::in_acl(self).find(|star| !star.is_certificate_subject()) {
+            return Some(format!("This Deny denies nothing. {star}"));
+        }
+
+        let principal = &self.principal;
+        if !super_users.contains(principal) {
+            return None;
+        }
+        Some(format!(
+            "This Deny denies nothing. {principal} is a super user, to whom no ACL applies. Give the client a user of its \
+             own, or first remove {principal} from the brokers' setting super_users."
+        ))
+    }
+
     fn to_creation(&self) -> AclCreation {
         AclCreation::default()
             .with_resource_type(self.resource_type.code())
@@ -242,6 +264,14 @@ impl Admin {
         acls.sort();
         unknown.sort();
         Ok((acls, unknown))
+    }
+
+    /// The principals to whom no ACL applies. Only Lockgate names them, and only to callers who may read the ACLs.
+    pub async fn super_users(&self) -> Result<Vec<String>> {
+        if !self.is_lockgate().await? {
+            return Ok(Vec::new());
+        }
+        Ok(self.identity().await?.super_users)
     }
 
     /// Creates ACLs in one request; one result for each, in their order. An ACL that exists already is a success.

@@ -50,6 +50,11 @@ impl<'a> LiteralStar<'a> {
         };
         Some(Self::Name { name, meant })
     }
+
+    /// Whether this is the subject of a wildcard certificate, such as `User:CN=*.example.com`, whose star is meant literally.
+    pub(super) fn is_certificate_subject(self) -> bool {
+        matches!(self, Self::Principal(principal) if principal.contains("CN=*."))
+    }
 }
 
 impl fmt::Display for LiteralStar<'_> {

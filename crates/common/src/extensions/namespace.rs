@@ -88,6 +88,9 @@ pub struct Identity {
     pub principal: String,
     pub groups: Vec<String>,
     pub is_super_user: bool,
+    /// All super users of the broker. Empty unless the caller may describe the cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub super_users: Vec<String>,
     /// The prefixes of the namespaces that the caller owns.
     pub namespaces: Vec<String>,
     /// Expiry of the caller's token or certificate, milliseconds since 1970.

@@ -105,3 +105,24 @@ fn acl_of_a_group_can_only_allow() -> Result<()> {
     fixture.run(&["apply", "-auto-approve"])?.refused(1, "can only allow")?;
     Ok(())
 }
+
+#[test]
+fn deny_without_effect_fails_the_plan_and_an_existing_one_can_be_destroyed() -> Result<()> {
+    let fixture = ProviderFixture::new()?;
+    let deny = config(r#""Read""#).replace("Allow", "Deny");
+    let for_super_user = deny.replace(PRINCIPAL, "User:admin");
+    for (config, reason) in
+        [(&deny.replace("orders", "orders-*"), "denies nothing. The *"), (&for_super_user, "super_users")]
+    {
+        fixture.configure(config)?;
+        let plan = fixture.run(&["plan"])?;
+        plan.refused(1, "Deny without effect")?;
+        plan.includes(reason)?;
+    }
+
+    let existing =
+        Acl { principal: "User:admin".to_owned(), permission: AclPermission::Deny, ..acl(AclOperation::Read) };
+    fixture.operator.wait(fixture.operator.admin().create_acls(&[existing]))?.remove(0)?;
+    fixture.run(&["import", "lockgate_acl.it", "User:admin|10.0.0.1|Read|Deny|Topic|orders|Prefixed"])?.succeeded()?;
+    fixture.destroys(1)
+}

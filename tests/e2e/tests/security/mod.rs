@@ -3,8 +3,10 @@
 mod access;
 mod client_logins;
 mod company_pki;
+mod denies;
 mod issuers;
 mod kerberos;
+mod reserved_names;
 mod revocation;
 mod ssh;
 mod stolen_secrets;

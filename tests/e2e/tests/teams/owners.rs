@@ -16,12 +16,11 @@ use super::{PASSWORD, connect, prompt};
 
 /// A broker on which alice owns the namespace `pay.`, which is created with these flags.
 fn start(flags: &str) -> Result<(Broker, Prompt)> {
-    let top = vec!["topic_deletion_grace_ms = 86400000".to_owned()];
     let tables = vec![
         "[share_groups]\nauto_create_dead_letter_topics = true".to_owned(),
         "[schema_registry]\nenabled = true\nbind = '127.0.0.1:0'".to_owned(),
     ];
-    let broker = Broker::start(&Options { top, tables, ..Options::default() })?;
+    let broker = Broker::start(&Options { tables, ..Options::default() })?;
     Operator::of(&broker)?.user("alice", PASSWORD)?;
     let prompt = prompt(&broker)?;
     prompt.run(&format!("lockgate namespace create pay. --owner User:alice {flags}"))?;
@@ -181,6 +180,17 @@ fn refusal_of_acls_says_how_many_were_requested() -> Result<()> {
     let (_broker, prompt) = start("--limit acls=2")?;
     let create = "as alice acl create -p User:bob -t pay.a -o Read,Write,Delete";
     prompt.fails(create, "has 0 ACLs, the request adds 3, and its limit is 2").map(drop)
+}
+
+#[test]
+fn violations_include_the_limit_of_acls() -> Result<()> {
+    let (_broker, prompt) = start("--limit acls=2")?;
+    prompt.run(
+        "lockgate acl create -p User:bob -t pay.a -o Read,Write; lockgate acl create -p User:bob -t other -o Read",
+    )?;
+    prompt.prints("lockgate namespace violations", "No violations")?;
+    prompt.run("lockgate acl create -p User:bob -t pay.b -o Read")?;
+    prompt.fails("lockgate namespace violations", "acls: 3").map(drop)
 }
 
 #[test]
