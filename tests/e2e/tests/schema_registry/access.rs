@@ -1,5 +1,6 @@
 //! Passwords, ACLs, the audit log, and the validation of records.
 
+use std::io::Read;
 use std::process::Command;
 
 use anyhow::Result;
@@ -16,6 +17,28 @@ use lockgate_schema_formats::framing::frame;
 use serde_json::json;
 
 use super::fixture::{Fixture, TIMEOUT, assert_fails};
+
+#[test]
+fn broken_body_is_a_bad_request_and_only_a_long_one_is_too_large() -> Result<()> {
+    let [port] = free_ports();
+    let tables = vec![format!("[schema_registry]\nenabled = true\nbind = '127.0.0.1:{port}'\nprotocol = 'PLAINTEXT'")];
+    let _broker = Broker::start(&Options { tables, ..Options::default() })?;
+
+    let too_long = (5 << 20) + 1;
+    for (chunks, status) in
+        [("no length\r\n".to_owned(), 400), (format!("{too_long:x}\r\n{}", " ".repeat(too_long)), 413)]
+    {
+        let mut connection = Connection::plain(([127, 0, 0, 1], port).into())?;
+        let head =
+            "PUT /config HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked";
+        connection.send_raw(format!("{head}\r\n\r\n{chunks}").as_bytes())?;
+
+        let mut status_line = [0; 12];
+        connection.socket().read_exact(&mut status_line)?;
+        assert_eq!(String::from_utf8_lossy(&status_line), format!("HTTP/1.1 {status}"));
+    }
+    Ok(())
+}
 
 #[test]
 fn access_follows_acls_of_topics_and_subjects() -> Result<()> {
@@ -55,6 +78,9 @@ fn access_follows_acls_of_topics_and_subjects() -> Result<()> {
         metrics.contains("lockgate_schema_registry_subjects 3")
             && metrics.contains("_requests_total{status=\"401\"} 1")
     );
+
+    fixture.lockgate("user delete app --yes")?;
+    assert_fails(app.get("/subjects"), "401");
     Ok(())
 }
 
