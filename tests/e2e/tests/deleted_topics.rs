@@ -24,13 +24,12 @@ use lockgate_harness::{step, until};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const DAY: &str = "topic_deletion_grace_ms = 86400000";
+const MAINTENANCE: &str = "maintenance_interval_ms = 200";
 const TRANSACTIONAL: i16 = 0x10;
 const PASSWORD: &str = "guest's own secret";
 
 fn options() -> Options {
-    let top = [DAY, "maintenance_interval_ms = 200"].map(str::to_owned).to_vec();
-    Options { plaintext: true, top, ..Options::default() }
+    Options { plaintext: true, top: vec![MAINTENANCE.to_owned()], ..Options::default() }
 }
 
 /// Repeats a request at all brokers until the one that is responsible has accepted it.
@@ -210,7 +209,8 @@ fn retention_grace_period_and_a_full_disk_remove_the_data() -> Result<()> {
     let is_gone = |broker: &Broker, id| segment_files(broker.data(), id, 0).is_err().then_some(());
     ensure!(batches(&broker, aging) == Some(1), "the deletion has removed the record");
 
-    restart_with(&mut broker, DAY, "topic_deletion_grace_ms = 1\ntopic_defaults.\"retention.ms\" = \"1000\"")?;
+    let short_times = "topic_deletion_grace_ms = 1\ntopic_defaults.\"retention.ms\" = \"1000\"";
+    restart_with(&mut broker, MAINTENANCE, &format!("{MAINTENANCE}\n{short_times}"))?;
     until(TIMEOUT, "retention deletes the record", || batches(&broker, aging).filter(|count| *count == 0))?;
     run(&broker, "lockgate topic delete expiring")?;
     until(TIMEOUT, "the grace period ends", || is_gone(&broker, expiring))?;

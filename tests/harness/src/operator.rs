@@ -68,9 +68,20 @@ impl Operator {
         Ok(Uuid::from_bytes(id.context("no topic id")?.0))
     }
 
-    pub fn delete_topic(&self, name: &str) -> Result<()> {
+    /// Deletes a topic without a grace period, so that its space is freed.
+    pub fn purge_topic(&self, name: &str) -> Result<()> {
         let mut results = self.wait(self.admin.delete_topics(&[name]))?;
-        Ok(results.remove(name).context("the response lacks the topic")??)
+        results.remove(name).context("the response lacks the topic")??;
+        if !self.wait(self.admin.is_lockgate())? {
+            return Ok(());
+        }
+
+        for deleted in self.wait(self.admin.list_deleted_topics())? {
+            if deleted.name == name {
+                self.wait(self.admin.purge_topic(&deleted.id))?;
+            }
+        }
+        Ok(())
     }
 
     /// Waits until all partitions of the topic have a leader, and then until a producer has added this many records.

@@ -106,7 +106,8 @@ impl PeerBrokers for MockPeers {
 impl TestBroker {
     /// The broker has a lease for shard 1.
     pub(super) async fn new() -> Self {
-        Self::with_config(Config::default()).await
+        // A grace period needs a format that only a real cluster can activate.
+        Self::with_config(Config { topic_deletion_grace_ms: 0, ..Config::default() }).await
     }
 
     pub(super) async fn with_config(config: Config) -> Self {

@@ -311,7 +311,7 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
         operator.user(&format!("user-{number}"), "correct horse battery staple")?;
     }
     take_remaining_space(&volume)?;
-    operator.wait(operator.admin().delete_topics(&["other"]))?;
+    operator.purge_topic("other")?;
     let folder = broker.data().join(format!("partitions/{other}-0"));
     let limit = Duration::from_secs(30);
     lockgate_harness::until(limit, "the topic's files are deleted", || (!folder.exists()).then_some(()))?;

@@ -168,8 +168,7 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
         orphans.push(orphan);
     }
 
-    let deleted = operator.wait(operator.admin().delete_topics(&[TOPIC]))?;
-    ensure!(deleted.values().all(Result::is_ok), "{deleted:?}");
+    operator.purge_topic(TOPIC)?;
     until_empty(&kcat, &shards, full)?;
     until(TIMEOUT, "an orphaned file is deleted", || orphans.iter().any(|orphan| !orphan.exists()).then_some(()))?;
     ensure!(fences.iter().all(|fence| fence.exists()), "earlier owners could write again");

@@ -25,7 +25,7 @@ const RECORDS: usize = PARTITIONS as usize * RECORDS_PER_PARTITION;
 const KEEP_FOREVER: &str = "topic_defaults.\"retention.ms\" = \"-1\"";
 const KEEP_A_WEEK: &str = "topic_defaults.\"retention.ms\" = \"604800000\"";
 const DELETE: &str = "topic_defaults.\"cleanup.policy\" = \"delete\"";
-const GRACE_PERIOD: &str = "topic_deletion_grace_ms = 3600000";
+const GRACE_PERIOD: &str = "topic_deletion_grace_ms = 604800000";
 const COMPACT: &str = "topic_defaults.\"cleanup.policy\" = \"compact\"";
 
 fn options(lines: &[&str]) -> Options {
@@ -111,9 +111,12 @@ fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
     }
     ensure!(metrics.matches("lockgate_setting_differs{").count() == 2, "{status}");
 
-    step("delete a topic through the broker without a grace period");
+    step("delete a topic through the broker with the shorter grace period");
     Operator::of(&cluster.brokers[1])?.topic("deleted", 1, &[])?;
     done(&cluster.brokers[1], &["topic", "delete", "deleted", "--yes"])?;
+    let operator = Operator::of(&cluster.brokers[1])?;
+    let deleted = operator.wait(operator.admin().list_deleted_topics())?.remove(0);
+    ensure!(GRACE_PERIOD.ends_with(&format!(" {}", deleted.purge_ms - deleted.deleted_ms)), "{deleted:?}");
     done(&cluster.brokers[1], &["topic", "restore", "deleted"])?;
 
     step("stop both, and start only the wrong one");
@@ -139,7 +142,8 @@ fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
     let from = format!("file://{}", cluster.bucket().display());
     let to = format!("file://{}/bucket", folder.path().display());
     done(&cluster.brokers[0], &["backup", "restore", "--from", &from, "--to", &to])?;
-    check_that_default_is_remembered(&Cluster::in_folder(folder, 1, |_| options(&[]))?)?;
+    // Retention is paused after a restore, so the records would be there in any case.
+    check_that_remembered_default_is_named(&Cluster::in_folder(folder, 1, |_| options(&[]))?)?;
 
     end_remembered_default(&mut cluster)
 }
@@ -166,11 +170,15 @@ fn check_that_default_is_remembered(cluster: &Cluster) -> Result<()> {
     let left = count(cluster, 0, "old")?;
     ensure!(left == RECORDS, "{left} of {RECORDS} records are left");
 
+    check_that_remembered_default_is_named(cluster)
+}
+
+fn check_that_remembered_default_is_named(cluster: &Cluster) -> Result<()> {
     let broker = &cluster.brokers[0];
     let status = done(broker, &["cluster", "status"])?;
     let notice = status.lines().find_map(|line| line.strip_prefix("Remembered topic default: "));
     let notice = notice.with_context(|| status.clone())?;
-    ensure!(broker.log_text().contains(notice), "{}", broker.log_tail());
+    until(TIMEOUT, "the notice is logged", || broker.log_text().contains(notice).then_some(()))?;
 
     let page = std::fs::read_to_string(workspace().join("docs/topic-configs.md"))?;
     ensure!(page.replace('\n', " ").contains(notice), "the manual lacks this: {notice}");

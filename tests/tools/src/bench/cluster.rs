@@ -148,7 +148,7 @@ impl Side {
         small::measure_everyday_load(EVERYDAY_LOAD, size, address, &self.processes)?;
 
         // Kafka's followers would pay for the idle partitions in each fetch of the other loads.
-        Operator::plain(address)?.delete_topic(small::TOPIC)?;
+        Operator::plain(address)?.purge_topic(small::TOPIC)?;
         self.measure_one_at_a_time(size)?;
         self.measure_full_speed(size)
     }

@@ -132,7 +132,7 @@ fn warm(topic: &Topic, brokers: &Processes, cpu_percent: u32) -> Result<()> {
     set_cpu_limit(brokers, cpu_percent)?;
 
     let broker = topic.leaders.keys().next().context("the topic has no leader")?;
-    Operator::plain(*broker)?.delete_topic(WARM_UP_TOPIC)?;
+    Operator::plain(*broker)?.purge_topic(WARM_UP_TOPIC)?;
     let_disk_rest()
 }
 

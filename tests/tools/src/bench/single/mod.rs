@@ -139,7 +139,7 @@ impl<'a> Comparison<'a> {
 
         for (side, rounds) in sides.iter().zip(&rounds_by_side) {
             self.print(side.name, rounds);
-            side.operator.delete_topic(&self.topic)?;
+            side.operator.purge_topic(&self.topic)?;
         }
         Ok(())
     }
