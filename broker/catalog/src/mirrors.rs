@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lockgate_common::extensions::{DivergedTopic, MirrorProblem, MirrorSecrets, MirrorSpec, MirrorState, OffsetRange};
+use lockgate_common::names::is_mirror_login;
 use lockgate_log::{LogConfig, WriteMode};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -25,7 +26,7 @@ pub struct Mirror {
     pub name: String,
     pub created_ms: i64,
     pub spec: MirrorSpec,
-    /// The secrets for the source. They are empty once the mirror is in a final state.
+    /// The secrets for the source. They are removed when the mirror ends, after its own login is deleted with them.
     pub secrets: MirrorSecrets,
     /// The id of the cluster that answered when the mirror was created. The mirror never reads from another cluster.
     pub source_cluster_id: String,
@@ -38,6 +39,12 @@ pub struct Mirror {
     /// Whether the mirror's promotion goes on although there are problems.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_forced: bool,
+    /// Whether the spec has no groups on purpose. Otherwise a mirror without groups is not promoted while the source has some.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub no_groups: bool,
+    /// The warning that the mirror's own login was not deleted at the source when the mirror ended.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub left_login_warning: Option<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -69,6 +76,12 @@ impl Mirror {
             None if has_stop_offsets => Some(self.created_ms),
             None => None,
         }
+    }
+
+    /// The name of the user that the mirror has created for itself at the source, if it logs in with one.
+    pub fn own_login(&self) -> Option<&str> {
+        let user = self.spec.source.sasl.as_ref()?.username.as_str();
+        is_mirror_login(user).then_some(user)
     }
 
     /// Whether the mirror reads its source.

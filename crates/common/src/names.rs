@@ -11,6 +11,19 @@ use thiserror::Error;
 /// The cluster keeps their passwords below its URL. Without them no administrator can log in.
 pub const FIRST_USERS: [&str; 2] = ["admin", "terraform"];
 
+/// The names of the users that mirrors create for themselves at their sources begin with this.
+pub const MIRROR_LOGIN_PREFIX: &str = "lockgate-mirror-";
+
+/// Whether a user belongs to a mirror that reads its cluster. Such a user ends with the mirror, and is never copied.
+pub fn is_mirror_login(user: &str) -> bool {
+    user.starts_with(MIRROR_LOGIN_PREFIX)
+}
+
+/// Whether a principal, such as `User:alice`, is a user for which [`is_mirror_login`] holds.
+pub fn is_mirror_principal(principal: &str) -> bool {
+    principal.strip_prefix("User:").is_some_and(is_mirror_login)
+}
+
 /// The media type of the schema registry's REST API.
 pub const REGISTRY_MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 

@@ -36,7 +36,14 @@ impl Operator {
 
     pub fn create_mirror(&self, name: &str, spec: MirrorSpec, secrets: MirrorSecrets) -> Result<MirrorHandle<'_>> {
         let mirror = self.mirror(name);
-        mirror.send(|name| MirrorRequest::Create { name, spec: Box::new(spec), secrets, dry_run: false })?;
+        mirror.send(|name| MirrorRequest::Create {
+            name,
+            spec: Box::new(spec),
+            secrets,
+            dry_run: false,
+            own_login: false,
+            no_groups: false,
+        })?;
         Ok(mirror)
     }
 }

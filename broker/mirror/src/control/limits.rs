@@ -13,6 +13,8 @@ pub(super) const SPEC_BYTES: usize = 512 << 10;
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the deletion of a mirror waits for its topics to become writable. After that, the controller finishes in the background.
 pub(super) const DELETE_WAIT: Duration = Duration::from_secs(10);
+/// How long a source has to accept a mirror's new login, or to delete it. The command for a failover returns after it.
+pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a leader waits for the bucket before it answers without an end offset. It is less than the 5 s for which the asking broker waits.
 pub(super) const SEALED_END_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -30,5 +32,7 @@ pub(super) const FAILOVER_RETRY: Duration = Duration::from_millis(200);
 pub(super) const CONTACT_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between two rounds that also copy ACLs, quotas and users, and remove the group offsets that the source no longer has.
 pub(super) const SLOW_ROUND_INTERVAL: Duration = Duration::from_secs(15);
+/// Pause between two searches for records that have expired only here, and for groups that are left behind, if they find none.
+pub(super) const GAP_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Least time for which lost records count as a problem. It is the topic's retention if that is longer.
 pub(super) const LOSS_MEMORY: Duration = Duration::from_secs(7 * 86_400);

@@ -18,10 +18,12 @@
 mod contact;
 mod failover;
 mod limits;
+mod logins;
 mod peers;
 mod problems;
 mod promote;
 mod requests;
+mod rights;
 mod status;
 mod supervisor;
 #[cfg(test)]
@@ -77,7 +79,13 @@ impl Mirrors {
 
         Box::pin(async move {
             let fetch_records = control.fetchers.clone().run(stop.clone());
-            let supervise = async { tokio::join!(supervisor::run(&control), failover::run(&control.services)) };
+            let supervise = async {
+                tokio::join!(
+                    supervisor::run(&control),
+                    failover::run(&control.services),
+                    logins::run(&control.services)
+                )
+            };
             tokio::join!(fetch_records, stop.run_until_cancelled(supervise));
         })
     }

@@ -28,11 +28,13 @@ use super::Control;
 use super::limits;
 use super::status::MirrorReport;
 use super::transitions::partitions;
-use crate::fetch::PartitionProgress;
+use crate::fetch::{PartitionProgress, TrimLimit};
 use crate::follow::{StoreOffsetsRequest, StoreOffsetsResponse, answer_store_offsets};
 
 /// With this epoch, `check_epoch` checks only that the partition is open.
 const ANY_LEADER_EPOCH: i32 = -1;
+/// The JSON of this many limits fits into a request between brokers.
+const TRIM_LIMITS_PER_QUERY: usize = 5_000;
 
 /// Which end offset of a partition is wanted.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,6 +68,10 @@ enum Query {
         /// A group that has been used in this cluster since this time keeps its offsets.
         mirror_created_ms: i64,
         groups: Vec<GroupTopics>,
+    },
+    AllowTrims {
+        mirror: String,
+        limits: Vec<TrimLimit>,
     },
 }
 
@@ -103,6 +109,10 @@ pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, Str
         Query::CopiedGroups => to_json(&services.groups.copied_groups()),
         Query::RemoveCopiedOffsets { mirror_created_ms, groups } => {
             to_json(&remove_own(&services.groups, mirror_created_ms, groups).await)
+        }
+        Query::AllowTrims { mirror, limits } => {
+            control.fetchers.allow_trims(&mirror, &limits);
+            to_json(&limits.len())
         }
     })
 }
@@ -151,6 +161,15 @@ async fn remove_own(coordinator: &Arc<GroupCoordinator>, mirror_created_ms: i64,
         removals.push(async move { coordinator.remove_copied_offsets(&group.into(), mirror_created_ms, topics).await });
     }
     join_all(removals).await.iter().filter(|removal| removal.is_ok()).count()
+}
+
+/// Gives the limits to the partitions' leaders. Failures are ignored, because the next round sends new ones.
+pub(super) async fn allow_trims(control: &Control, mirror: &Mirror, limits: &[TrimLimit]) {
+    control.fetchers.allow_trims(&mirror.name, limits);
+    for chunk in limits.chunks(TRIM_LIMITS_PER_QUERY) {
+        let query = Query::AllowTrims { mirror: mirror.name.clone(), limits: chunk.to_vec() };
+        ask_others::<usize>(&control.services.cluster, query).await;
+    }
 }
 
 /// Collects a mirror's progress from all brokers. Partitions whose leader does not answer are missing.

@@ -11,10 +11,9 @@ use std::collections::BTreeSet;
 use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::extensions::MirrorProblem;
-use lockgate_services::Services;
 use uuid::Uuid;
 
-use super::limits;
+use super::{Control, limits, peers};
 use crate::follow::{self, FollowError, Mode};
 use crate::source::Source;
 
@@ -136,20 +135,29 @@ pub(super) struct Inspection {
     pub(super) findings: Findings,
     /// All problems that block the promotion: those among the findings, and those stored with the topics.
     pub(super) problems: Vec<MirrorProblem>,
+    /// Why there may be more problems, which a later inspection can find.
+    pub(super) incomplete: Option<String>,
 }
 
 /// Inspects the source for a promotion. The caller has inspected the groups already, and passes the result as `group_findings`.
 ///
 /// `only_topics` has the topics that are promoted, or is `None` if the whole mirror is.
 pub(super) async fn of_promotion(
-    services: &Services,
+    control: &Control,
     mirror: &Mirror,
     source: &Source,
     only_topics: Option<&[Uuid]>,
     group_findings: Findings,
 ) -> Result<Inspection, FollowError> {
+    let services = &control.services;
     let mut findings = follow::inspect_topics(services, mirror, source).await?;
     findings.extend(group_findings);
+    findings.extend(follow::groups_left_behind(services, mirror, source, only_topics).await?);
+
+    let progress = peers::progress(control, mirror).await.partitions;
+    let expiry = follow::find_expired_records(services, mirror, source, &progress, only_topics).await?;
+    findings.extend(expiry.findings);
+
     if only_topics.is_none() {
         // ACLs, quotas and users are compared only for the whole mirror.
         findings.extend(follow::AccessFollower::default().follow(services, mirror, source, Mode::DryRun).await?);
@@ -164,5 +172,5 @@ pub(super) async fn of_promotion(
         // A problem that names no topic concerns them all.
         problems.retain(|problem| problem.topic.as_deref().is_none_or(|topic| names.contains(topic)));
     }
-    Ok(Inspection { findings, problems })
+    Ok(Inspection { findings, problems, incomplete: expiry.incomplete })
 }

@@ -28,7 +28,7 @@ use uuid::Uuid;
 use super::problems::{self, Inspection};
 use super::transitions::{self, Decision, active_topics, is_ending, topic_record};
 use super::validate::{self, invalid};
-use super::{Control, contact, limits, peers, refusal, status, try_store};
+use super::{Control, contact, limits, logins, peers, refusal, status, try_store};
 use crate::follow::Mode;
 use crate::source::{Source, printable};
 use crate::{fetch, follow};
@@ -47,19 +47,32 @@ pub(super) async fn respond(
     match request {
         MirrorRequest::List => Ok(caller.list().await),
         MirrorRequest::Origins => Ok(status::origins(&caller.image(), access, now_ms)),
-        MirrorRequest::Create { name, spec, secrets, dry_run } => {
-            let mirror =
-                Mirror { id: Uuid::new_v4(), name, created_ms: now_ms, spec: *spec, secrets, ..Mirror::default() };
-            Ok(vec![caller.create(mirror, dry_run).await?])
+        MirrorRequest::Create { name, spec, secrets, dry_run, own_login, no_groups } => {
+            let no_groups = no_groups && spec.groups.is_empty();
+            let id = Uuid::new_v4();
+            let mirror = Mirror { id, name, created_ms: now_ms, spec: *spec, secrets, no_groups, ..Mirror::default() };
+            Ok(vec![caller.create(mirror, dry_run, own_login).await?])
         }
         MirrorRequest::Delete { name } => {
-            caller.delete(&name).await?;
+            let warnings = caller.delete(&name).await?;
+            if warnings.is_empty() {
+                return Ok(Vec::new());
+            }
+            Ok(vec![MirrorStatus { name, warnings, ..MirrorStatus::default() }])
+        }
+        MirrorRequest::DeleteOwnLogin => {
+            let resource = access.session().principal.to_string();
+            caller.store("delete mirror login", resource, |image| logins::deletion_records(image, access)).await?;
             Ok(Vec::new())
         }
         MirrorRequest::Status { name } => caller.status_response(&name).await,
-        MirrorRequest::Update { name, spec, secrets } => {
-            caller.update(&name, &spec, &secrets).await?;
-            caller.status_response(&name).await
+        MirrorRequest::Update { name, spec, secrets, own_login, no_groups } => {
+            let warning = caller.update(&name, &spec, &secrets, own_login, no_groups).await?;
+            let mut statuses = caller.status_response(&name).await?;
+            for status in &mut statuses {
+                status.warnings.extend(warning.clone());
+            }
+            Ok(statuses)
         }
         MirrorRequest::Pause { name } => {
             caller.pause(&name, now_ms).await?;
@@ -216,7 +229,9 @@ impl Caller<'_> {
             peers::progress(self.control, mirror).await
         };
         let full_status = status::of_mirror(image, mirror, progress, self.control.services.clock.now_ms());
-        status::visible(full_status, self.access)
+        let mut status = status::visible(full_status, self.access);
+        logins::add_to_status(mirror, &mut status);
+        status
     }
 
     /// The response to most requests: the current status of their mirror.
@@ -308,7 +323,8 @@ impl Caller<'_> {
             return Ok(status);
         }
 
-        let Inspection { findings, problems } = self.inspect_source(&image, mirror, topics).await?;
+        let Inspection { mut findings, problems, incomplete } = self.inspect_source(&image, mirror, topics).await?;
+        findings.warnings.extend(incomplete);
         // If there are problems, the caller gets their list instead of a refusal.
         if problems.is_empty() {
             state_check?;
@@ -333,7 +349,7 @@ impl Caller<'_> {
         in_time(async {
             let group_findings =
                 follow::compare_offsets(services, mirror, &source, only_topics).await.map_err(invalid)?;
-            problems::of_promotion(services, mirror, &source, only_topics, group_findings).await.map_err(invalid)
+            problems::of_promotion(self.control, mirror, &source, only_topics, group_findings).await.map_err(invalid)
         })
         .await
     }
@@ -469,7 +485,7 @@ impl Caller<'_> {
     }
 
     /// Creates a mirror. The returned status has the topics that the mirror is about to create.
-    async fn create(&self, mut mirror: Mirror, dry_run: bool) -> Result<MirrorStatus, ControlError> {
+    async fn create(&self, mut mirror: Mirror, dry_run: bool, own_login: bool) -> Result<MirrorStatus, ControlError> {
         let services = &self.control.services;
         validate::new_name(&self.image(), &mirror.name)?;
         validate::spec(&mirror.spec, &mirror.secrets)?;
@@ -485,22 +501,49 @@ impl Caller<'_> {
         check_selection(&mirror, &mut status)?;
         check_stop_offsets(&mirror.spec, &status)?;
         status.warnings.extend(self.check_access(&mirror).await?);
-        let status = with_preview(status, &mirror, &source).await;
+        let mut status = with_preview(status, &mirror, &source).await;
+        if dry_run {
+            return Ok(status::visible(status, self.access));
+        }
 
-        if !dry_run {
-            self.require_features(&mirror.spec).await?;
-            let resource = format!("Mirror:{}{}", mirror.name, source_detail(&mirror.spec));
-            self.store("create mirror", resource, |image| {
+        self.require_features(&mirror.spec).await?;
+        let with_new_login = if own_login { logins::create(services, &mirror).await? } else { None };
+        let mirror = with_new_login.as_ref().unwrap_or(&mirror);
+        status.spec = mirror.spec.clone();
+
+        let resource = format!("Mirror:{}{}", mirror.name, source_detail(&mirror.spec));
+        let result = self
+            .store("create mirror", resource, |image| {
                 validate::new_name(image, &mirror.name)?;
                 Ok(vec![mirror.clone().into_record()])
             })
-            .await?;
-        }
+            .await;
+        self.abandon_login_if_failed(result, with_new_login.as_ref()).await?;
         Ok(status::visible(status, self.access))
     }
 
+    /// Passes on the result of storing a mirror. A login that was created for it does not outlast a failure.
+    async fn abandon_login_if_failed(
+        &self,
+        result: Result<(), ControlError>,
+        with_new_login: Option<&Mirror>,
+    ) -> Result<(), ControlError> {
+        match (result, with_new_login) {
+            (Err(error), Some(mirror)) => Err(logins::abandon(&self.control.services, mirror, error).await),
+            (result, _) => result,
+        }
+    }
+
     /// Changes a mirror's settings. A new address or login has to work, and to lead to the same cluster.
-    async fn update(&self, name: &str, spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), ControlError> {
+    /// Returns a warning if the mirror's previous login is left at the source.
+    async fn update(
+        &self,
+        name: &str,
+        spec: &MirrorSpec,
+        secrets: &MirrorSecrets,
+        own_login: bool,
+        no_groups: bool,
+    ) -> Result<Option<String>, ControlError> {
         let services = &self.control.services;
         let image = self.image();
         let now_ms = services.clock.now_ms();
@@ -509,19 +552,42 @@ impl Caller<'_> {
         let new_mirror = validate::updated(&image, old_mirror, spec, secrets, now_ms)?;
 
         // A mirror that is failing over or has ended never reads its source again.
-        if !is_ending(old_mirror.state) {
+        let reads_source = !is_ending(old_mirror.state);
+        if reads_source {
             self.check_update_at_source(old_mirror, &new_mirror).await?;
         }
 
         self.require_features(spec).await?;
-        self.change("update mirror", name, &source_detail(spec), |image, mirror| {
-            if mirror.id != old_mirror.id {
-                return Err(invalid(format!("mirror '{name}' was recreated during the change; try again")));
-            }
-            let updated_mirror = validate::updated(image, mirror, spec, secrets, now_ms)?;
-            if updated_mirror == *mirror { Ok(Vec::new()) } else { Ok(vec![updated_mirror.into_record()]) }
-        })
-        .await
+        let with_new_login =
+            if own_login && reads_source { logins::create(services, &new_mirror).await? } else { None };
+        let (spec, secrets) = match &with_new_login {
+            Some(mirror) => (&mirror.spec, &mirror.secrets),
+            None => (spec, secrets),
+        };
+
+        let result = self
+            .change("update mirror", name, &source_detail(spec), |image, mirror| {
+                let is_same_mirror = mirror.id == old_mirror.id
+                    && mirror.own_login() == old_mirror.own_login()
+                    && is_ending(mirror.state) == is_ending(old_mirror.state);
+                if !is_same_mirror {
+                    return Err(invalid(format!(
+                        "mirror '{name}' was recreated, ended or given another login during the change; try again"
+                    )));
+                }
+
+                let mut updated_mirror = validate::updated(image, mirror, spec, secrets, now_ms)?;
+                updated_mirror.no_groups |= no_groups && spec.groups.is_empty();
+                if updated_mirror == *mirror { Ok(Vec::new()) } else { Ok(vec![updated_mirror.into_record()]) }
+            })
+            .await;
+        self.abandon_login_if_failed(result, with_new_login.as_ref()).await?;
+
+        let new_user = spec.source.sasl.as_ref().map(|sasl| sasl.username.as_str());
+        if reads_source && old_mirror.own_login() != new_user {
+            return Ok(logins::retire(services, old_mirror).await);
+        }
+        Ok(None)
     }
 
     /// Tries a new address or login, and checks the ACLs, quotas and users that the mirror would newly read.
@@ -540,15 +606,37 @@ impl Caller<'_> {
         Ok(())
     }
 
-    /// Deletes a mirror, and waits for a limited time until its topics are writable.
-    async fn delete(&self, name: &str) -> Result<(), ControlError> {
+    /// Deletes a mirror, and waits for a limited time until its topics are writable. Returns warnings about its login.
+    async fn delete(&self, name: &str) -> Result<Vec<String>, ControlError> {
         let mirror = find(&self.image(), name)?.clone();
+        // This call only refuses a protected mirror before anything is changed.
+        transitions::delete(&mirror)?;
+        let warnings = self.end_own_login(&mirror).await?;
         self.change("delete mirror", name, "", |_, mirror| transitions::delete(mirror)).await?;
 
         let mut versions = self.control.services.cluster.catalog.watch();
         let wait_until_writable = versions.wait_for(|_| active_topics(&self.image(), &mirror).next().is_none());
         // A timeout is no error: the controller finishes the failover in the background.
         let _ = timeout(limits::DELETE_WAIT, wait_until_writable).await;
-        Ok(())
+        Ok(warnings)
+    }
+
+    /// Has the controller delete the login while the mirror still exists, so that an interruption cannot lose track of it.
+    /// For that the mirror fails over, as its deletion would make it do anyway.
+    async fn end_own_login(&self, mirror: &Mirror) -> Result<Vec<String>, ControlError> {
+        if mirror.own_login().is_none() {
+            return Ok(Vec::new());
+        }
+        self.fail_over(&mirror.name, &[]).await?;
+
+        let mut versions = self.control.services.cluster.catalog.watch();
+        let is_done = || self.image().mirror_by_id(mirror.id).is_none_or(|current| !logins::is_deleting(current));
+        let _ = timeout(limits::DELETE_WAIT, versions.wait_for(|_| is_done())).await;
+
+        let mut status = MirrorStatus::default();
+        if let Some(current) = self.image().mirror_by_id(mirror.id) {
+            logins::add_to_status(current, &mut status);
+        }
+        Ok(status.warnings)
     }
 }

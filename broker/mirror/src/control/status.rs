@@ -49,6 +49,7 @@ pub(super) fn without_topics(mirror: &Mirror) -> MirrorStatus {
         name: mirror.name.clone(),
         spec: mirror.spec.clone(),
         state: mirror.state,
+        no_groups: mirror.no_groups,
         source_cluster_id: Some(mirror.source_cluster_id.clone()),
         ..MirrorStatus::default()
     }

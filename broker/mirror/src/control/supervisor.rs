@@ -23,8 +23,11 @@ use super::promote::{Promotion, Waiting};
 use super::status::MirrorReport;
 use super::transitions::is_ending;
 use super::{Control, contact, limits, peers, store, validate};
-use crate::fetch::PartitionProgress;
-use crate::follow::{AccessFollower, FollowError, Follower, Mode, RoundKind, copy_offsets, remove_stale_offsets};
+use crate::fetch::{PartitionProgress, REPARTITION_SUFFIX, TrimLimit};
+use crate::follow::{
+    AccessFollower, FollowError, Follower, Mode, RoundKind, copy_offsets, find_expired_records, groups_left_behind,
+    remove_stale_offsets,
+};
 use crate::source::{Source, SourceError};
 
 /// Keeps one task running for each mirror. Tasks are never aborted, because a change of topics must not be interrupted.
@@ -147,6 +150,9 @@ struct MirrorTask<'a> {
     topic_findings: Findings,
     /// The findings of the last slow round, about ACLs, quotas and users.
     access_findings: Findings,
+    /// When the copies are searched next for *gaps*: records that have expired only here, and groups that are left behind.
+    gaps_due: Instant,
+    gap_findings: Findings,
 }
 
 impl<'a> MirrorTask<'a> {
@@ -164,6 +170,8 @@ impl<'a> MirrorTask<'a> {
             access: AccessFollower::default(),
             topic_findings: Findings::default(),
             access_findings: Findings::default(),
+            gaps_due: now,
+            gap_findings: Findings::default(),
         }
     }
 
@@ -221,8 +229,13 @@ impl<'a> MirrorTask<'a> {
             self.follow_topics(&source).await?;
         }
 
+        // The limits are taken first. The offsets are then at least as new as the deletions, and are not capped below them.
+        let trim_limits = self.wanted_trims().await;
         let promoted_topics = None;
         let offsets = copy_offsets(services, &mirror, &source, promoted_topics).await?;
+        if !offsets.is_incomplete {
+            peers::allow_trims(self.control, &mirror, &trim_limits).await;
+        }
         self.report(|report| {
             report.groups = offsets.groups;
             report.group_warnings = offsets.warnings;
@@ -234,7 +247,47 @@ impl<'a> MirrorTask<'a> {
             self.slow_round_due = Instant::now() + limits::SLOW_ROUND_INTERVAL;
         }
 
+        // Known gaps are checked with the topics, so that a repair shows soon.
+        let has_gaps = !self.gap_findings.problems.is_empty();
+        if self.gaps_due <= Instant::now() || (has_gaps && are_topics_due) {
+            self.find_gaps(&source).await?;
+        }
+
         self.store_findings(offsets.findings).await
+    }
+
+    /// How far the source has deleted the records that the copies have, if they follow deletions and have to wait for the groups.
+    async fn wanted_trims(&self) -> Vec<TrimLimit> {
+        let image = self.control.services.cluster.catalog.image();
+        let follows_deletions = self.mirror.spec.follow_retention
+            || image
+                .topics_of_mirror(self.mirror.id)
+                .any(|(_, origin)| origin.source_name.ends_with(REPARTITION_SUFFIX));
+        if !follows_deletions || self.mirror.spec.groups.is_empty() {
+            return Vec::new();
+        }
+
+        let mut limits = Vec::new();
+        for progress in peers::progress(self.control, &self.mirror).await.partitions {
+            let offset = progress.source_start.min(progress.end);
+            if offset > progress.start {
+                limits.push(TrimLimit { topic: progress.topic, partition: progress.partition, offset });
+            }
+        }
+        limits
+    }
+
+    async fn find_gaps(&mut self, source: &Source) -> Result<(), FollowError> {
+        let services = &self.control.services;
+        let only_topics = None;
+        let progress = peers::progress(self.control, &self.mirror).await.partitions;
+        let expiry = find_expired_records(services, &self.mirror, source, &progress, only_topics).await?;
+
+        self.gap_findings = groups_left_behind(services, &self.mirror, source, only_topics).await?;
+        self.gap_findings.extend(expiry.findings);
+        let pause = if expiry.incomplete.is_some() { limits::SLOW_ROUND_INTERVAL } else { limits::GAP_CHECK_INTERVAL };
+        self.gaps_due = Instant::now() + pause;
+        Ok(())
     }
 
     fn get_or_create_source(&mut self) -> Result<Source, SourceError> {
@@ -275,6 +328,7 @@ impl<'a> MirrorTask<'a> {
         let mut findings = self.topic_findings.clone();
         findings.extend(group_findings);
         findings.extend(self.access_findings.clone());
+        findings.extend(self.gap_findings.clone());
         // Rounds during a promotion do not look for new topics, so their findings are incomplete and are not stored.
         if self.mirror.state != MirrorState::Mirroring || findings == self.mirror.findings {
             return Ok(());

@@ -32,9 +32,14 @@ pub(super) fn topic_record(topic: &Topic, state: TopicMirrorState) -> CatalogRec
     CatalogRecord::Topic(topic.with_mirror_state(state))
 }
 
-/// Returns the mirror with a new state. If it will never read its source again, its secrets are removed.
+/// Returns the mirror with a new state. If it will never read its source again, its secrets are removed. Those of its own
+/// login stay until they have been used to delete it.
 pub(super) fn with_state(mirror: &Mirror, state: MirrorState) -> Mirror {
-    let secrets = if is_ending(state) { MirrorSecrets::default() } else { mirror.secrets.clone() };
+    let secrets = if is_ending(state) && mirror.own_login().is_none() {
+        MirrorSecrets::default()
+    } else {
+        mirror.secrets.clone()
+    };
     Mirror { state, secrets, ..mirror.clone() }
 }
 

@@ -11,7 +11,7 @@ use lockgate_config::Config;
 use lockgate_services::control::ControlError;
 
 use super::transitions::{PROMOTION_SEALED, active_topics, is_ending};
-use super::{limits, refusal};
+use super::{limits, logins, refusal, rights};
 use crate::follow;
 use crate::source::{Source, printable};
 
@@ -77,12 +77,29 @@ pub(super) fn updated(
     let mut new_mirror = Mirror { spec: spec.clone(), ..mirror.clone() };
     // A mirror that is failing over or has ended never reads its source again, so there is nothing to check.
     if is_ending(mirror.state) {
+        // The stored secret is about to be sent once more, and has to go to the source that it is for.
+        if logins::is_deleting(mirror) && spec.source != mirror.spec.source {
+            return Err(invalid(format!("mirror '{}' is deleting its login at the source; try again", mirror.name)));
+        }
         return Ok(new_mirror);
     }
 
     new_mirror.secrets = updated_secrets(mirror, spec, given_secrets)?;
     check_stop_change(image, mirror, spec, now_ms)?;
     check_no_topic_dropped(image, mirror, spec)?;
+
+    if let Some(user) = mirror.own_login()
+        && new_mirror.own_login() == Some(user)
+        && !rights::suffices(&mirror.spec, spec)
+    {
+        return Err(invalid(format!(
+            "this change needs more rights at the source than the mirror's login {user} has; add --from with the source's \
+             URL, which replaces the login"
+        )));
+    }
+
+    // Removing the last group from the selection says that none is wanted.
+    new_mirror.no_groups = spec.groups.is_empty() && (mirror.no_groups || !mirror.spec.groups.is_empty());
 
     // `released` lists the topics that were promoted or failed over, and are not copied again. A topic that the spec no longer
     // selects is taken off that list, so that selecting it later does copy it again.

@@ -210,6 +210,7 @@ fn fetches_alike(before: &Mirror, after: &Mirror) -> bool {
         && before.spec.stop_at_ms == after.spec.stop_at_ms
         && before.spec.stop_at_offsets == after.spec.stop_at_offsets
         && before.spec.follow_retention == after.spec.follow_retention
+        && before.spec.groups.is_empty() == after.spec.groups.is_empty()
 }
 
 /// The indexes of the partitions that this broker leads, each with its shard. On a single broker, the shard is `None`.

@@ -24,6 +24,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::REPARTITION_SUFFIX;
 use super::budget::FetchBudget;
 use super::limits::MIRROR_FETCH_WAIT;
 use super::replica::{Failure, Replica};
@@ -207,6 +208,10 @@ impl MirrorContext {
         self.log_config(topic).is_some_and(|config| config.cleanup.compact)
     }
 
+    pub(super) fn copies_groups(&self) -> bool {
+        !self.mirror.spec.groups.is_empty()
+    }
+
     /// Whether local records are deleted when the source's log start offset passes them.
     pub(super) fn follows_log_start(&self, replica: &Replica) -> bool {
         self.mirror.spec.follow_retention || self.is_repartition_topic(replica)
@@ -215,9 +220,14 @@ impl MirrorContext {
     /// Whether this is a repartition topic of Kafka Streams. Such a topic has unlimited retention, and Streams itself deletes the
     /// records that it has processed. So the copy has to follow those deletions, and they do not count as a loss.
     pub(super) fn is_repartition_topic(&self, replica: &Replica) -> bool {
-        replica.key.topic.ends_with("-repartition")
+        replica.key.topic.ends_with(REPARTITION_SUFFIX)
             && self.log_config(replica.topic.id).is_some_and(|config| config.retention_ms < 0)
     }
+}
+
+/// A copy without any cleanup counts too, because it gets that policy when its source changes to compaction.
+pub(super) fn may_have_compacted_source(config: &LogConfig) -> bool {
+    config.cleanup.compact || !config.cleanup.delete
 }
 
 /// The catalog record that applies `change` to a topic's history. `None` if it has no effect, or the topic is writable or deleted.

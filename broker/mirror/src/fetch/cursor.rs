@@ -38,7 +38,7 @@ use lockgate_log::store::Offset;
 use lockgate_log::{LogAppendInfo, LogError, Partition};
 
 use super::batches::{BatchError, BatchKind, SourceBatch, SourceBatches};
-use super::context::MirrorContext;
+use super::context::{MirrorContext, may_have_compacted_source};
 use super::last_record::LastRecord;
 use super::replica::{Failure, MirroredEpoch, Replica};
 use super::session::FetchPosition;
@@ -380,7 +380,7 @@ impl Cursor {
         let topic = &self.replica.topic;
         // A copy without records has no key that a tombstone could delete.
         let Some(newest_ms) = self.newest_ms else { return Ok(()) };
-        let Some(config) = mirror.log_config(topic.id).filter(|config| config.cleanup.compact) else { return Ok(()) };
+        let Some(config) = mirror.log_config(topic.id).filter(may_have_compacted_source) else { return Ok(()) };
 
         if self.behind_ms(mirror, newest_ms) <= config.delete_retention_ms {
             return Ok(());

@@ -46,10 +46,13 @@ use futures_util::FutureExt;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::view::{ConfirmedLeases, Membership};
 use lockgate_cluster_state::{ShardId, ShardView};
+use lockgate_log::store::{Offset, PartitionId};
 use lockgate_monitoring::metrics::Metrics;
 use lockgate_services::Services;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use self::assignment::Assignment;
 pub use self::batches::{BatchError, BatchKind, SourceBatch, SourceBatches};
@@ -57,6 +60,9 @@ use self::context::{BrokerContext, FetchTiming};
 pub(crate) use self::preview::preview;
 pub use self::report::PartitionProgress;
 use crate::control::stop_topic;
+
+/// The names of Kafka Streams' repartition topics end with this.
+pub(crate) const REPARTITION_SUFFIX: &str = "-repartition";
 
 /// How often the owners of the shards are polled while there is a mirror. No notification tells of their changes.
 const OWNER_INTERVAL: Duration = Duration::from_millis(250);
@@ -66,6 +72,14 @@ pub struct Fetchers {
     broker: Arc<BrokerContext>,
     /// The assignment of each mirror that is not yet promoted or failed over, by the mirror's name.
     assignments: Mutex<BTreeMap<String, Assignment>>,
+}
+
+/// Allows a copy to follow its source's deletions below `offset`, because the groups' offsets were copied after those.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct TrimLimit {
+    pub topic: Uuid,
+    pub partition: i32,
+    pub offset: Offset,
 }
 
 /// The snapshot of the catalog and the shards from which the assignments were last computed.
@@ -164,6 +178,17 @@ impl Fetchers {
             let mut assignment = old_assignment.unwrap_or_else(|| Assignment::new(Arc::clone(mirror)));
             assignment.update(&self.broker, image, mirror, shards);
             assignments.insert(name.clone(), assignment);
+        }
+    }
+
+    /// Applies the limits of the partitions that this broker leads, and ignores the others.
+    pub fn allow_trims(&self, mirror: &str, limits: &[TrimLimit]) {
+        let assignments = self.assignments.lock();
+        let Some(assignment) = assignments.get(mirror) else { return };
+        for limit in limits {
+            if let Some(led) = assignment.partitions.get(&PartitionId { topic: limit.topic, index: limit.partition }) {
+                led.status.lock().trim_limit = limit.offset;
+            }
         }
     }
 

@@ -10,6 +10,7 @@ use lockgate_catalog::CatalogImage;
 use lockgate_catalog::mirrors::TopicMirrorState;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::extensions::{MirrorProblem, MirrorState};
+use lockgate_log::LogBounds;
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_monitoring::metrics::{ObservedMirror, ObservedMirrorTopic};
 use lockgate_services::cluster::ClusterServices;
@@ -27,6 +28,12 @@ pub struct PartitionProgress {
     /// The id of the local topic.
     pub topic: Uuid,
     pub partition: i32,
+    /// The local log start offset.
+    pub start: Offset,
+    /// The size of the local log.
+    pub bytes: u64,
+    /// The source's log start offset when it was last seen; 0 if it is not known.
+    pub source_start: Offset,
     /// The local high watermark.
     pub end: Offset,
     /// The source's high watermark when it was last seen, or the offset at which `stop_at_ms` ends the partition.
@@ -51,13 +58,19 @@ pub(super) fn progress(
     let image = cluster.catalog.image();
     let now = Instant::now();
 
+    let sizes = cluster.logs.sizes();
+
     let mut progress = Vec::new();
     for (id, partition) in &assignment.partitions {
         let status = partition.status.lock();
-        let Some(end) = durable_end(cluster, &image, *id, leases) else { continue };
+        let Some(bounds) = led_bounds(cluster, &image, *id, leases) else { continue };
+        let end = bounds.high_watermark;
         progress.push(PartitionProgress {
             topic: id.topic,
             partition: id.index,
+            start: bounds.log_start,
+            bytes: sizes.get(id).copied().unwrap_or(0),
+            source_start: status.source_start,
             end,
             source_end: status.source_end,
             lag_seconds: status.lag(now).as_secs(),
@@ -70,17 +83,17 @@ pub(super) fn progress(
     progress
 }
 
-/// The local high watermark. `None` unless the partition is open and this broker has its lease.
-fn durable_end(
+/// The bounds of the local log. `None` unless the partition is open and this broker has its lease.
+fn led_bounds(
     cluster: &ClusterServices,
     image: &CatalogImage,
     id: PartitionId,
     leases: &ConfirmedLeases,
-) -> Option<Offset> {
+) -> Option<LogBounds> {
     let topic = image.topic_by_id(id.topic)?;
-    let end = cluster.partition(topic, id.index).ok()?.bounds().high_watermark;
+    let bounds = cluster.partition(topic, id.index).ok()?.bounds();
     cluster.check_lease(topic, id.index, leases).ok()?;
-    Some(end)
+    Some(bounds)
 }
 
 /// Collects the metrics of a mirror on this broker.
@@ -112,7 +125,7 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
             .or_insert_with(|| ObservedMirrorTopic { name: topic.name.to_string(), ..ObservedMirrorTopic::default() });
         topic_metrics.lag_seconds = topic_metrics.lag_seconds.max(status.lag(now).as_secs());
         // Metrics do not wait for a late lease. With `NONE`, only the leases that are valid now count.
-        if let Some(end) = durable_end(cluster, &image, *id, &ConfirmedLeases::NONE)
+        if let Some(LogBounds { high_watermark: end, .. }) = led_bounds(cluster, &image, *id, &ConfirmedLeases::NONE)
             && let Some(source_end) = status.source_end
         {
             let lag = (source_end - end).max(0);

@@ -179,9 +179,11 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
         mirror.note_loss(replica, local_end, source_start).await?;
     }
 
-    // An empty local log takes over the source's log start offset.
+    // An empty local log takes over the source's log start offset. One that has had records may have copied offsets of groups, and
+    // its start must not overtake them.
     let is_local_log_empty = last_record.is_none();
-    let end_before_gap = if is_local_log_empty && local_start < source_start {
+    let may_have_offsets = local_start > 0 && mirror.copies_groups();
+    let end_before_gap = if is_local_log_empty && local_start < source_start && !may_have_offsets {
         start_log_at(mirror, Arc::clone(&log), source_start).await?
     } else {
         local_end

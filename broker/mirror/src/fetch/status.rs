@@ -52,6 +52,10 @@ struct SeenEnd {
 pub(super) struct PartitionStatus {
     /// The source's high watermark when it was last seen, or `stop_offset` once that is known.
     pub(super) source_end: Option<Offset>,
+    /// The source's log start offset when it was last seen in a verified log, and else 0.
+    pub(super) source_start: Offset,
+    /// The copied offsets of groups do not need the records below this offset. The controller sets it.
+    pub(super) trim_limit: Offset,
     /// Whether the end of the local log was found to match the log of the source's present leader.
     pub(super) verified: bool,
     /// If the mirror copies only up to a point in time (its *stop*): where that ends the partition, once it is reached.
@@ -74,6 +78,8 @@ impl PartitionStatus {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             source_end: None,
+            source_start: 0,
+            trim_limit: 0,
             verified: false,
             stop_offset: None,
             lost_offsets: 0,

@@ -10,7 +10,7 @@ use lockgate_catalog::copied_access::AccessItem;
 use lockgate_catalog::mirrors::{Findings, Mirror};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
 use lockgate_common::extensions::MirrorProblem;
-use lockgate_common::names::FIRST_USERS;
+use lockgate_common::names::{FIRST_USERS, is_mirror_login, is_mirror_principal};
 use lockgate_services::Services;
 use lockgate_services::mirrors::access::{check_limits, checked_acls, checked_quota, checked_user};
 use lockgate_services::mirrors::mirror_session;
@@ -128,8 +128,11 @@ impl AccessFollower {
         }
 
         let (_, users) = &self.users;
-        // The users that each cluster creates at its first start are not copied.
-        for (name, credentials) in users.iter().filter(|(name, _)| !FIRST_USERS.contains(&name.as_str())) {
+        // The users that each cluster creates at its first start are not copied, nor are the logins of mirrors.
+        for (name, credentials) in users {
+            if FIRST_USERS.contains(&name.as_str()) || is_mirror_login(name) {
+                continue;
+            }
             match checked_user(services, name, credentials) {
                 Ok(records) => {
                     access.items.insert(AccessItem::User(name.clone()), records);
@@ -185,6 +188,7 @@ impl SourceAccess {
     async fn read_acls(&mut self, services: &Services, mirror: &Mirror, source: &Source) -> Result<(), SourceError> {
         let mut acls = source.acls().await?;
         acls.retain(|acl| selects_acl(mirror, acl.resource_type == ResourceType::Cluster.code()));
+        acls.retain(|acl| !is_mirror_principal(acl.principal.as_str()));
 
         let mut items = Vec::new();
         for (acl, check_result) in acls.iter().zip(checked_acls(services, &acls).await) {

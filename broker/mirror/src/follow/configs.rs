@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_catalog::topic_config::{self, ConfigDefinition, TOPIC_CONFIGS, TopicDefaults, acknowledge, normalize};
+use lockgate_catalog::topic_config::{
+    self, ConfigDefinition, TOPIC_CONFIGS, TopicDefaults, acknowledge, list_items, normalize,
+};
 use lockgate_common::extensions::MirrorSpec;
 use lockgate_services::schemas::{CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC};
 
@@ -30,7 +32,7 @@ const SET_IF_DIFFERENT: [&str; 8] = [
     "message.timestamp.type",
     "min.compaction.lag.ms",
 ];
-/// A mistake in one of these configs deletes records. Their changes are followed only with `follow_retention`.
+/// A mistake in one of these configs deletes records. Changes that keep fewer are followed only with `follow_retention`.
 const RETENTION: [&str; 5] =
     [CLEANUP_POLICY, "max.compaction.lag.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 
@@ -40,6 +42,7 @@ enum ConfigAction {
     UseDefault,
     Keep,
     KeepAndWarn(String),
+    SetAndWarn { value: String, warning: String },
 }
 
 pub(super) struct ConfigRules<'a> {
@@ -73,6 +76,10 @@ impl ConfigRules<'_> {
                 }
                 ConfigAction::Keep => {}
                 ConfigAction::KeepAndWarn(warning) => warnings.push(warning),
+                ConfigAction::SetAndWarn { value, warning } => {
+                    configs.insert(config.name.to_owned(), value);
+                    warnings.push(warning);
+                }
             }
         }
 
@@ -103,7 +110,7 @@ impl ConfigRules<'_> {
             }
         };
 
-        // An existing topic keeps its retention, unless the mirror is set to follow it.
+        // An existing topic never keeps less than before, unless the mirror is set to follow that.
         if let Some(configs) = current_configs
             && affects_retention
             && !self.spec.follow_retention
@@ -113,11 +120,20 @@ impl ConfigRules<'_> {
             if here == there {
                 return ConfigAction::Keep;
             }
-            return ConfigAction::KeepAndWarn(format!(
-                "topic '{name}': {} is '{here}' here and '{there}' at the source; to change it, set follow_retention \
-                 or topic_configs",
-                config.name
-            ));
+
+            let safe_value = keeping_more(config.name, here, there);
+            if safe_value != there {
+                let warning = format!(
+                    "topic '{name}': {} is '{safe_value}' here and '{there}' at the source; to change it, set \
+                     follow_retention or topic_configs",
+                    config.name
+                );
+                return if safe_value == here {
+                    ConfigAction::KeepAndWarn(warning)
+                } else {
+                    ConfigAction::SetAndWarn { value: safe_value, warning }
+                };
+            }
         }
 
         match new_value {
@@ -125,6 +141,20 @@ impl ConfigRules<'_> {
             None => ConfigAction::UseDefault,
         }
     }
+}
+
+/// The value of a config in [`RETENTION`] that keeps every record which either of the two values keeps.
+fn keeping_more(config: &str, here: &str, there: &str) -> String {
+    if config == CLEANUP_POLICY {
+        // `delete` and `compact` each remove records that the other keeps. A change between them leaves no cleanup at all.
+        let shared_policies: Vec<_> =
+            list_items(there).filter(|policy| list_items(here).any(|local| local == *policy)).collect();
+        return shared_policies.join(",");
+    }
+
+    // A negative number means that there is no limit.
+    let limit = |value: &str| value.parse::<u64>().unwrap_or(u64::MAX);
+    if limit(there) >= limit(here) { there.to_owned() } else { here.to_owned() }
 }
 
 /// The value to set on the local topic. `None` if this cluster's default will do. The error says why the source's value is invalid.
@@ -213,15 +243,39 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_retention_are_followed_only_by_choice() {
+    fn changes_that_keep_more_are_always_followed() {
+        for (config, here, there, expected) in [
+            ("retention.ms", "5", "60", "60"),
+            ("retention.ms", "60", "-1", "-1"),
+            ("retention.ms", "60", "5", "60"),
+            ("retention.bytes", "900", "1000", "1000"),
+            ("retention.bytes", "-1", "1000", "-1"),
+            ("min.compaction.lag.ms", "5", "60", "60"),
+            ("max.compaction.lag.ms", "5", "60", "60"),
+            ("cleanup.policy", "compact,delete", "compact", "compact"),
+            ("cleanup.policy", "compact,delete", "delete", "delete"),
+            ("cleanup.policy", "compact", "compact,delete", "compact"),
+            ("cleanup.policy", "delete", "compact", ""),
+            ("cleanup.policy", "compact", "delete", ""),
+        ] {
+            let current = configs(&[(config, here)]);
+            let (found, warnings) =
+                follow(&MirrorSpec::default(), "t", Some(&current), &source(&[(config, there)], &[]));
+            assert_eq!(found, configs(&[(config, expected)]), "from {here} to {there}");
+            assert_eq!(warnings.is_empty(), expected == there, "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn changes_that_keep_less_are_followed_only_by_choice() {
         let current = configs(&[("cleanup.policy", "compact"), ("retention.ms", "-1"), ("segment.ms", "5")]);
-        let source = source(&[("cleanup.policy", "delete"), ("retention.ms", "1"), ("flush.ms", "7")], &[]);
+        let source = source(&[("cleanup.policy", "compact,delete"), ("retention.ms", "1"), ("flush.ms", "7")], &[]);
         let (kept, warnings) = follow(&MirrorSpec::default(), "t", Some(&current), &source);
         assert_eq!(kept, configs(&[("cleanup.policy", "compact"), ("retention.ms", "-1"), ("flush.ms", "7")]));
         assert!(warnings[1].contains("retention.ms is '-1' here and '1' at the source"), "{warnings:?}");
 
         let spec = MirrorSpec { follow_retention: true, ..MirrorSpec::default() };
-        let followed = configs(&[("cleanup.policy", "delete"), ("retention.ms", "1"), ("flush.ms", "7")]);
+        let followed = configs(&[("cleanup.policy", "compact,delete"), ("retention.ms", "1"), ("flush.ms", "7")]);
         assert_eq!(follow(&spec, "t", Some(&current), &source), (followed, Vec::new()));
         let (unknown, _) = follow(&spec, "t", Some(&current), &SourceConfigs::new());
         assert_eq!(unknown, configs(&[("cleanup.policy", "compact"), ("retention.ms", "-1")]));

@@ -479,7 +479,7 @@ fn is_unknown_at_source(topic: &SourceTopic) -> bool {
 }
 
 /// Whether the source will not describe configs however often it is asked.
-fn is_lasting(error: &SourceError) -> bool {
+pub(super) fn is_lasting(error: &SourceError) -> bool {
     matches!(error, SourceError::Unsupported { .. }) || error.code() == Some(ResponseError::TopicAuthorizationFailed)
 }
 

@@ -7,6 +7,8 @@ mod access;
 mod adoption;
 mod configs;
 mod discovery;
+mod expired;
+mod left_groups;
 mod limits;
 mod offsets;
 mod partitions;
@@ -23,6 +25,8 @@ use thiserror::Error;
 
 pub(crate) use self::access::AccessFollower;
 pub(crate) use self::discovery::{inspect_topics, plan, topic_findings};
+pub(crate) use self::expired::find_expired_records;
+pub(crate) use self::left_groups::groups_left_behind;
 pub(crate) use self::offsets::{compare_offsets, copy_offsets, unmatched_groups};
 pub(crate) use self::selection::{selects, validate_spec};
 pub(crate) use self::stale_offsets::remove_stale_offsets;

@@ -28,11 +28,11 @@ use uuid::Uuid;
 
 use super::limits::{GROUPS_AT_ONCE, MAX_GROUPS, OFFSET_BATCH_BYTES};
 use super::selection::{has_wildcard, matches_any};
-use super::store_offsets::{GroupOffsets, encoded_bytes, store_offsets};
+use super::store_offsets::{GroupOffsets, StoreOffsetsError, encoded_bytes, store_offsets};
 use super::topics::{recreation, source_name};
 use super::{FollowError, limit_warnings};
 use crate::control::{EndKind, local_ends};
-use crate::source::{GroupOffset, Source, SourceError, printable};
+use crate::source::{GroupOffset, OffsetQuery, Source, SourceError, SourceMetadata, printable};
 
 /// Protocol types of groups that have no offsets: those of Kafka Connect and of the schema registry.
 const WITHOUT_OFFSETS: [&str; 2] = ["connect", "sr"];
@@ -49,6 +49,8 @@ pub(crate) struct OffsetsRound {
     pub(crate) findings: Findings,
     /// The topics in which each group has offsets at the source.
     pub(crate) seen: HashMap<String, BTreeSet<Uuid>>,
+    /// Whether a group that is still to be copied may have kept an older offset here.
+    pub(crate) is_incomplete: bool,
 }
 
 /// Copies the offsets of all selected groups. With `promoted_topics`, this is the last copy before those topics become writable: it
@@ -113,7 +115,7 @@ pub(super) enum GroupKind {
     Unknown,
 }
 
-struct SelectedGroup {
+pub(super) struct SelectedGroup {
     name: String,
     kind: GroupKind,
 }
@@ -149,6 +151,7 @@ async fn run(
             format!("more than {MAX_GROUPS} groups are selected, which is the limit; select fewer in groups"),
             Persistence::Lasting,
         );
+        copy.round.is_incomplete = true;
         groups.truncate(MAX_GROUPS);
     }
 
@@ -179,7 +182,7 @@ fn may_have_offsets(read_result: &Result<ReadOffsets, SourceError>) -> bool {
 }
 
 /// Reads the offsets of these groups concurrently. Returns each group's name with its result.
-async fn read_groups(
+pub(super) async fn read_groups(
     source: &Source,
     groups: &[SelectedGroup],
     purpose: Purpose,
@@ -218,7 +221,7 @@ pub(super) fn topics_by_source_name(
 }
 
 /// The groups that the patterns select, ordered by name.
-async fn selected_groups(patterns: &[String], source: &Source) -> Result<Vec<SelectedGroup>, SourceError> {
+pub(super) async fn selected_groups(patterns: &[String], source: &Source) -> Result<Vec<SelectedGroup>, SourceError> {
     let plain_names = patterns.iter().filter(|pattern| !has_wildcard(pattern));
     let mut groups: BTreeMap<_, _> = plain_names.map(|name| (name.clone(), GroupKind::Unknown)).collect();
 
@@ -354,7 +357,8 @@ impl<'a> OffsetCopy<'a> {
 
     /// Notes that the offsets of one group are not copied.
     fn report(&mut self, group: &str, reason: &str, persistence: Persistence) {
-        self.note(format!("offsets of group '{}' are not copied: {reason}", printable(group)), persistence);
+        self.round.is_incomplete = true;
+        self.note(not_copied(group, reason), persistence);
     }
 
     /// Adds a warning. A lasting problem also goes into the findings, and the first transient one is remembered.
@@ -376,12 +380,18 @@ impl<'a> OffsetCopy<'a> {
         }
         self.fit_to_copies(&mut batch).await?;
 
+        let groups_with_originals = self.groups_with_originals(&batch);
         let only_compares = self.purpose == Purpose::Compare;
         for (group, was_stored) in store_offsets(self.services, self.mirror.created_ms, only_compares, batch).await {
             match was_stored {
                 Ok(true) => self.round.groups += 1,
                 // The group has been used in this cluster since the mirror was created, so its offsets are no longer copied.
                 Ok(false) => {}
+                Err(StoreOffsetsError::BehindSource) if groups_with_originals.contains(&group) => {}
+                // The group has its own offsets here, so it does not make the round incomplete.
+                Err(error @ StoreOffsetsError::BehindSource) => {
+                    self.note(not_copied(&group, &error.to_string()), Persistence::Lasting);
+                }
                 Err(error) => {
                     let persistence = if error.is_lasting() { Persistence::Lasting } else { Persistence::Transient };
                     self.report(&group, &error.to_string(), persistence);
@@ -391,12 +401,21 @@ impl<'a> OffsetCopy<'a> {
         Ok(())
     }
 
+    /// The groups that have offsets only in copies beside their originals. They lose nothing by going on with the originals.
+    fn groups_with_originals(&self, batch: &[GroupOffsets]) -> BTreeSet<String> {
+        let copies = self.topics.values().filter(|topic| is_beside_original(self.services, topic));
+        let ids: BTreeSet<_> = copies.map(|topic| topic.id).collect();
+        let groups = batch.iter().filter(|group| group.offsets.iter().all(|offset| ids.contains(&offset.topic)));
+        groups.map(|group| group.group.clone()).collect()
+    }
+
     /// Caps offsets at the local end offsets, and drops the offsets of recreated topics and of partitions without a leader.
     ///
     /// If a group is at 120 at the source, and the copy ends at 100, it gets 100. After a failover, 120 would be out of range.
     async fn fit_to_copies(&mut self, batch: &mut [GroupOffsets]) -> Result<(), SourceError> {
-        let topics = self.unchanged_topics(batch).await?;
-        let ends = local_ends(&self.services.cluster, &topics, EndKind::HighWatermark).await;
+        let (topics, metadata) = self.unchanged_topics(batch).await?;
+        let mut ends = local_ends(&self.services.cluster, &topics, EndKind::HighWatermark).await;
+        self.raise_ends_of_new_copies(batch, &topics, &metadata, &mut ends).await;
         let unchanged_topic_ids: BTreeSet<_> = topics.iter().map(|topic| topic.id).collect();
 
         for GroupOffsets { group, offsets, .. } in batch {
@@ -416,9 +435,37 @@ impl<'a> OffsetCopy<'a> {
         Ok(())
     }
 
+    /// A partition that still ends at 0 is about to begin at the source's log start. An offset below that would be out of range.
+    async fn raise_ends_of_new_copies(
+        &self,
+        batch: &[GroupOffsets],
+        topics: &[Arc<Topic>],
+        metadata: &SourceMetadata,
+        ends: &mut HashMap<PartitionId, i64>,
+    ) {
+        let names: HashMap<_, _> = topics.iter().map(|topic| (topic.id, source_name(topic))).collect();
+        let mut new_partitions = HashMap::new();
+        for offset in batch.iter().flat_map(|group| &group.offsets) {
+            if offset.offset > 0
+                && ends.get(&partition_of(offset)) == Some(&0)
+                && let Some(name) = names.get(&offset.topic)
+            {
+                new_partitions.insert(partition_of(offset), ((*name).to_owned(), offset.partition));
+            }
+        }
+
+        let (ids, at_source): (Vec<_>, Vec<_>) = new_partitions.into_iter().unzip();
+        let log_starts = self.source.list_offsets(metadata, &at_source, OffsetQuery::LogStart).await;
+        for (id, log_start) in ids.into_iter().zip(log_starts) {
+            if let Ok(Some(log_start)) = log_start {
+                ends.insert(id, log_start);
+            }
+        }
+    }
+
     /// The topics of a batch, except those that were recreated at the source: their offsets refer to other records. The source is
     /// asked after the offsets were read, because the mirror may not have noticed a recreation yet.
-    async fn unchanged_topics(&self, batch: &[GroupOffsets]) -> Result<Vec<Arc<Topic>>, SourceError> {
+    async fn unchanged_topics(&self, batch: &[GroupOffsets]) -> Result<(Vec<Arc<Topic>>, SourceMetadata), SourceError> {
         let topic_ids: BTreeSet<_> = batch.iter().flat_map(|group| &group.offsets).map(|offset| offset.topic).collect();
         let mut topics: Vec<_> = self.topics.values().filter(|topic| topic_ids.contains(&topic.id)).cloned().collect();
         let names: Vec<_> = topics.iter().map(|topic| source_name(topic).to_owned()).collect();
@@ -428,8 +475,19 @@ impl<'a> OffsetCopy<'a> {
             // There is no evidence of a recreation.
             None => true,
         });
-        Ok(topics)
+        Ok((topics, metadata))
     }
+}
+
+fn not_copied(group: &str, reason: &str) -> String {
+    format!("offsets of group '{}' are not copied: {reason}", printable(group))
+}
+
+/// Whether a topic is a copy, under another name, from this cluster or from a backup of it.
+pub(super) fn is_beside_original(services: &Services, topic: &Topic) -> bool {
+    topic.mirror.as_ref().is_some_and(|origin| {
+        origin.source_cluster_id == *services.cluster.id && origin.source_name != topic.name.as_str()
+    })
 }
 
 fn partition_of(offset: &MirroredOffset) -> PartitionId {

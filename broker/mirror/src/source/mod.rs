@@ -12,6 +12,7 @@ mod error;
 pub mod fuzzing;
 mod groups;
 pub mod limits;
+mod logins;
 mod metadata;
 mod mirrors;
 #[cfg(test)]

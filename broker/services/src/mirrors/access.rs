@@ -11,14 +11,15 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::EntryData;
 use kafka_protocol::messages::create_acls_request::AclCreation;
+use lockgate_auth::acl::WILDCARD;
 use lockgate_auth::{Access, Principal};
-use lockgate_catalog::acl::AclBinding;
+use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::copied_access::AccessItem;
 use lockgate_catalog::quota::QuotaEntity;
 use lockgate_catalog::{CatalogImage, CatalogRecord, UserCredentials};
 use lockgate_common::extensions::{Credentials, CredentialsQuery};
 use lockgate_common::limits::QUOTA_ENTITIES;
-use lockgate_common::names::FIRST_USERS;
+use lockgate_common::names::{FIRST_USERS, is_mirror_login};
 
 use crate::Services;
 use crate::access::acls::{MAX_BINDINGS, admit};
@@ -92,13 +93,32 @@ fn check_count(kind: &str, old_count: usize, new_count: usize, limit: usize) -> 
     Ok(())
 }
 
+/// Whether the caller is a user that a mirror has created for itself in this cluster.
+pub fn is_own_login_of_mirror(access: &Access) -> bool {
+    let user = access.session().principal.name();
+    is_mirror_login(user) && access.image().users.contains_key(user)
+}
+
+/// Kafka's ACLs have no operation for reading credentials. A mirror's own login gets DescribeTokens on all users for it, which
+/// allows nothing else here.
+fn may_read_credentials(access: &Access) -> bool {
+    access.is_super_user()
+        || (is_own_login_of_mirror(access)
+            && access.allows_unaudited(Operation::DescribeTokens, ResourceType::User, WILDCARD))
+}
+
 /// Gives a mirror the users' credentials, or only their fingerprint if the query shows that the mirror has them already.
-/// [`FIRST_USERS`] are left out, because each cluster creates its own.
+/// [`FIRST_USERS`] are left out, because each cluster creates its own. So are the logins of mirrors.
 pub fn credentials(
     services: &Services,
     access: &Access,
     query: &CredentialsQuery,
 ) -> Result<Credentials, ControlError> {
+    if !may_read_credentials(access) {
+        access.log_denied(Operation::All, ResourceType::Cluster, CLUSTER_NAME);
+        return Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason: String::new() });
+    }
+
     let session = access.session();
     let has_tls =
         services.config.listeners.iter().any(|listener| *listener.name == *session.listener && listener.protocol.tls());
@@ -111,7 +131,7 @@ pub fn credentials(
         .image()
         .users
         .iter()
-        .filter(|(name, _)| !FIRST_USERS.contains(&name.as_str()))
+        .filter(|(name, _)| !FIRST_USERS.contains(&name.as_str()) && !is_mirror_login(name))
         .map(|(name, credentials)| (name, &**credentials))
         .collect();
     let users_json = serde_json::json!(users);

@@ -32,7 +32,7 @@ pub enum MirrorCommand {
     /// Begin to copy topics of another cluster into this one, with their offsets
     ///
     /// The connection flags name the cluster that gets the copies. Its brokers connect to the source, and store the
-    /// login. Needs Alter on the cluster, as all changes of mirrors do.
+    /// mirror's login. Needs Alter on the cluster, as all changes of mirrors do.
     Create {
         name: String,
         /// Check the source and show what would be mirrored; create nothing
@@ -44,7 +44,7 @@ pub enum MirrorCommand {
     /// Change a mirror's settings or its secret
     ///
     /// Settings without a flag stay as they are; a repeatable flag replaces its whole list. Any change of the
-    /// source needs the secret again.
+    /// source needs the secret again. A mirror with a login of its own needs --from again to copy more than before.
     Alter {
         name: String,
         /// Settings to remove, separated by commas
@@ -104,7 +104,7 @@ pub enum MirrorCommand {
         #[command(flatten)]
         timeout: TimeoutArgs,
     },
-    /// Delete a mirror and its secret; its topics stay and become writable
+    /// Delete a mirror, its secret and its own login; its topics stay and become writable
     Delete {
         name: String,
         /// Do not ask for confirmation
@@ -190,7 +190,10 @@ pub(super) async fn run(
         }
         MirrorCommand::Delete { name, yes } => {
             confirm(&format!("Delete the mirror {name}? Its topics stay, and become writable as they are."), yes)?;
-            connection.admin().await?.mirror_request(&MirrorRequest::Delete { name: name.clone() }).await?;
+            let request = MirrorRequest::Delete { name: name.clone() };
+            for status in connection.admin().await?.mirror_request(&request).await? {
+                eprint!("{}", view::notes(&status));
+            }
             let line = format!("Deleted the mirror {name}. Its topics stay.");
             output.print_line(&Deleted { deleted: &name }, &line)
         }
@@ -205,7 +208,7 @@ async fn create(
     bucket: &dyn BucketAccess,
     output: Output,
 ) -> CliResult {
-    let mut spec = MirrorSpec::default();
+    let mut spec = MirrorSpec { groups: vec!["*".to_owned()], ..MirrorSpec::default() };
     settings.options.apply(&mut spec, SystemClock.now_ms());
     if spec.topics.is_empty() && !spec.schemas {
         return Err(CliError::Usage("this command needs --topic; --topic '*' selects all topics".to_owned()));
@@ -221,8 +224,14 @@ async fn create(
         return Err(source::missing_password_error());
     }
 
+    // A dry run stores no login, so it needs none of its own.
+    let own_login = !dry_run && settings.source.needs_own_login(&source);
+    let no_groups = settings.options.no_groups;
     let spec = Box::new(MirrorSpec { source, ..spec });
-    let status = admin.change_mirror(&MirrorRequest::Create { name, spec, secrets, dry_run }).await?;
+    let status = admin
+        .change_mirror(&MirrorRequest::Create { name, spec, secrets, dry_run, own_login, no_groups })
+        .await
+        .map_err(explain_old_brokers)?;
     let verb = if dry_run { "Would create" } else { "Created" };
     output.print(&status, || format!("{verb} the mirror {}.\n{}", status.name, view::created(&status, output.layout())))
 }
@@ -243,10 +252,28 @@ async fn alter(
     }
     settings.options.apply(&mut spec, SystemClock.now_ms());
     let (source, secrets) = settings.source.resolve(spec.source.clone(), &admin, connection, bucket).await?;
+    let own_login = settings.source.needs_own_login(&source);
     spec.source = source;
 
-    let status = admin.change_mirror(&MirrorRequest::Update { name, spec, secrets }).await?;
+    let no_groups = settings.options.no_groups;
+    let status = admin
+        .change_mirror(&MirrorRequest::Update { name, spec, secrets, own_login, no_groups })
+        .await
+        .map_err(explain_old_brokers)?;
     output.print(&status, || format!("Altered the mirror {}.\n{}", status.name, view::notes(&status)))
+}
+
+/// Brokers of an earlier release refuse the request's flags as unknown fields.
+fn explain_old_brokers(error: lockgate_client::Error) -> CliError {
+    let text = error.to_string();
+    let advice = if text.contains("unknown field `own_login`") {
+        "create a login for a mirror. Upgrade them, or name a user with --source-sasl-username"
+    } else if text.contains("unknown field `no_groups`") {
+        "know --no-groups. Upgrade them, or use `mirror alter --clear group`"
+    } else {
+        return error.into();
+    };
+    CliError::Text(format!("This cluster's brokers are too old to {advice}."))
 }
 
 /// Sends a promotion as a dry run, and prints the result. Fails if the brokers report problems.

@@ -15,9 +15,12 @@ pub(super) struct MirrorOptions {
     /// Topics to leave out; repeatable
     #[arg(long = "exclude-topic", value_name = "PATTERN")]
     exclude_topics: Vec<String>,
-    /// Groups whose offsets are copied; repeatable
+    /// Groups whose offsets are copied; repeatable. A new mirror copies all by default
     #[arg(long = "group", value_name = "PATTERN")]
     groups: Vec<String>,
+    /// Copy the offsets of no group
+    #[arg(long, conflicts_with = "groups")]
+    pub(super) no_groups: bool,
     /// Copy the schema registry's topic _schemas, with its ids
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     schemas: Option<bool>,
@@ -27,7 +30,7 @@ pub(super) struct MirrorOptions {
     /// Text before the name of each topic that is not renamed
     #[arg(long, value_name = "TEXT")]
     topic_prefix: Option<String>,
-    /// Follow the source's retention and its deletions of records; not for a standby
+    /// Also follow a lower retention of the source, and its deletions of records; not for a standby
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     follow_retention: Option<bool>,
     /// Config of the copies that replaces the source's; repeatable
@@ -42,7 +45,7 @@ pub(super) struct MirrorOptions {
     /// Follow the source's quotas
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     quotas: Option<bool>,
-    /// Follow the users of a Lockgate source with their passwords; needs TLS and a super user there
+    /// Follow the users of a Lockgate source with their passwords; needs TLS, and --from URL or a super user there
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     users: Option<bool>,
     /// End this partition of the source before an offset; repeatable. The others end at --stop-at, or else now
@@ -65,6 +68,9 @@ impl MirrorOptions {
         replace_list(&mut spec.topics, &self.topics);
         replace_list(&mut spec.exclude_topics, &self.exclude_topics);
         replace_list(&mut spec.groups, &self.groups);
+        if self.no_groups {
+            spec.groups.clear();
+        }
         replace_list(&mut spec.rename, &self.rename);
         replace_list(&mut spec.topic_configs, &self.configs);
         replace_list(&mut spec.stop_at_offsets, &self.stop_at_offset);

@@ -195,7 +195,9 @@ fn settings(mirror: &MirrorStatus) -> String {
 
     lines.add("Topics", &spec.topics.join(", "));
     lines.add("Excluded topics", &spec.exclude_topics.join(", "));
-    if !spec.groups.is_empty() {
+    if spec.groups.is_empty() {
+        lines.add("Groups", "none");
+    } else {
         lines.add("Groups", &format!("{} ({} copied)", spec.groups.join(", "), mirror.groups));
     }
     lines.add_flag("Schemas", spec.schemas);

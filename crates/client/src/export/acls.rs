@@ -20,7 +20,9 @@ const CLUSTER: &str = "kafka-cluster";
 pub async fn export_acls(admin: &Admin) -> Result<ExportFile> {
     let mut export = ExportFile::new(FILE, "the ACLs");
     let response = admin.list_acls_of_all_kinds(&AclFilter::default()).await;
-    let Some((acls, unknown_acls)) = export.value_or_note("the ACLs", response)? else { return Ok(export) };
+    let Some((mut acls, unknown_acls)) = export.value_or_note("the ACLs", response)? else { return Ok(export) };
+    // Mirrors create and delete the ACLs of their logins themselves.
+    acls.retain(|acl| !lockgate_common::names::is_mirror_principal(&acl.principal));
 
     for acl in &unknown_acls {
         export.left_out.push(format!("an ACL of a kind that the provider does not support: {acl}."));

@@ -47,7 +47,7 @@ pub async fn export_mirrors(admin: &Admin) -> Result<ExportFile> {
     }
 
     export.preamble = Some(PREAMBLE);
-    let kept_when_empty = ["topics", "tls", "deletion_protection"];
+    let kept_when_empty = ["topics", "groups", "tls", "deletion_protection"];
     export.add_resources("lockgate_mirror", resources, &kept_when_empty);
     for mirror in &mut export.blocks {
         add_secrets(&mut mirror.block.attributes, &mirror.id);
@@ -56,12 +56,15 @@ pub async fn export_mirrors(admin: &Admin) -> Result<ExportFile> {
 }
 
 /// The mirror's settings under the provider's names. Attributes that are null are not written.
-fn attributes(MirrorStatus { name, spec, .. }: &MirrorStatus) -> Value {
+fn attributes(MirrorStatus { name, spec, no_groups, .. }: &MirrorStatus) -> Value {
     // Most attributes have the names of the spec's fields. Start with those, and then rename or convert the others.
     let mut attributes = json!(spec);
     attributes["name"] = json!(name);
     attributes["stop_at"] = json!(spec.stop_at_ms.and_then(rfc3339));
     attributes["stop_at_ms"] = Value::Null;
+    if spec.groups.is_empty() && !no_groups {
+        attributes["groups"] = Value::Null;
+    }
 
     let source = &spec.source;
     if let Some(tls) = &source.tls {

@@ -39,7 +39,9 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
     // Without a list of names, all users are described.
     let response = admin.describe_users(None).await;
     // If the request is denied or unsupported, the file has only a note about that.
-    let Some(users) = export.value_or_note("the users", response)? else { return Ok(export) };
+    let Some(mut users) = export.value_or_note("the users", response)? else { return Ok(export) };
+    // Mirrors create and delete their logins themselves.
+    users.retain(|user, _| !lockgate_common::names::is_mirror_login(user));
 
     let is_lockgate = admin.is_lockgate().await?;
     let (built_in_users, users): (Vec<_>, Vec<_>) =

@@ -29,12 +29,22 @@ pub enum MirrorRequest {
         spec: Box<MirrorSpec>,
         secrets: MirrorSecrets,
         dry_run: bool,
+        /// The given login is not stored if the source is a Lockgate cluster. It only creates one for the mirror there.
+        #[serde(default, skip_serializing_if = "is_false")]
+        own_login: bool,
+        /// The spec has no groups on purpose, so a promotion may leave all groups behind.
+        #[serde(default, skip_serializing_if = "is_false")]
+        no_groups: bool,
     },
-    /// Replaces the spec. Without secrets the stored ones stay, unless the source changes.
+    /// Replaces the spec. Without secrets the stored ones stay, unless the source changes. The flags are those of `Create`.
     Update {
         name: String,
         spec: Box<MirrorSpec>,
         secrets: MirrorSecrets,
+        #[serde(default, skip_serializing_if = "is_false")]
+        own_login: bool,
+        #[serde(default, skip_serializing_if = "is_false")]
+        no_groups: bool,
     },
     Pause {
         name: String,
@@ -63,9 +73,12 @@ pub enum MirrorRequest {
         name: String,
         topic: String,
     },
+    /// The response is empty, unless the mirror's own login is left at the source. A warning then names it.
     Delete {
         name: String,
     },
+    /// Sent to a source by a mirror that ends: deletes the caller's user and ACLs, if they are a mirror's own login.
+    DeleteOwnLogin,
 }
 
 /// Omits a flag that is not set, because earlier releases refuse fields that they do not know.
@@ -256,6 +269,12 @@ pub struct MirrorStatus {
     pub problems: Vec<MirrorProblem>,
     /// Groups whose offsets are being copied.
     pub groups: u64,
+    /// Whether the mirror was told to copy no groups.
+    #[serde(skip_serializing_if = "is_false")]
+    pub no_groups: bool,
+    /// Whether the mirror has ended, and is still deleting its own login at the source.
+    #[serde(skip_serializing_if = "is_false")]
+    pub is_deleting_login: bool,
     pub topics: Vec<MirrorTopicStatus>,
 }
 
@@ -276,16 +295,18 @@ impl MirrorProblem {
     pub const MISSING_TOPIC: &str = "missing-topic";
     pub const MISSING_PARTITIONS: &str = "missing-partitions";
     pub const LOST_RECORDS: &str = "lost-records";
+    pub const EXPIRED_RECORDS: &str = "expired-records";
     pub const MISSED_TOMBSTONES: &str = "missed-tombstones";
     pub const GROUP_OFFSETS: &str = "group-offsets";
     pub const ACCESS: &str = "access";
-    pub const REASONS: [&str; 9] = [
+    pub const REASONS: [&str; 10] = [
         Self::SKIPPED_TOPIC,
         Self::STOPPED_TOPIC,
         Self::DIVERGED_TOPIC,
         Self::MISSING_TOPIC,
         Self::MISSING_PARTITIONS,
         Self::LOST_RECORDS,
+        Self::EXPIRED_RECORDS,
         Self::MISSED_TOMBSTONES,
         Self::GROUP_OFFSETS,
         Self::ACCESS,

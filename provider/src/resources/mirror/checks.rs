@@ -157,6 +157,14 @@ pub(super) fn deleted_warning(name: &str) -> Diagnostic {
     Diagnostic::warning("The mirror was deleted outside Terraform", detail)
 }
 
+/// `status` is the response to the deletion of a mirror.
+pub(super) fn left_login_warning(status: &MirrorStatus) -> Diagnostic {
+    Diagnostic::warning(
+        format!("The login of mirror {:?} is left at its source", status.name),
+        status.warnings.join("\n"),
+    )
+}
+
 /// A warning that lists a mirror's error, its warnings and the problems of its topics. A mirror in a final state gets none.
 pub(super) fn status_warning(status: &MirrorStatus) -> Option<Diagnostic> {
     let mut problems = Vec::new();

@@ -18,7 +18,9 @@ use lockgate_tfplugin::{
 };
 use tonic::async_trait;
 
-use self::checks::{deleted_warning, deletion_protection_error, ended_warning, missing_secret_error, status_warning};
+use self::checks::{
+    deleted_warning, deletion_protection_error, ended_warning, left_login_warning, missing_secret_error, status_warning,
+};
 use self::model::{DELETED, MirrorModel};
 use super::{connection_for_change, connection_for_read, private_state, unreachable_warning};
 use crate::cluster::ClusterAdmin;
@@ -51,6 +53,7 @@ impl Resource for MirrorResource {
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<MirrorModel>, _: &mut PrivateState) -> Diagnostics {
+        keep_unset_groups(plan);
         let mut diagnostics = Diagnostics::from(missing_secret_error(plan));
         if let Some(prior) = &plan.prior
             && !plan.requires_replace.is_empty()
@@ -96,7 +99,14 @@ impl Resource for MirrorResource {
 
         let spec = Box::new(planned.spec());
         let secrets = config.secrets();
-        let request = MirrorRequest::Create { name: name.clone(), spec, secrets, dry_run: false };
+        let request = MirrorRequest::Create {
+            name: name.clone(),
+            spec,
+            secrets,
+            dry_run: false,
+            own_login: false,
+            no_groups: planned.has_no_groups(),
+        };
         let first_status = match connection.admin.change_mirror(&request).await {
             Ok(status) => status,
             Err(error) if error.code() == Some(ErrorCode::DuplicateResource) => {
@@ -143,14 +153,20 @@ impl Resource for MirrorResource {
 
         // Secrets are sent only when `source` changes, because an ephemeral secret may differ in each run.
         let secrets = if planned.source == prior.source { MirrorSecrets::default() } else { config.secrets() };
-        let request = MirrorRequest::Update { name, spec: Box::new(planned.spec()), secrets };
+        let no_groups = planned.has_no_groups() && prior.groups.is_null();
+        let request =
+            MirrorRequest::Update { name, spec: Box::new(planned.spec()), secrets, own_login: false, no_groups };
         let result = match connection.admin.change_mirror(&request).await {
             Ok(status) => set_paused(&*connection.admin, &planned.paused, status).await,
             Err(error) => Err(error),
         };
 
         match result {
-            Ok(status) => ResourceOutcome::new(Some(planned.with_status(&status)), private),
+            Ok(status) => {
+                // The status names a login of the previous source that is left, and does so only once.
+                let warning = if planned.source == prior.source { None } else { status_warning(&status) };
+                ResourceOutcome::new(Some(planned.with_status(&status)), private).with(warning)
+            }
             Err(error) => ResourceOutcome::new(Some(prior), private).with(mirror_error(&what, &error)),
         }
     }
@@ -172,7 +188,7 @@ impl Resource for MirrorResource {
         };
 
         match connection.admin.mirror_request(&MirrorRequest::Delete { name }).await {
-            Ok(_) => ResourceOutcome::deleted(),
+            Ok(statuses) => ResourceOutcome::deleted().with(statuses.first().map(left_login_warning)),
             Err(error) if error.is_not_found() => ResourceOutcome::deleted(),
             Err(error) => ResourceOutcome::new(Some(prior), private).with(mirror_error(&what, &error)),
         }
@@ -183,6 +199,27 @@ impl Resource for MirrorResource {
             return Err(Diagnostic::invalid_import_id("The id of a mirror is its name."));
         }
         Ok(MirrorModel { name: id.into(), source: Field::Null, ..MirrorModel::from_spec(&MirrorSpec::default()) })
+    }
+}
+
+/// Leaves an existing mirror without groups as it is, unless the configuration sets `groups`. Its promotion names the groups that
+/// it would leave behind.
+fn keep_unset_groups(plan: &mut ResourcePlan<MirrorModel>) {
+    let Some(prior) = &plan.prior else { return };
+    if !prior.groups.is_null() || !plan.config.groups.is_null() || !plan.requires_replace.is_empty() {
+        return;
+    }
+    plan.state.groups = Field::Null;
+
+    // The default has counted as a change, which has made the computed attributes unknown.
+    let with_prior_status = MirrorModel {
+        state: prior.state.clone(),
+        source_cluster_id: prior.source_cluster_id.clone(),
+        problems: prior.problems.clone(),
+        ..plan.state.clone()
+    };
+    if with_prior_status == *prior {
+        plan.state = with_prior_status;
     }
 }
 

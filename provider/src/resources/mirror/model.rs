@@ -88,6 +88,11 @@ impl MirrorModel {
         self.source.known()?.sasl.known()
     }
 
+    /// Whether `groups` is set to the empty set.
+    pub(super) fn has_no_groups(&self) -> bool {
+        self.groups.known().is_some() && self.groups.known_elements().next().is_none()
+    }
+
     pub(super) fn is_deleted(&self) -> bool {
         self.state.as_str() == Some(DELETED)
     }
@@ -153,6 +158,10 @@ impl MirrorModel {
         let actual_settings = Self::from_spec(&status.spec).into_value();
         let merged_value = with_differences(&self.into_value(), &expected_settings, &actual_settings);
         let mut state = Self::from_value(merged_value);
+
+        if status.no_groups && state.groups.is_null() {
+            state.groups = Field::Known(StringSet::default());
+        }
 
         // Terraform manages `paused` only if it is set, and only until a promotion or failover begins.
         let can_pause_or_resume = matches!(status.state, MirrorState::Mirroring | MirrorState::Paused);

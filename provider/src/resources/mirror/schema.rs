@@ -1,10 +1,11 @@
 //! The attributes of `lockgate_mirror`.
 
-use lockgate_tfplugin::{Attribute, Schema, Type};
+use lockgate_tfplugin::{Attribute, Field, Schema, StringSet, Type, TypedValue};
 
 use crate::config::optional_text;
 
 pub(super) fn schema() -> Schema {
+    let all_groups: Field<StringSet> = ["*"].into_iter().collect();
     Schema::new(
         "A mirror, which copies topics and the offsets of groups from another Kafka cluster into a Lockgate \
          cluster. Every record keeps its offset.\n\n\
@@ -30,8 +31,10 @@ pub(super) fn schema() -> Schema {
             Attribute::optional(
                 "groups",
                 Type::string_set(),
-                "Groups whose offsets are copied until they first commit in this cluster, with `*` as in `topics`.",
-            ),
+                "Groups whose offsets are copied until they first commit in this cluster, with `*` as in `topics`. Default \
+                 `[\"*\"]`; `[]` copies none. A mirror that was created without this default keeps its selection.",
+            )
+            .default(all_groups.into_value()),
             Attribute::optional(
                 "schemas",
                 Type::Bool,
@@ -43,7 +46,7 @@ pub(super) fn schema() -> Schema {
             Attribute::optional(
                 "follow_retention",
                 Type::Bool,
-                "Follows the source's retention and its deletions of records. Leave it off for a standby, which would \
+                "Also follows a lower retention of the source, and its deletions of records. Leave it off for a standby, which would \
                  otherwise repeat a mistake at the source. Default `false`.",
             )
             .default(false),

@@ -112,6 +112,18 @@ async fn a_refresh_finds_changes_and_keeps_the_spelling_of_the_rest() {
 }
 
 #[tokio::test]
+async fn a_new_mirror_copies_all_groups_and_an_existing_one_keeps_its_selection() {
+    let mut fixture = Fixture::with(&usual()).await;
+    fixture.change(|status| assert_eq!(std::mem::take(&mut status.spec.groups), ["*"]));
+    fixture.state = fixture.resource.import("old").await.ok();
+    fixture.apply(&usual()).await;
+    fixture.change(|status| assert!(status.spec.groups.is_empty()));
+
+    let fixture = Fixture::with(&MirrorModel { groups: [].into_iter().collect(), ..usual() }).await;
+    fixture.change(|status| assert!(status.spec.groups.is_empty()));
+}
+
+#[tokio::test]
 async fn an_import_finds_every_setting() {
     let config = MirrorModel {
         exclude_topics: ["x"].into_iter().collect(),

@@ -77,6 +77,8 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
         spec: Box::new(spec.clone()),
         secrets: secrets(PASSWORD),
         dry_run: true,
+        own_login: false,
+        no_groups: false,
     };
     for request in [create, MirrorRequest::List, MirrorRequest::Delete { name: "own".to_owned() }] {
         let result = operator.wait(reader.mirror_request(&request));
@@ -96,7 +98,13 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
 
     step("update, pause and resume the mirror");
     let update = |spec: MirrorSpec| {
-        mirror.send(|name| MirrorRequest::Update { name, spec: Box::new(spec), secrets: <_>::default() })
+        mirror.send(|name| MirrorRequest::Update {
+            name,
+            spec: Box::new(spec),
+            secrets: <_>::default(),
+            own_login: false,
+            no_groups: false,
+        })
     };
     let mut moved = spec.clone();
     moved.source.bootstrap_servers = vec![broker.plaintext_address().to_string()];

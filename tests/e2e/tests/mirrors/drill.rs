@@ -64,7 +64,6 @@ struct Drill {
 fn drill_fails_over_goes_back_and_undoes_mistakes() -> Result<()> {
     let page = Guide::read("docs/disaster-recovery.md")?;
     let folder = tempfile::tempdir()?;
-    std::fs::write(folder.path().join("mirror.password"), "correct horse battery staple")?;
     let mut drill = Drill { primary: Region::start(2)?, standby: Region::start(1)?, page, folder };
     let result = drill.set_up().and_then(|()| drill.fail_over()).and_then(|()| drill.go_back());
     result.and_then(|()| drill.undo_mistakes()).with_context(|| {

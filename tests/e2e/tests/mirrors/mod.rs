@@ -2,6 +2,7 @@
 
 mod compare;
 mod control;
+mod defaults;
 mod drill;
 mod gaps;
 mod groups;

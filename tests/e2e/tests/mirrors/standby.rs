@@ -37,6 +37,7 @@ fn standby_follows_users_acls_and_quotas_but_changes_none_of_its_own() -> Result
     let users = prompt.run("dst user list")?;
     let acls = prompt.run("dst acl list")?;
     ensure!(!users.contains("ANONYMOUS") && !acls.contains("Alter"), "{users}{acls}");
+    ensure!(!users.contains("lockgate-mirror") && !acls.contains("lockgate-mirror"), "{users}{acls}");
     ensure!(source.log_text().contains("ReadCredentials"), "{}", source.log_tail());
 
     prompt.run(

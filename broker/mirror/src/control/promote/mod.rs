@@ -396,9 +396,14 @@ impl Step<'_> {
     ) -> Result<(), Waiting> {
         let services = &self.control.services;
         let only_topics = if self.promotes_whole_mirror() { None } else { Some(ids) };
-        let inspection = problems::of_promotion(services, self.mirror, self.source, only_topics, group_findings)
+        let inspection = problems::of_promotion(self.control, self.mirror, self.source, only_topics, group_findings)
             .await
             .map_err(Waiting::on)?;
+        if let Some(reason) = &inspection.incomplete
+            && !self.mirror.is_forced
+        {
+            return Err(Waiting::on(reason));
+        }
 
         let now_ms = services.clock.now_ms();
         let is_stored = store(services, |image| self.end_or_cancel_records(image, topics, ends, &inspection, now_ms))

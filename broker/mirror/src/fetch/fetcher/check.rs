@@ -27,6 +27,7 @@ use lockgate_log::{LogError, Partition};
 use tokio::time::Instant;
 
 use super::Fetcher;
+use crate::fetch::context::may_have_compacted_source;
 use crate::fetch::cursor::{Appends, Cursor, SourceBounds};
 use crate::fetch::replica::Failure;
 use crate::fetch::router::leader_of;
@@ -162,11 +163,17 @@ impl Fetcher {
         let mut jobs = Vec::new();
         for cursor in self.cursors.values() {
             // Until the last local record is verified against the source, its topic may be another one with the same name.
-            let is_due = cursor.is_verified()
-                && cursor.source.log_start > cursor.log.bounds().log_start
-                && self.mirror.follows_log_start(&cursor.replica);
-            if is_due {
-                jobs.push(delete_records(Arc::clone(&cursor.log), cursor.source.log_start));
+            if !cursor.is_verified() {
+                continue;
+            }
+
+            let mut new_start = cursor.source.log_start;
+            if self.mirror.copies_groups() {
+                // A group whose copied offset is below the log start would skip all records after a failover.
+                new_start = new_start.min(cursor.replica.status.lock().trim_limit);
+            }
+            if new_start > cursor.log.bounds().log_start && self.mirror.follows_log_start(&cursor.replica) {
+                jobs.push(delete_records(Arc::clone(&cursor.log), new_start));
             }
         }
 
@@ -189,7 +196,8 @@ impl Fetcher {
             let Some(cursor) = self.cursors.get_mut(&key) else { continue };
             cursor.stalled_checks = 0;
             // A topic without compaction needs no probe, and does not count towards the limit.
-            if !self.mirror.is_compacted(cursor.replica.topic.id) {
+            if !self.mirror.log_config(cursor.replica.topic.id).is_some_and(|config| may_have_compacted_source(&config))
+            {
                 continue;
             }
 

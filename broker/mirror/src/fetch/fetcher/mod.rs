@@ -354,6 +354,7 @@ fn update_status(cursor: &mut Cursor, contact: &Contact) -> PartitionState {
     let source_end = cursor.stop_offset.unwrap_or(cursor.source.high_watermark);
     status.observe(cursor.position, source_end, contact, Instant::now());
     status.verified = cursor.is_verified();
+    status.source_start = if status.verified { cursor.source.log_start } else { 0 };
     status.stop_offset = cursor.stop_offset;
 
     if has_recovered(cursor) {

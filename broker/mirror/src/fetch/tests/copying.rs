@@ -88,6 +88,26 @@ async fn log_start_is_followed_only_if_chosen_and_lost_records_are_reported() {
 }
 
 #[tokio::test]
+async fn log_start_does_not_pass_the_limit_that_the_copied_offsets_set() {
+    let mut target = Target::new(1).await;
+    target.mirror.spec.follow_retention = true;
+    target.mirror.spec.groups = vec!["*".to_owned()];
+    target.append([batch(0, "a"), batch(1, "b"), batch(2, "c")]);
+    target.start().await;
+    target.reaches(0, 3).await;
+    target.source.change(|state| state.partition(TOPIC, 0).log_start = 2);
+    target.append([batch(3, "d")]);
+    target.until(0, |progress| progress.source_start == 2).await;
+    let fetches = target.source.requests(ApiKey::Fetch).len();
+    until("several checks", || (target.source.requests(ApiKey::Fetch).len() > fetches + 4).then_some(())).await;
+    assert_eq!(target.log(0).bounds().log_start, 0);
+
+    let (fetchers, ..) = target.running.as_ref().expect("running fetchers");
+    fetchers.allow_trims("old", &[crate::fetch::TrimLimit { topic: target.topic.id, partition: 0, offset: 1 }]);
+    assert_eq!(target.until(0, |progress| progress.start > 0).await.start, 1);
+}
+
+#[tokio::test]
 async fn partition_ends_before_its_first_later_record_or_when_the_time_has_passed() {
     let mut target = Target::new(2).await;
     target.mirror.spec.stop_at_ms = Some(NOW + 10);

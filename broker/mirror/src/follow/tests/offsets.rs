@@ -12,7 +12,7 @@ use lockgate_coordinator::runtime::{Coordinator, PartitionOwnership, Requester};
 
 use super::{Fixture, NOW_MS};
 use crate::follow::offsets::OffsetsRound;
-use crate::follow::{FollowError, copy_offsets};
+use crate::follow::{FollowError, copy_offsets, groups_left_behind};
 use crate::source::GroupOffset;
 use crate::source::mock::Reply;
 
@@ -96,6 +96,36 @@ async fn offsets_of_selected_groups_follow_up_to_the_mirrored_end_until_they_com
 }
 
 #[tokio::test]
+async fn offset_in_a_new_copy_is_not_below_the_start_that_the_copy_will_have() {
+    let mut fixture = Fixture::with_groups().await;
+    fixture.mirror.spec.topics.push("new".to_owned());
+    fixture.create_at_source("new", 1);
+    fixture.round().await;
+    fixture.mock.change(|state| {
+        state.partition("new", 0).log_start = 50;
+        state.partition("new", 0).high_watermark = 90;
+        let offset = GroupOffset { topic: "new".to_owned(), partition: 0, offset: 70, metadata: String::new() };
+        state.groups.insert("g".to_owned(), [offset].into());
+    });
+    assert!(!fixture.copy(false).await.expect("copied").is_incomplete);
+    let read = fixture.services.groups.read_offsets("g", |offsets| offsets.get("old.new", 0).map(|at| at.offset));
+    assert_eq!(read.await.expect("offsets"), Some(50));
+}
+
+#[tokio::test]
+async fn groups_are_left_behind_only_on_purpose() {
+    let mut fixture = Fixture::with_groups().await;
+    fixture.mirror.spec.groups.clear();
+    fixture.commit_at_source("billing", 4);
+    let found = groups_left_behind(&fixture.services, &fixture.mirror, &fixture.source, None).await.expect("findings");
+    assert!(matches!(&found.problems[..], [only] if only.message.contains("'billing'")), "{found:?}");
+
+    fixture.mirror.no_groups = true;
+    let found = groups_left_behind(&fixture.services, &fixture.mirror, &fixture.source, None).await.expect("findings");
+    assert!(found.problems.is_empty(), "{found:?}");
+}
+
+#[tokio::test]
 async fn offsets_of_a_recreated_topic_are_not_copied_even_before_it_is_stopped() {
     let fixture = Fixture::with_groups().await;
     fixture.commit_at_source("g", 8);
@@ -123,6 +153,7 @@ async fn last_copy_needs_stable_offsets_of_every_group() {
     });
     let round = fixture.copy(false).await.expect("a round");
     assert!(round.groups == 2 && matches!(&round.warnings[..], [only] if only.contains("'denied'")), "{round:?}");
+    assert!(round.is_incomplete);
     fixture.mock.change(|state| state.groups.remove("denied"));
     let error = fixture.copy(true).await.expect_err("a transaction is open").to_string();
     assert!(error.contains("'open'") && error.contains("UNSTABLE_OFFSET_COMMIT"), "{error}");

@@ -5,9 +5,10 @@ use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirrorState};
 use lockgate_common::extensions::MirrorState;
 
-use super::Fixture;
+use super::{Fixture, NOW_MS};
+use crate::fetch::PartitionProgress;
 use crate::follow::limits::MAX_TOPICS;
-use crate::follow::{RoundKind, inspect_topics, plan};
+use crate::follow::{RoundKind, find_expired_records, inspect_topics, plan};
 use crate::source::mock::Reply;
 
 fn refuse_configs(fixture: &Fixture, error: ResponseError) {
@@ -156,4 +157,28 @@ async fn topics_beyond_the_limit_are_a_problem_for_a_promotion() {
     let found = inspect_topics(&fixture.services, &fixture.mirror, &fixture.source).await.expect("findings");
     let expected = format!("t{MAX_TOPICS} is skipped: topic limit reached");
     assert!(matches!(&found.problems[..], [only] if only.message.starts_with(&expected)), "{:?}", found.problems);
+}
+
+#[tokio::test]
+async fn later_start_of_a_copy_is_a_problem_only_within_the_sources_retention() {
+    let mut fixture = Fixture::new(&["t"]).await;
+    fixture.create_at_source("t", 1);
+    fixture.mock.produce("t", 0, &["old"], NOW_MS - 600_000);
+    fixture.mock.produce("t", 0, &["new"], NOW_MS);
+    fixture.round().await;
+    let progress = [PartitionProgress { topic: fixture.topic("t").id, start: 1, bytes: 500, ..<_>::default() }];
+
+    for (retention_ms, retention_bytes, problems) in
+        [("60000", "-1", 0), ("900000", "-1", 1), ("-1", "-1", 1), ("-1", "400", 0), ("-1", "600", 1)]
+    {
+        fixture.configure_at_source("t", "retention.ms", retention_ms);
+        fixture.configure_at_source("t", "retention.bytes", retention_bytes);
+        let check = find_expired_records(&fixture.services, &fixture.mirror, &fixture.source, &progress, None).await;
+        let check = check.expect("a check");
+        assert_eq!(
+            (check.findings.problems.len(), check.incomplete),
+            (problems, None),
+            "{retention_ms} {retention_bytes}"
+        );
+    }
 }

@@ -33,7 +33,7 @@ type Source = (MirrorSource, MirrorSecrets);
 #[command(next_help_heading = "Source")]
 pub(super) struct SourceArgs {
     /// The URL of a Lockgate cluster, the config file of a Java or librdkafka client, or `self` for this cluster. The
-    /// flags below override what it says. A URL brings the login of its admin, unless another one is given
+    /// flags below override what it says. With a URL or `self`, the mirror gets a login of its own there, unless one is given
     #[arg(long, value_name = "URL|FILE|self")]
     from: Option<String>,
     /// Credential in the brokers' config file, which has the source's addresses, TLS and login
@@ -141,11 +141,21 @@ impl SourceArgs {
             // Refuse a copy of the target's bucket whose addresses still lead to the target's own brokers.
             own_brokers::check(url, &source.bootstrap_servers, target, connection, bucket).await?;
         }
-
-        if self.from.is_some() && secrets.password.is_some() {
-            warn_of_admin_login(&source);
-        }
         Ok((source, secrets))
+    }
+
+    /// Whether `--from` has brought a password that nobody has chosen for the mirror. The brokers then use it only to
+    /// create a login for the mirror.
+    pub(super) fn needs_own_login(&self, source: &MirrorSource) -> bool {
+        let Some(sasl) = &source.sasl else { return false };
+        if self.flags.source_sasl_username.is_some() || sasl.mechanism == OAUTH {
+            return false;
+        }
+        match self.base() {
+            Base::CurrentSource => false,
+            Base::OwnCluster | Base::ClusterAt(_) => true,
+            Base::PropertiesFile(_) => FIRST_USERS.contains(&sasl.username.as_str()),
+        }
     }
 
     async fn read_cluster_url(&self, url: &str) -> CliResult<Source> {
@@ -162,19 +172,6 @@ impl SourceArgs {
         let tls = MirrorTls { ca_certificate: Some(discovery::authorities(&url).await?), client_certificate: None };
         let bootstrap_servers = discovery::bootstrap_servers(&url).await?;
         Ok((MirrorSource { bootstrap_servers, tls: Some(tls), ..MirrorSource::default() }, MirrorSecrets::default()))
-    }
-}
-
-/// Prints a note if the mirror logs in as one of the users that a cluster creates for its administration.
-fn warn_of_admin_login(source: &MirrorSource) {
-    if let Some(sasl) = &source.sasl
-        && FIRST_USERS.contains(&sasl.username.as_str())
-    {
-        let user = &sasl.username;
-        eprintln!(
-            "Note: the mirror logs in as {user}, and fails once that password is replaced. Give a mirror that stays \
-             a user of its own: --source-sasl-username."
-        );
     }
 }
 
