@@ -59,7 +59,10 @@ fn refusal_waits_for_the_apply_if_the_run_changes_its_cause() -> Result<()> {
     deferred(&inherited)?;
 
     step("rename the topic to a name that collides with its old one");
-    fixture.applies(&inherited.replace("a.b", "a_b"), "1 added, 0 changed, 1 destroyed")
+    // The deleted topic counts towards the limit until it is purged.
+    let spacious = inherited.replace("{ partitions = 4 }", "{ partitions = 8 }");
+    fixture.applying(&spacious)?.succeeded()?;
+    fixture.applies(&spacious.replace("a.b", "a_b"), "1 added, 0 changed, 1 destroyed")
 }
 
 #[test]

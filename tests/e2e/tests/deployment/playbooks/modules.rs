@@ -79,7 +79,7 @@ fn lists_are_checked_first_spare_what_programs_own_and_are_fast() -> Result<()> 
             .run(": >commands; ansible-playbook play.yml >>commands 2>&1 || { cat commands; false; }")
             .map(|_| start.elapsed())
     };
-    play("{name: app.kept, config: {retention.ms: 1}}")?;
+    play("{name: app.kept, config: {retention.ms: 1}, confirm_record_loss: {retention.ms: 1}}")?;
     prompt.prints("sed -n '/With retention.ms=1/,$p' commands", "topic alter --config=retention.ms=1")?;
 
     let singles = play("{name: 'single{{ item }}', partitions: 1}, loop: '{{ range(10) | list }}'")?;
