@@ -2,6 +2,9 @@
 
 use anyhow::{Result, ensure};
 use lockgate_common::extensions::{MirrorSecrets, MirrorSpec};
+use lockgate_harness::broker::Options;
+use lockgate_harness::cluster::Cluster;
+use lockgate_harness::guide::Prompt;
 use lockgate_harness::mirrors::plain_spec;
 use lockgate_harness::operator::Operator;
 
@@ -85,6 +88,27 @@ fn followed_deletion_never_overtakes_a_copied_offset() -> Result<()> {
     prompt.run("src acl create -p User:mirror -o Describe --group billing")?;
     prompt.until(first, "from 61.")?;
     prompt.prints(&format!("dst mirror failover m --yes; {offset}"), "[60]").map(drop)
+}
+
+#[test]
+fn all_brokers_follow_deletions_once_the_controller_has_copied_the_offsets() -> Result<()> {
+    let cluster = Cluster::of_folder(2, |_| Options { cluster: vec!["shards = 2".to_owned()], ..Options::default() })?;
+    cluster.settled()?;
+    let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", cluster.bucket().display()))?;
+    prompt.run(
+        "lockgate topic create orders --partitions 4
+        for partition in 0 1 2 3; do seq 3 | lockgate produce orders -p $partition; done
+        lockgate group reset-offsets billing -t orders --to-latest
+        lockgate mirror create m --from self --topic orders --rename orders=copy --follow-retention
+        lockgate mirror wait m --until caught-up
+        lockgate topic delete-records orders --all --yes",
+    )?;
+    prompt.until("echo left: $(lockgate consume copy -b -e | wc -l).", "left: 0.")?;
+    prompt.prints("lockgate --json group describe billing | jq -c '[.[].offsets[].committed]'", "[3,3,3,3,3,3,3,3]")?;
+
+    // A group that goes on with the original topic is no obstacle to a promotion.
+    prompt.run("echo 4 | lockgate produce orders -p 0; lockgate group reset-offsets billing -t orders --to-latest")?;
+    prompt.run("lockgate mirror promote m --yes").map(drop)
 }
 
 #[test]
