@@ -28,6 +28,19 @@ metadata:
   annotations: {}
 
 ---
+# Source: lockgate/templates/create-once.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: "lockgate-created"
+  labels:
+    app.kubernetes.io/name: lockgate
+    app.kubernetes.io/instance: "lockgate"
+data:
+  # Whether a broker that finds no cluster creates an empty one.
+  create: "false"
+
+---
 # Source: lockgate/templates/services.yaml
 apiVersion: v1
 kind: Service
@@ -137,6 +150,8 @@ spec:
               value: "0.0.0.0:9094"
             - name: LOCKGATE_CLUSTER__BOOTSTRAP_SERVERS
               value: "lockgate.$(POD_NAMESPACE).svc:9093"
+            - name: LOCKGATE_CLUSTER__CREATE
+              valueFrom: {"configMapKeyRef":{"key":"create","name":"lockgate-created","optional":true}}
             - name: LOCKGATE_CLUSTER__SHARDS
               value: "4"
             - name: LOCKGATE_CLUSTER__URL

@@ -46,7 +46,7 @@ podSecurityContext:
 # Without workload identity: a Secret with variables such as AWS_ACCESS_KEY_ID.
 credentialsSecret: ""
 
-# A CronJob copies the newest restore point to another bucket. Brokers then refuse to create an empty cluster.
+# A CronJob copies the newest restore point to another bucket. Not even a new release then creates an empty cluster.
 backup:
   # Empty: off.
   url: ""
@@ -72,7 +72,7 @@ external:
   port: 9095
   # Annotations of the Service, such as those that make a cloud's load balancer internal.
   annotations: {}
-  # Networks that may connect to the load balancer. Empty: all, which in most clouds is the internet.
+  # Required: networks that may connect to the load balancer.
   sourceRanges: []
 
 # Clients outside reach all brokers through one load balancer, and need no route to the nodes: docs/one-address.md.
@@ -103,11 +103,11 @@ filesSecret: ""
 metrics:
   # Secret with the token for /metrics in the key `token`. By default the token is in the bucket.
   tokenSecret: ""
-  # For the Prometheus operator. Needs tokenSecret.
+  # For the Prometheus operator. Needs tokenSecret and caSecret.
   serviceMonitor:
     enabled: false
     labels: {}
-    # Secret with the output of `lockgate cluster ca` in the key `ca.crt`. Without it, the brokers' certificates are not verified.
+    # Secret with the output of `lockgate cluster ca` in the key `ca.crt`. It verifies the brokers' certificates.
     caSecret: ""
   # The alerts of docs/alerts.md.
   rules:

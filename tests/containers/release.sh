@@ -72,5 +72,5 @@ has_all_sent() { # arguments of lockgate
 uninstall() {
     helm uninstall lockgate --wait
     eventually has_pods 0
-    kubectl delete persistentvolumeclaims --selector app.kubernetes.io/instance=lockgate
+    kubectl delete persistentvolumeclaims,configmaps --selector app.kubernetes.io/instance=lockgate
 }

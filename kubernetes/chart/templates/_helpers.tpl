@@ -22,6 +22,11 @@
 {{ include "lockgate.shortName" (list . 52) }}
 {{- end }}
 
+{{/* The ConfigMap that keeps brokers from creating another cluster. */}}
+{{- define "lockgate.createdName" -}}
+{{ include "lockgate.name" . }}-created
+{{- end }}
+
 {{- define "lockgate.serviceAccount" -}}
 {{ (.Values.serviceAccount).name | default (include "lockgate.name" .) }}
 {{- end }}
@@ -159,6 +164,10 @@ LOCKGATE_HTTP__TOKEN_FILE: /run/lockgate-metrics/token
 {{- range $name, $value := .Values.env }}
 {{- if not (kindIs "invalid" $value) }}{{ $_ := set $settings $name $value }}{{ end }}
 {{- end }}
+{{- if and $settings.LOCKGATE_CLUSTER__URL (not (hasKey $settings "LOCKGATE_CLUSTER__CREATE")) }}
+{{- $key := dict "name" (include "lockgate.createdName" .) "key" "create" "optional" true }}
+{{- $_ := set $settings "LOCKGATE_CLUSTER__CREATE" (dict "valueFrom" (dict "configMapKeyRef" $key)) }}
+{{- end }}
 {{- toJson $settings }}
 {{- end }}
 
@@ -177,11 +186,11 @@ LOCKGATE_HTTP__TOKEN_FILE: /run/lockgate-metrics/token
 {{- toJson $all }}
 {{- end }}
 
-{{/* Empty unless the load balancer accepts all addresses. */}}
-{{- define "lockgate.exposureWarning" -}}
-{{- if and (.Values.external).host (not .Values.external.sourceRanges) -}}
-WARNING: external.sourceRanges is empty, so the load balancer {{ include "lockgate.serviceName" (list . "external") }} is open to the internet, unless it is internal. Set it to the networks of your clients, or to [0.0.0.0/0] to allow all.
-{{- end }}
+{{/* The parts of a URL that tell which bucket it is in. On Azure, that is a container of an account. */}}
+{{- define "lockgate.bucket" -}}
+{{- $url := lower . }}
+{{- regexFind "^az://[^/?]+/[^/?]+|^[a-z0-9]+://[^/?]+" $url }}
+{{- regexFind "[?&]endpoint=[^&]*" $url | trimAll "?&" | replace "%3a" ":" | replace "%2f" "/" | trimSuffix "/" | indent 1 }}
 {{- end }}
 
 {{/* The values of the chart: those of each section, and the others. Templates cannot read values.schema.json. */}}

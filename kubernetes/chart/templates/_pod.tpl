@@ -4,13 +4,9 @@
 {{- with first . }}
 {{- $labels := include (ternary "lockgate.journalLabels" "lockgate.labels" $hasVolume) . }}
 {{- $folder := dict "LOCKGATE_JOURNAL_FOLDER" (ternary "/var/lib/lockgate/journal" "" $hasVolume) }}
-{{- $volumes := list }}
-{{- $mounts := list }}
-{{- if $hasVolume }}{{ $mounts = append $mounts (dict "name" "lockgate-journal" "mountPath" "/var/lib/lockgate") }}{{ end }}
-{{- range $key, $name := include "lockgate.secrets" . | fromJson }}
-{{- $volumes = append $volumes (dict "name" (print "lockgate-" $key) "secret" (dict "secretName" (toString $name))) }}
-{{- $mounts = append $mounts (dict "name" (print "lockgate-" $key) "mountPath" (print "/run/lockgate-" $key) "readOnly" true) }}
-{{- end -}}
+{{- $storage := include "lockgate.volumes" . | fromJson }}
+{{- $mounts := $storage.mounts }}
+{{- if $hasVolume }}{{ $mounts = prepend $mounts (dict "name" "lockgate-journal" "mountPath" "/var/lib/lockgate") }}{{ end -}}
 metadata:
   labels: {{- $labels | nindent 4 }}
     {{- range $name, $value := .Values.podLabels }}
@@ -55,7 +51,7 @@ spec:
   nodeSelector: {{ include "lockgate.strings" .Values.nodeSelector }}
   tolerations: {{ toJson .Values.tolerations }}
   imagePullSecrets: {{ include "lockgate.pullSecrets" . }}
-  volumes: {{ concat $volumes (.Values.volumes | default list) | default list | toJson }}
+  volumes: {{ toJson $storage.volumes }}
   containers:
     - name: broker
       image: {{ include "lockgate.image" . }}
@@ -73,14 +69,7 @@ spec:
           valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
         - name: POD_ZONE
           valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-        {{- range $name, $value := mergeOverwrite $folder (include "lockgate.environment" . | fromJson) }}
-        - name: {{ $name }}
-          {{- if and (kindIs "map" $value) (hasKey $value "valueFrom") }}
-          valueFrom: {{ toJson $value.valueFrom }}
-          {{- else }}
-          value: {{ include "lockgate.string" $value | quote }}
-          {{- end }}
-        {{- end }}
+        {{- include "lockgate.variables" (mergeOverwrite $folder (include "lockgate.environment" . | fromJson)) | trim | nindent 8 }}
       {{- with .Values.credentialsSecret }}
       envFrom:
         - secretRef: { name: {{ quote . }} }
@@ -116,6 +105,31 @@ spec:
         readOnlyRootFilesystem: true
         capabilities: { drop: [ALL] }
       resources: {{- toYaml .Values.resources | nindent 8 }}
-      volumeMounts: {{ concat $mounts (.Values.volumeMounts | default list) | default list | toJson }}
+      volumeMounts: {{ toJson $mounts }}
 {{- end }}
+{{- end }}
+
+{{/* The items of a container's `env`. Takes the values by name. */}}
+{{- define "lockgate.variables" -}}
+{{- range $name, $value := . }}
+- name: {{ $name }}
+  {{- if and (kindIs "map" $value) (hasKey $value "valueFrom") }}
+  valueFrom: {{ toJson $value.valueFrom }}
+  {{- else }}
+  value: {{ include "lockgate.string" $value | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The `volumes` and `mounts` with the files that settings and variables name, as JSON. */}}
+{{- define "lockgate.volumes" -}}
+{{- $volumes := list }}
+{{- $mounts := list }}
+{{- range $key, $name := include "lockgate.secrets" . | fromJson }}
+{{- $volumes = append $volumes (dict "name" (print "lockgate-" $key) "secret" (dict "secretName" (toString $name))) }}
+{{- $mounts = append $mounts (dict "name" (print "lockgate-" $key) "mountPath" (print "/run/lockgate-" $key) "readOnly" true) }}
+{{- end }}
+{{- $volumes = concat $volumes (.Values.volumes | default list) | default list }}
+{{- $mounts = concat $mounts (.Values.volumeMounts | default list) | default list }}
+{{- dict "volumes" $volumes "mounts" $mounts | toJson }}
 {{- end }}

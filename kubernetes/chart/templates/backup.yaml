@@ -1,7 +1,10 @@
 {{- if (.Values.backup).url }}
 {{- $backup := .Values.backup }}
-{{- if or (not (regexMatch "^(s3|az|gs)://." $backup.url)) (eq $backup.url .Values.url) }}
-{{- fail "backup.url must be a bucket URL other than the cluster's, such as s3://my-backup/kafka." }}
+{{- if not (regexMatch "^(s3|az|gs)://." $backup.url) }}
+{{- fail "backup.url must be a bucket URL, such as s3://my-backup/kafka." }}
+{{- end }}
+{{- if eq (include "lockgate.bucket" $backup.url) (include "lockgate.bucket" .Values.url) }}
+{{- fail "backup.url: the backup is in the cluster's own bucket, and would be lost with it; use another bucket, best in another account." }}
 {{- end }}
 {{- /* The name of a CronJob has at most 52 characters. */}}
 {{- $name := printf "%s-backup" (include "lockgate.name" . | trunc 45) }}

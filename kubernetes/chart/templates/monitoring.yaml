@@ -14,12 +14,9 @@ spec:
       authorization:
         credentials: { name: {{ required "metrics.serviceMonitor needs metrics.tokenSecret." $metrics.tokenSecret | quote }}, key: token }
       tlsConfig:
-        {{- with $metrics.serviceMonitor.caSecret }}
-        ca: { secret: { name: {{ quote . }}, key: ca.crt } }
-        serverName: {{ include "lockgate.name" $ }}.{{ $.Release.Namespace }}.svc
-        {{- else }}
-        insecureSkipVerify: true
-        {{- end }}
+        {{- $advice := "metrics.serviceMonitor needs caSecret: a Secret with the output of `lockgate cluster ca` in the key ca.crt." }}
+        ca: { secret: { name: {{ required $advice $metrics.serviceMonitor.caSecret | quote }}, key: ca.crt } }
+        serverName: {{ include "lockgate.name" . }}.{{ .Release.Namespace }}.svc
       # The labels that the rules and dashboards expect.
       relabelings:
         - { targetLabel: job, replacement: lockgate }

@@ -23,9 +23,8 @@ spec:
   type: LoadBalancer
   # Keeps the clients' addresses, for ACLs and quotas.
   externalTrafficPolicy: Local
-  {{- /* `helm template` does not show NOTES.txt. */}}
-  {{- with include "lockgate.exposureWarning" . }}
-  # {{ . }}
+  {{- if not .Values.external.sourceRanges }}
+  {{- fail "external.sourceRanges must list the networks of your clients, or [0.0.0.0/0] to allow all." }}
   {{- end }}
   loadBalancerSourceRanges: {{ toJson .Values.external.sourceRanges }}
   selector: {{- include "lockgate.labels" . | nindent 4 }}
