@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use toml::{Table, Value};
 
-use crate::definition::{DEFAULT_DATA, DEFAULT_HTTP_PORT, DEFAULT_PEER_PORT, DEFAULT_PORT, FleetDefinition};
+use crate::definition::{
+    DEFAULT_DATA, DEFAULT_HTTP_PORT, DEFAULT_PEER_PORT, DEFAULT_PORT, FleetDefinition, split_port,
+};
 use crate::error::{FleetError, HostProblem};
 use crate::files;
 use crate::inspection::Inspection;
@@ -89,6 +91,27 @@ impl HostConfig {
         Some(host.trim_matches(['[', ']']).to_owned())
     }
 
+    /// Removes those settings of the section `http` that the fleet writes by itself, and returns its port. The user's own token file
+    /// and address stay.
+    fn take_http_settings(&mut self) -> Option<u16> {
+        let has_fleet_token = files::setting(&self.settings, "http", "token_file") == Some(files::METRICS_TOKEN);
+        let http = self.settings.get_mut("http")?.as_table_mut()?;
+        if has_fleet_token {
+            http.remove("token_file");
+            if http.get("tls") == Some(&Value::Boolean(true)) {
+                http.remove("tls");
+            }
+        }
+
+        let fleet_addresses: &[&str] = if has_fleet_token { &["0.0.0.0", "::"] } else { &["127.0.0.1"] };
+        let (address, port) = split_port(http.get("bind")?.as_str()?)?;
+        if !fleet_addresses.contains(&address) {
+            return None;
+        }
+        http.remove("bind");
+        Some(port)
+    }
+
     /// Moves the settings that all hosts share into `definition`. Default values are left out.
     fn move_to(mut self, definition: &mut FleetDefinition) {
         definition.cluster = self.take_text("cluster", "url");
@@ -96,12 +119,7 @@ impl HostConfig {
         // This setting is discarded, because the fleet derives it from the host's `advertised` and from `peer_port`.
         self.take("cluster", "advertised");
 
-        definition.http_port = self.take_port("http", "bind").filter(|port| *port != DEFAULT_HTTP_PORT);
-        let token_file = self.take_text("http", "token_file");
-        if token_file.as_deref() == Some(files::METRICS_TOKEN) {
-            // The fleet enables TLS whenever it installs a token, so the user's `config` does not need this setting.
-            self.take("http", "tls");
-        }
+        definition.http_port = self.take_http_settings().filter(|port| *port != DEFAULT_HTTP_PORT);
 
         definition.data = match self.settings.remove("data") {
             Some(Value::String(data)) if data != DEFAULT_DATA => Some(data.into()),
@@ -161,6 +179,8 @@ mod tests {
         let texts = [
             "[hosts]\na.address = \"root@10.0.0.1\"",
             "cluster = \"s3://bucket/kafka\"\ndata = \"/srv/a\"\n[hosts.a]",
+            "config.http = {bind = \"10.0.0.1:7\", tls = true, token_file = \"/etc/lockgate/files/token\"}\n[hosts.a]",
+            "config.http.tls = false\n[hosts.a]",
             "port = 1\nhttp_port = 2\ndata = \"/srv/a\"\n[hosts.a]\nadvertised = \"kafka\"",
             "cluster = \"s3://bucket/kafka\"\npeer_port = 3\n[config]\nlimits.connections = 5\nlisteners = [{name = \"clients\", mechanisms = [\"PLAIN\"]}, {name = \"b\", \
              bind = \"0.0.0.0:5\"}]\ntopic_defaults.\"retention.ms\" = \"1\"\n[hosts]\na = {address = \"[::1]:22\", zone = \"z\"}\nb = {}",
