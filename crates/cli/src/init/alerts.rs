@@ -129,6 +129,10 @@ pub(super) fn note(args: &InitArgs) -> CliResult<Option<&'static str>> {
         Kind::Aws if has_address => {
             "the apply adds a monitoring machine, and AWS sends a mail. Alerts arrive only after you have confirmed it."
         }
+        Kind::Azure if has_address => {
+            "the address gets the cloud's alarms: a broker's machine has failed, a broker is not ready, or a shard waits \
+             for its journal. Other alerts need a receiver: see \"Monitoring\" in the project's README.md."
+        }
         _ if has_address => {
             "the address gets the cloud's alarms: a broker's machine has failed, or a broker is not ready. Other alerts \
              need a receiver: see \"Monitoring\" in the project's README.md."

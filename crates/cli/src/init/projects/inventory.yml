@@ -18,11 +18,10 @@ all:
 
     # Producers wait for the disks of three brokers, not for the bucket: see "Durability" in README.md.
     broker_acknowledge: journal
-    # A deleted topic can be restored for a day.
-    broker_topic_deletion_grace_ms: 86400000
-    # A job between its runs raises no alert. Neither does a crashed service, unless its group has a greatest lag:
-    # sudo lockgate config set --group NAME alert.max.lag.ms=900000
-    broker_alert_without_members: false
+    # Logs and the audit log outlive their machine: `lockgate logs` and `lockgate audit` read them.
+    broker_log_bucket: true
+    # A restore point is taken every hour, and is kept for two days: see "Restore points and logs" in README.md.
+    broker_backup_interval_ms: 3600000
     broker_host: "{{ ansible_host }}"
     broker_package: lockgate.deb
     broker_metrics_token: "{{ lookup('ansible.builtin.file', inventory_dir ~ '/metrics.token') }}"

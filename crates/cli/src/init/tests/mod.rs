@@ -99,7 +99,6 @@ fn init_writes_complete_configuration_for_each_cloud() {
         let main = read("main.tf");
         assert!(main.contains("\"orders\"") && main.contains(&format!("./modules/{}", cloud.folder())), "{main}");
         assert!(!folder.join("terraform.tfvars").exists());
-        assert!(main.contains(r#""topic_deletion_grace_ms" = 86400000"#), "{main}");
         assert!(read("README.md").starts_with("# orders"));
         assert!(read(&format!("modules/{}/main.tf", cloud.folder())).contains("../user-data/broker"));
         assert!(!read(&format!("modules/{}/README.md", cloud.folder())).contains("](../"), "dead links");

@@ -23,7 +23,8 @@ fn ansible_project_has_the_whole_collection_and_a_secret_token() {
     let token = std::fs::metadata(folder.join("metrics.token")).expect("a token");
     assert_eq!(token.permissions().mode() & 0o777, 0o600);
     let inventory = std::fs::read_to_string(folder.join("inventory.yml")).expect("an inventory");
-    assert!(inventory.contains("s3://my-bucket/orders") && inventory.contains("deletion_grace_ms: 86400000"));
+    assert!(inventory.contains("s3://my-bucket/orders"));
+    assert!(inventory.contains("broker_log_bucket: true") && inventory.contains("broker_backup_interval_ms: 3600000"));
 }
 
 #[test]
