@@ -10,7 +10,7 @@
   become: true
   any_errors_fatal: true
   tasks:
-    - name: Check for settings that no longer exist
+    - name: Check for settings that are no longer accepted
       ansible.builtin.include_role:
         name: lockgate.cluster.broker
         tasks_from: removed

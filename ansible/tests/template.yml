@@ -31,6 +31,17 @@
         - {folder: /var/lib/lockgate, lines: []}
         - {folder: /srv/kafka, lines: ['data = "/srv/kafka"']}
 
+    - name: Check that the grace for deleted topics is the program's, unless it is set
+      vars:
+        broker_host: b1
+        rendered: "{{ lookup('template', '../roles/broker/templates/lockgate.toml.j2', template_vars=item.variables) }}"
+      ansible.builtin.assert:
+        that: rendered | regex_findall('topic_deletion_grace_ms.*') == item.lines
+        quiet: true
+      loop:
+        - {variables: {}, lines: []}
+        - {variables: {broker_topic_deletion_grace_ms: 0}, lines: [topic_deletion_grace_ms = 0]}
+
     - name: Check one with all logins
       vars:
         broker_host: b1

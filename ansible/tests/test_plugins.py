@@ -11,7 +11,7 @@ from unittest import mock
 
 import yaml
 from ansible.errors import AnsibleFilterError
-from ansible_collections.lockgate.cluster.plugins.filter.cluster import cluster_location, serves_without
+from ansible_collections.lockgate.cluster.plugins.filter.cluster import bucket_location, cluster_location, serves_without
 from ansible_collections.lockgate.cluster.plugins.filter.extra_config import removed_settings, with_extra_config
 from ansible_collections.lockgate.cluster.plugins.filter.formats import to_ascii_toml, to_flow_yaml, to_properties, to_systemd, to_toml
 from ansible_collections.lockgate.cluster.plugins.filter.values import admits, as_list, is_boolean, is_port
@@ -29,6 +29,10 @@ class Journal(unittest.TestCase):
     def test_removed_settings_are_found_in_each_spelling_but_not_in_comments(self) -> None:
         for extra in ["cluster.journal_wait_ms = 1", "[cluster]\n  'journal_wait_ms'=1", "cluster = {shards = 2, journal_wait_ms = 1}"]:
             self.assertEqual(removed_settings(extra, {}), ["cluster.journal_wait_ms in broker_extra_config"])
+        self.assertEqual(
+            removed_settings("[groups]\nalert_without_members = false", {"LOCKGATE_GROUPS__ALERT_WITHOUT_MEMBERS": True}),
+            ["groups.alert_without_members in broker_extra_config", "LOCKGATE_GROUPS__ALERT_WITHOUT_MEMBERS in broker_environment"],
+        )
         variable = "LOCKGATE_CLUSTER__ACCEPT_JOURNAL_LOSS"
         self.assertEqual(removed_settings("", {variable: False}), [f"{variable} in broker_environment"])
         self.assertEqual(removed_settings("# journal_wait_ms = 1\njournal_bytes = 1", {"KEY": "journal_wait_ms=1"}), [])
@@ -51,6 +55,18 @@ class Journal(unittest.TestCase):
         self.assertEqual(cluster_location("s3://a/b/?region=x"), cluster_location("s3://a/b"))
         for other in ["s3://a/c", "s3://a/b?endpoint=http://store"]:
             self.assertNotEqual(cluster_location(other), cluster_location("s3://a/b"))
+
+    def test_a_bucket_is_located_by_name_and_endpoint(self) -> None:
+        for one, other, is_same in [
+            ("s3://a/kafka", "s3://A/backup?region=x&env_prefix=B_", True),
+            ("s3://a?endpoint=http://e/", "s3://a/b?endpoint=http%3A%2F%2Fe", True),
+            ("az://account/a/kafka", "az://account/a/backup", True),
+            ("az://account/a/kafka", "az://account/b/kafka", False),
+            ("s3://a/kafka", "s3://a-backup/kafka", False),
+            ("s3://a/kafka", "gs://a/kafka", False),
+            ("s3://a/kafka", "s3://a/kafka?endpoint=http://e", False),
+        ]:
+            self.assertEqual(bucket_location(one) == bucket_location(other), is_same, (one, other))
 
 
 class Formats(unittest.TestCase):

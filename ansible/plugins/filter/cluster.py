@@ -31,6 +31,14 @@ def cluster_location(url: str) -> list[str]:
     return [part.rstrip("/") for part in [path, *endpoints]]
 
 
+def bucket_location(url: str) -> list[str]:
+    """The parts of a URL that tell which bucket it is in. On Azure, that is a container of an account."""
+    path, *endpoints = cluster_location(url.lower())
+    scheme, dummy, place = path.partition("://")
+    bucket = place.split("/")[: 2 if scheme == "az" else 1]
+    return [scheme, *bucket, *endpoints]
+
+
 class FilterModule:
     def filters(self) -> dict[str, Any]:
-        return {"cluster_location": cluster_location, "serves_without": serves_without}
+        return {"bucket_location": bucket_location, "cluster_location": cluster_location, "serves_without": serves_without}

@@ -9,7 +9,7 @@ from ansible.errors import AnsibleFilterError
 
 TABLE = re.compile(r"\s*\[\[?\s*([\w.\"' -]+?)\s*\]\]?\s*(#.*)?$")
 SETTING = re.compile(r"\s*([\w.]+)\s*=(.*)")
-REMOVED_SETTINGS = ("journal_wait_ms", "accept_journal_loss")
+REMOVED_SETTINGS = (("cluster", "journal_wait_ms"), ("cluster", "accept_journal_loss"), ("groups", "alert_without_members"))
 
 
 def with_extra_config(own: str, extra: Any) -> str:
@@ -49,11 +49,11 @@ def with_extra_config(own: str, extra: Any) -> str:
 def removed_settings(extra: Any, environment: Any) -> list[str]:
     """Names the settings that no longer exist in the user's TOML and environment variables."""
     found = []
-    for name in REMOVED_SETTINGS:
+    for section, name in REMOVED_SETTINGS:
         if re.search(rf"(?m)^[^#\n]*\b{name}[\"' ]*=", str(extra)):
-            found.append(f"cluster.{name} in broker_extra_config")
+            found.append(f"{section}.{name} in broker_extra_config")
 
-        variable = f"LOCKGATE_CLUSTER__{name.upper()}"
+        variable = f"LOCKGATE_{section}__{name}".upper()
         if variable in (str(key).upper() for key in environment):
             found.append(f"{variable} in broker_environment")
     return found

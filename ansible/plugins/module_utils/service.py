@@ -9,6 +9,10 @@ from .addresses import split, with_port
 CONFIG = "/etc/lockgate/lockgate.toml"
 # This file keeps the settings of the running process. It is written before the configuration is replaced.
 STARTED = "/run/lockgate-started.json"
+# With the drop-in, the service writes the other file when its broker is ready.
+CREATE_ONCE = "/etc/systemd/system/lockgate.service.d/create-once.conf"
+CREATED = "/etc/lockgate/created"
+GENERATED_HEADER = "# Written by `lockgate fleet` or Ansible."
 # The broker reads these files only at its start. The last one is a marker that the role touches when it removes the environment file.
 READ_AT_START = [CONFIG, "/etc/lockgate/environment", "/etc/systemd/system/lockgate.service.d/data.conf", "/run/lockgate-removed"]
 PROPERTIES = "ActiveState,ExecMainStatus,InvocationID,Job,MainPID,StatusText,UnitFileState"
@@ -99,13 +103,30 @@ def has_process(unit):
     return unit.get("MainPID", "0") != "0"
 
 
-def configured_settings():
-    """The settings in the configuration file. Empty if there is none, or if it is not of this collection's kind."""
+def config_text() -> str:
     try:
         with open(CONFIG, encoding="utf-8", errors="replace") as file:
-            return parse_settings(file.read()) or {}
+            return file.read()
     except FileNotFoundError:
-        return {}
+        return ""
+
+
+def configured_settings():
+    """The settings in the configuration file. Empty if there is none, or if it is not of this collection's kind."""
+    return parse_settings(config_text()) or {}
+
+
+def has_run(is_active: bool) -> bool:
+    """Whether a broker on this machine has been ready, or has been added to a cluster that had."""
+    if is_active or os.path.exists(CREATED):
+        return True
+    if os.path.exists(CREATE_ONCE):
+        return False
+
+    # A broker that was set up by hand or by an earlier release has left no note of its start.
+    text = config_text()
+    settings, dummy = parse_tables(text)
+    return text.startswith(GENERATED_HEADER) or "cluster.url" in settings
 
 
 def running_settings(module, unit):
@@ -147,11 +168,13 @@ def runs_replaced_program(unit):
 
 
 def service_facts(module, unit):
+    is_active = unit.get("ActiveState") in ("active", "reloading")
     return {
         "installed": os.path.exists("/usr/bin/lockgate"),
         "enabled": unit.get("UnitFileState") == "enabled",
-        "active": unit.get("ActiveState") in ("active", "reloading"),
-        "ready": unit.get("ActiveState") in ("active", "reloading") and unit.get("StatusText") in ("", "ready"),
+        "active": is_active,
+        "ready": is_active and unit.get("StatusText") in ("", "ready"),
+        "has_run": has_run(is_active),
         "has_failed": unit.get("ActiveState") == "failed",
         "configured_url": configured_settings().get("url"),
         "waits_for_bucket": unit.get("StatusText", "").startswith(WAITS_FOR_BUCKET),

@@ -17,6 +17,7 @@ installed: {description: Whether the program exists., type: bool, returned: alwa
 enabled: {description: Whether the service starts at boot., type: bool, returned: always}
 active: {description: Whether the broker has completed its start., type: bool, returned: always}
 ready: {description: Whether the broker reports that it serves clients., type: bool, returned: always}
+has_run: {description: Whether a broker has been ready here or belongs to a cluster that has run., type: bool, returned: always}
 has_failed: {description: Whether the broker's last process has ended with an error., type: bool, returned: always}
 configured_url: {description: The URL of the cluster in the configuration file., type: str, returned: always}
 waits_for_bucket: {description: Whether the broker cannot start because it cannot use its bucket., type: bool, returned: always}

@@ -52,6 +52,20 @@ pub struct FleetDefinition {
     pub config: toml::Table,
     /// The hosts, by name.
     pub hosts: BTreeMap<String, HostDefinition>,
+    #[serde(skip)]
+    pub history: FleetHistory,
+}
+
+/// What Terraform knows from its state about earlier runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FleetHistory {
+    /// Only the hosts tell.
+    #[default]
+    Unknown,
+    /// The fleet is being created. Whatever ran on its hosts has been destroyed.
+    New,
+    /// The fleet has run, though perhaps on other machines.
+    Existing,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -28,6 +28,10 @@ impl BrokerHome {
         Self { url: format!("file://{data}"), is_cluster: false }
     }
 
+    pub fn is_same(&self, other: &Self) -> bool {
+        is_same_cluster(&self.url, &other.url)
+    }
+
     /// Fails if moving to the `wanted` home would leave the broker's records behind.
     ///
     /// A stopped broker may move, so that a mistyped URL can be corrected. To leave its cluster and become a single
@@ -43,7 +47,7 @@ impl BrokerHome {
             ));
         }
 
-        if service.is_active && !is_same_cluster(present, &wanted.url) {
+        if service.is_active && !self.is_same(wanted) {
             return Err(format!(
                 "the broker runs with {present}, and its records would stay there. To start it empty with {}, {advice}",
                 wanted.url

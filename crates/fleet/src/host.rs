@@ -57,6 +57,8 @@ pub(crate) struct ConfigCheck<'a> {
     pub payload: Option<&'a Payload>,
     /// Files as they will be. Without any, the host's present files are checked.
     pub files: &'a [HostFile],
+    /// Whether the user has asked for an empty cluster.
+    pub may_start_empty: bool,
 }
 
 #[derive(Debug, Default)]

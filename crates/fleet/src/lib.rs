@@ -11,6 +11,7 @@
 //! | `broker_package`, `debian` | a package for machines that install it themselves |
 //! | `inspection`, `planning` | the current state of a host, and what has to change |
 //! | `home`, `sandbox`, `names`, `connections` | whether brokers will work there, before anything changes |
+//! | `creation` | when brokers may create an empty cluster |
 //! | `health` | whether the running brokers serve clients |
 //! | `run`, `rollout`, `removal` | the order of the steps on all hosts |
 //! | `schedule`, `archive` | backups of a cluster, and of a single broker |
@@ -22,6 +23,7 @@ mod bundle;
 mod cluster;
 mod cluster_url;
 mod connections;
+mod creation;
 mod debian;
 mod definition;
 mod environment;
@@ -56,7 +58,7 @@ mod validation;
 pub use archive::ArchiveAction;
 pub use broker_package::BrokerPackage;
 pub use cluster_url::is_same_cluster;
-pub use definition::{FleetDefinition, HostDefinition, NewHosts, SshDefinition};
+pub use definition::{FleetDefinition, FleetHistory, HostDefinition, NewHosts, SshDefinition};
 pub use environment::parse as parse_environment;
 pub use error::{FleetError, HostProblem};
 pub use fleet::{DefaultJumpHost, Fleet, FleetSecrets, LogOptions};
@@ -66,4 +68,4 @@ pub use payload::sha256;
 pub use plan::{Change, FleetPlan, HostPlan, HostState, HostStatus};
 pub use planning::is_older;
 pub use progress::{Event, Progress, Step};
-pub use schedule::BackupDefinition;
+pub use schedule::{BackupDefinition, own_bucket_problem};

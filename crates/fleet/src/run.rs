@@ -11,6 +11,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::Semaphore;
 
 use crate::cluster::ClusterStatus;
+use crate::creation;
 use crate::error::{FleetError, HostProblem};
 use crate::files::{self, HostFiles};
 use crate::host::{Host, HostError, HostLock, HostResult};
@@ -250,10 +251,12 @@ impl<'a> Run<'a> {
         payload: &Payload,
         scope: Scope,
     ) -> HostResults<'a, HostWork> {
+        let cluster_has_run = self.is_cluster && inspections.values().any(creation::has_run);
         let mut outcome = HostResults { results: BTreeMap::new(), problems: Vec::new() };
         for (name, inspection) in inspections {
             let member = &self.members[*name];
-            match planning::plan_host(&member.files, payload, inspection, scope) {
+            let data_has_existed = cluster_has_run || creation::has_run(inspection);
+            match planning::plan_host(&member.files, payload, inspection, scope, data_has_existed) {
                 Ok(work) => {
                     outcome.results.insert(*name, work);
                 }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
+use lockgate_bucket::ClusterUrl;
 use lockgate_ssh::Secret;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::cluster_url::is_same_cluster;
 use crate::definition::FleetDefinition;
 use crate::files::HostFile;
 
@@ -41,11 +41,11 @@ impl BackupDefinition {
     /// Explains why this backup cannot be used with the cluster at this URL. `cluster` is `None` for single brokers.
     pub(crate) fn problem(&self, cluster: Option<&str>) -> Option<&'static str> {
         let is_bucket = |url: &str| ["s3://", "az://", "gs://"].iter().any(|scheme| url.starts_with(scheme));
-        let Some(cluster) = cluster.filter(|url| is_bucket(url)) else {
+        if !cluster.is_some_and(is_bucket) {
             return Some("backup: needs a cluster on a bucket; a single broker has `lockgate fleet backup`");
-        };
-        if !is_bucket(&self.url) || is_same_cluster(cluster, &self.url) {
-            return Some("backup.url: must be a bucket URL other than the cluster's, such as s3://my-backup/kafka");
+        }
+        if !is_bucket(&self.url) {
+            return Some("backup.url: must be a bucket URL, such as s3://my-backup/kafka");
         }
         None
     }
@@ -65,6 +65,14 @@ impl BackupDefinition {
             ("cluster.backup_copy_max_age_ms", usual_age_ms.saturating_mul(2).into()),
         ]
     }
+}
+
+/// Explains that the backup would be lost with the cluster's bucket. A URL that is not valid is left to the checks on the hosts.
+pub fn own_bucket_problem(cluster_url: &str, backup_url: &str) -> Option<String> {
+    let cluster: ClusterUrl = cluster_url.parse().ok()?;
+    let backup: ClusterUrl = backup_url.parse().ok()?;
+    let error = cluster.check_backup(&backup).err()?;
+    Some(format!("backup.url: {error}"))
 }
 
 /// The timer's files for a host. On all hosts but the one that copies, they must not exist.

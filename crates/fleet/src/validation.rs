@@ -190,7 +190,6 @@ mod tests {
             ("cluster = \"file:///a\"\nhosts.a = {}\nhosts.b = {}", "a different folder on each host"),
             ("data = \"/a b\"\nhosts.a = {}", "data: \"/a b\" is not"),
             ("backup = {url = 's3://b/c', host = 'a'}\nhosts.a = {}", "backup: needs a cluster"),
-            ("cluster = 's3://b/c/'\nbackup = {url = 's3://b/c', host = 'a'}\nhosts.a = {}", "backup.url: must be"),
             ("cluster = 's3://b/c'\nbackup = {url = 'file:///b', host = 'a'}\nhosts.a = {}", "backup.url: must be"),
             ("port = 9644\nhosts.a = {}", "http_port: 9644 is also the value of port"),
             ("config.cluster.zone = \"a\"\nhosts.a = {}", "config.cluster.zone: set `zone` of the hosts"),

@@ -5,8 +5,8 @@ broker_package_version: ""
 
 broker_cluster_url: ""
 broker_allow_move: false
-broker_topic_deletion_grace_ms: 0
-broker_alert_without_members: true
+broker_topic_deletion_grace_ms: null
+broker_log_bucket: false
 broker_acknowledge: ""
 broker_backup_interval_ms: 0
 broker_backup_retention_ms: 0
@@ -16,7 +16,7 @@ broker_backup_environment: {}
 broker_backup_copy_seconds: 3600
 broker_backup_keep: 48
 broker_backup_copy_max_age_ms: 0
-broker_cluster_create: "{{ not broker_backup_url }}"
+broker_cluster_create: null
 broker_archive: ""
 broker_host: "{{ ansible_facts.fqdn }}"
 broker_port: 9093

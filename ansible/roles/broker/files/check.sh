@@ -3,6 +3,7 @@
 #   $package   The package that contains the program. If it is empty, $program is the path of the program.
 #   $folder    The folder with the new files. If it has no configuration, the present files are checked.
 #   $may_move  With "yes", the URL of the cluster may change.
+#   $may_start_empty  With "yes", a broker that has run may create a cluster again.
 # It needs the functions of journal_folder.sh and removed_settings.sh.
 # Prints lines that begin with "problem: " or "warning: ", and "another program" if the installed program differs from the new one.
 set -u
@@ -82,6 +83,11 @@ if journal_is_needed && [ "$(journal_folder "$present")" != "$(journal_folder "$
         "behind; keep that folder until the broker is ready"
 fi
 
+# The service also reads this file, which keeps its broker from creating a cluster at another URL.
+if [ "${may_start_empty:-no}" != yes ] && [ -f "$present/created" ]; then
+    { echo && cat "$present/created"; } >>"$new/environment"
+fi
+
 # run FILE ARGUMENT...: runs the program with the environment variables in FILE, and sets $output and $status.
 run() {
     variables=$new/$1
@@ -131,7 +137,7 @@ if systemctl --quiet is-enabled lockgate 2>/dev/null; then
     set -- "$@" --enabled
 fi
 unit=$root/etc/systemd/system/lockgate.service
-if grep -qs '^ *Environment' "$unit" "$unit".d/*.conf; then
+if grep -qs --exclude=create-once.conf '^ *Environment' "$unit" "$unit".d/*.conf; then
     set -- "$@" --partial-environment
 fi
 run environment check-change broker "$@"
@@ -154,5 +160,7 @@ report problem
 
 if [ -f "$new/$copy_environment" ]; then
     run $copy_environment check-change copy
+    # That is no outage: the new program would never copy.
+    case $output in *"cluster's own bucket"*) copy_failure=problem ;; esac
     report $copy_failure
 fi

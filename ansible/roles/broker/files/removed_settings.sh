@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # For Ansible and `lockgate fleet`: settings with which a broker no longer starts, and its package refuses an upgrade.
-removed_settings='(LOCKGATE_CLUSTER__)?(journal_wait_ms|accept_journal_loss)'
+removed_settings='(LOCKGATE_(CLUSTER|GROUPS)__)?(journal_wait_ms|accept_journal_loss|alert_without_members)'
 
 # is_generated FOLDER: whether one of the two tools has written the settings in the folder.
 is_generated() {
@@ -11,7 +11,7 @@ is_generated() {
 # sure that the user no longer asks for these settings. The installed version also starts without them.
 drop_removed_settings() {
     is_generated "$1" || return 0
-    pattern="^ *(cluster[.])?$removed_settings *="
+    pattern="^ *((cluster|groups)[.])?$removed_settings *="
     for settings in "$1/lockgate.toml" "$1/environment"; do
         if grep -qsiE "$pattern" "$settings"; then
             sed -i -E "/$pattern/Id" "$settings" || return 1

@@ -30,13 +30,12 @@ argument_specs:
         type: bool
         default: false
       broker_topic_deletion_grace_ms:
-        description: Time for which a deleted topic can be restored, in milliseconds. With 0 the setting is not written, which means no time at all.
+        description: Time for which a deleted topic can be restored, in milliseconds. By default a day. With 0, a deletion is final.
         type: int
-        default: 0
-      broker_alert_without_members:
-        description: Whether a group without members raises an alert when its lag grows. If false, only groups with the config C(alert.max.lag.ms) do.
+      broker_log_bucket:
+        description: Whether the brokers of a cluster keep their logs and the audit log in the bucket.
         type: bool
-        default: true
+        default: false
       broker_acknowledge:
         description:
           - What producers with C(acks=all) wait for in a cluster, the bucket or the disks of three brokers.
@@ -55,7 +54,7 @@ argument_specs:
         type: int
         default: 0
       broker_backup_url:
-        description: URL of another bucket, to which a timer copies the cluster's restore points.
+        description: URL in another bucket than the cluster's, to which a timer copies the cluster's restore points.
         type: str
         default: ""
       broker_backup_host:
@@ -81,9 +80,10 @@ argument_specs:
         type: int
         default: 0
       broker_cluster_create:
-        description: Whether a broker may create an empty cluster at its URL.
+        description:
+          - By default, brokers create a cluster only if none of them has run, and never with C(broker_backup_url).
+          - True lets them start empty in this run, and false keeps new machines from doing so.
         type: bool
-        default: "{{ not broker_backup_url }}"
       broker_archive:
         description: Path on a single broker's machine, for the playbooks C(backup) and C(restore).
         type: str

@@ -54,6 +54,7 @@
         package: "{{ broker_checked_package | default('') }}"
         program: /usr/bin/lockgate
         may_move: "{{ 'yes' if broker_allow_move | bool else 'no' }}"
+        may_start_empty: "{{ 'yes' if broker_creation == 'requested' else 'no' }}"
       register: broker_check
       changed_when: false
       # verdict.yml reports a failure, because Ansible's own report would show the whole script.

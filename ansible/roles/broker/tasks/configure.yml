@@ -5,6 +5,11 @@
     get_checksum: false
   register: broker_program
 
+# This comes before the configuration, so that a first start that is interrupted between the two still counts as the first.
+- name: Let only the first start create a cluster
+  ansible.builtin.import_tasks: creation.yml
+  when: broker_program.stat.exists or not ansible_check_mode
+
 - name: Write the keytab
   ansible.builtin.copy:
     src: "{{ broker_keytab_file }}"
@@ -120,14 +125,6 @@
         owner: lockgate
         group: lockgate
         mode: "0700"
-
-    - name: Create the folder for systemd overrides
-      ansible.builtin.file:
-        path: /etc/systemd/system/lockgate.service.d
-        state: directory
-        owner: root
-        group: root
-        mode: "0755"
 
     # The path is quoted only if it contains a space, a quote or a backslash. Each % is doubled, because systemd would expand it.
     - name: Add the data folder to the service's writable paths

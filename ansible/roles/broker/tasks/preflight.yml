@@ -19,7 +19,7 @@
       -e '{"broker_environment": {"NAME": "value"} }'
     quiet: true
 
-- name: Check for settings that no longer exist
+- name: Check for settings that are no longer accepted
   ansible.builtin.import_tasks: removed.yml
   # The package is also installed with this tag alone.
   tags: [install]
@@ -28,12 +28,11 @@
   ansible.builtin.assert:
     that:
       - broker_cluster_url is match('(s3|az|gs)://.') and broker_backup_url is match('(s3|az|gs)://.')
-      - broker_backup_url != broker_cluster_url
       - broker_backup_host in broker_members
       - broker_backup_environment is mapping and broker_backup_environment | length > 0
       - broker_backup_copy_seconds | int > 0 and broker_backup_keep | int > 0
     fail_msg: >-
-      A backup needs two different bucket URLs, a broker of the cluster in broker_backup_host, a dictionary with credentials in
+      A backup needs two bucket URLs, a broker of the cluster in broker_backup_host, a dictionary with credentials in
       broker_backup_environment, and numbers from 1.
     quiet: true
   when: broker_backup_url is truthy

@@ -4,17 +4,26 @@
   ansible.builtin.assert:
     that: broker_removed | length == 0
     fail_msg: >-
-      Remove {{ broker_removed | join(', ') }} from the inventory, and run the playbook again. A shard now waits for its journal
-      members until you accept a loss with `lockgate broker forget`.
+      Remove {{ broker_removed | join(', ') }} from the inventory, and run the playbook again. They no longer exist:
+      see the upgrade steps in the changelog.
     quiet: true
   vars:
     # An upgrade writes no settings, so it may lack the secrets that these variables refer to.
     broker_removed: >-
-      {{ query('ansible.builtin.varnames', '^broker_journal_wait_ms$')
+      {{ query('ansible.builtin.varnames', '^broker_(journal_wait_ms|alert_without_members)$') | sort
          + broker_extra_config | default('') | lockgate.cluster.removed_settings(broker_environment | default({})) }}
   any_errors_fatal: true
 
-- name: Look for these settings in files that the role does not write  # noqa: command-instead-of-shell
+- name: Refuse a backup in the cluster's own bucket
+  ansible.builtin.assert:
+    that: broker_backup_url | lockgate.cluster.bucket_location != broker_cluster_url | lockgate.cluster.bucket_location
+    fail_msg: >-
+      broker_backup_url: the backup is in the cluster's own bucket, and would be lost with it; use another bucket, best in another account.
+    quiet: true
+  when: broker_backup_url is truthy
+  any_errors_fatal: true
+
+- name: Look for removed settings in files that the role does not write  # noqa: command-instead-of-shell
   ansible.builtin.shell:
     cmd: |
       {{ lookup('ansible.builtin.file', 'removed_settings.sh') }}

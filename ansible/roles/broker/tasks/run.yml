@@ -17,8 +17,9 @@
     - name: Start the broker
       ansible.builtin.systemd_service:
         name: lockgate
-        # A broker that waits for its bucket serves no client, and reads corrected keys only at its start.
-        state: "{{ 'restarted' if broker_service.waits_for_bucket else 'started' }}"
+        # A broker that waits for its bucket serves no client, and reads corrected keys only at its start. The same holds for
+        # one that has lost its cluster, and the permission to start empty.
+        state: "{{ 'restarted' if broker_service.waits_for_bucket or (broker_permitted is changed and not broker_service.ready) else 'started' }}"
         daemon_reload: true
         no_block: true
 
@@ -37,9 +38,14 @@
   rescue:
     - name: Keep the reason of the failure
       ansible.builtin.set_fact:
-        broker_failure: "{{ ansible_failed_result.msg | default('') }}"
+        broker_failure: >-
+          {{ ansible_failed_result.msg | default('') }}{{ ' ' ~ broker_creation_advice if broker_refuses_creation else '' }}
         # Only running brokers recover a shard that waits, or take the command that accepts the loss.
         broker_gives_up: "{{ broker_is_new and 'waits for the journal member' not in ansible_failed_result.msg | default('') }}"
+      vars:
+        broker_refuses_creation: "{{ '`cluster.create` is false' in ansible_failed_result.log | default([]) | join }}"
+        broker_creation_advice: >-
+          It has found no data. Restore it, or to start empty on purpose, run the playbook once with -e broker_cluster_create=true.
 
     - name: Stop a new broker that did not become ready
       ansible.builtin.systemd_service:

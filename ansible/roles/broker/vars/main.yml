@@ -22,6 +22,14 @@ broker_members: >-
      if broker_cluster_url else [inventory_hostname] }}
 # The one of them that runs commands for the whole cluster.
 broker_first_member: "{{ broker_members | select('in', ansible_play_hosts) | first }}"
+broker_creation: >-
+  {{ ('never' if broker_backup_url else 'first start') if broker_cluster_create is none
+     else 'requested' if broker_cluster_create | bool else 'never' }}
+# Whether this broker has run, or another one of its cluster that has answered.
+broker_cluster_has_run: >-
+  {{ ([broker_service] + broker_others.results | default([])
+      + broker_members | map('extract', hostvars) | selectattr('broker_service', 'defined') | map(attribute='broker_service') | list)
+     | selectattr('has_run', 'defined') | map(attribute='has_run') is any }}
 broker_ports: >-
   {{ {'broker_port': broker_port, 'broker_http_port': broker_http_port}
      | combine({'broker_peer_port': broker_peer_port} if broker_cluster_url else {}) }}

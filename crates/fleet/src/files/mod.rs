@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use lockgate_ssh::Secret;
 use toml::{Table, Value};
 
+use crate::creation::Creation;
 use crate::definition::{DEFAULT_DATA, FleetDefinition, split_port, with_port};
 use crate::payload::sha256;
 use crate::schedule;
@@ -130,6 +131,7 @@ pub(crate) struct HostFiles {
     pub advertised: String,
     /// Whether `advertised` is the host of the SSH address, because the definition names no other.
     pub advertises_ssh_host: bool,
+    pub creation: Creation,
 }
 
 /// The secrets in the files of the hosts.
@@ -181,8 +183,19 @@ impl HostFiles {
         }
 
         let host = &definition.hosts[name];
-        Self { config, files, advertised: host.advertised_host(name), advertises_ssh_host: host.advertised.is_none() }
+        Self {
+            config,
+            files,
+            advertised: host.advertised_host(name),
+            advertises_ssh_host: host.advertised.is_none(),
+            creation: Creation::of(definition),
+        }
     }
+}
+
+/// Whether a fleet or the Ansible role has written this config.
+pub(crate) fn is_generated(config: &str) -> bool {
+    config.lines().next() == HEADER.lines().next()
 }
 
 /// The environment file, as systemd reads it, or `None` without variables. Names are sorted as Ansible sorts them.

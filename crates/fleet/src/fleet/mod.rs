@@ -24,7 +24,7 @@ use crate::planning::Scope;
 use crate::progress::Progress;
 use crate::run::{Member, Run};
 use crate::ssh_host::SshHost;
-use crate::{bundle, import, logs, removed_settings, settings_check};
+use crate::{bundle, import, logs, removed_settings, schedule, settings_check};
 
 /// The future of an operation. It is boxed, because the body of an `async fn` is compiled again in each crate that awaits it.
 type Operation<'a, T> = BoxFuture<'a, Result<T, FleetError>>;
@@ -36,9 +36,9 @@ pub struct Fleet {
     program: PathBuf,
     /// The program or package to install, which is read on first use.
     payload: OnceCell<Arc<Payload>>,
-    /// The settings that no longer exist. Only operations that install refuse them, so that a stored Terraform state with one
-    /// can still be read and destroyed.
-    removed_settings: Vec<String>,
+    /// What earlier releases accepted, such as settings that no longer exist. Only operations that install refuse it, so that such
+    /// a fleet can still be stopped, and its Terraform state read and destroyed.
+    outdated: Vec<String>,
     /// The hosts, by name.
     members: BTreeMap<String, Member>,
     /// The local user and machine. Other runs see this text when they find a host locked.
@@ -122,8 +122,13 @@ impl Fleet {
             members.insert(name.clone(), member);
         }
 
-        let removed_settings = removed_settings::problems(&definition.config, &common.environment);
-        Ok(Self { definition, program, payload: OnceCell::new(), removed_settings, members, holder: holder() })
+        let mut outdated = removed_settings::problems(&definition.config, &common.environment);
+        if let Some(cluster) = &definition.cluster
+            && let Some(backup) = &definition.backup
+        {
+            outdated.extend(schedule::own_bucket_problem(cluster, &backup.url));
+        }
+        Ok(Self { definition, program, payload: OnceCell::new(), outdated, members, holder: holder() })
     }
 
     /// Whether hosts get the program itself, because the definition names no package.
@@ -251,8 +256,8 @@ impl Fleet {
     /// Returns the program or package. It is read only when needed, so that operations that install nothing also work on
     /// systems where brokers do not run.
     async fn payload(&self) -> Result<Arc<Payload>, FleetError> {
-        if !self.removed_settings.is_empty() {
-            return Err(FleetError::Definition(self.removed_settings.clone()));
+        if !self.outdated.is_empty() {
+            return Err(FleetError::Definition(self.outdated.clone()));
         }
         self.payload.get_or_try_init(|| self.load_payload()).await.cloned().map_err(FleetError::Definition)
     }

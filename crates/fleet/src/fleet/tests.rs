@@ -52,11 +52,26 @@ async fn plan_without_usable_program_says_so() {
 async fn removed_settings_are_named_before_any_connection_but_leave_the_fleet_readable() {
     let environment = [("LOCKGATE_CLUSTER__ACCEPT_JOURNAL_LOSS".to_owned(), Secret::from("false"))].into();
     let secrets = FleetSecrets { environment: Some(environment), ..FleetSecrets::default() };
-    let fleet = fleet("config.cluster.journal_wait_ms = 120000\nhosts.a = {}", secrets).expect("an earlier state");
+    let fleet =
+        fleet("config.cluster.journal_wait_ms = 1\nconfig.groups.alert_without_members = false\nhosts.a = {}", secrets)
+            .expect("an earlier state");
     for result in [fleet.plan(&()).await, fleet.apply(&()).await, fleet.upgrade(&()).await] {
         let Err(FleetError::Definition(problems)) = result else { panic!("{result:?}") };
         assert!(problems[0].starts_with("config.cluster.journal_wait_ms: no longer exists"), "{problems:?}");
         assert!(problems[1].contains("LOCKGATE_CLUSTER__ACCEPT_JOURNAL_LOSS no longer exists"), "{problems:?}");
+        assert!(problems[2].starts_with("config.groups.alert_without_members: no longer exists"), "{problems:?}");
+    }
+}
+
+#[tokio::test]
+async fn backup_in_the_own_bucket_is_refused_before_any_connection_but_leaves_the_fleet_readable() {
+    for url in ["s3://b/c", "s3://b/backup?region=eu-west-1"] {
+        let text = format!("cluster = 's3://b/c'\nbackup = {{ url = '{url}', host = 'a' }}\nhosts.a = {{}}");
+        let fleet = fleet(&text, FleetSecrets::default()).expect("an earlier state");
+        for result in [fleet.plan(&()).await, fleet.apply(&()).await, fleet.upgrade(&()).await] {
+            let error = result.expect_err("it would be lost with the cluster").to_string();
+            assert!(error.contains("backup.url: ") && error.contains("own bucket"), "{error}");
+        }
     }
 }
 

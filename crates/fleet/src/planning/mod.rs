@@ -17,7 +17,7 @@ use crate::inspection::{Inspection, Mark};
 use crate::package::PackageFormat;
 use crate::payload::{Payload, PayloadKind};
 use crate::plan::{Change, HostPlan, HostState};
-use crate::{sandbox, schedule};
+use crate::{creation, sandbox, schedule};
 
 pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";
 const MIB: u64 = 1 << 20;
@@ -82,11 +82,13 @@ impl HostWork {
 }
 
 /// Decides what has to be done on a host. If the host is not ready for that, returns all reasons at once.
+/// `data_has_existed` says whether this broker, or another one of its cluster, has run.
 pub(crate) fn plan_host(
     wanted: &HostFiles,
     payload: &Payload,
     inspection: &Inspection,
     scope: Scope,
+    data_has_existed: bool,
 ) -> Result<HostWork, Vec<String>> {
     let state = state(inspection);
     if scope == Scope::Version && state == HostState::New {
@@ -109,7 +111,7 @@ pub(crate) fn plan_host(
     }
 
     if scope == Scope::Everything {
-        add_files(&mut work, wanted, inspection);
+        add_files(&mut work, wanted, inspection, data_has_existed);
         // An installation writes the service files itself, and a package owns them.
         let are_service_files_provided = work.install || payload.is_package() || inspection.package.is_some();
         if !are_service_files_provided {
@@ -143,7 +145,7 @@ fn needs_restart(work: &HostWork, inspection: &Inspection, scope: Scope) -> bool
         return false;
     }
 
-    let changes_startup_files = work.files.iter().any(|file| takes_effect_at_start(&file.path));
+    let changes_startup_files = work.files.iter().any(takes_effect_at_start);
     // An earlier run may have replaced the program or files without restarting the broker.
     let is_outdated =
         inspection.service.runs_replaced_program || (scope == Scope::Everything && has_unread_files(inspection));
@@ -165,8 +167,9 @@ pub(crate) fn state(inspection: &Inspection) -> HostState {
     }
 }
 
-fn takes_effect_at_start(path: &str) -> bool {
-    READ_AT_START.contains(&path) || is_unit(path)
+fn takes_effect_at_start(file: &HostFile) -> bool {
+    let permits_creation = file.path == creation::CREATED && file.content.is_none();
+    READ_AT_START.contains(&&*file.path) || is_unit(&file.path) || permits_creation
 }
 
 fn is_unit(path: &str) -> bool {
@@ -320,8 +323,10 @@ pub fn is_older(wanted: &str, installed: &str) -> bool {
 }
 
 /// Adds the files that have to be written or removed to `work`.
-fn add_files(work: &mut HostWork, wanted: &HostFiles, inspection: &Inspection) {
-    for file in &wanted.files {
+fn add_files(work: &mut HostWork, wanted: &HostFiles, inspection: &Inspection, data_has_existed: bool) {
+    // These come before the config, so that a first start that is interrupted between the two still counts as the first.
+    let creation_files = wanted.creation.files(inspection, data_has_existed);
+    for file in creation_files.iter().chain(&wanted.files) {
         let changes = file_changes(file, &wanted.config, inspection);
         if !changes.is_empty() {
             work.add_file(file.clone(), changes);
@@ -501,7 +506,8 @@ fn port_problems(wanted: &Table, inspection: &Inspection) -> Vec<String> {
 /// Paths whose state an inspection has to report.
 pub(crate) fn inspected_files() -> Vec<&'static str> {
     let service = files::SERVICE_FILES.into_iter().chain([files::NEEDRESTART]).map(|(path, _)| path);
-    service.chain(READ_AT_START).chain(schedule::PATHS).chain([METRICS_TOKEN, KEYTAB, PROGRAM]).collect()
+    let others = [METRICS_TOKEN, KEYTAB, PROGRAM, creation::CREATED, creation::DROP_IN];
+    service.chain(READ_AT_START).chain(schedule::PATHS).chain(others).collect()
 }
 
 /// Whether an interrupted run has drained the broker, and this run will not restart it. The broker then has to be resumed.

@@ -33,7 +33,7 @@ fn running() -> Inspection {
     };
     let config = &wanted().files[0];
     found.config = config.content.as_ref().map(|content| content.expose().to_owned());
-    let files = service_files(&found).into_iter().chain([config.clone()]);
+    let files = service_files(&found).into_iter().chain([config.clone()]).chain(wanted().creation.files(&found, true));
     found.files = files.map(|file| (file.path.to_string(), state(&file))).collect();
     found
         .files
@@ -44,7 +44,7 @@ fn running() -> Inspection {
 fn plan(version: &str, change: impl FnOnce(&mut Inspection)) -> Result<HostWork, Vec<String>> {
     let mut found = running();
     change(&mut found);
-    plan_host(&wanted(), &Payload::simulated(version), &found, Scope::Everything)
+    plan_host(&wanted(), &Payload::simulated(version), &found, Scope::Everything, true)
 }
 
 #[test]

@@ -13,7 +13,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::ClusterStatus;
-use crate::cluster_url::is_same_cluster;
 use crate::error::{FleetError, HostProblem};
 use crate::home::BrokerHome;
 use crate::host::{HostError, HostLock, HostResult, Readiness};
@@ -275,7 +274,7 @@ impl<'a> Run<'a> {
 /// Whether the definition names another cluster than the host has, as for a restore. The operator has then given that one up.
 fn leaves_cluster(member: &Member, inspection: &Inspection) -> bool {
     let wanted = BrokerHome::of(&member.files.config);
-    inspection.parsed_config().is_some_and(|config| !is_same_cluster(&BrokerHome::of(&config).url, &wanted.url))
+    inspection.parsed_config().is_some_and(|config| !BrokerHome::of(&config).is_same(&wanted))
 }
 
 /// The status of a host that does not answer.

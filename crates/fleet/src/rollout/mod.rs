@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::creation::{self, Creation};
 use crate::error::{FleetError, HostProblem};
 use crate::home::{BrokerHome, ServiceUse};
 use crate::host::{CheckReport, ConfigCheck, HostResult, Readiness};
@@ -213,7 +214,8 @@ impl<'a> Run<'a> {
             Scope::Version => &[],
         };
         self.report(member, Step::Checking);
-        member.host.check(ConfigCheck { payload, files }).await
+        let may_start_empty = member.files.creation == Creation::Requested;
+        member.host.check(ConfigCheck { payload, files, may_start_empty }).await
     }
 
     /// Whether a host's broker may serve clients: its service is active, or it owns shards.
@@ -374,14 +376,14 @@ impl<'a> Run<'a> {
             let readiness = member.host.readiness(wait_time).await.map_err(|error| member.problem(error))?;
             let reason = match readiness {
                 Readiness::Ready => return Ok(()),
-                Readiness::Failed(reason) => return Err(member.problem_with_log(reason).await),
+                Readiness::Failed(reason) => return Err(creation::with_advice(member.problem_with_log(reason).await)),
                 Readiness::Waiting(reason) => reason,
             };
 
             if Instant::now() >= deadline {
                 let waited = self.ready_limit.as_secs();
                 let message = format!("the broker is not ready after {waited} s: {reason}");
-                return Err(member.problem_with_log(message).await);
+                return Err(creation::with_advice(member.problem_with_log(message).await));
             }
             self.report(member, Step::WaitingUntilReady { reason });
         }

@@ -226,6 +226,7 @@ impl Host for SimulatedHost {
                 },
                 1 => {
                     process.ready_in = 0;
+                    state.note_start(name);
                     state.served.insert(name.to_owned());
                     state.unbalanced_for = POLLS_UNTIL_READY;
                     Ok(Readiness::Waiting("consumer groups are still loading".to_owned()))

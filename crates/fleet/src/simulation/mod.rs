@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::cluster::{BrokerStatus, ClusterStatus, JournalMember, ShardStatus};
+use crate::creation::{CREATED, CREATED_TEXT, DROP_IN};
 use crate::definition::{FleetDefinition, HostDefinition};
 use crate::error::FleetError;
 use crate::files::{CommonFiles, HostFiles};
@@ -78,6 +79,7 @@ pub(crate) struct Process {
     pub ready_in: u32,
     pub is_draining: bool,
     pub has_expired_keys: bool,
+    pub may_create: bool,
 }
 
 #[derive(Default)]
@@ -238,8 +240,19 @@ impl State {
             ready_in: POLLS_UNTIL_READY,
             is_draining: false,
             has_expired_keys: false,
+            may_create: !(machine.files.contains_key(DROP_IN) && machine.files.contains_key(CREATED)),
         });
         machine.has_failed = false;
+    }
+
+    /// What the service's drop-in does when the broker has become ready.
+    fn note_start(&mut self, name: &str) {
+        let written = self.tick();
+        let files = &mut self.machine(name).files;
+        if files.contains_key(DROP_IN) {
+            let permissions = "600 root root".to_owned();
+            files.insert(CREATED.to_owned(), StoredFile { content: CREATED_TEXT.to_owned(), permissions, written });
+        }
     }
 
     fn machine(&mut self, name: &str) -> &mut Machine {

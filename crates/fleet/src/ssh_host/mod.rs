@@ -423,6 +423,7 @@ impl Host for SshHost {
             include_str!("../../../../ansible/roles/broker/files/check.sh")
         ));
         let script = script.set("folder", CHECK_FOLDER);
+        let script = script.set("may_start_empty", if check.may_start_empty { "yes" } else { "no" });
         // The script takes the path in one of two variables, and expects the other one to be empty.
         let script = if is_package {
             script.set("program", "").set("package", &target)

@@ -163,9 +163,11 @@ async fn scripts_install_change_and_stop_a_broker_in_every_shell() {
         let plan = run(&members, &first).apply(&program("1.0.0"), Scope::Everything).await.expect("an installation");
         assert_eq!(plan.hosts["a"].state, HostState::New, "{shell}");
         let files = [
+            "./etc/lockgate/created",
             "./etc/lockgate/environment",
             "./etc/lockgate/lockgate.toml",
             "./etc/needrestart/conf.d/lockgate.conf",
+            "./etc/systemd/system/lockgate.service.d/create-once.conf",
             "./usr/bin/lockgate",
             "./usr/lib/systemd/system/lockgate.service",
             "./usr/lib/sysusers.d/lockgate.conf",
@@ -204,7 +206,8 @@ async fn upgrade_deletes_removed_settings_from_generated_files_and_names_those_i
     const DROP_IN: &str = "etc/systemd/system/lockgate.service.d/own.conf";
     for shell in shells() {
         let system = SimulatedSystem::new(shell);
-        let earlier = definition("cluster.journal_wait_ms = 120000\ncluster.shards = 2");
+        let earlier =
+            definition("cluster.journal_wait_ms = 120000\ncluster.shards = 2\ngroups.alert_without_members = false");
         run(&system.members(&earlier), &earlier).apply(&program("0.5.0"), Scope::Everything).await.expect("a broker");
         system.write("etc/lockgate/environment", "KEY=\"a b\"\nLOCKGATE_CLUSTER__ACCEPT_JOURNAL_LOSS=\"false\"\n");
         system.write(DROP_IN, "[Service]\nEnvironment=LOCKGATE_CLUSTER__JOURNAL_WAIT_MS=1000\n");

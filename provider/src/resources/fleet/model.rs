@@ -106,8 +106,8 @@ pub(super) fn schema() -> Schema {
                 number("copy_seconds", "Time between two copies. By default 3600."),
                 number("keep", "Number of restore points that the backup keeps. By default 48."),
             ],
-            "Copies the cluster's restore points on a schedule. Brokers then refuse to create an empty cluster, unless `config` \
-             has `cluster.create = true`.",
+            "Copies the cluster's restore points on a schedule. A new fleet then creates a cluster only if `config` has \
+             `cluster.create = true`.",
         ),
     ];
 

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_fleet::{Change, FleetDefinition, FleetError, FleetPlan, HostPlan, is_same_cluster};
+use lockgate_fleet::{Change, FleetDefinition, FleetError, FleetPlan, HostPlan, is_same_cluster, own_bucket_problem};
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, ResourcePlan};
 
 use super::definition::{NEW_HOSTS, address_of, known_definition, secrets};
@@ -104,7 +104,8 @@ fn backup_error(config: &FleetModel) -> Option<Diagnostic> {
     {
         return Some(invalid_attribute("backup", "backup.host must be a name in hosts."));
     }
-    None
+    let problem = own_bucket_problem(config.cluster.as_str()?, backup.url.as_str()?)?;
+    Some(invalid_attribute("backup", format!("{problem}.")))
 }
 
 /// Whether the field is known, and is not a whole number from 1 to `u32::MAX`.
@@ -457,7 +458,23 @@ impl FleetResource {
 
 #[cfg(test)]
 mod tests {
+    use super::super::model::BackupModel;
     use super::*;
+
+    #[test]
+    fn backup_in_the_own_bucket_is_an_error() {
+        let has_error = |url: &str| {
+            let backup = BackupModel { url: url.into(), ..BackupModel::default() };
+            let config = FleetModel {
+                cluster: "s3://events/prod".into(),
+                backup: Field::Known(backup),
+                backup_environment: Field::Unknown,
+                ..FleetModel::default()
+            };
+            backup_error(&config).is_some()
+        };
+        assert!(has_error("s3://events/backup") && !has_error("s3://backup/prod"));
+    }
 
     #[test]
     fn keytabs_are_needed_for_all_hosts_or_none() {

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lockgate_fleet::{FleetDefinition, FleetError, FleetSecrets, HostState, HostStatus};
+use lockgate_fleet::{FleetDefinition, FleetError, FleetHistory, FleetSecrets, HostState, HostStatus};
 use lockgate_tfplugin::{Diagnostics, Field};
 use tokio::time::Instant;
 
@@ -66,6 +66,7 @@ impl Rollout<'_> {
         let errors = |error: FleetError| fleet_errors(self.what, &error);
         let keys_of_unchanged_machines = kept_keys(self.prior, self.planned);
         let mut planned_definition = definition(self.planned, &keys_of_unchanged_machines);
+        planned_definition.history = if self.prior.is_some() { FleetHistory::Existing } else { FleetHistory::New };
         let fleet_secrets = secrets(self.planned, Some(self.config));
 
         let keys_of_new_machines =

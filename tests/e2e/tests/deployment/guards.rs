@@ -21,32 +21,42 @@ struct Settings {
     prefix: Option<&'static str>,
     bucket_key: &'static str,
     backup_key: Option<&'static str>,
+    has_backup_in_own_bucket: bool,
     /// A line in the table `[cluster]`.
     line: &'static str,
     /// The file with the key of a listener's own certificate.
     key_file: &'static str,
 }
 
-const GOOD: Settings =
-    Settings { prefix: Some("kafka"), bucket_key: "test", backup_key: None, line: "shards = 2", key_file: "own.key" };
+const GOOD: Settings = Settings {
+    prefix: Some("kafka"),
+    bucket_key: "test",
+    backup_key: None,
+    has_backup_in_own_bucket: false,
+    line: "shards = 2",
+    key_file: "own.key",
+};
 
 /// Settings that must not reach a running broker, each with a part of its refusal.
-const HARMFUL: [(Settings, &str); 9] = [
+const HARMFUL: [(Settings, &str); 10] = [
     (Settings { prefix: None, line: "", ..GOOD }, "the new settings have no cluster URL"),
     (Settings { prefix: Some("kafak"), ..GOOD }, "To start it empty with"),
     (Settings { bucket_key: "wrong", ..GOOD }, "this broker may read and write there"),
     (Settings { backup_key: Some("wrong"), ..GOOD }, "the scheduled copy cannot read the cluster"),
     (Settings { backup_key: Some("reader"), ..GOOD }, "the scheduled copy cannot write to the backup"),
+    (Settings { backup_key: Some("test"), has_backup_in_own_bucket: true, ..GOOD }, "own bucket"),
     (Settings { line: "shardz = 2", ..GOOD }, "`cluster.shardz`"),
     (Settings { key_file: "store.p12", ..GOOD }, "convert a key store"),
     (Settings { key_file: "encrypted.key", ..GOOD }, "the private key has a password"),
     (Settings { key_file: "other.key", ..GOOD }, "does not belong to the key"),
 ];
 
-/// A store that checks access keys, and an operator's folder with certificates.
+/// Two stores that check access keys, and an operator's folder with certificates.
 struct Site {
     proxy: StoreProxy,
     store: Bucket,
+    backup_proxy: StoreProxy,
+    backup_store: Bucket,
     prompt: Prompt,
 }
 
@@ -54,7 +64,11 @@ impl Site {
     fn at(host: Ipv4Addr) -> Result<Self> {
         let store = Bucket::start()?;
         let proxy = StoreProxy::at(host, store.address(), BUCKET, "kafka")?;
-        proxy.set(Faults { refused_key: Some("wrong"), read_only_key: Some("reader"), ..Faults::default() });
+        let backup_store = Bucket::start()?;
+        let backup_proxy = StoreProxy::at(host, backup_store.address(), BUCKET, "kafka")?;
+        for proxy in [&proxy, &backup_proxy] {
+            proxy.set(Faults { refused_key: Some("wrong"), read_only_key: Some("reader"), ..Faults::default() });
+        }
 
         let prompt = Prompt::new(String::new())?;
         prompt.run(
@@ -64,11 +78,16 @@ impl Site {
             openssl pkey -in own.key -aes256 -passout pass:secret -out encrypted.key
             openssl pkcs12 -export -in own.pem -inkey own.key -passout pass:secret -out store.p12",
         )?;
-        Ok(Self { proxy, store, prompt })
+        Ok(Self { proxy, store, backup_proxy, backup_store, prompt })
     }
 
     fn url(&self, prefix: &str) -> String {
         format!("s3://{BUCKET}/{prefix}?region=us-east-1&endpoint={}", self.proxy.endpoint())
+    }
+
+    fn backup_url(&self, settings: Settings) -> String {
+        let proxy = if settings.has_backup_in_own_bucket { &self.proxy } else { &self.backup_proxy };
+        format!("s3://{BUCKET}/backup?region=us-east-1&endpoint={}", proxy.endpoint())
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -99,7 +118,7 @@ impl Site {
             vars["broker_cluster_url"] = self.url(prefix).into();
         }
         if let Some(key) = settings.backup_key {
-            vars["broker_backup_url"] = self.url("backup").into();
+            vars["broker_backup_url"] = self.backup_url(settings).into();
             vars["broker_backup_host"] = "b1".into();
             vars["broker_backup_environment"] = json!({"AWS_ACCESS_KEY_ID": key, "AWS_SECRET_ACCESS_KEY": "test"});
         }
@@ -113,8 +132,10 @@ impl Site {
              [config.cluster]\n{line}\n[[config.listeners]]\n{OWN_LISTENER}"
         );
         if let Some(key) = settings.backup_key {
-            text +=
-                &format!("[backup]\nurl = {:?}\nhost = 'b1'\nenvironment_file = 'backup.env'\n", self.url("backup"));
+            text += &format!(
+                "[backup]\nurl = {:?}\nhost = 'b1'\nenvironment_file = 'backup.env'\n",
+                self.backup_url(settings)
+            );
             std::fs::write(self.path("backup.env"), variables(key))?;
         }
 
@@ -153,7 +174,7 @@ fn program_refuses_harmful_changes() -> Result<()> {
             AWS_ACCESS_KEY_ID={} lockgate check-change broker new.toml --replaces present.toml --active --installed {installed}
             AWS_ACCESS_KEY_ID={} lockgate check-change copy",
             site.url("kafka"),
-            site.url("backup"),
+            site.backup_url(settings),
             settings.bucket_key,
             settings.backup_key.unwrap_or("test"),
         ))
@@ -168,7 +189,19 @@ fn program_refuses_harmful_changes() -> Result<()> {
             site.prompt.prints("lockgate check-config new.toml 2>&1 && exit 1 || test $? = 64", reason)?;
         }
     }
-    assert_eq!(site.store.list("")?, Vec::<String>::new());
+
+    step("move a stopped broker to a URL that has no cluster");
+    let check_move = |line| {
+        site.write_config("new.toml", Settings { prefix: Some("empty"), line, ..GOOD })?;
+        site.prompt.run(
+            "AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test \
+             lockgate check-change broker new.toml --replaces present.toml --installed /bin/sh",
+        )
+    };
+    check_move("create = true")?;
+    let refusal = check_move("create = false").expect_err("it would not start").to_string();
+    ensure!(refusal.contains("there is no cluster at"), "{refusal}");
+    assert_eq!([site.store.list("")?, site.backup_store.list("")?].concat(), Vec::<String>::new());
     Ok(())
 }
 

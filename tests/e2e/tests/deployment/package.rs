@@ -79,6 +79,7 @@ fn refuses_upgrade_with_removed_settings(script: &str, install: &str, upgrade: &
     let cases = [
         ("etc/lockgate/lockgate.toml", "cluster.journal_wait_ms = 120000", "journal_wait_ms"),
         ("etc/lockgate/lockgate.toml", "cluster = { 'accept_journal_loss'=false }", "accept_journal_loss"),
+        ("etc/lockgate/lockgate.toml", "groups.alert_without_members = false", "alert_without_members"),
         ("etc/lockgate/environment", "LOCKGATE_CLUSTER__JOURNAL_WAIT_MS=1000", "LOCKGATE_CLUSTER__JOURNAL_WAIT_MS"),
         (
             "etc/systemd/system/lockgate.service.d/own.conf",

@@ -12,7 +12,7 @@ use lockgate_harness::lab::Lab;
 use lockgate_harness::lab_cluster::started;
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::terraform::Terraform;
-use lockgate_harness::{step, until};
+use lockgate_harness::{packages, step, until};
 use serde_json::{Value, json};
 
 const HOSTS: [&str; 2] = ["kafka-1", "kafka-2"];
@@ -175,6 +175,54 @@ fn fleet_brings_back_a_lost_bucket() -> Result<()> {
     ensure!(started(first)? == start, "a change of the timer has restarted the broker");
     site.fleet(&site.new, journal)?.run(&["apply", "--yes"])?;
     site.lab.machine("kafka-2").run(HAS_NO_COPY).map(drop)
+}
+
+#[test]
+#[ignore = "minutes: make lab"]
+fn role_and_fleet_create_a_cluster_only_once() -> Result<()> {
+    let Some(site) = Site::boot(&HOSTS)? else { return Ok(()) };
+    let lab = &site.lab;
+    let [first, second] = HOSTS.map(|name| lab.machine(name));
+    let vars = json!({
+        "broker_cluster_url": url(&site.original),
+        "broker_environment": credentials(SECRET),
+        "broker_package": packages::deb(site.folder.path(), None)?,
+        "hardening_enabled": false,
+    });
+    let refusal = "`cluster.create` is false";
+
+    step("create a cluster, and empty its bucket");
+    lab.inventory(&HOSTS[..1], &[], &vars)?;
+    lab.play("site", &[])?;
+    first.run("systemctl stop lockgate")?;
+    for key in site.original.list("")? {
+        let object = format!("http://{}/{BUCKET}/{key}", site.original.address());
+        stdout_of(Command::new("curl").args(["--fail", "--noproxy", "*", "--request", "DELETE", &object]))?;
+    }
+
+    step("neither the service, nor the role, nor a new machine creates another");
+    first.run("systemctl start --no-block lockgate")?;
+    until(TIMEOUT, "the broker refuses", || first.run(&format!("journalctl --unit lockgate | grep '{refusal}'")).ok())?;
+    lab.inventory(&HOSTS, &[], &vars)?;
+    let errors = lab.refused("site", &["-e", "broker_ready_timeout=5", "--limit", "kafka-2"])?;
+    ensure!(errors.contains(refusal) && errors.contains("-e broker_cluster_create=true"), "{errors}");
+    let errors = site.fleet(&site.original, "")?.refused(&["apply", "--yes"])?.1;
+    ensure!(errors.contains(refusal) && errors.contains("for one apply"), "{errors}");
+    ensure!(site.original.get("kafka/public/ca.pem").is_err(), "there is a new cluster");
+
+    step("start empty with the role");
+    site.shell(&commands("ansible.md", "broker_cluster_create=true")?)?;
+    site.shell("lockgate --cluster $ORIGINAL topic create orders")?;
+    site.fleet(&site.original, "")?.done(&["plan", "--detailed-exitcode"])?;
+
+    step("start empty with the fleet");
+    let moved = site.fleet(&site.new, "")?;
+    moved.run(&["stop", "--yes"])?;
+    let errors = moved.refused(&["apply", "--yes"])?.1;
+    ensure!(errors.contains("To start empty on purpose, run once"), "{errors}");
+    site.fleet(&site.new, "config.cluster.create = true\n")?.run(&["apply", "--yes"])?;
+    site.shell("lockgate --cluster $NEW topic create orders")?;
+    second.run("grep -x LOCKGATE_CLUSTER__CREATE=false /etc/lockgate/created").map(drop)
 }
 
 #[test]
