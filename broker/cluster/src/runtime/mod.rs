@@ -67,6 +67,8 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 const LAST_DISK_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for the last writes in a cluster without journals. They are not acknowledged, so no producer relies on them.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for the released shards to record how far they have got, by which a later loss of their objects is noticed.
+const LAST_FLOORS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for the other brokers to receive the message that this one leaves.
 const FINAL_MESSAGES_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -215,6 +217,11 @@ impl ClusterRuntime {
         }
         // The *probe* is the object by which other brokers check that this one uses their bucket.
         self.bucket_check.delete_probe().await;
+
+        for shard in &shards {
+            shard.abort();
+        }
+        _ = tokio::time::timeout(LAST_FLOORS_TIMEOUT, self.admin.damage.environment.wait_for_last_floors()).await;
 
         anyhow::ensure!(needing_shards.is_empty(), "{UNCLEAN_STOP} (shards {needing_shards:?})");
         Ok(())

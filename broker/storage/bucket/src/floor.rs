@@ -135,3 +135,33 @@ impl FloorWriter {
         tracing::warn!(shard, %error, "shard floor not written: missing objects may go unnoticed");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use lockgate_common::clock::ManualClock;
+    use lockgate_common::features::Feature;
+    use object_store::memory::InMemory;
+
+    use super::*;
+    use crate::clock::ClusterClock;
+    use crate::{BucketSettings, Shard, ShardEnvironment};
+
+    #[tokio::test]
+    async fn stopping_broker_can_wait_for_the_last_floor() {
+        let bucket =
+            Bucket { store: Arc::new(InMemory::new()), prefix: Path::default(), url: String::new(), local: false };
+        let clock = ClusterClock::new(Arc::new(ManualClock::at(1_000)));
+        let environment = ShardEnvironment::new(BucketSettings::default(), clock, 1 << 20);
+        let shard = Shard::open(&bucket, 1, None, environment.clone()).await.expect("opened");
+        shard.enable_format(Feature::DataObjects).await.expect("written");
+        let first_floor = read_floor(&bucket, 1).await.expect("read").expect("written at the opening");
+
+        shard.enable_format(Feature::PartitionMoves).await.expect("written");
+        shard.stop_writes().await.expect("released");
+        shard.abort();
+        environment.wait_for_last_floors().await;
+
+        let last_floor = read_floor(&bucket, 1).await.expect("read").expect("it exists");
+        assert!(last_floor.wal_id > first_floor.wal_id, "{last_floor:?}");
+    }
+}

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use slatedb::config::{CompactionWorkerOptions, CompactorOptions};
 use slatedb::{Settings, SstBlockSize};
+use tokio_util::task::TaskTracker;
 
 use super::check::health::OfflineShards;
 use super::clock::ClusterClock;
@@ -186,6 +187,8 @@ pub struct ShardEnvironment {
     pub stats: Arc<WriteStats>,
     pub merges: Arc<BrokerMerges>,
     pub offline: Arc<OfflineShards>,
+    /// The tasks that write the shards' *floors*, the records of their progress. Each outlasts its shard by one write.
+    pub floor_tasks: TaskTracker,
 }
 
 impl ShardEnvironment {
@@ -203,7 +206,14 @@ impl ShardEnvironment {
             stats: Arc::default(),
             offline: Arc::default(),
             merges,
+            floor_tasks: TaskTracker::new(),
         }
+    }
+
+    /// Waits until all shards have ended and written their last floors. A process that exits earlier cancels these writes.
+    pub async fn wait_for_last_floors(&self) {
+        self.floor_tasks.close();
+        self.floor_tasks.wait().await;
     }
 }
 

@@ -142,12 +142,13 @@ impl Shard {
         let (holds, hold_requests) = mpsc::unbounded_channel();
         let stop = CancellationToken::new();
         let moves = ShardMoves::new(bucket.clone(), number);
+        let floor_tasks = environment.floor_tasks.clone();
         let context = ShardContext::new(db, environment, registry, objects, moves, command_sender, stop.clone());
 
         let spawner =
             TaskSpawner { context: &context, stop: &stop, span: Self::span(number), tasks: TaskTracker::new() };
         spawner.spawn_write_path(commands, hold_requests);
-        spawner.spawn_maintenance(wal_ids);
+        spawner.spawn_maintenance(wal_ids, &floor_tasks);
         let tasks = spawner.finish();
 
         Ok(Arc::new(Self {
@@ -305,7 +306,7 @@ impl TaskSpawner<'_> {
     }
 
     /// Spawns the periodic tasks. `wal_ids` has the id of the last write-ahead log object that this owner has written.
-    fn spawn_maintenance(&self, wal_ids: watch::Receiver<u64>) {
+    fn spawn_maintenance(&self, wal_ids: watch::Receiver<u64>, floor_tasks: &TaskTracker) {
         let context = self.context;
         let memtable_interval = context.settings.garbage_interval.min(MAX_MEMTABLE_AGE);
 
@@ -313,7 +314,7 @@ impl TaskSpawner<'_> {
         // Notices finished merges while a backlog of files slows the producers.
         self.spawn(Box::pin(run_manifest_refresher(context.clone(), self.stop.clone())));
         // Records how far the shard has got, so that a loss of its newest objects can be detected.
-        self.spawn(Box::pin(run_floor(context.clone(), wal_ids, self.stop.clone())));
+        self.spawn(Box::pin(floor_tasks.track_future(run_floor(context.clone(), wal_ids, self.stop.clone()))));
         // Deletes unused data objects.
         self.spawn(Box::pin(run_sweep(context.clone(), self.stop.clone())));
         // Frees the batches that partitions have left here when they moved to other shards.
