@@ -30,7 +30,8 @@ make)
     printf 'object%01100000d\n' 0 | lg produce orders
     content >"$folder/cluster.txt"
     lg backup create --retention 366d
-    lg backup copy --to "file://$work/bucket/copy"
+    lg backup copy --to "file://$work/copy"
+    mv copy bucket/copy
     lg topic delete-records orders --all --yes
     stop KILL
     # The point must not expire in the archive.

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::TopicName;
 use super::acl::AclBinding;
 use super::copied_access::AccessItem;
-use super::image::{ScramCredential, ScramMechanism, Topic};
+use super::image::{CatalogImage, ScramCredential, ScramMechanism, Topic};
 use super::mirrors::Mirror;
 use super::moves::{FinishedMove, PartitionMove, Placement};
 use super::namespaces::StoredNamespace;
@@ -145,6 +145,32 @@ pub struct Restored {
     pub at_ms: i64,
     /// Transactional producers with lower ids are fenced, because they may have written more after the restore point was taken.
     pub producer_ids_below: i64,
+    #[serde(default)]
+    pub retention_pause: RetentionPause,
+}
+
+/// A restored cluster deletes no records for some time, because those of an old restore point are past their retention.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RetentionPause {
+    /// An earlier release has restored the cluster.
+    #[default]
+    None,
+    /// The restored cluster has not started yet. Its first controller sets the end.
+    Unlimited,
+    /// The pause ends at this time (ms since 1970).
+    Until(i64),
+}
+
+impl CatalogImage {
+    /// When retention resumes after a restore (ms since 1970); `None` if it is not paused at `now_ms`.
+    pub fn retention_resumes_ms(&self, now_ms: i64) -> Option<i64> {
+        match self.restored.as_ref()?.retention_pause {
+            RetentionPause::Unlimited => Some(i64::MAX),
+            RetentionPause::Until(end_ms) if now_ms < end_ms => Some(end_ms),
+            RetentionPause::Until(_) | RetentionPause::None => None,
+        }
+    }
 }
 
 /// Binary fields as base64 text.

@@ -36,3 +36,7 @@ pub(crate) const RESTORE_EPOCH_MARGIN: u64 = 100_000;
 
 /// A restore skips this many schema ids, plus one for each second since its restore point was created.
 pub(crate) const RESTORE_SCHEMA_ID_MARGIN: u64 = 1_000_000;
+
+/// How long a restored cluster deletes no records after its first start (ms): a day, for an operator to raise the
+/// retention of topics whose records are older than that.
+pub(crate) const RESTORE_RETENTION_PAUSE_MS: i64 = 86_400_000;

@@ -26,8 +26,8 @@ pub struct ClusterSettings {
     /// `file:///path` to test several brokers on one machine. Without it this is a single broker, which stores its data
     /// in `data`.
     pub url: Option<String>,
-    /// Whether the broker creates a new cluster if its URL, or a single broker's data folder, has none. Set it to false
-    /// after the first start, so that [an empty cluster never replaces a lost one](backup.md#no-empty-cluster).
+    /// Whether the broker creates a new cluster if its URL, or a single broker's data folder, is empty. It
+    /// [never does](backup.md#no-empty-cluster) where anything shows that a cluster has run.
     pub create: bool,
     /// Address and port for other brokers. Connections always use TLS with certificates of the cluster's authority.
     pub bind: SocketAddr,

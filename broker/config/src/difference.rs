@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use super::Config;
 
 /// Settings and sections that describe one broker or its machine. All others should be the same in a cluster.
-const PER_BROKER: [&str; 24] = [
+const PER_BROKER: [&str; 25] = [
     "data",
     "journal_folder",
     "node_id",
@@ -22,6 +22,7 @@ const PER_BROKER: [&str; 24] = [
     "worker_threads",
     "scrub_bytes_per_second",
     "cluster.url",
+    "cluster.create",
     "cluster.node_id",
     "cluster.zone",
     "cluster.auto_scaling_group",

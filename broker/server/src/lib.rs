@@ -162,11 +162,12 @@ impl Server {
         let UpperLayers { schemas, console, mirrors } = layers;
 
         // Start the background tasks. Two of them are prepared first, because `Self::new` consumes the storage.
+        let record_clock = storage.record_clock(&clock);
         let purge_task =
-            lockgate_services::deleted_topics::purge_deleted_topics(services.clone(), storage.record_clock(&clock));
+            lockgate_services::deleted_topics::purge_deleted_topics(services.clone(), record_clock.clone());
         let log_retention = storage.log_retention(&config.log);
         let mut server = Self::new(services, schemas, console, storage, &listeners, http_tls.clone(), leave_cluster);
-        server.spawn_background_tasks(tokens);
+        server.spawn_background_tasks(tokens, record_clock);
         server.spawn("mirrors", mirrors.start(server.services.clone(), server.stop_tasks.clone()));
         server.spawn_until_stopped("purge", purge_task);
 
@@ -233,7 +234,7 @@ impl Server {
     }
 
     /// Starts the background tasks that clients do not wait for.
-    fn spawn_background_tasks(&self, tokens: Option<Arc<TokenVerifier>>) {
+    fn spawn_background_tasks(&self, tokens: Option<Arc<TokenVerifier>>, record_clock: Arc<dyn Clock>) {
         // The tasks that get `stop_tasks` end by themselves when it is cancelled. The others are dropped at that moment.
         let services = &self.services;
 
@@ -252,7 +253,9 @@ impl Server {
             services.clients.quotas.clone().follow_catalog(services.cluster.catalog.clone(), self.stop_tasks.clone()),
         );
         let interval = Duration::from_millis(services.config.maintenance_interval_ms);
-        self.spawn("maintenance", self.logs.clone().run_maintenance(interval, self.stop_tasks.clone()));
+        let catalog = services.cluster.catalog.clone();
+        let is_paused = Box::new(move || catalog.image().retention_resumes_ms(record_clock.expiry_now_ms()).is_some());
+        self.spawn("maintenance", self.logs.clone().run_maintenance(interval, is_paused, self.stop_tasks.clone()));
         for (_, tls) in &self.observer.tls {
             self.spawn("certificates", tls.clone().watch(self.stop_tasks.clone()));
         }

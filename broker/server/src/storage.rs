@@ -110,7 +110,13 @@ impl BrokerStorage {
 
         let trust = Arc::new(trust::open_in_folder(&config.data, certificate_names, clock.clone()).await?);
         let store = open_store(config, file_system, clock.clone(), metrics)?;
-        let (catalog, logs) = open_catalog(config, store.clone(), clock).await?;
+
+        // The catalog is created only in an empty store. If other partitions exist without it, a restore was incomplete.
+        let is_store_empty = store.list().await.context("listing the partitions")?.is_empty();
+        if is_store_empty {
+            check_no_catalog_has_existed(&trust, config).await?;
+        }
+        let (catalog, logs) = open_catalog(config, store.clone(), is_store_empty, clock).await?;
 
         prepare_catalog(&catalog, &trust, config).await?;
 
@@ -182,14 +188,26 @@ fn open_store(
     Ok(store)
 }
 
+/// Fails if a single broker has served from this data folder. It publishes its addresses only after it has a catalog, so
+/// an interrupted first start passes.
+async fn check_no_catalog_has_existed(trust: &ClusterTrust, config: &Config) -> anyhow::Result<()> {
+    let has_served = !trust.is_first_start() || !trust.published_bootstrap().await?.is_empty();
+    anyhow::ensure!(
+        !has_served,
+        "the broker in {} has lost its catalog with all topics: partitions/ is empty; mount its volume, or restore the \
+         folder. An empty broker needs an empty folder",
+        config.data.display()
+    );
+    Ok(())
+}
+
 /// Opens the catalog and all of its partitions.
 async fn open_catalog(
     config: &Config,
     store: Arc<dyn Store>,
+    is_first_start: bool,
     clock: Arc<dyn Clock>,
 ) -> anyhow::Result<(Arc<Catalog>, Arc<LogManager>)> {
-    // The catalog is created only in an empty store. If other partitions exist without it, a restore was incomplete.
-    let is_first_start = store.list().await.context("listing the partitions")?.is_empty();
     let logs = LogManager::new(store, clock.clone());
     let catalog_config = Arc::new(PartitionCatalogLog::config());
     logs.open(CATALOG_PARTITION, catalog_config, /* create */ is_first_start).await.with_context(|| {

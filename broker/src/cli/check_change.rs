@@ -8,11 +8,15 @@ use lockgate_cli::{CliError, CliResult};
 use lockgate_cluster::backup::{BackupError, PointStore};
 use lockgate_common::text;
 use lockgate_fleet::{BrokerHome, ServiceUse};
+use lockgate_store_bucket::check_start;
 
 use super::check_config::{self, in_time};
+use super::direct::check_backup_url;
 
 /// The line that the command prints if this program's file differs from the installed one.
 const ANOTHER_PROGRAM: &str = "another program";
+const START_EMPTY: &str = "To start empty on purpose, run once with -e broker_cluster_create=true in Ansible, or with \
+    `cluster.create = true` in a fleet's `config`";
 
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum CheckChangeCommand {
@@ -54,14 +58,16 @@ async fn check_broker(args: &BrokerArgs) -> CliResult {
     let config = check_config::load(Some(&args.config)).await?;
 
     let service = ServiceUse { is_active: args.active, is_enabled: args.enabled };
+    let mut is_move = false;
     if let Some(current_home) = args.replaces.as_deref().and_then(read_home)
         && let Some(new_home) = read_home(&args.config)
     {
         current_home.check_move(&new_home, service).map_err(CliError::Text)?;
+        is_move = !current_home.is_same(&new_home);
     }
 
     if let Some(url) = &config.cluster.url
-        && let Err(problem) = in_time(url, check_config::check_bucket(url)).await
+        && let Err(problem) = in_time(url, check_cluster(url, is_move && !config.cluster.create)).await
     {
         if !args.partial_environment {
             return Err(CliError::Text(problem));
@@ -74,6 +80,18 @@ async fn check_broker(args: &BrokerArgs) -> CliResult {
         println!("{ANOTHER_PROGRAM}");
     }
     Ok(())
+}
+
+/// Checks that the broker can use the bucket. `must_exist` is for a move to a cluster that it may not create, as before a restore.
+async fn check_cluster(url: &str, must_exist: bool) -> Result<(), String> {
+    check_config::check_bucket(url).await?;
+    if !must_exist {
+        return Ok(());
+    }
+
+    let url = url.parse::<ClusterUrl>().map_err(|error| error.to_string())?;
+    let bucket = url.open().await.map_err(|error| error.to_string())?;
+    check_start(&bucket, /* may_create */ false).await.map_err(|error| format!("{}. {START_EMPTY}", reason(error)))
 }
 
 /// Reads where a broker with this config file keeps its data. Returns `None` if the file is missing or damaged: no
@@ -91,6 +109,7 @@ fn copy_variable(name: &str) -> CliResult<String> {
 async fn check_copy() -> CliResult {
     let from = copy_variable("COPY_FROM")?;
     let to = copy_variable("COPY_TO")?;
+    check_backup_url(&from, &to)?;
 
     let mut problems = Vec::new();
     if let Err(reason) = in_time(&from, read_cluster(&from)).await {

@@ -73,6 +73,11 @@ fn custom_endpoint(builder: &AmazonS3Builder) -> Option<String> {
         .or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint))
 }
 
+/// The endpoint that requests go to in place of Amazon's, if any. `endpoint` is that of the cluster URL.
+pub(super) fn endpoint_in_use(bucket: &str, endpoint: Option<&str>, variables: &Variables) -> Option<String> {
+    custom_endpoint(&base_builder(bucket, endpoint, variables))
+}
+
 /// Makes a builder with the bucket's region and credentials. `identity`, if given, replaces the standard credentials.
 pub(super) async fn configure(
     bucket: &str,

@@ -13,14 +13,19 @@ use lockgate_client::transfer::{TopicRestore, TopicRestoreReport};
 use lockgate_client::{Admin, Error};
 use lockgate_common::extensions::{
     CopyOptions, CopyReport, DamageProgress, DamageReport, DamageRequest, DamageTask, DamagedObject, DamagedShard,
-    NoticedDamage, RestoreOptions, RestorePointStatus, RestoreReport,
+    NoticedDamage, RestoreOptions, RestorePointStatus, RestoreReport, TransferProgress,
 };
+use tokio::sync::watch;
+use tokio::time::Instant;
 
+use crate::backup::{MIB, NOTICE_INTERVAL, time_left};
 use crate::output::{Table, join_list};
 use crate::{CliError, CliResult, ConnectionArgs, Output, Transfer};
 
 /// If no broker accepts a login within this time, the command reads the bucket itself.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// A task that takes longer than this prints its progress.
+const FIRST_NOTICE_DELAY: Duration = Duration::from_secs(1);
 const PARTITIONS_PER_LINE: usize = 10;
 
 pub type CliFuture<'a, T> = Pin<Box<dyn Future<Output = CliResult<T>> + 'a>>;
@@ -31,7 +36,12 @@ pub trait BucketAccess {
     /// A value that distinguishes a cluster's bucket from its copies.
     fn fingerprint<'a>(&self, url: &'a str) -> CliFuture<'a, String>;
     /// Runs a check or repair without a broker.
-    fn run<'a>(&self, url: &'a str, task: DamageTask) -> CliFuture<'a, DamageReport>;
+    fn run<'a>(
+        &self,
+        url: &'a str,
+        task: DamageTask,
+        progress: &'a watch::Sender<TransferProgress>,
+    ) -> CliFuture<'a, DamageReport>;
     /// Lists the restore points of the cluster or backup at `url`.
     fn list_points<'a>(&self, url: &'a str) -> CliFuture<'a, Vec<RestorePointStatus>>;
     /// Deletes the restore point `id` in the backup at `url`.
@@ -56,12 +66,21 @@ pub trait BucketAccess {
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// Also read all data objects, and verify the checksums of their batches
+    /// Do not read data objects: this finds missing and truncated ones, but no corrupt ones
     #[arg(long)]
+    quick: bool,
+    /// Read all data objects, and verify the checksums of their batches; the default
+    #[arg(long, conflicts_with = "quick")]
     checksums: bool,
     /// Use the bucket of --cluster without asking a broker; needs the brokers' rights on it
     #[arg(long)]
     direct: bool,
+}
+
+impl CheckArgs {
+    fn task(&self, repair: bool) -> DamageTask {
+        DamageTask { repair, checksums: self.checksums || !self.quick, reports_progress: true }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -79,19 +98,18 @@ pub(super) async fn check(
     bucket: &dyn BucketAccess,
     output: Output,
 ) -> CliResult {
-    let task = DamageTask { repair: false, checksums: args.checksums };
+    let task = args.task(/* repair */ false);
     let report = run(&args, task, connection, bucket).await?;
-    let print_result = output.print(&report, || text(&report, args.checksums));
+    let print_result = output.print(&report, || text(&report, task.checksums));
 
     // Damage is reported even if printing has failed.
     let has_damaged_shards = !report.damaged.is_empty();
     if has_damaged_shards {
         return Err(CliError::Text(format!(
             "Damage found in {} of {} shards. Restore the objects from earlier versions or a copy, or the cluster to a new \
-             URL with `lockgate backup restore`, or accept the loss with `lockgate cluster repair{}`.",
+             URL with `lockgate backup restore`, or accept the loss with `lockgate cluster repair`.",
             report.damaged.len(),
             report.shards,
-            if args.checksums { " --checksums" } else { "" }
         )));
     }
 
@@ -103,6 +121,14 @@ pub(super) async fn check(
                 .to_owned(),
         ));
     }
+
+    if !report.waiting_shards.is_empty() {
+        return Err(CliError::Text(format!(
+            "These shards are offline until their journal members answer: {}. The bucket may lack their newest records; \
+             `lockgate cluster status` says what to do.",
+            join_list(&report.waiting_shards)
+        )));
+    }
     print_result
 }
 
@@ -112,10 +138,10 @@ pub(super) async fn repair(
     bucket: &dyn BucketAccess,
     output: Output,
 ) -> CliResult {
-    let task = DamageTask { repair: !args.dry_run, checksums: args.check.checksums };
+    let task = args.check.task(/* repair */ !args.dry_run);
     let report = run(&args.check, task, connection, bucket).await?;
     let footer = if args.dry_run { "Dry run: nothing was changed.\n" } else { "" };
-    let print_result = output.print(&report, || text(&report, args.check.checksums) + footer);
+    let print_result = output.print(&report, || text(&report, task.checksums) + footer);
 
     let mut failures = Vec::new();
     for shard in &report.damaged {
@@ -136,7 +162,7 @@ async fn run(
     let url = connection.resolved()?.cluster;
     if args.direct {
         let url = url.ok_or_else(|| CliError::Usage("--direct needs --cluster".to_owned()))?;
-        return bucket.run(&url, task).await;
+        return run_on_bucket(&url, task, bucket).await;
     }
 
     match try_broker(connection, url.as_deref(), task, bucket).await? {
@@ -168,7 +194,52 @@ async fn try_broker(
         Some(url) => Some(bucket.fingerprint(url).await?),
         None => None,
     };
-    run_on_broker(&admin, task, fingerprint).await
+    let progress = watch::Sender::default();
+    let mut outcome = with_notices(&progress, run_on_broker(&admin, task, fingerprint, &progress)).await?;
+
+    if let BrokerOutcome::Done(report) = &mut outcome
+        && !report.journal_shards.is_empty()
+    {
+        report.waiting_shards = waiting_shards(&admin).await;
+    }
+    Ok(outcome)
+}
+
+/// The shards that wait for journal members. Without a controller nobody knows them, and the report still names all
+/// shards that have a journal.
+async fn waiting_shards(admin: &Admin) -> Vec<u32> {
+    let Ok(status) = admin.cluster_status().await else { return Vec::new() };
+    status.shards.iter().filter(|shard| !shard.waits_for.is_empty()).map(|shard| shard.shard).collect()
+}
+
+async fn run_on_bucket(url: &str, task: DamageTask, bucket: &dyn BucketAccess) -> CliResult<DamageReport> {
+    let progress = watch::Sender::default();
+    with_notices(&progress, bucket.run(url, task, &progress)).await
+}
+
+/// Runs `work`, and regularly prints its progress meanwhile.
+async fn with_notices<T>(progress: &watch::Sender<TransferProgress>, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        result = work => result,
+        never = print_notices(progress.subscribe()) => never,
+    }
+}
+
+/// Prints nothing before the first report of progress, which a broker of an earlier release never sends.
+async fn print_notices(mut progress: watch::Receiver<TransferProgress>) -> ! {
+    let started_at = Instant::now();
+    tokio::time::sleep(FIRST_NOTICE_DELAY).await;
+    // The sender outlives this future, so the wait cannot fail.
+    _ = progress.wait_for(|progress| progress.total_bytes > 0).await;
+
+    loop {
+        let current = *progress.borrow();
+        // Records that were written since the start are checked too.
+        let total_bytes = current.total_bytes.max(current.done_bytes);
+        let time_left = time_left(current, started_at.elapsed());
+        eprintln!("Checked {} of {} MiB{time_left}", current.done_bytes / MIB, total_bytes / MIB);
+        tokio::time::sleep(NOTICE_INTERVAL).await;
+    }
 }
 
 enum BrokerOutcome {
@@ -184,6 +255,7 @@ async fn run_on_broker(
     admin: &Admin,
     task: DamageTask,
     bucket_fingerprint: Option<String>,
+    progress: &watch::Sender<TransferProgress>,
 ) -> CliResult<BrokerOutcome> {
     // Each `RandomState` has a random seed, so its hash of any value is a random number.
     let task_id = RandomState::new().hash_one(0);
@@ -198,6 +270,9 @@ async fn run_on_broker(
     loop {
         match response {
             Ok(DamageProgress::Running) => {}
+            Ok(DamageProgress::Checking { done_bytes, total_bytes }) => {
+                progress.send_replace(TransferProgress { done_bytes, total_bytes, ..TransferProgress::default() });
+            }
             Ok(DamageProgress::Done(report)) => return Ok(BrokerOutcome::Done(report)),
             Ok(DamageProgress::OtherBucket) => {
                 let reason = "The brokers use another bucket, so this is a copy.";
@@ -226,7 +301,7 @@ async fn run_without_broker(
         return Err(CliError::Text(format!("{reason} With --cluster, this command also works without a broker.")));
     };
     eprintln!("{reason} Using the bucket directly.");
-    bucket.run(url, task).await
+    run_on_bucket(url, task, bucket).await
 }
 
 /// The report for people. `checksums` says whether the check has verified checksums.
@@ -237,14 +312,23 @@ pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
     }
 
     if report.damaged.is_empty() {
-        let _ = writeln!(text, "No damage found in {} shards.", report.shards);
+        let finding = if checksums { "No damage found" } else { "No missing or truncated objects found" };
+        let _ = writeln!(text, "{finding} in {} shards.", report.shards);
     }
     if !report.other_objects.is_empty() {
         let _ = writeln!(text, "No broker can start without these objects.\n\n{}", objects(&report.other_objects));
     }
     text += &points_text(&report.damaged_points);
     if !checksums {
-        text += "The content of data objects was not verified; --checksums does that.\n";
+        text += "Data objects were not read, so corrupt ones are found only without --quick.\n";
+    }
+    if !report.journal_shards.is_empty() {
+        let _ = writeln!(
+            text,
+            "Only the bucket was checked. The newest acknowledged records of these shards may be only in the journal on \
+             the brokers' disks, so keep those disks: {}.",
+            join_list(&report.journal_shards)
+        );
     }
     text
 }

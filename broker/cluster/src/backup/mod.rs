@@ -3,8 +3,8 @@
 //! A *point* is a restore point: a saved state of the cluster's *shards*, the databases that hold its partitions, and
 //! of its *catalog*, the metadata. An *image* is the catalog in memory. A restore has these steps:
 //!
-//! 1. Open the point, and change its catalog in memory: skip schema ids, pause mirrors, and disable retention if asked
-//!    to.
+//! 1. Open the point, and change its catalog in memory: skip schema ids, pause mirrors and retention, and disable
+//!    retention if asked to.
 //! 2. Report what the restored cluster will have. A dry run ends here.
 //! 3. Write the objects to the target bucket, and repair the shards that were damaged in the point.
 //! 4. Store the outcome in the target, so that a repeated command only reports it again.
@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, ready};
 use lockgate_bucket::Bucket;
+use lockgate_catalog::record::RetentionPause;
 use lockgate_catalog::{
     CATALOG_PARTITION, Catalog, CatalogImage, CatalogRecord, ChangeError, PartitionCatalogLog, Restored, SchemaIds,
     Topic,
@@ -30,6 +31,7 @@ use lockgate_log::store::{PartitionId, StoreError};
 use lockgate_services::schemas::SCHEMAS_TOPIC;
 use lockgate_store_bucket::{PartitionEnd, Restore, RestoreOutcome, RestorePoint, RestoreTarget};
 pub use lockgate_store_bucket::{PointStore, Transfers};
+use tokio::sync::watch;
 use x509_parser::pem::Pem;
 
 pub use self::topic::{PointTopic, SourcePartition};
@@ -120,8 +122,9 @@ pub fn restore<'a>(
         let has_damaged_shards = !status.missing_shards.is_empty();
         let mut damage_report = if has_damaged_shards {
             // The restore has verified each object, so the repair reads only the parts of shards in which it found damage.
-            let task = DamageTask { repair: true, checksums: true };
-            damage::run_on_shards(to, task, restore.damaged_scope(), &skip_audit).await?
+            let task = DamageTask { repair: true, checksums: true, reports_progress: false };
+            let unwatched_progress = watch::Sender::default();
+            damage::run_on_shards(to, task, restore.damaged_scope(), &skip_audit, &unwatched_progress).await?
         } else {
             // A point has one manifest, a list of files, for each shard.
             DamageReport { shards: point.manifests.len(), ..DamageReport::default() }
@@ -196,8 +199,12 @@ fn changes(
     now_ms: i64,
 ) -> (Vec<CatalogRecord>, RestoreReport) {
     let ids = schema_ids_after_restore(image, point, now_ms);
-    let restore_details =
-        Restored { point: point.id.clone(), at_ms: now_ms, producer_ids_below: image.next_producer_id };
+    let restore_details = Restored {
+        point: point.id.clone(),
+        at_ms: now_ms,
+        producer_ids_below: image.next_producer_id,
+        retention_pause: RetentionPause::Unlimited,
+    };
     let mut records = vec![CatalogRecord::Restored(restore_details), ids.record()];
 
     let mut report = RestoreReport {

@@ -6,29 +6,44 @@
 
 mod report;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join};
 use lockgate_bucket::Bucket;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::record::CatalogRecord;
-use lockgate_common::extensions::{DamageReport, DamageTask, DamagedObject, DamagedShard};
+use lockgate_common::extensions::{
+    DamageReport, DamageTask, DamagedObject, DamagedShard, RestorePointStatus, TransferProgress,
+};
 use lockgate_log::records::read_records;
 use lockgate_log::store::StoreError;
-use lockgate_store_bucket::{CA_KEY, PointStore, Scope, ShardReport, check_scope, read_catalog_batches, repair};
+use lockgate_store_bucket::{
+    CA_KEY, PointStore, Scope, ShardReport, Transfers, check_scope, has_lost_catalog, read_catalog_batches, repair,
+};
 use object_store::ObjectStoreExt;
+use tokio::sync::watch;
 
 pub(crate) use self::report::describe;
+use self::report::{LOST_CATALOG, is_catalog_gone};
 
 /// How many of a shard's damaged objects an audit entry names.
 const AUDITED_OBJECTS: usize = 10;
+/// The memory for reading the objects of restore points (MiB). It is small, because a broker may do that.
+const POINT_READS_MIB: usize = 32;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DamageError {
     #[error(
         "there are no shards at {0}. If a cluster ran there, its objects are gone: restore it with \
-         `lockgate backup restore`, since `lockgate cluster repair` brings nothing back. Otherwise check the URL; a \
-         single broker checks its segments by itself"
+         `lockgate backup restore`, since `lockgate cluster repair` brings nothing back. Otherwise check the URL"
     )]
     NoShards(String),
+    #[error(
+        "{0} is the data folder of a single broker, not a cluster: it checks its segments in the background while it \
+         runs, see the metric lockgate_segments_damaged"
+    )]
+    SingleBroker(String),
+    /// A repair would leave a cluster that no broker starts, and objects that are put back would have no effect.
+    #[error("Nothing was repaired. {}", LOST_CATALOG)]
+    CatalogGone,
     #[error("the check did not finish: {}", reason(.0))]
     Store(#[from] StoreError),
 }
@@ -59,20 +74,39 @@ pub fn run<'a>(
     bucket: &'a Bucket,
     task: DamageTask,
     audit: Audit<'a>,
+    progress: &'a watch::Sender<TransferProgress>,
 ) -> BoxFuture<'a, Result<DamageReport, DamageError>> {
-    Box::pin(async move {
-        let mut report = run_on_shards(bucket, task, Scope::default(), audit).await?;
-        if !task.repair {
-            let points = PointStore::of_cluster(bucket.clone());
-            if !points.trust_files().await?.contains_key(CA_KEY) {
-                report.other_objects.push(DamagedObject::missing(CA_KEY));
-            }
+    let shards = run_on_shards(bucket, task, Scope::default(), audit, progress);
+    if task.repair {
+        return shards;
+    }
 
-            report.damaged_points = points.verify(/* id */ None, /* checksums */ None).await?;
-            report.damaged_points.retain(|point| point.is_damaged());
+    Box::pin(async move {
+        // Both run at once, so that the progress soon has the total size.
+        let points = PointStore::of_cluster(bucket.clone());
+        let (mut report, damaged_points) = try_join(shards, find_damaged_points(&points, task, progress)).await?;
+        report.damaged_points = damaged_points;
+
+        if !points.trust_files().await?.contains_key(CA_KEY) {
+            report.other_objects.push(DamagedObject::missing(CA_KEY));
+        }
+        // Shard 0 can be intact and yet have no catalog, if it was begun again after its loss.
+        if has_lost_catalog(bucket).await? {
+            report.other_objects.push(DamagedObject::missing("shards/0/"));
         }
         Ok(report)
     })
+}
+
+async fn find_damaged_points(
+    points: &PointStore,
+    task: DamageTask,
+    progress: &watch::Sender<TransferProgress>,
+) -> Result<Vec<RestorePointStatus>, DamageError> {
+    let reads = task.checksums.then(|| Transfers::new(POINT_READS_MIB, /* copier */ None, progress.clone()));
+    let mut statuses = points.verify(/* id */ None, reads.as_ref()).await?;
+    statuses.retain(RestorePointStatus::is_damaged);
+    Ok(statuses)
 }
 
 /// Checks the shards within `scope`, and repairs the damaged ones if the task says so.
@@ -81,9 +115,14 @@ pub(crate) fn run_on_shards<'a>(
     task: DamageTask,
     scope: Scope,
     audit: Audit<'a>,
+    progress: &'a watch::Sender<TransferProgress>,
 ) -> BoxFuture<'a, Result<DamageReport, DamageError>> {
     Box::pin(async move {
-        let FoundDamage { shard_count, reports, catalog } = find(bucket, task.checksums, scope).await?;
+        let FoundDamage { shard_count, journal_shards, reports, catalog } =
+            find(bucket, task.checksums, scope, progress.clone()).await?;
+        if task.repair && reports.iter().any(is_catalog_gone) {
+            return Err(DamageError::CatalogGone);
+        }
 
         let mut damaged = if task.repair {
             repair_shards(bucket, &reports, task.checksums, &catalog, audit).await
@@ -99,7 +138,7 @@ pub(crate) fn run_on_shards<'a>(
             damaged.extend(find_damage_after_repair(bucket).await?);
         }
 
-        Ok(DamageReport { shards: shard_count, damaged, ..DamageReport::default() })
+        Ok(DamageReport { shards: shard_count, damaged, journal_shards, ..DamageReport::default() })
     })
 }
 
@@ -135,7 +174,8 @@ async fn repair_shards(
 
 /// Checks all shards again, and describes each damaged one with an error that asks for another repair.
 async fn find_damage_after_repair(bucket: &Bucket) -> Result<Vec<DamagedShard>, DamageError> {
-    let FoundDamage { reports, catalog, .. } = find(bucket, /* checksums */ false, Scope::default()).await?;
+    let FoundDamage { reports, catalog, .. } =
+        find(bucket, /* checksums */ false, Scope::default(), watch::Sender::default()).await?;
 
     let mut damaged_shards = Vec::new();
     for report in &reports {
@@ -148,6 +188,8 @@ async fn find_damage_after_repair(bucket: &Bucket) -> Result<Vec<DamagedShard>, 
 struct FoundDamage {
     /// The number of checked shards.
     shard_count: usize,
+    /// See [`DamageReport::journal_shards`].
+    journal_shards: Vec<u32>,
     /// One report for each damaged shard.
     reports: Vec<ShardReport>,
     /// The catalog is read only if there is damage, and is empty otherwise.
@@ -155,12 +197,18 @@ struct FoundDamage {
 }
 
 /// Checks the shards within `scope`. With `checksums`, the check also verifies checksums.
-async fn find(bucket: &Bucket, checksums: bool, scope: Scope) -> Result<FoundDamage, DamageError> {
-    let mut reports = check_scope(bucket, checksums, scope).await?;
+async fn find(
+    bucket: &Bucket,
+    checksums: bool,
+    scope: Scope,
+    progress: watch::Sender<TransferProgress>,
+) -> Result<FoundDamage, DamageError> {
+    let mut reports = check_scope(bucket, checksums, scope, progress).await?;
     let shard_count = reports.len();
     if shard_count == 0 {
-        return Err(DamageError::NoShards(bucket.object_url("shards/")));
+        return Err(explain_missing_shards(bucket).await);
     }
+    let journal_shards = reports.iter().filter(|report| report.has_journal).map(|report| report.shard).collect();
 
     let has_damage = reports.iter().any(ShardReport::is_damaged);
     let catalog = if has_damage { read_catalog(bucket).await? } else { CatalogImage::default() };
@@ -172,7 +220,15 @@ async fn find(bucket: &Bucket, checksums: bool, scope: Scope) -> Result<FoundDam
         report.offline.retain(|offline| !catalog.deleted_topics.contains(&offline.id.topic));
     }
     reports.retain(ShardReport::is_damaged);
-    Ok(FoundDamage { shard_count, reports, catalog })
+    Ok(FoundDamage { shard_count, journal_shards, reports, catalog })
+}
+
+async fn explain_missing_shards(bucket: &Bucket) -> DamageError {
+    // Only a single broker writes a client config.
+    if bucket.store.head(&bucket.path("admin/client.properties")).await.is_ok() {
+        return DamageError::SingleBroker(bucket.url.clone());
+    }
+    DamageError::NoShards(bucket.object_url("shards/"))
 }
 
 /// Builds the catalog from those of its records that can still be read.

@@ -17,9 +17,9 @@ const CATALOG: &str = "(catalog)";
 const LOST_WRITES: &str = "Writes may be missing, and nothing says which partitions they had. Records after the last stored offset of \
     any partition in the shard may be lost, and their offsets may be used again. Leader epochs rise, so that consumers notice. \
     A transaction whose end is lost may be aborted. Aborted and deleted records may become visible.";
-const LOST_CATALOG: &str = "The cluster's objects are gone: nothing is left of its catalog. Put their earlier versions back, or \
-    restore the cluster with `lockgate backup restore`. After `lockgate cluster repair` it has no topics, users or ACLs, and \
-    its brokers start only with `cluster.create = true`.";
+pub(super) const LOST_CATALOG: &str = "The cluster's objects are gone: nothing is left of its catalog. Put their earlier versions back, or \
+    restore the cluster with `lockgate backup restore`. `lockgate cluster repair` brings nothing back. An empty cluster \
+    needs an empty URL.";
 /// The name of each topic that holds state, and the consequence of losing its records.
 const STATE_TOPICS: [(&str, &str); 4] = [
     (
@@ -54,12 +54,15 @@ pub(crate) fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogI
     DamagedShard { shard: report.shard, objects, records, consequences, ..DamagedShard::default() }
 }
 
+/// Whether this is the report of the catalog's shard, and nothing is left of the catalog.
+pub(super) fn is_catalog_gone(report: &ShardReport) -> bool {
+    // `ends` has the end offset of each partition that was found.
+    report.shard == CATALOG_SHARD && report.lacks_writes && report.ends.is_empty()
+}
+
 /// Explains the consequences of the damage, in sentences for the operator.
 fn consequences(report: &ShardReport, records: &[UnreadableRecords]) -> Vec<String> {
-    // `ends` has the end offset of each partition that was found.
-    let has_no_partitions = report.ends.is_empty();
-    let is_catalog_gone = report.shard == CATALOG_SHARD && report.lacks_writes && has_no_partitions;
-    if is_catalog_gone {
+    if is_catalog_gone(report) {
         return vec![LOST_CATALOG.to_owned()];
     }
 

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use kafka_protocol::ResponseError;
+use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::journal::{AwaitedMember, MemberState};
 use lockgate_cluster_state::{Address, BrokerId, Event, Incarnation};
 use lockgate_common::extensions::{
@@ -30,6 +31,7 @@ use super::damage::DamageService;
 use super::journal_reader::PeerJournalReader;
 use super::restore_points::RestorePoints;
 use super::settings;
+use crate::limits::RESTORE_RETENTION_PAUSE_MS;
 use crate::rpc::{PeerError, PeerMesh};
 use crate::runtime::driver::{DriverHandle, DriverStatus};
 
@@ -79,9 +81,16 @@ impl ClusterAdmin {
             // These features wait for `lockgate cluster finalize`.
             held_features: self.cluster.held_features(),
             journal_losses: image.journal_losses.clone(),
+            retention_resumes_ms: self.retention_resumes_ms(&image),
             remembered_defaults: remembered_defaults::in_force(&image, &image.broker_settings.topic_defaults()),
         };
         Some(encode_status(&status))
+    }
+
+    fn retention_resumes_ms(&self, image: &CatalogImage) -> Option<i64> {
+        let now_ms = self.restore_points.clock.expiry_now_ms();
+        // The pause is unlimited until the first controller has stored its end, which it is about to do.
+        Some(image.retention_resumes_ms(now_ms)?.min(now_ms + RESTORE_RETENTION_PAUSE_MS))
     }
 
     /// As the controller, lists the journal members whose writes new owners of shards are waiting for.

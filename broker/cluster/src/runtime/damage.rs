@@ -21,10 +21,13 @@ use futures_util::future::{BoxFuture, Shared, join_all, ready};
 use kafka_protocol::ResponseError;
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{CATALOG_SHARD, ShardId, View};
-use lockgate_common::extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage};
+use lockgate_common::extensions::{
+    DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage, TransferProgress,
+};
 use lockgate_services::control::{ControlError, RepairAudit};
 use lockgate_store_bucket::{BucketStore, ShardEnvironment, has_lost_catalog, is_emptied, last_restore};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
@@ -47,9 +50,9 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(15);
 
 // The next two texts appear in `/readyz`, which needs no login, so they do not name the bucket.
 const EMPTIED: &str = "the cluster's objects are gone from its bucket; put their earlier versions back, or stop the \
-    brokers and run `lockgate backup restore`. `lockgate cluster repair` would leave an empty cluster";
-pub(super) const EMPTY_CATALOG: &str = "the cluster has lost its catalog with all topics, and `cluster.create` is false; stop the \
-    brokers, and run `lockgate backup restore`, or set `cluster.create = true` to begin an empty cluster";
+    brokers and run `lockgate backup restore`. `lockgate cluster repair` brings nothing back";
+pub(super) const EMPTY_CATALOG: &str = "the cluster has lost its catalog with all topics; stop the brokers, and put its \
+    objects back or run `lockgate backup restore`. An empty cluster needs an empty URL";
 
 pub(super) struct DamageService {
     pub(super) bucket: Bucket,
@@ -65,8 +68,11 @@ pub(super) struct DamageService {
 /// The future result of a check or repair. Each poll of the client awaits a clone of it.
 type Job = Shared<BoxFuture<'static, Result<DamageReport, ControlError>>>;
 
+#[derive(Clone)]
 pub(super) struct PolledJob {
     job: Job,
+    task: DamageTask,
+    progress: watch::Receiver<TransferProgress>,
     /// When the client last asked for the result.
     polled_at: Instant,
 }
@@ -143,7 +149,7 @@ impl DamageService {
 
     /// Whether the objects in a bucket that was emptied are this cluster's own. A failed request counts as no.
     async fn has_own_objects_again(&self, restore_at_start: &Option<Bytes>) -> bool {
-        // A repair creates objects too, but leaves the catalog lost.
+        // Shards that were still closing may have written objects, but no catalog.
         let has_catalog = has_lost_catalog(&self.bucket).await.is_ok_and(|is_lost| !is_lost);
         if !has_catalog {
             return false;
@@ -272,11 +278,16 @@ impl DamageService {
             return Ok(DamageProgress::OtherBucket);
         }
 
-        let job = self.find_or_start(request.id, request.start, audit)?;
-        match timeout(POLL_TIME, job).await {
-            Ok(job_result) => job_result.map(DamageProgress::Done),
-            Err(_elapsed) => Ok(DamageProgress::Running),
+        let PolledJob { job, task, progress, .. } = self.find_or_start(request.id, request.start, audit)?;
+        if let Ok(job_result) = timeout(POLL_TIME, job).await {
+            return job_result.map(DamageProgress::Done);
         }
+
+        if !task.reports_progress {
+            return Ok(DamageProgress::Running);
+        }
+        let TransferProgress { done_bytes, total_bytes, .. } = *progress.borrow();
+        Ok(DamageProgress::Checking { done_bytes, total_bytes })
     }
 
     /// Returns the job with this id, and records the time of the poll. If there is no such job, it starts
@@ -286,12 +297,12 @@ impl DamageService {
         id: u64,
         task_to_start: Option<DamageTask>,
         audit: RepairAudit,
-    ) -> Result<Job, ControlError> {
+    ) -> Result<PolledJob, ControlError> {
         let mut jobs = self.jobs.lock();
         let running_jobs = jobs.values().filter(|entry| entry.is_running()).count();
         if let Some(entry) = jobs.get_mut(&id) {
             entry.polled_at = Instant::now();
-            return Ok(entry.job.clone());
+            return Ok(entry.clone());
         }
 
         let Some(task) = task_to_start else {
@@ -304,7 +315,7 @@ impl DamageService {
         }
 
         let job = self.start(id, task, audit);
-        jobs.insert(id, PolledJob { job: job.clone(), polled_at: Instant::now() });
+        jobs.insert(id, job.clone());
         Ok(job)
     }
 
@@ -313,8 +324,9 @@ impl DamageService {
     }
 
     /// Spawns the job, and a second task that removes the job when it is abandoned.
-    fn start(self: &Arc<Self>, id: u64, task: DamageTask, audit: RepairAudit) -> Job {
-        let work = tokio::spawn(self.clone().run_job(task, audit));
+    fn start(self: &Arc<Self>, id: u64, task: DamageTask, audit: RepairAudit) -> PolledJob {
+        let (progress_sender, progress) = watch::channel(TransferProgress::default());
+        let work = tokio::spawn(self.clone().run_job(task, audit, progress_sender));
         tokio::spawn(self.clone().remove_when_abandoned(id, task, work.abort_handle()));
 
         let job_result = work.map(|join_result| match join_result {
@@ -322,7 +334,7 @@ impl DamageService {
             // The task was aborted, or has panicked.
             Err(join_error) => Err(failed(join_error)),
         });
-        job_result.boxed().shared()
+        PolledJob { job: job_result.boxed().shared(), task, progress, polled_at: Instant::now() }
     }
 
     /// Has all brokers write the in-memory data of their shards to new files.
@@ -330,7 +342,12 @@ impl DamageService {
         self.ask_all(/* saves_memory */ true).await;
     }
 
-    async fn run_job(self: Arc<Self>, task: DamageTask, audit: RepairAudit) -> Result<DamageReport, ControlError> {
+    async fn run_job(
+        self: Arc<Self>,
+        task: DamageTask,
+        audit: RepairAudit,
+        progress: watch::Sender<TransferProgress>,
+    ) -> Result<DamageReport, ControlError> {
         if task.repair {
             self.save_memory_of_all_shards().await;
         }
@@ -340,7 +357,7 @@ impl DamageService {
             audit(&resource);
             ready(Ok(())).boxed()
         };
-        damage::run(&self.bucket, task, &async_audit).await.map_err(failed)
+        damage::run(&self.bucket, task, &async_audit, &progress).await.map_err(failed)
     }
 
     /// Aborts and removes a job when its client has stopped polling.

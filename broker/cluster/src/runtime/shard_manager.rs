@@ -132,7 +132,7 @@ async fn serve_shard(
 
     let serving = async {
         match shard.number() {
-            CATALOG_SHARD => leader.run(shard.clone(), server.config.cluster.create, stop).await,
+            CATALOG_SHARD => leader.run(shard.clone(), stop).await,
             _ => server.run(shard.clone(), stop).await,
         }
     };

@@ -53,7 +53,13 @@ async fn purge_due_or_pause(services: &Services, clock: &dyn Clock) {
 async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), ControlError> {
     let cluster = &services.cluster;
     let now_ms = clock.expiry_now_ms();
-    for deleted_topic in cluster.catalog.image().retained.values() {
+    let image = cluster.catalog.image();
+    // The deleted topics of a restore point are among its records, which a restored cluster keeps for some time.
+    if image.retention_resumes_ms(now_ms).is_some() {
+        return Ok(());
+    }
+
+    for deleted_topic in image.retained.values() {
         if deleted_topic.deletion.purge_ms <= now_ms {
             finish(cluster, deleted_topic, "grace period").await?;
         }

@@ -1,16 +1,14 @@
-//! Advice and warnings of the `lockgate backup` commands. An advised command is complete, so that it runs as printed.
+//! Advice of the `lockgate backup` commands. An advised command is complete, so that it runs as printed.
 //!
 //! A backup has copies of a cluster's restore points. A damaged copy can be *mended*, by copying it again, as long as
 //! the cluster has its *original* intact.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use lockgate_cli::CliResult;
 use lockgate_cluster::backup::PointStore;
 use lockgate_common::display::shell_quoted;
 use lockgate_common::extensions::RestorePointStatus;
-use reqwest::Url;
 
 use super::{failed, open_points};
 
@@ -95,42 +93,4 @@ fn give_up(points: &PointStore, point: &RestorePointStatus) -> String {
         point.id,
         points.delete_command(&point.id)
     )
-}
-
-/// Whether one cluster URL names a folder inside that of another.
-pub(super) fn is_below(inner: &str, outer: &str) -> bool {
-    let Some(inner_path) = location(inner) else { return false };
-    let Some(outer_path) = location(outer) else { return false };
-    inner_path != outer_path && inner_path.starts_with(outer_path)
-}
-
-/// Joins the store, the bucket and the prefix of a URL into one path, so that URLs can be compared part by part.
-fn location(url: &str) -> Option<PathBuf> {
-    let url = Url::parse(url).ok()?;
-    if url.scheme() == "file" {
-        return url.to_file_path().ok()?.canonicalize().ok();
-    }
-
-    let (_, endpoint) = url.query_pairs().find(|(name, _)| name == "endpoint").unwrap_or_default();
-    Some(format!("{}/{endpoint}/{}/{}", url.scheme(), url.host_str()?, url.path()).into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn url_is_below_another_only_in_the_same_store_and_folder() {
-        assert!(is_below("s3://bucket/events/backup?region=eu-west-1", "s3://bucket/events/"));
-        assert!(is_below("gs://bucket/backup", "gs://bucket"));
-        for other in [
-            "s3://bucket/events",
-            "s3://bucket/events-backup",
-            "s3://other/events/backup",
-            "gs://bucket/events/backup",
-            "s3://bucket/events/backup?endpoint=http://127.0.0.1:9000",
-        ] {
-            assert!(!is_below(other, "s3://bucket/events"), "{other}");
-        }
-    }
 }

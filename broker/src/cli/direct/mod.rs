@@ -14,8 +14,10 @@ use lockgate_cluster::damage;
 use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_common::extensions::{
     CopyOptions, CopyReport, DamageReport, DamageTask, RestoreOptions, RestorePointStatus, RestoreReport,
+    TransferProgress,
 };
 use lockgate_monitoring::logs::audit_direct_change;
+use tokio::sync::watch;
 
 /// How long the listing of restore points may spend on checking them for damage.
 const VERIFY_TIME: Duration = Duration::from_secs(20);
@@ -25,6 +27,12 @@ pub(super) struct DirectAccess;
 /// Opens a bucket with the standard credentials, or with Terraform's if the standard ones cannot read `public/ca.pem`.
 async fn open(url: &str) -> lockgate_client::Result<Bucket> {
     Ok(url.parse::<ClusterUrl>()?.open_as_client("public/ca.pem").await?)
+}
+
+/// Fails if a backup at the URL `to` would be lost together with the cluster at `from`.
+pub(super) fn check_backup_url(from: &str, to: &str) -> lockgate_client::Result<()> {
+    let cluster: ClusterUrl = from.parse()?;
+    Ok(cluster.check_backup(&to.parse::<ClusterUrl>()?)?)
 }
 
 /// The destination of a copy or a restore.
@@ -96,15 +104,22 @@ impl BucketAccess for DirectAccess {
         })
     }
 
-    fn run<'a>(&self, url: &'a str, task: DamageTask) -> CliFuture<'a, DamageReport> {
+    fn run<'a>(
+        &self,
+        url: &'a str,
+        task: DamageTask,
+        progress: &'a watch::Sender<TransferProgress>,
+    ) -> CliFuture<'a, DamageReport> {
         Box::pin(async move {
             let bucket = open(url).await?;
             // A repair calls this function to write its audit entry. The cast turns the future into a trait object.
             let audit = |resource| {
                 Box::pin(audit_direct_change(bucket.clone(), SystemClock.now_ms(), "RepairShard", resource)) as _
             };
-            damage::run(&bucket, task, &audit).await.map_err(|error| match error {
-                damage::DamageError::NoShards(_) => CliError::Text(error.to_string()),
+            damage::run(&bucket, task, &audit, progress).await.map_err(|error| match error {
+                damage::DamageError::NoShards(_)
+                | damage::DamageError::SingleBroker(_)
+                | damage::DamageError::CatalogGone => CliError::Text(error.to_string()),
                 damage::DamageError::Store(_) => {
                     CliError::Text(format!("{error}. Without a broker, it needs the brokers' rights on the bucket."))
                 }
@@ -138,14 +153,9 @@ impl BucketAccess for DirectAccess {
 
     fn copy_point<'a>(&self, transfer: &'a Transfer, to: &'a str, options: CopyOptions) -> CliFuture<'a, CopyReport> {
         Box::pin(async move {
+            check_backup_url(&transfer.from, to)?;
             let source = open_points(&transfer.from).await?;
             let Target { bucket, transfers } = open_target(to, transfer).await?;
-            if advice::is_below(&bucket.url, &transfer.from) {
-                eprintln!(
-                    "lockgate: warning: the backup is below the URL of its source, so it is lost together with that; \
-                     use another bucket, best in another account"
-                );
-            }
 
             let copying = backup::copy(&source, transfer.id.as_deref(), bucket, options, &transfers);
             warn_of_refusal(&transfers, copying).await.map_err(failed)

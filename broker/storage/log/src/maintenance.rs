@@ -34,12 +34,20 @@ const PRODUCER_EXPIRATION_MS: i64 = 86_400_000;
 /// The delays between attempts to reopen a partition, which grow from 100 ms to 10 s.
 pub(super) type Backoff = lockgate_common::Backoff<100, 10_000>;
 
+/// Says whether retention and compaction are paused at present. The broker's own topics are never paused.
+type IsPaused = dyn Fn() -> bool + Send + Sync;
+
 impl LogManager {
     /// Maintains all partitions until `stop` is cancelled, with a pause of `interval` between the rounds.
-    pub async fn run_maintenance(self: Arc<Self>, interval: Duration, stop: CancellationToken) {
+    pub async fn run_maintenance(
+        self: Arc<Self>,
+        interval: Duration,
+        is_paused: Box<IsPaused>,
+        stop: CancellationToken,
+    ) {
         let reopening = self.reopen_failed_partitions(&stop);
-        let rounds = self.maintain_partitions(interval, &stop);
-        let compactions = self.compact_partitions(interval, &stop);
+        let rounds = self.maintain_partitions(interval, &*is_paused, &stop);
+        let compactions = self.compact_partitions(interval, &*is_paused, &stop);
         tokio::join!(reopening, rounds, compactions);
     }
 
@@ -72,14 +80,14 @@ impl LogManager {
         if has_found_failure { Backoff::FIRST } else { idle_pause }
     }
 
-    async fn maintain_partitions(&self, interval: Duration, stop: &CancellationToken) {
+    async fn maintain_partitions(&self, interval: Duration, is_paused: &IsPaused, stop: &CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-            self.maintain_once(stop).await;
+            self.maintain_once(is_paused, stop).await;
         }
     }
 
     /// Compacts one partition at a time, because each needs memory for its keys. Retention does not wait for this loop.
-    async fn compact_partitions(&self, interval: Duration, stop: &CancellationToken) {
+    async fn compact_partitions(&self, interval: Duration, is_paused: &IsPaused, stop: &CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
             // On a disk, retention also visits one partition at a time, and needs the same locks. In the same order, it
             // would wait for one compaction after the other, so this loop goes in reverse.
@@ -87,18 +95,22 @@ impl LogManager {
                 if stop.is_cancelled() {
                     return;
                 }
-                partition.compact_when_due(stop).await;
+                if partition.may_delete_records(is_paused) {
+                    partition.compact_when_due(stop).await;
+                }
             }
         }
     }
 
     /// Runs one round. On a bucket, each deletion and checkpoint waits for a flush of its shard, so many partitions are
     /// maintained concurrently and share that flush.
-    async fn maintain_once(&self, stop: &CancellationToken) {
+    async fn maintain_once(&self, is_paused: &IsPaused, stop: &CancellationToken) {
         let concurrency = if self.has_shared_store() { PARTITIONS_MAINTAINED_AT_ONCE } else { 1 };
         let partitions = self.all_partitions();
+        let mut expiring = partitions.clone();
+        expiring.retain(|partition| partition.may_delete_records(is_paused));
 
-        stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()))
+        stream::iter(expiring.iter().take_while(|_| !stop.is_cancelled()))
             .for_each_concurrent(concurrency, |partition| partition.expire())
             .await;
         stream::iter(partitions.iter().take_while(|_| !stop.is_cancelled()))
@@ -157,6 +169,10 @@ impl Partition {
         self.expire().await;
         self.compact_when_due(stop).await;
         self.checkpoint_when_due().await;
+    }
+
+    fn may_delete_records(&self, is_paused: &IsPaused) -> bool {
+        self.config.load().internal || !is_paused()
     }
 
     /// Removes expired producers and segments.

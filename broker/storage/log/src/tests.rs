@@ -130,8 +130,11 @@ async fn reopening_after_failure_does_not_reuse_durable_offsets() {
     assert_eq!(code(partition.append(plain_batch(1), Acks::All)), ResponseError::NotLeaderOrFollower);
     assert!(matches!(rig.logs.get(rig.id), Err(LogError::NotLeader)));
     let stop = tokio_util::sync::CancellationToken::new();
-    let maintenance =
-        tokio::spawn(Arc::clone(&rig.logs).run_maintenance(std::time::Duration::from_secs(1), stop.clone()));
+    let maintenance = tokio::spawn(Arc::clone(&rig.logs).run_maintenance(
+        std::time::Duration::from_secs(1),
+        Box::new(|| false),
+        stop.clone(),
+    ));
     while rig.logs.get(rig.id).is_err() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
@@ -284,7 +287,11 @@ async fn partition_that_failed_to_open_is_opened_by_maintenance() {
     logs.load(vec![(rig.id, Arc::clone(&rig.config))], &[]).await.unwrap();
     assert_eq!(code(logs.get(rig.id).map(drop)), ResponseError::KafkaStorageError);
     let stop = tokio_util::sync::CancellationToken::new();
-    let maintenance = tokio::spawn(Arc::clone(&logs).run_maintenance(std::time::Duration::from_secs(1), stop.clone()));
+    let maintenance = tokio::spawn(Arc::clone(&logs).run_maintenance(
+        std::time::Duration::from_secs(1),
+        Box::new(|| false),
+        stop.clone(),
+    ));
     while logs.get(rig.id).is_err() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }

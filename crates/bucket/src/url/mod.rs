@@ -9,11 +9,12 @@
 //!
 //! With `env_prefix=BACKUP_`, an S3 URL reads the variables `BACKUP_AWS_…` in place of `AWS_…`.
 
+mod backup;
+mod folder;
 mod parse;
 
 use std::fmt;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -259,11 +260,10 @@ impl ClusterUrl {
         Some(StoreCopier { store, source: None })
     }
 
-    /// Creates the folder of `file:///path` if it is missing, with access for the broker's user only. Buckets have to exist.
+    /// Creates the folder of `file:///path` if it is missing, and gives only its owner access. Buckets have to exist.
     pub fn make_folder(&self) -> Result<(), UrlError> {
         let StoreLocation::File { path } = &self.location else { return Ok(()) };
-        create_private_folder(path)
-            .map_err(|error| self.permanent_error(format!("the folder cannot be created: {error}")))
+        folder::make_private(path).map_err(|reason| self.permanent_error(reason))
     }
 
     fn transient_error(&self, reason: String) -> UrlError {
@@ -282,16 +282,6 @@ fn error_of_both_chains(standard_error: UrlError, terraform_error: UrlError) -> 
     }
     let reason = format!("{}. Before that: {}", terraform_error.reason, standard_error.reason);
     UrlError { url: standard_error.url, reason, transient: standard_error.transient }
-}
-
-fn create_private_folder(path: &std::path::Path) -> io::Result<()> {
-    if let Some(parent) = path.parent() {
-        std::fs::create_dir_all(parent)?;
-    }
-    match std::fs::DirBuilder::new().mode(0o700).create(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        result => result,
-    }
 }
 
 fn open_folder(path: &std::path::Path) -> Result<Arc<dyn ObjectStore>, OpenError> {

@@ -31,12 +31,12 @@ use crate::{CliError, CliResult, ConnectionArgs, Output};
 /// How long the command waits for a new point, which is longer than a broker tries to create one.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(150);
 /// Interval between the progress lines, or *notices*, of a long transfer.
-const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 /// How many topics, users or ACLs the report of a restore lists at most.
 const LISTED: usize = 50;
 /// For a topic with more partitions than this, the report shows only the sum of the end offsets.
 const LISTED_PARTITIONS: usize = 12;
-const MIB: u64 = 1 << 20;
+pub(super) const MIB: u64 = 1 << 20;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
@@ -105,7 +105,7 @@ pub enum BackupCommand {
         /// URL of the target, in the form of a cluster URL
         #[arg(long, value_name = "URL")]
         to: String,
-        /// Set retention.ms=-1 on all topics, so that the new cluster does not delete old records when it starts
+        /// Set retention.ms=-1 on all topics, so that the new cluster keeps old records for longer than its first day
         #[arg(long)]
         disable_retention: bool,
         /// Show what would come back; write nothing
@@ -291,7 +291,7 @@ fn damaged_restore_error(report: &RestoreReport, to: &str, dry_run: bool) -> Cli
 
     // `check` is the result of checking the restored cluster for damage.
     if let Some(check) = &report.check {
-        let repair = format!("lockgate cluster repair --cluster {} --direct --checksums", shell_quoted(to));
+        let repair = format!("lockgate cluster repair --cluster {} --direct", shell_quoted(to));
         for shard in &check.damaged {
             if let Some(error) = &shard.error {
                 lines.push(format!("Shard {} still needs `{repair}`: {error}", shard.shard));
@@ -362,14 +362,19 @@ fn notice(progress: TransferProgress, elapsed: Duration) -> String {
         return "Listing the objects.".to_owned();
     }
 
-    let mut line = format!("So far: {}; {} of {} MiB verified", counts(copied), done_bytes / MIB, total_bytes / MIB);
-    if done_bytes > 0 {
-        // Assume that the rest goes at the same rate.
-        let remaining_bytes = total_bytes - done_bytes;
-        let seconds = (elapsed.as_secs_f64() * remaining_bytes as f64 / done_bytes as f64) as u64;
-        let _ = write!(line, ", about {}:{:02}:{:02} left", seconds / 3_600, seconds / 60 % 60, seconds % 60);
+    let line = format!("So far: {}; {} of {} MiB verified", counts(copied), done_bytes / MIB, total_bytes / MIB);
+    line + &time_left(progress, elapsed)
+}
+
+/// The end of a progress line, if the rest goes at the same rate. It is empty until there is a rate.
+pub(super) fn time_left(progress: TransferProgress, elapsed: Duration) -> String {
+    if progress.done_bytes == 0 {
+        return String::new();
     }
-    line
+
+    let remaining_bytes = progress.total_bytes.saturating_sub(progress.done_bytes);
+    let seconds = (elapsed.as_secs_f64() * remaining_bytes as f64 / progress.done_bytes as f64) as u64;
+    format!(", about {}:{:02}:{:02} left", seconds / 3_600, seconds / 60 % 60, seconds % 60)
 }
 
 fn counts(CopiedObjects { objects, bytes, skipped, mended }: CopiedObjects) -> String {
@@ -426,7 +431,7 @@ fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
 
     text += "\nCredentials and ACLs that were removed since then work again. Stop the original cluster before clients use this one.\n";
     if !options.disable_retention {
-        text += "The new cluster deletes records that are past their retention when it starts; --disable-retention keeps them.\n";
+        text += "The new cluster keeps all records for a day after its first start. Its status says when retention resumes.\n";
     }
     if options.dry_run {
         let bytes = display::bytes(report.bytes_to_read as f64);

@@ -21,12 +21,20 @@ pub struct DamageTask {
     pub repair: bool,
     /// Whether the data objects are read, too.
     pub checksums: bool,
+    /// Whether the client understands [`DamageProgress::Checking`], which those of earlier releases do not.
+    #[serde(default)]
+    pub reports_progress: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DamageProgress {
     Running,
+    /// The task is running, and has checked so many bytes of records. The total is 0 until it is known.
+    Checking {
+        done_bytes: u64,
+        total_bytes: u64,
+    },
     OtherBucket,
     Done(DamageReport),
 }
@@ -41,6 +49,13 @@ pub struct DamageReport {
     pub other_objects: Vec<DamagedObject>,
     #[serde(default)]
     pub damaged_points: Vec<RestorePointStatus>,
+    /// The shards that name journal members. Their newest acknowledged records may be only on these brokers' disks, which
+    /// a check does not read.
+    #[serde(default)]
+    pub journal_shards: Vec<u32>,
+    /// The shards that are offline until their journal members answer. Only running brokers know them.
+    #[serde(default)]
+    pub waiting_shards: Vec<u32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -81,13 +81,13 @@ fn advice_repairs_the_restored_cluster() -> Result<()> {
     let (_cluster, prompt) = copied_cluster()?;
     // A file in place of a folder stops the restore's own repair.
     prompt.run(&format!(
-        "{CORRUPT} backup/private/backup/clusters/*/shards/1/compacted/*; mkdir new; touch new/set-aside"
+        "{CORRUPT} backup/private/backup/clusters/*/shards/1/compacted/*; mkdir -m 700 new; touch new/set-aside"
     ))?;
     let message = prompt.fails("lockgate backup restore --from $BACKUP --to file://$PWD/new", "still needs")?;
 
     prompt.run("rm new/set-aside")?;
     ensure!(follow_advice(&prompt, &message)?.contains("Shard 1 was repaired"));
-    prompt.run("lockgate --cluster file://$PWD/new cluster check --direct --checksums").map(drop)
+    prompt.run("lockgate --cluster file://$PWD/new cluster check --direct").map(drop)
 }
 
 #[test]

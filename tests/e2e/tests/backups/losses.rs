@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
+use lockgate_harness::guide::Prompt;
 use lockgate_harness::mirrors::TIMEOUT;
 use lockgate_harness::{step, until};
 
@@ -47,27 +48,79 @@ const POINTS_BY_ORIGIN: &str = "lockgate --json backup verify --from $BACKUP --c
 const CREATE_AND_COPY: &str = "lockgate backup create; lockgate backup copy --to $BACKUP --keep 2";
 
 #[test]
-fn cluster_that_a_repair_has_left_empty_displaces_no_point() -> Result<()> {
+fn empty_cluster_with_the_old_ca_displaces_no_point() -> Result<()> {
     let (mut cluster, prompt) = copied_cluster()?;
     prompt.run(CREATE_AND_COPY)?;
     let copied = prompt.run("lockgate --json backup list | jq -j '.[-1].id'")?;
     let uncopied = prompt.run("lockgate --json backup create | jq -j .id")?;
 
-    step("lose the shards, and repair instead of restoring");
-    cluster.brokers[0].kill()?;
-    prompt.run("rm -r $BUCKET/shards")?;
-    names_restore_first(&prompt.prints("lockgate cluster repair --direct", "objects are gone")?)?;
-    refuses_start(&cluster.bucket(), "create = false", "has lost its catalog")?;
-
     step("begin an empty cluster, whose manifests reach the numbers of the lost ones");
+    cluster.brokers[0].kill()?;
+    prompt.run("mv $BUCKET/private/points lost; find $BUCKET -type f ! -name ca.pem -delete")?;
     cluster.brokers[0].start_again()?;
     prompt.run(&[CREATE_AND_COPY; 4].join("\n"))?;
+    prompt.run("cp lost/* $BUCKET/private/points")?;
     prompt.fails(&format!("lockgate backup copy {uncopied} --to $BACKUP --keep 1"), "has begun again")?;
     prompt.fails(&format!("lockgate backup restore {uncopied} --to file://$PWD/new --dry-run"), "has begun again")?;
 
     prompt.prints(POINTS_BY_ORIGIN, "[2,2]")?;
     prompt.run(&format!("lockgate backup restore-topic orders {copied} --from $BACKUP --as orders"))?;
     prompt.prints(COUNT, "20").map(drop)
+}
+
+#[test]
+fn no_empty_cluster_begins_where_a_catalog_has_existed() -> Result<()> {
+    const LOST: &str = "has lost its catalog";
+    let (mut cluster, prompt) = copied_cluster()?;
+    cluster.brokers[0].stop()?;
+    let bucket = cluster.bucket();
+
+    step("lose the shards");
+    prompt.run("cp -a $BUCKET whole; rm -r $BUCKET/shards")?;
+    refuses_start(&bucket, "", LOST)?;
+    names_restore_first(&prompt.fails("lockgate cluster repair --direct", "Nothing was repaired")?)?;
+
+    step("lose everything but the CA and one more object");
+    for trace in ["admin/admin.json", "admin/terraform.json", "public/cluster.json", "private/points"] {
+        prompt
+            .run(&format!("rm -r $BUCKET/*; cd whole; cp -a --parents private/ca.pem public/ca.pem {trace} $BUCKET"))?;
+        refuses_start(&bucket, "create = true", LOST)?;
+    }
+
+    step("put the objects back");
+    prompt.run("rm -r $BUCKET/*; cp -a whole/* $BUCKET")?;
+    cluster.brokers[0].start_again()?;
+    prompt.prints(COUNT, "20").map(drop)
+}
+
+#[test]
+fn first_start_continues_after_an_interruption_before_the_catalog() -> Result<()> {
+    let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    cluster.brokers[0].stop()?;
+    prompt_of(&cluster)?.run(&format!(
+        "cd {}; rm -r shards floors controller; touch admin/create-permit public/jump_host.pub
+        change() {{ jq \"$1\" $2 >new; mv new $2; }}
+        change '.pending = true' admin/admin.json; change '.pending = true' admin/terraform.json
+        change '.bootstrap_servers = []' public/cluster.json",
+        cluster.bucket().display()
+    ))?;
+    cluster.brokers[0].start_again()?;
+    cluster.settled()
+}
+
+#[test]
+fn single_broker_begins_no_empty_catalog_beside_its_old_ca() -> Result<()> {
+    let mut broker = Broker::start(&Options::default())?;
+    broker.stop()?;
+    let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", broker.data().display()))?;
+    let advice = prompt.fails("lockgate cluster check --direct", "data folder of a single broker")?;
+    ensure!(!advice.contains("restore"), "{advice}");
+
+    std::fs::remove_dir_all(broker.data().join("partitions"))?;
+    broker.launch()?;
+    until(TIMEOUT, "the broker ends", || broker.ended().ok().flatten())?;
+    ensure!(broker.log_text().contains("has lost its catalog"), "{}", broker.log_tail());
+    Ok(())
 }
 
 #[test]
@@ -189,26 +242,71 @@ fn broker_that_has_lost_its_bucket_does_not_damage_a_restore_there() -> Result<(
 }
 
 #[test]
-fn running_broker_begins_no_empty_catalog_after_a_repair() -> Result<()> {
+fn running_broker_begins_no_empty_catalog() -> Result<()> {
     let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
     cluster.brokers[0].stop()?;
-    std::fs::remove_dir_all(cluster.bucket().join("shards/0"))?;
-    cluster.launch_another(&options(&["shards = 1", "create = false"]))?;
-    let broker = &cluster.brokers[1];
     let prompt = prompt_of(&cluster)?;
-
+    let bucket = cluster.bucket().display().to_string();
+    prompt.run(&format!("rm -r {bucket}/shards/0"))?;
+    cluster.brokers[0].launch()?;
+    let broker = &cluster.brokers[0];
     names_restore_first(&wait_until_unready(broker, "is missing manifest/")?)?;
-    prompt.run("lockgate cluster repair --direct")?;
-    wait_until_unready(broker, "`cluster.create` is false").map(drop)
+
+    // Without these objects, shard 0 can be opened as a new one.
+    prompt.run(&format!("rm -r {bucket}/shards/1 {bucket}/floors"))?;
+    wait_until_unready(broker, "has lost its catalog")?;
+    prompt.fails("lockgate cluster check --direct", "shards/0/ missing").map(drop)
 }
 
 #[test]
-fn backup_below_the_url_of_its_cluster_gets_a_warning() -> Result<()> {
+fn backup_in_the_place_of_its_cluster_gets_no_new_copies() -> Result<()> {
     let (_cluster, prompt) = copied_cluster()?;
-    prompt.prints("lockgate backup copy --to $LOCKGATE_CLUSTER/backup 2>&1", "warning: the backup is below")?;
-    let beside = prompt.run("lockgate backup copy --to $LOCKGATE_CLUSTER-backup 2>&1")?;
-    ensure!(!beside.contains("warning"), "{beside}");
-    Ok(())
+    prompt.fails("lockgate backup copy --to $LOCKGATE_CLUSTER/backup", "cluster's own folder")?;
+    prompt.run("test ! -e $BUCKET/backup; lockgate backup copy --to $LOCKGATE_CLUSTER-backup")?;
+
+    let store = new_store()?;
+    let backup = url(&store, "events").replace('?', "-backup?");
+    let variables = format!("COPY_FROM='{}' COPY_TO='{backup}'", url(&store, "events"));
+    for command in ["backup copy --from $COPY_FROM --to $COPY_TO", "check-change copy"] {
+        prompt.fails(&format!("export {variables}; lockgate {command}"), "cluster's own bucket")?;
+    }
+
+    step("use a backup that is there already");
+    prompt.run("mv backup $BUCKET/backup; lockgate backup copy --from $LOCKGATE_CLUSTER/backup --to $BACKUP")?;
+    prompt.prints("lockgate backup restore --from $LOCKGATE_CLUSTER/backup --to file://$PWD/new", "10,10").map(drop)
+}
+
+#[test]
+fn only_the_owner_can_enter_the_folders_of_clusters_and_backups() -> Result<()> {
+    let (mut cluster, prompt) = copied_cluster()?;
+    cluster.brokers[0].stop()?;
+    prompt.run(
+        "mkdir second new; chmod 755 $BUCKET second new
+        lockgate backup copy --to file://$PWD/second; lockgate backup restore --to file://$PWD/new",
+    )?;
+    cluster.brokers[0].start_again()?;
+    prompt.prints("stat -c %a $BUCKET second new", "700 700 700").map(drop)
+}
+
+#[test]
+fn restored_cluster_keeps_records_that_are_past_their_retention() -> Result<()> {
+    let hasty = Options { top: vec!["maintenance_interval_ms = 100".to_owned()], ..options(&["shards = 1"]) };
+    // The original deletes nothing, because its maintenance never comes.
+    let idle = Options { top: vec!["maintenance_interval_ms = 3600000".to_owned()], ..hasty.clone() };
+    let cluster = Cluster::of_folder(1, |_| idle.clone())?;
+    let prompt = prompt_of(&cluster)?;
+    prompt.run(
+        "lockgate topic create orders -c retention.ms=1; seq 100 | lockgate produce orders; lockgate backup create",
+    )?;
+    let resumes = "lockgate --json cluster status | jq .retention_resumes_ms";
+    prompt.prints(resumes, "null")?;
+
+    let new = restored(&prompt, "lockgate backup restore --to $NEW", &hasty)?;
+    let at_new = prompt_of(&new)?;
+    at_new.prints(&format!("{resumes} | jq '(. / 1000 - now) / 3600 | round'"), "24")?;
+    at_new.prints("lockgate cluster status", "paused until")?;
+    // Nothing shows a round of maintenance that has deleted nothing, so this leaves time for twenty.
+    at_new.prints(&format!("sleep 2; {COUNT}"), "100").map(drop)
 }
 
 #[test]
@@ -262,7 +360,7 @@ fn restore_saves(damage: &str, loss: &str, records: &str) -> Result<()> {
     let at_new = prompt_of(&new)?;
     at_new.prints(COUNT, records)?;
     at_new.run("for partition in 0 1; do echo new | lockgate produce orders --partition $partition; done")?;
-    at_new.run("lockgate backup create; lockgate cluster check --checksums")?;
+    at_new.run("lockgate backup create; lockgate cluster check")?;
     prompt.run("lockgate backup copy --to $BACKUP; lockgate backup verify --from $BACKUP --checksums").map(drop)
 }
 
@@ -294,6 +392,20 @@ fn object_that_only_a_point_needs_is_missed() -> Result<()> {
     prompt.fails("lockgate backup restore --to file://$PWD/new --dry-run", "/records/")?;
     prompt.fails("lockgate backup copy --to $BACKUP --keep 1", "is missing in the source")?;
     prompt.prints("lockgate backup verify --from $BACKUP", "complete").map(drop)
+}
+
+#[test]
+fn check_reads_objects_that_only_a_point_needs() -> Result<()> {
+    let (_cluster, prompt) = copied_cluster()?;
+    prompt.run(
+        "lockgate topic create large; printf '%0900000d\n' 0 | lockgate produce large; lockgate backup create
+        lockgate topic delete-records large --all --yes
+        printf x | dd of=$(find $BUCKET/shards/*/records -type f) bs=1 seek=1000 conv=notrunc",
+    )?;
+    prompt.fails("lockgate cluster check", "The restore point")?;
+    let quick = prompt.prints("lockgate cluster check --quick", "Data objects were not read")?;
+    ensure!(!quick.contains("No damage"), "{quick}");
+    Ok(())
 }
 
 #[test]

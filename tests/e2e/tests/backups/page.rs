@@ -66,7 +66,7 @@ fn commands_of_the_page_restore_a_cluster_beside_the_original() -> Result<()> {
     prompt.prints(&block("### Verify")?, "manual complete")?;
 
     step("refuse invalid copies, restores and deletions");
-    prompt.fails("lockgate backup copy --to $LOCKGATE_CLUSTER", "has a cluster")?;
+    prompt.fails("lockgate backup copy --from $BACKUP --to $LOCKGATE_CLUSTER", "has a cluster")?;
     prompt.fails("lockgate backup restore --to $LOCKGATE_CLUSTER", "is not empty")?;
     prompt.fails("lockgate backup restore --to $BACKUP", "is not empty")?;
     prompt.fails(&format!("{as_alice} backup delete {id} --yes"), "super user")?;

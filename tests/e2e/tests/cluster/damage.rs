@@ -11,6 +11,7 @@ use lockgate_common::extensions::DamageReport;
 use lockgate_harness::broker::{Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::Process;
+use lockgate_harness::guide::Prompt;
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::moves::{move_and_wait, reassign};
 use lockgate_harness::operator::Operator;
@@ -170,14 +171,17 @@ fn missing_data_object_is_noticed_and_repaired_while_producers_write() -> Result
     run(&bucket, "check --checksums", 0)?;
     fs::remove_file(find(&bucket, "records", "record-1-")?.0)?;
     flip(&find(&bucket, "records", "record-3-")?)?;
-    ensure!(lost(&bucket, "check")? == [1] && lost(&bucket, "check --checksums")? == [1, 3]);
+    ensure!(lost(&bucket, "check --quick")? == [1] && lost(&bucket, "check")? == [1, 3]);
+    // The second look at the damage makes the check last long enough for a line of progress.
+    let check = format!("lockgate --cluster file://{} cluster check --direct", bucket.display());
+    Prompt::new(String::new())?.fails(&check, "Checked ")?;
     until_gauge(&cluster, "lockgate_bucket_missing_objects", true)?;
     let _consumer = stuck_consumer(&kcat)?;
     until_gauge(&cluster, "lockgate_partitions_unreadable", true)?;
     let status = run(&bucket, "status", 0)?;
     ensure!(status.contains("missing objects") && status.contains("unreadable partitions"));
 
-    run(&bucket, "repair --checksums", 0)?;
+    run(&bucket, "repair", 0)?;
     ensure!(offsets(&kcat)? == [0, 2]);
     until_gauge(&cluster, "lockgate_bucket_missing_objects", false)?;
     until_gauge(&cluster, "lockgate_partitions_unreadable", false)?;
@@ -333,4 +337,20 @@ fn operator_without_rights_on_the_shards_repairs_a_manifest_on_s3() -> Result<()
     until_gauge(&cluster, "lockgate_shards_damaged", false)?;
     ensure!(offsets(&kcat)? == [0, 1, 2]);
     run_at(&url, "check", 0).map(drop)
+}
+
+#[test]
+fn check_names_the_shards_whose_newest_records_may_be_only_in_a_journal() -> Result<()> {
+    const NAMED: &str = "so keep those disks: 1.";
+    let (mut cluster, kcat) = start(2, &["acknowledge = 'journal'", "shards = 1", "balance = false"])?;
+    let bucket = cluster.bucket();
+    produce(&kcat, 0..1, 10)?;
+    until(TIMEOUT, NAMED, || run(&bucket, "check --direct", 0).ok().filter(|report| report.contains(NAMED)))?;
+
+    // After a clean stop, the bucket has all records.
+    for broker in &mut cluster.brokers {
+        broker.stop()?;
+    }
+    ensure!(!run(&bucket, "check --direct", 0)?.contains("journal"));
+    Ok(())
 }

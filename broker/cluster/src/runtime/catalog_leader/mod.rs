@@ -8,6 +8,7 @@
 //! controller *marks* shard 0 with it too, so that a release without the feature cannot open that shard.
 
 mod format;
+mod retention_pause;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,6 +27,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::format::{SwitchScope, switch_format};
+use self::retention_pause::limit_retention_pause;
 use super::damage::EMPTY_CATALOG;
 use super::moves::Mover;
 use super::restore_points::identify_new_catalog;
@@ -61,19 +63,19 @@ pub(super) struct CatalogLeader {
 /// The result of an attempt to open the catalog that needs no retry.
 enum CatalogOpening {
     Opened,
-    /// The cluster has lost its catalog, and the settings forbid a new one.
+    /// The cluster has lost its catalog, and must not get an empty one.
     Lost,
 }
 
 impl CatalogLeader {
-    /// Runs the catalog until `stop`, or until the shard fails. `may_create` is the setting `cluster.create`.
-    pub(super) async fn run(&self, shard: Arc<Shard>, may_create: bool, stop: CancellationToken) {
+    /// Runs the catalog until `stop`, or until the shard fails.
+    pub(super) async fn run(&self, shard: Arc<Shard>, stop: CancellationToken) {
         self.store.insert(shard.clone());
         let mut shard_failure = shard.failed();
         tokio::select! {
             () = stop.cancelled() => {}
             _ = shard_failure.wait_for(Option::is_some) => {}
-            () = self.lead(&shard, may_create) => {}
+            () = self.lead(&shard) => {}
         }
 
         self.catalog.stop_leading();
@@ -85,8 +87,8 @@ impl CatalogLeader {
     }
 
     /// Opens the catalog, with retries, and then runs the controller's background work.
-    async fn lead(&self, shard: &Shard, may_create: bool) {
-        match self.open_with_retries(shard, may_create).await {
+    async fn lead(&self, shard: &Shard) {
+        match self.open_with_retries(shard).await {
             CatalogOpening::Opened => {}
             CatalogOpening::Lost => {
                 tracing::error!("catalog not created: {EMPTY_CATALOG}");
@@ -107,9 +109,9 @@ impl CatalogLeader {
         );
     }
 
-    async fn open_with_retries(&self, shard: &Shard, may_create: bool) -> CatalogOpening {
+    async fn open_with_retries(&self, shard: &Shard) -> CatalogOpening {
         loop {
-            match self.open_catalog(shard, may_create).await {
+            match self.open_catalog(shard).await {
                 Ok(opening) => return opening,
                 Err(error) => tracing::warn!(%error, "catalog not opened by the new controller, retrying"),
             }
@@ -174,10 +176,10 @@ impl CatalogLeader {
     }
 
     /// Opens or creates the catalog's log, makes this broker its writer, and adds the records that a new cluster needs.
-    async fn open_catalog(&self, shard: &Shard, may_create: bool) -> anyhow::Result<CatalogOpening> {
+    async fn open_catalog(&self, shard: &Shard) -> anyhow::Result<CatalogOpening> {
         // Only an empty shard gets a new catalog.
         let is_new_catalog = shard.partitions().is_empty();
-        if is_new_catalog && !may_create {
+        if is_new_catalog {
             // The shard also remembers the result, for `/readyz`.
             let has_lost_catalog = shard.check_for_lost_catalog().await?;
             if has_lost_catalog {
@@ -202,6 +204,7 @@ impl CatalogLeader {
         self.trust.install_users(&self.catalog).await?;
         // A new catalog gets a random id, which tells its restore points from those of a lost one.
         identify_new_catalog(&self.catalog).await?;
+        limit_retention_pause(&self.catalog, self.clock.now_ms()).await?;
 
         // Data shards are added last, because brokers accept clients as soon as there are some.
         self.catalog.add_data_shards(self.data_shards).await?;

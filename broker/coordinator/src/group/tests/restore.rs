@@ -178,7 +178,12 @@ async fn retention_of_offsets_counts_from_the_restore_of_the_cluster() {
     change(&catalog, exists(1, "t")).await;
     fixture.commit("t", 5).await;
     fixture.clock.advance(2 * retention_ms);
-    let restored = Restored { point: String::new(), at_ms: fixture.clock.now_ms(), producer_ids_below: 0 };
+    let restored = Restored {
+        point: String::new(),
+        at_ms: fixture.clock.now_ms(),
+        producer_ids_below: 0,
+        retention_pause: Default::default(),
+    };
     catalog
         .change(|_| Ok::<_, Infallible>((vec![CatalogRecord::Restored(restored.clone())], ())))
         .await

@@ -17,6 +17,7 @@ use lockgate_bucket::Bucket;
 use lockgate_common::extensions::{DamageReport, RestorePointStatus};
 use lockgate_log::store::StoreError;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::{BACKUP, CA_KEY, POINTS, RestorePoint, delete, delete_all, put};
@@ -33,6 +34,9 @@ const OUTCOME: &str = "private/restored.json";
 /// The folder that has objects once brokers have served the cluster.
 const CONTROLLERS: &str = "controller";
 const ADMIN_CREDENTIAL: &str = "admin/admin.json";
+const TERRAFORM_CREDENTIAL: &str = "admin/terraform.json";
+/// The object with the cluster's id and bootstrap addresses.
+const DESCRIPTION: &str = "public/cluster.json";
 /// The first write-ahead log object of shard 0, with which the first controller fenced it. Garbage collection never
 /// deletes it.
 const FIRST_FENCE: &str = "shards/0/wal/00000000000000000001.sst";
@@ -63,13 +67,26 @@ async fn read_marker(bucket: &Bucket) -> Result<Option<String>, StoreError> {
     Ok(Some(String::from_utf8_lossy(&marker).into()))
 }
 
-/// Fails if a broker must not start at this URL. `may_create` is the setting `cluster.create`.
+/// Fails if a broker must not start at this URL. `may_create` is the setting `cluster.create`, which matters only where
+/// no catalog has ever existed.
 pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreError> {
     check_no_restore(bucket).await?;
     let url = bucket.object_url("");
     if has_folder(bucket, BACKUP).await? && !has_folder(bucket, "shards/0").await? {
         return Err(rejected(format_args!(
             "{url} has a backup, not a cluster; restore it to another URL with `lockgate backup restore`"
+        )));
+    }
+
+    // The traces are read before the shard, so that a catalog that is created between the two reads does not look lost.
+    if has_traces_of_catalog(bucket).await? {
+        // Reading shard 0 would delay every start. If it turns out to be empty, the controller begins no catalog in it.
+        if has_folder(bucket, "shards").await? {
+            return Ok(());
+        }
+        return Err(rejected(format_args!(
+            "the cluster at {url} has lost its catalog with all topics; put its objects back, or restore it to a new \
+             URL with `lockgate backup restore`. An empty cluster needs an empty URL and `cluster.create = true`"
         )));
     }
     if may_create {
@@ -83,13 +100,37 @@ pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreE
              with `lockgate backup restore`, which needs an empty URL"
         )));
     }
-    if has_lost_catalog(bucket).await? {
-        return Err(rejected(format_args!(
-            "the cluster at {url} has lost its catalog with all topics, and `cluster.create` is false; restore it to \
-             a new URL with `lockgate backup restore`, or set `cluster.create = true` to begin an empty cluster"
-        )));
-    }
     Ok(())
+}
+
+/// The content of a JSON object; `None` if it is missing. Invalid content is `null`: its own reader reports that.
+async fn read_json(bucket: &Bucket, name: &str) -> Result<Option<Value>, StoreError> {
+    let content = get(bucket, &bucket.path(name)).await?;
+    Ok(content.map(|content| serde_json::from_slice(&content).unwrap_or_default()))
+}
+
+/// A first user's credential is marked as pending until a catalog has stored it.
+fn is_pending(credential: &Value) -> bool {
+    credential["pending"] == true
+}
+
+/// Whether any object outside the shards proves that a catalog has existed here. Each of these is written only after
+/// the bucket has the catalog, so a first start that is running or was interrupted leaves none before that.
+async fn has_traces_of_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
+    for name in [ADMIN_CREDENTIAL, TERRAFORM_CREDENTIAL] {
+        if let Some(credential) = read_json(bucket, name).await?
+            && !is_pending(&credential)
+        {
+            return Ok(true);
+        }
+    }
+
+    if let Some(description) = read_json(bucket, DESCRIPTION).await?
+        && description["bootstrap_servers"][0].is_string()
+    {
+        return Ok(true);
+    }
+    Ok(has_object(bucket, OUTCOME).await? || has_folder(bucket, POINTS).await?)
 }
 
 /// Whether the CA's key or the admin's credential exists. Shards alone do not prove that a cluster exists: brokers that
@@ -104,10 +145,11 @@ pub fn has_lost_catalog(bucket: &Bucket) -> BoxFuture<'_, Result<bool, StoreErro
 }
 
 async fn check_for_lost_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
-    // The admin's credential is marked as pending until the first catalog has stored it. It is read before the shard,
-    // so that a catalog that is created between the two reads does not look lost.
-    if let Some(json) = get(bucket, &bucket.path(ADMIN_CREDENTIAL)).await?
-        && serde_json::from_slice::<serde_json::Value>(&json).is_ok_and(|credential| credential["pending"] == true)
+    // Every starting broker creates the admin's credential, so without one the bucket was emptied since. All this is
+    // read before the shard, so that a catalog that is created between the reads does not look lost.
+    if let Some(credential) = read_json(bucket, ADMIN_CREDENTIAL).await?
+        && is_pending(&credential)
+        && !has_traces_of_catalog(bucket).await?
     {
         return Ok(false);
     }

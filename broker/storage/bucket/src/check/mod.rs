@@ -32,9 +32,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::Bucket;
-use lockgate_common::extensions::DamagedObject;
+use lockgate_common::extensions::{DamagedObject, TransferProgress};
 use lockgate_log::store::{Offset, PartitionId, StoreError};
 use object_store::path::Path;
+use tokio::sync::watch;
 
 use self::cursor::Cursor;
 use self::headers::{Headers, MovedRows};
@@ -101,6 +102,8 @@ pub struct ShardReport {
     pub unnamed: Vec<PartitionOffsets>,
     /// Whether writes may be lost without a trace: the last records of any partition, or whole partitions.
     pub lacks_writes: bool,
+    /// Whether the shard names *journal members*: brokers that may have acknowledged writes which the bucket lacks.
+    pub has_journal: bool,
     /// The stored end offsets of the partitions that the shard has, or that have moved away from it.
     pub ends: BTreeMap<PartitionId, Offset>,
     /// The prefixes that a repair has to write again.
@@ -137,20 +140,25 @@ fn keep_confirmed_offsets(ranges: &mut Vec<PartitionOffsets>, earlier_ranges: &[
 
 /// Returns a report for each shard, by number. With `checksums`, it also reads the data objects.
 pub fn check(bucket: &Bucket, checksums: bool) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
-    check_scope(bucket, checksums, Scope::default())
+    check_scope(bucket, checksums, Scope::default(), watch::Sender::default())
 }
 
+/// Like [`check`], for the records within `scope`. It adds the size of all records to `progress`, and then that of the
+/// checked ones.
 pub fn check_scope(
     bucket: &Bucket,
     checksums: bool,
     scope: Scope,
+    progress: watch::Sender<TransferProgress>,
 ) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
     Box::pin(async move {
         let Scope(prefixes) = scope;
-        let moved_rows = read_moved_rows(bucket).await?;
+        let Overview { moved_rows, record_bytes } = read_overview(bucket).await?;
+        progress.send_modify(|progress| progress.total_bytes += record_bytes);
+
         let shards = list_shards(bucket).await?;
-        let checks =
-            stream::iter(shards).map(|number| check_shard(bucket, number, &moved_rows, checksums, prefixes.as_ref()));
+        let checks = stream::iter(shards)
+            .map(|number| check_shard(bucket, number, &moved_rows, checksums, prefixes.as_ref(), &progress));
         let mut reports: Vec<_> = checks.buffered(PARALLEL_SHARDS).try_collect().await?;
 
         if reports.iter().any(ShardReport::is_damaged) {
@@ -164,10 +172,12 @@ pub fn check_scope(
 async fn confirm_damage(bucket: &Bucket, checksums: bool, reports: &mut [ShardReport]) -> Result<(), StoreError> {
     tokio::time::sleep(CONFIRMATION_DELAY).await;
     let moved_rows = read_moved_rows(bucket).await?;
+    let unwatched_progress = watch::Sender::default();
     for report in reports {
         if report.is_damaged() {
             let mut second_report =
-                check_shard(bucket, report.shard, &moved_rows, checksums, Some(&report.prefixes)).await?;
+                check_shard(bucket, report.shard, &moved_rows, checksums, Some(&report.prefixes), &unwatched_progress)
+                    .await?;
             second_report.keep_confirmed(report);
             *report = second_report;
         }
@@ -182,12 +192,14 @@ pub(super) async fn check_shard(
     moved_rows: &MovedRows,
     checksums: bool,
     only_prefixes: Option<&BTreeSet<SegmentPrefix>>,
+    progress: &watch::Sender<TransferProgress>,
 ) -> Result<ShardReport, StoreError> {
     let mut report = ShardReport { shard: number, ..Default::default() };
     let mut next_key = Bytes::new();
     let mut failures_without_progress = 0;
     loop {
-        let scan = retry(|| ShardScan::new(bucket, number, moved_rows, checksums)).await?;
+        let mut scan = retry(|| ShardScan::new(bucket, number, moved_rows, checksums)).await?;
+        scan.progress = progress.clone();
         let start_key = next_key.clone();
         // Even if it fails, this adds its findings to `report`, and moves `next_key` past what it has examined.
         let Err(error) = scan.examine(only_prefixes, &mut next_key, &mut report).await else { return Ok(report) };
@@ -224,20 +236,49 @@ async fn list_shards(bucket: &Bucket) -> Result<BTreeSet<u32>, StoreError> {
     Ok(shards)
 }
 
-/// Reads the partitions of all shards that have taken part in a move.
-pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreError> {
-    stream::iter(list_shards(bucket).await?)
-        .map(|shard| moved_rows_of(bucket, shard))
-        .buffered(PARALLEL_SHARDS)
-        .try_concat()
-        .await
+/// What a check has to know of all shards before it begins.
+#[derive(Default)]
+struct Overview {
+    moved_rows: MovedRows,
+    /// The size of all segments.
+    record_bytes: u64,
 }
 
-/// The shard's partitions that have taken part in a move, by shard and number in it. Moves are numbered from 1.
-async fn moved_rows_of(bucket: &Bucket, shard: u32) -> Result<MovedRows, StoreError> {
+impl Overview {
+    fn add(&mut self, shard: u32, headers: Headers) {
+        for (number, partition) in headers.partitions {
+            // A segment with a home is checked in that shard.
+            for segment in partition.segments.iter().filter(|segment| segment.row.home.is_none()) {
+                self.record_bytes += segment.row.bytes;
+            }
+            // Moves are numbered from 1.
+            if partition.row.moves.last() > 0 {
+                self.moved_rows.push((SegmentHome { shard, number }, partition));
+            }
+        }
+    }
+}
+
+async fn read_overview(bucket: &Bucket) -> Result<Overview, StoreError> {
+    let reads = stream::iter(list_shards(bucket).await?).map(|shard| read_headers(bucket, shard));
+    let mut reads = reads.buffered(PARALLEL_SHARDS);
+
+    let mut overview = Overview::default();
+    while let Some((shard, headers)) = reads.try_next().await? {
+        overview.add(shard, headers);
+    }
+    Ok(overview)
+}
+
+/// Returns the shard's number with its headers.
+async fn read_headers(bucket: &Bucket, shard: u32) -> Result<(u32, Headers), StoreError> {
     let headers = retry(|| async { Headers::read(&Snapshot::read(bucket, shard).await?).await }).await?;
-    let rows = headers.partitions.into_iter().filter(|(_, partition)| partition.row.moves.last() > 0);
-    Ok(rows.map(|(number, partition)| (SegmentHome { shard, number }, partition)).collect())
+    Ok((shard, headers))
+}
+
+/// Reads the partitions of all shards that have taken part in a move.
+pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreError> {
+    Ok(read_overview(bucket).await?.moved_rows)
 }
 
 /// The readable batches of the *catalog*, the log of the cluster's metadata, in order.

@@ -19,10 +19,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::Bucket;
+use lockgate_common::extensions::TransferProgress;
 use lockgate_log::store::header::{StoredBatchHeader, crc_matches};
 use lockgate_log::store::{Offset, StoreError};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
+use tokio::sync::watch;
 
 use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
 use super::super::objects::layout::{BatchPointer, ObjectId, ObjectName};
@@ -45,6 +47,8 @@ pub(crate) struct ShardScan {
     pub offline: Vec<PartitionOffsets>,
     /// Whether all batches in data objects are read, to verify their checksums.
     checksums: bool,
+    /// [`Self::examine`] adds the size of each segment that it has checked.
+    pub progress: watch::Sender<TransferProgress>,
 }
 
 /// The readable batches and the gaps of a segment, from the log start on.
@@ -85,7 +89,8 @@ impl ShardScan {
         let shard = Snapshot::read(bucket, number).await?;
         let objects = list_objects(bucket, &shard.folder("records")).await?;
         let headers = Headers::read(&shard).await?;
-        let mut scan = Self { shard, headers, objects, lacks_headers: false, offline: Vec::new(), checksums };
+        let progress = watch::Sender::default();
+        let mut scan = Self { shard, headers, objects, lacks_headers: false, offline: Vec::new(), checksums, progress };
         // This reconstructs lost headers, and sets `lacks_headers` and `offline`.
         scan.complete_headers(moved).await?;
         Ok(scan)
@@ -160,6 +165,7 @@ impl ShardScan {
 
         report.offline = self.offline.clone();
         report.lacks_writes = self.lacks_headers;
+        report.has_journal = self.headers.others.contains_key(&keys::journal_members());
     }
 
     async fn examine_segments(
@@ -186,6 +192,9 @@ impl ShardScan {
                 let gaps = self.read_segment(&mut cursor, number, segment).await?.gaps;
                 self.report_segment(number, &segment, gaps, report);
                 *position = keys::batch(prefix, number, segment.row.end);
+                if segment.row.bytes != UNKNOWN_BYTES {
+                    self.progress.send_modify(|progress| progress.done_bytes += segment.row.bytes);
+                }
             }
 
             // The rest of the prefix is checked too, because damage there would stop SlateDB from merging its files.

@@ -28,6 +28,7 @@ use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt, PutMode};
 use slatedb::PrefixExtractor;
 use tokio::io::AsyncWriteExt;
+use tokio::sync::watch;
 
 use self::manifest::Manifest;
 use super::check::segments::ShardScan;
@@ -125,7 +126,8 @@ async fn find_damage_under_lock(
 /// Checks the shard and the prefixes that an earlier report names.
 async fn check_again(bucket: &Bucket, report: &ShardReport, checksums: bool) -> Result<ShardReport, StoreError> {
     let moved_rows = read_moved_rows(bucket).await?;
-    check_shard(bucket, report.shard, &moved_rows, checksums, Some(&report.prefixes)).await
+    let unwatched_progress = watch::Sender::default();
+    check_shard(bucket, report.shard, &moved_rows, checksums, Some(&report.prefixes), &unwatched_progress).await
 }
 
 /// Writes the floor and the manifest that ends the repair.

@@ -145,7 +145,7 @@ async fn bucket_in_use(brokers: &Admin, fingerprint: &str) -> BucketInUse {
     let progress_request = DamageRequest { id: 0, start: None, bucket: Some(fingerprint.to_owned()) };
     match brokers.check_or_repair(&progress_request).await {
         Ok(DamageProgress::OtherBucket) => BucketInUse::Another,
-        Ok(DamageProgress::Running | DamageProgress::Done(_)) => BucketInUse::This,
+        Ok(DamageProgress::Running | DamageProgress::Checking { .. } | DamageProgress::Done(_)) => BucketInUse::This,
         // The broker did not find the check, so the fingerprint has matched.
         Err(error) if error.code() == Some(ErrorCode::UnknownServerError) => BucketInUse::This,
         Err(_) => BucketInUse::Unknown,
