@@ -163,7 +163,7 @@ $(RUFF)/$(RUFF_VERSION).done: | requirements-python
 
 .PHONY: lint-python
 lint-python: $(RUFF)/$(RUFF_VERSION).done ## Lint the Python programs of the tests
-	$(RUFF)/bin/ruff check --no-cache --select E9,F ansible tests packaging scripts/version scripts/module-tables $(TYPED_SCRIPTS) terraform tests/modules/machine tests/modules/pairs tests/kerberos/samba-domain tests/stores/slow-disk
+	$(RUFF)/bin/ruff check --no-cache --select E9,F ansible tests packaging scripts/version scripts/module-tables $(TYPED_SCRIPTS) terraform tests/modules/keys tests/modules/machine tests/modules/pairs tests/kerberos/samba-domain tests/stores/slow-disk
 
 .PHONY: interfaces
 interfaces: requirements-dist need-venv ## Update the lists of released interfaces, see CONTRIBUTING.md

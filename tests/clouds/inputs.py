@@ -18,7 +18,7 @@ EXEMPT = {
     "orders_password": "reaches no resource of the cloud",
 }
 # These options are not removed.
-KEPT = {"backup": "removing it deletes the backup, of which the plan warns: see backup_off_and_on in scenarios.py"}
+KEPT = {"backup": "a plan refuses that: see backup_off_and_on in scenarios.py"}
 
 
 @dataclass
@@ -62,6 +62,7 @@ def changes(cloud: str) -> dict[str, Change]:
     allowed = by_cloud("arn:aws:iam::210987654321:root", OTHER_ID, "acme-orders")
     machine_type = by_cloud("m6i.large", "Standard_D4as_v5", "e2-standard-4")
     subnets = by_cloud({"subnet_ids": "${local.network.subnet_ids}"}, {}, {})
+    nat = {} if cloud == "aws" else {"nat_cidr": "10.40.255.0/28"}
     machines = ["broker", "jump_host", "monitoring", "backup"]
 
     common = {
@@ -69,16 +70,17 @@ def changes(cloud: str) -> dict[str, Change]:
         "alarm_receivers": Change([receiver]),
         "autoscaling": Option({"min": 3, "max": 6}),
         "backup": Option({}),
+        "backup/misspelled": Change({"kep": 720}, "Unknown keys in backup: kep."),
         "backup/arm": Change({"machine_type": by_cloud("t4g.small", "Standard_D2ps_v5", "t2a-standard-1")}, "needs the architecture"),
         "broker_count": Change(5),
         "certificate_secret": Option("a", needs=["secrets", "private_link"]),
         "client_cidrs": Option(["10.3.0.0/16"]),
         "cloud_identities": Option(by_cloud({"issuer": "https://a.tokens.sts.global.api.aws"}, {"client_id": ID}, {"projects": ["acme"]})),
-        "create_once": Change(False),
         "deletion_protection": Change(False),
         "disk_gib": Option(40),
         "dns": Option({"name": "kafka.example.com", "zone_id": zone["id"]}),
         "dns/name": Change({"name": "events.example.com", "zone": zone}),
+        "empty_start_number": Change(1, "from 0 to restore_number"),
         "http_proxy": Option({"url": "http://proxy.example:3128", "cidr": "10.9.0.0/24"}),
         "identities": Change(dict.fromkeys(machines, identity), PROTECTED + "identities"),
         "image": Change(image, by_cloud("", PROTECTED + "image", ""), also={"monitoring": None}),
@@ -96,12 +98,13 @@ def changes(cloud: str) -> dict[str, Change]:
         ),
         "mirror_sources": Option([{"cidr": "10.1.0.0/16"}]),
         "monitoring": Option({"email": "ops@example.com", "receiver": {"webhook_configs": [{"url": "https://alerts.example"}]}}),
+        "monitoring/misspelled": Change({"email": "ops@example.com", "machin": False}, "monitoring has an unknown key"),
         "monitoring_cidrs": Option(["10.2.0.0/16"]),
         "name": Change("orders", PROTECTED + "name"),
         "package": Change("${path.module}/other.deb"),
         "package/variable": Change("other.deb", "is not the package of release"),
         "package_architecture": Change("arm64", "architecture does not match"),
-        "private_link": Option({"domain": "private.example.com", "allowed": [allowed], "nat_cidr": "10.40.255.0/28", "zone": zone}),
+        "private_link": Option({"domain": "private.example.com", "allowed": [allowed], "zone": zone} | nat),
         "public_access": Option({"domain": "public.example.com", "cidrs": ["203.0.113.0/24"], "zone": zone} | subnets),
         "region": Change(by_cloud("eu-west-1", "northeurope", "europe-west4"), by_cloud(CANNOT_MOVE, PROTECTED + "region", CANNOT_MOVE)),
         "restore_number": Change(1, PROTECTED + "restore_number"),
@@ -115,7 +118,7 @@ def changes(cloud: str) -> dict[str, Change]:
         "version_retention_days": Change(7),
     }
 
-    groups = [*machines, "brokers", "load_balancer", "auto_scaling", "private", "public"]
+    groups = ["brokers", "jump_host", "monitoring"] + by_cloud(["backup", "load_balancer", "auto_scaling", "private", "public"], [], [])
     aws = {
         "auto_scaling_endpoint": Option(True),
         "client_subnet_ids": Change([]),
@@ -148,7 +151,7 @@ def changes(cloud: str) -> dict[str, Change]:
         "package_uploaders": Change([ID]),
         "premium_bucket": Change(True, PROTECTED + "premium_bucket"),
         "private_dns_zone": Change({"id": f"{AZURE}/Microsoft.Network/privateDnsZones/privatelink.blob.core.windows.net"}),
-        "private_endpoint": Change(False),
+        "private_endpoint": Change(False, "backup machine cannot reach", needs=["backup"]),
         "proximity_placement_group_id": Change(f"{AZURE}/Microsoft.Compute/proximityPlacementGroups/a", PROTECTED + "proximity"),
         "resource_group": Change("company", PROTECTED + "resource_group"),
         "secrets/subscription": Change({name: (secret % name).replace(ID, OTHER_ID) for name in "ab"}),

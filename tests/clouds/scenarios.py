@@ -6,7 +6,7 @@ import re
 import shlex
 import subprocess
 
-from changes import BROKERS, Test, configure, deleted_in_cloud, expect_no_leftovers
+from changes import BROKERS, Test, configure, deleted_in_cloud, expect_no_leftovers, expect_safe_change
 from folder import ROOT, Failure, Folder
 from inputs import OTHER_ID, changes
 from mock_azure import ID
@@ -43,7 +43,9 @@ def no_email(folder: Folder) -> None:
     """Plans the first apply, as in Cloud Shell."""
     (folder.path / "terraform.tfstate").unlink()
     folder.write("cloud.json", '{"/userinfo": {}}')
-    assert not any(".admins" in address for address in folder.plan().actions)
+    folder.expect_refusal("List it in bucket_admins")
+    folder.set_variables(bucket_admins=["user:ana@example.com"])
+    folder.plan()
 
 
 def new_monitoring_image(folder: Folder) -> None:
@@ -55,14 +57,16 @@ def new_monitoring_image(folder: Folder) -> None:
 
 def remove_lines(folder: Folder, setting: str) -> None:
     file = folder.path / "main.tf"
-    file.write_text(re.sub(f'.*"{setting}" *=.*\n', "", file.read_text()))
+    file.write_text(re.sub(f'.*\\b{setting}"? *=.*\n', "", file.read_text()))
 
 
 def follow_upgrade_steps(folder: Folder) -> None:
     """Each step is needed: the plan or the cloud refuses the upgrade without it."""
+    remove_lines(folder, "create_once")
     folder.update_modules()
-    folder.expect_refusal("Remove cluster.journal_wait_ms from settings")
+    folder.expect_refusal("Remove cluster.journal_wait_ms and groups.alert_without_members from settings")
     remove_lines(folder, "cluster.journal_wait_ms")
+    remove_lines(folder, "groups.alert_without_members")
 
     if folder.cloud == "gcp":
         folder.expect_refusal('Set "cluster.acknowledge" = "bucket"')
@@ -121,11 +125,9 @@ def package_to_image(folder: Folder) -> None:
     folder.expect_empty_plan()
 
 
-def backup_without_endpoint(folder: Folder) -> None:
-    folder.set_inputs(backup={})
-    assert "Check block" not in folder.plan("-refresh=false").warnings
+def without_endpoint(folder: Folder) -> None:
     folder.set_inputs(private_endpoint=False)
-    assert "backup machine cannot reach" in folder.plan("-refresh=false").warnings
+    expect_safe_change(folder)
 
 
 def unreadable_vault(folder: Folder) -> None:
@@ -195,7 +197,7 @@ def removed_block(folder: Folder) -> None:
 
 def has_valid_permit(folder: Folder) -> bool:
     resources = folder.resources("google_storage_bucket_object") + folder.resources("azurerm_storage_container")
-    [stamp] = [resource["metadata"]["stamp"] for resource in resources if resource["name"].endswith("-permit")]
+    [stamp] = [resource["metadata"]["stamp"] for resource in resources if "-permit" in resource["name"]]
     return any(kept["input"] and kept["input"]["value"] == stamp for kept in folder.resources("terraform_data"))
 
 
@@ -244,9 +246,22 @@ def restore(folder: Folder) -> None:
 
     folder.set_variables(restore_number=0)
     folder.expect_refusal("Set restore_number = 1")
-    # This starts empty on purpose.
-    folder.set_inputs(create_once=False)
-    folder.plan("-refresh=false")
+
+
+def start_empty(folder: Folder) -> None:
+    """The steps of docs/cloud-backups.md give one new permit, and a loss after them gives none."""
+    lose_bucket(folder)
+    folder.set_variables(restore_number=1, empty_start_number=1)
+    folder.apply("-var", "restoring=true", "-target=module.cluster", "-target=terraform_data.cluster_url")
+    folder.apply("-target=module.cluster")
+    assert has_valid_permit(folder)
+    folder.expect_empty_plan()
+
+    with folder.edit("cloud.json") as cloud:
+        for path in [path for path in cloud if re.search("-permit(-1)?$", path)]:
+            del cloud[path]
+    folder.apply()
+    assert not has_valid_permit(folder)
 
 
 def restore_with_another_name(folder: Folder) -> None:
@@ -272,7 +287,7 @@ def move_to_another_bucket(folder: Folder) -> None:
     folder.run("get")
     folder.apply()
     folder.set_inputs(bucket="${module.new.bucket}")
-    assert "cuts running brokers off" in folder.plan("-refresh=false").warnings
+    folder.expect_refusal("would cut the brokers off")
     remove_from_state(folder, "clouds.md", "Move to another bucket")
     folder.apply("-target=module.cluster")
     folder.apply()
@@ -286,7 +301,7 @@ def backup_off_and_on(folder: Folder) -> None:
     folder.apply()
     url = folder.read("terraform.tfstate")["outputs"]["backup_url"]["value"]
     folder.set_variables(backup=None)
-    assert "fails in mid-apply" in folder.plan("-refresh=false").warnings
+    folder.expect_refusal("removing backup")
     remove_from_state(folder, "cloud-backups.md", "Turn it off or change its bucket")
     folder.apply()
     folder.set_variables(backup={"bucket": {"name": url.split("/")[2]}})
@@ -309,8 +324,8 @@ SCENARIOS: dict[str, list[Test]] = {
     "aws/long-name-all": [longer_name],
     "aws/released": [upgrade],
     "aws/released-all": [upgrade],
-    "azure/default": [backup_without_endpoint, new_monitoring_image, package_to_image, removed_block, renamed_block, unreadable_vault],
-    "azure/all": [azure_team, destroy, restore, restore_with_another_name],
+    "azure/default": [new_monitoring_image, package_to_image, removed_block, renamed_block, unreadable_vault, without_endpoint],
+    "azure/all": [azure_team, destroy, restore, restore_with_another_name, start_empty],
     "azure/long-name-all": [longer_name],
     "azure/released": [upgrade],
     "azure/released-all": [upgrade],
@@ -322,6 +337,7 @@ SCENARIOS: dict[str, list[Test]] = {
         new_monitoring_image,
         no_email,
         registry_on_old_rule,
+        start_empty,
     ],
     "gcp/all": [destroy, restore],
     "gcp/long-name-all": [longer_name],

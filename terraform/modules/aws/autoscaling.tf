@@ -1,10 +1,10 @@
 # Optional scaling by CPU use. Brokers are added as the load needs them, and removed one at a time.
 
 locals {
-  has_autoscaling = var.autoscaling != null
+  has_autoscaling = module.inputs.autoscaling != null
 
-  min_brokers = local.has_autoscaling ? var.autoscaling.min : var.broker_count
-  max_brokers = local.has_autoscaling ? var.autoscaling.max : var.broker_count
+  min_brokers = local.has_autoscaling ? module.inputs.autoscaling.min : var.broker_count
+  max_brokers = local.has_autoscaling ? module.inputs.autoscaling.max : var.broker_count
 
   # These two settings of the brokers, or their defaults if `settings` does not have them.
   has_balancing = try(tobool(var.settings["cluster.balance"]), true)
@@ -15,7 +15,7 @@ locals {
 
   # CPU use below which a broker is removed (%). After the removal, even the smallest cluster stays a tenth below the target, so that
   # the broker is not added again.
-  scale_in_cpu_percent = local.has_autoscaling ? floor(0.9 * var.autoscaling.cpu_percent * local.min_brokers / (local.min_brokers + 1)) : null
+  scale_in_cpu_percent = local.has_autoscaling ? floor(0.9 * module.inputs.autoscaling.cpu_percent * local.min_brokers / (local.min_brokers + 1)) : null
 }
 
 resource "aws_autoscaling_policy" "scale_out" {
@@ -28,7 +28,7 @@ resource "aws_autoscaling_policy" "scale_out" {
   estimated_instance_warmup = 300
 
   target_tracking_configuration {
-    target_value = var.autoscaling.cpu_percent
+    target_value = module.inputs.autoscaling.cpu_percent
     # Target tracking would remove several brokers at once, even while the bucket is unavailable. The policy `scale_in` is used instead.
     disable_scale_in = true
 

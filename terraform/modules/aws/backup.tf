@@ -1,12 +1,15 @@
 # An optional second bucket, and a machine with its own identity that copies restore points there.
 
 locals {
-  has_backup            = var.backup != null
-  creates_backup_bucket = local.has_backup ? var.backup.bucket == null : false
+  has_backup            = module.inputs.backup != null
+  creates_backup_bucket = local.has_backup ? module.inputs.backup.bucket == null : false
   backup_bucket_count   = local.creates_backup_bucket ? 1 : 0
 
-  backup_bucket = local.has_backup ? (local.creates_backup_bucket ? module.backup_bucket[0].bucket : var.backup.bucket) : null
-  backup_region = local.has_backup ? coalesce(var.backup.region, local.region) : null
+  # Unlike the id of a new bucket, this name is known during the plan.
+  backup_bucket_name = local.has_backup && !local.creates_backup_bucket ? module.inputs.backup.bucket.name : "${local.bucket_name}-backup"
+
+  backup_bucket = local.has_backup ? (local.creates_backup_bucket ? module.backup_bucket[0].bucket : module.inputs.backup.bucket) : null
+  backup_region = local.has_backup ? coalesce(module.inputs.backup.region, local.region) : null
   backup_url    = local.has_backup ? "s3://${local.backup_bucket.name}/${var.name}.backup?region=${local.backup_region}" : null
   backup_metric = { namespace = "Lockgate/${var.name}", metric = "BackupAgeSeconds" }
 
@@ -25,10 +28,10 @@ locals {
   } : {}
 
   # Networks to which the machine may connect, by port. If the proxy uses port 443, the rule for all addresses replaces its rule.
-  backup_proxy_out = local.has_proxy ? { (local.proxy_port) = var.http_proxy.cidr } : {}
+  backup_proxy_out = local.has_proxy ? { (local.proxy_port) = module.inputs.http_proxy.cidr } : {}
   backup_out       = local.has_backup ? merge(local.backup_proxy_out, { 443 = "0.0.0.0/0" }) : {}
 
-  backup_proxy_commands = local.has_proxy ? ["export HTTPS_PROXY=${var.http_proxy.url} NO_PROXY='${join(",", local.no_proxy_hosts)}'"] : []
+  backup_proxy_commands = local.has_proxy ? ["export HTTPS_PROXY=${module.inputs.http_proxy.url} NO_PROXY='${join(",", local.no_proxy_hosts)}'"] : []
 
   # One alarm with a backup, otherwise none: the module in the loop has one instance or none.
   backup_alarm = { for seconds in module.backup_user_data[*].max_age_seconds : "backup" => merge(local.backup_metric, {
@@ -45,7 +48,7 @@ module "backup_bucket" {
   source = "./bucket"
   count  = local.backup_bucket_count
 
-  name                   = "${local.bucket_name}-backup"
+  name                   = local.backup_bucket_name
   deletion_protection    = var.deletion_protection
   version_retention_days = var.version_retention_days
   tags                   = var.tags
@@ -57,7 +60,7 @@ module "backup_user_data" {
 
   cluster_url = local.cluster_url
   backup_url  = local.backup_url
-  backup      = var.backup
+  backup      = module.inputs.backup
   settings    = var.settings
   package     = local.package
   before      = local.backup_proxy_commands
@@ -126,7 +129,7 @@ resource "aws_vpc_security_group_egress_rule" "backup" {
 data "aws_ec2_instance_type" "backup" {
   count = local.has_backup ? 1 : 0
 
-  instance_type = coalesce(var.backup.machine_type, var.machine_type)
+  instance_type = coalesce(module.inputs.backup.machine_type, var.machine_type)
 
   lifecycle {
     postcondition {
@@ -141,7 +144,7 @@ resource "aws_instance" "backup" {
   count = local.has_backup ? 1 : 0
 
   ami                         = local.image.id
-  instance_type               = coalesce(var.backup.machine_type, local.is_arm ? "t4g.small" : "t3.small")
+  instance_type               = coalesce(module.inputs.backup.machine_type, local.is_arm ? "t4g.small" : "t3.small")
   subnet_id                   = var.subnet_ids[0]
   vpc_security_group_ids      = [local.security_group_ids.backup]
   iam_instance_profile        = local.creates_identities ? aws_iam_instance_profile.backup[0].name : var.identities.backup

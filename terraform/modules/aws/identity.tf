@@ -8,7 +8,7 @@ locals {
   s3_host    = "s3.${local.region}.${local.dns_suffix}"
 
   # The ARN of the bucket's KMS key, or an empty list. The module's own bucket always has a key, so the plan knows the length.
-  bucket_key_arns = local.creates_bucket ? [local.bucket.key] : var.bucket.key[*]
+  bucket_key_arns = local.creates_bucket ? [local.bucket.key] : module.inputs.bucket.key[*]
 }
 
 # What each role may do, and in which bucket.
@@ -41,7 +41,7 @@ locals {
 
   # The backup machine reads the cluster's bucket and writes the backup's bucket. Without a backup, this is empty.
   # The loop runs once or not at all. It stands in for `? :`, which would force both entries into one type.
-  backup_access = merge([for backup in var.backup[*] : {
+  backup_access = merge([for backup in module.inputs.backup[*] : {
     copy_source = merge(local.permissions.client, local.cluster_location, {
       folders = ["shards/*", "private/points/*", "private/backup/*", "public/ca.pem"]
     })

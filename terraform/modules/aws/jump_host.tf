@@ -1,7 +1,7 @@
 # Optional access to the brokers from outside the network.
 
 locals {
-  has_jump_host = var.jump_host != null
+  has_jump_host = module.inputs.jump_host != null
 
   host_key_upload_statement = {
     Sid      = "HostKey"
@@ -32,11 +32,11 @@ module "jump_host" {
   name                 = var.name
   region               = local.region
   disk_key             = var.disk_key
-  machine_type         = var.jump_host.machine_type
+  machine_type         = module.inputs.jump_host.machine_type
   network_id           = local.fixed.network_id
-  subnet_id            = coalesce(var.jump_host.subnet_id, var.subnet_ids[0])
-  ssh_keys             = var.jump_host.ssh_keys
-  cidrs                = var.jump_host.cidrs
+  subnet_id            = coalesce(module.inputs.jump_host.subnet_id, var.subnet_ids[0])
+  ssh_keys             = module.inputs.jump_host.ssh_keys
+  cidrs                = module.inputs.jump_host.cidrs
   identities           = var.identities
   security_groups      = var.security_groups
   permissions_boundary = var.permissions_boundary

@@ -7,7 +7,7 @@ data "aws_partition" "this" {}
 data "aws_region" "this" {}
 
 locals {
-  creates_bucket     = var.bucket == null
+  creates_bucket     = module.inputs.bucket == null
   uses_stock_image   = var.image == null
   has_fallback_types = length(var.fallback_machine_types) > 0
 
@@ -20,12 +20,12 @@ locals {
   bucket_name   = "${var.name}-${local.account}-${local.region}"
   identity_name = "${var.name}-${local.region}"
 
-  bucket = local.creates_bucket ? module.bucket[0].bucket : var.bucket
+  bucket = local.creates_bucket ? module.bucket[0].bucket : module.inputs.bucket
   # With the region in the URL, brokers need no request to find it, which could fail if they can reach S3 only in this region.
   cluster_url = "s3://${local.bucket.name}/${local.prefix}?region=${local.region}"
 
   # The custom DNS name, if there is one, and the load balancer's name. The brokers' certificates contain both.
-  bootstrap_hosts   = concat(var.dns[*].name, [aws_lb.this.dns_name])
+  bootstrap_hosts   = concat(module.inputs.dns[*].name, [aws_lb.this.dns_name])
   bootstrap_servers = [for host in local.bootstrap_hosts : "${host}:${local.ports.clients}"]
 
   # Maximum number of brokers during a replacement, relative to the wanted number (%).
@@ -62,7 +62,7 @@ locals {
   machine_options_in_use = { for name, value in local.machine_options : name => value if value != null }
 
   # One issuer with `cloud_identities`, otherwise none. `? :` would make this a list, whose type `concat` may force on `issuers`.
-  cloud_issuers = [for trusted in var.cloud_identities[*] : {
+  cloud_issuers = [for trusted in module.inputs.cloud_identities[*] : {
     issuer          = trusted.issuer
     audiences       = [coalesce(trusted.audience, "lockgate-${var.name}")]
     required_claims = ["sub=arn:${local.partition}:iam::${local.account}:role/*"]
@@ -77,7 +77,7 @@ module "user_data" {
   source = "../user-data/broker"
 
   permit             = local.permit
-  restored           = var.restore_number > 0
+  restored           = var.restore_number != var.empty_start_number
   own_image          = !local.uses_stock_image
   listeners          = local.listeners
   secrets            = var.secrets
@@ -85,7 +85,7 @@ module "user_data" {
   certificate_secret = var.certificate_secret
   keytab_secret      = var.keytab_secret
   mirror_credentials = var.mirror_credentials
-  http_proxy         = local.has_proxy ? { url = var.http_proxy.url, no_proxy = local.no_proxy_hosts } : null
+  http_proxy         = local.has_proxy ? { url = module.inputs.http_proxy.url, no_proxy = local.no_proxy_hosts } : null
 
   package      = local.has_package ? merge(local.package, { file = basename(var.package) }) : null
   machine      = merge(local.machine_basics, local.machine_options_in_use)
@@ -230,7 +230,7 @@ resource "aws_launch_template" "this" {
 }
 
 locals {
-  group_max_size = local.has_autoscaling ? var.autoscaling.max : var.broker_count + 1
+  group_max_size = local.has_autoscaling ? module.inputs.autoscaling.max : var.broker_count + 1
 
   # With null, the provider keeps the number that the scaling policies have chosen.
   group_desired_capacity = local.has_autoscaling ? null : var.broker_count

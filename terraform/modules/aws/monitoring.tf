@@ -37,11 +37,11 @@ locals {
     }
   }
 
-  has_monitoring              = var.monitoring != null
-  monitoring_uses_stock_image = local.has_monitoring && local.has_package ? var.monitoring.stock_image : false
+  has_monitoring              = module.inputs.monitoring != null
+  monitoring_uses_stock_image = local.has_monitoring && local.has_package ? module.inputs.monitoring.stock_image : false
   share_dashboards            = local.monitoring_uses_stock_image && local.has_jump_host
 
-  receiver_secret     = local.has_monitoring ? var.monitoring.secret : null
+  receiver_secret     = local.has_monitoring ? module.inputs.monitoring.secret : null
   has_receiver_secret = local.receiver_secret != null
 
   # The region is the fourth field of an ARN.
@@ -112,9 +112,9 @@ module "monitoring" {
   name            = var.name
   region          = local.region
   disk_key        = var.disk_key
-  image           = var.monitoring.image
-  machine_type    = var.monitoring.machine_type
-  disk_gib        = var.monitoring.disk_gib
+  image           = module.inputs.monitoring.image
+  machine_type    = module.inputs.monitoring.machine_type
+  disk_gib        = module.inputs.monitoring.disk_gib
   network_id      = local.fixed.network_id
   subnet_id       = var.subnet_ids[0]
   cluster_url     = local.cluster_url
@@ -130,7 +130,7 @@ module "monitoring" {
   stock            = local.monitoring_uses_stock_image ? { package = local.package, is_arm = local.is_arm, units = local.shell_units } : null
   node_exporters   = !local.uses_stock_image
   share_dashboards = local.share_dashboards
-  receiver         = var.monitoring.receiver
+  receiver         = module.inputs.monitoring.receiver
   secret_command   = local.receiver_secret_command
 
   watched = {

@@ -16,13 +16,13 @@ locals {
   client_ports   = var.schema_registry ? ["clients", "registry"] : ["clients"]
   balanced_ports = concat(local.client_ports, ["operations"])
 
-  has_proxy      = var.http_proxy != null
-  proxy_port     = local.has_proxy ? tonumber(regex("[0-9]+$", var.http_proxy.url)) : 443
-  no_proxy_hosts = local.has_proxy ? concat([local.s3_host], var.http_proxy.no_proxy) : null
+  has_proxy      = module.inputs.http_proxy != null
+  proxy_port     = local.has_proxy ? tonumber(regex("[0-9]+$", module.inputs.http_proxy.url)) : 443
+  no_proxy_hosts = local.has_proxy ? concat([local.s3_host], module.inputs.http_proxy.no_proxy) : null
 
   # The id from `dns.zone` or `dns.zone_id`, or an empty list: `[*]` turns null into an empty list.
   # If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
-  dns_zone_ids       = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+  dns_zone_ids       = module.inputs.dns == null ? [] : concat(module.inputs.dns.zone[*].id, module.inputs.dns.zone_id[*])
   creates_dns_record = length(local.dns_zone_ids) > 0
 }
 
@@ -78,9 +78,9 @@ locals {
   }
 
   # Mirrors and a proxy on port 443 get no rule: that port is open already, and AWS refuses a duplicate rule.
-  to_mirror_sources = { for source in var.mirror_sources : "mirrors of ${source.cidr} on port ${source.port}" => source if source.port != 443 }
+  to_mirror_sources = { for source in module.inputs.mirror_sources : "mirrors of ${source.cidr} on port ${source.port}" => source if source.port != 443 }
   proxy_needs_rule  = local.has_proxy && local.proxy_port != 443
-  to_proxy          = local.proxy_needs_rule ? { "the proxy" = { port = local.proxy_port, cidr = var.http_proxy.cidr } } : {}
+  to_proxy          = local.proxy_needs_rule ? { "the proxy" = { port = local.proxy_port, cidr = module.inputs.http_proxy.cidr } } : {}
 
   brokers_out = merge(local.to_brokers_and_aws, local.to_mirror_sources, local.to_one_address_listeners, local.to_proxy)
 }
@@ -288,7 +288,7 @@ resource "aws_route53_record" "this" {
   count = local.creates_dns_record ? 1 : 0 # If this is unknown, set dns.zone = { id = ... } instead of dns.zone_id.
 
   zone_id = local.dns_zone_ids[0]
-  name    = var.dns.name
+  name    = module.inputs.dns.name
   type    = "A"
 
   alias {

@@ -3,13 +3,13 @@
 locals {
   # Each has one entry if its variable is set, otherwise none. The loops stand in for `!= null ? :`, whose result would be
   # sensitive, and so unusable in `for_each`, if any attribute of the variable is sensitive.
-  private_balancer = { for link in var.private_link[*] : "private" => { listener = link, cidrs = var.client_cidrs, subnet_ids = var.subnet_ids } }
-  public_balancer  = { for access in var.public_access[*] : "public" => { listener = access, cidrs = access.cidrs, subnet_ids = access.subnet_ids } }
+  private_balancer = { for link in module.inputs.private_link[*] : "private" => { listener = link, cidrs = var.client_cidrs, subnet_ids = var.subnet_ids } }
+  public_balancer  = { for access in module.inputs.public_access[*] : "public" => { listener = access, cidrs = access.cidrs, subnet_ids = access.subnet_ids } }
 
   one_address = merge(local.private_balancer, local.public_balancer)
 
   # The service exists only if `allowed` names a principal. `try` covers a `private_link` that is null.
-  has_endpoint_service = length(try(var.private_link.allowed, [])) > 0
+  has_endpoint_service = length(try(module.inputs.private_link.allowed, [])) > 0
 
   # Ingress rules: each load balancer accepts its networks.
   ingress_per_balancer = [
@@ -37,7 +37,7 @@ locals {
 }
 
 data "aws_subnet" "private_link" {
-  count = var.private_link == null ? 0 : length(var.subnet_ids)
+  count = module.inputs.private_link == null ? 0 : length(var.subnet_ids)
 
   id = var.subnet_ids[count.index]
 }
@@ -146,7 +146,7 @@ resource "aws_vpc_endpoint_service" "this" {
   count = local.has_endpoint_service ? 1 : 0
 
   acceptance_required        = false
-  allowed_principals         = var.private_link.allowed
+  allowed_principals         = module.inputs.private_link.allowed
   network_load_balancer_arns = [aws_lb.one_address["private"].arn]
   tags                       = merge(var.tags, { Name = var.name })
 }
@@ -173,7 +173,7 @@ resource "terraform_data" "connected_endpoints" {
 
   input = <<-EOT
     WARNING: Endpoints stay connected when their owner is removed from this list, and block the deletion of the service:
-      ${join("\n  ", var.private_link.allowed)}
+      ${join("\n  ", module.inputs.private_link.allowed)}
     Find and disconnect them:
       aws ec2 describe-vpc-endpoint-connections --region ${local.region} --filters Name=service-id,Values=${aws_vpc_endpoint_service.this[0].id}
       aws ec2 reject-vpc-endpoint-connections --region ${local.region} --service-id ${aws_vpc_endpoint_service.this[0].id} --vpc-endpoint-ids ID

@@ -36,7 +36,7 @@ output "bootstrap_servers" {
 
 output "schema_registry_url" {
   description = "URL of the schema registry, or null."
-  value       = var.schema_registry ? "https://${var.dns == null ? aws_lb.this.dns_name : var.dns.name}:${local.ports.registry}" : null
+  value       = var.schema_registry ? "https://${module.inputs.dns == null ? aws_lb.this.dns_name : module.inputs.dns.name}:${local.ports.registry}" : null
 }
 
 output "ca_certificate" {

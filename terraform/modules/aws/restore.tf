@@ -5,20 +5,21 @@ locals {
   # Names of clusters contain no dot, so the prefix of a restored cluster cannot be that of another cluster.
   prefix = var.restore_number == 0 ? var.name : "${var.name}.${var.restore_number}"
 
-  # Null without `create_once`, because the object then has no instance.
-  permit = one([for permit in aws_s3_object.permit : {
+  # The only prefix under which brokers may create a cluster.
+  created_prefix = var.empty_start_number == 0 ? var.name : "${var.name}.${var.empty_start_number}"
+
+  permit = {
+    number = var.empty_start_number
     # The first broker that is ready removes the stamp from the object.
-    stamp   = try(permit.metadata.stamp, "used")
-    content = permit.content
-    request = "${local.s3_request}s3 --header 'Content-Type: text/plain' '${local.s3_url}/${permit.key}'"
-  }])
+    stamp   = try(aws_s3_object.permit.metadata.stamp, "used")
+    content = aws_s3_object.permit.content
+    request = "${local.s3_request}s3 --header 'Content-Type: text/plain' '${local.s3_url}/${aws_s3_object.permit.key}'"
+  }
 }
 
 resource "aws_s3_object" "permit" {
-  count = var.create_once ? 1 : 0
-
   bucket   = local.bucket.name
-  key      = "${var.name}/admin/create-permit"
+  key      = "${local.created_prefix}/admin/create-permit"
   content  = "permit"
   metadata = { stamp = plantimestamp() }
 
@@ -31,4 +32,9 @@ resource "aws_s3_object" "permit" {
   lifecycle {
     ignore_changes = [metadata]
   }
+}
+
+moved {
+  from = aws_s3_object.permit[0]
+  to   = aws_s3_object.permit
 }

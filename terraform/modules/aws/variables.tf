@@ -1,5 +1,5 @@
 # Terraform 1.11 evaluates both sides of `&&` and `||`. So validations use `try` where they read an attribute of a variable that may
-# be null, and `coalesce(var.package, "-")` where a function refuses null.
+# be null or lack it (see inputs.tf), and `coalesce(var.package, "-")` where a function refuses null.
 
 variable "name" {
   description = "Name of the cluster, used for its resources and as its prefix in the bucket."
@@ -76,12 +76,8 @@ variable "broker_count" {
 
 variable "autoscaling" {
   description = "Lets the number of brokers follow their load, instead of `broker_count`. `min` and `max` limit the number. `cpu_percent` is the target for the machines' average CPU use, by default 50. With a journal, `min` must be at least 3."
-  type = object({
-    min         = number
-    max         = number
-    cpu_percent = optional(number, 50)
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
     condition = var.autoscaling == null || try(
@@ -93,7 +89,7 @@ variable "autoscaling" {
   }
 
   validation {
-    condition     = var.autoscaling == null || try(var.autoscaling.cpu_percent >= 10 && var.autoscaling.cpu_percent <= 90, false)
+    condition     = try(var.autoscaling.cpu_percent, null) == null || try(var.autoscaling.cpu_percent >= 10 && var.autoscaling.cpu_percent <= 90, false)
     error_message = "cpu_percent must be from 10 to 90, such as 50."
   }
 
@@ -134,7 +130,7 @@ variable "placement_group" {
 
 variable "mirror_sources" {
   description = "Networks and ports (by default 9093) to which brokers may connect for mirrors: [{ cidr = \"10.1.0.0/16\" }]. The networks have to cover all brokers of the source cluster, and brokers need a route to them. Port 443 is always open."
-  type        = list(object({ cidr = string, port = optional(number, 9093) }))
+  type        = any
   default     = []
   nullable    = false
 
@@ -144,19 +140,19 @@ variable "mirror_sources" {
   }
 
   validation {
-    condition     = alltrue([for source in var.mirror_sources : source.port >= 1 && source.port <= 65535 && floor(source.port) == source.port])
+    condition     = alltrue([for source in var.mirror_sources : try(source.port >= 1 && source.port <= 65535 && floor(source.port) == source.port, try(source.port, null) == null)])
     error_message = "Each port must be an integer from 1 to 65535."
   }
 
   validation {
-    condition     = length(var.mirror_sources) <= 50 && length(distinct(var.mirror_sources)) == length(var.mirror_sources)
+    condition     = length(var.mirror_sources) <= 50 && length(distinct([for source in var.mirror_sources : "${source.cidr}:${try(source.port + 0, 9093)}"])) == length(var.mirror_sources)
     error_message = "mirror_sources must contain at most 50 items, and no duplicates."
   }
 }
 
 variable "cloud_identities" {
   description = "Lets the IAM roles of this account log in without a password, as User:aws:ROLE_ARN. `issuer` is the account's URL for outbound identity federation: { issuer = \"https://ID.tokens.sts.global.api.aws\" }. The tokens' `audience` is lockgate-NAME by default. Brokers need a route to the internet to fetch the issuer's keys."
-  type        = object({ issuer = string, audience = optional(string) })
+  type        = any
   default     = null
 
   validation {
@@ -185,7 +181,7 @@ variable "client_subnet_ids" {
 
 variable "dns" {
   description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a Route 53 zone as `zone = { id = ... }`, the module creates the record; `zone_id` does the same for a zone that exists before the plan. Otherwise create an alias for the output `load_balancer`."
-  type        = object({ name = string, zone = optional(object({ id = string })), zone_id = optional(string) })
+  type        = any
   default     = null
 
   validation {
@@ -196,13 +192,8 @@ variable "dns" {
 
 variable "jump_host" {
   description = "Adds a machine with a public address that forwards SSH connections to brokers and load balancer, for clients outside the network. `ssh_keys` are the public keys that may use the machine, and `cidrs` are the networks from which they may connect. `machine_type` is its type. `subnet_id` must be a public subnet, and is by default the first one in `subnet_ids`."
-  type = object({
-    ssh_keys     = list(string)
-    cidrs        = list(string)
-    machine_type = optional(string, "t3.nano")
-    subnet_id    = optional(string)
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
     condition     = alltrue([for cidr in try(var.jump_host.cidrs, []) : can(cidrnetmask(cidr))])
@@ -231,7 +222,7 @@ variable "start_script" {
 
 variable "bucket" {
   description = "Name of an existing bucket in the same region, and the ARN of its KMS key if it has one. By default the module creates a bucket."
-  type        = object({ name = string, key = optional(string) })
+  type        = any
   default     = null
 }
 
@@ -249,25 +240,18 @@ variable "version_retention_days" {
 
 variable "monitoring" {
   description = "Adds a machine with Prometheus, Alertmanager and Grafana. Set either `image`, the id of an AMI built with Packer, or `stock_image = true`. With the stock image, the machine runs Debian and needs `package`, internet access, and a `machine_type` with the package's architecture. `disk_gib` is the size of the disk for metrics. Alerts go to `alarm_receivers` and to `receiver`, which has the format of Alertmanager's configuration: { webhook_configs = [...] }. `secret` is a Secrets Manager secret for the receiver. The machine stores its value in /etc/prometheus/receiver.secret."
-  type = object({
-    image        = optional(string)
-    stock_image  = optional(bool, false)
-    machine_type = optional(string, "t3.small")
-    disk_gib     = optional(number, 50)
-    receiver     = optional(any, {})
-    secret       = optional(object({ arn = string }))
-  })
-  default = null
+  type        = any
+  default     = null
 
   # Exactly one of `stock_image` and `image` must be set. A null `image` alone cannot select the stock image, because the plan may
   # not know yet whether an image's id is null.
   validation {
-    condition     = var.monitoring == null ? true : (var.monitoring.stock_image ? var.monitoring.image == null : var.monitoring.image != null)
+    condition     = var.monitoring == null || try(!var.monitoring.stock_image, true) == (try(var.monitoring.image, null) != null)
     error_message = "Set either monitoring.stock_image = true, or monitoring.image to an image built with Packer."
   }
 
   validation {
-    condition     = !try(var.monitoring.stock_image, false) || endswith(coalesce(var.package, "-"), ".deb")
+    condition     = try(!var.monitoring.stock_image, true) || endswith(coalesce(var.package, "-"), ".deb")
     error_message = "With monitoring.stock_image, the monitoring machine runs Debian and installs the broker's package. Set package to a .deb file, or monitoring.image to an image built with Packer."
   }
 
@@ -331,34 +315,19 @@ variable "tags" {
 
 variable "private_link" {
   description = "Serves all brokers at [one address](../../../docs/one-address.md) on an internal load balancer, for the networks in `client_cidrs`. The address is `domain` with port 9095. `allowed` lists the ARNs of the accounts or roles that may connect through PrivateLink. With `client_ca_pem`, clients log in at this address with certificates. `client_crl_secret` names the entry of `secrets` that holds the certificate revocation lists."
-  type = object({
-    domain                  = string
-    zone                    = optional(object({ id = string }))
-    allowed                 = optional(list(string), [])
-    client_ca_pem           = optional(string)
-    client_crl_secret       = optional(string)
-    principal_mapping_rules = optional(list(string))
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
-    condition     = alltrue([for id in try(var.private_link.allowed, []) : can(regex("^arn:[a-z-]+:iam::[0-9]{12}:.+$", id))])
+    condition     = alltrue(try([for id in var.private_link.allowed : can(regex("^arn:[a-z-]+:iam::[0-9]{12}:.+$", id))], []))
     error_message = "allowed must have ARNs of the accounts or roles, such as arn:aws:iam::123456789012:root."
   }
 }
 
 variable "public_access" {
   description = "Serves all brokers at [one address](../../../docs/one-address.md) on the internet, for the networks in `cidrs`. The address is `domain` with port 9096. `subnet_ids` are public subnets in the brokers' zones. With `client_ca_pem`, clients log in at this address with certificates. `client_crl_secret` names the entry of `secrets` that holds the certificate revocation lists."
-  type = object({
-    domain                  = string
-    zone                    = optional(object({ id = string }))
-    cidrs                   = list(string)
-    subnet_ids              = list(string)
-    client_ca_pem           = optional(string)
-    client_crl_secret       = optional(string)
-    principal_mapping_rules = optional(list(string))
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
     condition     = var.public_access == null ? true : length(var.public_access.cidrs) > 0 && alltrue([for cidr in var.public_access.cidrs : can(cidrnetmask(cidr))])
@@ -406,7 +375,7 @@ variable "keytab_secret" {
 
 variable "http_proxy" {
   description = "Proxy for the brokers' HTTPS requests to issuers and to the cloud's APIs. `url` must include the port. `cidr` covers the proxy's addresses, for the firewall. `no_proxy` lists hosts that are reached directly, as the bucket always is."
-  type        = object({ url = string, cidr = string, no_proxy = optional(list(string), []) })
+  type        = any
   default     = null
 }
 
@@ -430,36 +399,34 @@ variable "package_architecture" {
 
 variable "backup" {
   description = "Adds a [backup](../../../docs/cloud-backups.md): a second bucket, a machine that copies restore points to that bucket, and an alarm. Set it to `{}` for the defaults."
-  type = object({
-    bucket           = optional(object({ name = string, key = optional(string) }))
-    region           = optional(string)
-    keep             = optional(number, 48)
-    immutable        = optional(bool, false)
-    interval_minutes = optional(number)
-    machine_type     = optional(string)
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
-    condition     = try(var.backup.region == null || var.backup.bucket != null, true)
+    condition     = try(var.backup.region, null) == null || try(var.backup.bucket, null) != null
     error_message = "A provider has one region. Create the bucket with modules/aws/bucket and a provider for backup.region, and set backup.bucket."
   }
 }
 
-variable "create_once" {
-  description = "Whether brokers may create the cluster only at the first start. They then refuse to create an empty cluster later, for example when the bucket is lost."
-  type        = bool
-  default     = false
-}
-
 variable "restore_number" {
-  description = "Number of the latest [restore](../../../docs/cloud-backups.md#restore). Raise it for each restore, and keep the new value afterwards. The cluster's prefix is then NAME.NUMBER. Brokers never create an empty cluster under such a prefix."
+  description = "Number of the latest [restore](../../../docs/cloud-backups.md#restore). Raise it for each restore, and keep the new value afterwards. The cluster's prefix is then NAME.NUMBER."
   type        = number
   default     = 0
 
   validation {
     condition     = floor(var.restore_number) == var.restore_number && var.restore_number >= (var.restoring ? 1 : 0)
     error_message = "restore_number must be a whole number. Raise it by one before you set restoring."
+  }
+}
+
+variable "empty_start_number" {
+  description = "The `restore_number` under whose prefix brokers may create an empty cluster, once. Raise both to [start empty](../../../docs/cloud-backups.md#start-empty) on purpose, and keep the value afterwards."
+  type        = number
+  default     = 0
+
+  validation {
+    condition     = floor(var.empty_start_number) == var.empty_start_number && var.empty_start_number >= 0 && var.empty_start_number <= var.restore_number
+    error_message = "empty_start_number must be a whole number from 0 to restore_number. To start empty, raise restore_number and give both the same value."
   }
 }
 
@@ -473,12 +440,22 @@ variable "identities" {
   description = "Names of existing instance profiles, by kind of machine. The module then creates no roles. See docs/cloud-company.md."
   type        = map(string)
   default     = null
+
+  validation {
+    condition     = length(setsubtract(try(keys(var.identities), []), ["broker", "jump_host", "monitoring", "backup"])) == 0
+    error_message = "identities has an unknown key. It may have: broker, jump_host, monitoring, backup."
+  }
 }
 
 variable "security_groups" {
   description = "Ids of existing security groups, to which the module adds its rules. See docs/cloud-company.md."
   type        = map(string)
   default     = null
+
+  validation {
+    condition     = length(setsubtract(try(keys(var.security_groups), []), ["brokers", "load_balancer", "jump_host", "monitoring", "backup", "auto_scaling", "private", "public"])) == 0
+    error_message = "security_groups has an unknown key. It may have: brokers, load_balancer, jump_host, monitoring, backup, auto_scaling, private, public."
+  }
 }
 
 variable "fallback_machine_types" {

@@ -2,10 +2,10 @@
 # whether or not its broker has handed over. So Terraform never lowers the size of the scale set. It leaves that to the rules below.
 
 locals {
-  has_autoscaling = var.autoscaling != null
+  has_autoscaling = module.inputs.autoscaling != null
 
-  min_brokers = local.has_autoscaling ? var.autoscaling.min : var.broker_count
-  max_brokers = local.has_autoscaling ? var.autoscaling.max : var.broker_count
+  min_brokers = local.has_autoscaling ? module.inputs.autoscaling.min : var.broker_count
+  max_brokers = local.has_autoscaling ? module.inputs.autoscaling.max : var.broker_count
 
   # Without balancing, the controller adds no shards for new brokers, so only one broker for each shard has work.
   balances_shards  = try(tobool(var.settings["cluster.balance"]), true)
@@ -19,11 +19,11 @@ locals {
   desired_brokers  = max(local.machines_in_pool, local.min_brokers)
 
   # Azure removes machines above the maximum at once. Without autoscaling no rule adds any, so the maximum is the largest that it accepts.
-  max_machines = local.has_autoscaling ? var.autoscaling.max : 1000
+  max_machines = local.has_autoscaling ? module.inputs.autoscaling.max : 1000
 
   # A broker is removed below this CPU use (%). Even the smallest cluster then stays a tenth below the target, so that the broker is
   # not added again.
-  scale_in_cpu_percent = local.has_autoscaling ? floor(0.9 * var.autoscaling.cpu_percent * local.min_brokers / (local.min_brokers + 1)) : null
+  scale_in_cpu_percent = local.has_autoscaling ? floor(0.9 * module.inputs.autoscaling.cpu_percent * local.min_brokers / (local.min_brokers + 1)) : null
 
   cpu_metric = {
     resource    = azurerm_linux_virtual_machine_scale_set.this.id
@@ -43,13 +43,13 @@ locals {
 
   # Azure takes the largest increase whose rule is met, and decreases only if all rules for a decrease are met.
   cpu_rules = !local.has_autoscaling ? [] : [
-    { metric = local.cpu_metric, operator = "GreaterThan", threshold = var.autoscaling.cpu_percent, action = local.add_one },
+    { metric = local.cpu_metric, operator = "GreaterThan", threshold = module.inputs.autoscaling.cpu_percent, action = local.add_one },
     # When CPU use is halfway from the target to full load, add enough brokers to bring it back to the target.
     {
       metric    = local.cpu_metric
       operator  = "GreaterThan"
-      threshold = (var.autoscaling.cpu_percent + 100) / 2
-      action    = merge(local.add_one, { type = "PercentChangeCount", value = ceil(50 * (100 - var.autoscaling.cpu_percent) / var.autoscaling.cpu_percent) })
+      threshold = (module.inputs.autoscaling.cpu_percent + 100) / 2
+      action    = merge(local.add_one, { type = "PercentChangeCount", value = ceil(50 * (100 - module.inputs.autoscaling.cpu_percent) / module.inputs.autoscaling.cpu_percent) })
     },
     { metric = local.cpu_metric, operator = "LessThan", threshold = local.scale_in_cpu_percent, action = local.remove_one },
   ]

@@ -1,19 +1,22 @@
 # An optional second bucket, and a machine with its own identity that copies restore points there.
 
 locals {
-  has_backup            = var.backup != null
-  creates_backup_bucket = local.has_backup ? var.backup.bucket == null : false
+  has_backup            = module.inputs.backup != null
+  creates_backup_bucket = local.has_backup ? module.inputs.backup.bucket == null : false
   # The module then also assigns the backup's roles.
   creates_backup_identity = local.has_backup && local.creates_identities
 
-  backup_bucket       = !local.has_backup ? null : (local.creates_backup_bucket ? module.backup_bucket[0].bucket : var.backup.bucket)
+  # Unlike the id of a new account, this name is known during the plan.
+  backup_account_name = local.has_backup && !local.creates_backup_bucket ? lower(basename(module.inputs.backup.bucket.account_id)) : "backup${substr(sha256(local.cluster_path), 0, 18)}"
+
+  backup_bucket       = !local.has_backup ? null : (local.creates_backup_bucket ? module.backup_bucket[0].bucket : module.inputs.backup.bucket)
   backup_url          = local.has_backup ? "az://${basename(local.backup_bucket.account_id)}/${local.backup_bucket.container}/${var.name}.backup" : null
   backup_container_id = local.has_backup ? "${local.backup_bucket.account_id}/blobServices/default/containers/${local.backup_bucket.container}" : null
 
   new_backup_identity = one([for identity in azurerm_user_assigned_identity.backup : { id = identity.id, client_id = identity.client_id }])
-  backup_identity     = local.has_backup && !local.creates_identities ? var.identities.backup : local.new_backup_identity
+  backup_identity     = local.has_backup && !local.creates_identities ? module.inputs.identities.backup : local.new_backup_identity
 
-  backup_machine_type = local.has_backup ? coalesce(var.backup.machine_type, var.machine_type) : null
+  backup_machine_type = local.has_backup ? coalesce(module.inputs.backup.machine_type, var.machine_type) : null
   backup_is_arm       = can(regex(local.arm_type_pattern, local.backup_machine_type))
 
   # Python's arguments for the server that answers the load balancer's probes. With a Private Link service, all probes begin with a
@@ -23,22 +26,15 @@ locals {
   backup_readers = toset(local.creates_backup_identity ? [for id in var.backup_readers : lower(id)] : [])
 }
 
-check "backup_endpoint" {
-  assert {
-    condition     = var.private_endpoint || length(module.backup_bucket) == 0 || contains(var.operator_cidrs, "0.0.0.0/0")
-    error_message = "With private_endpoint = false, the backup machine cannot reach the storage account that the module creates for it. Create a private endpoint for the account in the output backup_url, or set backup.bucket to one that the subnet reaches."
-  }
-}
-
 module "backup_bucket" {
   source = "./bucket"
   count  = local.creates_backup_bucket ? 1 : 0
 
-  name                   = "backup${substr(sha256(local.cluster_path), 0, 18)}"
-  resource_group         = { name = local.resource_group.name, location = coalesce(var.backup.region, local.resource_group.location) }
-  zone_redundant         = var.backup.region == null && length(var.zones) > 1
-  key                    = var.bucket_key
-  operator_cidrs         = concat(var.operator_cidrs, try(var.jump_host.cidrs, []))
+  name                   = local.backup_account_name
+  resource_group         = { name = local.resource_group.name, location = coalesce(module.inputs.backup.region, local.resource_group.location) }
+  zone_redundant         = module.inputs.backup.region == null && length(var.zones) > 1
+  key                    = module.inputs.bucket_key
+  operator_cidrs         = concat(var.operator_cidrs, try(module.inputs.jump_host.cidrs, []))
   deletion_protection    = var.deletion_protection
   management_lock        = var.management_lock
   version_retention_days = var.version_retention_days
@@ -51,7 +47,7 @@ module "backup_user_data" {
 
   cluster_url = local.cluster_url
   backup_url  = local.backup_url
-  backup      = var.backup
+  backup      = module.inputs.backup
   settings    = var.settings
   package     = var.package == null ? null : { sha256 = local.package_sha256, download = replace(local.package_download, "CLIENT_ID", local.backup_identity.client_id) }
 

@@ -9,15 +9,15 @@ locals {
   # error message.
   requested_for_cluster = {
     name            = var.name
-    resource_group  = var.resource_group.name
-    region          = var.resource_group.location
+    resource_group  = module.inputs.resource_group.name
+    region          = module.inputs.resource_group.location
     network_id      = var.network_id
     subnet_id       = var.subnet_id
-    premium_bucket  = tostring(var.bucket == null && var.premium_bucket)
+    premium_bucket  = tostring(module.inputs.bucket == null && var.premium_bucket)
     disk_type       = var.disk_type
     disk_key        = coalesce(var.disk_key, "unset")
     trusted_launch  = tostring(var.trusted_launch == true)
-    identities      = var.identities == null ? "unset" : "set"
+    identities      = module.inputs.identities == null ? "unset" : "set"
     security_groups = var.security_groups == null ? "unset" : var.security_groups.brokers
 
     proximity_placement_group_id = coalesce(var.proximity_placement_group_id, "unset")
@@ -25,7 +25,7 @@ locals {
     # Azure sets the publisher and the offer of an image only when it creates a scale set.
     image = var.image == null ? "unset" : "set"
   }
-  requested_for_backup = local.creates_backup_bucket ? { "backup.region" = coalesce(var.backup.region, var.resource_group.location) } : {}
+  requested_for_backup = local.creates_backup_bucket ? { "backup.region" = coalesce(module.inputs.backup.region, module.inputs.resource_group.location) } : {}
   requested            = merge(local.requested_for_cluster, local.requested_for_backup)
 
   # The values that the state keeps. The requested value is the fallback for an import or a refresh with the state of an earlier
@@ -96,7 +96,7 @@ locals {
   may_move = var.restoring || !var.deletion_protection
 
   # The two texts begin differently, so that Terraform can tell them apart even while the name of a new bucket is unknown.
-  requested_bucket = var.bucket == null ? "the module's own" : "the existing ${lower(basename(var.bucket.account_id))}/${var.bucket.container}"
+  requested_bucket = module.inputs.bucket == null ? "the module's own" : "the existing ${lower(basename(module.inputs.bucket.account_id))}/${module.inputs.bucket.container}"
 }
 
 resource "terraform_data" "bucket" {
@@ -105,21 +105,18 @@ resource "terraform_data" "bucket" {
 
   lifecycle {
     ignore_changes = [input]
-  }
-}
 
-# A plan cannot see whether the brokers were stopped and the objects copied, so it only warns.
-check "same_bucket" {
-  assert {
-    condition     = terraform_data.bucket.input == local.requested_bucket
-    error_message = "Changing bucket from ${terraform_data.bucket.input} cuts running brokers off from their data. Undo the change, or follow \"Move to another bucket\" in docs/clouds.md, which also ends this warning."
+    # A plan cannot see whether the brokers were stopped and the objects copied. Users say so by taking this resource out of the state.
+    postcondition {
+      condition     = self.input == local.requested_bucket
+      error_message = "The cluster is protected: changing bucket from ${self.input} would cut the brokers off from their data. Undo the change, or follow \"Move to another bucket\" in docs/clouds.md."
+    }
   }
 }
 
 resource "terraform_data" "restore_number" {
-  input = var.restore_number
-  # To start empty on purpose, the number is reset together with create_once.
-  triggers_replace = [local.may_move ? var.restore_number : null, var.create_once]
+  input            = var.restore_number
+  triggers_replace = local.may_move ? [var.restore_number] : null
 
   lifecycle {
     ignore_changes = [input]
@@ -131,10 +128,15 @@ resource "terraform_data" "restore_number" {
   }
 }
 
-# Records when deletion protection began, and when the backup's bucket was last added or removed, for the check below. That bucket
-# refuses its deletion only during the apply, which still deletes the backup's machine and alarm.
+# Remembers whether the backup, or the module's bucket for it, was added or removed since the protection began. A change of
+# deletion_protection resets all four times, and each of those changes only the second of a pair.
 resource "terraform_data" "backup_bucket" {
-  for_each = { protected = null, changed = local.creates_backup_bucket ? 1 : 0 }
+  for_each = {
+    protected        = null
+    changed          = local.creates_backup_bucket ? 1 : 0
+    backup_protected = null
+    backup_changed   = local.has_backup ? 1 : 0
+  }
 
   input            = plantimestamp()
   triggers_replace = [var.deletion_protection, each.value]
@@ -145,15 +147,27 @@ resource "terraform_data" "backup_bucket" {
 }
 
 locals {
-  # The two times differ if the backup's bucket was added or removed after the protection began.
-  backup_bucket_times     = distinct([for time in terraform_data.backup_bucket : time.input])
-  backup_bucket_unchanged = length(local.backup_bucket_times) <= 1
+  # `try` covers the refresh of a state that has no instances yet.
+  backup_times          = { for name, time in terraform_data.backup_bucket : name => time.input }
+  removes_backup        = !local.has_backup && try(local.backup_times.backup_protected != local.backup_times.backup_changed, false)
+  removes_backup_bucket = !local.creates_backup_bucket && try(local.backup_times.protected != local.backup_times.changed, false)
 }
 
-# A plan cannot see whether the bucket was taken out of the state, so it only warns.
-check "backup_kept" {
-  assert {
-    condition     = !var.deletion_protection || local.creates_backup_bucket || local.backup_bucket_unchanged
-    error_message = "While the backup's bucket is in the state, removing backup or setting backup.bucket fails in mid-apply. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md, which also ends this warning."
+resource "terraform_data" "backup_checks" {
+  lifecycle {
+    precondition {
+      condition     = !var.deletion_protection || !(local.removes_backup || local.removes_backup_bucket)
+      error_message = "The cluster is protected: removing backup, or the bucket that the module has created for it, would end its copies and their alarm. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md."
+    }
+
+    precondition {
+      condition     = local.backup_account_name != (module.inputs.bucket == null ? local.new_account_name : lower(local.account_name))
+      error_message = "The backup is in the cluster's own storage account, and would be lost with it. Set backup.bucket to another account, best in another subscription."
+    }
+
+    precondition {
+      condition     = var.private_endpoint || !local.creates_backup_bucket || contains(var.operator_cidrs, "0.0.0.0/0")
+      error_message = "With private_endpoint = false, the backup machine cannot reach the storage account that the module creates for it. Set backup.bucket to an account that the subnet reaches: see \"Turn it off or change its bucket\" in docs/cloud-backups.md."
+    }
   }
 }

@@ -3,9 +3,9 @@
 
 locals {
   # With `identities`, the module creates no identities and assigns no roles.
-  creates_identities = var.identities == null
+  creates_identities = module.inputs.identities == null
 
-  broker_identity = !local.creates_identities ? var.identities.broker : {
+  broker_identity = !local.creates_identities ? module.inputs.identities.broker : {
     id        = azurerm_user_assigned_identity.broker[0].id
     client_id = azurerm_user_assigned_identity.broker[0].client_id
   }

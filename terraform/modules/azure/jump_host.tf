@@ -1,29 +1,29 @@
 # A machine that forwards SSH connections to brokers and load balancer, for networks without a connection to the cluster's.
 
 locals {
-  jump_host_is_arm = can(regex(local.arm_type_pattern, var.jump_host.machine_type))
+  jump_host_is_arm = can(regex(local.arm_type_pattern, module.inputs.jump_host.machine_type))
   jump_host_sku    = local.jump_host_is_arm ? local.stock_skus.arm : local.stock_skus.x86
 }
 
 module "jump_host" {
   source = "./jump-host"
-  count  = var.jump_host == null ? 0 : 1
+  count  = module.inputs.jump_host == null ? 0 : 1
 
   name               = var.name
   prefix             = local.prefix
-  identities         = var.identities
+  identities         = module.inputs.identities
   security_groups    = var.security_groups
   disk_key           = local.disk_key
   resource_group     = local.resource_group
   subnet_id          = local.fixed.subnet_id
   zone_redundant     = length(var.zones) > 0
-  machine_type       = var.jump_host.machine_type
+  machine_type       = module.inputs.jump_host.machine_type
   image              = merge(local.stock_image, { sku = local.jump_host_sku })
   encryption_at_host = var.encryption_at_host
   administrator      = local.administrator
   unused_ssh_key     = local.unused_ssh_key
 
-  ssh_keys = var.jump_host.ssh_keys
+  ssh_keys = module.inputs.jump_host.ssh_keys
   cidrs    = local.outermost_cidrs.jump_host
   targets = {
     ports         = [local.ports.clients, local.ports.operations]

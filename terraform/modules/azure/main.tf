@@ -9,12 +9,12 @@ locals {
   new_account_name = coalesce(var.storage_account_name, "${substr(replace(var.name, "-", ""), 0, 14)}${substr(sha256(local.cluster_path), 0, 10)}")
 
   # The bucket in use, which is either the module's own or an existing one.
-  bucket       = var.bucket == null ? module.bucket[0].bucket : var.bucket
+  bucket       = module.inputs.bucket == null ? module.bucket[0].bucket : module.inputs.bucket
   account_name = basename(local.restored_account_id == null ? local.bucket.account_id : local.restored_account_id)
   account_url  = "https://${local.account_name}.blob.core.windows.net"
   cluster_url  = "az://${local.account_name}/${local.bucket.container}/${local.prefix}"
 
-  bootstrap_hosts   = concat([azurerm_lb.this.private_ip_address], var.dns[*].name)
+  bootstrap_hosts   = concat([azurerm_lb.this.private_ip_address], module.inputs.dns[*].name)
   bootstrap_servers = [for host in local.bootstrap_hosts : "${host}:${local.ports.clients}"]
 
   # New machines start from the newest version, and existing ones are not replaced.
@@ -39,15 +39,15 @@ locals {
 
 module "bucket" {
   source = "./bucket"
-  count  = var.bucket == null ? 1 : 0
+  count  = module.inputs.bucket == null ? 1 : 0
 
   name                   = local.new_account_name
   restored_id            = local.restored_account_id
   resource_group         = local.resource_group
   zone_redundant         = length(var.zones) > 1
   premium                = var.premium_bucket
-  key                    = var.bucket_key
-  operator_cidrs         = concat(var.operator_cidrs, try(var.jump_host.cidrs, []))
+  key                    = module.inputs.bucket_key
+  operator_cidrs         = concat(var.operator_cidrs, try(module.inputs.jump_host.cidrs, []))
   deletion_protection    = var.deletion_protection
   management_lock        = var.management_lock
   version_retention_days = var.version_retention_days
@@ -55,16 +55,16 @@ module "bucket" {
 }
 
 data "azurerm_resources" "key_vault" {
-  count = var.bucket_key == null ? 0 : 1
+  count = module.inputs.bucket_key == null ? 0 : 1
 
   type = "Microsoft.KeyVault/vaults"
-  name = regex("^(?:https://)?([^.]*)", var.bucket_key.id)[0]
+  name = regex("^(?:https://)?([^.]*)", module.inputs.bucket_key.id)[0]
 }
 
 locals {
   # True without `bucket_key`. A managed HSM also counts as found, because the provider does not look it up.
   key_vault_found = alltrue([
-    for search in data.azurerm_resources.key_vault : length(search.resources) > 0 || strcontains(var.bucket_key.id, ".managedhsm.")
+    for search in data.azurerm_resources.key_vault : length(search.resources) > 0 || strcontains(module.inputs.bucket_key.id, ".managedhsm.")
   ])
 }
 
@@ -72,7 +72,7 @@ locals {
 # The state keeps the result for each key, so that colleagues who may not read the vault can still plan.
 resource "terraform_data" "key_vault" {
   input            = local.key_vault_found
-  triggers_replace = var.bucket_key[*].id
+  triggers_replace = module.inputs.bucket_key[*].id
 
   lifecycle {
     ignore_changes = [input]
@@ -90,11 +90,11 @@ locals {
   set_machine_options = { for name, value in local.machine_options : name => value if value != null }
 
   # Entra ID has one issuer for each version of its tokens. Brokers trust both, because the application chooses the version.
-  entra_issuer_formats = var.cloud_identities == null ? [] : ["https://sts.windows.net/%s/", "https://login.microsoftonline.com/%s/v2.0"]
+  entra_issuer_formats = module.inputs.cloud_identities == null ? [] : ["https://sts.windows.net/%s/", "https://login.microsoftonline.com/%s/v2.0"]
   entra_issuers = [
     for issuer_format in local.entra_issuer_formats : {
       issuer          = format(issuer_format, local.subscription.tenant_id)
-      audiences       = [var.cloud_identities.client_id, coalesce(var.cloud_identities.audience, "api://${var.cloud_identities.client_id}")]
+      audiences       = [module.inputs.cloud_identities.client_id, coalesce(module.inputs.cloud_identities.audience, "api://${module.inputs.cloud_identities.client_id}")]
       required_claims = ["tid=${local.subscription.tenant_id}"]
       prefix          = "azure:"
       shared_prefix   = true
@@ -107,7 +107,7 @@ module "user_data" {
   source = "../user-data/broker"
 
   permit             = local.permit
-  restored           = var.restore_number > 0
+  restored           = var.restore_number != var.empty_start_number
   limit              = { bytes = 65535 }
   own_image          = var.image != null
   listeners          = local.listeners
@@ -117,9 +117,9 @@ module "user_data" {
   keytab_secret      = var.keytab_secret
   mirror_credentials = var.mirror_credentials
 
-  http_proxy = var.http_proxy == null ? null : {
-    url      = var.http_proxy.url
-    no_proxy = concat(["${local.account_name}.blob.core.windows.net"], var.http_proxy.no_proxy)
+  http_proxy = module.inputs.http_proxy == null ? null : {
+    url      = module.inputs.http_proxy.url
+    no_proxy = concat(["${local.account_name}.blob.core.windows.net"], module.inputs.http_proxy.no_proxy)
   }
 
   cluster_url       = local.cluster_url

@@ -1,12 +1,12 @@
 # Azure's alarms, which work without other machines, and an optional machine with Prometheus.
 
 locals {
-  has_stock_monitoring = var.monitoring != null && local.has_package ? var.monitoring.stock_image : false
-  share_dashboards     = local.has_stock_monitoring && var.jump_host != null
+  has_stock_monitoring = module.inputs.monitoring != null && local.has_package ? module.inputs.monitoring.stock_image : false
+  share_dashboards     = local.has_stock_monitoring && module.inputs.jump_host != null
 
   # With a stock image, the machine installs the brokers' package, so it needs the same processor architecture as they do.
   arm_equivalents = local.has_stock_monitoring && local.is_arm ? { Standard_B2als_v2 = "Standard_B2pls_v2" } : {}
-  monitoring_type = var.monitoring == null ? null : lookup(local.arm_equivalents, var.monitoring.machine_type, var.monitoring.machine_type)
+  monitoring_type = module.inputs.monitoring == null ? null : lookup(local.arm_equivalents, module.inputs.monitoring.machine_type, module.inputs.monitoring.machine_type)
 
   # All probes of the load balancer share one metric. The port of a probe's rule tells them apart.
   probe_alarm = {
@@ -155,20 +155,20 @@ resource "azurerm_monitor_activity_log_alert" "backup" {
 
 module "monitoring" {
   source = "./monitoring"
-  count  = var.monitoring == null ? 0 : 1
+  count  = module.inputs.monitoring == null ? 0 : 1
 
   name               = var.name
-  identities         = var.identities
+  identities         = module.inputs.identities
   security_groups    = var.security_groups
   disk_key           = local.disk_key
   resource_group     = local.resource_group
-  image              = var.monitoring.image
+  image              = module.inputs.monitoring.image
   machine_type       = local.monitoring_type
-  public_address     = var.monitoring.public_address
+  public_address     = module.inputs.monitoring.public_address
   node_exporters     = var.image != null
-  disk_gib           = var.monitoring.disk_gib
-  receiver           = var.monitoring.receiver
-  secret             = var.monitoring.secret
+  disk_gib           = module.inputs.monitoring.disk_gib
+  receiver           = module.inputs.monitoring.receiver
+  secret             = module.inputs.monitoring.secret
   subnet_id          = local.fixed.subnet_id
   zone               = try(var.zones[0], null)
   cluster_url        = local.cluster_url

@@ -33,9 +33,9 @@ locals {
   allowed_cidrs = {
     clients    = var.client_cidrs
     prometheus = var.monitoring_cidrs
-    jump_host  = var.jump_host == null ? [] : var.jump_host.cidrs
+    jump_host  = module.inputs.jump_host == null ? [] : module.inputs.jump_host.cidrs
     private    = local.has_private_link ? concat(var.client_cidrs, local.nat_cidrs) : []
-    public     = local.has_public_access ? var.public_access.cidrs : []
+    public     = local.has_public_access ? module.inputs.public_access.cidrs : []
   }
 
   # Azure refuses a rule whose networks contain each other. So first clear the host bits and remove duplicates.
@@ -95,7 +95,7 @@ locals {
   }
 
   # Brokers fetch the keys with which Entra ID signs tokens.
-  token_keys_rule = var.cloud_identities == null ? {} : {
+  token_keys_rule = module.inputs.cloud_identities == null ? {} : {
     token-keys = { priority = 135, ports = [443], to = "AzureActiveDirectory", groups = null }
   }
 
@@ -110,12 +110,12 @@ locals {
 
   # One rule if `http_proxy` is set. With `? :`, a sensitive URL would make the key sensitive too, which `for_each` refuses.
   proxy_rule = {
-    for proxy in var.http_proxy[*] :
+    for proxy in module.inputs.http_proxy[*] :
     "proxy" => { priority = 138, ports = [tonumber(regex("[0-9]+$", proxy.url))], to = proxy.cidr, groups = null }
   }
 
   mirror_rules = {
-    for index, source in var.mirror_sources :
+    for index, source in module.inputs.mirror_sources :
     "mirror-${index}" => { priority = 140 + index, ports = [source.port], to = source.cidr, groups = null }
   }
 
@@ -138,16 +138,16 @@ locals {
     local.has_backup ? [{ use = "backup", id = local.backup_bucket.account_id, name = basename(local.backup_bucket.account_id), new_name = null }] : [],
   )
 
-  creates_bucket_zones = var.private_endpoint && var.private_dns_zone == null
+  creates_bucket_zones = var.private_endpoint && module.inputs.private_dns_zone == null
 
   # Azure's templates read a text in brackets as an expression. Doubling the first bracket escapes it.
   template_tags = { for name, value in var.tags : name => replace(value, "/^\\[/", "[[") }
 
   # At most one id. If the same apply creates the zone, the plan knows whether `zone` is null, but not whether `zone_id` is.
-  dns_zone_ids = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+  dns_zone_ids = module.inputs.dns == null ? [] : concat(module.inputs.dns.zone[*].id, module.inputs.dns.zone_id[*])
 
   bootstrap_records = {
-    for zone in local.dns_zone_ids : "dns" => { zone = zone, names = [var.dns.name], address = azurerm_lb.this.private_ip_address }
+    for zone in local.dns_zone_ids : "dns" => { zone = zone, names = [module.inputs.dns.name], address = azurerm_lb.this.private_ip_address }
   }
 
   # Azure deletes a deployment's records only together with the deployment. So the key, and with it the deployment, changes with
@@ -253,7 +253,7 @@ resource "azurerm_lb" "this" {
 
   # A machine can be behind only one internal load balancer, so `private_link` gets a second frontend on the same one.
   dynamic "frontend_ip_configuration" {
-    for_each = var.private_link[*]
+    for_each = module.inputs.private_link[*]
 
     content {
       name      = "private"
@@ -312,7 +312,7 @@ resource "azurerm_private_endpoint" "bucket" {
   }
 
   dynamic "private_dns_zone_group" {
-    for_each = var.private_dns_zone[*]
+    for_each = module.inputs.private_dns_zone[*]
 
     content {
       name                 = "bucket"

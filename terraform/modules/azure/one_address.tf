@@ -7,18 +7,18 @@ locals {
   has_public_access = length(local.public_listener) > 0
 
   # `private_link` alone adds an internal address. The Private Link service exists only if some subscription may connect to it.
-  has_private_link_service = length(try(var.private_link.allowed, [])) > 0
-  creates_nat_subnet       = local.has_private_link_service ? var.private_link.nat_subnet == null : false
+  has_private_link_service = length(try(module.inputs.private_link.allowed, [])) > 0
+  creates_nat_subnet       = local.has_private_link_service ? module.inputs.private_link.nat_subnet == null : false
 
   # Only connections through Private Link come from the NAT range. Clients in the network keep their own addresses.
-  nat_cidrs = local.has_private_link_service ? [var.private_link.nat_cidr] : []
+  nat_cidrs = local.has_private_link_service ? [module.inputs.private_link.nat_cidr] : []
 }
 
 locals {
   # Each map has one entry if its variable is set, and none otherwise. With `? :`, a sensitive attribute such as `client_ca_pem`
   # would make the keys sensitive too, which `for_each` refuses.
-  private_listener = { for link in var.private_link[*] : "private" => merge(link, { port = local.ports.private, proxy_protocol_from = local.nat_cidrs }) }
-  public_listener  = { for access in var.public_access[*] : "public" => merge(access, { port = local.ports.public }) }
+  private_listener = { for link in module.inputs.private_link[*] : "private" => merge(link, { port = local.ports.private, proxy_protocol_from = local.nat_cidrs }) }
+  public_listener  = { for access in module.inputs.public_access[*] : "public" => merge(access, { port = local.ports.public }) }
 
   listeners = merge(local.private_listener, local.public_listener)
 }
@@ -76,14 +76,14 @@ resource "azurerm_private_link_service" "this" {
   resource_group_name                         = local.resource_group.name
   location                                    = local.resource_group.location
   load_balancer_frontend_ip_configuration_ids = ["${azurerm_lb.this.id}/frontendIPConfigurations/private"]
-  visibility_subscription_ids                 = var.private_link.allowed
-  auto_approval_subscription_ids              = var.private_link.allowed
+  visibility_subscription_ids                 = module.inputs.private_link.allowed
+  auto_approval_subscription_ids              = module.inputs.private_link.allowed
   proxy_protocol_enabled                      = true
   tags                                        = var.tags
 
   nat_ip_configuration {
     name      = "first"
-    subnet_id = one(concat(azurerm_subnet.private_link[*].id, var.private_link.nat_subnet[*].id))
+    subnet_id = one(concat(azurerm_subnet.private_link[*].id, module.inputs.private_link.nat_subnet[*].id))
     primary   = true
   }
 
@@ -149,7 +149,7 @@ resource "terraform_data" "connected_endpoints" {
 
   input = <<-EOT
     WARNING: Endpoints stay connected when their owner is removed from this list, and block the deletion of the service:
-      ${join("\n  ", var.private_link.allowed)}
+      ${join("\n  ", module.inputs.private_link.allowed)}
     Find and disconnect them:
       az network private-link-service show --resource-group ${local.resource_group.name} --name ${azurerm_private_link_service.this[0].name} --query privateEndpointConnections
       az network private-link-service connection delete --resource-group ${local.resource_group.name} --service-name ${var.name} --name NAME

@@ -15,12 +15,12 @@ output "cluster_url" {
 
 output "bootstrap_servers" {
   description = "Bootstrap servers for clients, as host:port."
-  value       = var.dns == null ? local.bootstrap_servers : ["${var.dns.name}:${local.ports.clients}"]
+  value       = module.inputs.dns == null ? local.bootstrap_servers : ["${module.inputs.dns.name}:${local.ports.clients}"]
 }
 
 output "schema_registry_url" {
   description = "URL of the schema registry, or null."
-  value       = var.schema_registry ? "https://${var.dns == null ? azurerm_lb.this.private_ip_address : var.dns.name}:${local.ports.registry}" : null
+  value       = var.schema_registry ? "https://${module.inputs.dns == null ? azurerm_lb.this.private_ip_address : module.inputs.dns.name}:${local.ports.registry}" : null
 }
 
 output "ssh_host" {
@@ -105,18 +105,18 @@ output "required_policies" {
     broker = flatten([
       { scope = local.container_id, data_actions = local.read_write_actions },
       local.package_policies,
-      var.create_once ? [{ scope = "${local.container_id}-permit", role = local.contributor_role }] : [],
+      { scope = "${local.container_id}${local.permit_suffix}", role = local.contributor_role },
       [for id in var.secrets : { scope = id, role = "Key Vault Secrets User" }],
     ])
     jump_host = module.jump_host[*].policy
 
     # These two lists are empty unless their variable is set. Their items differ in type, so `? :` cannot choose between them and [].
-    monitoring = flatten([for machine in var.monitoring[*] : [
+    monitoring = flatten([for machine in module.inputs.monitoring[*] : [
       { scope = local.container_id, role = local.reader_role, condition = local.conditions.monitoring },
       local.has_stock_monitoring ? local.package_policies : [],
       [for id in machine.secret[*].resource_versionless_id : { scope = id, role = "Key Vault Secrets User" }],
     ]])
-    backup = flatten([for backup in var.backup[*] : [
+    backup = flatten([for backup in module.inputs.backup[*] : [
       { scope = local.container_id, role = local.reader_role, condition = local.conditions.copy },
       { scope = local.backup_container_id, data_actions = local.read_write_actions },
       local.package_policies,

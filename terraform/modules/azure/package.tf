@@ -5,7 +5,7 @@ locals {
   grants_package_roles = local.has_package && local.creates_identities
 
   # The account of an existing bucket may also hold the packages of other clusters, so the name includes the cluster's container.
-  package_container = var.bucket == null ? "packages" : "${var.bucket.container}-packages"
+  package_container = module.inputs.bucket == null ? "packages" : "${module.inputs.bucket.container}-packages"
 
   package_policy   = { scope = "${local.containers_path}/${local.package_container}", role = local.reader_role }
   package_policies = local.has_package ? [local.package_policy] : []

@@ -4,19 +4,23 @@ locals {
   # Cluster names have no dots, so the prefix of a restored cluster cannot be that of another cluster.
   prefix = var.restore_number == 0 ? var.name : "${var.name}.${var.restore_number}"
 
-  # Null without `create_once`. The first broker that is ready removes the stamp from the container.
-  permit = one([for permit in azurerm_storage_container.permit : {
-    stamp   = try(permit.metadata.stamp, "used")
+  # Each empty start gets a new permit.
+  permit_suffix = var.empty_start_number == 0 ? "-permit" : "-permit-${var.empty_start_number}"
+
+  # The first broker that is ready removes the stamp from the container.
+  permit = {
+    number  = var.empty_start_number
+    stamp   = try(azurerm_storage_container.permit.metadata.stamp, "used")
     content = ""
     request = join(" ", [
       replace(trimspace(local.storage_request), "CLIENT_ID", local.broker_identity.client_id),
-      "'${local.account_url}/${permit.name}?restype=container&comp=metadata'",
+      "'${local.account_url}/${azurerm_storage_container.permit.name}?restype=container&comp=metadata'",
     ])
-  }])
+  }
 
   # A restore builds the account's id from its name. The id of a lost account is unknown during the plan, which would replace the
   # account's protection and its DNS zone.
-  restores_own_bucket = var.restoring && var.bucket == null
+  restores_own_bucket = var.restoring && module.inputs.bucket == null
   restored_account_id = !local.restores_own_bucket ? null : join("/", [
     "/subscriptions", local.subscription.id, "resourceGroups", local.resource_group.name,
     "providers/Microsoft.Storage/storageAccounts", local.new_account_name,
@@ -40,9 +44,7 @@ resource "terraform_data" "account_name" {
 # The permit is an empty container, because Terraform may not write the cluster's blobs.
 resource "azurerm_storage_container" "permit" {
   #checkov:skip=CKV2_AZURE_21:It is empty.
-  count = var.create_once ? 1 : 0
-
-  name                  = "${local.bucket.container}-permit"
+  name                  = "${local.bucket.container}${local.permit_suffix}"
   storage_account_id    = local.bucket.account_id
   container_access_type = "private"
   metadata              = { stamp = plantimestamp() }
@@ -53,9 +55,9 @@ resource "azurerm_storage_container" "permit" {
 }
 
 resource "azurerm_role_assignment" "permit" {
-  count = var.create_once && local.creates_identities ? 1 : 0
+  count = local.creates_identities ? 1 : 0
 
-  scope                = azurerm_storage_container.permit[0].id
+  scope                = azurerm_storage_container.permit.id
   role_definition_name = local.contributor_role
   principal_id         = azurerm_user_assigned_identity.broker[0].principal_id
   principal_type       = "ServicePrincipal"
@@ -78,4 +80,9 @@ resource "azurerm_role_assignment" "restore" {
   scope                = each.value
   role_definition_name = each.key
   principal_id         = data.azurerm_client_config.this.object_id
+}
+
+moved {
+  from = azurerm_storage_container.permit[0]
+  to   = azurerm_storage_container.permit
 }

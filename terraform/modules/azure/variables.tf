@@ -10,7 +10,7 @@ variable "name" {
 
 variable "resource_group" {
   description = "Resource group of all created resources, with its name and location, such as an azurerm_resource_group."
-  type        = object({ name = string, location = string })
+  type        = any
 }
 
 variable "image" {
@@ -86,12 +86,8 @@ variable "broker_count" {
 
 variable "autoscaling" {
   description = "Lets the number of brokers follow their load, instead of `broker_count`. `min` and `max` limit the number, and `cpu_percent` is the target for the machines' average CPU use (by default 50). With a journal, `min` must be at least 3."
-  type = object({
-    min         = number
-    max         = number
-    cpu_percent = optional(number, 50)
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
     condition = var.autoscaling == null || try(
@@ -103,7 +99,7 @@ variable "autoscaling" {
   }
 
   validation {
-    condition     = var.autoscaling == null || try(var.autoscaling.cpu_percent >= 10 && var.autoscaling.cpu_percent <= 90, false)
+    condition     = try(var.autoscaling.cpu_percent, null) == null || try(var.autoscaling.cpu_percent >= 10 && var.autoscaling.cpu_percent <= 90, false)
     error_message = "cpu_percent must be from 10 to 90, such as 50."
   }
 
@@ -166,7 +162,7 @@ variable "proximity_placement_group_id" {
 
 variable "mirror_sources" {
   description = "Networks and ports (by default 9093) to which brokers may connect for mirrors: [{ cidr = \"10.1.0.0/16\" }]. They have to cover all brokers of the source, and need a route. A token endpoint of OAuth needs an item with port 443."
-  type        = list(object({ cidr = string, port = optional(number, 9093) }))
+  type        = any
   default     = []
   nullable    = false
 
@@ -176,19 +172,19 @@ variable "mirror_sources" {
   }
 
   validation {
-    condition     = alltrue([for source in var.mirror_sources : source.port >= 1 && source.port <= 65535 && floor(source.port) == source.port])
+    condition     = alltrue([for source in var.mirror_sources : try(source.port >= 1 && source.port <= 65535 && floor(source.port) == source.port, try(source.port, null) == null)])
     error_message = "Each port must be an integer from 1 to 65535."
   }
 
   validation {
-    condition     = length(var.mirror_sources) <= 50 && length(distinct(var.mirror_sources)) == length(var.mirror_sources)
+    condition     = length(var.mirror_sources) <= 50 && length(distinct([for source in var.mirror_sources : "${source.cidr}:${try(source.port + 0, 9093)}"])) == length(var.mirror_sources)
     error_message = "mirror_sources must contain at most 50 items, and no duplicates."
   }
 }
 
 variable "cloud_identities" {
   description = "Lets the identities of this tenant log in without a password, as User:azure:OBJECT_ID. Set it to { client_id = \"...\" }, with the client id of an application registration for the cluster. `audience` is the ID URI of that application, api://CLIENT_ID by default. Brokers may then connect to Entra ID for the signing keys, so their subnet needs outbound access, such as a NAT gateway."
-  type        = object({ client_id = string, audience = optional(string) })
+  type        = any
   default     = null
 
   validation {
@@ -210,7 +206,7 @@ variable "client_cidrs" {
 
 variable "dns" {
   description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a private or public zone in Azure DNS as `zone = { id = ... }`, the module creates the record; `zone_id` does the same for a zone that exists before the plan. Otherwise create one for the address in the output `load_balancer`."
-  type        = object({ name = string, zone = optional(object({ id = string })), zone_id = optional(string) })
+  type        = any
   default     = null
 
   validation {
@@ -232,12 +228,8 @@ variable "dns" {
 
 variable "jump_host" {
   description = "Adds a small machine with a public address that only forwards SSH connections to the brokers' client and operations ports. `ssh_keys` are the public keys that may use it, `cidrs` are the networks from which they connect, and `machine_type` is its size."
-  type = object({
-    ssh_keys     = list(string)
-    cidrs        = list(string)
-    machine_type = optional(string, "Standard_B2ats_v2")
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
     condition     = var.jump_host == null || try(length(var.jump_host.cidrs) > 0 && alltrue([for cidr in var.jump_host.cidrs : can(cidrnetmask(cidr))]), false)
@@ -266,7 +258,7 @@ variable "settings" {
 
 variable "bucket" {
   description = "Existing container for this cluster only, in the same region, and the id of its storage account. By default the module creates both."
-  type        = object({ account_id = string, container = string })
+  type        = any
   default     = null
 }
 
@@ -297,39 +289,31 @@ variable "version_retention_days" {
 
 variable "monitoring" {
   description = "Adds a machine with Prometheus, Alertmanager and Grafana. Set `image` to the id of an image built with Packer, or `stock_image = true` for Debian 13, which installs these programs and `package`. `machine_type` is the machine's size, and `disk_gib` is the size of the disk for metrics in GiB. `receiver` is the receiver of alerts in the format of Alertmanager's configuration: { webhook_configs = [...] }. `secret` is a Key Vault secret for the receiver, which the machine stores in /etc/prometheus/receiver.secret. `public_address` gives the machine internet access in a network without a NAT gateway."
-  type = object({
-    image          = optional(string)
-    stock_image    = optional(bool, false)
-    machine_type   = optional(string, "Standard_B2als_v2")
-    disk_gib       = optional(number, 64)
-    receiver       = optional(any, {})
-    public_address = optional(bool, false)
-    secret         = optional(object({ resource_versionless_id = string }))
-  })
-  default = null
+  type        = any
+  default     = null
 
   # `stock_image` has to be explicit. The id of an image may be unknown during the plan, and then so is whether `image` is null.
   validation {
-    condition     = var.monitoring == null ? true : (var.monitoring.stock_image ? var.monitoring.image == null : var.monitoring.image != null)
+    condition     = var.monitoring == null || try(!var.monitoring.stock_image, true) == (try(var.monitoring.image, null) != null)
     error_message = "Set either monitoring.stock_image = true, or monitoring.image to an image built with Packer."
   }
 
   validation {
     # Newer sizes have other device names.
-    condition = var.monitoring == null ? true : (
-      var.monitoring.stock_image || can(regex("^Standard_[A-Z]+[0-9]+(-[0-9]+)?[a-oq-z]*(_v[1-5])?$", var.monitoring.machine_type))
+    condition = try(var.monitoring.machine_type, null) == null || !try(!var.monitoring.stock_image, true) || (
+      can(regex("^Standard_[A-Z]+[0-9]+(-[0-9]+)?[a-oq-z]*(_v[1-5])?$", var.monitoring.machine_type))
     )
     error_message = "With an image, the type of the monitoring machine must be a size such as Standard_B2als_v2, up to version 5 and not Arm."
   }
 
   validation {
-    condition     = var.monitoring == null ? true : !var.monitoring.stock_image || can(regex("\\.deb$", var.package))
+    condition     = try(!var.monitoring.stock_image, true) || can(regex("\\.deb$", var.package))
     error_message = "The monitoring machine installs the broker's package for Debian. Set package to a .deb file, or monitoring.image to an image built with Packer."
   }
 
   validation {
     # The default type is always accepted, because monitoring.tf replaces it by its Arm equivalent where needed.
-    condition = var.monitoring == null ? true : !var.monitoring.stock_image || var.monitoring.machine_type == "Standard_B2als_v2" || (
+    condition = try(!var.monitoring.stock_image || coalesce(var.monitoring.machine_type) == "Standard_B2als_v2", true) || (
       can(regex("^Standard_[A-Z]+[0-9]+", var.monitoring.machine_type)) && can(regex(local.arm_type_pattern, var.monitoring.machine_type)) == local.is_arm
     )
     error_message = "The monitoring machine installs the brokers' package, so its type must be a size with their processor. Sizes with a p after the number, such as Standard_B2pls_v2, have Arm processors."
@@ -394,40 +378,24 @@ variable "tags" {
 
 variable "private_link" {
   description = "Serves all brokers at [one address](../../../docs/one-address.md), `domain` with port 9095, on an internal load balancer for `client_cidrs`. `allowed` lists the ids of the subscriptions that may connect through Azure Private Link. Their connections come from `nat_cidr`, which must then be a free range of the network, such as a /28. If your subnets must have a security group, pass your own subnet with that range as `nat_subnet`, with network policies for private link services turned off. With `client_ca_pem`, clients log in at this address with certificates. `client_crl_secret` is the key in `secrets` of their revocation lists."
-  type = object({
-    domain                  = string
-    zone                    = optional(object({ id = string }))
-    allowed                 = optional(list(string), [])
-    nat_cidr                = optional(string)
-    nat_subnet              = optional(object({ id = string }))
-    client_ca_pem           = optional(string)
-    client_crl_secret       = optional(string)
-    principal_mapping_rules = optional(list(string))
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
-    condition     = alltrue([for id in try(var.private_link.allowed, []) : can(regex("^[0-9a-fA-F-]{36}$", id))])
+    condition     = alltrue(try([for id in var.private_link.allowed : can(regex("^[0-9a-fA-F-]{36}$", id))], []))
     error_message = "allowed must have ids of the subscriptions, such as 12345678-1234-9876-4563-123456789012."
   }
 
   validation {
-    condition     = length(try(var.private_link.allowed, [])) == 0 || can(cidrnetmask(var.private_link.nat_cidr))
+    condition     = try(length(var.private_link.allowed), 0) == 0 || can(cidrnetmask(var.private_link.nat_cidr))
     error_message = "With allowed, nat_cidr must be a free IPv4 range of the network, such as 10.0.255.0/28."
   }
 }
 
 variable "public_access" {
   description = "Serves all brokers at [one address](../../../docs/one-address.md) on the internet, `domain` with port 9096, for the networks in `cidrs`. With `client_ca_pem`, clients log in at this address with certificates. `client_crl_secret` is the key in `secrets` of their revocation lists."
-  type = object({
-    domain                  = string
-    zone                    = optional(object({ id = string }))
-    cidrs                   = list(string)
-    client_ca_pem           = optional(string)
-    client_crl_secret       = optional(string)
-    principal_mapping_rules = optional(list(string))
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
     condition     = var.public_access == null ? true : length(var.public_access.cidrs) > 0 && alltrue([for cidr in var.public_access.cidrs : can(cidrnetmask(cidr))])
@@ -475,7 +443,7 @@ variable "keytab_secret" {
 
 variable "http_proxy" {
   description = "Proxy for the brokers' HTTPS requests to issuers and to the cloud's APIs: its `url` with the port, the `cidr` of its addresses for the firewall, and hosts for which it is not used. The bucket is always reached directly."
-  type        = object({ url = string, cidr = string, no_proxy = optional(list(string), []) })
+  type        = any
   default     = null
 }
 
@@ -504,7 +472,7 @@ variable "package_architecture" {
 
 variable "private_dns_zone" {
   description = "The zone privatelink.blob.core.windows.net that the network's own DNS servers resolve: { id = \"/subscriptions/...\" }. The bucket's private endpoint gets its record there, and the module creates no zone."
-  type        = object({ id = string })
+  type        = any
   default     = null
 
   validation {
@@ -522,7 +490,7 @@ variable "nat_gateway" {
 
 variable "bucket_key" {
   description = "Your own key for a storage account that the module creates: the key's `id` in a vault of this subscription with purge protection, and the `identity_id` of a user-assigned identity that may wrap and unwrap with it. Without the key, all records are lost."
-  type        = object({ id = string, identity_id = string })
+  type        = any
   default     = null
 
   validation {
@@ -533,20 +501,8 @@ variable "bucket_key" {
 
 variable "backup" {
   description = "Adds a [backup](../../../docs/cloud-backups.md): a second bucket, a machine that copies restore points there, and an alarm. `{}` has the defaults."
-  type = object({
-    bucket           = optional(object({ account_id = string, container = string }))
-    region           = optional(string)
-    keep             = optional(number, 48)
-    immutable        = optional(bool, false)
-    interval_minutes = optional(number)
-    machine_type     = optional(string)
-  })
-  default = null
-
-  validation {
-    condition     = try(var.backup.bucket.account_id != var.bucket.account_id, true)
-    error_message = "backup.bucket must not be in the cluster's storage account."
-  }
+  type        = any
+  default     = null
 }
 
 variable "backup_readers" {
@@ -562,20 +518,25 @@ variable "storage_account_name" {
   default     = null
 }
 
-variable "create_once" {
-  description = "Whether brokers refuse to create an empty cluster after the first start, for example when the bucket is lost."
-  type        = bool
-  default     = false
-}
-
 variable "restore_number" {
-  description = "Raise this number for each [restore](../../../docs/cloud-backups.md#restore), and keep it afterwards. The cluster's prefix is then NAME.NUMBER, and brokers never create an empty cluster under such a prefix."
+  description = "Raise this number for each [restore](../../../docs/cloud-backups.md#restore), and keep it afterwards. The cluster's prefix is then NAME.NUMBER."
   type        = number
   default     = 0
 
   validation {
     condition     = floor(var.restore_number) == var.restore_number && var.restore_number >= (var.restoring ? 1 : 0)
     error_message = "restore_number must be a whole number. Raise it by one before you set restoring."
+  }
+}
+
+variable "empty_start_number" {
+  description = "The `restore_number` under whose prefix brokers may create an empty cluster, once. Raise both to [start empty](../../../docs/cloud-backups.md#start-empty) on purpose, and keep the value afterwards."
+  type        = number
+  default     = 0
+
+  validation {
+    condition     = floor(var.empty_start_number) == var.empty_start_number && var.empty_start_number >= 0 && var.empty_start_number <= var.restore_number
+    error_message = "empty_start_number must be a whole number from 0 to restore_number. To start empty, raise restore_number and give both the same value."
   }
 }
 
@@ -587,12 +548,22 @@ variable "restoring" {
 
 variable "identities" {
   description = "Existing user-assigned identities, one for each kind of machine. See docs/cloud-company.md."
-  type        = map(object({ id = string, client_id = string }))
+  type        = any
   default     = null
+
+  validation {
+    condition     = length(setsubtract(try(keys(var.identities), []), ["broker", "jump_host", "monitoring", "backup"])) == 0
+    error_message = "identities has an unknown key. It may have: broker, jump_host, monitoring, backup."
+  }
 }
 
 variable "security_groups" {
   description = "Ids of existing security groups, which get the module's rules. See docs/cloud-company.md."
   type        = map(string)
   default     = null
+
+  validation {
+    condition     = length(setsubtract(try(keys(var.security_groups), []), ["brokers", "jump_host", "monitoring"])) == 0
+    error_message = "security_groups has an unknown key. It may have: brokers, jump_host, monitoring."
+  }
 }

@@ -1,11 +1,11 @@
 # Optional scaling by CPU use. Brokers are added as the load needs them, and removed one at a time.
 
 locals {
-  has_autoscaling = var.autoscaling != null
+  has_autoscaling = module.inputs.autoscaling != null
   runs_autoscaler = local.has_autoscaling && !var.restoring
 
-  min_brokers = local.has_autoscaling ? var.autoscaling.min : var.broker_count
-  max_brokers = local.has_autoscaling ? var.autoscaling.max : var.broker_count
+  min_brokers = local.has_autoscaling ? module.inputs.autoscaling.min : var.broker_count
+  max_brokers = local.has_autoscaling ? module.inputs.autoscaling.max : var.broker_count
 
   # With a null size, the provider keeps the number that the autoscaler has chosen.
   fixed_group_size = local.has_autoscaling ? null : var.broker_count
@@ -24,13 +24,13 @@ resource "google_compute_region_autoscaler" "this" {
   target = google_compute_region_instance_group_manager.this.id
 
   autoscaling_policy {
-    min_replicas = var.autoscaling.min
-    max_replicas = var.autoscaling.max
+    min_replicas = module.inputs.autoscaling.min
+    max_replicas = module.inputs.autoscaling.max
     # Time for a machine to start, and for its broker to get partitions (seconds).
     cooldown_period = 300
 
     cpu_utilization {
-      target = var.autoscaling.cpu_percent / 100
+      target = module.inputs.autoscaling.cpu_percent / 100
     }
 
     # Removes one broker per window; by default Google removes all surplus brokers at once.

@@ -1,11 +1,11 @@
 # An optional second bucket, and a machine with its own identity that copies restore points there.
 
 locals {
-  has_backup            = var.backup != null
-  creates_backup_bucket = local.has_backup ? var.backup.bucket == null : false
+  has_backup            = module.inputs.backup != null
+  creates_backup_bucket = local.has_backup ? module.inputs.backup.bucket == null : false
   grants_backup_roles   = local.has_backup && local.creates_identities
 
-  existing_backup_bucket = local.has_backup ? var.backup.bucket : null
+  existing_backup_bucket = local.has_backup ? module.inputs.backup.bucket : null
   backup_bucket          = local.creates_backup_bucket ? module.backup_bucket[0].bucket : local.existing_backup_bucket
   backup_url             = local.has_backup ? "gs://${local.backup_bucket.name}/${var.name}.backup" : null
 
@@ -20,7 +20,7 @@ module "backup_bucket" {
   count  = local.creates_backup_bucket ? 1 : 0
 
   name                   = "${var.name}-${local.project}-backup"
-  region                 = coalesce(var.backup.region, local.subnet.region)
+  region                 = coalesce(module.inputs.backup.region, local.subnet.region)
   deletion_protection    = var.deletion_protection
   exclude_editors        = var.exclude_editors
   admins                 = var.bucket_admins
@@ -34,7 +34,7 @@ module "backup_user_data" {
 
   cluster_url = local.cluster_url
   backup_url  = local.backup_url
-  backup      = var.backup
+  backup      = module.inputs.backup
   settings    = var.settings
   package     = local.package
 

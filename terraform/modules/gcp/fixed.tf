@@ -6,7 +6,7 @@
 locals {
   # The region matters only for a backup bucket that the module creates. It defaults to the subnet's region.
   wanted_backup_region = local.creates_backup_bucket ? {
-    "backup.region" = lower(coalesce(var.backup.region, regex("/regions/([^/]+)/", var.subnet_id)[0]))
+    "backup.region" = lower(coalesce(module.inputs.backup.region, regex("/regions/([^/]+)/", var.subnet_id)[0]))
   } : {}
 
   # The values that the variables ask for. Changing one deletes the bucket, the bootstrap address, all brokers, or their rights.
@@ -94,7 +94,7 @@ locals {
   may_move = var.restoring || !var.deletion_protection
 
   # The two texts begin differently, so the plan can tell them apart even while the name of a new bucket is unknown.
-  wanted_bucket = local.creates_bucket ? "the module's own" : "the existing ${var.bucket.name}"
+  wanted_bucket = local.creates_bucket ? "the module's own" : "the existing ${module.inputs.bucket.name}"
 }
 
 resource "terraform_data" "bucket" {
@@ -103,21 +103,18 @@ resource "terraform_data" "bucket" {
 
   lifecycle {
     ignore_changes = [input]
-  }
-}
 
-# A plan cannot see whether the brokers were stopped and the objects copied, so it only warns.
-check "same_bucket" {
-  assert {
-    condition     = terraform_data.bucket.input == local.wanted_bucket
-    error_message = "Changing bucket from ${terraform_data.bucket.input} cuts running brokers off from their data. Undo the change, or follow \"Move to another bucket\" in docs/clouds.md, which also ends this warning."
+    # A plan cannot see whether the brokers were stopped and the objects copied. Users say so by taking this resource out of the state.
+    postcondition {
+      condition     = self.input == local.wanted_bucket
+      error_message = "The cluster is protected: changing bucket from ${self.input} would cut the brokers off from their data. Undo the change, or follow \"Move to another bucket\" in docs/clouds.md."
+    }
   }
 }
 
 resource "terraform_data" "restore_number" {
-  input = var.restore_number
-  # A change of create_once also accepts a new number. Users reset both together to start an empty cluster on purpose.
-  triggers_replace = [local.may_move ? var.restore_number : null, var.create_once]
+  input            = var.restore_number
+  triggers_replace = local.may_move ? [var.restore_number] : null
 
   lifecycle {
     ignore_changes = [input]
@@ -129,10 +126,15 @@ resource "terraform_data" "restore_number" {
   }
 }
 
-# The backup's bucket refuses its deletion only during the apply, which still deletes the machine and the alarm. To warn earlier, the
-# state keeps two times: when the protection began (`protected`), and when that bucket was last added or removed (`changed`).
+# Remembers whether the backup, or the module's bucket for it, was added or removed since the protection began. A change of
+# deletion_protection resets all four times, and each of those changes only the second of a pair.
 resource "terraform_data" "backup_bucket" {
-  for_each = { protected = null, changed = local.creates_backup_bucket ? 1 : 0 }
+  for_each = {
+    protected        = null
+    changed          = local.creates_backup_bucket ? 1 : 0
+    backup_protected = null
+    backup_changed   = local.has_backup ? 1 : 0
+  }
 
   input            = plantimestamp()
   triggers_replace = [var.deletion_protection, each.value]
@@ -143,15 +145,22 @@ resource "terraform_data" "backup_bucket" {
 }
 
 locals {
-  # A change of deletion_protection resets both times, so they differ only if the bucket was added or removed since then.
-  backup_bucket_times       = [for time in terraform_data.backup_bucket : time.input]
-  backup_bucket_has_changed = length(distinct(local.backup_bucket_times)) > 1
+  # `try` covers the refresh of a state that has no instances yet.
+  backup_times          = { for name, time in terraform_data.backup_bucket : name => time.input }
+  removes_backup        = !local.has_backup && try(local.backup_times.backup_protected != local.backup_times.backup_changed, false)
+  removes_backup_bucket = !local.creates_backup_bucket && try(local.backup_times.protected != local.backup_times.changed, false)
 }
 
-# A plan cannot see whether the bucket was taken out of the state, so it only warns.
-check "backup_kept" {
-  assert {
-    condition     = !var.deletion_protection || local.creates_backup_bucket || !local.backup_bucket_has_changed
-    error_message = "While the backup's bucket is in the state, removing backup or setting backup.bucket fails in mid-apply. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md, which also ends this warning."
+resource "terraform_data" "backup_checks" {
+  lifecycle {
+    precondition {
+      condition     = !var.deletion_protection || !(local.removes_backup || local.removes_backup_bucket)
+      error_message = "The cluster is protected: removing backup, or the bucket that the module has created for it, would end its copies and their alarm. Undo the change, or follow \"Turn it off or change its bucket\" in docs/cloud-backups.md."
+    }
+
+    precondition {
+      condition     = try(local.backup_bucket.name, null) != local.bucket.name
+      error_message = "The backup is in the cluster's own bucket, and would be lost with it. Set backup.bucket to another bucket, best in another project."
+    }
   }
 }

@@ -1,7 +1,7 @@
 # A machine that forwards SSH connections to brokers and load balancer, for networks without a connection to the cluster's.
 
 locals {
-  has_jump_host = var.jump_host != null
+  has_jump_host = module.inputs.jump_host != null
 
   # Null without a jump host.
   ssh_host = one([for address in google_compute_address.jump_host : "jump@${address.address}"])
@@ -11,7 +11,7 @@ module "jump_host_user_data" {
   source = "../user-data/jump-host"
   count  = local.has_jump_host ? 1 : 0
 
-  ssh_keys = var.jump_host.ssh_keys
+  ssh_keys = module.inputs.jump_host.ssh_keys
   ports    = concat(local.forwarded_ports, local.shares_dashboards ? [local.ports.dashboards] : [])
   # At the first start, Google's agent would replace the host key that cloud-init has created and this machine publishes.
   files   = { "/etc/default/instance_configs.cfg" = "[InstanceSetup]\nset_host_keys = false\n" }
@@ -40,7 +40,7 @@ resource "google_compute_instance" "jump_host" {
   name = "${var.name}-jump"
   # Every region has a zone b.
   zone                      = "${local.subnet.region}-b"
-  machine_type              = var.jump_host.machine_type
+  machine_type              = module.inputs.jump_host.machine_type
   labels                    = var.tags
   allow_stopping_for_update = true
 

@@ -2,18 +2,18 @@
 # in the bucket.
 
 locals {
-  creates_bucket = var.bucket == null
+  creates_bucket = module.inputs.bucket == null
   needs_project  = local.creates_bucket || local.has_backup
 
   # The project that the state keeps (see fixed.tf), or else the provider's. Null if nothing needs the project.
   provider_project = one(data.google_storage_project_service_account.this[*].project)
   project          = try(terraform_data.project[0].input, local.provider_project)
 
-  bucket      = local.creates_bucket ? module.bucket[0].bucket : var.bucket
+  bucket      = local.creates_bucket ? module.bucket[0].bucket : module.inputs.bucket
   cluster_url = "gs://${local.bucket.name}/${local.prefix}"
 
   # The load balancer's address, and the DNS name if there is one.
-  bootstrap_hosts   = concat([google_compute_address.this.address], var.dns[*].name)
+  bootstrap_hosts   = concat([google_compute_address.this.address], module.inputs.dns[*].name)
   bootstrap_servers = [for host in local.bootstrap_hosts : "${host}:${local.ports.clients}"]
 }
 
@@ -27,9 +27,9 @@ locals {
 
   machine_types = {
     broker     = var.machine_type
-    jump_host  = try(var.jump_host.machine_type, "e2-micro")
+    jump_host  = try(module.inputs.jump_host.machine_type, "e2-micro")
     monitoring = local.monitoring_type
-    backup     = coalesce(try(var.backup.machine_type, null), local.default_backup_type)
+    backup     = coalesce(try(module.inputs.backup.machine_type, null), local.default_backup_type)
   }
   is_arm          = { for name, type in local.machine_types : name => can(regex(local.arm_series, type)) }
   needs_hyperdisk = { for name, type in local.machine_types : name => can(regex(local.hyperdisk_series, type)) }
@@ -65,7 +65,7 @@ locals {
 
   # Google as an issuer if cloud_identities is set, and otherwise empty. `? :` would give a list instead of a tuple, and concat
   # could then convert the items of var.issuers to a common type.
-  google_issuers = [for trusted in var.cloud_identities[*] : {
+  google_issuers = [for trusted in module.inputs.cloud_identities[*] : {
     issuer = "https://accounts.google.com"
     # With this URL brokers skip discovery, and connect only to googleapis.com, as they do for the bucket.
     jwks            = "https://www.googleapis.com/oauth2/v3/certs"
@@ -107,7 +107,7 @@ module "user_data" {
   source = "../user-data/broker"
 
   permit             = local.permit
-  restored           = var.restore_number > 0
+  restored           = var.restore_number != var.empty_start_number
   limit              = { bytes = 262144 }
   own_image          = var.image != null
   listeners          = local.listeners
@@ -116,7 +116,7 @@ module "user_data" {
   certificate_secret = var.certificate_secret
   keytab_secret      = var.keytab_secret
   mirror_credentials = var.mirror_credentials
-  http_proxy         = var.http_proxy == null ? null : { url = var.http_proxy.url, no_proxy = concat(["storage.googleapis.com"], var.http_proxy.no_proxy) }
+  http_proxy         = module.inputs.http_proxy == null ? null : { url = module.inputs.http_proxy.url, no_proxy = concat(["storage.googleapis.com"], module.inputs.http_proxy.no_proxy) }
 
   cluster_url       = local.cluster_url
   bootstrap_servers = local.bootstrap_servers

@@ -1,14 +1,14 @@
 # Alarms in Cloud Monitoring, which need no extra machine, and an optional machine with Prometheus.
 
 locals {
-  has_monitoring       = var.monitoring != null
-  has_stock_monitoring = local.has_monitoring ? var.monitoring.stock_image : false
+  has_monitoring       = module.inputs.monitoring != null
+  has_stock_monitoring = local.has_monitoring ? module.inputs.monitoring.stock_image : false
   shares_dashboards    = local.has_stock_monitoring && local.has_jump_host
 
   # With a stock image, the machine installs the brokers' package. If that is for Arm, an Arm type replaces the default e2-small.
   needs_arm_monitoring = local.has_stock_monitoring && local.has_arm_brokers
   arm_replacements     = local.needs_arm_monitoring ? { e2-small = "c4a-standard-1" } : {}
-  monitoring_type      = local.has_monitoring ? lookup(local.arm_replacements, var.monitoring.machine_type, var.monitoring.machine_type) : "e2-small"
+  monitoring_type      = local.has_monitoring ? lookup(local.arm_replacements, module.inputs.monitoring.machine_type, module.inputs.monitoring.machine_type) : "e2-small"
 }
 
 resource "google_monitoring_alert_policy" "machines" {
@@ -113,13 +113,13 @@ module "monitoring" {
 
   name            = var.name
   disk_key        = var.disk_key
-  image           = coalesce(var.monitoring.image, local.machines.monitoring.image)
+  image           = coalesce(module.inputs.monitoring.image, local.machines.monitoring.image)
   machine_type    = local.machine_types.monitoring
   disk_type       = local.machines.monitoring.disk_type
   secure_boot     = !local.machines.monitoring.arm
-  disk_gib        = var.monitoring.disk_gib
-  receiver        = var.monitoring.receiver
-  secret          = var.monitoring.secret
+  disk_gib        = module.inputs.monitoring.disk_gib
+  receiver        = module.inputs.monitoring.receiver
+  secret          = module.inputs.monitoring.secret
   region          = local.subnet.region
   subnet_id       = local.fixed.subnet_id
   identities      = var.identities

@@ -3,7 +3,7 @@
 locals {
   # The id from dns.zone or dns.zone_id, as a list of at most one. If the same apply creates the zone, the plan knows whether
   # `zone` is null, but not whether `zone_id` is.
-  dns_zone_ids = var.dns == null ? [] : concat(var.dns.zone[*].id, var.dns.zone_id[*])
+  dns_zone_ids = module.inputs.dns == null ? [] : concat(module.inputs.dns.zone[*].id, module.inputs.dns.zone_id[*])
   has_dns_zone = length(local.dns_zone_ids) > 0
 
   subnet      = regex("projects/(?P<project>[^/]+)/regions/(?P<region>[^/]+)/subnetworks/(?P<name>[^/]+)$", local.fixed.subnet_id)
@@ -40,8 +40,8 @@ locals {
 locals {
   # The same apply may create a network. `try` would then make the length of its list unknown.
   private_link_cidrs  = local.has_private_link ? concat(var.client_cidrs, local.nat_cidrs) : []
-  public_access_cidrs = local.has_public_access ? var.public_access.cidrs : []
-  jump_host_cidrs     = var.jump_host == null ? [] : var.jump_host.cidrs
+  public_access_cidrs = local.has_public_access ? module.inputs.public_access.cidrs : []
+  jump_host_cidrs     = module.inputs.jump_host == null ? [] : module.inputs.jump_host.cidrs
 
   # Address ranges of Google's health checks. An external load balancer uses two more.
   health_check_cidrs = concat(
@@ -79,13 +79,13 @@ locals {
   }
 
   mirror_outbound = {
-    for index, source in var.mirror_sources : "mirror-${index}" => { from = [local.broker], ports = [source.port], network = source.cidr }
+    for index, source in module.inputs.mirror_sources : "mirror-${index}" => { from = [local.broker], ports = [source.port], network = source.cidr }
   }
 
-  # One rule if http_proxy is set, for the port at the end of its URL. With a sensitive URL, `var.http_proxy == null` would make all
+  # One rule if http_proxy is set, for the port at the end of its URL. With a sensitive URL, `module.inputs.http_proxy == null` would make all
   # rules sensitive, which for_each refuses.
   proxy_outbound = {
-    for proxy in var.http_proxy[*] : "proxy" => { from = [local.broker], ports = [tonumber(regex("[0-9]+$", proxy.url))], network = proxy.cidr }
+    for proxy in module.inputs.http_proxy[*] : "proxy" => { from = [local.broker], ports = [tonumber(regex("[0-9]+$", proxy.url))], network = proxy.cidr }
   }
 
   outbound = merge(local.standard_outbound, local.mirror_outbound, local.proxy_outbound)
@@ -161,7 +161,7 @@ resource "google_dns_record_set" "this" {
 
   project      = split("/", local.dns_zone_ids[0])[1]
   managed_zone = basename(local.dns_zone_ids[0])
-  name         = "${var.dns.name}."
+  name         = "${module.inputs.dns.name}."
   type         = "A"
   ttl          = 300
   rrdatas      = [google_compute_address.this.address]

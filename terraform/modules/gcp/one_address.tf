@@ -6,19 +6,19 @@ locals {
   has_public_access = length(local.public_listener) > 0
 
   # Private Service Connect is set up only if some project is allowed to use it. Both conditions are false without private_link.
-  has_service_attachment = length(try(var.private_link.allowed, [])) > 0
-  creates_nat_subnet     = try(length(var.private_link.allowed) > 0 && var.private_link.nat_subnet == null, false)
+  has_service_attachment = length(try(module.inputs.private_link.allowed, [])) > 0
+  creates_nat_subnet     = try(length(module.inputs.private_link.allowed) > 0 && module.inputs.private_link.nat_subnet == null, false)
 
   # Only connections through Private Service Connect come from this range. Clients in the network keep their own addresses.
-  nat_cidrs = local.has_service_attachment ? [var.private_link.nat_cidr] : []
+  nat_cidrs = local.has_service_attachment ? [module.inputs.private_link.nat_cidr] : []
 
   # Each has one entry if its variable is set, and is otherwise empty. With `? :`, one sensitive attribute of the variable would
   # make all listeners sensitive.
   private_listener = {
-    for link in var.private_link[*] : "private" => merge(link, { port = local.ports.private, proxy_protocol_from = local.nat_cidrs })
+    for link in module.inputs.private_link[*] : "private" => merge(link, { port = local.ports.private, proxy_protocol_from = local.nat_cidrs })
   }
   public_listener = {
-    for access in var.public_access[*] : "public" => merge(access, { port = local.ports.public })
+    for access in module.inputs.public_access[*] : "public" => merge(access, { port = local.ports.public })
   }
   listeners = merge(local.private_listener, local.public_listener)
 
@@ -77,14 +77,14 @@ resource "google_compute_service_attachment" "this" {
   name                  = var.name
   region                = local.subnet.region
   target_service        = google_compute_forwarding_rule.one_address["private"].id
-  nat_subnets           = concat(google_compute_subnetwork.private_link[*].id, var.private_link.nat_subnet[*].id)
+  nat_subnets           = concat(google_compute_subnetwork.private_link[*].id, module.inputs.private_link.nat_subnet[*].id)
   enable_proxy_protocol = true
   connection_preference = "ACCEPT_MANUAL"
   # A project that is removed from the list loses its connections.
   reconcile_connections = true
 
   dynamic "consumer_accept_lists" {
-    for_each = var.private_link.allowed
+    for_each = module.inputs.private_link.allowed
 
     content {
       project_id_or_num = consumer_accept_lists.value

@@ -19,12 +19,12 @@ output "cluster_url" {
 
 output "bootstrap_servers" {
   description = "Bootstrap servers for clients, as host:port."
-  value       = var.dns == null ? local.bootstrap_servers : ["${var.dns.name}:${local.ports.clients}"]
+  value       = module.inputs.dns == null ? local.bootstrap_servers : ["${module.inputs.dns.name}:${local.ports.clients}"]
 }
 
 output "schema_registry_url" {
   description = "URL of the schema registry, or null."
-  value       = var.schema_registry ? "https://${var.dns == null ? google_compute_address.this.address : var.dns.name}:${local.ports.registry}" : null
+  value       = var.schema_registry ? "https://${module.inputs.dns == null ? google_compute_address.this.address : module.inputs.dns.name}:${local.ports.registry}" : null
 }
 
 output "ssh_host" {

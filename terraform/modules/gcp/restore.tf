@@ -5,23 +5,30 @@ locals {
   # Cluster names have no dots, so a restored cluster's prefix cannot collide with another cluster's.
   prefix = var.restore_number == 0 ? var.name : "${var.name}.${var.restore_number}"
 
-  # Null without create_once. The first broker that is ready removes the stamp from the object, and "used" then takes its place.
-  permit = one([for permit in google_storage_bucket_object.permit : {
-    stamp   = try(permit.metadata.stamp, "used")
+  # The only prefix under which brokers may create a cluster.
+  created_prefix = var.empty_start_number == 0 ? var.name : "${var.name}.${var.empty_start_number}"
+
+  # The first broker that is ready removes the stamp from the object, and "used" then takes its place.
+  permit = {
+    number  = var.empty_start_number
+    stamp   = try(google_storage_bucket_object.permit.metadata.stamp, "used")
     content = "permit"
-    request = "${local.authorized_curl} --header 'Content-Type: text/plain' 'https://storage.googleapis.com/${permit.bucket}/${permit.name}'"
-  }])
+    request = "${local.authorized_curl} --header 'Content-Type: text/plain' 'https://storage.googleapis.com/${google_storage_bucket_object.permit.bucket}/${google_storage_bucket_object.permit.name}'"
+  }
 }
 
 resource "google_storage_bucket_object" "permit" {
-  count = var.create_once ? 1 : 0
-
   bucket   = local.bucket.name
-  name     = "${var.name}/admin/create-permit"
+  name     = "${local.created_prefix}/admin/create-permit"
   content  = "permit"
   metadata = { stamp = plantimestamp() }
 
   lifecycle {
     ignore_changes = [metadata]
   }
+}
+
+moved {
+  from = google_storage_bucket_object.permit[0]
+  to   = google_storage_bucket_object.permit
 }

@@ -6,7 +6,7 @@ locals {
   # The secrets that each service account reads, for the output required_policies.
   secret_ids_by_account = {
     broker  = values(var.secrets)
-    monitor = local.has_monitoring ? var.monitoring.secret[*].id : []
+    monitor = local.has_monitoring ? module.inputs.monitoring.secret[*].id : []
     jump    = []
     backup  = []
   }

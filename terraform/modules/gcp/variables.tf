@@ -71,12 +71,8 @@ variable "broker_count" {
 
 variable "autoscaling" {
   description = "Lets the number of brokers follow their load, instead of `broker_count`. The number stays between `min` and `max`. `cpu_percent` is the target for the machines' average CPU use, by default 50."
-  type = object({
-    min         = number
-    max         = number
-    cpu_percent = optional(number, 50)
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
     condition = var.autoscaling == null || try(
@@ -88,7 +84,7 @@ variable "autoscaling" {
   }
 
   validation {
-    condition     = var.autoscaling == null || try(var.autoscaling.cpu_percent >= 10 && var.autoscaling.cpu_percent <= 90, false)
+    condition     = try(var.autoscaling.cpu_percent, null) == null || try(var.autoscaling.cpu_percent >= 10 && var.autoscaling.cpu_percent <= 90, false)
     error_message = "cpu_percent must be from 10 to 90, such as 50."
   }
 
@@ -134,7 +130,7 @@ variable "placement_policy" {
 
 variable "mirror_sources" {
   description = "Networks and ports (by default 9093) to which brokers may connect for mirrors: [{ cidr = \"10.1.0.0/16\" }]. The networks must cover all brokers of the source cluster, and the subnet needs a route to them. Port 443 is always open."
-  type        = list(object({ cidr = string, port = optional(number, 9093) }))
+  type        = any
   default     = []
   nullable    = false
 
@@ -144,19 +140,19 @@ variable "mirror_sources" {
   }
 
   validation {
-    condition     = alltrue([for source in var.mirror_sources : source.port >= 1 && source.port <= 65535 && floor(source.port) == source.port])
+    condition     = alltrue([for source in var.mirror_sources : try(source.port >= 1 && source.port <= 65535 && floor(source.port) == source.port, try(source.port, null) == null)])
     error_message = "Each port must be an integer from 1 to 65535."
   }
 
   validation {
-    condition     = length(var.mirror_sources) <= 50 && length(distinct(var.mirror_sources)) == length(var.mirror_sources)
+    condition     = length(var.mirror_sources) <= 50 && length(distinct([for source in var.mirror_sources : "${source.cidr}:${try(source.port + 0, 9093)}"])) == length(var.mirror_sources)
     error_message = "mirror_sources must contain at most 50 items, and no duplicates."
   }
 }
 
 variable "cloud_identities" {
   description = "Lets the service accounts of these projects log in without a password, as User:gcp:EMAIL: { projects = [\"acme\"] }. Google's default service accounts cannot log in this way. The tokens' `audience` is lockgate-NAME by default."
-  type        = object({ projects = list(string), audience = optional(string) })
+  type        = any
   default     = null
 
   # Without a project, or with a wildcard, the accounts of all of Google's customers could log in.
@@ -181,7 +177,7 @@ variable "client_cidrs" {
 
 variable "dns" {
   description = "Custom DNS name of the bootstrap server, which the brokers' certificates then contain: { name = \"kafka.example.com\" }. With the id of a zone in Cloud DNS as `zone = { id = ... }`, the module creates the record; `zone_id` does the same for a zone that exists before the plan. Without a zone, create the record yourself for the address in the output `load_balancer`."
-  type        = object({ name = string, zone = optional(object({ id = string })), zone_id = optional(string) })
+  type        = any
   default     = null
 
   validation {
@@ -207,12 +203,8 @@ variable "dns" {
 
 variable "jump_host" {
   description = "Adds a small machine with a public address that forwards SSH connections to the brokers' client and operations ports, and does nothing else. `ssh_keys` are the public keys that may use the machine, `cidrs` are the networks from which they connect, and `machine_type` is its type."
-  type = object({
-    ssh_keys     = list(string)
-    cidrs        = list(string)
-    machine_type = optional(string, "e2-micro")
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
     condition     = alltrue([for cidr in try(var.jump_host.cidrs, []) : can(cidrnetmask(cidr))])
@@ -241,7 +233,7 @@ variable "start_script" {
 
 variable "bucket" {
   description = "Name of an existing bucket in the same region. By default the module creates one."
-  type        = object({ name = string })
+  type        = any
   default     = null
 }
 
@@ -259,21 +251,12 @@ variable "version_retention_days" {
 
 variable "monitoring" {
   description = "Adds a machine with Prometheus, Alertmanager and Grafana. Set either `image` to an image built with Packer, or `stock_image = true` for Ubuntu 24.04, which needs `package` and internet access. `machine_type` is e2-small by default, or c4a-standard-1 for an Arm `package`. `disk_gib` is the size of the disk for metrics. `receiver` is the receiver of alerts in the format of Alertmanager's configuration: { webhook_configs = [...] }. `secret` is a Secret Manager secret for the receiver, which the machine stores in /etc/prometheus/receiver.secret."
-  type = object({
-    image        = optional(string)
-    stock_image  = optional(bool, false)
-    machine_type = optional(string, "e2-small")
-    disk_gib     = optional(number, 50)
-    receiver     = optional(any, {})
-    secret       = optional(object({ id = string }))
-  })
-  default = null
+  type        = any
+  default     = null
 
   # Exactly one of the two must be set. A null image cannot mean the stock image, because an image's id may be unknown during the plan.
   validation {
-    condition = var.monitoring == null ? true : (
-      var.monitoring.stock_image ? var.monitoring.image == null : var.monitoring.image != null
-    )
+    condition     = var.monitoring == null || try(!var.monitoring.stock_image, true) == (try(var.monitoring.image, null) != null)
     error_message = "Set either monitoring.stock_image = true, or monitoring.image to an image built with Packer."
   }
 
@@ -283,15 +266,15 @@ variable "monitoring" {
   }
 
   validation {
-    condition     = !try(var.monitoring.stock_image, false) || can(regex("\\.deb$", var.package))
+    condition     = try(!var.monitoring.stock_image, true) || can(regex("\\.deb$", var.package))
     error_message = "With monitoring.stock_image, the monitoring machine installs the brokers' package on Ubuntu. Set package to a .deb file, or monitoring.image to an image built with Packer."
   }
 
   # With a stock image, the machine needs the brokers' architecture. The default e2-small always passes, because monitoring.tf
-  # replaces it for Arm. `try` lets a null `monitoring` pass.
+  # replaces it for Arm. `try` lets a missing or null value pass.
   validation {
     condition = (
-      try(!var.monitoring.stock_image || var.monitoring.machine_type == "e2-small", true) ||
+      try(!var.monitoring.stock_image || coalesce(var.monitoring.machine_type) == "e2-small", true) ||
       can(regex(local.arm_series, var.monitoring.machine_type)) == local.has_arm_brokers
     )
     error_message = "With monitoring.stock_image, the monitoring machine installs the brokers' package, so monitoring.machine_type needs the same architecture as machine_type. Series with Arm processors are c4a, n4a and t2a."
@@ -339,40 +322,24 @@ variable "tags" {
 
 variable "private_link" {
   description = "Serves all brokers at [one address](../../../docs/one-address.md), `domain` with port 9095, on an internal load balancer for `client_cidrs`. `allowed` are the ids of the projects that may connect through Private Service Connect. With `allowed`, also set `nat_cidr` to a free range of the network, such as a /28; the projects' connections come from that range. With `client_ca_pem`, clients log in at this address with a certificate of that CA. `client_crl_secret` names the entry of `secrets` that holds the revocation lists for those certificates."
-  type = object({
-    domain                  = string
-    zone                    = optional(object({ id = string }))
-    allowed                 = optional(list(string), [])
-    nat_cidr                = optional(string)
-    nat_subnet              = optional(object({ id = string }))
-    client_ca_pem           = optional(string)
-    client_crl_secret       = optional(string)
-    principal_mapping_rules = optional(list(string))
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
-    condition     = alltrue([for id in try(var.private_link.allowed, []) : can(regex("^[a-z0-9][a-z0-9.:-]+$", id))])
+    condition     = alltrue(try([for id in var.private_link.allowed : can(regex("^[a-z0-9][a-z0-9.:-]+$", id))], []))
     error_message = "allowed must have ids of the projects, such as acme-orders."
   }
 
   validation {
-    condition     = length(try(var.private_link.allowed, [])) == 0 || can(cidrnetmask(var.private_link.nat_cidr))
+    condition     = try(length(var.private_link.allowed), 0) == 0 || can(cidrnetmask(var.private_link.nat_cidr))
     error_message = "With allowed, nat_cidr must be a free IPv4 range of the network, such as 10.0.255.0/28."
   }
 }
 
 variable "public_access" {
   description = "Serves all brokers at [one address](../../../docs/one-address.md) on the internet, `domain` with port 9096, for the networks in `cidrs`. With `client_ca_pem`, clients log in at this address with a certificate of that CA. `client_crl_secret` names the entry of `secrets` that holds the revocation lists for those certificates."
-  type = object({
-    domain                  = string
-    zone                    = optional(object({ id = string }))
-    cidrs                   = list(string)
-    client_ca_pem           = optional(string)
-    client_crl_secret       = optional(string)
-    principal_mapping_rules = optional(list(string))
-  })
-  default = null
+  type        = any
+  default     = null
 
   validation {
     condition     = var.public_access == null ? true : length(var.public_access.cidrs) > 0 && alltrue([for cidr in var.public_access.cidrs : can(cidrnetmask(cidr))])
@@ -420,7 +387,7 @@ variable "keytab_secret" {
 
 variable "http_proxy" {
   description = "Proxy for the brokers' HTTPS requests to issuers and to the cloud's APIs. `url` must include the port, `cidr` covers the proxy's addresses for the firewall, and `no_proxy` lists the hosts that brokers reach directly. The bucket is always reached directly."
-  type        = object({ url = string, cidr = string, no_proxy = optional(list(string), []) })
+  type        = any
   default     = null
 }
 
@@ -448,45 +415,37 @@ variable "package_architecture" {
 }
 
 variable "exclude_editors" {
-  description = "Whether the project's editors, and so its default service accounts, lose their access to a bucket that the module creates. That bucket holds the CA's private key. Terraform then needs the role Owner or Storage Admin."
+  description = "Whether the project's editors, and so its default service accounts, lose their access to a bucket that the module creates. That bucket holds the CA's private key. Whoever applies this first becomes Storage Admin of the bucket."
   type        = bool
-  default     = false
+  default     = true
   nullable    = false
 }
 
 variable "backup" {
   description = "Adds a [backup](../../../docs/cloud-backups.md): a second bucket, a machine that copies restore points to that bucket, and an alarm. Set it to `{}` for the defaults."
-  type = object({
-    bucket           = optional(object({ name = string }))
-    region           = optional(string)
-    keep             = optional(number, 48)
-    immutable        = optional(bool, false)
-    interval_minutes = optional(number)
-    machine_type     = optional(string)
-  })
-  default = null
-
-  # `try` lets the check pass unless both buckets are given.
-  validation {
-    condition     = try(var.backup.bucket.name != var.bucket.name, true)
-    error_message = "backup.bucket must not be the cluster's bucket."
-  }
-}
-
-variable "create_once" {
-  description = "Whether brokers refuse to create an empty cluster after the first start, for example when the bucket is lost."
-  type        = bool
-  default     = false
+  type        = any
+  default     = null
 }
 
 variable "restore_number" {
-  description = "Number of the latest [restore](../../../docs/cloud-backups.md#restore). Raise it for each restore, and keep the new value afterwards. Above 0, the cluster's prefix is NAME.NUMBER, and brokers never create an empty cluster under that prefix."
+  description = "Number of the latest [restore](../../../docs/cloud-backups.md#restore). Raise it for each restore, and keep the new value afterwards. Above 0, the cluster's prefix is NAME.NUMBER."
   type        = number
   default     = 0
 
   validation {
     condition     = floor(var.restore_number) == var.restore_number && var.restore_number >= (var.restoring ? 1 : 0)
     error_message = "restore_number must be a whole number. Raise it by one before you set restoring."
+  }
+}
+
+variable "empty_start_number" {
+  description = "The `restore_number` under whose prefix brokers may create an empty cluster, once. Raise both to [start empty](../../../docs/cloud-backups.md#start-empty) on purpose, and keep the value afterwards."
+  type        = number
+  default     = 0
+
+  validation {
+    condition     = floor(var.empty_start_number) == var.empty_start_number && var.empty_start_number >= 0 && var.empty_start_number <= var.restore_number
+    error_message = "empty_start_number must be a whole number from 0 to restore_number. To start empty, raise restore_number and give both the same value."
   }
 }
 
@@ -497,15 +456,21 @@ variable "restoring" {
 }
 
 variable "bucket_admins" {
-  description = "IAM members that become Storage Admin of the module's buckets. With `exclude_editors`, list the editors who run Terraform."
+  description = "IAM members that become Storage Admin of the module's buckets. List the other editors who run Terraform."
   type        = list(string)
   default     = []
+  nullable    = false
 }
 
 variable "identities" {
   description = "Email addresses of existing service accounts to use, by kind of machine: `broker`, `monitoring`, `jump_host` and `backup`. See docs/cloud-company.md."
   type        = map(string)
   default     = null
+
+  validation {
+    condition     = length(setsubtract(try(keys(var.identities), []), ["broker", "jump_host", "monitoring", "backup"])) == 0
+    error_message = "identities has an unknown key. It may have: broker, jump_host, monitoring, backup."
+  }
 }
 
 variable "fallback_machine_types" {

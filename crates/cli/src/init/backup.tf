@@ -12,6 +12,12 @@ variable "restore_number" {
   default     = 0
 }
 
+variable "empty_start_number" {
+  description = "Set it to a new restore_number to start an empty cluster instead of restoring one, and keep the value afterwards."
+  type        = number
+  default     = 0
+}
+
 variable "restoring" {
   description = "Removes all brokers, as the first step of a restore."
   type        = bool

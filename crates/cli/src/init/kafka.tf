@@ -36,7 +36,7 @@ resource "lockgate_acl" "orders_groups" {
   operations    = ["Describe", "Read"]
 }
 
-# An alert fires if the group's oldest unread record is older than alert.max.lag.ms, even if the group's service has crashed.
+# An alert fires if the group's oldest unread record is older than alert.max.lag.ms.
 # Give each group a limit that suits it, such as 26 hours for a nightly job.
 resource "lockgate_group_config" "orders" {
   group  = "orders"

@@ -14,8 +14,7 @@ resource "lockgate_fleet" "events" {
   }
 
   config = {
-    "cluster.acknowledge"     = "journal"
-    "topic_deletion_grace_ms" = 86400000
+    "cluster.acknowledge" = "journal"
   }
 }
 

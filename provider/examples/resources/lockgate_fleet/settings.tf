@@ -15,7 +15,6 @@ resource "lockgate_fleet" "events" {
 
   config = {
     "cluster.acknowledge"         = "journal"
-    "topic_deletion_grace_ms"     = 86400000
     "limits.connections"          = 5000
     "super_users"                 = jsonencode(["User:admin", "User:terraform", "User:ops"])
     "topic_defaults.retention.ms" = 24 * 60 * 60 * 1000

@@ -42,8 +42,7 @@ module "cluster" {
 
   # With more than one broker, producers wait for the brokers' disks instead of the bucket.
   settings = {
-    "cluster.acknowledge"     = "journal"
-    "topic_deletion_grace_ms" = 86400000
+    "cluster.acknowledge" = "journal"
   }
 
   # For testing: `terraform destroy` also deletes the records.

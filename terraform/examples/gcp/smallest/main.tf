@@ -28,10 +28,6 @@ module "cluster" {
   client_cidrs = [google_compute_subnetwork.this.ip_cidr_range]
   jump_host    = { ssh_keys = [file(var.ssh_key_file)], cidrs = var.access_cidrs }
 
-  settings = {
-    "topic_deletion_grace_ms" = 86400000
-  }
-
   # For testing: `terraform destroy` also deletes the records.
   deletion_protection = false
 }

@@ -84,3 +84,40 @@ run "a_bucket_for_another_account" {
     error_message = "Key and bucket are not shared with exactly this role."
   }
 }
+
+run "a_new_cluster_needs_its_permit" {
+  command = plan
+
+  assert {
+    condition     = strcontains(module.user_data.user_data, "/etc/lockgate/permit check")
+    error_message = "Brokers may create a cluster again."
+  }
+}
+
+run "an_empty_start" {
+  command = plan
+
+  variables {
+    restore_number     = 2
+    empty_start_number = 2
+  }
+
+  assert {
+    condition     = aws_s3_object.permit.key == "events.2/admin/create-permit" && strcontains(module.user_data.user_data, "/etc/lockgate/permit check")
+    error_message = "The empty start has no permit of its own."
+  }
+}
+
+run "a_restore_after_an_empty_start" {
+  command = plan
+
+  variables {
+    restore_number     = 3
+    empty_start_number = 2
+  }
+
+  assert {
+    condition     = !strcontains(module.user_data.user_data, "/etc/lockgate/permit") && strcontains(module.user_data.user_data, "CREATE=false")
+    error_message = "Brokers may create a cluster where one is restored."
+  }
+}

@@ -21,8 +21,8 @@ resource "azurerm_storage_account" "this" {
   #checkov:skip=CKV2_AZURE_33:The cluster's module creates the private endpoint in the brokers' network.
   #checkov:skip=CKV2_AZURE_1:Roles control read access, independent of the encryption key. A key in a vault would be another way to lose all data.
   name                     = var.name
-  resource_group_name      = var.resource_group.name
-  location                 = var.resource_group.location
+  resource_group_name      = module.inputs.resource_group.name
+  location                 = module.inputs.resource_group.location
   account_kind             = var.premium ? "BlockBlobStorage" : "StorageV2"
   account_tier             = var.premium ? "Premium" : "Standard"
   account_replication_type = var.zone_redundant ? "ZRS" : "LRS"
@@ -42,7 +42,7 @@ resource "azurerm_storage_account" "this" {
   cross_tenant_replication_enabled = false
 
   dynamic "identity" {
-    for_each = var.key[*]
+    for_each = module.inputs.key[*]
 
     content {
       type         = "UserAssigned"
@@ -51,7 +51,7 @@ resource "azurerm_storage_account" "this" {
   }
 
   dynamic "customer_managed_key" {
-    for_each = var.key[*]
+    for_each = module.inputs.key[*]
 
     content {
       key_vault_key_id          = customer_managed_key.value.id
@@ -119,7 +119,7 @@ module "lock" {
   source = "../lock"
 
   name           = "${var.name}-bucket-lock"
-  resource_group = var.resource_group
+  resource_group = module.inputs.resource_group
   locked         = var.deletion_protection && var.management_lock
   tags           = var.tags
 
@@ -137,5 +137,5 @@ resource "terraform_data" "protection" {
     command = self.input ? "echo The bucket is protected. Set deletion_protection = false and apply that first. && exit 1" : "exit 0"
   }
 
-  depends_on = [module.lock]
+  depends_on = [module.known_keys, module.lock]
 }

@@ -10,7 +10,7 @@ variable "name" {
 
 variable "resource_group" {
   description = "Resource group, with its name and location."
-  type        = object({ name = string, location = string })
+  type        = any
 }
 
 variable "zone_redundant" {
@@ -68,7 +68,7 @@ variable "tags" {
 
 variable "key" {
   description = "Id of a key in a vault, and of a user-assigned identity that may use it. By default Azure's own keys."
-  type        = object({ id = string, identity_id = string })
+  type        = any
   default     = null
 }
 

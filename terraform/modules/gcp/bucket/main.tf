@@ -101,7 +101,7 @@ resource "terraform_data" "times" {
 check "owners" {
   assert {
     condition     = !var.exclude_editors || var.deletion_protection || local.protection_has_changed
-    error_message = "A destroy would take the owners' access to the bucket ${var.name} before it is empty. They get a lasting role when deletion_protection is turned off. Before you destroy, apply once with deletion_protection = true and once with false, or get the role Storage Admin in the project."
+    error_message = "A destroy would take the owners' access to the bucket ${var.name} before it is empty. They get a lasting role when deletion_protection is turned off. Before you destroy, apply once with deletion_protection = true and once with false, or run `terraform state rm` on google_storage_bucket_iam_member.deployer."
   }
 }
 
@@ -111,6 +111,9 @@ resource "google_storage_bucket_iam_binding" "viewers" {
   bucket  = google_storage_bucket.this.name
   role    = "roles/storage.legacyObjectReader"
   members = ["projectOwner:${google_storage_bucket.this.project}"]
+
+  # A destroy needs these roles until it has removed the other bindings.
+  depends_on = [google_storage_bucket_iam_member.admins, google_storage_bucket_iam_member.deployer]
 }
 
 resource "google_storage_bucket_iam_member" "admins" {
@@ -121,6 +124,45 @@ resource "google_storage_bucket_iam_member" "admins" {
   member = each.key
 }
 
+data "google_client_openid_userinfo" "this" {
+  count = var.exclude_editors ? 1 : 0
+}
+
+locals {
+  # Cloud Shell and federated logins may have no email address.
+  callers = [
+    for caller in data.google_client_openid_userinfo.this :
+    "${endswith(caller.email, ".gserviceaccount.com") ? "serviceAccount" : "user"}:${caller.email}"
+    if caller.email != null && caller.email != ""
+  ]
+}
+
+# An editor who applies the exclusion would otherwise lose the bucket in the middle of that apply. The state keeps the identity, so that
+# a colleague's plan changes nothing.
+resource "terraform_data" "deployer" {
+  input = local.callers
+
+  lifecycle {
+    ignore_changes = [input]
+
+    postcondition {
+      condition     = !var.exclude_editors || length(self.input) > 0 || length(var.admins) > 0
+      error_message = "No email address is known for your identity, which would lose access to the bucket ${var.name} when the project's editors are excluded. List it in bucket_admins, such as [\"user:ana@example.com\"], or in admins of the bucket's module."
+    }
+  }
+}
+
+# The role stays when `exclude_editors` is turned off, because that removes the owners' default roles too.
+resource "google_storage_bucket_iam_member" "deployer" {
+  bucket = google_storage_bucket.this.name
+  role   = "roles/storage.admin"
+  member = concat(terraform_data.deployer.input, var.admins, ["projectOwner:${google_storage_bucket.this.project}"])[0]
+
+  lifecycle {
+    create_before_destroy = true
+  }
+}
+
 # Removes editors from both roles. With legacyBucketOwner, they could grant themselves legacyObjectOwner again.
 resource "google_storage_bucket_iam_binding" "editors" {
   for_each = toset(var.exclude_editors ? ["legacyBucketOwner", "legacyObjectOwner"] : [])
@@ -129,7 +171,7 @@ resource "google_storage_bucket_iam_binding" "editors" {
   role    = "roles/storage.${each.key}"
   members = ["projectOwner:${google_storage_bucket.this.project}"]
 
-  depends_on = [google_storage_bucket_iam_member.admins]
+  depends_on = [google_storage_bucket_iam_member.admins, google_storage_bucket_iam_member.deployer]
 }
 
 # Google refuses to delete a bucket that is not empty, but only after its IAM policy is deleted. This resource refuses the

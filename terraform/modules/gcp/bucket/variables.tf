@@ -43,9 +43,9 @@ variable "tags" {
 }
 
 variable "exclude_editors" {
-  description = "Whether the project's editors, and so its default service accounts, lose their access to the bucket. The bucket holds the CA's private key. Terraform then needs the role Owner or Storage Admin."
+  description = "Whether the project's editors, and so its default service accounts, lose their access to the bucket. The bucket holds the CA's private key. Whoever applies this first becomes Storage Admin of the bucket."
   type        = bool
-  default     = false
+  default     = true
   nullable    = false
 }
 

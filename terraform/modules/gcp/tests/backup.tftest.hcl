@@ -59,3 +59,40 @@ run "a_restore_without_a_new_prefix" {
 
   expect_failures = [var.restore_number]
 }
+
+run "a_new_cluster_needs_its_permit" {
+  command = plan
+
+  assert {
+    condition     = strcontains(module.user_data.user_data, "/etc/lockgate/permit check")
+    error_message = "Brokers may create a cluster again."
+  }
+}
+
+run "an_empty_start" {
+  command = plan
+
+  variables {
+    restore_number     = 2
+    empty_start_number = 2
+  }
+
+  assert {
+    condition     = google_storage_bucket_object.permit.name == "events.2/admin/create-permit" && strcontains(module.user_data.user_data, "/etc/lockgate/permit check")
+    error_message = "The empty start has no permit of its own."
+  }
+}
+
+run "a_restore_after_an_empty_start" {
+  command = plan
+
+  variables {
+    restore_number     = 3
+    empty_start_number = 2
+  }
+
+  assert {
+    condition     = !strcontains(module.user_data.user_data, "/etc/lockgate/permit") && strcontains(module.user_data.user_data, "CREATE=false")
+    error_message = "Brokers may create a cluster where one is restored."
+  }
+}

@@ -93,6 +93,46 @@ run "refused" {
   expect_failures = [var.name, var.version_retention_days]
 }
 
+run "editors_are_excluded_after_the_deployer_has_a_role" {
+  command   = plan
+  state_key = "new"
+
+  module {
+    source = "./bucket"
+  }
+
+  variables {
+    name   = "acme"
+    region = "europe-west3"
+  }
+
+  assert {
+    condition     = length(google_storage_bucket_iam_binding.editors) == 2 && google_storage_bucket_iam_member.deployer.member == "user:ana@example.com"
+    error_message = "Editors can read the CA's key, or the deployer loses the bucket."
+  }
+}
+
+run "a_deployer_without_an_email_address" {
+  command   = plan
+  state_key = "new"
+
+  module {
+    source = "./bucket"
+  }
+
+  variables {
+    name   = "acme"
+    region = "europe-west3"
+  }
+
+  override_data {
+    target = data.google_client_openid_userinfo.this
+    values = { email = "" }
+  }
+
+  expect_failures = [terraform_data.deployer]
+}
+
 # The resources of the previous run are destroyed after the tests, which needs deletion_protection = false.
 run "the_end" {
   command = apply
@@ -105,5 +145,6 @@ run "the_end" {
     name                = "events-acme"
     region              = "europe-west3"
     deletion_protection = false
+    exclude_editors     = false
   }
 }

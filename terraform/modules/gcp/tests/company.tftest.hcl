@@ -15,16 +15,15 @@ run "all_of_it" {
   command = plan
 
   variables {
-    client_cidrs    = ["10.0.0.0/8"]
-    private_link    = { domain = "kafka.example.com", allowed = ["acme-orders"], nat_cidr = "10.0.255.0/28" }
-    public_access   = { domain = "public.example.com", cidrs = ["203.0.113.0/24"] }
-    secrets         = { kafka = "projects/acme/secrets/kafka" }
-    keytab_secret   = "kafka"
-    issuers         = [{ issuer = "https://login.example.com", audiences = ["kafka"], required_claims = ["groups=kafka"], prefix = "login:" }]
-    http_proxy      = { url = "http://proxy.example.com:3128", cidr = "10.9.0.0/24" }
-    image_refresh   = "today"
-    disk_key        = "disks"
-    exclude_editors = true
+    client_cidrs  = ["10.0.0.0/8"]
+    private_link  = { domain = "kafka.example.com", allowed = ["acme-orders"], nat_cidr = "10.0.255.0/28" }
+    public_access = { domain = "public.example.com", cidrs = ["203.0.113.0/24"] }
+    secrets       = { kafka = "projects/acme/secrets/kafka" }
+    keytab_secret = "kafka"
+    issuers       = [{ issuer = "https://login.example.com", audiences = ["kafka"], required_claims = ["groups=kafka"], prefix = "login:" }]
+    http_proxy    = { url = "http://proxy.example.com:3128", cidr = "10.9.0.0/24" }
+    image_refresh = "today"
+    disk_key      = "disks"
   }
 
   assert {

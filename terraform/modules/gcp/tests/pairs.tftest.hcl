@@ -152,7 +152,7 @@ run "package_with_jump_host" {
   assert {
     condition = (
       google_compute_firewall.in["ssh"].source_ranges == toset(var.jump_host.cidrs) &&
-      tolist(yamldecode(google_compute_instance.jump_host[0].metadata["user-data"]).users[0].ssh_authorized_keys) == var.jump_host.ssh_keys
+      tolist(yamldecode(google_compute_instance.jump_host[0].metadata["user-data"]).users[0].ssh_authorized_keys) == tolist(var.jump_host.ssh_keys)
     )
     error_message = "A key or a network cannot use the jump host."
   }
@@ -179,7 +179,7 @@ run "image_with_jump_host" {
   assert {
     condition = (
       google_compute_firewall.in["ssh"].source_ranges == toset(var.jump_host.cidrs) &&
-      tolist(yamldecode(google_compute_instance.jump_host[0].metadata["user-data"]).users[0].ssh_authorized_keys) == var.jump_host.ssh_keys
+      tolist(yamldecode(google_compute_instance.jump_host[0].metadata["user-data"]).users[0].ssh_authorized_keys) == tolist(var.jump_host.ssh_keys)
     )
     error_message = "A key or a network cannot use the jump host."
   }

@@ -9,6 +9,7 @@ variables {
   package             = "tests/lockgate_amd64.deb"
   subnet_id           = "projects/acme/regions/europe-west3/subnetworks/private"
   deletion_protection = false
+  exclude_editors     = false
 }
 
 run "first" {

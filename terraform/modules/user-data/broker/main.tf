@@ -15,7 +15,7 @@ locals {
   journal_settings = var.keeps_disks ? null : { journal_folder = "" }
   settings         = merge(var.settings, local.registry_settings, local.kerberos_settings, local.journal_settings, local.fixed_settings)
 
-  removed_settings = ["cluster.accept_journal_loss", "cluster.journal_wait_ms"]
+  removed_settings = ["cluster.accept_journal_loss", "cluster.journal_wait_ms", "groups.alert_without_members"]
 
   # jsonencode() writes valid TOML for strings, numbers and lists. Names of topic configs contain dots, so they are put in quotes.
   # hold_features is passed as an environment variable instead: see below.
@@ -134,7 +134,8 @@ locals {
 
   # Brokers report the revision, so that a rollout can tell new machines from old ones. Releases without this setting ignore the
   # environment variable.
-  revision = substr(sha256(jsonencode([local.files, local.commands, var.machine])), 0, 12)
+  # The permit's stamp is only the time of the first plan, and so is left out.
+  revision = substr(sha256(replace(jsonencode([local.files, local.commands, var.machine]), "/'stamp: [^']*'/", "")), 0, 12)
   revision_file = {
     "/etc/systemd/system/lockgate.service.d/revision.conf" = "[Service]\nEnvironment=LOCKGATE_REVISION=${local.revision}\n"
   }

@@ -4,7 +4,10 @@
 
 resource "terraform_data" "first_stamp" {
   count = var.permit == null ? 0 : 1
+
   input = var.permit.stamp
+  # Only an empty start on purpose accepts a new stamp.
+  triggers_replace = var.permit.number == 0 ? null : var.permit.number
 
   lifecycle {
     ignore_changes = [input]

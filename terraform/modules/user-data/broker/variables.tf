@@ -83,7 +83,7 @@ variable "settings" {
 
   validation {
     condition     = length(setintersection(keys(var.settings), local.removed_settings)) == 0
-    error_message = "Remove ${join(" and ", setintersection(keys(var.settings), local.removed_settings))} from settings. Since release 0.6.0, a shard waits for its journal until you run `lockgate broker forget`: see CHANGELOG.md."
+    error_message = "Remove ${join(" and ", setintersection(keys(var.settings), local.removed_settings))} from settings. CHANGELOG.md says what release 0.6.0 does instead."
   }
 
   # A broker does not start with an unknown setting, and its machine would be replaced in a loop.
@@ -267,8 +267,8 @@ variable "machine" {
 }
 
 variable "permit" {
-  description = "Permit to create the cluster: the stamp in its metadata, its content, and a curl command for its URL. By default brokers need no permit."
-  type        = object({ stamp = string, content = string, request = string })
+  description = "Permit to create the cluster: the number of the empty start, the stamp in its metadata, its content, and a curl command for its URL. By default brokers need no permit."
+  type        = object({ number = optional(number, 0), stamp = string, content = string, request = string })
   default     = null
 }
 

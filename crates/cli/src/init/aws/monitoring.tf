@@ -2,13 +2,15 @@
 # network.tf can reach. In an existing network, the first subnet needs a route to the internet.
 
 locals {
-  # There is no monitoring machine if var.monitoring is null or its `machine` is false.
-  monitoring = !try(var.monitoring.machine, false) ? null : {
-    image        = var.monitoring.image
-    stock_image  = var.monitoring.image == null
-    machine_type = var.monitoring.machine_type
-    receiver     = var.monitoring.receiver
-    secret       = var.monitoring.secret == null ? null : { arn = var.monitoring.secret }
+  monitoring_options     = merge({ receiver = null, secret = null, machine_type = null, image = null }, var.monitoring)
+  has_monitoring_machine = var.monitoring != null && !try(!var.monitoring.machine, false)
+
+  monitoring = !local.has_monitoring_machine ? null : {
+    image        = local.monitoring_options.image
+    stock_image  = local.monitoring_options.image == null
+    machine_type = coalesce(local.monitoring_options.machine_type, "{% if arm %}t4g.small{% else %}t3.small{% endif %}")
+    receiver     = local.monitoring_options.receiver
+    secret       = local.monitoring_options.secret == null ? null : { arn = local.monitoring_options.secret }
   }
 }
 

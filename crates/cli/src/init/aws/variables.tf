@@ -71,24 +71,22 @@ variable "access_cidrs" {
 
 variable "monitoring" {
   description = "Turns on alarms, alerts and dashboards: { email = \"ops@example.com\" }. See \"Monitoring\" in README.md."
-  type = object({
-    email        = string               # receives the alarms of AWS and the alerts of Prometheus
-    receiver     = optional(any)        # another receiver of the alerts, in the format of Alertmanager's configuration
-    secret       = optional(string)     # ARN of that receiver's secret in Secrets Manager
-    machine      = optional(bool, true) # false for the alarms only
-    machine_type = optional(string, "{% if arm %}t4g.small{% else %}t3.small{% endif %}")
-    image        = optional(string) # built with Packer; needed if `image` is set
-  })
+  # With an object type, Terraform would drop a misspelled key.
+  type    = any
   default = null
+
+  validation {
+    condition     = length(setsubtract(try(keys(var.monitoring), []), ["email", "receiver", "secret", "machine", "machine_type", "image"])) == 0
+    error_message = "monitoring has an unknown key. It may have: email, receiver, secret, machine, machine_type, image."
+  }
 
   validation {
     condition     = var.monitoring == null || can(regex("^[^@\\s]+@[^@\\s]+\\.[^@\\s]+$", var.monitoring.email))
     error_message = "monitoring.email must be an address such as ops@example.com."
   }
 
-  # try() lets the check pass if var.monitoring is null.
   validation {
-    condition     = var.image == null || try(!var.monitoring.machine || var.monitoring.image != null, true)
+    condition     = var.image == null || var.monitoring == null || try(!var.monitoring.machine, false) || try(var.monitoring.image, null) != null
     error_message = "With image, there is no package that the monitoring machine could install. Set monitoring.image to an image built with Packer, or monitoring.machine to false."
   }
 }

@@ -14,13 +14,15 @@ resource "azurerm_monitor_action_group" "this" {
 }
 
 locals {
-  # There is no monitoring machine if var.monitoring is null or its `machine` is false.
-  monitoring = !try(var.monitoring.machine, false) ? null : {
-    image        = var.monitoring.image
-    stock_image  = var.monitoring.image == null
-    machine_type = coalesce(var.monitoring.machine_type, var.monitoring.image == null ? "{% if arm %}Standard_D2pls_v6{% else %}Standard_F1als_v7{% endif %}" : "Standard_D2as_v5")
-    receiver     = var.monitoring.receiver
-    secret       = var.monitoring.secret == null ? null : { resource_versionless_id = var.monitoring.secret }
+  monitoring_options     = merge({ receiver = null, secret = null, machine_type = null, image = null }, var.monitoring)
+  has_monitoring_machine = var.monitoring != null && !try(!var.monitoring.machine, false)
+
+  monitoring = !local.has_monitoring_machine ? null : {
+    image        = local.monitoring_options.image
+    stock_image  = local.monitoring_options.image == null
+    machine_type = coalesce(local.monitoring_options.machine_type, local.monitoring_options.image == null ? "{% if arm %}Standard_D2pls_v6{% else %}Standard_F1als_v7{% endif %}" : "Standard_D2as_v5")
+    receiver     = local.monitoring_options.receiver
+    secret       = local.monitoring_options.secret == null ? null : { resource_versionless_id = local.monitoring_options.secret }
     # The machine needs the internet to install packages and send alerts. An existing network must provide that, such as by a NAT gateway.
     public_address = var.network_id == null
   }

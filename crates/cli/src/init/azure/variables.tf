@@ -90,30 +90,29 @@ variable "operators" {
 }
 
 variable "monitoring" {
-  description = "Turns on alarms, alerts and dashboards: { email = \"ops@example.com\", receiver = { webhook_configs = [{ url = \"https://...\" }] } }. See \"Monitoring\" in README.md."
-  type = object({
-    email        = string
-    receiver     = optional(any)
-    secret       = optional(string)
-    machine      = optional(bool, true)
-    machine_type = optional(string)
-    image        = optional(string)
-  })
+  description = "Turns on alarms, alerts and dashboards: { email = \"ops@example.com\", receiver = { webhook_configs = [{ url = \"https://alerts.example.com\" }] } }. See \"Monitoring\" in README.md."
+  # With an object type, Terraform would drop a misspelled key.
+  type    = any
   default = null
+
+  validation {
+    condition     = length(setsubtract(try(keys(var.monitoring), []), ["email", "receiver", "secret", "machine", "machine_type", "image"])) == 0
+    error_message = "monitoring has an unknown key. It may have: email, receiver, secret, machine, machine_type, image."
+  }
 
   validation {
     condition     = var.monitoring == null || can(regex("^[^@\\s]+@[^@\\s]+\\.[^@\\s]+$", var.monitoring.email))
     error_message = "email must be an address such as ops@example.com. It receives Azure's alarms."
   }
 
-  # The next two checks apply only if there is a monitoring machine. try() covers a null var.monitoring or receiver.
+  # The next two checks apply only if there is a monitoring machine. try() covers missing keys.
   validation {
-    condition     = !try(var.monitoring.machine, false) || try(length(keys(var.monitoring.receiver)) > 0, false)
-    error_message = "Alertmanager cannot notify Azure's action groups. Set receiver, such as { webhook_configs = [{ url = \"https://...\" }] }, or machine = false for Azure's alarms only."
+    condition     = var.monitoring == null || try(!var.monitoring.machine, false) || try(length(keys(var.monitoring.receiver)) > 0, false)
+    error_message = "Alertmanager cannot notify Azure's action groups. Set receiver, such as { webhook_configs = [{ url = \"https://alerts.example.com\" }] }, or machine = false for Azure's alarms only."
   }
 
   validation {
-    condition     = !try(var.monitoring.machine, false) || var.image == null || try(var.monitoring.image, null) != null
+    condition     = var.monitoring == null || try(!var.monitoring.machine, false) || var.image == null || try(var.monitoring.image, null) != null
     error_message = "With an image for the brokers, the monitoring machine needs one too. Set monitoring.image, or machine = false for Azure's alarms only."
   }
 }

@@ -25,34 +25,13 @@ module "cluster" {
 
   package_architecture = try(jsondecode(file("${path.module}/lockgate-release.json")).package.architecture, null)
 
-  # By default the project's editors, and so its default VMs, could read the CA's key in the bucket.
-  exclude_editors = true
-  bucket_admins   = var.bucket_admins == null ? terraform_data.creator[0].input : var.bucket_admins
+  # The project's editors have no access to the bucket, which holds the CA's key.
+  bucket_admins = var.bucket_admins
 
 {{ shared_settings }}
 
   # To delete the cluster with all records, set this to false and apply it first.
   deletion_protection = true
-}
-
-data "google_client_openid_userinfo" "this" {
-  count = var.bucket_admins == null ? 1 : 0
-}
-
-# Remembers who ran the first apply, as the default for bucket_admins. Otherwise an editor of the project would lose access to the
-# bucket during that apply. The value stays the same when a colleague applies.
-resource "terraform_data" "creator" {
-  count = var.bucket_admins == null ? 1 : 0
-  input = [
-    for caller in data.google_client_openid_userinfo.this :
-    "${endswith(caller.email, ".gserviceaccount.com") ? "serviceAccount" : "user"}:${caller.email}"
-    # Cloud Shell and federated logins may have no email address.
-    if caller.email != null && caller.email != ""
-  ]
-
-  lifecycle {
-    ignore_changes = [input]
-  }
 }
 
 resource "google_storage_bucket_iam_member" "operator" {

@@ -1,14 +1,15 @@
 # What the variable `monitoring` turns on: an email address for Google's alarms, and a machine with alerts and dashboards.
 
 locals {
-  has_monitoring_machine = var.monitoring == null ? false : var.monitoring.machine
+  monitoring_options     = merge({ receiver = null, secret = null, machine_type = null, image = null }, var.monitoring)
+  has_monitoring_machine = var.monitoring != null && !try(!var.monitoring.machine, false)
 
   monitoring_machine = local.has_monitoring_machine ? {
-    image        = var.monitoring.image
-    stock_image  = var.monitoring.image == null
-    machine_type = var.monitoring.machine_type
-    receiver     = var.monitoring.receiver
-    secret       = var.monitoring.secret == null ? null : { id = var.monitoring.secret }
+    image        = local.monitoring_options.image
+    stock_image  = local.monitoring_options.image == null
+    machine_type = coalesce(local.monitoring_options.machine_type, "{% if arm %}c4a-standard-1{% else %}e2-small{% endif %}")
+    receiver     = local.monitoring_options.receiver
+    secret       = local.monitoring_options.secret == null ? null : { id = local.monitoring_options.secret }
   } : null
 }
 

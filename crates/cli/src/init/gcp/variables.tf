@@ -38,29 +38,28 @@ variable "jump_host_machine_type" {
 
 variable "monitoring" {
   description = "Turns on alarms, alerts and dashboards: { email = \"ops@example.com\", receiver = { webhook_configs = [{ url = \"https://alerts.example.com\" }] } }. See \"Monitoring\" in README.md."
-  type = object({
-    email        = string
-    receiver     = optional(any)
-    secret       = optional(string)
-    machine      = optional(bool, true)
-    machine_type = optional(string, "{% if arm %}c4a-standard-1{% else %}e2-small{% endif %}")
-    image        = optional(string)
-  })
+  # With an object type, Terraform would drop a misspelled key.
+  type    = any
   default = null
+
+  validation {
+    condition     = length(setsubtract(try(keys(var.monitoring), []), ["email", "receiver", "secret", "machine", "machine_type", "image"])) == 0
+    error_message = "monitoring has an unknown key. It may have: email, receiver, secret, machine, machine_type, image."
+  }
 
   validation {
     condition     = var.monitoring == null || can(regex("^[^@\\s]+@[^@\\s]+\\.[^@\\s]+$", var.monitoring.email))
     error_message = "email must be an address such as ops@example.com."
   }
 
-  # The next two checks apply only if there is a monitoring machine. try() covers a null var.monitoring or receiver.
+  # The next two checks apply only if there is a monitoring machine. try() covers missing keys.
   validation {
-    condition     = try(!var.monitoring.machine, true) || try(length(keys(var.monitoring.receiver)) > 0, false)
+    condition     = var.monitoring == null || try(!var.monitoring.machine, false) || try(length(keys(var.monitoring.receiver)) > 0, false)
     error_message = "Set receiver in the format of Alertmanager's configuration, which cannot use Google's notification channels. Or set machine = false for Google's alarms only."
   }
 
   validation {
-    condition     = try(!var.monitoring.machine || var.monitoring.image != null, true) || var.image == null
+    condition     = var.monitoring == null || try(!var.monitoring.machine, false) || try(var.monitoring.image, null) != null || var.image == null
     error_message = "With an image for the brokers, the monitoring machine needs one too. Build it with Packer and set monitoring.image, or set machine = false for Google's alarms only."
   }
 
@@ -101,7 +100,7 @@ variable "access_cidrs" {
 }
 
 variable "bucket_admins" {
-  description = "IAM members who run Terraform without being owners of the project. They get full access to the bucket. By default the identity of the first apply, if Google reports its email address."
+  description = "IAM members who run Terraform without being owners of the project. They get full access to the bucket. The identity of the first apply has that in any case."
   type        = list(string)
-  default     = null
+  default     = []
 }

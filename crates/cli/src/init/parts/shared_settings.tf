@@ -9,13 +9,6 @@
     # Logs and the audit log outlive their machine: `lockgate logs` and `lockgate audit` read them.
     "log.bucket" = true
 
-    # For a day, `lockgate topic restore` brings a deleted topic back.
-    "topic_deletion_grace_ms" = 86400000
-
-    # Groups without members, such as a job between its runs, raise no alert. Neither does a crashed service, unless its group has
-    # alert.max.lag.ms: see kafka.tf.
-    "groups.alert_without_members" = false
-
     # A restore point is taken every hour and before each rollout, and is kept for two days: see `lockgate backup --help`.
     "cluster.backup_interval_ms"  = 3600000
     "cluster.backup_retention_ms" = 172800000
@@ -29,7 +22,7 @@
   }
 
   # See "Backup and restore" in README.md.
-  create_once    = true
-  backup         = {% if size %}{% if size.name == "small" or cloud == "azure" %}var.backup{% else %}var.backup == null ? null : merge({ machine_type = var.machine_type }, var.backup){% endif %}{% else %}var.backup{% endif %}
-  restore_number = var.restore_number
-  restoring      = var.restoring
+  backup             = {% if size %}{% if size.name == "small" or cloud == "azure" %}var.backup{% else %}var.backup == null ? null : merge({ machine_type = var.machine_type }, var.backup){% endif %}{% else %}var.backup{% endif %}
+  restore_number     = var.restore_number
+  empty_start_number = var.empty_start_number
+  restoring          = var.restoring

@@ -29,17 +29,12 @@ module "cluster" {
   alarm_receivers = var.alarm_receivers
   shell_access    = true
 
-  jump_host = var.jump_host == null ? null : {
-    ssh_keys  = var.jump_host.ssh_keys
-    cidrs     = var.jump_host.cidrs
-    subnet_id = local.foundation.network.public_subnet_id
-  }
+  jump_host = var.jump_host == null ? null : merge({ subnet_id = local.foundation.network.public_subnet_id }, var.jump_host)
 
   # Each busy shard costs requests, so the flush interval is longer than the default.
   settings = {
     "cluster.flush_interval_ms" = 250
     "cluster.acknowledge"       = "journal"
-    "topic_deletion_grace_ms"   = 86400000
   }
 }
 

@@ -18,7 +18,7 @@ variable "monitoring_image" {
 
 variable "jump_host" {
   description = "Adds a jump host, for Terraform and administrators outside the network: public SSH keys that may use it, and networks from which they connect."
-  type        = object({ ssh_keys = list(string), cidrs = list(string) })
+  type        = any
   default     = null
 }
 
@@ -30,7 +30,7 @@ variable "broker_count" {
 
 variable "autoscaling" {
   description = "Lets the number of brokers follow their load, instead of broker_count: { min = 3, max = 12 }."
-  type        = object({ min = number, max = number, cpu_percent = optional(number) })
+  type        = any
   default     = null
 }
 
@@ -42,7 +42,7 @@ variable "client_cidrs" {
 
 variable "mirror_sources" {
   description = "Networks of the clusters that mirrors read, such as a standby: [{ cidr = \"10.31.0.0/16\" }]."
-  type        = list(object({ cidr = string, port = optional(number) }))
+  type        = any
   default     = []
 }
 

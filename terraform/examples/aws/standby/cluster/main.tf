@@ -35,7 +35,6 @@ module "cluster" {
   settings = {
     "cluster.flush_interval_ms" = 250
     "cluster.acknowledge"       = "journal"
-    "topic_deletion_grace_ms"   = 86400000
   }
 }
 

@@ -18,7 +18,7 @@ variable "monitoring_image" {
 
 variable "jump_host" {
   description = "Adds a jump host, for Terraform and administrators outside the network: public SSH keys that may use it, and networks from which they connect."
-  type        = object({ ssh_keys = list(string), cidrs = list(string) })
+  type        = any
   default     = null
 }
 

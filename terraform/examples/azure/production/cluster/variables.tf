@@ -16,7 +16,7 @@ variable "broker_count" {
 
 variable "autoscaling" {
   description = "Lets the number of brokers follow their load, instead of broker_count: { min = 3, max = 12 }."
-  type        = object({ min = number, max = number, cpu_percent = optional(number) })
+  type        = any
   default     = null
 }
 
@@ -28,7 +28,7 @@ variable "client_cidrs" {
 
 variable "jump_host" {
   description = "Jump host for Terraform and operators without a connection to the network: { ssh_keys = [\"ssh-ed25519 ...\"], cidrs = [\"203.0.113.7/32\"] }."
-  type        = object({ ssh_keys = list(string), cidrs = list(string) })
+  type        = any
   default     = null
 }
 
@@ -45,14 +45,14 @@ variable "alarm_receivers" {
 }
 
 variable "alert_receiver" {
-  description = "Receiver of Prometheus alerts, in the format of Alertmanager's configuration: { webhook_configs = [{ url = \"https://...\" }] }."
+  description = "Receiver of Prometheus alerts, in the format of Alertmanager's configuration: { webhook_configs = [{ url = \"https://alerts.example.com\" }] }."
   type        = any
   default     = {}
 }
 
 variable "alert_secret" {
   description = "Key Vault secret that alert_receiver needs: { resource_versionless_id = \"/subscriptions/.../vaults/acme/secrets/slack\" }. The machine stores it in /etc/prometheus/receiver.secret."
-  type        = object({ resource_versionless_id = string })
+  type        = any
   default     = null
 }
 

@@ -30,7 +30,6 @@ module "cluster" {
   # Each busy shard costs requests, so the flush interval is longer than the default. Producers wait for the flush.
   settings = {
     "cluster.flush_interval_ms" = 250
-    "topic_deletion_grace_ms"   = 86400000
   }
 }
 

@@ -3,8 +3,6 @@
 module "bucket" {
   source = "../../../../modules/gcp/bucket"
 
-  exclude_editors = true
-
   name                   = "${var.name}-${var.project}"
   region                 = var.region
   version_retention_days = 7

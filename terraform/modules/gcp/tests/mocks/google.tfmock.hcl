@@ -24,3 +24,7 @@ mock_resource "google_service_account" {
 mock_resource "google_compute_health_check" {
   defaults = { id = "projects/acme/global/healthChecks/made" }
 }
+
+mock_data "google_client_openid_userinfo" {
+  defaults = { email = "ana@example.com" }
+}

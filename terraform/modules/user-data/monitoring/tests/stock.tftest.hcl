@@ -89,7 +89,7 @@ run "a_secret_in_the_receiver_of_a_monitoring_image" {
     receiver = { webhook_configs = [{ url = "https://example.com", http_config = { basic_auth = { password = "secret" } } }] }
   }
 
-  expect_failures = [check.receiver_has_no_secret]
+  expect_failures = [output.user_data]
 }
 
 run "a_receiver_of_warnings_with_a_secret" {
@@ -111,14 +111,14 @@ run "a_receiver_of_warnings_with_a_secret" {
     error_message = "Warnings do not have their own receiver."
   }
 
-  expect_failures = [check.receiver_has_no_secret]
+  expect_failures = [output.user_data]
 }
 
 run "a_receiver_that_does_not_fit" {
   command = plan
 
   variables {
-    receiver = { webhook_configs = [for number in range(200) : { url = "https://alerts.example.com/team/${number}" }] }
+    receiver = { webhook_configs = [for number in range(200) : { url = "https://team-${number}.alerts.example.com" }] }
   }
 
   expect_failures = [output.user_data]

@@ -7,7 +7,7 @@ use regex::Regex;
 
 /// Modules that only other modules of this repository use. Their variables may change, but the addresses of their
 /// resources are in users' states.
-const INNER: [&str; 2] = ["/monitoring", "user-data/"];
+const INNER: [&str; 3] = ["/inputs", "/monitoring", "user-data/"];
 
 /// Every folder with variables below this one, except tests.
 pub(crate) fn modules(top: &Path) -> Result<Vec<String>> {
@@ -36,6 +36,11 @@ pub(crate) fn folder(owner: &str, path: &Path) -> Result<Vec<String>> {
     let mut found = vec![owner.to_owned()];
     let mut files: Vec<PathBuf> = std::fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
     files.retain(|path| path.extension().is_some_and(|end| end == "tf" || end == "hcl"));
+
+    // Objects have their types in an inner module, so that unknown keys can be refused.
+    let types_file = path.join("inputs/variables.tf");
+    let types = if types_file.is_file() { std::fs::read_to_string(types_file)? } else { String::new() };
+
     for file in files {
         let text = std::fs::read_to_string(&file)?;
         for captures in block.captures_iter(&text) {
@@ -44,7 +49,12 @@ pub(crate) fn folder(owner: &str, path: &Path) -> Result<Vec<String>> {
             let labels = captures.get(2).map_or("", |labels| labels.as_str()).trim();
             let name = labels.replace("\" \"", ".").replace('"', "");
             match kind {
-                "variable" => variable(owner, &name, body, &mut found).with_context(|| file.display().to_string())?,
+                "variable" => {
+                    let typed = block.captures_iter(&types).find(|typed| typed[2].trim() == labels);
+                    let kind = value(typed.as_ref().map_or(body, |typed| &typed[3]), "type");
+                    let kind = kind.with_context(|| format!("{name} in {} has no type", file.display()))?;
+                    variable(owner, &name, body, &kind, &mut found)?;
+                }
                 "output" => found.push(format!("{owner} output {name}")),
                 // Without `moved` or `removed`, a changed address destroys the existing resource.
                 "resource" => found.push(format!("{owner} resource {name}")),
@@ -59,13 +69,13 @@ pub(crate) fn folder(owner: &str, path: &Path) -> Result<Vec<String>> {
     Ok(found)
 }
 
-fn variable(owner: &str, name: &str, body: &str, found: &mut Vec<String>) -> Result<()> {
+fn variable(owner: &str, name: &str, body: &str, kind: &str, found: &mut Vec<String>) -> Result<()> {
     let place = format!("{owner}.{name}");
     match value(body, "default") {
         Some(default) => found.push(format!("{place} defaults to {default}")),
         None => found.push(format!("{owner} requires {name}")),
     }
-    shape(&place, &value(body, "type").with_context(|| format!("{name} has no type"))?, found);
+    shape(&place, kind, found);
     let choices = Regex::new(&format!(r"contains\(\[([^\]]*)\], var\.{name}\)"))?;
     for choice in
         choices.captures_iter(body).flat_map(|captures| captures[1].split(", ").map(str::to_owned).collect::<Vec<_>>())
