@@ -7,8 +7,8 @@ use lockgate_harness::{step, until};
 use serde_json::Value;
 
 use super::fixture::{
-    PAST_BUCKET, Records, TIMEOUT, awaited, erase_disk, is_logged, is_positive, kill_all, launch_all, mend_bucket,
-    one_shard, status, stop_all, wait_for_leader,
+    PAST_BUCKET, Records, TIMEOUT, TOPIC, awaited, erase_disk, is_logged, is_positive, kill_all, launch_all,
+    mend_bucket, one_shard, status, stop_all, wait_for_leader,
 };
 use crate::cluster::operating::{done, forget_as_printed, refused};
 
@@ -68,6 +68,10 @@ fn lone_copy_is_used_after_the_printed_command_and_the_loss_is_shown_until_it_is
         .with_context(|| format!("{:?}", broker.health("/readyz")))?;
     }
 
+    step("a check of the intact bucket names the shard");
+    let refusal = refused(&cluster.brokers[0], &admin_login(&cluster.brokers[0])?, &["cluster", "check"])?;
+    ensure!(refusal.contains("offline until their journal members answer: 1."), "{refusal}");
+
     step("accept the loss");
     let forgotten = forget_as_printed(&cluster.brokers[0])?;
     ensure!(forgotten.len() == 2, "{forgotten:?}");
@@ -122,5 +126,13 @@ fn no_offset_is_used_again_when_all_machines_are_gone() -> Result<()> {
     cluster.brokers[owner].start_again()?;
     let next = records.write(&cluster)?;
     ensure!(next >= SKIPPED_OFFSETS, "the next record has offset {next}");
+
+    step("the skipped offsets are no lag");
+    let broker = &cluster.brokers[3];
+    let reset = ["group", "reset-offsets", "billing", "--topic", TOPIC, "--to-earliest"];
+    until(TIMEOUT, "the group is reset", || done(broker, &reset).ok())?;
+    let described: Value = serde_json::from_str(&done(broker, &["--json", "group", "describe", "billing"])?)?;
+    let lag = next + 1 - SKIPPED_OFFSETS;
+    ensure!(described[0]["offsets"][0]["lag"] == lag, "{described}");
     Ok(())
 }
