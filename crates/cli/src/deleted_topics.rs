@@ -105,14 +105,17 @@ impl DeletedTopicArgs {
     fn choose(&self, mut topics: Vec<DeletedTopicStatus>) -> CliResult<DeletedTopicStatus> {
         topics.retain(|topic| self.id.as_ref() == Some(&topic.id) || self.topic.as_ref() == Some(&topic.name));
         if topics.len() > 1 {
-            let sentence = format!("Several deleted topics had this name. Choose one with --id:\n{}", table(&topics));
+            let sentence = format!(
+                "Several deleted topics had this name. Choose one with --id in place of the name:\n{}",
+                table(&topics)
+            );
             return Err(CliError::Text(sentence.trim_end().to_owned()));
         }
 
         topics.pop().ok_or_else(|| {
             CliError::Text(format!(
                 "No deleted topic has this {}; see `lockgate topic list --deleted`. Brokers keep deleted topics only for \
-                 the time in their setting topic_deletion_grace_ms.",
+                 the time in their setting topic_deletion_grace_ms, and a single broker only while its disk has room.",
                 if self.id.is_some() { "id" } else { "name" }
             ))
         })

@@ -115,7 +115,8 @@ fn summary(mirror: &MirrorStatus) -> Summary<'_> {
         state: mirror.state.name(),
         source: mirror_source_name(&mirror.spec.source),
         topics: count(topics as i64),
-        groups: count(mirror.groups as i64),
+        // The brokers count the groups only while they copy them.
+        groups: if mirror.state.is_final() { UNKNOWN.to_owned() } else { count(mirror.groups as i64) },
         lag: lag(lag_records, lag_seconds),
         problems: count(problems as i64),
     }

@@ -28,6 +28,8 @@ pub(super) struct MirrorReport {
     pub(super) error: Option<String>,
     pub(super) source_warnings: Vec<String>,
     pub(super) topic_warnings: Vec<String>,
+    /// The settings with which `topic_warnings` were found.
+    pub(super) config_settings: ConfigSettings,
     pub(super) group_warnings: Vec<String>,
     /// The selected topics of the source that are not mirrored, with the reasons.
     pub(super) skipped: Vec<MirrorTopicStatus>,
@@ -35,6 +37,19 @@ pub(super) struct MirrorReport {
     pub(super) groups: u64,
     /// Why the promotion waits, if there is one.
     pub(super) waiting: Waiting,
+}
+
+/// The settings of a mirror that decide the configs of its topics.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct ConfigSettings {
+    follow_retention: bool,
+    topic_configs: BTreeMap<String, String>,
+}
+
+impl ConfigSettings {
+    pub(super) fn of(mirror: &Mirror) -> Self {
+        Self { follow_retention: mirror.spec.follow_retention, topic_configs: mirror.spec.topic_configs.clone() }
+    }
 }
 
 pub(super) fn final_state(outcome: MirrorOutcome) -> MirrorState {
@@ -57,7 +72,12 @@ pub(super) fn without_topics(mirror: &Mirror) -> MirrorStatus {
 
 /// The full status of a mirror. [`visible`] then removes the parts that the caller may not see.
 pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorProgress, now_ms: i64) -> MirrorStatus {
-    let report = progress.report.unwrap_or_default();
+    let mut report = progress.report.unwrap_or_default();
+    // Until the next round, they would advise the change that was just made.
+    if report.config_settings != ConfigSettings::of(mirror) {
+        report.topic_warnings.clear();
+    }
+
     let progress_by_partition: HashMap<_, _> =
         progress.partitions.iter().map(|it| ((it.topic, it.partition), it)).collect();
     let mut warnings = [report.source_warnings, report.topic_warnings, report.group_warnings].concat();

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 use super::promote::{Promotion, Waiting};
-use super::status::MirrorReport;
+use super::status::{ConfigSettings, MirrorReport};
 use super::transitions::is_ending;
 use super::{Control, contact, limits, peers, store, validate};
 use crate::fetch::{PartitionProgress, REPARTITION_SUFFIX, TrimLimit};
@@ -356,6 +356,7 @@ impl<'a> MirrorTask<'a> {
         self.report(|report| {
             report.source_warnings = source.warnings();
             report.topic_warnings = topics.warnings;
+            report.config_settings = ConfigSettings::of(&self.mirror);
             // Rounds during a promotion do not look for new topics, so the earlier list of skipped topics stays.
             if self.mirror.state == MirrorState::Mirroring {
                 report.skipped = topics.skipped;

@@ -124,8 +124,8 @@ impl ConfigRules<'_> {
             let safe_value = keeping_more(config.name, here, there);
             if safe_value != there {
                 let warning = format!(
-                    "topic '{name}': {} is '{safe_value}' here and '{there}' at the source; to change it, set \
-                     follow_retention or topic_configs",
+                    "topic '{name}': {} is '{safe_value}' here and '{there}' at the source; to change it, alter \
+                     the mirror with --follow-retention or --config, in Terraform follow_retention or topic_configs",
                     config.name
                 );
                 return if safe_value == here {

@@ -19,6 +19,7 @@ use self::options::{MirrorOptions, Setting};
 use self::source::SourceArgs;
 use self::wait::{Goal, TimeoutArgs};
 use super::BucketAccess;
+use super::config::warn;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::input::confirm;
@@ -104,7 +105,9 @@ pub enum MirrorCommand {
         #[command(flatten)]
         timeout: TimeoutArgs,
     },
-    /// Delete a mirror, its secret and its own login; its topics stay and become writable
+    /// Delete a mirror, its secret and its own login; its topics stay
+    ///
+    /// Refused while a topic is still mirrored: promote the mirror or fail it over first.
     Delete {
         name: String,
         /// Do not ask for confirmation
@@ -189,9 +192,11 @@ pub(super) async fn run(
             output.print(&status, || view::topics(&status, output.layout()))
         }
         MirrorCommand::Delete { name, yes } => {
-            confirm(&format!("Delete the mirror {name}? Its topics stay, and become writable as they are."), yes)?;
+            let admin = connection.admin().await?;
+            require_ended(&admin.mirror_status(&name).await?)?;
+            confirm(&format!("Delete the mirror {name}? Its topics stay."), yes)?;
             let request = MirrorRequest::Delete { name: name.clone() };
-            for status in connection.admin().await?.mirror_request(&request).await? {
+            for status in admin.mirror_request(&request).await? {
                 eprint!("{}", view::notes(&status));
             }
             let line = format!("Deleted the mirror {name}. Its topics stay.");
@@ -247,10 +252,15 @@ async fn alter(
     let admin = connection.admin().await?;
     let mut spec = Box::new(admin.mirror_status(&name).await?.spec);
 
+    let followed_retention = spec.follow_retention;
     for setting in clear {
         setting.clear(&mut spec);
     }
     settings.options.apply(&mut spec, SystemClock.now_ms());
+    if spec.follow_retention && !followed_retention {
+        warn(vec!["The copies lose the records that the source has deleted, also earlier ones.".to_owned()]);
+    }
+
     let (source, secrets) = settings.source.resolve(spec.source.clone(), &admin, connection, bucket).await?;
     let own_login = settings.source.needs_own_login(&source);
     spec.source = source;
@@ -261,6 +271,23 @@ async fn alter(
         .await
         .map_err(explain_old_brokers)?;
     output.print(&status, || format!("Altered the mirror {}.\n{}", status.name, view::notes(&status)))
+}
+
+/// Refuses a deletion that would be a failover which nobody has asked for.
+fn require_ended(status: &MirrorStatus) -> CliResult {
+    let has_ended = |state: MirrorState| state.is_final() || state == MirrorState::FailingOver;
+    let has_no_open_copy =
+        status.topics.iter().all(|topic| has_ended(topic.state) || topic.state == MirrorState::Skipped);
+    // The brokers refuse a protected mirror, and the user should learn that before ending it.
+    if has_ended(status.state) || has_no_open_copy || status.spec.deletion_protection {
+        return Ok(());
+    }
+
+    let name = &status.name;
+    Err(CliError::Text(format!(
+        "The mirror {name} has not ended, so its topics would become writable without the records and offsets that are \
+         not copied yet. First run `lockgate mirror promote {name}`, or `lockgate mirror failover {name}` to give those up."
+    )))
 }
 
 /// Brokers of an earlier release refuse the request's flags as unknown fields.

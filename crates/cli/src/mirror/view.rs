@@ -197,6 +197,9 @@ fn settings(mirror: &MirrorStatus) -> String {
     lines.add("Excluded topics", &spec.exclude_topics.join(", "));
     if spec.groups.is_empty() {
         lines.add("Groups", "none");
+    } else if mirror.state.is_final() {
+        // The brokers count the groups only while they copy them.
+        lines.add("Groups", &spec.groups.join(", "));
     } else {
         lines.add("Groups", &format!("{} ({} copied)", spec.groups.join(", "), mirror.groups));
     }
@@ -286,6 +289,15 @@ mod tests {
     fn list_has_the_lag_of_topics_that_are_copied_and_the_problems() {
         let text = words(&list(&[mirror()]).to_string());
         assert!(text.contains("old mirroring k:1 3 7 1m 35s 1 stopped, 1 skipped, down"), "{text}");
+    }
+
+    #[test]
+    fn groups_are_counted_only_while_they_are_copied() {
+        let mut mirror = mirror();
+        mirror.spec.groups = vec!["*".to_owned()];
+        assert!(words(&settings(&mirror)).contains("Groups * (0 copied)"));
+        mirror.state = MirrorState::Promoted;
+        assert!(!settings(&mirror).contains("copied"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Which records a change of configs deletes. It needs only Kafka's own requests, so it works with any cluster.
+//! Which records a change of configs deletes. It relies only on Kafka's own requests, so it works with any cluster.
 //!
 //! A *limit* is a config that bounds the life of records, such as `retention.ms`. A *reset* is a change that removes a
 //! value, so that a default applies. A config's *synonyms* are Kafka's list of its values at all levels, by precedence.
@@ -72,6 +72,8 @@ pub struct RecordLoss {
     records: i64,
     /// The number of records that are already beyond the new retention.
     expired: i64,
+    /// Whether the cluster deletes nothing at present, because it was restored.
+    is_retention_paused: bool,
     enables_compaction: bool,
     /// The limits that the change lowers.
     lowered: Limits,
@@ -259,6 +261,7 @@ impl RecordLoss {
             topic: topic.to_owned(),
             records: 0,
             expired: 0,
+            is_retention_paused: false,
             enables_compaction: compacts(&lowered_limits) && !compacts(&old_limits),
             lowered: lowered_limits,
         }
@@ -278,6 +281,10 @@ impl RecordLoss {
         values
     }
 
+    fn time_of_loss(&self) -> &'static str {
+        if self.is_retention_paused { "when retention resumes after the restore" } else { "now" }
+    }
+
     /// Lists those of `configs` that the change lowers, as in `retention.ms=1000 and retention.bytes=5`. `None` if there are none.
     fn lowered_text(&self, configs: &[TopicConfig]) -> Option<String> {
         let mut settings = Vec::new();
@@ -295,9 +302,10 @@ impl fmt::Display for RecordLoss {
         let Self { topic, records, expired, .. } = self;
         let mut sentences = Vec::new();
         if let Some(limits) = self.lowered_text(&CLEANUP_CONFIGS) {
+            let when = self.time_of_loss();
             let later = if expired < records { ", and the others when they exceed it" } else { "" };
             sentences.push(if *expired > 0 {
-                format!("With {limits}, topic {topic} loses {expired} of its {records} records now{later}.")
+                format!("With {limits}, topic {topic} loses {expired} of its {records} records {when}{later}.")
             } else {
                 format!("With {limits}, topic {topic} loses records sooner than before. It has {records}, and none is due yet.")
             });
@@ -360,9 +368,9 @@ pub fn loss_warnings(losses: &Result<Vec<RecordLoss>>) -> Vec<String> {
 
     let (listed, rest) = losses.split_at(losses.len().min(LISTED_TOPICS));
     let mut lines: Vec<String> = listed.iter().map(ToString::to_string).collect();
-    if !rest.is_empty() {
+    if let Some(first) = rest.first() {
         let expired: i64 = rest.iter().map(|loss| loss.expired).sum();
-        lines.push(format!("{} more topics lose records, {expired} of them now.", rest.len()));
+        lines.push(format!("{} more topics lose records, {expired} of them {}.", rest.len(), first.time_of_loss()));
     }
     lines
 }
@@ -408,6 +416,16 @@ impl Admin {
         if matches!(resource, ConfigResource::Broker(_)) {
             losses.retain(|loss| loss.records > 0);
         }
+
+        // Apache Kafka has no such status, and not every user may read it.
+        if losses.iter().any(|loss| loss.expired > 0)
+            && self.cluster_status().await.is_ok_and(|status| status.retention_resumes_ms.is_some())
+        {
+            for loss in &mut losses {
+                loss.is_retention_paused = true;
+            }
+        }
+
         losses.sort_by_key(|loss| Reverse(loss.expired));
         Ok(losses)
     }

@@ -305,6 +305,8 @@ fn restored_cluster_keeps_records_that_are_past_their_retention() -> Result<()> 
     let at_new = prompt_of(&new)?;
     at_new.prints(&format!("{resumes} | jq '(. / 1000 - now) / 3600 | round'"), "24")?;
     at_new.prints("lockgate cluster status", "paused until")?;
+    at_new
+        .prints("lockgate topic alter orders -c retention.ms=0 --dry-run 2>&1", "100 records when retention resumes")?;
     // Nothing shows a round of maintenance that has deleted nothing, so this leaves time for twenty.
     at_new.prints(&format!("sleep 2; {COUNT}"), "100").map(drop)
 }

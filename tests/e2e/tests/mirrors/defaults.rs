@@ -35,6 +35,17 @@ fn raised_retention_is_followed_and_records_that_expired_only_here_stop_the_prom
 }
 
 #[test]
+fn following_a_lower_retention_names_the_loss_and_ends_the_advice_at_once() -> Result<()> {
+    let (_source, _target, prompt) = pair()?;
+    prompt.run("src topic create orders; mirror --topic orders; src topic alter orders -c retention.ms=86400000")?;
+    prompt.until("dst mirror status m", "alter the mirror with --follow-retention")?;
+
+    let output = prompt.prints("dst mirror alter m --follow-retention 2>&1", "The copies lose the records")?;
+    anyhow::ensure!(!output.contains("alter the mirror with"), "{output}");
+    Ok(())
+}
+
+#[test]
 fn groups_are_left_behind_only_if_the_user_says_so() -> Result<()> {
     let (source, target, prompt) = pair()?;
     prompt.run(
@@ -132,7 +143,9 @@ fn mirror_from_a_url_has_its_own_login_which_ends_with_it() -> Result<()> {
     ensure!(!promoted.contains("login"), "{promoted}");
 
     let create = |name: &str| format!("dst mirror create {name} --from $SRC --topic orders --topic-prefix {name}.");
-    prompt.prints(&format!("{}; dst mirror delete a --yes; {LOGINS}", create("a")), "0 users 0 acls")?;
+    prompt.run(&format!("{}; dst mirror wait a --until caught-up", create("a")))?;
+    prompt.fails("dst mirror delete a --yes", "The mirror a has not ended")?;
+    prompt.prints(&format!("dst mirror failover a --yes; dst mirror delete a --yes; {LOGINS}"), "0 users 0 acls")?;
     prompt.run(&create("b"))?;
     source.kill()?;
     prompt.prints("dst mirror failover b --yes", "lockgate user delete lockgate-mirror-b-")?;
