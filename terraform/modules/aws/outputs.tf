@@ -85,8 +85,8 @@ output "role" {
 }
 
 output "protection" {
-  description = "Value for the argument `protection` of lockgate_rollout, which then refuses every plan that deletes this cluster. It is null without `deletion_protection`."
-  value       = var.deletion_protection ? terraform_data.protection.id : null
+  description = "Value for the argument `protection` of lockgate_rollout, which then refuses every plan that deletes this cluster. It is `off` without `deletion_protection`."
+  value       = var.deletion_protection ? terraform_data.protection.id : "off"
 }
 
 output "one_address" {

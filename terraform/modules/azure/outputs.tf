@@ -75,8 +75,8 @@ output "monitoring" {
 }
 
 output "protection" {
-  description = "For the argument `protection` of lockgate_rollout, which then refuses every plan that deletes this cluster. Null without `deletion_protection`."
-  value       = var.deletion_protection ? terraform_data.protection.id : null
+  description = "For the argument `protection` of lockgate_rollout, which then refuses every plan that deletes this cluster. It is `off` without `deletion_protection`."
+  value       = var.deletion_protection ? terraform_data.protection.id : "off"
 }
 
 output "one_address" {

@@ -46,7 +46,7 @@ variable "package" {
 }
 
 variable "package_uploaders" {
-  description = "Object ids of the users, groups and applications that run Terraform, in addition to the identity that creates the cluster. They may read and store `package`, and so run programs as root on the brokers."
+  description = "Object ids of the users, groups and applications that run Terraform, in addition to the identity that creates the cluster. They may read and store `package`, which brokers install as root if it has the SHA-256 in the scale set."
   type        = list(string)
   default     = []
   nullable    = false

@@ -42,6 +42,8 @@ resource "lockgate_rollout" "cluster" {
   revision = module.cluster.rollout.revision
   version  = module.cluster.rollout.version
   brokers  = module.cluster.rollout.brokers
+
+  protection = module.cluster.protection
 }
 
 # The public address of the machine that runs Terraform.

@@ -69,6 +69,8 @@ resource "lockgate_rollout" "cluster" {
   revision = module.cluster.rollout.revision
   version  = module.cluster.rollout.version
   brokers  = module.cluster.rollout.brokers
+
+  protection = module.cluster.protection
 }
 
 resource "lockgate_topic" "orders" {
