@@ -43,6 +43,14 @@
       vars:
         broker_newest: true
 
+    - name: Keep a broker that has run from starting empty
+      ansible.builtin.include_role:
+        name: lockgate.cluster.broker
+        tasks_from: creation
+      vars:
+        broker_cluster_create: false
+      when: broker_service.has_run
+
     - name: Check which binary the broker runs
       ansible.builtin.include_role:
         name: lockgate.cluster.broker

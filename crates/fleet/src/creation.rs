@@ -87,7 +87,8 @@ pub(crate) fn with_advice(mut problem: HostProblem) -> HostProblem {
 mod tests {
     use super::*;
     use crate::plan::Change;
-    use crate::simulation::{Fault, World, cluster_of, run};
+    use crate::planning::Scope;
+    use crate::simulation::{Fault, World, cluster_of, payload, run};
 
     /// The hosts whose last broker was allowed to create a cluster.
     fn creators(world: &World) -> Vec<String> {
@@ -141,7 +142,7 @@ mod tests {
 
     #[tokio::test]
     async fn hosts_of_an_earlier_release_get_the_files_without_a_restart() {
-        for is_stopped in [false, true] {
+        for (is_stopped, scope) in [(false, Scope::Everything), (true, Scope::Everything), (false, Scope::Version)] {
             let world = World::default();
             let definition = cluster_of(&["a"]);
             world.apply(&definition).await.expect("a cluster");
@@ -152,7 +153,8 @@ mod tests {
                 machine.files.retain(|path, _| path != CREATED && path != DROP_IN);
             }
 
-            let plan = world.apply(&definition).await.expect("applied");
+            let members = world.members(&definition);
+            let plan = run(&members, &definition).apply(&payload("1.0.0"), scope).await.expect("applied");
             let host = &plan.hosts["a"];
             assert_eq!(host.changes[..2], [CREATED, DROP_IN].map(|path| Change::File { path: path.to_owned() }));
             assert!(!host.restart);

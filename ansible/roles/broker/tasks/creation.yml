@@ -63,3 +63,9 @@
     owner: root
     group: root
     mode: "0644"
+  register: broker_create_once
+
+- name: Let systemd read the drop-in  # noqa: no-handler
+  ansible.builtin.systemd_service:
+    daemon_reload: true
+  when: broker_create_once is changed

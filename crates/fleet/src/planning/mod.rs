@@ -11,13 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use toml::{Table, Value};
 
+use crate::creation::{self, Creation};
 use crate::definition::{DEFAULT_HTTP_PORT, DEFAULT_PEER_PORT, DEFAULT_PORT, split_port};
 use crate::files::{self, CONFIG, FILES, HostFile, HostFiles, KEYTAB, METRICS_TOKEN, READ_AT_START};
 use crate::inspection::{Inspection, Mark};
 use crate::package::PackageFormat;
 use crate::payload::{Payload, PayloadKind};
 use crate::plan::{Change, HostPlan, HostState};
-use crate::{creation, sandbox, schedule};
+use crate::{sandbox, schedule};
 
 pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";
 const MIB: u64 = 1 << 20;
@@ -34,7 +35,7 @@ const UNPACKED_FACTOR: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     Everything,
-    /// Only the program, on hosts that already have one.
+    /// Only the program, and the files that keep its broker from starting empty, on hosts that already have one.
     Version,
 }
 
@@ -111,7 +112,9 @@ pub(crate) fn plan_host(
     }
 
     if scope == Scope::Everything {
-        add_files(&mut work, wanted, inspection, data_has_existed);
+        // These come before the config, so that a first start that is interrupted between the two still counts as the first.
+        add_changed_files(&mut work, &wanted.creation.files(inspection, data_has_existed), wanted, inspection);
+        add_files(&mut work, wanted, inspection);
         // An installation writes the service files itself, and a package owns them.
         let are_service_files_provided = work.install || payload.is_package() || inspection.package.is_some();
         if !are_service_files_provided {
@@ -122,6 +125,8 @@ pub(crate) fn plan_host(
         problems.extend(port_problems(&wanted.config, inspection));
         // The service's systemd unit restricts the folders and ports that a config can use.
         problems.extend(sandbox::problems(&wanted.config, inspection));
+    } else if creation::has_run(inspection) {
+        add_changed_files(&mut work, &Creation::Never.files(inspection, data_has_existed), wanted, inspection);
     }
 
     work.plan.restart = needs_restart(&work, inspection, scope);
@@ -322,16 +327,19 @@ pub fn is_older(wanted: &str, installed: &str) -> bool {
     }
 }
 
-/// Adds the files that have to be written or removed to `work`.
-fn add_files(work: &mut HostWork, wanted: &HostFiles, inspection: &Inspection, data_has_existed: bool) {
-    // These come before the config, so that a first start that is interrupted between the two still counts as the first.
-    let creation_files = wanted.creation.files(inspection, data_has_existed);
-    for file in creation_files.iter().chain(&wanted.files) {
+/// Adds those of `files` to `work` that are not as they have to be.
+fn add_changed_files(work: &mut HostWork, files: &[HostFile], wanted: &HostFiles, inspection: &Inspection) {
+    for file in files {
         let changes = file_changes(file, &wanted.config, inspection);
         if !changes.is_empty() {
             work.add_file(file.clone(), changes);
         }
     }
+}
+
+/// Adds the files that have to be written or removed to `work`.
+fn add_files(work: &mut HostWork, wanted: &HostFiles, inspection: &Inspection) {
+    add_changed_files(work, &wanted.files, wanted, inspection);
 
     // Files in the fleet's own folder that the definition no longer names are removed.
     for path in inspection.files.keys().filter(|path| path.starts_with(FILES)) {
