@@ -330,13 +330,13 @@ async fn the_machine_of_a_single_broker_is_replaced_only_without_protection() {
 }
 
 #[tokio::test]
-async fn unknown_hosts_of_single_brokers_are_a_warning_and_a_wrong_new_address_can_be_corrected() {
+async fn unknown_hosts_of_single_brokers_are_refused_and_a_wrong_new_address_can_be_corrected() {
     let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2"]);
     let resource = machines.resource();
     let (stored, _) =
         refresh(&resource, create(&resource, &single_broker_on("b1", "10.0.0.1".into(), Field::Null)).await).await;
-    let (_, warnings) = plan(&resource, Some(&stored), &FleetModel { hosts: Field::Unknown, ..single_broker() }).await;
-    assert!(!warnings.has_errors() && text(&warnings).contains("cannot check the machines"), "{warnings:?}");
+    let (_, errors) = plan(&resource, Some(&stored), &FleetModel { hosts: Field::Unknown, ..single_broker() }).await;
+    assert!(errors.has_errors() && text(&errors).contains("cannot check the machines"), "{errors:?}");
 
     let typo = FleetModel { cluster: Field::Null, ..fleet(&[("b1", host("10.0.0.1")), ("b2", host("10.0.0.22"))]) };
     let (stored, diagnostics) = update(&resource, stored, &typo).await;
