@@ -8,15 +8,16 @@ mod report;
 
 use futures_util::future::{BoxFuture, try_join};
 use lockgate_bucket::Bucket;
-use lockgate_catalog::CatalogImage;
 use lockgate_catalog::record::CatalogRecord;
+use lockgate_catalog::{CATALOG_PARTITION, CatalogImage};
 use lockgate_common::extensions::{
     DamageReport, DamageTask, DamagedObject, DamagedShard, RestorePointStatus, TransferProgress,
 };
 use lockgate_log::records::read_records;
 use lockgate_log::store::StoreError;
 use lockgate_store_bucket::{
-    CA_KEY, PointStore, Scope, ShardReport, Transfers, check_scope, has_lost_catalog, read_catalog_batches, repair,
+    CA_KEY, CreatedPartition, OffsetSkip, PointStore, Scope, ShardReport, Transfers, check_scope, has_lost_catalog,
+    read_catalog_batches, repair,
 };
 use object_store::ObjectStoreExt;
 use tokio::sync::watch;
@@ -256,7 +257,8 @@ async fn repair_shard(
     checksums: bool,
     catalog: &CatalogImage,
 ) -> Result<Option<DamagedShard>, StoreError> {
-    let Some(repaired) = repair(bucket, damage, checksums).await? else { return Ok(None) };
+    let skip = offset_skip(catalog, damage.shard);
+    let Some(repaired) = repair(bucket, damage, checksums, Some(&skip)).await? else { return Ok(None) };
     let path = bucket.path(&format!("{}/report.json", repaired.set_aside));
     let mut shard = DamagedShard { set_aside: Some(repaired.set_aside), ..describe(bucket, &repaired.report, catalog) };
     if !repaired.is_complete {
@@ -267,6 +269,21 @@ async fn repair_shard(
         shard.consequences.push(format!("Keep this report: it could not be written to {path} ({error})."));
     }
     Ok(Some(shard))
+}
+
+/// Which partitions of the shard skip offsets if it has lost writes.
+fn offset_skip(catalog: &CatalogImage, shard: u32) -> OffsetSkip {
+    let mut skip = OffsetSkip::default();
+    skip.spared_topics.insert(CATALOG_PARTITION.topic);
+    for (id, topic) in catalog.partitions_of_shard(shard) {
+        if topic.active_mirror().is_some() {
+            // The mirror copies the lost records again, to their old offsets.
+            skip.spared_topics.insert(id.topic);
+        } else if catalog.moves.placed(id).is_none() && !catalog.moves.has_running(id.topic) {
+            skip.created_partitions.push(CreatedPartition { topic: id.topic, index: id.index });
+        }
+    }
+    skip
 }
 
 fn audit_resource(shard: &DamagedShard) -> String {

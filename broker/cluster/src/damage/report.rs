@@ -15,7 +15,7 @@ use lockgate_store_bucket::{PartitionOffsets, ShardReport};
 /// The name that reports use for the catalog. No topic can have it.
 const CATALOG: &str = "(catalog)";
 const LOST_WRITES: &str = "Writes may be missing, and nothing says which partitions they had. Records after the last stored offset of \
-    any partition in the shard may be lost, and their offsets may be used again. Leader epochs rise, so that consumers notice. \
+    any partition in the shard may be lost. Its partitions skip offsets, so that no new record gets the offset of a lost one. \
     A transaction whose end is lost may be aborted. Aborted and deleted records may become visible.";
 pub(super) const LOST_CATALOG: &str = "The cluster's objects are gone: nothing is left of its catalog. Put their earlier versions back, or \
     restore the cluster with `lockgate backup restore`. `lockgate cluster repair` brings nothing back. An empty cluster \

@@ -226,6 +226,12 @@ pub(super) fn state(number: PartitionNumber, entry: &[u8]) -> Bytes {
     key.freeze()
 }
 
+/// The key with which a repair asks the next owner to skip offsets. It is state of a number that no partition gets, which
+/// releases up to 0.5.0 ignore.
+pub(super) fn offset_skip() -> Bytes {
+    state(OBJECTS, b"skip")
+}
+
 /// The whole state of a partition. The caller's key follows the first [`STATE_PREFIX_LEN`] bytes.
 pub(super) fn state_range(number: PartitionNumber) -> Range<Bytes> {
     let end = match number.checked_add(1) {

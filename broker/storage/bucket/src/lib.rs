@@ -93,6 +93,7 @@ pub use self::moves::messages::fuzz_shard_messages;
 pub use self::moves::{MoveNumber, PartitionMove, PartitionPlacement, RemoteShards};
 pub use self::objects::layout::fuzz_object_layout;
 pub use self::objects::sweep::DataObjectUsage;
+pub use self::repair::skip::{CreatedPartition, OffsetSkip};
 pub use self::repair::{RepairedShard, repair};
 pub use self::settings::{BucketSettings, ShardEnvironment};
 pub use self::shard::{Shard, stored_epoch};

@@ -12,15 +12,16 @@ use std::sync::Arc;
 
 use lockgate_common::features::Feature;
 use lockgate_log::lost_batches::lost_batches;
-use lockgate_log::store::{Offset, StoreError};
+use lockgate_log::store::{Offset, PartitionId, StoreError};
 use slatedb::Db;
 use uuid::Uuid;
 
 use super::cold::scan_once_options;
 use super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
+use super::moves::rules::first_own_segment;
 use super::partition::{BucketPartition, BucketSegment};
 use super::registry::ShardPartitions;
-use super::rows::{Compacted, FORMAT_ROW, PartitionRow, SegmentRow, ShardRow};
+use super::rows::{Compacted, FORMAT_ROW, PartitionRow, RowMoves, SegmentRow, ShardRow};
 use super::writer::WriteOp;
 use super::{corrupt, unknown};
 
@@ -73,6 +74,21 @@ impl ShardHeaders {
             }
         }
         Ok(())
+    }
+
+    /// Returns the changes that create, without records, those of the partitions that the shard lacks.
+    pub(super) fn create_missing(&self, ids: impl Iterator<Item = PartitionId>) -> Vec<WriteOp> {
+        let existing: HashSet<_> = self.partitions.values().filter(|row| !row.aside).map(|row| row.id).collect();
+        let mut ops = Vec::new();
+        let mut next_number = self.next_number;
+        for id in ids.filter(|id| !existing.contains(id)) {
+            let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
+            ops.push(WriteOp::Put(keys::partition(next_number), row.encode()));
+            ops.push(first_own_segment(0).put_op(next_number, row.moves));
+            next_number += 1;
+        }
+        ops.push(WriteOp::Put(keys::shard(), ShardRow { next_number }.encode()));
+        ops
     }
 
     /// Returns the changes that append a gap of `count` offsets to each active partition, except to those of `spared_topics`.

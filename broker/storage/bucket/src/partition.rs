@@ -62,6 +62,7 @@ const UNOPENED_OPTIONS: PartitionOptions = PartitionOptions {
     internal: false,
     // Before the opening, writes may use the journal, because no earlier write has bypassed it.
     journaled: true,
+    mirrored: false,
 };
 
 pub(super) struct BucketPartition {

@@ -52,6 +52,7 @@ use super::opening::{OpenDatabase, open_database, opened_by_another, wait_for_op
 use super::preload::PreloadedState;
 use super::progress::Progress;
 use super::registry::ShardPartitions;
+use super::repair::skip::skip_requested_offsets;
 use super::rows::FORMAT_ROW;
 use super::settings::ShardEnvironment;
 use super::throttle::run_manifest_refresher;
@@ -365,6 +366,8 @@ async fn load_partitions(
     if let Some(writes) = journal_writes {
         progress.watch(number, settings.open_timeout, recover(db, number, clock, writes, &mut headers)).await??;
     }
+    let skipping = skip_requested_offsets(db, number, clock.now_ms(), &mut headers);
+    progress.watch(number, settings.open_timeout, skipping).await??;
     headers.into_partitions()
 }
 

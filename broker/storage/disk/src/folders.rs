@@ -24,6 +24,7 @@ use super::fs::{FileSystem, Volume};
 use super::missing;
 use super::partition::{LocalPartition, write_error};
 use super::recovery::{FileTrust, Recovery, first_append_ms, recover};
+use super::restored::ReplacedFolder;
 use super::segment::{LOG_EXTENSION, base_of, file_path};
 use super::state::{PartitionState, overwrite_checksummed, read_checksummed, write_checksummed};
 use super::wal::{ReplayScope, release_segments, replay};
@@ -315,6 +316,9 @@ pub(super) fn open_partition(
         // it.
         shared.wal.finish_write();
         replay(&*shared.fs, &shared.data, ReplayScope::Partition(id))?;
+    }
+    if let Some(replaced_folder) = ReplacedFolder::find(&shared, id)? {
+        replaced_folder.skip_lost_offsets(&shared, &folder, &options)?;
     }
     let Recovery { log: recovered_log, state, missing } =
         recover(&*shared.fs, &folder, trust, options.may_be_compacted)?;

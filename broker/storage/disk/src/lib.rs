@@ -47,6 +47,7 @@ mod reading;
 mod recovery;
 mod replace;
 mod reserve;
+mod restored;
 mod scrub;
 mod segment;
 mod state;

@@ -125,3 +125,25 @@ async fn segment_that_is_deleted_while_the_store_runs_ends_the_handle() {
     assert!(read.is_err() && handle.durable_end().borrow().failed.is_some());
     assert!(matches!(store.open(stopped.id, options(1 << 20)).await, Err(StoreError::Corrupt(_))));
 }
+
+#[tokio::test]
+async fn restored_partition_skips_offsets_once_unless_it_is_mirrored() {
+    const SKIPPED: Offset = lockgate_common::extensions::SKIPPED_OFFSETS;
+    for (mirrored, last_base, end) in
+        [(false, 0, 50 + SKIPPED), (false, 50 + 2 * SKIPPED, 50 + 3 * SKIPPED), (true, 0, 50)]
+    {
+        let stopped = Stopped::new(false).await;
+        let damaged = stopped.folder.path().join(format!("data/damaged-{}", folder_name(stopped.id)));
+        fs::create_dir(&damaged).expect("created");
+        fs::write(file_path(&damaged, last_base, LOG_EXTENSION), "").expect("written");
+
+        for appended in 0..2 {
+            let store = open(settings(&stopped.folder));
+            let opened = store.open(stopped.id, PartitionOptions { mirrored, ..options(1 << 20) }).await;
+            let (handle, log) = opened.expect("opened");
+            assert_eq!(log.end, end + appended);
+            fill(&*handle, log.end, log.end + 1).await;
+            store.close().await.expect("closed");
+        }
+    }
+}

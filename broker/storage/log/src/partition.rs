@@ -147,6 +147,7 @@ pub(super) fn partition_options(id: PartitionId, config: &LogConfig) -> Partitio
         may_be_compacted: config.cleanup.compact,
         internal: config.internal,
         journaled: config.journaled,
+        mirrored: !matches!(config.mode, crate::WriteMode::Writable),
     }
 }
 

@@ -18,20 +18,17 @@ fn groups_miss_no_new_record_of_a_restored_partition() -> Result<()> {
     let data = broker.data().display().to_string();
     let prompt = Prompt::new(format!(
         "export LOCKGATE_CLUSTER=file://{data}
-        DATA={data} BACKUP=backup FOLDER={id}-0 TOPIC=orders PARTITION=0"
+        DATA={data} BACKUP=backup FOLDER={id}-0"
     ))?;
     prompt.run(
         "seq 10 | lockgate produce orders -p 0
         lockgate group reset-offsets behind -t orders --to-offset 8",
     )?;
     broker.stop()?;
-    let since = prompt.run("cp --archive $DATA backup; date +%s%3N")?;
+    prompt.run("cp --archive $DATA backup")?;
     broker.start_again()?;
     prompt.run("seq 15 | lockgate produce orders -p 0; seq 5 | lockgate produce orders -p 1")?;
-    for group in ["stopped", "too-early"] {
-        ensure!(read(group)?.len() == 30);
-    }
-    prompt.until("lockgate group reset-offsets queue --share -t orders --to-latest", "orders")?;
+    ensure!(read("ahead")?.len() == 30);
     prompt.run("lockgate group reset-offsets behind -t orders -p 1 --to-latest")?;
 
     let steps = Guide::read("docs/disks.md")?.section("### Restore a partition")?.block("sh")?;
@@ -39,17 +36,11 @@ fn groups_miss_no_new_record_of_a_restored_partition() -> Result<()> {
     prompt.run(&steps)?;
     broker.start_again()?;
     prompt.run("seq 101 130 | lockgate produce orders -p 0")?;
-    let skipping = read("too-early")?;
-    ensure!(skipping.len() == 15, "a group that starts before the next step reads {skipping:?}");
-    let steps = Guide::read("docs/consumer-groups.md")?.section("## Offsets that are used again")?.block("sh")?;
-    prompt.run(&format!("SINCE={since}\n{steps}"))?;
 
     let new: Vec<_> = (101..=130).map(|value: i32| value.to_string()).collect();
-    for group in ["stopped", "too-early"] {
-        let values = read(group)?;
-        ensure!(values == new, "{group} reads {values:?}");
-    }
+    let values = read("ahead")?;
+    ensure!(values == new, "a group that had read the lost records reads {values:?}");
     let values = read("behind")?;
     ensure!(values[..2] == ["9", "10"] && values[2..] == new, "a group that was behind reads {values:?}");
-    prompt.prints("lockgate --json group describe queue | jq -c '[.[].offsets[].committed]'", "[10,5]").map(drop)
+    Ok(())
 }

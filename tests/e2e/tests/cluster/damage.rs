@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_common::extensions::DamageReport;
+use lockgate_common::extensions::SKIPPED_OFFSETS;
 use lockgate_harness::broker::{Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::Process;
@@ -143,7 +144,7 @@ fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
     ensure!(refused(broker, &login("operator"), &["cluster", "repair"])?.contains("not a super user"));
     ensure!(refused(broker, &login("operator"), &["cluster", "check"])?.contains("Damage found in 1 of"));
     let plan = run(&bucket, "repair --dry-run", 0)?;
-    ensure!(plan.contains("offsets may be used again") && plan.contains("come back in __consumer_offsets"));
+    ensure!(plan.contains("partitions skip offsets") && plan.contains("come back in __consumer_offsets"));
     ensure!(lost(&bucket, "check")? == [2]);
 
     step("repair the shard");
@@ -154,9 +155,13 @@ fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
     until_gauge(&cluster, "lockgate_shards_damaged", false)?;
 
     step("produce and consume after the repair");
-    produce(&kcat, 5..6, 10)?;
-    ensure!(offsets(&kcat)? == [0, 1, 3, 4, 5]);
-    ensure!(done(broker, &["consume", TOPIC, "--from-beginning", "--max-messages", "5"])?.contains("record-5-"));
+    let next = 5 + SKIPPED_OFFSETS;
+    produce(&kcat, next..next + 1, 10)?;
+    ensure!(offsets(&kcat)? == [0, 1, 3, 4, next]);
+    ensure!(
+        done(broker, &["consume", TOPIC, "--from-beginning", "--max-messages", "5"])?
+            .contains(&format!("record-{next}-"))
+    );
     run(&bucket, "check --checksums", 0).map(drop)
 }
 

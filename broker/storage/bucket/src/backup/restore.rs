@@ -235,7 +235,7 @@ async fn repair_catalog(memory: &Bucket) -> Result<Option<ShardReport>, StoreErr
     let mut damage = None;
     // The bucket has only this shard, so there is at most one report.
     for report in check(memory, VERIFY_CHECKSUMS).await? {
-        damage = repair(memory, &report, VERIFY_CHECKSUMS).await?.map(|repaired| repaired.report);
+        damage = repair(memory, &report, VERIFY_CHECKSUMS, /* skip */ None).await?.map(|repaired| repaired.report);
     }
     Ok(damage)
 }

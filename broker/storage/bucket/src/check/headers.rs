@@ -100,7 +100,9 @@ impl Headers {
             }
             other => {
                 // Even if only its state is left of a partition, its number must not be used again.
-                if let ShardKey::State(number) = other {
+                if let ShardKey::State(number) = other
+                    && key != keys::offset_skip()
+                {
                     self.next_number = self.next_number.max(number + 1);
                 }
                 self.others.insert(key, value);

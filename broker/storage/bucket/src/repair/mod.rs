@@ -15,6 +15,7 @@
 pub(super) mod files;
 pub(super) mod manifest;
 mod rewrite;
+pub(super) mod skip;
 
 use std::collections::BTreeSet;
 
@@ -31,12 +32,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
 use self::manifest::Manifest;
+use self::skip::OffsetSkip;
 use super::check::segments::ShardScan;
 use super::check::snapshot::{Snapshot, get, list, stem};
 use super::check::{Fault, ShardReport, check_shard, read_moved_rows, retry};
 use super::create_if_absent::create_if_absent;
 use super::floor::{Floor, write_floor};
-use super::keys::SegmentPrefixExtractor;
+use super::keys::{self, SegmentPrefixExtractor};
 use super::objects::layout::ObjectName;
 use super::{rejected, unknown};
 
@@ -64,18 +66,21 @@ struct LockManifest {
 }
 
 /// Repairs a shard that [`check`](super::check()) has found damaged. Returns `None` if the shard is no longer damaged.
+/// If it has lost writes, its partitions skip offsets as `skip` says.
 pub fn repair<'a>(
     bucket: &'a Bucket,
     damage: &'a ShardReport,
     checksums: bool,
+    skip: Option<&'a OffsetSkip>,
 ) -> BoxFuture<'a, Result<Option<RepairedShard>, StoreError>> {
-    Box::pin(repair_shard(bucket, damage, checksums))
+    Box::pin(repair_shard(bucket, damage, checksums, skip))
 }
 
 async fn repair_shard(
     bucket: &Bucket,
     damage: &ShardReport,
     checksums: bool,
+    skip: Option<&OffsetSkip>,
 ) -> Result<Option<RepairedShard>, StoreError> {
     let number = damage.shard;
     let report_before = check_again(bucket, damage, checksums).await?;
@@ -87,7 +92,12 @@ async fn repair_shard(
 
     // A partition that has moved is described in several shards, so the scan also gets the entries of the others.
     let moved_rows = read_moved_rows(bucket).await?;
-    let scan = retry(|| ShardScan::new(bucket, number, &moved_rows, checksums)).await?;
+    let mut scan = retry(|| ShardScan::new(bucket, number, &moved_rows, checksums)).await?;
+    if scan.lacks_headers
+        && let Some(skip) = skip
+    {
+        scan.headers.others.insert(keys::offset_skip(), skip.encode());
+    }
     let shard = &scan.shard;
     if shard.last_manifest != lock_manifest_id {
         return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));

@@ -88,7 +88,7 @@ async fn check_and_repair(bucket: &Bucket) -> Vec<ShardReport> {
     let mut reports = super::super::check(bucket, true).await.expect("checked");
     reports.retain(ShardReport::is_damaged);
     for report in &reports {
-        let repaired = repair(bucket, report, true).await.expect("repaired");
+        let repaired = repair(bucket, report, true, /* skip */ None).await.expect("repaired");
         assert!(
             repaired.is_none_or(|repaired| repaired.is_complete),
             "left after the repair: {:?}",

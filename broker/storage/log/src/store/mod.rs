@@ -92,6 +92,8 @@ pub struct PartitionOptions {
     pub internal: bool,
     /// Whether a journal may acknowledge its records, if the store has one. Otherwise they are not given to the journal.
     pub journaled: bool,
+    /// A mirror decides the offsets of its records.
+    pub mirrored: bool,
 }
 
 /// The log of a partition at the time when it was opened.

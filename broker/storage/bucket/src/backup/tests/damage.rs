@@ -123,7 +123,13 @@ async fn shard_with_a_repaired_data_object_can_be_copied() {
     assert_eq!(objects.len(), 1);
     flip_bit(&rig.bucket, &objects[0]).await;
     let report = &crate::check(&rig.bucket, true).await.expect("checked")[0];
-    assert!(crate::repair(&rig.bucket, report, true).await.expect("repaired").expect("damaged").is_complete);
+    assert!(
+        crate::repair(&rig.bucket, report, true, /* skip */ None)
+            .await
+            .expect("repaired")
+            .expect("damaged")
+            .is_complete
+    );
     rig.shard = open_with(&rig.bucket, environment(settings())).await;
     let backup = empty_backup().await;
     copy(&rig.points, &rig.create("a").await, &backup, CHECKSUMS).await.expect("copied");

@@ -267,7 +267,13 @@ async fn repair_keeps_the_points() {
     let later = data_objects(&rig.bucket).await.into_iter().find(|path| !pinned.contains(path));
     delete(&rig.bucket, &later.expect("written")).await.expect("deleted");
     let report = &crate::check(&rig.bucket, true).await.expect("checked")[0];
-    assert!(crate::repair(&rig.bucket, report, true).await.expect("repaired").expect("damaged").is_complete);
+    assert!(
+        crate::repair(&rig.bucket, report, true, /* skip */ None)
+            .await
+            .expect("repaired")
+            .expect("damaged")
+            .is_complete
+    );
     let _owner = open_with(&rig.bucket, environment(settings())).await;
     assert_eq!(rig.points.statuses().await.expect("listed")[0].missing_shards, [0; 0]);
     rig.assert_restores(&rig.points, &point, 0..2).await;

@@ -8,7 +8,7 @@ use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutPayload};
 
 use super::super::super::check::snapshot::{get, list};
-use super::super::super::{Fault, ShardReport, check, repair};
+use super::super::super::{CreatedPartition, Fault, OffsetSkip, SKIPPED_OFFSETS, ShardReport, check, repair};
 use super::*;
 
 const END: Offset = 12;
@@ -85,7 +85,7 @@ impl Cluster {
         let reports = self.damaged().await;
         assert!(before == self.objects().await, "{case}: a check only reads");
         for report in &reports {
-            let repaired = repair(&self.bucket, report, true).await.expect(case).expect(case);
+            let repaired = repair(&self.bucket, report, true, /* skip */ None).await.expect(case).expect(case);
             assert!(repaired.is_complete && repaired.report.lost == report.lost, "{case}: {:?}", self.damaged().await);
         }
         let after = self.objects().await;
@@ -196,7 +196,7 @@ async fn compacted_segment_is_readable_after_the_open_one_is_lost() {
             continue;
         }
         lost_headers += 1;
-        assert!(repair(&cluster.bucket, &report, true).await.expect(file).expect(file).is_complete);
+        assert!(repair(&cluster.bucket, &report, true, /* skip */ None).await.expect(file).expect(file).is_complete);
         cluster.take_over(1).await;
         let handle = cluster.open(id).await;
         fill(&handle, 3..4).await;
@@ -223,7 +223,7 @@ async fn repair_fences_the_owner_and_can_be_interrupted_at_each_write() {
             }
         };
         tokio::select! {
-            _ = repair(&cluster.bucket, &found, false) => panic!("finished after {writes} writes"),
+            _ = repair(&cluster.bucket, &found, false, /* skip */ None) => panic!("finished after {writes} writes"),
             () = interruption => {}
         }
         assert!(cluster.shard(1).prove_ownership().await.is_err());
@@ -248,4 +248,32 @@ async fn repair_loses_nothing_that_the_owner_has_in_memory() {
     cluster.shard(1).save_memory().await.expect("saved");
     cluster.close().await;
     assert_eq!(cluster.repair_and_read(ids, "saved").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn partitions_skip_offsets_once_after_a_repair_with_lost_writes() {
+    let (mut cluster, [id, _], objects) = filled().await;
+    for (lost_folders, is_spared, end) in [
+        (&["1/wal/", "floors/"][..], false, 7 + SKIPPED_OFFSETS),
+        (&["1/wal/", "floors/"], true, 7),
+        (&["shards/1/"], false, SKIPPED_OFFSETS),
+        (&["1/records/"], false, END),
+    ] {
+        cluster.replace_bucket(&without(&objects, lost_folders)).await;
+        let mut skip = OffsetSkip::default();
+        skip.created_partitions.push(CreatedPartition { topic: id.topic, index: id.index });
+        if is_spared {
+            skip.spared_topics.insert(id.topic);
+        }
+        let report = cluster.damaged().await.remove(0);
+        assert!(repair(&cluster.bucket, &report, true, Some(&skip)).await.expect("run").expect("damaged").is_complete);
+
+        for _opening in 0..2 {
+            cluster.take_over(1).await;
+            let (_, log) = cluster.open_with(id, small_segments()).await.expect("opened");
+            assert_eq!(log.end, end, "{lost_folders:?}");
+            cluster.close().await;
+        }
+        assert!(cluster.damaged().await.is_empty(), "{lost_folders:?}");
+    }
 }

@@ -125,6 +125,7 @@ pub fn options(segment_bytes: u64) -> PartitionOptions {
         may_be_compacted: false,
         internal: false,
         journaled: true,
+        mirrored: false,
     }
 }
 
