@@ -37,6 +37,10 @@ pub(crate) const RESTORE_EPOCH_MARGIN: u64 = 100_000;
 /// A restore skips this many schema ids, plus one for each second since its restore point was created.
 pub(crate) const RESTORE_SCHEMA_ID_MARGIN: u64 = 1_000_000;
 
+/// How long a restore to the cluster's old URL waits. Running brokers notice within 15 s that their bucket is empty, and
+/// then need a few seconds to finish the writes that they have begun.
+pub(crate) const RESTORE_WAIT_FOR_BROKERS: Duration = Duration::from_secs(20);
+
 /// How long a restored cluster deletes no records after its first start (ms): a day, for an operator to raise the
 /// retention of topics whose records are older than that.
 pub(crate) const RESTORE_RETENTION_PAUSE_MS: i64 = 86_400_000;

@@ -11,10 +11,6 @@ pub(crate) const MISSING_TOPICS_LOGGED: usize = 100;
 pub(crate) const PURGE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Pause after a purge has failed, which usually means a failover.
 pub(crate) const PURGE_RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// Deleted topics are purged when less than this is free above the reserve. A fast disk writes this much between two checks.
-pub(crate) const PURGE_HEADROOM_BYTES: u64 = 1 << 30;
-/// On a small disk, the headroom is at most the disk's size divided by this.
-pub(crate) const PURGE_HEADROOM_DIVISOR: u64 = 20;
 
 /// The most topics whose produce requests are measured for advice on `acknowledge`. Each takes about 200 bytes.
 pub(crate) const MEASURED_TOPICS: usize = 10_000;

@@ -191,7 +191,7 @@ fn fail_over_and_restore(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[test]
-fn retention_grace_period_and_a_full_disk_remove_the_data() -> Result<()> {
+fn retention_and_the_grace_period_remove_the_data_but_a_full_disk_does_not() -> Result<()> {
     let mut broker = Broker::start(&options())?;
     let operator = Operator::plain(broker.plaintext_address())?;
     let create = |broker: &Broker, name: &str, retention: &[(&str, &str)]| -> Result<_> {
@@ -218,8 +218,11 @@ fn retention_grace_period_and_a_full_disk_remove_the_data() -> Result<()> {
     ensure!(names == ["aging", "kept"], "earlier deletions keep their day, but there are {names:?}");
 
     restart_with(&mut broker, &format!("reserve_bytes = {}", 64 << 20), &format!("reserve_bytes = {}", 1_u64 << 60))?;
-    until(TIMEOUT, "the disk is made free", || is_gone(&broker, kept))?;
-    ensure!(batches(&broker, live) == Some(1), "a topic that exists has lost its record");
+    run(&broker, "lockgate topic delete live")?;
+    until(TIMEOUT, "a check for due topics has run", || is_gone(&broker, live))?;
+    ensure!(batches(&broker, kept) == Some(1), "the full disk has ended the grace period");
+    run(&broker, "lockgate topic purge kept")?;
+    until(TIMEOUT, "the purge frees the disk", || is_gone(&broker, kept))?;
     is_refused(&broker, "lockgate topic restore kept", "No deleted topic has this name")
 }
 

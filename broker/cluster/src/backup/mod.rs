@@ -36,10 +36,12 @@ use x509_parser::pem::Pem;
 
 pub use self::topic::{PointTopic, SourcePartition};
 use crate::damage::{self, reason};
-use crate::limits::{RESTORE_EPOCH_MARGIN, RESTORE_SCHEMA_ID_MARGIN};
+use crate::limits::{RESTORE_EPOCH_MARGIN, RESTORE_SCHEMA_ID_MARGIN, RESTORE_WAIT_FOR_BROKERS};
 
 /// The value of `retention.ms` with which records never expire.
 const UNLIMITED_RETENTION: &str = "-1";
+/// The hidden broker config with a random id of the catalog. Earlier releases keep and ignore it.
+pub(crate) const CATALOG_ID: &str = "lockgate.catalog.id";
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -104,6 +106,7 @@ pub fn restore<'a>(
         // The catalog is changed in memory, so that a dry run can report the changes.
         let logs = LogManager::new(restore.store.clone(), restore.clock.clone());
         let catalog = load_catalog(&logs, &restore).await?;
+        let is_original_url = was_taken_at(&point, to, &catalog.image());
         let change_result = catalog.change(|image| Ok::<_, Infallible>(changes(image, &point, options, now_ms))).await;
         let mut report = change_result.map_err(|ChangeError::Catalog(error)| unusable(error))?;
 
@@ -113,6 +116,11 @@ pub fn restore<'a>(
         report.bytes_to_read = restore.load_checksums(transfers).await?;
         if options.dry_run {
             return Ok(RestoreReport { point: restore.status().await?, ..report });
+        }
+
+        if is_original_url {
+            // Brokers that still run must find the URL empty and stop writing before the restore makes it look intact.
+            tokio::time::sleep(RESTORE_WAIT_FOR_BROKERS).await;
         }
 
         let epochs_to_skip = RESTORE_EPOCH_MARGIN + seconds_since(&point, now_ms);
@@ -139,6 +147,13 @@ pub fn restore<'a>(
         target.finish(&outcome).await?;
         Ok(RestoreReport { point: outcome.point, check: Some(outcome.check), copied: transfers.copied(), ..report })
     })
+}
+
+/// Whether the point's cluster has had this URL. `image` is the point's unchanged catalog.
+fn was_taken_at(point: &RestorePoint, bucket: &Bucket, image: &CatalogImage) -> bool {
+    let restored_ms = image.restored.as_ref().map_or(0, |restored| restored.at_ms);
+    let catalog_id = image.broker_configs.get(CATALOG_ID).map_or("", String::as_str);
+    RestorePoint::origin_of(bucket, &point.cluster_id, restored_ms, catalog_id) == point.origin
 }
 
 fn repeated_report(outcome: RestoreOutcome) -> RestoreReport {

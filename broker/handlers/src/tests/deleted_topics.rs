@@ -1,14 +1,20 @@
 //! Deletions with a grace period, in a cluster whose brokers have not activated format 7.
 
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_catalog::mirrors::{TopicMirror, TopicMirrorState};
-use lockgate_catalog::{CatalogRecord, Topic, TopicName};
+use lockgate_catalog::record::RetentionPause;
+use lockgate_catalog::retained::TopicDeletion;
+use lockgate_catalog::{CatalogRecord, Restored, Topic, TopicName};
+use lockgate_common::clock::ManualClock;
 use lockgate_common::extensions::DELETED_TOPICS_TAG;
 use lockgate_common::features::Feature;
 use lockgate_common::limits::PARTITIONS_PER_BROKER;
 use lockgate_config::Config;
+use lockgate_services::deleted_topics::purge_deleted_topics;
 use lockgate_services::topics::{NewTopic, TopicError, create_topics, delete_topics};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -95,4 +101,21 @@ async fn invalid_requests_change_nothing() {
         assert!(error.contains(sentence), "{error}");
     }
     assert!(broker.services.cluster.catalog.image().retained.contains_key(&ID));
+}
+
+#[tokio::test(start_paused = true)]
+async fn restored_cluster_purges_nothing_until_its_pause_ends() {
+    let deletion = TopicDeletion { deleted_ms: 0, deleted_by: "User:alice".to_owned(), purge_ms: 1_000 };
+    let retention_pause = RetentionPause::Until(3_000);
+    let restored = Restored { point: String::new(), at_ms: 0, producer_ids_below: 0, retention_pause };
+    let records = vec![CatalogRecord::TopicRetained { topic: topic(), deletion }, CatalogRecord::Restored(restored)];
+    let broker = broker_with(records).await;
+    let clock = Arc::new(ManualClock::at(2_000));
+    tokio::spawn(purge_deleted_topics(broker.services.clone(), clock.clone()));
+
+    for is_kept in [true, false] {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(broker.services.cluster.catalog.image().retained.contains_key(&ID), is_kept);
+        clock.advance(1_000);
+    }
 }

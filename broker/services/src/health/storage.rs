@@ -39,7 +39,7 @@ impl Services {
 
         let message = format!(
             "the data volume is full, so records are refused: its free space has reached reserve_bytes = {reserve}; \
-             enlarge the volume, or lower retention.ms of a large topic"
+             enlarge the volume, purge deleted topics, or lower retention.ms of a large topic"
         );
         Some(BrokerProblem::new(BrokerProblem::DISK, message))
     }

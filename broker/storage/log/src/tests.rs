@@ -479,3 +479,36 @@ fn batches_are_compatible_with_kafka_protocol() {
     let shown: Vec<_> = read.iter().map(|record| (record.offset, record.timestamp, record.value.clone())).collect();
     assert_eq!(shown, [(0, NOW, Some(Bytes::from("1"))), (1, NOW - 70_000, Some(Bytes::from("2")))]);
 }
+
+#[tokio::test]
+async fn pause_holds_compaction_until_it_ends() {
+    let cleanup = CleanupPolicy { compact: true, delete: false };
+    let (rig, partition) = Rig::new(LogConfig { cleanup, segment_bytes: 1, ..LogConfig::default() }).await;
+    for (key, value) in [("a", "old"), ("a", "new"), ("b", "last")] {
+        let batch = batch_of(&[record(key, value, NOW)], Codec::None, |_| {});
+        partition.append(batch, Acks::All).unwrap().wait_until_durable().await.unwrap();
+    }
+    rig.clock.advance(1_000);
+
+    let interval = std::time::Duration::from_millis(1);
+    let stop = tokio_util::sync::CancellationToken::new();
+    let is_paused = Arc::new(std::sync::atomic::AtomicBool::new(true));
+    let (asked, mut questions) = tokio::sync::mpsc::unbounded_channel();
+    let pause = Arc::clone(&is_paused);
+    let answer = move || {
+        _ = asked.send(());
+        pause.load(std::sync::atomic::Ordering::SeqCst)
+    };
+    let maintenance = tokio::spawn(Arc::clone(&rig.logs).run_maintenance(interval, Box::new(answer), stop.clone()));
+    for _round in 0..100 {
+        questions.recv().await.unwrap();
+    }
+    assert_eq!(values(&partition, 0).await[0], "old");
+
+    is_paused.store(false, std::sync::atomic::Ordering::SeqCst);
+    while values(&partition, 0).await[0] != "new" {
+        tokio::time::sleep(interval).await;
+    }
+    stop.cancel();
+    maintenance.await.unwrap();
+}

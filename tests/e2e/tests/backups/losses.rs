@@ -242,6 +242,21 @@ fn broker_that_has_lost_its_bucket_does_not_damage_a_restore_there() -> Result<(
 }
 
 #[test]
+fn restore_to_the_old_url_lets_a_running_broker_notice_the_loss_first() -> Result<()> {
+    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let mut prompt = prompt_of(&cluster)?;
+    prompt.setup += " BACKUP=file://$PWD/backup";
+    let bucket = cluster.bucket().display().to_string();
+    prompt.run("lockgate topic create orders; lockgate backup create; lockgate backup copy --to $BACKUP")?;
+
+    // The restore is refused if the broker writes meanwhile.
+    let restore = format!("rm -rf {bucket}/*; lockgate backup restore --from $BACKUP --to $LOCKGATE_CLUSTER");
+    until(TIMEOUT, "the restore succeeds", || prompt.run(&restore).ok())?;
+    ensure!(cluster.brokers[0].log_text().contains("bucket emptied"), "the broker may still write");
+    Ok(())
+}
+
+#[test]
 fn running_broker_begins_no_empty_catalog() -> Result<()> {
     let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
     cluster.brokers[0].stop()?;

@@ -45,6 +45,7 @@ use uuid::Uuid;
 
 use self::schedule::UsablePoints;
 use super::driver::DriverHandle;
+use crate::backup::CATALOG_ID;
 use crate::damage::reason as error_text;
 use crate::limits::{RESTORE_POINT_RETRY_TIME, RESTORE_POINT_TIMEOUT, RESTORE_POINTS};
 use crate::rpc::PeerMesh;
@@ -53,8 +54,6 @@ use crate::rpc::PeerMesh;
 const RETRY_PAUSE_MS: std::ops::Range<u64> = 500..1_500;
 /// How long a listing searches for damage, which is well within a client's timeout.
 const VERIFY_TIME: Duration = Duration::from_secs(10);
-/// The hidden broker config with a random id of the catalog. Earlier releases keep and ignore it.
-const CATALOG_ID: &str = "lockgate.catalog.id";
 /// Stands for a shard's manifest id in the answers to steps that take no checkpoint.
 const NO_MANIFEST: u64 = 0;
 
