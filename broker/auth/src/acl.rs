@@ -174,6 +174,13 @@ impl ResourceTypeAcls {
 
     fn masks_for(&self, principal: &Principal, host: IpAddr, name: &str) -> OperationMasks {
         let mut masks = self.wildcard.masks_for(principal, host);
+        masks.merge(self.masks_by_name(principal, host, name));
+        masks
+    }
+
+    /// The masks of the literal and prefixed patterns that match the name.
+    fn masks_by_name(&self, principal: &Principal, host: IpAddr, name: &str) -> OperationMasks {
+        let mut masks = OperationMasks::default();
         if let Some(pattern) = self.literal.get(name) {
             masks.merge(pattern.masks_for(principal, host));
         }
@@ -234,6 +241,20 @@ impl AclIndex {
         resources: &[(ResourceType, &str)],
     ) -> bool {
         self.masks_for(principal, host, resources).allows(operation)
+    }
+
+    /// Like [`Self::allows_together`] for one resource, except that ACLs for the name `*` can only deny.
+    pub fn allows_by_name(
+        &self,
+        principal: &Principal,
+        host: IpAddr,
+        operation: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) -> bool {
+        let type_acls = &self.types[type_index(resource)];
+        type_acls.masks_by_name(principal, host.to_canonical(), name).allows(operation)
+            && !self.denies(principal, host, operation, &[(resource, name)])
     }
 
     /// Whether an ACL of one of the resources denies the operation.

@@ -118,9 +118,25 @@ impl Access {
     /// Like [`Self::allows_unaudited`], by the ACLs of several resources: one has to allow the operation, and none may deny it.
     pub fn allows_together(&self, operation: Operation, resources: &[(ResourceType, &str)]) -> bool {
         let principal = &self.session.principal;
-        self.is_super_user()
-            || self.acls.index().allows_together(principal, self.session.host, operation, resources)
-            || self.allows_as_owner(operation, resources)
+        let host = self.session.host;
+        if self.is_super_user() {
+            return true;
+        }
+
+        let is_allowed_by_acls = match resources {
+            // A record in the registry's topic can change any subject, whatever its ACLs and compatibility level.
+            [(ResourceType::Topic, name)] if operation == Operation::Write && self.is_registry_topic(name) => {
+                self.acls.index().allows_by_name(principal, host, operation, ResourceType::Topic, name)
+            }
+            _ => self.acls.index().allows_together(principal, host, operation, resources),
+        };
+        is_allowed_by_acls || self.allows_as_owner(operation, resources)
+    }
+
+    /// Whether the schema registry has stored schemas in this topic.
+    fn is_registry_topic(&self, name: &str) -> bool {
+        let registry_topic = self.image.schema_ids.topic.and_then(|id| self.image.topic_by_id(id));
+        registry_topic.is_some_and(|topic| topic.name.as_str() == name)
     }
 
     pub fn audit(&self) -> &Arc<AuditLog> {

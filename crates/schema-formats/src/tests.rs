@@ -63,6 +63,12 @@ fn avro_changes() {
             [r#""int""#, r#"["null","long"]"#, "", "R.a R.a"],
             [r#"["null","R"]"#, r#"["R","null"]"#, "", ""],
             [r#""long""#, r#"{"type":"long","logicalType":"timestamp-millis"}"#, "", ""],
+            [
+                r#"{"type":"long","logicalType":"timestamp-millis"}"#,
+                r#"{"type":"long","logicalType":"timestamp-micros"}"#,
+                "R.a",
+                "R.a",
+            ],
             [r#"{"type":"array","items":"int"}"#, r#"{"type":"array","items":"long"}"#, "", "R.a[]"],
             [r#"{"type":"map","values":"int"}"#, r#"{"type":"map","values":"string"}"#, "R.a{}", "R.a{}"],
             [

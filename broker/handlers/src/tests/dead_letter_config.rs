@@ -8,7 +8,7 @@ use lockgate_auth::{Principal, Session};
 use lockgate_catalog::acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
 use lockgate_catalog::mirrors::{Mirror, TopicMirror};
 use lockgate_catalog::share_config::{ACCEPTS_DEAD_LETTERS, DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC};
-use lockgate_catalog::{CatalogRecord, Topic, TopicName};
+use lockgate_catalog::{CatalogRecord, SchemaIds, ScramCredential, ScramMechanism, Topic, TopicName};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_services::configs::{self, ConfigAlteration, ConfigEdit};
 use lockgate_services::dead_letters::DeadLetterTopicError;
@@ -97,4 +97,45 @@ async fn topic_takes_dead_letters_only_with_the_prefix_and_its_config_and_withou
     for (name, part) in [("dlq.off", "does not accept"), ("on", "does not begin with"), ("dlq.copy", "a mirror")] {
         assert!(refusal(name).is_some_and(|error| error.to_string().contains(part)), "{name}");
     }
+}
+
+#[tokio::test]
+async fn copies_stop_when_their_author_is_deleted() {
+    let broker = TestBroker::new().await;
+    let user = "alice".to_owned();
+    let mechanism = ScramMechanism::Sha512;
+    let credential = ScramCredential { iterations: 4096, salt: vec![1], stored_key: vec![2], server_key: vec![3] };
+    store(&broker, CatalogRecord::UserCredential { user: user.clone(), mechanism, credential }).await;
+    store(&broker, CatalogRecord::Acl(acl(Operation::All, "*"))).await;
+    assert_eq!(set(&broker, "alice", DEAD_LETTER_TOPIC, "dlq.jobs").await, Ok(()));
+    assert_eq!(set(&broker, "alice", DEAD_LETTER_COPIES, "true").await, Ok(()));
+    assert!(broker.services.may_copy_dead_letters("jobs", "orders"));
+
+    store(&broker, CatalogRecord::UserCredentialDeleted { user, mechanism }).await;
+    assert!(!broker.services.may_copy_dead_letters("jobs", "orders"));
+}
+
+#[tokio::test]
+async fn acl_for_all_topics_does_not_write_the_topic_of_the_registry() {
+    let broker = TestBroker::new().await;
+    let allows = |operation, topic: &str| {
+        let session =
+            Session { principal: Principal::user("alice"), host: [10, 0, 0, 1].into(), listener: "clients".into() };
+        broker.services.access(&Arc::new(session)).allows(operation, ResourceType::Topic, topic)
+    };
+    let id = uuid::Uuid::from_u128(1);
+    let topic =
+        serde_json::json!({"id": id, "name": "_schemas", "partitions": 1, "replication_factor": 1, "configs": {}});
+    store(&broker, CatalogRecord::Topic(serde_json::from_value(topic).expect("a topic"))).await;
+    store(&broker, CatalogRecord::Acl(acl(Operation::All, "*"))).await;
+    assert!(allows(Operation::Write, "_schemas"), "another registry may use the topic");
+
+    store(&broker, SchemaIds { topic: Some(id), max_id: 1 }.record()).await;
+    assert!(!allows(Operation::Write, "_schemas"));
+    assert!(allows(Operation::Read, "_schemas") && allows(Operation::Write, "orders"));
+
+    store(&broker, CatalogRecord::Acl(acl(Operation::Write, "_schemas"))).await;
+    assert!(allows(Operation::Write, "_schemas"));
+    store(&broker, CatalogRecord::Acl(AclBinding { permission: Permission::Deny, ..acl(Operation::Write, "*") })).await;
+    assert!(!allows(Operation::Write, "_schemas"));
 }

@@ -39,15 +39,19 @@ struct CopyAuthor {
     groups: Vec<String>,
     host: IpAddr,
     listener: String,
+    /// Whether the user had a password at that time. Copies stop while such a user is deleted, although its ACLs remain.
+    #[serde(default)]
+    has_password: bool,
 }
 
 impl CopyAuthor {
-    fn of(session: &Session) -> Self {
+    fn of(session: &Session, image: &CatalogImage) -> Self {
         Self {
             user: session.principal.name().to_owned(),
             groups: session.principal.groups().iter().map(|group| group.to_string()).collect(),
             host: session.host,
             listener: session.listener.to_string(),
+            has_password: image.users.contains_key(session.principal.name()),
         }
     }
 
@@ -91,13 +95,16 @@ impl Services {
         Ok(topic.clone())
     }
 
-    /// Whether the user who has switched on the group's copies may read this topic, by the current ACLs.
+    /// Whether the user who has switched on the group's copies still exists and may read this topic, by the current ACLs.
     pub fn may_copy_dead_letters(&self, group: &str, source_topic: &str) -> bool {
         let image = self.cluster.catalog.image();
         let author_json = image.group_configs.get(group).and_then(|configs| configs.get(AUTHOR_CONFIG));
         let Some(author) = author_json.and_then(|json| serde_json::from_str::<CopyAuthor>(json).ok()) else {
             return false;
         };
+        if author.has_password && !image.users.contains_key(author.user.as_str()) {
+            return false;
+        }
 
         // The stored groups of the author's token may be out of date. So ignore the namespaces that the author owns only through them.
         let access = self.access(&Arc::new(author.into_session())).without_ownership_through_groups();
@@ -188,7 +195,7 @@ pub fn admit(
 
     check_choice(image, access, &dead_letters)?;
     if has_copies {
-        let author = CopyAuthor::of(access.session());
+        let author = CopyAuthor::of(access.session(), image);
         configs.insert(AUTHOR_CONFIG.to_owned(), serde_json::json!(author).to_string());
     }
     Ok(())

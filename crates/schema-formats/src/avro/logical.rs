@@ -71,6 +71,22 @@ impl Logical {
 }
 
 impl Temporal {
+    /// The name in a schema, such as `timestamp-millis`.
+    pub(super) fn name(self) -> String {
+        let (kind, digits) = match self {
+            Self::Date => return "date".to_owned(),
+            Self::Time(digits) => ("time", digits),
+            Self::Timestamp(digits) => ("timestamp", digits),
+            Self::LocalTimestamp(digits) => ("local-timestamp", digits),
+        };
+        let unit = match digits {
+            MILLI_DIGITS => "millis",
+            MICRO_DIGITS => "micros",
+            _ => "nanos",
+        };
+        format!("{kind}-{unit}")
+    }
+
     /// The unit in which this type counts, in nanoseconds.
     fn unit_nanos(self) -> i128 {
         match self {

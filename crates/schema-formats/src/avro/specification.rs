@@ -65,6 +65,13 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
         {
             return false;
         }
+        // The specification compares only the underlying types, so that microseconds would be read as milliseconds.
+        if let Some(reader_temporal) = reader_type.temporal()
+            && let Some(writer_temporal) = writer_type.temporal()
+            && reader_temporal != writer_temporal
+        {
+            return false;
+        }
         if reader_type.short_name() == writer_type.short_name() {
             return true;
         }

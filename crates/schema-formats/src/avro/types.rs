@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::logical::Logical;
+use super::logical::{Logical, Temporal};
 use super::names::TypeName;
 use super::steps_for;
 use crate::exact_json::Json;
@@ -178,8 +178,18 @@ impl Type {
         if let Some(Logical::Decimal { precision, scale }) = self.logical { Some((precision, scale)) } else { None }
     }
 
-    /// Like [`Self::label`], with the size of a fixed type and the precision and scale of a decimal.
+    pub(super) fn temporal(&self) -> Option<Temporal> {
+        match self.logical {
+            Some(Logical::Temporal(temporal)) => Some(temporal),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::label`], with the size of a fixed type, the precision and scale of a decimal, and the unit of a time.
     pub(super) fn describe(&self) -> String {
+        if let Some(temporal) = self.temporal() {
+            return temporal.name();
+        }
         match (&self.kind, self.decimal()) {
             (Kind::Fixed(size), Some((precision, scale))) => {
                 format!("decimal({precision}, {scale}) in {} of {size} bytes", self.label())
