@@ -4,7 +4,7 @@
   hosts: localhost
   gather_facts: false
   vars:
-    login: &login {bootstrap_servers: ["{{ sasl_address }}"], sasl_username: boss, sasl_password: second-secret}
+    login: &login {bootstrap_servers: ["SASL_PLAINTEXT://{{ sasl_address }}"], sasl_username: boss, sasl_password: second-secret}
     own: &own {principal: "User:boss", resource_type: Topic, operations: [Read]}
     steps:
       - {module: topic, arguments: {topics: [{name: app.a}, {name: app.b}], replication_factor: 1}}

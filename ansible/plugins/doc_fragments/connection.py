@@ -11,7 +11,9 @@ options:
     type: str
   bootstrap_servers: {description: "Servers as C(host:port), instead of O(cluster).", type: list, elements: str}
   tls_ca_file: {description: File with the CA that signed the servers' certificates., type: path}
-  sasl_username: {description: The user that logs in., type: str}
+  sasl_username:
+    description: The user that logs in. It needs TLS, unless the servers are written as C(SASL_PLAINTEXT://host:port).
+    type: str
   sasl_password: {description: That user's password., type: raw}
   properties: {description: File with the settings of a Kafka client., type: path}
   program: {description: The program C(lockgate) on the machine that runs the module., type: str, default: lockgate}

@@ -37,7 +37,7 @@ pub use lockgate_ssh::{HostKeyPolicy, SshAddress, SshKeyPair, SshSettings};
 pub use login::{Cloud, LoginMechanism, SaslSettings, parse_extension};
 pub use partitioner::Partitioner;
 pub use profile::{Profile, SaslMechanism};
-pub use servers::{parse_servers, split_servers};
+pub use servers::{names_sasl_plaintext, parse_servers, split_servers, with_sasl_plaintext};
 pub use settings::{AdminUser, IsolationLevel, Settings, TlsSettings};
 pub use tunnel::SshTunnel;
 

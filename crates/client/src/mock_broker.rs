@@ -73,6 +73,7 @@ impl MockBroker {
     /// Settings of a client with short timeouts.
     pub(crate) fn settings(&self) -> Settings {
         Settings {
+            allows_plaintext_login: true,
             bootstrap_servers: Some(vec![self.server.clone()]),
             connect_timeout: Some(std::time::Duration::from_secs(2)),
             request_timeout: Some(std::time::Duration::from_secs(2)),

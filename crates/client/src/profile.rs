@@ -163,6 +163,13 @@ impl Profile {
             Some(sasl) => vec![sasl.login(&settings.aws, ANY_ADDRESS)?],
             None => Vec::new(),
         };
+        if !logins.is_empty() && tls.is_none() && !settings.allows_plaintext_login {
+            return Err(Error::Settings(
+                "A login needs TLS: set the CA (--tls-ca-file, tls.ca_file), or trust the system's authorities \
+                 (--tls-system-ca, tls.system_ca). To log in unencrypted, write the servers as SASL_PLAINTEXT://host:port."
+                    .to_owned(),
+            ));
+        }
 
         Ok(Self {
             servers,
@@ -463,12 +470,29 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn login_without_tls_is_refused_unless_the_protocol_is_named() {
+        let sasl = SaslSettings {
+            username: Some("alice".into()),
+            password: Some("hunter2".into()),
+            ..SaslSettings::default()
+        };
+        let text = settings_error(Settings { sasl: Some(sasl), ..settings() }).await;
+        assert!(text.contains("SASL_PLAINTEXT://host:port"), "{text}");
+
+        let file = "bootstrap.servers=b1:9092\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
+                    sasl.username=alice\nsasl.password=hunter2\n";
+        let named = crate::properties::parse(file).expect("a valid file").settings;
+        assert!(!Profile::from_settings(named).await.expect("allowed").has_tls());
+    }
+
+    #[tokio::test]
     async fn sasl_without_password_is_refused() {
         let sasl = SaslSettings { username: Some("alice".into()), ..SaslSettings::default() };
         let text = settings_error(Settings { sasl: Some(sasl.clone()), ..settings() }).await;
         assert!(text.contains("LOCKGATE_SASL_PASSWORD"), "{text}");
         let sasl = SaslSettings { password: Some("hunter2".into()), ..sasl };
-        let profile = Profile::from_settings(Settings { sasl: Some(sasl), ..settings() }).await.expect("complete");
+        let complete = Settings { sasl: Some(sasl), allows_plaintext_login: true, ..settings() };
+        let profile = Profile::from_settings(complete).await.expect("complete");
         assert_eq!(profile.username(), Some("alice"));
         assert!(!format!("{profile:?}{:?}", profile.security(0)).contains("hunter2"));
     }

@@ -5,6 +5,19 @@ use std::net::Ipv6Addr;
 use crate::error::{Error, Result};
 use crate::settings::Settings;
 
+/// The prefix of a server by which a user asks for a login without TLS.
+const SASL_PLAINTEXT: &str = "SASL_PLAINTEXT://";
+
+/// Whether a server of the list begins with `SASL_PLAINTEXT://`.
+pub fn names_sasl_plaintext(list: &str) -> bool {
+    list.split(',').any(|server| server.trim().to_ascii_uppercase().starts_with(SASL_PLAINTEXT))
+}
+
+/// The servers as a user writes them to log in without TLS.
+pub fn with_sasl_plaintext(servers: &[String]) -> Vec<String> {
+    servers.iter().map(|server| format!("{SASL_PLAINTEXT}{}", without_protocol(server))).collect()
+}
+
 /// Splits `a:9092, b:9092`. Like Kafka's Java client, it ignores the protocol in `SASL_SSL://a:9092`.
 pub fn split_servers(list: &str) -> Vec<String> {
     list.split(',')

@@ -12,7 +12,7 @@ use lockgate_common::Secret;
 
 use crate::error::{Error, Result};
 use crate::login::SaslSettings;
-use crate::servers::split_servers;
+use crate::servers::{names_sasl_plaintext, split_servers};
 use crate::tunnel::SshTunnel;
 
 /// Settings as given by flags, a provider block or a properties file; `None` means not set.
@@ -25,6 +25,8 @@ pub struct Settings {
     /// `Some` switches TLS on, even when empty (then the CA must be named too, or the system's).
     pub tls: Option<TlsSettings>,
     pub sasl: Option<SaslSettings>,
+    /// Whether the user has named the protocol `SASL_PLAINTEXT`. Otherwise `sasl` needs `tls`.
+    pub allows_plaintext_login: bool,
     /// The way to the brokers, not to the files under the cluster URL. It goes with all other settings.
     pub ssh: Option<SshTunnel>,
     /// A profile or role for a cluster URL in S3, also for one from the environment, and for logins with an AWS identity.
@@ -121,9 +123,11 @@ impl Settings {
             server_name: get("LOCKGATE_TLS_SERVER_NAME"),
         };
 
+        let servers = get("LOCKGATE_BOOTSTRAP_SERVERS");
         Ok(Self {
             cluster: get("LOCKGATE_CLUSTER"),
-            bootstrap_servers: get("LOCKGATE_BOOTSTRAP_SERVERS").map(|list| split_servers(&list)),
+            bootstrap_servers: servers.as_deref().map(split_servers),
+            allows_plaintext_login: servers.as_deref().is_some_and(names_sasl_plaintext),
             tls: if tls == TlsSettings::default() { None } else { Some(tls) },
             sasl: SaslSettings::from_env(get)?,
             ssh: SshTunnel::from_env(get)?,
@@ -163,7 +167,10 @@ impl Settings {
 
     /// Takes the servers, TLS and SASL from `env` where `self` lacks them. `self` has at least one of them, and no cluster URL.
     fn complete_connection(mut self, env: Settings) -> Result<Self> {
-        self.bootstrap_servers = self.bootstrap_servers.or(env.bootstrap_servers);
+        if self.bootstrap_servers.is_none() {
+            self.bootstrap_servers = env.bootstrap_servers;
+            self.allows_plaintext_login |= env.allows_plaintext_login;
+        }
         if self.bootstrap_servers.is_none() && env.cluster.is_some() {
             return Err(Error::Settings(
                 "LOCKGATE_CLUSTER brings its own CA and credential, and cannot be combined with TLS or SASL \
@@ -302,6 +309,14 @@ mod tests {
         assert_eq!(alice.sasl.expect("sasl").password, Some("secret".into()));
         let bob = given("bob").or(variables()).expect("no conflict");
         assert_eq!(bob.sasl.expect("sasl").password, None);
+    }
+
+    #[test]
+    fn or_allows_a_plaintext_login_only_at_the_servers_that_name_it() {
+        let variables = || env(&[("LOCKGATE_BOOTSTRAP_SERVERS", "sasl_plaintext://a:1")]);
+        let login = Settings { sasl: Some(SaslSettings::default()), ..Settings::default() };
+        assert!(login.or(variables()).expect("no conflict").allows_plaintext_login);
+        assert!(!servers("b:1").or(variables()).expect("no conflict").allows_plaintext_login);
     }
 
     #[test]

@@ -7,7 +7,9 @@ mod sasl;
 use std::time::Duration;
 
 use lockgate_client::rollout::{StartFailure, StartFailureReader};
-use lockgate_client::{AdminUser, HostKeyPolicy, Secret, Settings, SshAddress, SshSettings, SshTunnel, TlsSettings};
+use lockgate_client::{
+    AdminUser, HostKeyPolicy, Secret, Settings, SshAddress, SshSettings, SshTunnel, TlsSettings, names_sasl_plaintext,
+};
 use lockgate_tfplugin::{Attribute, AttributePath, Diagnostic, Diagnostics, Field, Schema, Type, TypedValue, model};
 use tonic::async_trait;
 
@@ -88,7 +90,8 @@ pub(crate) fn schema() -> Schema {
             Attribute::nested(
                 "tls",
                 tls_attributes(),
-                "TLS settings for `bootstrap_servers`. Without them the connections are plaintext.",
+                "TLS settings for `bootstrap_servers`. `sasl` needs them, unless the servers are written as \
+                 `SASL_PLAINTEXT://host:port`.",
             ),
             sasl::attribute(),
             Attribute::nested(
@@ -293,6 +296,7 @@ fn block_settings(config: &ProviderConfig) -> Settings {
     Settings {
         cluster: text(&config.cluster),
         bootstrap_servers: servers.map(|servers| servers.iter().filter_map(text).collect()),
+        allows_plaintext_login: servers.into_iter().flatten().any(|server| names_sasl_plaintext(server.text())),
         tls: config.tls.known().map(|tls| TlsSettings {
             ca_pem: text(&tls.ca_pem),
             ca_file: text(&tls.ca_file).map(Into::into),

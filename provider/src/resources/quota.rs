@@ -37,21 +37,21 @@ struct QuotaRate {
 static RATES: [QuotaRate; 5] = [
     QuotaRate {
         name: "producer_byte_rate",
-        description: "Bytes per second that may be produced to one broker.",
+        description: "Bytes per second that may be produced to all brokers together.",
         allowed: "a whole number of bytes per second from 1",
         largest: Some(i64::MAX),
         is_for_ip: false,
     },
     QuotaRate {
         name: "consumer_byte_rate",
-        description: "Bytes per second that may be fetched from one broker.",
+        description: "Bytes per second that may be fetched from all brokers together.",
         allowed: "a whole number of bytes per second from 1",
         largest: Some(i64::MAX),
         is_for_ip: false,
     },
     QuotaRate {
         name: "request_percentage",
-        description: "Share of a broker's request threads that requests may take, in percent of one thread.",
+        description: "Time that requests may take on all brokers together, in percent of one core.",
         allowed: "a number above 0",
         largest: None,
         is_for_ip: false,
@@ -65,7 +65,7 @@ static RATES: [QuotaRate; 5] = [
     },
     QuotaRate {
         name: "connection_creation_rate",
-        description: "Connections per second that an IP address may open to one broker. Only with `ip`.",
+        description: "Connections per second that an IP address may open to all brokers together. Only with `ip`.",
         allowed: "a whole number of connections per second from 1 to 2147483647",
         largest: Some(i32::MAX as i64),
         is_for_ip: true,

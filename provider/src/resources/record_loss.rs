@@ -1,5 +1,6 @@
 //! Warns of changes that shorten the life of records, and stops an apply whose plan has not warned of them. For a topic with
-//! deletion protection it refuses them, unless the topic's `confirm_record_loss` has the new values.
+//! deletion protection it refuses them, unless the topic's `confirm_record_loss` has the new values. A change of the defaults
+//! also reaches the topics of other projects, whose protection a plan cannot see, so it needs a confirmation of its own.
 //!
 //! A topic's retention depends on both its own configs and the cluster's defaults. These are separate resources, which
 //! Terraform plans in any order. For example, a topic and the default both have a retention of 7 days. One run removes the
@@ -110,6 +111,29 @@ struct UncheckedDefaults {
 pub(super) struct LossPlan {
     pub(super) diagnostics: Diagnostics,
     pub(super) record_loss: Field<bool>,
+    /// What the change deletes by itself, and no other change of the run prevents.
+    pub(super) own_losses: Vec<LossToConfirm>,
+}
+
+impl LossPlan {
+    /// The error for a change of the defaults that deletes records by values which are not in `confirmed`.
+    pub(super) fn unconfirmed_defaults_error(&self, confirmed: &BTreeMap<String, String>) -> Option<Diagnostic> {
+        let unconfirmed_loss = self.own_losses.iter().find(|loss| !loss.is_confirmed_by(confirmed))?;
+        let values = self.own_losses.iter().flat_map(|loss| loss.values.clone()).collect();
+        let detail = format!(
+            "{} The defaults also apply to the topics of other projects, which may be protected. If you want that, add this to \
+             the lockgate_cluster_config, and apply it before you destroy that resource:\n\n  {}",
+            unconfirmed_loss.description,
+            confirmation_line(&values)
+        );
+        Some(Diagnostic::error("A default that deletes records needs a confirmation", detail))
+    }
+}
+
+/// The line of a resource that confirms these values.
+fn confirmation_line(values: &BTreeMap<String, String>) -> String {
+    let entries: Vec<_> = values.iter().map(|(name, value)| format!("{name:?} = {value:?}")).collect();
+    format!("confirm_record_loss = {{ {} }}", entries.join(", "))
 }
 
 impl RecordGuard {
@@ -164,7 +188,7 @@ impl RecordGuard {
                 run.unchecked_defaults.add_changes(&cleanup_alteration);
             }
             if let Some(error) = run.protection_error(resource) {
-                return LossPlan { diagnostics: error.into(), record_loss: Field::Null };
+                return LossPlan { diagnostics: error.into(), ..LossPlan::default() };
             }
         }
 
@@ -209,7 +233,7 @@ impl RecordGuard {
         let mut run = self.run();
         run.register_losses(alteration, &losses.combined);
         if let Some(error) = run.protection_error(resource) {
-            return LossPlan { diagnostics: error.into(), record_loss: Field::Null };
+            return LossPlan { diagnostics: error.into(), ..LossPlan::default() };
         }
         if warning_lines.is_empty() {
             return LossPlan::default();
@@ -232,9 +256,14 @@ impl RecordGuard {
             }
         }
 
+        let mut own_losses = losses_to_confirm(alteration, &losses.own);
+        let combined_losses = losses_to_confirm(alteration, &losses.combined);
+        own_losses
+            .retain(|own| !run.was_combined(&own.topic) && combined_losses.iter().any(|loss| loss.topic == own.topic));
+
         let warning =
             Diagnostic::warning(format!("The change of {resource} deletes records"), warning_lines.join("\n"));
-        LossPlan { diagnostics: warning.into(), record_loss }
+        LossPlan { diagnostics: warning.into(), record_loss, own_losses }
     }
 
     /// Runs the request for an alteration, unless it causes a loss that is forbidden or that the plan has not warned of.
@@ -373,12 +402,11 @@ impl Run {
             return None;
         }
 
-        let values: Vec<_> = values.iter().map(|(name, value)| format!("{name:?} = {value:?}")).collect();
         let detail = format!(
             "{description} If you want that, add this to the lockgate_topic of {topic}, which stays protected:\n\n  \
-             confirm_record_loss = {{ {} }}\n\nA value that is removed from config gives way to the cluster's default. \
+             {}\n\nA value that is removed from config gives way to the cluster's default. \
              {ORDER_ADVICE}",
-            values.join(", ")
+            confirmation_line(values)
         );
         Some(Diagnostic::error(PROTECTED, detail))
     }

@@ -21,7 +21,8 @@ pub struct ConnectionArgs {
     /// and admin credential come from there [env: LOCKGATE_CLUSTER]
     #[arg(long, global = true, hide_short_help = true, value_name = "URL")]
     cluster: Option<String>,
-    /// Servers to try, as host:port,host:port [env: LOCKGATE_BOOTSTRAP_SERVERS]
+    /// Servers to try, as host:port,host:port; SASL_PLAINTEXT://host:port allows a login without TLS [env:
+    /// LOCKGATE_BOOTSTRAP_SERVERS]
     // The aliases accept the flag of Kafka's own tools.
     #[arg(long, aliases = ["bootstrap-server", "bootstrap"], global = true, hide_short_help = true, value_name = "SERVERS")]
     bootstrap_servers: Option<String>,
@@ -110,6 +111,7 @@ impl ConnectionArgs {
         settings.cluster = self.cluster.clone();
         if let Some(list) = &self.bootstrap_servers {
             settings.bootstrap_servers = Some(lockgate_client::split_servers(list));
+            settings.allows_plaintext_login |= lockgate_client::names_sasl_plaintext(list);
         }
         self.add_tls(&mut settings.tls);
         self.sasl.apply(&mut settings.sasl)?;

@@ -42,7 +42,9 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
         attributes.push(("cluster".to_owned(), HclExpression::Text(url.clone())));
     }
     if let Some(servers) = &settings.bootstrap_servers {
-        attributes.push(("bootstrap_servers".to_owned(), HclExpression::Texts(servers.clone())));
+        let has_plaintext_login = settings.allows_plaintext_login && settings.sasl.is_some() && settings.tls.is_none();
+        let servers = if has_plaintext_login { lockgate_client::with_sasl_plaintext(servers) } else { servers.clone() };
+        attributes.push(("bootstrap_servers".to_owned(), HclExpression::Texts(servers)));
     }
 
     if let Some(tls) = &settings.tls {

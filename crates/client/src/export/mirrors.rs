@@ -7,7 +7,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::page::ExportFile;
 use crate::admin::{MirrorState, MirrorStatus};
-use crate::{Admin, Result};
+use crate::{Admin, Result, with_sasl_plaintext};
 
 const PREAMBLE: &str = r#"# An import needs no secrets. A cluster where these mirrors are created does: TF_VAR_mirror_passwords='{"NAME": "..."}'.
 variable "mirror_passwords" {
@@ -69,6 +69,10 @@ fn attributes(MirrorStatus { name, spec, no_groups, .. }: &MirrorStatus) -> Valu
     let source = &spec.source;
     if let Some(tls) = &source.tls {
         attributes["source"]["tls"] = json!({"ca_pem": tls.ca_certificate, "client_cert_pem": tls.client_certificate});
+    }
+
+    if source.sasl.is_some() && source.tls.is_none() {
+        attributes["source"]["bootstrap_servers"] = json!(with_sasl_plaintext(&source.bootstrap_servers));
     }
 
     if let Some(sasl) = &source.sasl {

@@ -80,6 +80,7 @@ pub fn parse(text: &str) -> Result<Properties, String> {
         let (sasl, aws) = sasl::read(&mut keys)?;
         settings.sasl = Some(sasl);
         settings.aws = aws;
+        settings.allows_plaintext_login = !has_tls;
     }
     settings.bootstrap_servers =
         keys.take(&["bootstrap.servers", "metadata.broker.list"]).map(|list| split_servers(&list));

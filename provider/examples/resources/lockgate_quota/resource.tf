@@ -1,4 +1,5 @@
-# The limits are per broker. A client that exceeds them is throttled, and gets no error.
+# The limits apply to all brokers together; on Apache Kafka, to each broker.
+# A client that exceeds them is throttled, and gets no error.
 resource "lockgate_quota" "billing" {
   user               = "billing"
   producer_byte_rate = 5 * 1024 * 1024

@@ -3,4 +3,6 @@ resource "lockgate_rollout" "cluster" {
   revision = module.cluster.rollout.revision
   version  = module.cluster.rollout.version
   brokers  = module.cluster.rollout.brokers
+
+  protection = module.cluster.protection
 }

@@ -24,7 +24,7 @@ mod tests;
 use std::marker::PhantomData;
 
 use lockgate_client::ErrorCode;
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigEntry, ConfigResource};
+use lockgate_client::admin::{Alteration, ConfigChange, ConfigEntry, ConfigResource, confirmation_key_problem};
 use lockgate_tfplugin::{
     AttributePath, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
     TypedValue,
@@ -37,8 +37,8 @@ use super::refusals::Cause;
 use super::topic_plan::is_configuration_error;
 use super::topic_state::{ConfigField, config_changes, configs_from, refreshed_config};
 use super::{
-    check_cluster, connection_for_change, connection_for_read, dead_letter_warning, plan_objects, private_state,
-    replaced_warning, request_error, unreachable_warning,
+    check_cluster, connection_for_change, connection_for_read, dead_letter_warning, invalid_attribute, plan_objects,
+    private_state, replaced_warning, request_error, unreachable_warning,
 };
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
@@ -67,7 +67,12 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
     }
 
     fn validate(&self, config: &M) -> Diagnostics {
-        config.owner_error().into()
+        let mut diagnostics = Diagnostics::from(config.owner_error());
+        for key in config.confirmed_values().keys() {
+            let problem = confirmation_key_problem(key);
+            diagnostics.extend(problem.map(|problem| invalid_attribute("confirm_record_loss", problem)));
+        }
+        diagnostics
     }
 
     /// Terraform passes each stored state through here, so this is where a resource registers as a holder of its keys.
@@ -240,7 +245,11 @@ impl<M: ConfigModel> ConfigsResource<M> {
         }
 
         let changes = planned_changes(&resource, &config_of(prior), planned.config(), &kept_objects(private));
-        let loss = self.session.records.plan(&self.session, &Alteration { resource, changes }, planned.config()).await;
+        let mut loss =
+            self.session.records.plan(&self.session, &Alteration { resource, changes }, planned.config()).await;
+        let unconfirmed_error = loss.unconfirmed_defaults_error(&planned.confirmed_values());
+        loss.diagnostics.extend(unconfirmed_error);
+
         let warns_of_loss = loss.record_loss.is_unknown();
         if warns_of_loss {
             private.set(NAMED_LOSS, "true");

@@ -1,5 +1,7 @@
 //! The attributes of `lockgate_cluster_config` and `lockgate_group_config`, and all else in which the two differ.
 
+use std::collections::BTreeMap;
+
 use lockgate_client::admin::{ConfigResource, ConfigSource};
 use lockgate_tfplugin::{Attribute, Diagnostic, Field, Schema, Type, TypedValue, model};
 
@@ -29,6 +31,11 @@ pub(crate) trait ConfigModel: TypedValue + Clone + PartialEq + Send + Sync + 'st
 
     fn with_config(self, config: ConfigField) -> Self;
 
+    /// The attribute `confirm_record_loss`. It is empty for a resource without that attribute.
+    fn confirmed_values(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
+
     /// Sets the attribute `record_loss` and returns its former value. A resource without that attribute returns null.
     fn replace_record_loss(&mut self, _value: Field<bool>) -> Field<bool> {
         Field::Null
@@ -41,6 +48,7 @@ pub(crate) trait ConfigModel: TypedValue + Clone + PartialEq + Send + Sync + 'st
 model! {
     pub(crate) struct ClusterConfigModel {
         config: ConfigField,
+        confirm_record_loss: ConfigField,
         record_loss: Field<bool>,
     }
 }
@@ -60,6 +68,12 @@ impl ConfigModel for ClusterConfigModel {
                     Type::string_map(),
                     "Values by Kafka's names of broker configs, such as `log.retention.ms`. The cluster validates them during the plan.",
                 ),
+                Attribute::optional(
+                    "confirm_record_loss",
+                    Type::string_map(),
+                    "New values that may delete records, by the names of the topic configs, such as `retention.ms`. Without them \
+                     the plan refuses such a default, because it cannot see which topics other projects protect.",
+                ),
                 record_loss::attribute(),
             ],
         )
@@ -76,6 +90,10 @@ impl ConfigModel for ClusterConfigModel {
 
     fn with_config(self, config: ConfigField) -> Self {
         Self { config, ..self }
+    }
+
+    fn confirmed_values(&self) -> BTreeMap<String, String> {
+        self.confirm_record_loss.entries()
     }
 
     fn replace_record_loss(&mut self, value: Field<bool>) -> Field<bool> {

@@ -91,18 +91,19 @@ pub(super) fn replaced_machine_error(hosts: &[&str]) -> Diagnostic {
     Diagnostic::error("The fleet is protected from deletion", detail).at(AttributePath::root("hosts"))
 }
 
-/// The warning for a plan that does not show whether single brokers of a protected fleet keep their machines.
-pub(super) fn unknown_machines_warning(hosts: &[&str]) -> Option<Diagnostic> {
+/// The error for a plan that does not show whether single brokers of a protected fleet keep their machines.
+pub(super) fn unknown_machines_error(hosts: &[&str]) -> Option<Diagnostic> {
     if hosts.is_empty() {
         return None;
     }
 
     let detail = format!(
         "The attributes of {} are known only after apply. Each of these hosts is a single broker, and has the only copy of its \
-         records. Check that this plan does not delete their machines.",
+         records. Write each host as an object whose machine_id or address the plan knows. If you no longer need the records, set \
+         deletion_protection = false.",
         hosts.join(", ")
     );
-    Some(Diagnostic::warning("deletion_protection cannot check the machines", detail).at(AttributePath::root("hosts")))
+    Some(Diagnostic::error("deletion_protection cannot check the machines", detail).at(AttributePath::root("hosts")))
 }
 
 /// Lists what an apply does to the hosts, since Terraform itself shows only the attributes.

@@ -19,7 +19,7 @@ use lockgate_tfplugin::{Diagnostic, Field, PrivateState};
 
 use super::definition::{address_of, known_definition, secrets};
 use super::engine::Purpose;
-use super::messages::{replaced_machine_error, unknown_machines_warning};
+use super::messages::{replaced_machine_error, unknown_machines_error};
 use super::model::{FleetModel, HostModel};
 use super::{ADDED, FleetResource, listed_hosts};
 
@@ -32,7 +32,7 @@ enum Machine {
     Removed,
     /// The host has a new address, which may or may not lead to the same machine.
     Moved,
-    /// The whole host is known only after apply.
+    /// The whole host is known only after apply, when Terraform may have deleted its machine.
     Unknown,
 }
 
@@ -81,7 +81,7 @@ fn never_had_broker(name: &str, prior: &FleetModel, private: &PrivateState) -> b
 }
 
 impl FleetResource {
-    /// Refuses a plan that replaces the machine of a protected single broker, or warns if that is not known yet.
+    /// Refuses a plan that replaces the machine of a protected single broker, or that does not show whether it does.
     ///
     /// The plan is accepted if it also turns the protection off. Requiring an earlier apply for that would leave no way
     /// out after a machine is lost, because every plan then replaces that machine.
@@ -126,7 +126,7 @@ impl FleetResource {
         }
 
         if replaced_hosts.is_empty() {
-            unknown_machines_warning(&unknown_hosts)
+            unknown_machines_error(&unknown_hosts)
         } else {
             Some(replaced_machine_error(&replaced_hosts))
         }

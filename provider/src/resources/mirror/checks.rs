@@ -1,10 +1,10 @@
 //! Errors and warnings of `lockgate_mirror`. The brokers check the rest of a mirror's settings.
 
-use lockgate_client::SaslMechanism;
 use lockgate_client::admin::{MirrorState, MirrorStatus, MirrorTopicStatus};
+use lockgate_client::{SaslMechanism, names_sasl_plaintext};
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, ResourcePlan, TypedValue};
 
-use super::model::{MirrorModel, OAUTH, parse_time};
+use super::model::{MirrorModel, OAUTH, SourceModel, parse_time};
 use crate::password::password_from_file_warning;
 use crate::resources::invalid_attribute;
 
@@ -51,8 +51,23 @@ pub(super) fn validate(config: &MirrorModel) -> Diagnostics {
         }
         diagnostics.extend(password_from_file_warning(&sasl.password_wo, source_path("sasl", "password_wo")));
     }
+    diagnostics.extend(plaintext_login_error(source));
     diagnostics.extend(private_key_errors(config));
     diagnostics
+}
+
+/// The error for a login without TLS, unless the servers name that protocol. Terraform validates again once they are known.
+fn plaintext_login_error(source: &SourceModel) -> Option<Diagnostic> {
+    let servers = source.bootstrap_servers.known()?;
+    let has_plaintext_login = source.sasl.known().is_some() && source.tls.is_null();
+    let may_be_named = servers.iter().any(|server| server.is_unknown() || names_sasl_plaintext(server.text()));
+    if !has_plaintext_login || may_be_named {
+        return None;
+    }
+
+    let detail = "source.sasl needs source.tls, for which {} is enough with a public CA. To log in unencrypted, write the \
+        servers as SASL_PLAINTEXT://host:port.";
+    Some(invalid_attribute("source", detail))
 }
 
 /// Whether this is the name of a supported SASL mechanism, in its exact spelling.

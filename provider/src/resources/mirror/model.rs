@@ -230,7 +230,12 @@ impl SourceModel {
     }
 
     fn from_source(source: &MirrorSource) -> Self {
-        let servers: Vec<Field<String>> = source.bootstrap_servers.iter().cloned().map(Field::Known).collect();
+        let servers = if source.sasl.is_some() && source.tls.is_none() {
+            lockgate_client::with_sasl_plaintext(&source.bootstrap_servers)
+        } else {
+            source.bootstrap_servers.clone()
+        };
+        let servers: Vec<Field<String>> = servers.into_iter().map(Field::Known).collect();
         let tls = source.tls.clone().map(|tls| TlsModel {
             ca_pem: tls.ca_certificate.into(),
             client_cert_pem: tls.client_certificate.into(),

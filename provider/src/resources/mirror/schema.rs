@@ -118,7 +118,8 @@ fn source_attributes() -> Vec<Attribute> {
         Attribute::nested(
             "tls",
             tls_attributes(),
-            "TLS settings; `{}` is enough for a public CA. Without them: plaintext.",
+            "TLS settings; `{}` is enough for a public CA. `sasl` needs them, unless the servers are written as \
+             `SASL_PLAINTEXT://host:port`.",
         ),
         Attribute::nested("sasl", sasl_attributes(), "The login at the source."),
         optional_text(

@@ -200,6 +200,17 @@ async fn a_plan_warns_of_a_stopped_topic() {
     assert_eq!(fixture.plan(&usual()).await.1, ["Mirror \"old\" needs attention"]);
 }
 
+#[tokio::test]
+async fn a_login_without_tls_names_its_protocol_also_after_an_import() {
+    let named = config("SASL_PLAINTEXT://a:1", Some("first"), 1);
+    let source = SourceModel { tls: Field::Null, ..named.source.known().expect("a source").clone() };
+    let named = MirrorModel { source: Field::Known(source), ..named };
+    Fixture::with(&named).await;
+
+    assert_eq!(named.spec().source.bootstrap_servers, ["a:1"]);
+    assert!(checks::validate(&MirrorModel::from_spec(&named.spec())).is_empty());
+}
+
 #[test]
 fn mistakes_are_found_without_a_cluster() {
     let with_source = |change: fn(&mut SourceModel)| {
@@ -218,6 +229,7 @@ fn mistakes_are_found_without_a_cluster() {
         (MirrorModel { max_bytes_per_second: 0.into(), ..usual() }, "max_bytes_per_second"),
         (with_source(|source| source.credential = "dr".into()), "source"),
         (with_source(|source| source.bootstrap_servers = Field::Null), "source"),
+        (with_source(|source| source.tls = Field::Null), "source"),
         (with_source(with_key), "source.tls.client_cert_pem"),
         (with_source(with_kerberos), "source.sasl.mechanism"),
     ] {

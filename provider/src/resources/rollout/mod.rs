@@ -31,6 +31,9 @@ use crate::session::{ChangeKind, PlanConnection, Session};
 
 const DEFAULT_TIMEOUT: &str = "20m";
 
+/// The attribute `protection` of a cluster that may be deleted. It is not null, so that nobody can omit the protection by mistake.
+const UNPROTECTED: &str = "off";
+
 // The values of the attribute `status`.
 const COMPLETE: &str = "complete";
 const INCOMPLETE: &str = "incomplete";
@@ -95,8 +98,8 @@ impl Resource for RolloutResource {
              balanced.\n\n\
              If that does not happen, the apply fails, and the next plan is not empty. If a new broker does not \
              start, the error has its reason.\n\n\
-             The modules for AWS, Azure and Google Cloud have the arguments of this resource in their output \
-             `rollout`. They keep their old package until it has succeeded.\n\n\
+             The modules for AWS, Azure and Google Cloud have the arguments of this resource in their outputs \
+             `rollout` and `protection`. They keep their old package until it has succeeded.\n\n\
              The resource changes nothing in the cluster, and destroying it needs no connection.",
             vec![
                 Attribute::optional(
@@ -120,11 +123,12 @@ impl Resource for RolloutResource {
                      provider's `timeouts.ready`. Default `20m`.",
                 )
                 .default(DEFAULT_TIMEOUT),
-                Attribute::optional(
+                Attribute::required(
                     "protection",
                     Type::String,
-                    "The modules' output `protection`. While the state has a value, a plan fails if it destroys this resource \
-                     or brings another value, as it does when the module's block is removed or renamed. Null ends that.",
+                    "The modules' output `protection`. Unless it is `off`, a plan fails if it destroys this resource or \
+                     brings another value, as it does when the module's block is removed or renamed. Without a module, write \
+                     `off`.",
                 ),
                 Attribute::computed(
                     "status",
@@ -155,10 +159,10 @@ impl Resource for RolloutResource {
     async fn plan(&self, plan: &mut ResourcePlan<RolloutModel>, _: &mut PrivateState) -> Diagnostics {
         plan.state.status = COMPLETE.to_owned().into();
 
-        // Another `protection` value means that the module's block was renamed, which would delete the cluster. Null is
+        // Another `protection` value means that the module's block was renamed, which would delete the cluster. `off` is
         // allowed, because that is how the user turns the protection off.
         if let Some(prior) = &plan.prior
-            && !plan.state.protection.is_null()
+            && plan.state.protection.as_str() != Some(UNPROTECTED)
             && plan.state.protection != prior.protection
             && let Some(error) = protection_error(prior)
         {
@@ -251,7 +255,7 @@ impl Resource for RolloutResource {
             version: Field::Null,
             brokers: Number::Int(1).into(),
             timeout: DEFAULT_TIMEOUT.to_owned().into(),
-            protection: Field::Null,
+            protection: UNPROTECTED.into(),
             status: COMPLETE.to_owned().into(),
         })
     }
@@ -293,7 +297,7 @@ impl RolloutResource {
 fn protection_error(prior: &RolloutModel) -> Option<Diagnostic> {
     let detail = "This plan would delete the cluster. To rename the module's block, add a `moved` block. To delete the cluster \
         with all records, set deletion_protection = false in that block, and apply that first.";
-    let is_protected = prior.protection.known().is_some();
+    let is_protected = prior.protection.as_str().is_some_and(|value| value != UNPROTECTED);
     if is_protected { Some(Diagnostic::error("The cluster is protected", detail)) } else { None }
 }
 

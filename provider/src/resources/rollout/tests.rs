@@ -18,7 +18,12 @@ struct Fixture {
 }
 
 fn config(revision: &str) -> RolloutModel {
-    RolloutModel { revision: revision.to_owned().into(), brokers: Number::Int(2).into(), ..RolloutModel::default() }
+    RolloutModel {
+        revision: revision.to_owned().into(),
+        brokers: Number::Int(2).into(),
+        protection: UNPROTECTED.into(),
+        ..RolloutModel::default()
+    }
 }
 
 /// Sets the cluster's brokers. Each is written as `incarnation=revision`, or only the incarnation of one that reports no revision.
@@ -245,7 +250,7 @@ fn validate_refuses_invalid_arguments() {
 }
 
 #[tokio::test]
-async fn protection_refuses_to_destroy_or_replace_the_cluster_until_it_is_null() {
+async fn protection_refuses_to_destroy_or_replace_the_cluster_until_it_is_off() {
     let protected = |protection| RolloutModel { protection, ..config("old") };
     let mut fixture = Fixture::applied("a=old b=old").await;
     assert!(!fixture.apply(&protected("one".to_owned().into())).await.has_errors());

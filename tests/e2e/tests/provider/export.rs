@@ -253,6 +253,6 @@ fn export_of_apache_kafka_is_imported_without_changes() -> Result<()> {
     takes_over(&operator, &["--bootstrap-servers", &kafka.plaintext_address().to_string()])?;
 
     step("export as a user with few permissions");
-    let servers = kafka.sasl_address().to_string();
+    let servers = format!("SASL_PLAINTEXT://{}", kafka.sasl_address());
     exports_only_visible_objects(&operator, &["--bootstrap-servers", &servers, "--sasl-username", "guest"])
 }

@@ -124,7 +124,7 @@ fn lifecycle_works_on_apache_kafka() -> Result<()> {
     step("apply equivalent values");
     let operator = Operator::plain(kafka.plaintext_address())?;
     operator.user(SUPER_USER, PASSWORD)?;
-    let server = kafka.sasl_address().to_string();
+    let server = format!("SASL_PLAINTEXT://{}", kafka.sasl_address());
     let block = format!(
         "provider \"lockgate\" {{\n  bootstrap_servers = [{server:?}]\n  sasl = {{\n    username = {SUPER_USER:?}\n    password = \
          {PASSWORD:?}\n  }}\n}}\n"

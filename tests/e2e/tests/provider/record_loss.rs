@@ -59,7 +59,10 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
         terraform.plans("0 to add, 1 to change, 0 to destroy")?.includes(lost)?;
     }
     let defaults = "resource \"lockgate_cluster_config\" \"c\" {\n  config = { \"log.retention.ms\" = 7 }\n}\n";
-    configure(&(topics(COMPACT) + defaults))?;
+    configure(defaults)?;
+    let refused = terraform.run(&["plan", "-target=lockgate_cluster_config.c"])?;
+    refused.refused(1, "confirm_record_loss = { \"retention.ms\" = \"7\" }")?;
+    configure(&(topics(COMPACT) + &confirmed_default(defaults, "\"retention.ms\" = 7")))?;
     let plan = terraform.plans("1 to add, 0 to change, 0 to destroy")?;
     plan.includes("With retention.ms=7, topic plain loses 10 of its 10 records now.")?;
     plan.includes("every topic that has no value of its own")?;
@@ -136,6 +139,10 @@ fn confirmed(config: &str, values: &str) -> String {
     config.replace("name ", &format!("confirm_record_loss = {{ {values} }}\nname "))
 }
 
+fn confirmed_default(config: &str, values: &str) -> String {
+    config.replace("\"c\" {", &format!("\"c\" {{\nconfirm_record_loss = {{ {values} }}"))
+}
+
 /// Applies a configuration, and gives its topic young records.
 fn filled(config: &str) -> Result<ProviderFixture> {
     let fixture = ProviderFixture::new()?;
@@ -152,7 +159,7 @@ fn protected_topic_loses_records_only_by_a_confirmed_value() -> Result<()> {
     fixture.applying(&typo)?.refused(1, "confirm_record_loss = { \"retention.ms\" = \"7\" }")?;
     fixture.applying(&confirmed(&typo, HOUR))?.refused(1, PROTECTED)?;
     for first in [First::Topic, First::Defaults] {
-        fixture.applying(&ordered(first, "", DEFAULT_HOUR))?.refused(1, PROTECTED)?;
+        fixture.applying(&confirmed_default(&ordered(first, "", DEFAULT_HOUR), HOUR))?.refused(1, PROTECTED)?;
     }
 
     step("lower it by a value that is known only after apply");
@@ -163,7 +170,7 @@ fn protected_topic_loses_records_only_by_a_confirmed_value() -> Result<()> {
 
     step("confirm the value");
     fixture
-        .applying(&confirmed(&ordered(First::Defaults, "", DEFAULT_HOUR), HOUR))?
+        .applying(&confirmed_default(&confirmed(&ordered(First::Defaults, "", DEFAULT_HOUR), HOUR), HOUR))?
         .succeeded()?
         .includes(HOUR_LOSS)?;
     fixture.run(&["plan", "-destroy", "-target=lockgate_topic.t"])?.refused(1, "protected from deletion")
@@ -190,8 +197,9 @@ fn protected_topic_loses_nothing_through_a_removed_value() -> Result<()> {
     let moved = fixture.applying(&ordered(First::Defaults, "", DEFAULT_FOREVER))?.succeeded()?;
     ensure!(!moved.text.contains("records"), "{}", moved.text);
     for first in [First::Topic, First::Defaults] {
-        fixture.applying(&ordered(first, "", ""))?.refused(1, PROTECTED)?;
+        fixture.applying(&confirmed_default(&ordered(first, "", ""), WEEK))?.refused(1, PROTECTED)?;
     }
+    fixture.applying(&confirmed_default(&ordered(First::Defaults, "", DEFAULT_FOREVER), WEEK))?.succeeded()?;
     fixture.applying("resource \"lockgate_topic\" \"t\" { name = \"orders\" }")?.refused(1, PROTECTED)?;
 
     step("remove the value while the default is unknown");
@@ -220,7 +228,7 @@ fn apply_stops_before_a_loss_that_its_plan_did_not_name() -> Result<()> {
     let stops = |config: &str, meanwhile: &str, error: &str| {
         fixture.configure(config)?;
         let plan = fixture.run(&["plan", "-out=saved"])?.succeeded()?;
-        ensure!(!plan.text.contains("record"), "{}", plan.text);
+        ensure!(!plan.text.contains("records"), "{}", plan.text);
         prompt.run(meanwhile)?;
         let retention = "lockgate config describe --topic orders --all | grep retention";
         let before = prompt.run(retention)?;
@@ -238,7 +246,7 @@ fn apply_stops_before_a_loss_that_its_plan_did_not_name() -> Result<()> {
     stops(&unprotected(First::Topic, WEEK, DEFAULT_HOUR), remove, HOUR_LOSS)?;
 
     step("destroy the defaults");
-    let both = unprotected(First::Topic, FOREVER, DEFAULT_FOREVER);
+    let both = confirmed_default(&unprotected(First::Topic, FOREVER, DEFAULT_FOREVER), WEEK);
     fixture.applying(&both)?.succeeded()?;
     let only_topic = both.split("resource \"lockgate_cluster_config\"").next().unwrap_or_default();
     stops(only_topic, remove, "The plan did not name this loss of records")?;

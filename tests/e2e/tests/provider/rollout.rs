@@ -41,6 +41,10 @@ output "cluster_url" {
   depends_on = [terraform_data.group]
 }
 
+output "protection" {
+  value = "off"
+}
+
 output "rollout" {
   value      = { revision = var.revision, version = "VERSION", brokers = 2 }
   depends_on = [terraform_data.group, terraform_data.package]
@@ -112,6 +116,9 @@ fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
     let jump_host = Sshd::start()?;
     let mut terraform = folder(&url, &jump_host)?;
     terraform.set("TF_VAR_revision", FIRST);
+    terraform.write("omitted.tf", "resource \"lockgate_rollout\" \"omitted\" {}")?;
+    terraform.run(&["validate"])?.refused(1, "\"protection\" is required")?;
+    terraform.remove("omitted.tf")?;
     terraform.apply()?;
     ensure!(!jump_host.tunnels().is_empty(), "the jump host was not used");
     Operator::of(&cluster.brokers[0])?.topic("orders", 1, &[])?;

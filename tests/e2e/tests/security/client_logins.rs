@@ -100,7 +100,8 @@ impl Fixture {
         let sections = credentials.iter().map(|(name, lines)| {
             format!(
                 "\n[mirror_credentials.{name}]\nbootstrap_servers = [{:?}]\ntls = {}\n{lines}",
-                self.server, self.has_tls
+                self.server.trim_start_matches("SASL_PLAINTEXT://"),
+                self.has_tls
             )
         });
         let options = Options { tables: sections.collect(), environment: self.environment.clone(), ..<_>::default() };
@@ -267,6 +268,7 @@ fn msk_is_reached_with_the_role_of_the_instance() -> Result<()> {
         "\n[[listeners]]\nname = \"msk\"\nbind = \"127.0.0.1:{port}\"\nadvertised = {server:?}\nprotocol = \"PLAINTEXT\""
     );
     let options = Options { plaintext: true, listener: vec![listener], ..Options::default() };
+    let server = format!("SASL_PLAINTEXT://{server}");
     let mut fixture = Fixture { server, has_tls: false, ..Fixture::start(&options, start_clouds(String::new())?)? };
     fixture.round_trip(&["--sasl-mechanism", "AWS_MSK_IAM"])?;
     let login = "mechanism = \"AWS_MSK_IAM\"";

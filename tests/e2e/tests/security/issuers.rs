@@ -112,7 +112,7 @@ fn shapes() -> Vec<Shape> {
             "idtyp": "app", "nbf": now(), "roles": ["Orders.Read"],
         }),
         principals: &["User:azure:33333333-3333-4333-8333-333333333333", "Group:azure:Orders.Read"],
-        refused: json!([{"tid": CLIENT}, {"aud": "https://management.azure.com/"}]),
+        refused: json!([{"tid": CLIENT}, {"aud": "https://management.azure.com/"}, {"roles": null}, {"roles": []}]),
     };
     let github = |subject: &str, principals| Shape {
         heading: "GitHub Actions",

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use lockgate_client::admin::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorTls};
 use lockgate_client::{
-    Admin, ClusterUrl, FIRST_USERS, SaslMechanism, Secret, Settings, TlsSettings, discovery, properties, split_servers,
+    Admin, ClusterUrl, FIRST_USERS, SaslMechanism, Secret, Settings, TlsSettings, discovery, names_sasl_plaintext,
+    properties, split_servers,
 };
 use lockgate_common::pem::{self, PemError};
 use lockgate_common::text;
@@ -45,7 +46,8 @@ pub(super) struct SourceArgs {
 
 #[derive(Debug, Default, PartialEq, Args)]
 struct SourceFlags {
-    /// Servers as the brokers reach them, as host:port,host:port
+    /// Servers as the brokers reach them, as host:port,host:port; SASL_PLAINTEXT://host:port allows a login without
+    /// TLS
     #[arg(long, value_name = "SERVERS")]
     source_bootstrap_servers: Option<String>,
     /// Use TLS, by default with the CAs of the brokers' machines (implied by the other TLS flags)
@@ -178,8 +180,11 @@ impl SourceArgs {
 impl SourceFlags {
     /// Applies the flags that are set. `env_password` is used if neither a flag nor `--from` has a password.
     fn apply(&self, source: &mut MirrorSource, secrets: &mut MirrorSecrets, env_password: Option<&str>) -> CliResult {
+        // A base with such a login has named the protocol already.
+        let mut allows_plaintext_login = has_plaintext_login(source);
         if let Some(list) = &self.source_bootstrap_servers {
             source.bootstrap_servers = split_servers(list);
+            allows_plaintext_login |= names_sasl_plaintext(list);
         }
 
         let tls = TlsSettings {
@@ -191,7 +196,16 @@ impl SourceFlags {
         if self.source_tls || tls != TlsSettings::default() {
             apply_tls(&tls, source.tls.get_or_insert_default(), secrets)?;
         }
-        self.apply_login(source, secrets, env_password)
+        self.apply_login(source, secrets, env_password)?;
+
+        if has_plaintext_login(source) && !allows_plaintext_login {
+            return Err(CliError::Usage(
+                "a login at the source needs --source-tls or --source-tls-ca-file; to log in unencrypted, give \
+                 --source-bootstrap-servers SASL_PLAINTEXT://host:port"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
     }
 
     /// Whether a flag is given that only makes sense for a SASL login.
@@ -271,6 +285,10 @@ impl SourceFlags {
         }
         Ok(())
     }
+}
+
+fn has_plaintext_login(source: &MirrorSource) -> bool {
+    source.sasl.is_some() && source.tls.is_none()
 }
 
 fn replace_if_given<T>(setting: &mut Option<T>, given: Option<T>) {

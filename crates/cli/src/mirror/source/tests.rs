@@ -56,7 +56,8 @@ fn properties_bring_client_credentials_but_no_login_without_a_password() {
 
 #[test]
 fn a_password_comes_from_its_flag_then_from_its_user_then_from_the_environment() {
-    let alice = || applied(Source::default(), "--source-sasl-username alice", Some("first\r\n")).expect("valid");
+    let alice =
+        || applied(Source::default(), "--source-tls --source-sasl-username alice", Some("first\r\n")).expect("valid");
     let password = |flags: &str, variable| applied(alice(), flags, variable).expect("valid").1.password;
     assert_eq!(alice().0.sasl.expect("SASL").mechanism, "SCRAM-SHA-512");
     assert_eq!(password("", Some("second")), Some("first".into()));
@@ -70,7 +71,8 @@ fn a_password_comes_from_its_flag_then_from_its_user_then_from_the_environment()
 
 #[test]
 fn a_token_endpoint_implies_oauth_and_goes_away_with_it() {
-    let flags = "--source-sasl-username id --source-token-endpoint https://a.invalid --source-sasl-extension k=v";
+    let flags =
+        "--source-tls --source-sasl-username id --source-token-endpoint https://a.invalid --source-sasl-extension k=v";
     let oauth = applied(Source::default(), flags, None).expect("valid");
     let scoped = applied(oauth, "--source-scope kafka", None).expect("valid");
     let sasl = scoped.0.sasl.clone().expect("SASL");
@@ -86,4 +88,17 @@ fn flags_that_would_have_no_effect_are_refused() {
     assert!(parse("--source-credential dr").is_ok());
     assert!(parse("--source-credential dr --source-tls").is_err());
     assert!(parse("--source-credential dr --from self").is_err());
+}
+
+#[test]
+fn login_without_tls_is_refused_unless_the_protocol_is_named() {
+    let login = |server: &str| {
+        let flags = format!("--source-bootstrap-servers {server} --source-sasl-username alice");
+        applied(Source::default(), &flags, Some("first"))
+    };
+    assert!(login("a:1").is_err());
+
+    let named = login("SASL_PLAINTEXT://a:1").expect("allowed");
+    assert_eq!(named.0.bootstrap_servers, ["a:1"]);
+    applied(named, "--source-sasl-username bob", Some("second")).expect("the mirror stays as it was named");
 }
