@@ -28,7 +28,7 @@ import actions
 import boto3
 import moto.elbv2.models as elb
 from moto import settings
-from moto.autoscaling.models import FakeScalingPolicy, LifecycleHook
+from moto.autoscaling.models import FakeAutoScalingGroup, FakeScalingPolicy, LifecycleHook
 from moto.autoscaling.responses import AutoScalingResponse
 from moto.core.authorization import ActionAuthenticatorMixin
 from moto.core.responses import ActionResult
@@ -184,6 +184,8 @@ SecretsManagerResponse._determine_resource = lambda self: self._get_param("Secre
 # The policy of buckets refuses requests without TLS, which the emulator does not have.
 FakeBucket.get_permission = lambda bucket, action, resource: PermissionResult.NEUTRAL
 AutoScalingResponse.create_auto_scaling_group = with_all_settings(AutoScalingResponse.create_auto_scaling_group)
+# AWS adds the metrics to those that are enabled, and the emulator would replace them.
+FakeAutoScalingGroup.enable_metrics_collection = lambda group, metrics: setattr(group, "metrics", sorted({*group.metrics, *(metrics or [])}))
 # The emulator invents these attributes of lifecycle hooks.
 for invented in ("notification_target_arn", "role_arn"):
     setattr(LifecycleHook, invented, property(lambda hook: None, lambda hook, value: None))
