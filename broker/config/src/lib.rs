@@ -156,7 +156,7 @@ pub struct HttpSettings {
     /// Serve HTTPS with the broker's certificate.
     pub tls: bool,
     /// File with the bearer token for `/metrics` and `/sd`. By default, a cluster uses a token in its bucket on other
-    /// addresses than loopback, which `lockgate cluster metrics-token` prints.
+    /// addresses than loopback or with `console.public_url`, which `lockgate cluster metrics-token` prints.
     pub token_file: Option<PathBuf>,
     /// Whether this listener serves the [console](console.md). By default on loopback, or with `console.public_url`.
     pub console: Option<bool>,

@@ -1,6 +1,7 @@
 //! The HTTP listener for operations: `/metrics`, `/sd`, `/healthz`, `/readyz` and `/console`.
 //!
 //! On loopback it serves plain HTTP. On other addresses it needs HTTPS, and a bearer token for `/metrics` and `/sd`.
+//! Behind a proxy it needs the token on loopback too.
 //! Time and size of each request are limited.
 
 use std::collections::VecDeque;
@@ -64,16 +65,9 @@ pub struct ConsoleRoute {
 
 impl ConsoleRoute {
     /// Whether the console answers this request, instead of the listener's own paths.
-    fn takes(&self, request: &Request<Incoming>, token: &MetricsToken) -> bool {
+    fn takes(&self, request: &Request<Incoming>) -> bool {
         match request.uri().path() {
-            "/healthz" | "/readyz" => false,
-            // On loopback these paths need no token, but a proxy on loopback passes on requests from anywhere. Such
-            // requests go to the console, so that they get no metrics.
-            "/metrics" | "/sd" => {
-                let is_forwarded =
-                    ["x-forwarded-for", "forwarded"].iter().any(|name| request.headers().contains_key(*name));
-                self.is_behind_proxy && is_forwarded && matches!(token, MetricsToken::None)
-            }
+            "/healthz" | "/readyz" | "/metrics" | "/sd" => false,
             path => self.is_behind_proxy || path.split('/').nth(1) == Some("console"),
         }
     }
@@ -83,7 +77,7 @@ impl ConsoleRoute {
 pub enum MetricsToken {
     /// No token is needed.
     None,
-    /// The token is not known yet, so requests are refused.
+    /// No token is known, so requests are refused.
     Unknown,
     /// The current token of the cluster, which another task updates.
     Shared(Arc<ArcSwap<String>>),
@@ -329,7 +323,7 @@ pub async fn serve_requests<F: Future<Output = HttpResponse>>(
 
 async fn respond(operations: &Arc<OperationsSources>, request: Request<Incoming>, host: IpAddr) -> HttpResponse {
     if let Some(console) = &operations.console
-        && console.takes(&request, &operations.token)
+        && console.takes(&request)
     {
         return (console.respond)(request, host).await;
     }

@@ -70,9 +70,18 @@ impl Server {
     ) -> anyhow::Result<()> {
         let settings = &self.services.config.http;
         let address = http.address()?;
+        // A proxy on loopback passes on requests from anywhere.
+        let is_behind_proxy =
+            self.services.config.serves_console() && self.services.config.console.public_url.is_some();
         let token = match &settings.token_file {
             Some(path) => MetricsToken::in_file(path).context("`http.token_file`")?,
-            None if settings.bind.ip().is_loopback() => MetricsToken::None,
+            None if settings.bind.ip().is_loopback() && !is_behind_proxy => MetricsToken::None,
+            None if self.cluster.is_none() => {
+                tracing::warn!(
+                    "metrics are refused: with `console.public_url` they need a token; set `http.token_file`"
+                );
+                MetricsToken::Unknown
+            }
             None => {
                 let token = Arc::new(ArcSwap::from_pointee(self.trust.metrics_token().await?));
                 self.spawn_until_stopped("metrics token", refresh_token(self.trust.clone(), token.clone()));

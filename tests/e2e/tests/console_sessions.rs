@@ -217,7 +217,7 @@ fn only_trusted_proxies_name_the_address_and_none_names_a_user() -> Result<()> {
                     .args(arguments),
             )
         };
-        for path in ["/kafka/topics", "/console/topics", "/topics", "/metrics", "/sd"] {
+        for path in ["/kafka/topics", "/console/topics", "/topics"] {
             let page = send(path, &[])?;
             assert!(page.starts_with("HTTP/1.1 401") && page.contains(r#"action="/kafka/login""#), "{page}");
         }
@@ -227,7 +227,8 @@ fn only_trusted_proxies_name_the_address_and_none_names_a_user() -> Result<()> {
         })?;
         assert_eq!(entry.contains("192.0.2.7"), is_trusted, "{entry}");
         assert_eq!([broker.health("/console")?.0, broker.health("/readyz")?.0], [421, 200]);
-        assert_eq!(broker.health("/metrics")?.0, 200);
+        // A proxy need not add any header, so its requests can look like these.
+        assert_eq!([broker.health("/metrics")?.0, broker.health("/sd")?.0], [401, 401]);
     }
     Ok(())
 }
