@@ -842,6 +842,15 @@ tests:
         exp_alerts:
           - exp_labels: {group: "crashed", topic: "t", reason: "no_members", severity: "warning"}
             exp_annotations: {summary: "The group crashed has no member that reads t, and is behind by 23m 0s"}
+  - interval: 1m
+    input_series:
+      - {series: 'lockgate_group_overdue{group="mistyped"}', values: '1x10'}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: LockgateGroupLags
+        exp_alerts:
+          - exp_labels: {group: "mistyped", reason: "never_ran", severity: "warning"}
+            exp_annotations: {summary: "The group mistyped has had no members and no offsets for longer than its alert.max.lag.ms"}
   # The member of the first group leaves after five minutes, its coordinator fails over, and the record is skipped after half an hour.
   - interval: 1m
     input_series:

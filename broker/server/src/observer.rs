@@ -162,6 +162,7 @@ impl ServerObserver {
             groups: group_counts.by_state.iter().map(|(state, count)| (state.name().to_owned(), *count)).collect(),
             group_members: group_counts.members,
             single_groups,
+            overdue_groups: self.lag_round.load().overdue_groups(&image),
             group_series_omitted: group_series_omitted + self.services.metrics.omitted_share_series(),
             group_memory: self.services.groups.memory_bytes(),
             volume: (space.free, space.total),

@@ -61,6 +61,7 @@ fn observed() -> ObservedState {
         expiring_token_keys: vec![("issuer".to_owned(), 1)],
         topic_bytes: vec![("orders".to_owned(), Some(1))],
         groups: vec![("Stable".to_owned(), 1)],
+        overdue_groups: vec!["export".to_owned()],
         single_groups: vec![ObservedGroup {
             group: "billing".into(),
             state: "Stable",

@@ -250,6 +250,11 @@ groups:
         for: 15m
         labels: {severity: warning, reason: no_members}
         annotations: {summary: "The group {{ $labels.group }} has no member that reads {{ $labels.topic }}, and is behind by {{ $value | humanizeDuration }}"}
+      - alert: LockgateGroupLags
+        expr: max by (cluster, group) (lockgate_group_overdue)
+        for: 3m
+        labels: {severity: warning, reason: never_ran}
+        annotations: {summary: "The group {{ $labels.group }} has had no members and no offsets for longer than its alert.max.lag.ms"}
       # For records without a timestamp.
       - alert: LockgateGroupLags
         expr: >-

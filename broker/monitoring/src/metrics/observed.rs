@@ -44,6 +44,8 @@ pub struct ObservedState {
     pub group_members: usize,
     /// The groups that get series of their own.
     pub single_groups: Vec<ObservedGroup>,
+    /// The groups that have had neither members nor offsets for longer than their `alert.max.lag.ms`.
+    pub overdue_groups: Vec<String>,
     /// Series of groups that are omitted because there are too many.
     pub group_series_omitted: usize,
     /// The memory of the members and offsets of all groups (bytes).
@@ -225,6 +227,10 @@ impl ObservedState {
             "Per-group series omitted because the limit was reached",
             self.group_series_omitted,
         );
+
+        let overdue = self.overdue_groups.iter().map(|group| (group, 1));
+        let help = "1 for a group that has had neither members nor offsets for longer than its alert.max.lag.ms";
+        scrape.by_label("lockgate_group_overdue", help, "group", overdue);
 
         let members = self.single_groups.iter().map(|it| (&it.group, it.members));
         scrape.by_label("lockgate_group_members", "Members, by group", "group", members);

@@ -10,6 +10,7 @@
 //!
 //! A partition's *readable* offsets are those from its log start offset to its high watermark.
 
+mod absence;
 mod membership;
 mod progress;
 
@@ -25,8 +26,10 @@ use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
 use lockgate_coordinator::group::{CommittedOffset, GroupSeries, PartitionOwner};
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_monitoring::metrics::{ObservedGroup, PartitionLag, Stall};
+use lockgate_services::cluster::LeaderLocation;
 use tokio::time::sleep;
 
+use self::absence::Absences;
 use self::membership::Membership;
 use self::progress::{Progress, Retention};
 use super::observer::ServerObserver;
@@ -45,9 +48,15 @@ pub(super) struct LagRound {
     /// Lost records by group and topic.
     lost: HashMap<(Arc<str>, Arc<str>), i64>,
     memberships: HashMap<Arc<str>, Membership>,
+    absences: Absences,
 }
 
 impl LagRound {
+    /// The groups that have had neither members nor offsets for longer than their greatest lag.
+    pub(super) fn overdue_groups(&self, image: &CatalogImage) -> Vec<String> {
+        self.absences.overdue(image)
+    }
+
     fn progress(&self, group: &str, id: PartitionId) -> Option<&Progress> {
         self.groups.get(group)?.get(&id)
     }
@@ -171,7 +180,7 @@ impl ServerObserver {
 
     async fn next_round(&self, last: &LagRound) -> LagRound {
         let image = self.services.cluster.catalog.image();
-        let (groups, _omitted_series) = self.services.groups.series(&image, MAX_GROUP_SERIES);
+        let (groups, omitted_series) = self.services.groups.series(&image, MAX_GROUP_SERIES);
         let mut round = NewRound {
             image: &image,
             last,
@@ -181,6 +190,15 @@ impl ServerObserver {
         };
         for series in &groups {
             self.advance_group(series, &mut round);
+        }
+
+        // A group whose series are omitted would look absent.
+        if omitted_series == 0 {
+            let present = groups.iter().filter(|series| series.members > 0 || !series.offsets.is_empty());
+            let present = present.map(|series| &*series.group).collect();
+            let is_coordinated =
+                |group: &str| self.services.group_coordinator_location(group) == LeaderLocation::ThisBroker;
+            round.result.absences = last.absences.after_round(&image, &present, is_coordinated);
         }
 
         for questions in round.questions.chunks(BacklogQuery::MAX_POSITIONS) {

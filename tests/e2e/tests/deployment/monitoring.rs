@@ -230,6 +230,7 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
         "lockgate_group_catching_up",
         "lockgate_group_exempt",
         "lockgate_group_max_lag_seconds",
+        "lockgate_group_overdue",
         "lockgate_group_reading",
         "lockgate_group_stalled_seconds",
         // `make test-incidents` reads these.
