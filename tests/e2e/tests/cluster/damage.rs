@@ -130,7 +130,7 @@ fn flipped_bit_in_the_wal_is_reported_and_repaired() -> Result<()> {
     flip(&object)?;
     cluster.brokers[0].launch()?;
     until_gauge(&cluster, "lockgate_shards_damaged", true)?;
-    ensure!(run(&bucket, "status", 0)?.contains("offline"));
+    ensure!(run(&bucket, "status", 1)?.contains("offline"));
     until(TIMEOUT, "the other shards are served", || {
         cluster.brokers[0].metrics().ok()?.contains("\nlockgate_shards 4\n").then_some(())
     })?;
@@ -183,7 +183,7 @@ fn missing_data_object_is_noticed_and_repaired_while_producers_write() -> Result
     until_gauge(&cluster, "lockgate_bucket_missing_objects", true)?;
     let _consumer = stuck_consumer(&kcat)?;
     until_gauge(&cluster, "lockgate_partitions_unreadable", true)?;
-    let status = run(&bucket, "status", 0)?;
+    let status = run(&bucket, "status", 1)?;
     ensure!(status.contains("missing objects") && status.contains("unreadable partitions"));
 
     run(&bucket, "repair", 0)?;
@@ -204,7 +204,7 @@ fn flipped_bit_in_an_l0_file_costs_one_block_and_merges_resume() -> Result<()> {
     Operator::of(&cluster.brokers[0])?.topic("others", 8, &[])?;
     let flow = SequenceProducer::start(&kcat, "others")?;
     until_gauge(&cluster, "lockgate_merges_failing", true)?;
-    ensure!(run(&bucket, "status", 0)?.contains("failing merges") && lost(&bucket, "check")? == [1]);
+    ensure!(run(&bucket, "status", 1)?.contains("failing merges") && lost(&bucket, "check")? == [1]);
     run(&bucket, "repair", 0)?;
     until_gauge(&cluster, "lockgate_merges_failing", false)?;
     let (file, _) = find(&bucket, "compacted", "secord-1-")?;
