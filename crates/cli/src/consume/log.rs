@@ -12,6 +12,8 @@
 //! offset 420, reading stops at 420. Without either flag, reading never finishes.
 //!
 //! Only `period_ends` also holds records back. Records beyond `first_ends` are printed if a poll returns them.
+//!
+//! A transaction that stays open before an end also finishes its partition. The command then says what it has not read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,9 +24,11 @@ use lockgate_client::admin::{OffsetSpec, OutOfRange, TopicPartition};
 use lockgate_client::{Admin, IsolationLevel};
 use lockgate_common::clock::{Clock, SystemClock};
 
+use super::open_transactions::OpenTransactions;
 use super::period::Period;
 use super::{ConsumeArgs, POLL_TIMEOUT, Printer, RecordSource, partition_of};
 use crate::append_times::AppendTimes;
+use crate::config::warn;
 use crate::failure::{CliError, CliResult};
 use crate::offsets::offsets;
 use crate::unreadable::ReadCheck;
@@ -37,8 +41,8 @@ pub(super) struct LogReader {
     /// Asks the brokers why polls are empty, because the consumer retries after errors without reporting them.
     read_check: ReadCheck,
     partitions: Vec<TopicPartition>,
-    /// How to ask for end offsets: the last stable offset for `read_committed`, else the latest offset.
-    end: OffsetSpec,
+    /// `None` for `read_uncommitted`.
+    open_transactions: Option<OpenTransactions>,
     period: Period,
     /// `None` without a period.
     append_times: Option<AppendTimes>,
@@ -51,17 +55,19 @@ pub(super) struct LogReader {
 impl LogReader {
     pub(super) async fn start(
         args: &ConsumeArgs,
-        isolation: IsolationLevel,
+        chosen_isolation: Option<IsolationLevel>,
         period: Period,
         admin: Admin,
         read_check: ReadCheck,
         partitions: Vec<TopicPartition>,
     ) -> CliResult<Self> {
-        let end_spec = match isolation {
-            IsolationLevel::ReadCommitted => OffsetSpec::LastStable,
-            IsolationLevel::ReadUncommitted => OffsetSpec::Latest,
+        let isolation = chosen_isolation.unwrap_or(IsolationLevel::ReadCommitted);
+        let open_transactions = match isolation {
+            IsolationLevel::ReadCommitted => Some(OpenTransactions::new(chosen_isolation.is_some())),
+            IsolationLevel::ReadUncommitted => None,
         };
-        let first_ends = if args.exit_at_end { Some(offsets(&admin, &partitions, end_spec).await?) } else { None };
+        let first_ends =
+            if args.exit_at_end { Some(offsets(&admin, &partitions, OffsetSpec::Latest).await?) } else { None };
         let consumer = consumer(args, isolation, &admin).await?;
         let mut reader = Self {
             append_times: args.has_period().then(|| AppendTimes::new(admin.clone())),
@@ -69,7 +75,7 @@ impl LogReader {
             consumer,
             read_check,
             partitions,
-            end: end_spec,
+            open_transactions,
             period,
             first_ends,
             period_ends: Offsets::new(),
@@ -122,7 +128,8 @@ impl LogReader {
 
     async fn starts_of_last_records(&mut self, count: i64) -> CliResult<Offsets> {
         let log_starts = self.offsets(OffsetSpec::Earliest).await?;
-        let ends = self.present_ends().await?;
+        let readable_end = if self.open_transactions.is_some() { OffsetSpec::LastStable } else { OffsetSpec::Latest };
+        let ends = self.offsets(readable_end).await?;
         self.find_last_records(count, &log_starts, ends).await
     }
 
@@ -144,11 +151,6 @@ impl LogReader {
     /// Asks the brokers for this kind of offset in all of the reader's partitions.
     async fn offsets(&self, spec: OffsetSpec) -> CliResult<Offsets> {
         offsets(&self.admin, &self.partitions, spec).await
-    }
-
-    /// Asks the brokers where the partitions end now, for the reader's isolation level.
-    async fn present_ends(&self) -> CliResult<Offsets> {
-        self.offsets(self.end).await
     }
 
     /// Continues at these offsets, also in paused partitions.
@@ -191,7 +193,7 @@ impl LogReader {
             let first_after_period = self.offsets(OffsetSpec::AtTime(until)).await?;
             keep_lower(&mut self.period_ends, &first_after_period);
 
-            let present_ends = self.present_ends().await?;
+            let present_ends = self.offsets(OffsetSpec::Latest).await?;
             keep_lower(&mut self.period_ends, &present_ends);
         }
         Ok(())
@@ -207,15 +209,44 @@ impl LogReader {
     }
 
     /// Whether `--exit-at-end` or `--until` ends the command now.
-    async fn is_at_end(&self) -> bool {
-        if self.period.until.is_some() {
-            let Some(ends) = self.lowest_ends() else { return false };
-            at_end(&self.consumer, &ends).await
-        } else if let Some(ends) = &self.first_ends {
-            at_end(&self.consumer, ends).await
-        } else {
-            false
+    async fn is_at_end(&mut self) -> bool {
+        let ends = self.lowest_ends();
+        if let Some(transactions) = &mut self.open_transactions {
+            transactions.check(&self.admin, &self.partitions, ends.as_ref()).await;
         }
+
+        let Some(mut ends) = ends else { return false };
+        if let Some(transactions) = &self.open_transactions {
+            keep_lower(&mut ends, &transactions.blocking());
+        }
+        at_end(&self.consumer, &ends).await
+    }
+
+    /// Names the partitions that an open transaction has kept from their ends. Fails unless the user expects that.
+    async fn report_unread(&self) -> CliResult {
+        let Some(transactions) = &self.open_transactions else { return Ok(()) };
+
+        let mut lines = Vec::new();
+        for (partition, end) in self.lowest_ends().unwrap_or_default() {
+            if let Some(position) = self.consumer.position(&partition.topic, partition.partition).await
+                && position < end
+            {
+                lines.push(format!(
+                    "{partition} was read only up to offset {position} of {end}, because a transaction is open there."
+                ));
+            }
+        }
+
+        if transactions.is_expected || lines.is_empty() {
+            warn(lines);
+            return Ok(());
+        }
+        lines.push(
+            "Try again when it has ended; see `lockgate transaction list`. --isolation-level read_committed accepts \
+             this end, and read_uncommitted reads past it."
+                .to_owned(),
+        );
+        Err(CliError::Items(lines))
     }
 
     /// The lower of each partition's ends in `first_ends` and `period_ends`. `None` while a partition has neither.
@@ -265,6 +296,7 @@ impl RecordSource for LogReader {
     async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
         self.look_up_period_ends().await?;
         if self.is_at_end().await {
+            self.report_unread().await?;
             return Ok(None);
         }
 

@@ -5,6 +5,7 @@
 
 mod last_records;
 mod log;
+mod open_transactions;
 mod period;
 mod share;
 
@@ -78,8 +79,9 @@ pub struct ConsumeArgs {
     /// What --format prints for a key or value that is null; produce takes the same text
     #[arg(long, value_name = "TEXT", value_parser = unescape, default_value = "", hide_default_value = true)]
     null_marker: String,
-    /// read_committed leaves out records of transactions that are open or were aborted; when not given, isolation.level
-    /// in the properties file applies, or else read_uncommitted
+    /// read_committed ends at an open transaction, and read_uncommitted prints open and aborted ones too. Without this
+    /// flag or isolation.level in the properties file, only committed records are printed, and the command fails if a
+    /// transaction keeps it from its end for 5 seconds
     #[arg(long, value_enum, value_name = "LEVEL")]
     isolation_level: Option<Isolation>,
     #[command(flatten)]
@@ -125,11 +127,7 @@ async fn prepare<'a>(
     output: Output,
 ) -> CliResult<(Reader, Printer<'a>)> {
     let settings = connection.resolved()?;
-    let isolation = match args.isolation_level {
-        Some(level) => level.into(),
-        // The default is that of Kafka's console consumer.
-        None => settings.isolation_level.unwrap_or(IsolationLevel::ReadUncommitted),
-    };
+    let isolation = args.isolation_level.map(IsolationLevel::from).or(settings.isolation_level);
 
     let admin = Admin::open(settings).await?;
     let partitions = partitions(&admin, &args.topics, &args.partitions).await?;

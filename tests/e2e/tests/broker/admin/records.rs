@@ -149,13 +149,16 @@ fn read_committed_omits_aborted_records() -> Result<()> {
             check(end_transaction(&mut connection, "t", producer, commit)?, "EndTxn")?;
         }
     }
-    for (level, expected) in
-        [(&[][..], "kept\naborted\nopen\n"), (&["--isolation-level", "read_committed"][..], "kept\n")]
-    {
+    for (level, expected) in [
+        (&["--isolation-level", "read_uncommitted"][..], "kept\naborted\nopen\n"),
+        (&["--isolation-level", "read_committed"][..], "kept\n"),
+    ] {
         let arguments = [&["consume", "open-b", "--from-beginning", "--exit-at-end"][..], level].concat();
         let (found, _) = succeeds(as_admin(&fixture.broker, &arguments)?, b"")?;
         ensure!(found == expected, "{level:?}: {found:?}");
     }
+    let whole_topic = "consume open-b --from-beginning --exit-at-end";
+    fixture.refuses(whole_topic, "open-b-0 was read only up to offset 4 of 5")?;
     let last = |count, level| -> Result<String> {
         let arguments = ["consume", "open-b", "--offset", count, "--exit-at-end", "--isolation-level", level];
         Ok(succeeds(as_admin(&fixture.broker, &arguments)?, b"")?.0)
@@ -165,6 +168,7 @@ fn read_committed_omits_aborted_records() -> Result<()> {
     until(RECORD_TIMEOUT, "the last record is before a marker", || {
         last("-1", "read_committed").ok().filter(|found| found == "open\n")
     })?;
+    assert_eq!(fixture.run(whole_topic)?.0, "kept\nopen\n");
     for (count, level, expected) in [
         ("-1", "read_uncommitted", "open\n"),
         ("-2", "read_uncommitted", "aborted\nopen\n"),
