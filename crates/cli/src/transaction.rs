@@ -10,8 +10,11 @@ use super::cluster::duration;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult, ItemErrors};
 use super::input::confirm;
-use super::logs::line::format_time;
+use super::logs::line::{format_time, printable};
 use super::output::{Output, Table, dash_if_empty, join_list, or_dash};
+
+/// Only a user who may describe all transactional ids may describe this one.
+const UNUSED_ID: &str = "unused-id-to-check-describe";
 
 #[derive(Debug, Subcommand)]
 pub enum TransactionCommand {
@@ -34,7 +37,8 @@ pub enum TransactionCommand {
     /// Abort a hanging transaction in a partition
     ///
     /// For transactions that the coordinator no longer knows, which block read_committed consumers forever.
-    /// Transactions of active producers end by themselves or by their timeout.
+    /// Others are refused: they end by themselves or by their timeout. Needs Alter on the cluster, and Describe on
+    /// all transactional ids.
     Abort {
         topic: String,
         #[arg(long, short, value_parser = clap::value_parser!(i32).range(0..))]
@@ -209,11 +213,52 @@ async fn abort(admin: &Admin, partition: &TopicPartition, which: &WhichArgs, yes
     let PartitionProducer { producer_id, producer_epoch, transaction_start: start_offset, .. } = *producer;
     let offset = or_dash(start_offset);
     let description = format!("the transaction of producer {producer_id} in {partition}, open since offset {offset}");
+    require_hanging(admin, partition, producer_id).await?;
     confirm(&format!("Abort {description}?"), yes)?;
+
+    // A transaction that has just ended is unknown to its coordinator too, and the marker would hit the next one.
+    let producers_now = admin.describe_producers(partition).await?;
+    if !producers_now.iter().any(|now| now.producer_id == producer_id && now.transaction_start == start_offset) {
+        return Err(CliError::Text(format!("Nothing was aborted, because {description}, has ended meanwhile.")));
+    }
 
     admin.abort_transaction(partition, producer).await?;
     let aborted = AbortedTransaction { partition, producer_id, producer_epoch, start_offset };
     output.print_line(&aborted, &format!("Aborted {description}."))
+}
+
+/// Fails if a coordinator will end the producer's transaction in this partition. After an abort here, it could still
+/// commit the records in other partitions.
+async fn require_hanging(admin: &Admin, partition: &TopicPartition, producer_id: i64) -> CliResult {
+    let filter = TransactionFilter { producer_ids: vec![producer_id], ..TransactionFilter::default() };
+    let listings = admin.list_transactions(&filter).await?;
+
+    // Coordinators silently leave out the ids that the user may not describe.
+    if listings.is_empty() {
+        let probes = admin.describe_transactions(&[UNUSED_ID]).await?;
+        if probes.values().any(|result| result.as_ref().is_err_and(|error| error.is_denied())) {
+            return Err(CliError::Text(
+                "Checking that the transaction hangs needs Describe on all transactional ids.".to_owned(),
+            ));
+        }
+        return Ok(());
+    }
+
+    for (id, transaction) in ItemErrors::all(admin.describe_open_transactions(&listings).await?)? {
+        let has_partition = transaction
+            .topics
+            .iter()
+            .any(|topic| topic.topic == partition.topic && topic.partitions.contains(&partition.partition));
+        if has_partition {
+            return Err(CliError::Text(format!(
+                "The transaction of {} does not hang, and an abort in one partition would split it. Its coordinator \
+                 aborts all of it {} ms after its start, or when a producer with this id starts.",
+                printable(&id),
+                transaction.timeout_ms
+            )));
+        }
+    }
+    Ok(())
 }
 
 impl WhichArgs {

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::broker::{Broker, Options, binary};
+use lockgate_harness::guide::Prompt;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
 use lockgate_harness::wire::Login;
@@ -69,7 +70,7 @@ impl Fixture {
 
 #[test]
 fn abort_ends_hanging_transaction() -> Result<()> {
-    let fixture = Fixture::start()?;
+    let mut fixture = Fixture::start()?;
     fixture.play(&["leave_open", "held_up"])?;
 
     for found in [&["--state", "Ongoing"][..], &["--id", "txn-l.*"], &["--longer-than", "1"]] {
@@ -87,7 +88,18 @@ fn abort_ends_hanging_transaction() -> Result<()> {
     ensure!(open.as_array().is_some_and(|open| open.len() == 1), "{open}");
     ensure!(open[0]["transaction_start"] == 0 && open[0]["producer_id"] == described[0]["producer_id"], "{open}");
 
-    let aborted = fixture.answer(&[&["abort"][..], &place, &["--start-offset", "0", "--yes"]].concat())?;
+    let abort = [&["abort"][..], &place, &["--start-offset", "0", "--yes"]].concat();
+    let refusal = String::from_utf8(fixture.command(&abort)?.stderr)?;
+    ensure!(refusal.contains("txn-left does not hang"), "{refusal}");
+
+    // The coordinator forgets the transaction, as after a restore of its partitions.
+    let prompt = Prompt::new(format!("DATA={:?}; export LOCKGATE_CLUSTER=file://$DATA", fixture.broker.data()))?;
+    fixture.broker.stop()?;
+    prompt.run(&format!("grep -rl {ID} $DATA/partitions | xargs truncate --size 0"))?;
+    fixture.broker.start_again()?;
+    prompt.until("lockgate --json transaction list", "[]")?;
+
+    let aborted = fixture.answer(&abort)?;
     ensure!(aborted["producer_id"] == open[0]["producer_id"], "{aborted}");
     fixture.play(&["freed"])?;
     let open = fixture.answer(&[&["producers"][..], &place, &["--open"]].concat())?;
