@@ -21,7 +21,7 @@ pub enum LimitCommand {
     ///
     /// Needs Describe on the cluster. Owners of a namespace see what they hold themselves.
     List,
-    /// Delete groups without members, with their offsets, and transactional ids without an open transaction
+    /// Delete groups without members or offsets, and transactional ids without an open transaction
     ///
     /// Needs Delete on the groups and Write on the transactional ids. What is older than the last start of its
     /// coordinator may have no holder: choose that by its prefix.
@@ -43,8 +43,9 @@ pub struct FreeArgs {
     /// Also delete the configs of groups that do not exist; needs AlterConfigs on them
     #[arg(long)]
     group_configs: bool,
-    /// Spare the groups that have offsets, such as that of a nightly job
-    #[arg(long)]
+    /// Spare the groups that have offsets, such as that of a nightly job; --keep-offsets=false deletes them too
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value_t = true, default_missing_value = "true")]
     keep_offsets: bool,
     /// Name the groups and count the rest; delete nothing
     #[arg(long)]
@@ -128,7 +129,7 @@ fn require_complete(freed: &Freed) -> CliResult {
     // An older broker refuses a request with a field that it does not know, and names that field in its error.
     if freed.errors.iter().any(|error| error.contains("`keep_offsets`")) {
         return Err(CliError::Text(
-            "Brokers of 0.3.0 refuse --keep-offsets and delete nothing. Upgrade them.".to_owned(),
+            "Brokers of 0.3.0 cannot keep offsets, and delete nothing. Upgrade them.".to_owned(),
         ));
     }
     require_all_brokers(&freed.errors)

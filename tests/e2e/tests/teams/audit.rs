@@ -71,13 +71,16 @@ fn limit_free_names_the_groups_and_can_spare_those_with_offsets() -> Result<()> 
         "lockgate group reset-offsets job.unused --share -t orders --to-earliest
         lockgate group delete-offsets job.unused -t orders --yes",
     )?;
-    let free = "lockgate limit free --prefix job. --idle-minutes 0";
+    let free = "lockgate limit free --prefix job. --idle-minutes 0 --keep-offsets=false";
     let with_offsets = "group job.nightly1 group job.nightly2 group job.nightly3 group job.nightly4 group job.queue";
     prompt.prints(&format!("{free} --dry-run"), &format!("{with_offsets} group job.unused Would delete 6 groups"))?;
     // Only a terminal gets the question.
     let refused = format!("echo n | script -qc '{free}' /dev/null || true");
     prompt.prints(&refused, &format!("{with_offsets} group job.unused Delete 6 groups"))?;
-    prompt.prints(&format!("{free} --keep-offsets --yes"), "group job.unused Deleted 1 groups without offsets")?;
+    prompt.prints(
+        "lockgate limit free --prefix job. --idle-minutes 0 --yes",
+        "group job.unused Deleted 1 groups without offsets",
+    )?;
     prompt.prints(&format!("{free} --yes"), &format!("{with_offsets} Deleted 5 groups with their offsets"))?;
     for group in ["nightly1", "nightly2", "nightly3", "nightly4", "queue", "unused"] {
         let entry = format!(r#"operation="DeleteGroups" resource=Group:job.{group} result="ok""#);

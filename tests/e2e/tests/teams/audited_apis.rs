@@ -46,7 +46,7 @@ const CHANGES: &[[&str; 3]] = &[
     ["DeletedTopicsRequest", "lockgate topic purge a --yes", "PurgeTopic"],
     ["NamespaceRequest", "lockgate namespace create n.", "CreateNamespace"],
     ["ClientsRequest", "lockgate client disconnect User:b", "DisconnectClients"],
-    ["FreeRequest", "lockgate limit free --prefix q --idle-minutes 0 --yes", "FreeUnused"],
+    ["FreeRequest", "lockgate limit free --prefix q --idle-minutes 0 --keep-offsets=false --yes", "FreeUnused"],
     ["FinalizeRequest", "lockgate cluster finalize", "FinalizeUpgrade"],
     ["DismissLossRequest", "lockgate cluster dismiss-loss", "DismissJournalLoss"],
     ["AcceptGapsRequest", "! lockgate cluster accept-gaps auto", "AcceptGaps"],

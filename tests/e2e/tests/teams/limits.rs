@@ -116,15 +116,18 @@ fn coordinators_keep_a_reserve(brokers: &[Broker]) -> Result<()> {
         (0..3).all(|it| matches!((other.commit(it, 0), other.init(it)), (Ok(None), Ok(None)))).then_some(())
     })?;
     prompt.prints(
-        "as other limit free --prefix other --idle-minutes 0 --yes",
+        "as other limit free --prefix other --idle-minutes 0 --keep-offsets=false --yes",
         "3 groups with their offsets, 3 transactional ids",
     )?;
 
     exhaust(brokers, InvalidCommitOffsetSize, |greedy, number| greedy.commit(number % 150, 4_000 + number / 150))?;
     ensure!(other.commit(0, 1_000)?.is_none(), "the memory of groups has no reserve");
     prompt.prints("lockgate limit free --holder greedy", "Deleted 0 groups")?;
-    prompt.fails("as other limit free --holder greedy --idle-minutes 0 --yes", "you may not delete them")?;
-    prompt.run("lockgate limit free --holder greedy --idle-minutes 0 --yes")?;
+    prompt.fails(
+        "as other limit free --holder greedy --idle-minutes 0 --keep-offsets=false --yes",
+        "you may not delete them",
+    )?;
+    prompt.run("lockgate limit free --holder greedy --idle-minutes 0 --keep-offsets=false --yes")?;
 
     exhaust(brokers, CoordinatorNotAvailable, |greedy, number| greedy.commit(number, 0))?;
     exhaust(brokers, CoordinatorNotAvailable, User::init)?;
@@ -144,7 +147,7 @@ fn holders_are_remembered(brokers: &[Broker], least: usize) -> Result<()> {
         other.commit(2, 0).ok()?.or(other.init(2).ok()?).is_none().then_some(())
     })?;
     ensure!(greedy.commit(20_000, 0)? == Some(CoordinatorNotAvailable), "the greedy user got the reserve");
-    prompt(&brokers[0])?.run("lockgate limit free --holder greedy --idle-minutes 0 --yes")?;
+    prompt(&brokers[0])?.run("lockgate limit free --holder greedy --idle-minutes 0 --keep-offsets=false --yes")?;
     ensure!(greedy.commit(20_000, 0)?.or(greedy.init(20_000)?).is_none(), "nothing was freed");
     Ok(())
 }
