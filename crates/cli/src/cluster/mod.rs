@@ -10,7 +10,7 @@ use lockgate_client::admin::ClusterStatus;
 use lockgate_client::rollout::{StartFailureReader, Target};
 use lockgate_client::{Admin, discovery};
 use lockgate_common::clock::{Clock, SystemClock};
-use lockgate_common::extensions::{AcceptedGap, BrokerProblem, JournalLoss};
+use lockgate_common::extensions::{AcceptedGap, JournalLoss};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -40,7 +40,7 @@ pub enum ClusterCommand {
     /// Any broker reports the status of all. With --wait-balanced, use it between the steps of a rolling restart: the
     /// exit status is 0 when all brokers send heartbeats, every shard is served, and no shard is about to move.
     /// With --wait-version or --wait-revision, use it after an upgrade that a cloud or another tool carries out.
-    /// Without these flags and --json, the exit status is 1 if a single broker has a full disk or an offline partition.
+    /// Without these flags and --json, the exit status is 1 if clients cannot write or read some records.
     Status(StatusArgs),
     /// Move partitions so that zones and brokers have equal shares
     ///
@@ -233,15 +233,16 @@ async fn print_status(args: StatusArgs, connection: &ConnectionArgs, output: Out
     } else {
         connection.admin().await?.cluster_status().await?
     };
-    output.print(&status, || status::text(&status, output.layout()))?;
+    // A closed pipe counts as success, so the cluster's failures take precedence over an error of printing.
+    let print_result = output.print(&status, || status::text(&status, output.layout()));
 
-    // Tools that wait or read the JSON also have to restart and upgrade a broker whose disk is full.
+    // Tools that wait or read the JSON take a failure for an unknown status, and need it most while something is wrong.
     let is_for_tool = waits_for_rollout || args.wait_balanced || output.is_json();
-    let mut problems = status.brokers.iter().flat_map(|broker| &broker.problems);
-    if !is_for_tool && problems.any(BrokerProblem::is_storage_failure) {
-        return Err(CliError::Text("The broker refuses records; see the lines with (!).".to_owned()));
+    let failures = status::failures(&status);
+    if !is_for_tool && !failures.is_empty() {
+        return Err(CliError::Items(failures));
     }
-    Ok(())
+    print_result
 }
 
 /// Polls the cluster's status until `reason_to_wait` returns `None` for it. Transient errors are retried.

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use lockgate_client::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
+use lockgate_common::extensions::BrokerProblem;
 
 use crate::logs::line::format_time;
 use crate::output::{Layout, Table, dash_if_empty, join_list, or_dash};
@@ -66,6 +67,29 @@ pub(super) fn text(status: &ClusterStatus, layout: Layout) -> String {
         let _ = write!(text, "\n{}", damage::status_text(&status.damage));
     }
     text
+}
+
+/// A sentence for each thing that keeps clients from writing or reading records.
+pub(super) fn failures(status: &ClusterStatus) -> Vec<String> {
+    let mut failures = Vec::new();
+    for broker in &status.brokers {
+        let stops_clients = |problem: &BrokerProblem| {
+            problem.is_storage_failure() || [BrokerProblem::BUCKET, "listener"].contains(&problem.kind.as_str())
+        };
+        if broker.problems.iter().any(stops_clients) {
+            failures.push(format!("Broker {} cannot serve all clients; see the lines with (!).", broker.id));
+        }
+    }
+
+    let offline_shards = status.shards.iter().filter(|shard| shard.owner.is_none() || !shard.waits_for.is_empty());
+    let numbers: Vec<u32> = offline_shards.map(|shard| shard.shard).collect();
+    if !numbers.is_empty() {
+        failures.push(format!("These shards are offline: {}.", join_list(&numbers)));
+    }
+    if !status.damage.is_empty() {
+        failures.push("Brokers have found damage; run `lockgate cluster check`.".to_owned());
+    }
+    failures
 }
 
 fn summary(status: &ClusterStatus) -> Table {
@@ -272,6 +296,18 @@ mod tests {
         let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/durability.md");
         let page = std::fs::read_to_string(page).expect("the page");
         assert!(page.contains(wait), "docs/durability.md lacks this:\n{wait}");
+    }
+
+    #[test]
+    fn failures_are_what_stops_clients() {
+        let mut status = status();
+        status.brokers[0].problems.push(BrokerProblem::new("certificate", String::new()));
+        assert_eq!(failures(&status), Vec::<String>::new());
+
+        status.brokers[1].problems.push(BrokerProblem::new(BrokerProblem::BUCKET, String::new()));
+        status.shards[3].owner = None;
+        let expected = ["Broker 1 cannot serve all clients; see the lines with (!).", "These shards are offline: 3."];
+        assert_eq!(failures(&status), expected);
     }
 
     #[test]

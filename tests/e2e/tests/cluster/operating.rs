@@ -40,9 +40,16 @@ pub(super) fn refused(through: &Broker, login: &Login, args: &[&str]) -> Result<
     Ok(String::from_utf8(output.stderr)?)
 }
 
+/// The output of a failed command.
+pub(super) fn printed_despite_failure(through: &Broker, args: &[&str]) -> Result<String> {
+    let output = lockgate(through, &admin_login(through)?, args)?;
+    ensure!(output.status.code() == Some(1), "{args:?} ended with {}", output.status);
+    Ok(String::from_utf8(output.stdout)?)
+}
+
 /// Runs the `broker forget` that the status prints, which has to be the only one. Returns its addresses.
 pub(super) fn forget_as_printed(through: &Broker) -> Result<Vec<String>> {
-    let printed = done(through, &["cluster", "status"])?;
+    let printed = printed_despite_failure(through, &["cluster", "status"])?;
     let commands: Vec<_> = printed.lines().filter_map(|line| line.split_once("lockgate broker forget ")).collect();
     ensure!(commands.len() == 1, "the status has {} commands:\n{printed}", commands.len());
 

@@ -10,7 +10,7 @@ use lockgate_harness::store_proxy::Faults;
 use lockgate_harness::until;
 
 use super::fixture::{Records, TIMEOUT, awaited, erase_disk, expire_keys, kill_all, mend_bucket, one_shard, status};
-use crate::cluster::operating::{done, forget_as_printed};
+use crate::cluster::operating::{forget_as_printed, printed_despite_failure};
 
 /// A part of the advice that loses nothing.
 const WAY_OUT: &str = "rewrite its credentials file";
@@ -94,7 +94,7 @@ fn restarted_broker_stays_unready_until_a_running_member_gets_new_keys() -> Resu
     // For other causes, a starting broker waits 25 s at most.
     expired.check_shard_waits(28_000)?;
 
-    let printed = done(expired.former_leader(), &["cluster", "status"])?;
+    let printed = printed_despite_failure(expired.former_leader(), &["cluster", "status"])?;
     ensure!(printed.contains("running") && printed.contains(WAY_OUT), "{printed}");
 
     expired.start_with_new_keys(expired.members[0])?;
