@@ -1,7 +1,9 @@
-//! Names the groups that a mirror without any selection of groups would leave behind, unless it was told to copy none.
+//! Finds the groups that a promotion would leave behind, unless the mirror was told to copy none: those that the source
+//! hides from the mirror's user, and all of a mirror without any selection of groups.
 
 use std::collections::BTreeSet;
 
+use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{Findings, Mirror};
 use lockgate_common::extensions::MirrorProblem;
 use lockgate_services::Services;
@@ -10,6 +12,9 @@ use uuid::Uuid;
 use super::limits::{GROUPS_AT_ONCE, MAX_GROUPS, MAX_WARNINGS};
 use super::offsets::{Purpose, is_beside_original, read_groups, selected_groups};
 use crate::source::{Source, SourceError, printable};
+
+/// Takes the place of a pattern's wildcards, which gives a name that no ACL for a single group covers.
+const UNUSED_NAME: &str = "unused-group-to-check-describe";
 
 /// Looks for groups with offsets in `only_topics`, or else in any copy that is not writable yet.
 pub(crate) async fn groups_left_behind(
@@ -20,7 +25,7 @@ pub(crate) async fn groups_left_behind(
 ) -> Result<Findings, SourceError> {
     let mut findings = Findings::default();
     // After a stop the source runs on, and keeps its groups.
-    if !mirror.spec.groups.is_empty() || mirror.no_groups || mirror.stop_at_ms().is_some() {
+    if mirror.no_groups || mirror.stop_at_ms().is_some() {
         return Ok(findings);
     }
 
@@ -33,6 +38,11 @@ pub(crate) async fn groups_left_behind(
         }
     }
     if source_names.is_empty() {
+        return Ok(findings);
+    }
+
+    if !mirror.spec.groups.is_empty() {
+        findings.problems = hidden_groups(mirror, source).await?;
         return Ok(findings);
     }
 
@@ -74,6 +84,31 @@ pub(crate) async fn groups_left_behind(
         findings.problems.push(problem(mirror, &format!("would leave behind the offsets of {}", names.join(", "))));
     }
     Ok(findings)
+}
+
+/// A problem for each pattern whose groups the mirror's user may not all describe. The source lists none of those, but
+/// it refuses a request for one, whether that group exists or not.
+async fn hidden_groups(mirror: &Mirror, source: &Source) -> Result<Vec<MirrorProblem>, SourceError> {
+    let mut problems = Vec::new();
+    for pattern in mirror.spec.groups.iter().filter(|pattern| pattern.contains('*')) {
+        let name = pattern.replacen('*', UNUSED_NAME, 1).replace('*', "");
+        let Err(error) = source.group_offsets(&name, /* require_stable */ false).await else { continue };
+        match error.code() {
+            Some(ResponseError::GroupAuthorizationFailed) => {
+                let message = format!(
+                    "the mirror's user may not describe all groups that match '{}', so the source may hide some; allow \
+                     Describe on them there, or name the groups with `lockgate mirror alter {} --group`",
+                    printable(pattern),
+                    mirror.name
+                );
+                problems.push(MirrorProblem::new(MirrorProblem::GROUP_OFFSETS, None, message));
+            }
+            // Brokers check the rights first, so any other answer shows that the user has them.
+            Some(_) => {}
+            None => return Err(error),
+        }
+    }
+    Ok(problems)
 }
 
 fn problem(mirror: &Mirror, consequence: &str) -> MirrorProblem {

@@ -44,6 +44,8 @@ fn commands_of_the_page_create_change_and_end_mirrors() -> Result<()> {
         shell(folder.path(), &format!("export LOCKGATE_CLUSTER=file://{}\n{commands}", target.data().display()))
     };
     let fails = |command: &str, status: i32| run(&format!("{command} 2>&1 && exit 9 || test $? = {status}"));
+    let at_source = format!("lockgate --cluster file://{}", source.data().display());
+    run(&format!("{at_source} acl create -p User:mirror -o Describe --group '*'"))?;
     let page = Guide::read("docs/mirrors.md")?;
     let follow = |heading: &str| run(&page.section(heading)?.block("shell")?);
 

@@ -138,9 +138,11 @@ fn groups_that_the_user_may_not_describe_are_named() -> Result<()> {
     prompt.prints(create, "Warning: '*' matches no group")?;
     prompt.run("dst mirror alter m --group billing")?;
     prompt.fails(PROMOTE, "group 'billing' are not copied")?;
-    prompt
-        .prints(&format!("dst mirror alter m --group '*' >/dev/null; {PROMOTE}"), "Warning: '*' matches no group")
-        .map(drop)
+
+    prompt.run("dst mirror alter m --group '*'; src acl create -p User:mirror -o Describe --group other")?;
+    prompt.fails(PROMOTE, "may not describe all groups that match '*'")?;
+    prompt.run("src acl create -p User:mirror -o Describe --group '*'")?;
+    prompt.prints(&format!("{PROMOTE}; dst group list"), "billing").map(drop)
 }
 
 #[test]
