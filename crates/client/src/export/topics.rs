@@ -34,22 +34,39 @@ pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {
         export.left_out.push(format!("topic {SCHEMAS_TOPIC}, which belongs to the schema registry."));
     }
 
-    let configs = describe_configs(admin, &topics, &mut export).await?;
+    let mut configs = describe_configs(admin, &topics, &mut export).await?;
+    // An export of Lockgate is mostly imported again, and its topics have to go on following `[topic_defaults]`.
+    if !admin.is_lockgate().await? {
+        pin_file_defaults(&mut configs);
+    }
     export.left_out.extend(file_defaults(&configs));
     fill(&mut export, topics, configs);
     Ok(export)
 }
 
-/// Notes about cleanup configs that topics inherit from the brokers' own configs, and that differ from Kafka's defaults.
-/// These values are not exported, so the topics would not have them in another cluster.
+/// Whether a topic inherits this cleanup config from the brokers' own configs, and it differs from Kafka's default.
+fn is_file_default(entry: &ConfigEntry) -> bool {
+    let is_exported = matches!(entry.source, ConfigSource::Topic | ConfigSource::AllBrokers);
+    let differs_from_kafka_default =
+        CLEANUP_CONFIGS.iter().any(|config| config.name == entry.name && !entry.has_value(config.kafka_default));
+    differs_from_kafka_default && !is_exported
+}
+
+/// Exports these configs as the topics' own, so that the topics keep their records as long in another cluster.
+fn pin_file_defaults(configs: &mut Configs) {
+    for entry in configs.values_mut().flatten() {
+        if is_file_default(entry) {
+            entry.source = ConfigSource::Topic;
+        }
+    }
+}
+
+/// Notes about the inherited cleanup configs that are not exported, so that the topics would lack them in another cluster.
 fn file_defaults(configs: &Configs) -> Vec<String> {
     // The number of topics for each pair of a config's name and value.
     let mut topic_counts = BTreeMap::<_, usize>::new();
     for entry in configs.values().flatten() {
-        let is_exported = matches!(entry.source, ConfigSource::Topic | ConfigSource::AllBrokers);
-        let differs_from_kafka_default =
-            CLEANUP_CONFIGS.iter().any(|config| config.name == entry.name && !entry.has_value(config.kafka_default));
-        if differs_from_kafka_default && !is_exported {
+        if is_file_default(entry) {
             let value = entry.value.as_deref().unwrap_or_default();
             *topic_counts.entry((&entry.name, value)).or_default() += 1;
         }
@@ -155,6 +172,21 @@ mod tests {
             documentation: None,
             type_code: 0,
         }
+    }
+
+    #[test]
+    fn retention_from_the_brokers_file_is_written_into_the_topic() {
+        let entries = vec![
+            entry("retention.ms", Some("-1"), ConfigSource::Default),
+            entry("cleanup.policy", Some("delete"), ConfigSource::Default),
+        ];
+        let mut configs = Configs::from([("a".to_owned(), entries)]);
+        pin_file_defaults(&mut configs);
+
+        let mut page = ExportFile::new(FILE, "topics");
+        fill(&mut page, vec![topic("a", &[1])], configs);
+        let text = page.blocks[0].block.to_string();
+        assert!(text.contains(r#""retention.ms" = "-1""#) && !text.contains("cleanup.policy"), "{text}");
     }
 
     #[test]
