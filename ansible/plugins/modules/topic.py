@@ -160,7 +160,6 @@ def confirmed_values(entry: dict[str, Any]) -> dict[str, str]:
 
 def refuse_unconfirmed_loss(cli: CommandLine) -> None:
     """Lets the program check the task's configs as it checks those of a protected topic in a list."""
-    cli.require_release(GUARDING_RELEASE, "changing the configs of a protected topic")
     entry = {option: cli.params[option] for option in ("name", "state", "reset_unlisted", "deletion_protection")}
     entry["config"] = texts_of(cli.params["config"])
     entry["confirm_record_loss"] = confirmed_values(cli.params)
@@ -174,8 +173,12 @@ def alter(cli: CommandLine, before: dict[str, Any]) -> dict[str, Any]:
         cli.fail(f"Topic {name} has {before['partitions']} partitions, which cannot be reduced to {partitions}.")
 
     config, options = plan_config(cli, before["config"])
-    if cli.params["deletion_protection"] and options:
-        refuse_unconfirmed_loss(cli)
+    if options:
+        cli.require_release(GUARDING_RELEASE, "changing the configs of a topic")
+        if cli.params["deletion_protection"]:
+            refuse_unconfirmed_loss(cli)
+        # Over SSH the program has a terminal, on which it would ask.
+        options.append("--yes")
 
     if partitions > before["partitions"]:
         options.append(f"--partitions={partitions}")

@@ -2,11 +2,12 @@
 
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigEntry, ConfigResource, loss_warnings};
+use lockgate_client::admin::{Alteration, ConfigChange, ConfigEntry, ConfigResource, loss_warnings, losses_to_confirm};
 use serde::Serialize;
 
 use super::connection::ConnectionArgs;
 use super::failure::{CliResult, ItemErrors};
+use super::input::confirm;
 use super::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
@@ -25,6 +26,9 @@ pub enum ConfigCommand {
         resource: ResourceArgs,
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = config_entry)]
         configs: Vec<(String, String)>,
+        /// Do not ask before a change that deletes records
+        #[arg(long, short)]
+        yes: bool,
         /// Check only, change nothing
         #[arg(long)]
         dry_run: bool,
@@ -35,6 +39,9 @@ pub enum ConfigCommand {
         resource: ResourceArgs,
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
+        /// Do not ask before a change that deletes records
+        #[arg(long, short)]
+        yes: bool,
         /// Check only, change nothing
         #[arg(long)]
         dry_run: bool,
@@ -134,13 +141,17 @@ pub(super) async fn run(command: ConfigCommand, connection: &ConnectionArgs, out
     let admin = connection.admin().await?;
     match command {
         ConfigCommand::Describe { resource, all } => describe(&admin, resource.resource(), all, output).await,
-        ConfigCommand::Set { resource, configs, dry_run } => {
+        ConfigCommand::Set { resource, configs, yes, dry_run } => {
             let changes = configs.into_iter().map(|(key, value)| (key, ConfigChange::Set(value))).collect();
-            alter(&admin, resource.resource(), changes, dry_run, output).await
+            let alteration = Alteration { resource: resource.resource(), changes };
+            confirm_losses(&admin, &alteration, yes || dry_run).await?;
+            alter(&admin, alteration, dry_run, output).await
         }
-        ConfigCommand::Delete { resource, keys, dry_run } => {
+        ConfigCommand::Delete { resource, keys, yes, dry_run } => {
             let changes = keys.into_iter().map(|key| (key, ConfigChange::Delete)).collect();
-            alter(&admin, resource.resource(), changes, dry_run, output).await
+            let alteration = Alteration { resource: resource.resource(), changes };
+            confirm_losses(&admin, &alteration, yes || dry_run).await?;
+            alter(&admin, alteration, dry_run, output).await
         }
     }
 }
@@ -166,17 +177,19 @@ fn table(views: &[ConfigView]) -> Table {
     table
 }
 
-async fn alter(
-    admin: &Admin,
-    resource: ConfigResource,
-    changes: Vec<(String, ConfigChange)>,
-    dry_run: bool,
-    output: Output,
-) -> CliResult {
-    let name = resource.to_string();
-    let alteration = Alteration { resource, changes };
-    warn(loss_warnings(&admin.record_losses(&alteration).await));
+/// Says which records an alteration deletes, and asks as the commands do that delete topics or records.
+pub(super) async fn confirm_losses(admin: &Admin, alteration: &Alteration, yes: bool) -> CliResult {
+    let losses = admin.record_losses(alteration).await;
+    warn(loss_warnings(&losses));
 
+    if losses.is_err() || !losses_to_confirm(alteration, &losses).is_empty() {
+        confirm(&format!("Alter {}, and lose these records?", alteration.resource), yes)?;
+    }
+    Ok(())
+}
+
+async fn alter(admin: &Admin, alteration: Alteration, dry_run: bool, output: Output) -> CliResult {
+    let name = alteration.resource.to_string();
     let results = admin.alter_configs(std::slice::from_ref(&alteration), dry_run).await?;
     ItemErrors::all(results.into_iter().collect())?;
     warn(admin.alteration_warnings(&alteration).await);

@@ -7,11 +7,11 @@ use clap::Subcommand;
 use lockgate_client::Admin;
 use lockgate_client::admin::{
     Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, Partition, Topic, TopicId,
-    TopicPartition, loss_warnings,
+    TopicPartition,
 };
 use serde::Serialize;
 
-use super::config::{ConfigView, key_value, warn};
+use super::config::{ConfigView, confirm_losses, key_value, warn};
 use super::connection::ConnectionArgs;
 use super::delete_records::{self, DeleteRecordsArgs};
 use super::deleted_topics::{self, DeletedTopicArgs, RestoreArgs};
@@ -91,6 +91,9 @@ pub enum TopicCommand {
         /// Config to reset to its default, repeatable
         #[arg(long, group = "change", value_name = "KEY")]
         delete_config: Vec<String>,
+        /// Do not ask before a change that deletes records
+        #[arg(long, short)]
+        yes: bool,
         /// Check only, change nothing
         #[arg(long)]
         dry_run: bool,
@@ -167,11 +170,11 @@ pub(super) async fn run(command: TopicCommand, connection: &ConnectionArgs, outp
             confirm(&format!("Delete {} with all records?", topics.join(", ")), yes)?;
             delete(&admin, &topics, output).await
         }
-        TopicCommand::Alter { topic, partitions, configs, delete_config, dry_run } => {
+        TopicCommand::Alter { topic, partitions, configs, delete_config, yes, dry_run } => {
             let mut changes = Vec::new();
             changes.extend(configs.into_iter().map(|(key, value)| (key, ConfigChange::Set(value))));
             changes.extend(delete_config.into_iter().map(|key| (key, ConfigChange::Delete)));
-            alter(&connection.admin().await?, &topic, partitions, changes, dry_run, output).await
+            alter(&connection.admin().await?, &topic, partitions, changes, yes, dry_run, output).await
         }
     }
 }
@@ -354,12 +357,13 @@ async fn alter(
     topic: &str,
     partitions: Option<i32>,
     changes: Vec<(String, ConfigChange)>,
+    yes: bool,
     dry_run: bool,
     output: Output,
 ) -> CliResult {
     let mut failures = ItemErrors::default();
     let alteration = Alteration { resource: ConfigResource::Topic(topic.to_owned()), changes };
-    warn(loss_warnings(&admin.record_losses(&alteration).await));
+    confirm_losses(admin, &alteration, yes || dry_run).await?;
 
     if let Some(total) = partitions {
         warn(Vec::from_iter(admin.moved_keys_warning(topic, &alteration.changes).await));

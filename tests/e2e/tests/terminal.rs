@@ -59,6 +59,28 @@ fn groups_show_their_lag_first_and_pipes_keep_their_columns() -> Result<()> {
 }
 
 #[test]
+fn lower_retention_and_reset_of_offsets_ask_first() -> Result<()> {
+    let broker = Broker::start(&Options::default())?;
+    let prompt = prompt(&broker)?;
+    prompt.run(
+        "lockgate topic create orders --partitions 1
+        seq 5 | lockgate produce orders
+        lockgate group reset-offsets billing -t orders --to-earliest",
+    )?;
+
+    for (command, question) in [
+        ("topic alter orders -c retention.ms=3600000", "lose these records?"),
+        ("config set --all-brokers log.retention.ms=3600000", "lose these records?"),
+        ("group reset-offsets billing --to-latest", "orders 0 0 5 Move the offsets of billing?"),
+    ] {
+        prompt.fails(&format!("echo n | script -qec 'lockgate {command}' /dev/null"), question)?;
+    }
+    prompt.prints("terminal topic alter orders -c retention.ms=-1", "Altered")?;
+    prompt.prints("terminal topic alter orders -c retention.ms=3600000 --yes", "Altered")?;
+    prompt.prints("terminal group reset-offsets billing --to-latest --yes", "orders 0 0 5").map(drop)
+}
+
+#[test]
 fn acls_leave_out_only_columns_with_defaults() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
     let prompt = prompt(&broker)?;

@@ -30,6 +30,9 @@ pub struct ResetArgs {
     /// Show the new offsets without changing them
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -157,6 +160,9 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
     }
 
     if !args.dry_run {
+        if moves.iter().any(|offset_move| offset_move.before.is_some_and(|before| before != offset_move.after)) {
+            confirm(&format!("{}Move the offsets of {group}?", moves_table(&moves)), args.yes)?;
+        }
         let results = admin.set_group_offsets(group, kind, &new_offsets(&moves)).await?;
         ItemErrors::all(results)?;
     }
