@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use crate::append_times::AppendTimes;
 use crate::consume::{POLL_TIMEOUT, at_end};
-use crate::failure::{CliError, CliResult};
+use crate::failure::{CliError, CliResult, ItemErrors};
 use crate::input::confirm;
 use crate::offsets::{ALL_PARTITIONS, offsets, partitions, time_ms};
 use crate::output::{Output, Table};
@@ -42,6 +42,9 @@ pub struct ResendArgs {
     /// Only dead letters from this time on, in the same forms as consume --since
     #[arg(long, value_name = "TIME")]
     since: Option<RecordTime>,
+    /// Also send to a compacted topic, where the records replace the later values of their keys
+    #[arg(long)]
+    replace_later_values: bool,
     /// Count the dead letters, send nothing
     #[arg(long)]
     dry_run: bool,
@@ -92,6 +95,10 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
     }
 
     let partition_count = partitions(admin, std::slice::from_ref(topic), ALL_PARTITIONS).await?.len() as i32;
+    if !args.replace_later_values {
+        refuse_compacted(admin, topic).await?;
+    }
+
     let since_ms = args.since.map(time_ms);
     let mut letters = Letters::open(admin, &dead_letter_topic, since_ms).await?;
 
@@ -115,6 +122,20 @@ pub(super) async fn resend(admin: &Admin, args: ResendArgs, output: Output) -> C
     // The counts are printed after a failure too, because some records may have been sent.
     print_counts(&resend.counts, &dead_letter_topic, topic, output)?;
     outcome
+}
+
+/// Compaction keeps the last record of each key, so a resent one would delete every value that was written after it.
+async fn refuse_compacted(admin: &Admin, topic: &str) -> CliResult {
+    let results = admin.describe_config_values(&[ConfigResource::Topic(topic.to_owned())]).await?;
+    for entry in ItemErrors::all(results.into_iter().collect())?.into_values().flatten() {
+        if entry.name == "cleanup.policy" && entry.value.is_some_and(|policy| policy.contains("compact")) {
+            return Err(CliError::Text(format!(
+                "The topic {topic} is compacted, so the resent records would replace the later values of their keys; \
+                 --replace-later-values accepts that."
+            )));
+        }
+    }
+    Ok(())
 }
 
 async fn start_producer(admin: &Admin, topic: &str) -> CliResult<Producer> {

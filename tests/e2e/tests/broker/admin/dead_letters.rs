@@ -288,6 +288,11 @@ fn only_copies_of_the_named_topic_and_group_are_sent_back() -> Result<()> {
     let expected = ["open-a/k:first@1\n", "open-a/k:-@2\n", "open-a/-:anywhere@"];
     ensure!(found.lines().count() == 3 && expected.iter().all(|record| found.contains(record)), "{found}");
 
+    fixture.run("topic create latest -c cleanup.policy=compact")?;
+    fixture.refuses(&resend("-t latest"), "would replace the later values")?;
+    fixture.run(&resend("-t latest --replace-later-values"))?;
+
+    fixture.operator.allow("guest", AclResourceType::Topic, "open-a", &[AclOperation::DescribeConfigs])?;
     fixture.operator.allow("guest", AclResourceType::Topic, "dlq.", &[AclOperation::Read, AclOperation::Write])?;
     let denied = as_guest(&fixture.broker, &words(&resend("-t open-a --from dlq.jobs")))?;
     fails(start(denied, b"")?, &["Stopped at the dead letter at offset", "TOPIC_AUTHORIZATION_FAILED"])
