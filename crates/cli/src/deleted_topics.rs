@@ -115,7 +115,7 @@ impl DeletedTopicArgs {
         topics.pop().ok_or_else(|| {
             CliError::Text(format!(
                 "No deleted topic has this {}; see `lockgate topic list --deleted`. Brokers keep deleted topics only for \
-                 the time in their setting topic_deletion_grace_ms, and a single broker only while its disk has room.",
+                 the time in their setting topic_deletion_grace_ms.",
                 if self.id.is_some() { "id" } else { "name" }
             ))
         })
