@@ -116,7 +116,7 @@ impl BrokerStorage {
         if is_store_empty {
             check_no_catalog_has_existed(&trust, config).await?;
         }
-        let (catalog, logs) = open_catalog(config, store.clone(), is_store_empty, clock).await?;
+        let (catalog, logs) = open_catalog(config, &trust, store.clone(), is_store_empty, clock).await?;
 
         prepare_catalog(&catalog, &trust, config).await?;
 
@@ -194,8 +194,8 @@ async fn check_no_catalog_has_existed(trust: &ClusterTrust, config: &Config) -> 
     let has_served = !trust.is_first_start() || !trust.published_bootstrap().await?.is_empty();
     anyhow::ensure!(
         !has_served,
-        "the broker in {} has lost its catalog with all topics: partitions/ is empty; mount its volume, or restore the \
-         folder. An empty broker needs an empty folder",
+        "the broker in {} has lost its catalog with all topics: its log in partitions/ is missing or empty; mount \
+         its volume, or restore the folder. An empty broker needs an empty folder",
         config.data.display()
     );
     Ok(())
@@ -204,6 +204,7 @@ async fn check_no_catalog_has_existed(trust: &ClusterTrust, config: &Config) -> 
 /// Opens the catalog and all of its partitions.
 async fn open_catalog(
     config: &Config,
+    trust: &ClusterTrust,
     store: Arc<dyn Store>,
     is_first_start: bool,
     clock: Arc<dyn Clock>,
@@ -218,6 +219,9 @@ async fn open_catalog(
     let catalog = Catalog::load(catalog_log).await.with_context(|| {
         format!("reading the catalog in {} (if it is damaged, restore the folder from a backup)", config.data.display())
     })?;
+    if catalog.image().version == 0 {
+        check_no_catalog_has_existed(trust, config).await?;
+    }
 
     let partitions = known_partitions(&catalog.image(), config);
     // `load` sets aside or deletes the partitions that the catalog does not list, so the catalog's own needs an exception.

@@ -116,10 +116,16 @@ fn single_broker_begins_no_empty_catalog_beside_its_old_ca() -> Result<()> {
     let advice = prompt.fails("lockgate cluster check --direct", "data folder of a single broker")?;
     ensure!(!advice.contains("restore"), "{advice}");
 
-    std::fs::remove_dir_all(broker.data().join("partitions"))?;
-    broker.launch()?;
-    until(TIMEOUT, "the broker ends", || broker.ended().ok().flatten())?;
-    ensure!(broker.log_text().contains("has lost its catalog"), "{}", broker.log_tail());
+    let partitions = broker.data().join("partitions");
+    for (earlier_losses, loss) in
+        ["find . -name '*.log' -exec truncate --size 0 {} +", "rm -r ../partitions"].iter().enumerate()
+    {
+        prompt.run(&format!("cd {} && {loss}", partitions.display()))?;
+        broker.launch()?;
+        until(TIMEOUT, "the broker ends", || broker.ended().ok().flatten())?;
+        let refusals = broker.log_text().matches("has lost its catalog").count();
+        ensure!(refusals > earlier_losses, "{loss}: {}", broker.log_tail());
+    }
     Ok(())
 }
 
