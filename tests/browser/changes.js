@@ -6,7 +6,9 @@ const { appendFileSync } = require("node:fs");
 const { HOSTILE, PASSWORD, shell } = require("./data");
 
 const NAME = `${HOSTILE} changed`;
-const ACL = { principal: NAME, permission: "Deny", operation: "Read", type: "Group", name: NAME, pattern: "Prefixed" };
+// A Deny with a star inside a name is refused.
+const DENIED = NAME.replace("*", "");
+const ACL = { principal: DENIED, permission: "Deny", operation: "Read", type: "Group", name: DENIED, pattern: "Prefixed" };
 const QUOTA = { user: "<default>", client_id: NAME };
 // Kind, fields, and a command whose output changes.
 const CHANGES = [

@@ -1,11 +1,13 @@
 //! Tells a group that was used only briefly from one that has committed for more than an hour, even after a failover.
 //!
 //! A commit in a group's first hour is marked with its second in that hour. Later commits have no mark. Neither do
-//! those of earlier releases and of mirrors, so their groups count as long-lived.
+//! those of earlier releases, so their groups count as long-lived. Offsets that a mirror has copied show no use of the group here.
 
 use std::num::NonZeroU16;
 
+use super::mirrored::COPIED_TIMESTAMP;
 use super::offsets::GroupOffsets;
+use super::records::OffsetCommitValue;
 
 const HOUR_SECONDS: u16 = 3_600;
 
@@ -26,16 +28,18 @@ impl GroupOffsets {
         if second.get() <= HOUR_SECONDS { Some(second) } else { None }
     }
 
-    /// Whether the group has offsets, and committed all of them in its first hour.
+    /// Whether the group has offsets, and committed none of them after its first hour.
     pub(super) fn are_all_of_first_hour(&self) -> bool {
-        self.iter().next().is_some() && self.iter().all(|stored| stored.value.second_of_first_hour.is_some())
+        let is_early = |value: &OffsetCommitValue| {
+            value.second_of_first_hour.is_some() || value.commit_timestamp == COPIED_TIMESTAMP
+        };
+        self.iter().next().is_some() && self.iter().all(|stored| is_early(stored.value))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::records::OffsetCommitValue;
 
     fn is_short_lived_after(commits_ms: impl IntoIterator<Item = i64>) -> bool {
         let mut offsets = GroupOffsets::default();
@@ -46,7 +50,10 @@ mod tests {
                 metadata: "".into(),
                 commit_timestamp,
                 expire_timestamp: None,
-                second_of_first_hour: offsets.second_of_first_hour(commit_timestamp),
+                second_of_first_hour: match commit_timestamp {
+                    COPIED_TIMESTAMP => None,
+                    _ => offsets.second_of_first_hour(commit_timestamp),
+                },
                 topic_id: None,
             };
             offsets.apply(vec![(("t".into(), number as i32 % 2), value)]);
@@ -57,9 +64,13 @@ mod tests {
     #[test]
     fn group_has_lasted_when_its_commits_span_an_hour() {
         assert!(is_short_lived_after([5]));
-        assert!(is_short_lived_after((0..3_590_000).step_by(300)));
-        assert!(!is_short_lived_after((0..3_610_000).step_by(300)));
-        assert!(!is_short_lived_after([0, 86_400_000]), "a nightly job");
+        assert!(is_short_lived_after((1..3_590_000).step_by(300)));
+        assert!(!is_short_lived_after((1..3_610_000).step_by(300)));
+        assert!(!is_short_lived_after([5, 86_400_000]), "a nightly job");
+        assert!(
+            is_short_lived_after([86_400_000, COPIED_TIMESTAMP])
+                && !is_short_lived_after([5, 86_400_000, COPIED_TIMESTAMP])
+        );
         assert!(!is_short_lived_after([]), "a share group has no such offsets");
     }
 }

@@ -26,7 +26,7 @@ use super::records::OffsetCommitValue;
 use super::state::{CurrentTime, Group, GroupChange, GroupKind};
 
 /// The commit time of a copied offset: before the creation of any mirror.
-const COPIED_TIMESTAMP: i64 = 0;
+pub(super) const COPIED_TIMESTAMP: i64 = 0;
 
 /// An offset of the source. It has no leader epoch, because the source's epochs mean nothing here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
