@@ -231,7 +231,7 @@ def restore(folder: Folder) -> None:
     assert has_valid_permit(folder)
     lose_bucket(folder)
     folder.set_variables(restore_number=1)
-    [options] = re.findall("^terraform apply (-var restoring.*)", (ROOT / "docs/cloud-backups.md").read_text(), re.M)
+    options = re.findall("^terraform apply (-var restoring.*)", (ROOT / "docs/cloud-backups.md").read_text(), re.M)[0]
     folder.apply(*shlex.split(options))
     assert brokers() == [0]
     assert not has_valid_permit(folder)
@@ -262,6 +262,21 @@ def start_empty(folder: Folder) -> None:
             del cloud[path]
     folder.apply()
     assert not has_valid_permit(folder)
+
+
+def lost_account(folder: Folder) -> None:
+    """A plain apply must not use the name again, so that Azure can still recover the account."""
+    cloud = (folder.path / "cloud.json").read_text()
+    lose_bucket(folder)
+    try:
+        folder.plan()
+    except Failure as failure:
+        assert "ends the chance to recover" in str(failure), failure
+    else:
+        raise AssertionError("the plan creates the lost account again")
+
+    (folder.path / "cloud.json").write_text(cloud)
+    folder.expect_empty_plan()
 
 
 def restore_with_another_name(folder: Folder) -> None:
@@ -325,7 +340,7 @@ SCENARIOS: dict[str, list[Test]] = {
     "aws/released": [upgrade],
     "aws/released-all": [upgrade],
     "azure/default": [new_monitoring_image, package_to_image, removed_block, renamed_block, unreadable_vault, without_endpoint],
-    "azure/all": [azure_team, destroy, restore, restore_with_another_name, start_empty],
+    "azure/all": [azure_team, destroy, lost_account, restore, restore_with_another_name, start_empty],
     "azure/long-name-all": [longer_name],
     "azure/released": [upgrade],
     "azure/released-all": [upgrade],

@@ -123,14 +123,18 @@ module "lock" {
   locked         = var.deletion_protection && var.management_lock
   tags           = var.tags
 
-  depends_on = [azurerm_storage_container.this, azurerm_storage_management_policy.this]
+  depends_on = [azurerm_storage_container.this, azurerm_storage_management_policy.this, terraform_data.same_account]
+}
+
+locals {
+  protected_id = var.restored_id == null ? azurerm_storage_account.this.id : var.restored_id
 }
 
 # Refuses the deletion as long as the module's block exists, because Azure would delete the account with all its content. Nothing
 # depends on this resource, so Terraform destroys it first, also when the account would be replaced.
 resource "terraform_data" "protection" {
   input            = var.deletion_protection
-  triggers_replace = var.restored_id == null ? azurerm_storage_account.this.id : var.restored_id
+  triggers_replace = local.protected_id
 
   provisioner "local-exec" {
     when    = destroy
@@ -138,4 +142,28 @@ resource "terraform_data" "protection" {
   }
 
   depends_on = [module.known_keys, module.lock]
+}
+
+# Remembers whether the account was to be created again since the protection began. A change of deletion_protection resets both times,
+# and an account whose id the plan does not know changes only the second.
+resource "terraform_data" "account_times" {
+  for_each = toset(["protected", "created"])
+
+  input            = plantimestamp()
+  triggers_replace = [var.deletion_protection, each.key == "created" ? local.protected_id : null]
+
+  lifecycle {
+    ignore_changes = [input]
+  }
+}
+
+# Azure can recover a deleted account only until its name is used again, so the plan has to fail, not the apply.
+resource "terraform_data" "same_account" {
+  lifecycle {
+    precondition {
+      # `try` covers the refresh of a state that has no instances yet.
+      condition     = !var.deletion_protection || try(terraform_data.account_times["protected"].input == terraform_data.account_times["created"].input, true)
+      error_message = "The bucket is protected: this plan would create the storage account ${var.name} again. If it was deleted, that ends the chance to recover its records: see \"A lost storage account on Azure\" in docs/cloud-backups.md."
+    }
+  }
 }
