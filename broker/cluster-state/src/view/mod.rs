@@ -111,7 +111,7 @@ struct Departures {
     /// The time of the last departure. At first it is the start of this broker, which cannot rule out a departure just before.
     last: Instant,
     /// The brokers whose shards have no new owner yet. They stay in Metadata: librdkafka stops looking for the
-    /// successor of a coordinator that is not listed there.
+    /// successor of a coordinator that is not listed there. While the whole cluster stops, all departed brokers stay.
     listed: BTreeMap<BrokerId, DepartedBroker>,
     /// The last brokers that left without draining and have not returned, oldest first.
     lost: Vec<LostBroker>,
@@ -153,9 +153,12 @@ impl Departures {
         for departed in listed.values_mut() {
             departed.unowned_shards.retain(|shard| !view.shards.contains_key(shard));
         }
+
+        // Any machine may be the first to return. A client that knows only the last one to stop may never try the others.
+        let is_cluster_stopping = view.brokers.values().all(|broker| broker.draining);
         listed.retain(|id, departed| {
             let is_replaced = view.brokers.contains_key(id) || has_broker_at(view, &departed.broker.address);
-            !departed.unowned_shards.is_empty() && !is_replaced
+            !is_replaced && (is_cluster_stopping || !departed.unowned_shards.is_empty())
         });
         listed
     }

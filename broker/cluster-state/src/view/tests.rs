@@ -105,3 +105,19 @@ fn lost_broker_is_listed_until_its_shards_have_owners() {
     membership.update(Some(1), Arc::new(next));
     assert_eq!(ids(&membership.nodes("clients", &own())), [1]);
 }
+
+#[test]
+fn last_broker_of_a_stopping_cluster_lists_the_others() {
+    let membership = broker_1_of_3();
+    let mut last = (*view()).clone();
+    last.brokers.retain(|id, _| *id == 1);
+    for shard in last.shards.values_mut() {
+        shard.owner = 1;
+    }
+
+    for (is_draining, listed) in [(true, vec![1, 2, 3]), (false, vec![1])] {
+        last.brokers.get_mut(&1).expect("it is left").draining = is_draining;
+        membership.update(Some(1), Arc::new(last.clone()));
+        assert_eq!(ids(&membership.nodes("clients", &own())), listed);
+    }
+}
