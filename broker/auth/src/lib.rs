@@ -124,7 +124,7 @@ impl Access {
         }
 
         let is_allowed_by_acls = match resources {
-            // A record in the registry's topic can change any subject, whatever its ACLs and compatibility level.
+            // A record in the registry's topic can change any subject, regardless of its ACLs and compatibility level.
             [(ResourceType::Topic, name)] if operation == Operation::Write && self.is_registry_topic(name) => {
                 self.acls.index().allows_by_name(principal, host, operation, ResourceType::Topic, name)
             }

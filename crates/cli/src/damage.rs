@@ -205,7 +205,7 @@ async fn try_broker(
     Ok(outcome)
 }
 
-/// The shards that wait for journal members. Without a controller nobody knows them, and the report still names all
+/// The shards that wait for journal members. Only a controller knows them. Without one, the report still names all
 /// shards that have a journal.
 async fn waiting_shards(admin: &Admin) -> Vec<u32> {
     let Ok(status) = admin.cluster_status().await else { return Vec::new() };

@@ -39,7 +39,7 @@ impl Received {
 
     /// The attribute as written, if it has this value.
     fn written_as(&self, name: &str, value: &Value) -> Option<&rmpv::Value> {
-        self.written.get(name).filter(|_| self.value.attr(name) == value)
+        if self.value.attr(name) == value { self.written.get(name) } else { None }
     }
 }
 

@@ -176,7 +176,7 @@ pub(super) async fn run(services: &Services) {
     }
 }
 
-/// Removes the secrets even if the login is left, so that nobody can use it.
+/// Removes the secrets even if the login is left, so that it cannot be used.
 async fn retire_and_forget(services: &Services, mirror: &Mirror) {
     let warning = retire(services, mirror).await;
     while services.cluster.catalog.leads() {

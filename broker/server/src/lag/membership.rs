@@ -1,4 +1,4 @@
-//! Tells a service that has crashed from a group that somebody has used for one look at a topic.
+//! Tells a service that has crashed from a group that was used only briefly.
 //!
 //! A group is a service once it has had members for an hour. Its commits show that even after a failover, but only if it
 //! has committed after its first hour. A consumer of a quiet topic may not, so the coordinator also counts the time.

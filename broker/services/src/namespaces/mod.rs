@@ -309,7 +309,7 @@ fn names_line(kind: &str, names: &[String]) -> String {
 
 pub fn identity(access: &Access) -> Identity {
     let mut super_users = Vec::new();
-    // Whoever may read the ACLs has to know to whom they do not apply.
+    // A user who may read the ACLs also needs the super users, to whom they do not apply.
     if access.allows_on_cluster(Operation::Describe) {
         super_users.extend(access.super_users().iter().map(ToString::to_string));
     }

@@ -30,9 +30,12 @@ pub fn read_stored_journal_row(bucket: &Bucket, shard: u32) -> BoxFuture<'_, Res
         let first_row = Cursor::new(&snapshot, SegmentPrefix::META, key.clone()).next(&later_keys).await?;
         let members = first_row.filter(|(first_key, _)| *first_key == key).map(|(_, value)| value);
 
-        let (Some(manifest), false) = (&snapshot.manifest, snapshot.lacks_rows(SegmentPrefix::META)) else {
-            return Err(unknown(format_args!("objects of shard {shard} are missing or damaged")));
-        };
+        let damaged = || unknown(format_args!("objects of shard {shard} are missing or damaged"));
+        let manifest = snapshot.manifest.as_ref().ok_or_else(damaged)?;
+        if snapshot.lacks_rows(SegmentPrefix::META) {
+            return Err(damaged());
+        }
+
         let last_in_wal = snapshot.wal.values().map(|row| row.seq).max().unwrap_or_default();
         // An opening raises the manifest's epoch before it fences the old owner, and the floor's afterwards.
         Ok(StoredJournalRow {
