@@ -3,7 +3,7 @@
 #![no_main]
 
 // The crate of the command line would add minutes to the instrumented build.
-#[path = "../../crates/cli/src/init/lock_file.rs"]
+#[path = "../../cli/src/init/lock_file.rs"]
 mod lock_file;
 
 use libfuzzer_sys::fuzz_target;

@@ -33,7 +33,7 @@ def variables_in(*folders: Path) -> set[str]:
 
 
 def check_table(cloud: str) -> None:
-    templates = ROOT / "crates/cli/src/init"
+    templates = ROOT / "cli/src/init"
     inputs = variables_in(ROOT / "terraform/modules" / cloud, templates, templates / "parts", templates / cloud)
     listed = {name.split("/")[0] for name in changes(cloud)} | set(EXEMPT)
     assert inputs == listed, (

@@ -34,7 +34,7 @@ fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
 }
 
 fn product_files(ending: &str) -> Vec<PathBuf> {
-    ["broker", "crates", "provider"].iter().flat_map(|folder| files(Path::new(folder), ending)).collect()
+    ["broker", "cli", "fleet", "libraries", "provider"].iter().flat_map(|folder| files(Path::new(folder), ending)).collect()
 }
 
 /// The first group of each match.
@@ -73,13 +73,13 @@ fn strings_of<'a>(constant: &str, source: &'a str) -> Vec<&'a str> {
 
 #[test]
 fn cluster_access_page_is_current() {
-    let source = read("crates/ssh/src/config_file.rs");
+    let source = read("libraries/ssh/src/config_file.rs");
     check_generated_names("docs/cluster-access.md", "SSH keywords", &strings_of("SUPPORTED", &source));
 }
 
 #[test]
 fn getting_started_page_is_current() {
-    let source = read("crates/client/src/properties/format.rs");
+    let source = read("libraries/client/src/properties/format.rs");
     check_generated_names("docs/getting-started.md", "librdkafka keys", &strings_of("LIBRDKAFKA_KEYS", &source));
 }
 
@@ -163,7 +163,7 @@ fn troubleshooting_page_quotes_existing_messages() {
 
 #[test]
 fn terraform_in_the_readme_is_from_the_templates_of_init() {
-    let templates: String = files(Path::new("crates/cli/src/init"), ".tf").iter().map(read).collect();
+    let templates: String = files(Path::new("cli/src/init"), ".tf").iter().map(read).collect();
     let templates = templates.replace(' ', "");
     let readme = read("README.md").replace(' ', "");
     for line in captures(r"(?s)```hcl\n(.*?)```", &readme)[0].lines() {

@@ -155,7 +155,7 @@ fn one_run_restarts_brokers_in_turn(cluster: &LabCluster) -> Result<()> {
 
 /// Runs `site` with the output that a new project has.
 fn play_briefly(lab: &Lab, args: &[&str]) -> Result<String> {
-    let settings = include_str!("../../../../../crates/cli/src/init/projects/ansible.cfg");
+    let settings = include_str!("../../../../../cli/src/init/projects/ansible.cfg");
     let callback = settings.lines().find_map(|line| line.strip_prefix("stdout_callback = ")).context("no callback")?;
     stdout_of(lab.playing("site", args)?.env("ANSIBLE_STDOUT_CALLBACK", callback))
 }

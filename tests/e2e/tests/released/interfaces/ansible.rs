@@ -14,7 +14,7 @@ pub(crate) fn collection(top: &Path) -> Result<Vec<String>> {
     let tags = Regex::new(r"tags: \[(\w+)\]")?;
     let named = Regex::new(r"\b(?:broker|hardening|monitoring)_\w+")?;
     let mut page = std::fs::read_to_string(workspace().join("docs/ansible.md"))?;
-    page += &std::fs::read_to_string(workspace().join("crates/cli/src/init/projects/inventory.yml"))?;
+    page += &std::fs::read_to_string(workspace().join("cli/src/init/projects/inventory.yml"))?;
     let documented: Vec<&str> = named.find_iter(&page).map(|name| name.as_str()).collect();
     for file in files(&top.join("playbooks"))?.into_iter().filter(|path| path.is_file()) {
         let text = std::fs::read_to_string(&file)?;

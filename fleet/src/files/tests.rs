@@ -71,7 +71,7 @@ fn keytab_is_written_as_bytes_and_adds_gssapi() {
     let keytab = files.files.iter().find(|file| file.path == KEYTAB).expect("a keytab");
     assert_eq!(keytab.line(), format!("{KEYTAB} 640 lockgate BQL/AA==\n"));
     assert_eq!(keytab.sha256(), Some(sha256(&[5, 2, 0xff, 0])));
-    let template = include_str!("../../../../ansible/roles/broker/templates/lockgate.toml.j2");
+    let template = include_str!("../../../ansible/roles/broker/templates/lockgate.toml.j2");
     let line = |start| text(&files, CONFIG).lines().find(|line| line.starts_with(start)).expect(start);
     assert!(template.contains(line("kerberos.keytab = ")), "Ansible writes another line");
     assert_eq!(line("mechanisms = "), r#"mechanisms = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN", "GSSAPI"]"#);
@@ -91,7 +91,7 @@ fn keytab_is_removed_unless_config_names_it() {
 
 #[test]
 fn header_is_that_of_the_ansible_template() {
-    let template = include_str!("../../../../ansible/roles/broker/templates/lockgate.toml.j2");
+    let template = include_str!("../../../ansible/roles/broker/templates/lockgate.toml.j2");
     assert!(template.starts_with(HEADER), "{template}");
 }
 

@@ -44,13 +44,13 @@ const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN
 /// The path and content of the files that set up the service. Packages contain them; with an uploaded program they are
 /// written separately.
 pub(crate) const SERVICE_FILES: [(&str, &str); 3] = [
-    ("/usr/lib/systemd/system/lockgate.service", include_str!("../../../../packaging/lockgate.service")),
-    ("/usr/lib/sysusers.d/lockgate.conf", include_str!("../../../../packaging/sysusers.conf")),
-    ("/usr/lib/tmpfiles.d/lockgate.conf", include_str!("../../../../packaging/tmpfiles.conf")),
+    ("/usr/lib/systemd/system/lockgate.service", include_str!("../../../packaging/lockgate.service")),
+    ("/usr/lib/sysusers.d/lockgate.conf", include_str!("../../../packaging/sysusers.conf")),
+    ("/usr/lib/tmpfiles.d/lockgate.conf", include_str!("../../../packaging/tmpfiles.conf")),
 ];
 /// The config of `needrestart`, which only hosts with Debian or Ubuntu get.
 pub(crate) const NEEDRESTART: (&str, &str) =
-    ("/etc/needrestart/conf.d/lockgate.conf", include_str!("../../../../packaging/deb/needrestart.conf"));
+    ("/etc/needrestart/conf.d/lockgate.conf", include_str!("../../../packaging/deb/needrestart.conf"));
 
 /// The desired state of a file on a host. Its content may be secret.
 #[derive(Clone, Debug, PartialEq)]

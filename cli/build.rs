@@ -14,10 +14,10 @@ struct Table {
 }
 
 const TABLES: [Table; 4] = [
-    Table { name: "MODULES", folder: "../../terraform/modules", has_file: is_for_terraform },
+    Table { name: "MODULES", folder: "../terraform/modules", has_file: is_for_terraform },
     Table { name: "TEMPLATES", folder: "src/init", has_file: is_for_terraform },
-    Table { name: "COLLECTION", folder: "../../ansible", has_file: is_for_ansible },
-    Table { name: "PACKER", folder: "../../packer", has_file: is_for_packer },
+    Table { name: "COLLECTION", folder: "../ansible", has_file: is_for_ansible },
+    Table { name: "PACKER", folder: "../packer", has_file: is_for_packer },
 ];
 
 fn is_for_terraform(name: &str) -> bool {

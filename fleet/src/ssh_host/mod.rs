@@ -240,7 +240,7 @@ impl SshHost {
 
     /// Stops and removes the systemd units of the scheduled backup copy.
     async fn remove_copy(&self) -> HostResult {
-        let script = Script::new(include_str!("../../../../ansible/roles/broker/files/remove_copy.sh"));
+        let script = Script::new(include_str!("../../../ansible/roles/broker/files/remove_copy.sh"));
         self.execute(script, empty(), STOP).await
     }
 
@@ -314,7 +314,7 @@ impl Host for SshHost {
 
     async fn inspect(&self) -> HostResult<Inspection> {
         let script = Script::new(concat!(
-            include_str!("../../../../ansible/roles/broker/files/journal_folder.sh"),
+            include_str!("../../../ansible/roles/broker/files/journal_folder.sh"),
             include_str!("../scripts/inspect.sh")
         ));
         let script = script.set("data", &self.data).set("files", &planning::inspected_files().join(" "));
@@ -417,10 +417,10 @@ impl Host for SshHost {
         let is_package = check.payload.is_some_and(Payload::is_package);
 
         let script = Script::new(concat!(
-            include_str!("../../../../ansible/roles/broker/files/journal_folder.sh"),
-            include_str!("../../../../ansible/roles/broker/files/removed_settings.sh"),
+            include_str!("../../../ansible/roles/broker/files/journal_folder.sh"),
+            include_str!("../../../ansible/roles/broker/files/removed_settings.sh"),
             include_str!("../scripts/prepare_check.sh"),
-            include_str!("../../../../ansible/roles/broker/files/check.sh")
+            include_str!("../../../ansible/roles/broker/files/check.sh")
         ));
         let script = script.set("folder", CHECK_FOLDER);
         let script = script.set("may_start_empty", if check.may_start_empty { "yes" } else { "no" });
@@ -447,14 +447,14 @@ impl Host for SshHost {
 
     async fn install(&self, payload: &Payload, service_files: &[HostFile]) -> HostResult {
         let preparation = Script::new(concat!(
-            include_str!("../../../../ansible/roles/broker/files/removed_settings.sh"),
+            include_str!("../../../ansible/roles/broker/files/removed_settings.sh"),
             include_str!("../scripts/prepare_install.sh")
         ));
         self.execute(preparation, empty(), SHORT).await?;
 
         let target = upload_target(payload);
         if payload.is_package() {
-            let script = Script::new(include_str!("../../../../ansible/roles/broker/files/install_package.sh"));
+            let script = Script::new(include_str!("../../../ansible/roles/broker/files/install_package.sh"));
             return self.execute(script.set("package", &target), empty(), LONG).await;
         }
 
@@ -491,7 +491,7 @@ impl Host for SshHost {
     }
 
     async fn remove_secrets(&self) -> HostResult {
-        let script = Script::new(include_str!("../../../../ansible/roles/broker/files/remove_secrets.sh"));
+        let script = Script::new(include_str!("../../../ansible/roles/broker/files/remove_secrets.sh"));
         self.execute(script, empty(), SHORT).await
     }
 
@@ -500,7 +500,7 @@ impl Host for SshHost {
             ArchiveAction::Backup => "backup",
             ArchiveAction::Restore => "restore",
         };
-        let script = Script::new(include_str!("../../../../ansible/roles/broker/files/archive.sh"));
+        let script = Script::new(include_str!("../../../ansible/roles/broker/files/archive.sh"));
         let script = script.set("action", action).set("archive", path).set("data", &self.data);
         // There is no time limit, because the folder can have any size.
         self.run(script.set("seconds", &ready_limit.as_secs().to_string()), empty(), Duration::MAX).await

@@ -14,7 +14,7 @@ pub(crate) const CREATED: &str = "/etc/lockgate/created";
 pub(crate) const CREATED_TEXT: &str = "LOCKGATE_CLUSTER__CREATE=false\n";
 /// Makes the service read and write [`CREATED`].
 pub(crate) const DROP_IN: &str = "/etc/systemd/system/lockgate.service.d/create-once.conf";
-const DROP_IN_TEXT: &str = include_str!("../../../ansible/roles/broker/files/create-once.conf");
+const DROP_IN_TEXT: &str = include_str!("../../ansible/roles/broker/files/create-once.conf");
 
 /// A part of the message with which a broker refuses to start empty.
 const REFUSAL: &str = "`cluster.create` is false";

@@ -12,14 +12,14 @@ use crate::files::{NEEDRESTART, SERVICE_FILES};
 use crate::payload::{Payload, PayloadKind};
 
 /// The path and content of the config that the package installs.
-const DEFAULT_CONFIG: (&str, &str) = ("/etc/lockgate/lockgate.toml", include_str!("../../../packaging/lockgate.toml"));
+const DEFAULT_CONFIG: (&str, &str) = ("/etc/lockgate/lockgate.toml", include_str!("../../packaging/lockgate.toml"));
 const PROGRAM: &str = "/usr/bin/lockgate";
 /// The name and content of each maintainer script.
 const SCRIPTS: [(&str, &str); 4] = [
-    ("preinst", include_str!("../../../packaging/preinst")),
-    ("postinst", include_str!("../../../packaging/deb/postinst")),
-    ("prerm", include_str!("../../../packaging/deb/prerm")),
-    ("postrm", include_str!("../../../packaging/postrm")),
+    ("preinst", include_str!("../../packaging/preinst")),
+    ("postinst", include_str!("../../packaging/deb/postinst")),
+    ("prerm", include_str!("../../packaging/deb/prerm")),
+    ("postrm", include_str!("../../packaging/postrm")),
 ];
 
 /// Expands file names to pairs of the installed path and the content.
@@ -27,7 +27,7 @@ macro_rules! monitoring_files {
     ($($name:literal),* $(,)?) => {
         &[$((
             concat!("/usr/share/lockgate/monitoring/", $name),
-            include_str!(concat!("../../../ansible/roles/monitoring/files/", $name)),
+            include_str!(concat!("../../ansible/roles/monitoring/files/", $name)),
         )),*]
     };
 }
@@ -58,7 +58,7 @@ pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
 
     let mut control = Archive::default();
     control.add("/control", 0o644, control_file(program).as_bytes())?;
-    control.add("/conffiles", 0o644, include_bytes!("../../../packaging/deb/conffiles"))?;
+    control.add("/conffiles", 0o644, include_bytes!("../../packaging/deb/conffiles"))?;
     for (name, text) in SCRIPTS {
         control.add(&format!("/{name}"), 0o755, text.as_bytes())?;
     }
@@ -94,7 +94,7 @@ fn control_file(program: &Payload) -> String {
     let architecture = if program.architecture == Some("aarch64") { "arm64" } else { "amd64" };
     let size_kib = program.size.div_ceil(1024);
 
-    include_str!("../../../packaging/deb/control")
+    include_str!("../../packaging/deb/control")
         .replace("@VERSION@", &program.version)
         .replace("@GLIBC@", &format!("{major}.{minor}"))
         .replace("@SIZE@", &size_kib.to_string())
@@ -171,13 +171,13 @@ mod tests {
         assert!(unpacked.status.success(), "{}", String::from_utf8_lossy(&unpacked.stderr));
         let read = |path: &str| std::fs::read_to_string(folder.path().join(path)).expect(path);
         assert_eq!(read("usr/bin/lockgate"), "#!/bin/sh\n");
-        assert_eq!(read("DEBIAN/preinst"), include_str!("../../../packaging/preinst"));
+        assert_eq!(read("DEBIAN/preinst"), include_str!("../../packaging/preinst"));
         assert!(read("DEBIAN/control").contains("Depends: libc6 (>= 2.34),"));
         assert!(read("usr/lib/systemd/system/lockgate.service").contains("ExecStart=/usr/bin/lockgate serve"));
         for conffile in read("DEBIAN/conffiles").lines() {
             assert!(!read(&conffile[1..]).is_empty());
         }
-        let role = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ansible/roles/monitoring/files");
+        let role = concat!(env!("CARGO_MANIFEST_DIR"), "/../ansible/roles/monitoring/files");
         let packed = folder.path().join("usr/share/lockgate/monitoring");
         let compared = Command::new("diff").args(["--recursive", "--brief", role]).arg(packed).output().expect("diff");
         assert!(compared.status.success(), "add to MONITORING: {}", String::from_utf8_lossy(&compared.stdout));

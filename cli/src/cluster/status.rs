@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn example_in_docs_is_up_to_date() {
-        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/cluster-operations.md");
+        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cluster-operations.md");
         let page = std::fs::read_to_string(page).expect("the page");
         let shown = format!("```text\n$ lockgate cluster status\n{}```\n", text(&status(), Layout::Plain));
         assert!(page.contains(&shown), "docs/cluster-operations.md lacks this:\n{shown}");
@@ -280,7 +280,7 @@ mod tests {
         let wait = waiting.strip_prefix(&healthy).expect("the wait comes last").trim_start();
         assert!(wait.ends_with("    lockgate broker forget 10.0.1.12:9094 10.0.2.12:9094\n"), "{wait}");
 
-        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/durability.md");
+        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/durability.md");
         let page = std::fs::read_to_string(page).expect("the page");
         assert!(page.contains(wait), "docs/durability.md lacks this:\n{wait}");
     }

@@ -10,7 +10,7 @@ use super::release::{ARM, X86};
 
 const MIB: u64 = 1 << 20;
 /// The machine types and settings of each size.
-const SIZES: &str = include_str!("../../../../terraform/modules/presets/sizes.json");
+const SIZES: &str = include_str!("../../../terraform/modules/presets/sizes.json");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -22,7 +22,7 @@ fn ansible_project_has_the_whole_collection_and_a_secret_token() {
 
     let mut diff = Command::new("diff");
     diff.args(["--recursive", "--brief", "--exclude=tests", "--exclude=.*", "--exclude=__pycache__"]);
-    diff.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../ansible")).arg(folder.join(COLLECTION_FOLDER));
+    diff.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../ansible")).arg(folder.join(COLLECTION_FOLDER));
     let compared = diff.output().expect("diff");
     assert!(compared.status.success(), "see build.rs: {}", String::from_utf8_lossy(&compared.stdout));
 

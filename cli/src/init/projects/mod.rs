@@ -73,7 +73,7 @@ impl Tool {
             Self::Packer => vec![
                 NewFile::new("README.md", include_str!("packer.md")),
                 NewFile::new("image.auto.pkrvars.hcl", include_str!("image.auto.pkrvars.hcl")),
-                NewFile::new("user-data", include_str!("../../../../../packer/user-data")),
+                NewFile::new("user-data", include_str!("../../../../packer/user-data")),
                 NewFile::new(".gitignore", "lockgate_*.deb\nmanifest.json\nqemu/\n__pycache__/\n"),
             ],
         }

@@ -87,8 +87,8 @@ pub(crate) fn files(definition: &FleetDefinition, host: &str, credentials: &BTre
     variables.insert("COPY_TO".to_owned(), backup.url.as_str().into());
     variables.insert("COPY_KEEP".to_owned(), keep.to_string().into());
 
-    let service = include_str!("../../../ansible/roles/broker/files/lockgate-scheduled-copy.service");
-    let timer = include_str!("../../../ansible/roles/broker/templates/lockgate-scheduled-copy.timer.j2")
+    let service = include_str!("../../ansible/roles/broker/files/lockgate-scheduled-copy.service");
+    let timer = include_str!("../../ansible/roles/broker/templates/lockgate-scheduled-copy.timer.j2")
         .replace("{{ broker_backup_copy_seconds | int }}", &backup.copy_seconds().to_string());
     [
         HostFile::environment(ENVIRONMENT, &variables),

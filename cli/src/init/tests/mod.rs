@@ -149,7 +149,7 @@ fn readme_has_the_steps_that_only_its_cloud_needs() {
 
 #[test]
 fn init_copies_the_templates_of_the_modules() {
-    let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/../../terraform/modules");
+    let sources = concat!(env!("CARGO_MANIFEST_DIR"), "/../terraform/modules");
     for modules in [MODULES_FOLDER, sources] {
         let folder = tempfile::tempdir().expect("a temporary folder");
         init_with_package(InitArgs { modules: modules.into(), ..args(Cloud::Aws, folder.path()) }).expect("written");

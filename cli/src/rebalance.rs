@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     fn assert_in_docs(shown: &str) {
-        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/balancing.md");
+        let page = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/balancing.md");
         assert!(
             std::fs::read_to_string(page).expect("the page").contains(shown),
             "docs/balancing.md lacks this:\n{shown}"

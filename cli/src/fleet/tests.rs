@@ -7,7 +7,7 @@ use lockgate_fleet::{Change, HostPlan, HostState};
 use super::*;
 
 fn docs() -> String {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/fleet.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/fleet.md");
     std::fs::read_to_string(page).expect("the page")
 }
 
