@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
 use lockgate_common::duration;
-use lockgate_common::extensions::{ClientStatus, ClientsRequest};
+use lockgate_extensions::{ClientStatus, ClientsRequest};
 use serde::Serialize;
 
 use super::limit::require_all_brokers;

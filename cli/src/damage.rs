@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use lockgate_client::Admin;
 use lockgate_client::transfer::{TopicRestore, TopicRestoreReport};
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     CopyOptions, CopyReport, DamageProgress, DamageReport, DamageRequest, DamageTask, DamagedObject, DamagedShard,
     NoticedDamage, RestoreOptions, RestorePointStatus, RestoreReport, TransferProgress,
 };

@@ -3,8 +3,8 @@
 use clap::Args;
 use lockgate_client::Admin;
 use lockgate_client::admin::{Acl, AclFilter, AclPatternType, AclResourceType};
-use lockgate_common::extensions::DeletedTopicStatus;
 use lockgate_common::names::TopicName;
+use lockgate_extensions::DeletedTopicStatus;
 use serde::Serialize;
 
 use super::acl;

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
-use lockgate_common::extensions::{FreeRequest, Freed, LimitUsage};
+use lockgate_extensions::{FreeRequest, Freed, LimitUsage};
 use tokio::time::Instant;
 
 use super::connection::ConnectionArgs;

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use lockgate_client::admin::{ConfigRule, Namespace, NamespaceLimits, NamespaceRequest, NamespaceStatus};
 use lockgate_client::{Admin, typed};
-use lockgate_common::extensions::{LimitUsage, Usage};
+use lockgate_extensions::{LimitUsage, Usage};
 
 use super::config::{key_value, warn};
 use super::connection::ConnectionArgs;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use lockgate_client::admin::{DEFAULT_ITERATIONS, ScramCredential, ScramMechanism, ScramUpsert};
 use lockgate_client::{Admin, Error, FIRST_USERS, Secret, typed};
-use lockgate_common::extensions::PasswordAge;
+use lockgate_extensions::PasswordAge;
 use serde::Serialize;
 
 use super::config::warn;

@@ -14,7 +14,7 @@ use lockgate_client::admin::{
 };
 use lockgate_client::registry::Registry;
 use lockgate_client::{Admin, BrokerError, Error, ErrorCode, Result, SaslSettings, Secret};
-use lockgate_common::extensions::{DeletedTopicStatus, Identity};
+use lockgate_extensions::{DeletedTopicStatus, Identity};
 use tonic::async_trait;
 
 use crate::cluster_cache::{ClusterCache, read_users};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use lockgate_client::admin::{ScramMechanism, ScramUpsert};
 use lockgate_client::{Admin, Result};
-use lockgate_common::extensions::{ClientsResponse, PasswordAge};
+use lockgate_extensions::{ClientsResponse, PasswordAge};
 use tokio::sync::OnceCell;
 
 use crate::cluster::{NewCredential, checked_upserts};

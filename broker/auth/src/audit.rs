@@ -19,7 +19,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::moves::FinishedMove;
 use lockgate_common::clock::Clock;
-use lockgate_common::extensions::PasswordAge;
+use lockgate_extensions::PasswordAge;
 use parking_lot::Mutex;
 
 use super::token_bucket::{BucketRate, TokenBucket};

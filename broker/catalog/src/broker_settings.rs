@@ -9,9 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_common::extensions::SettingValue;
 use lockgate_common::format::Format;
 use lockgate_common::listeners::PublishedListener;
+use lockgate_extensions::SettingValue;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

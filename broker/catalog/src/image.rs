@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use lockgate_common::extensions::JournalLoss;
+use lockgate_extensions::JournalLoss;
 use lockgate_log::store::PartitionId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lockgate_common::extensions::{DivergedTopic, MirrorProblem, MirrorSecrets, MirrorSpec, MirrorState, OffsetRange};
 use lockgate_common::names::is_mirror_login;
+use lockgate_extensions::{DivergedTopic, MirrorProblem, MirrorSecrets, MirrorSpec, MirrorState, OffsetRange};
 use lockgate_log::{LogConfig, WriteMode};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use lockgate_common::extensions::Namespace;
+use lockgate_extensions::Namespace;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::{AclBinding, PatternType, ResourceType};

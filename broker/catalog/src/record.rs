@@ -6,7 +6,7 @@
 //! A *format* is a numbered version of the cluster's stored data. A broker that does not know a format cannot decode the record
 //! that switches to it, and so stops before it misreads any data.
 
-use lockgate_common::extensions::JournalLoss;
+use lockgate_extensions::JournalLoss;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

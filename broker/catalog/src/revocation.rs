@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use lockgate_common::extensions::PasswordAge;
+use lockgate_extensions::PasswordAge;
 use tokio::sync::watch;
 
 use crate::scram::PasswordKeys;
@@ -111,7 +111,7 @@ impl Catalog {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use lockgate_common::extensions::PasswordChange;
+    use lockgate_extensions::PasswordChange;
     use rand::RngExt;
 
     use super::*;

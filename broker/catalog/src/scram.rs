@@ -4,7 +4,7 @@
 
 use std::num::NonZeroU32;
 
-use lockgate_common::extensions::{PasswordAge, PasswordChange};
+use lockgate_extensions::{PasswordAge, PasswordChange};
 use ring::{digest, hmac, pbkdf2};
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_common::extensions::{BrokerStatus, ShardStatus};
+use lockgate_extensions::{BrokerStatus, ShardStatus};
 
 use super::balance;
 use super::controller::ControllerState;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use lockgate_client::Admin;
-use lockgate_common::extensions::{CLIENT_COUNTS, ClientName, ClientStatus, ClientsRequest, ClientsResponse};
+use lockgate_extensions::{CLIENT_COUNTS, ClientName, ClientStatus, ClientsRequest, ClientsResponse};
 use parking_lot::Mutex;
 
 use crate::queries::{RATE_TIME, Readings};

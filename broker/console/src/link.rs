@@ -8,7 +8,7 @@ use lockgate_auth::sasl::plain::strongest_credential;
 use lockgate_auth::{Principal, Proof, Session};
 use lockgate_catalog::revocation::CheckedPassword;
 use lockgate_catalog::{ScramMechanism, UserCredentials};
-use lockgate_common::extensions::PasswordAge;
+use lockgate_extensions::PasswordAge;
 use lockgate_services::Services;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use lockgate_client::time_argument::TimeArgument;
 pub(super) use lockgate_common::display::bytes;
 pub(super) use lockgate_common::duration::approximate as duration;
-use lockgate_common::extensions::ClientEvent;
+use lockgate_extensions::ClientEvent;
 use time::OffsetDateTime;
 
 use super::{PageError, ROOT};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use lockgate_auth::Session;
-use lockgate_common::registry::{BatchedRequest, BatchedResponse, MAX_BATCHED_REQUESTS};
+use lockgate_extensions::registry::{BatchedRequest, BatchedResponse, MAX_BATCHED_REQUESTS};
 use lockgate_services::Services;
 
 use crate::model::{ApiError, code};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::namespaces::Namespaces;
-use lockgate_common::extensions::LimitUsage;
 use lockgate_common::holdings::{SharedLimit, largest};
+use lockgate_extensions::LimitUsage;
 
 use crate::limits::MAX_VERSIONS;
 use crate::model::RegistryState;

@@ -6,8 +6,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use lockgate_common::extensions::BrokerProblem;
 use lockgate_config::ListenerSettings;
+use lockgate_extensions::BrokerProblem;
 use lockgate_trust::EARLIEST_CLOCK_SECONDS;
 use time::OffsetDateTime;
 use tokio::time::Instant;
@@ -160,8 +160,8 @@ mod tests {
     use std::sync::Arc;
 
     use lockgate_common::clock::ManualClock;
-    use lockgate_common::extensions::AuthorityStep;
     use lockgate_config::{Config, HttpSettings, ListenerSettings};
+    use lockgate_extensions::AuthorityStep;
     use lockgate_store_disk::fs::RealFs;
 
     use crate::{Components, Server};

@@ -4,8 +4,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use lockgate_cluster::runtime::ClusterObserver;
-use lockgate_common::extensions::BrokerProblem;
 use lockgate_common::ticks::sleep_about;
+use lockgate_extensions::BrokerProblem;
 use lockgate_monitoring::metrics::LogLimiter;
 use lockgate_store_bucket::requests::RequestKind;
 use parking_lot::Mutex;

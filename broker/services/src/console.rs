@@ -10,7 +10,7 @@ use crate::Services;
 use crate::peers::RelayedRequest;
 
 pub trait ConsoleService: Send + Sync {
-    /// Answers the request in [`lockgate_common::extensions::CONSOLE_TAG`].
+    /// Answers the request in [`lockgate_extensions::CONSOLE_TAG`].
     fn respond_to_field<'a>(
         self: Arc<Self>,
         services: &'a Services,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::topic_config::remembered::{self, DefaultsSection, LifetimeConfig};
 use lockgate_catalog::{Catalog, CatalogImage};
-use lockgate_common::extensions::RememberedDefault;
+use lockgate_extensions::RememberedDefault;
 
 use crate::topics::is_internal;
 

@@ -16,8 +16,8 @@ use lockgate_auth::Session;
 use lockgate_catalog::namespaces::Namespaces;
 use lockgate_catalog::topic_config::{SubjectNameStrategy, list_items};
 use lockgate_catalog::{CatalogImage, Topic};
-use lockgate_common::extensions::LimitUsage;
 use lockgate_config::Config;
+use lockgate_extensions::LimitUsage;
 use lockgate_log::LogError;
 use lockgate_log::store::Offset;
 use uuid::Uuid;
@@ -52,7 +52,7 @@ pub enum SchemaLogError {
 }
 
 pub trait SchemaService: Send + Sync {
-    /// Answers the request in [`lockgate_common::extensions::REGISTRY_TAG`].
+    /// Answers the request in [`lockgate_extensions::REGISTRY_TAG`].
     fn respond_to_field<'a>(
         &'a self,
         services: &'a Services,

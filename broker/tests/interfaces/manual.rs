@@ -34,7 +34,10 @@ fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
 }
 
 fn product_files(ending: &str) -> Vec<PathBuf> {
-    ["broker", "cli", "fleet", "libraries", "provider"].iter().flat_map(|folder| files(Path::new(folder), ending)).collect()
+    ["broker", "cli", "fleet", "libraries", "provider"]
+        .iter()
+        .flat_map(|folder| files(Path::new(folder), ending))
+        .collect()
 }
 
 /// The first group of each match.

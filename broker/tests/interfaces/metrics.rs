@@ -84,7 +84,7 @@ fn observed() -> ObservedState {
                 PartitionLag { is_uncommitted: true, ..Default::default() },
             ],
         }],
-        problems: vec![lockgate_common::extensions::BrokerProblem::new("clock", String::new())],
+        problems: vec![lockgate_extensions::BrokerProblem::new("clock", String::new())],
         bucket_outage: Some(("error".to_owned(), 1)),
         transactions: vec![("Ongoing", 1)],
         certificates: vec![("clients".to_owned(), 1)],
@@ -96,7 +96,7 @@ fn observed() -> ObservedState {
                 epoch: 1,
                 lease_ms: 1,
                 undurable_ms: 1,
-                journal_copies: Some(lockgate_common::extensions::JournalCopies { kept: 2, wanted: 3 }),
+                journal_copies: Some(lockgate_extensions::JournalCopies { kept: 2, wanted: 3 }),
             }],
             moves: lockgate_monitoring::metrics::ObservedMoves {
                 finished: vec![("balancer", 1)],

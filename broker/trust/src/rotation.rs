@@ -25,8 +25,8 @@
 use std::time::Duration;
 
 use lockgate_catalog::Catalog;
-use lockgate_common::extensions::{AuthorityProgress, AuthorityStage, AuthorityStep};
 use lockgate_common::pem;
+use lockgate_extensions::{AuthorityProgress, AuthorityStage, AuthorityStep};
 use rustls::pki_types::CertificateDer;
 
 use super::authority::{ClusterAuthority, is_cluster_authority};

@@ -15,7 +15,7 @@ pub use lockgate_client::transfer::Transfer;
 use lockgate_client::{Admin, Settings};
 use lockgate_common::display::{self, shell_quoted};
 use lockgate_common::duration::{self, DurationError};
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     BackupRequest, CopiedObjects, CopyOptions, RestoreOptions, RestorePointStatus, RestoreReport, TransferProgress,
 };
 use tokio::sync::watch;

@@ -5,8 +5,8 @@ use std::fmt::Write;
 use clap::Args;
 use lockgate_client::transfer::{TopicRestore, TopicRestoreReport};
 use lockgate_common::display;
-use lockgate_common::extensions::TransferProgress;
 use lockgate_common::names::TopicName;
+use lockgate_extensions::TransferProgress;
 
 use super::{NOTICE_INTERVAL, PointArgs};
 use crate::logs::line::{format_time, printable};

@@ -12,7 +12,7 @@ use lockgate_client::time_argument::wait_time;
 use lockgate_client::{Admin, discovery};
 use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_common::duration;
-use lockgate_common::extensions::{AcceptedGap, JournalLoss};
+use lockgate_extensions::{AcceptedGap, JournalLoss};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout_at};
 

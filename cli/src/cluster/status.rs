@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use lockgate_client::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
 use lockgate_common::duration;
-use lockgate_common::extensions::BrokerProblem;
+use lockgate_extensions::BrokerProblem;
 
 use crate::logs::line::format_time;
 use crate::output::{Layout, Table, dash_if_empty, join_list, or_dash};
@@ -205,7 +205,7 @@ fn journal_waits(status: &ClusterStatus) -> Table {
 #[cfg(test)]
 mod tests {
     use lockgate_client::admin::{BalancerStatus, ShardStatus};
-    use lockgate_common::extensions::JournalCopies;
+    use lockgate_extensions::JournalCopies;
 
     use super::*;
 

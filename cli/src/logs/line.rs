@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use lockgate_common::display::is_unprintable;
-use lockgate_common::extensions::{LogEntry, LogLevel};
+use lockgate_extensions::{LogEntry, LogLevel};
 use serde::Serialize;
 use time::OffsetDateTime;
 
@@ -67,7 +67,7 @@ pub(super) fn json(entry: &LogEntry) -> String {
 #[cfg(test)]
 mod tests {
     use lockgate_client::time_argument::TimeArgument;
-    use lockgate_common::extensions::LogValue;
+    use lockgate_extensions::LogValue;
     use rand::RngExt;
 
     use super::*;

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use lockgate_client::Error;
 use lockgate_client::time_argument::TimeArgument;
 use lockgate_common::clock::{Clock, SystemClock};
-use lockgate_common::extensions::{LogLevel, LogPage, LogPosition, LogQuery, LogStream};
+use lockgate_extensions::{LogLevel, LogPage, LogPosition, LogQuery, LogStream};
 
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
@@ -164,7 +164,7 @@ fn explain(error: Error) -> CliError {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_common::extensions::LogEntry;
+    use lockgate_extensions::LogEntry;
 
     use super::*;
 

@@ -356,7 +356,7 @@ fn sentence(message: &str) -> String {
 }
 
 fn unreachable_advice(tried: &[(String, String)]) -> String {
-    if tried.iter().any(|(_, reason)| reason.starts_with(lockgate_common::extensions::BrokerProblem::REFUSAL)) {
+    if tried.iter().any(|(_, reason)| reason.starts_with(lockgate_extensions::BrokerProblem::REFUSAL)) {
         return "Check the bucket, and the brokers' credentials and permissions for it.".to_owned();
     }
     format!("Check the addresses, that the broker runs, and the firewall.{}", closing_advice(tried))

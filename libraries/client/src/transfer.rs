@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use lockgate_common::display::shell_quoted;
-use lockgate_common::extensions::{RestorePointStatus, TransferProgress};
+use lockgate_extensions::{RestorePointStatus, TransferProgress};
 use serde::Serialize;
 use tokio::sync::watch;
 

@@ -43,10 +43,7 @@ impl<'de> serde::Deserialize<'de> for Secret {
 
 /// Writes a secret's value, for `serialize_with`. [`Secret`] does not implement `Serialize`, so that each field has to
 /// opt in.
-pub(crate) fn serialize_exposed<S: serde::Serializer>(
-    secret: &Option<Secret>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
+pub fn serialize_exposed<S: serde::Serializer>(secret: &Option<Secret>, serializer: S) -> Result<S::Ok, S::Error> {
     serde::Serialize::serialize(&secret.as_ref().map(Secret::expose), serializer)
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use lockgate_client::Result;
 use lockgate_client::registry::{Registry, SchemaDefinition};
-use lockgate_common::registry::{LatestVersion, SubjectSummaries};
+use lockgate_extensions::registry::{LatestVersion, SubjectSummaries};
 use lockgate_schema_formats::{Budget, CompatibilityLevel, Schema};
 use tokio::sync::OnceCell;
 

@@ -1,7 +1,7 @@
 //! The checks of a planned topic that need no request to the cluster, and their errors.
 
 use lockgate_client::{Error, ErrorCode};
-use lockgate_common::extensions::DeletedTopicStatus;
+use lockgate_extensions::DeletedTopicStatus;
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, PrivateState, ResourcePlan};
 
 use super::topic::TopicModel;

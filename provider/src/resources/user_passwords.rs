@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use lockgate_client::admin::{ScramCredential, ScramMechanism};
 use lockgate_client::{Error, Secret};
-use lockgate_common::extensions::PasswordAge;
+use lockgate_extensions::PasswordAge;
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, ResourcePlan};
 
 use super::user::UserModel;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{DescribeClusterRequest, InitProducerIdRequest};
 use lockgate_client::admin::{AclOperation, AclResourceType};
-use lockgate_common::extensions::DELETED_TOPICS_TAG;
+use lockgate_extensions::DELETED_TOPICS_TAG;
 use lockgate_harness::batch::{Batch, now_ms};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use lockgate_common::extensions::{MirrorRequest, MirrorSecrets, MirrorSource, MirrorSpec, MirrorState, MirrorStatus};
+use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorSource, MirrorSpec, MirrorState, MirrorStatus};
 
 use crate::operator::Operator;
 use crate::until;

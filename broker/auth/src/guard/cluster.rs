@@ -3,7 +3,7 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_catalog::acl::Operation;
-use lockgate_common::extensions::LOCKGATE_TAG;
+use lockgate_extensions::LOCKGATE_TAG;
 
 use super::{require, require_on_cluster};
 use crate::{Access, AuthorizationError, AuthorizeRequest};

@@ -5,7 +5,7 @@
 
 use kafka_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest};
 use lockgate_catalog::acl::Operation;
-use lockgate_common::extensions::LOCKGATE_TAG;
+use lockgate_extensions::LOCKGATE_TAG;
 
 pub trait PlanRequest {
     /// The operation that the change needs on each resource.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lockgate_catalog::revocation::CheckedPassword;
 use lockgate_catalog::{ScramCredential, ScramMechanism, UserCredentials};
-use lockgate_common::extensions::PasswordAge;
+use lockgate_extensions::PasswordAge;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use lockgate_catalog::revocation::CheckedPassword;
 use lockgate_catalog::scram::SALT_OCTETS;
 use lockgate_catalog::{ScramCredential, ScramMechanism, UserCredentials};
-use lockgate_common::extensions::PasswordAge;
+use lockgate_extensions::PasswordAge;
 use rand::RngExt;
 use rand::distr::Alphanumeric;
 use subtle::ConstantTimeEq;

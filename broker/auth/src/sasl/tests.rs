@@ -2,7 +2,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use lockgate_catalog::memory_log::MemoryCatalogLog;
 use lockgate_catalog::{CatalogRecord, ScramCredential};
-use lockgate_common::extensions::PasswordChange;
+use lockgate_extensions::PasswordChange;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256, Sha512};
 

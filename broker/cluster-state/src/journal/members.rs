@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lockgate_common::extensions::JournalCopies;
+use lockgate_extensions::JournalCopies;
 
 use super::JournalMember;
 use crate::{BrokerView, Incarnation, ShardId, View};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_common::extensions::JournalMemberStatus;
+use lockgate_extensions::JournalMemberStatus;
 
 use super::JournalMember;
 use crate::{Epoch, Incarnation, ShardId, View};

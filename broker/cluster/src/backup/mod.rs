@@ -22,10 +22,10 @@ use lockgate_catalog::{
     CATALOG_PARTITION, Catalog, CatalogImage, CatalogRecord, ChangeError, PartitionCatalogLog, Restored, SchemaIds,
     Topic,
 };
-use lockgate_common::extensions::{
+use lockgate_coordinator::CoordinatorKind;
+use lockgate_extensions::{
     CopyOptions, CopyReport, DamageReport, DamageTask, MirrorState, RestoreOptions, RestoreReport, RestoredTopic,
 };
-use lockgate_coordinator::CoordinatorKind;
 use lockgate_log::LogManager;
 use lockgate_log::store::{PartitionId, StoreError};
 use lockgate_services::schemas::SCHEMAS_TOPIC;

@@ -10,7 +10,7 @@ use futures_util::future::{BoxFuture, try_join};
 use lockgate_bucket::Bucket;
 use lockgate_catalog::record::CatalogRecord;
 use lockgate_catalog::{CATALOG_PARTITION, CatalogImage};
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     DamageReport, DamageTask, DamagedObject, DamagedShard, RestorePointStatus, TransferProgress,
 };
 use lockgate_log::records::read_records;

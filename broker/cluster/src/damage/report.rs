@@ -8,7 +8,7 @@
 use lockgate_bucket::Bucket;
 use lockgate_catalog::{CATALOG_PARTITION, CatalogImage};
 use lockgate_cluster_state::CATALOG_SHARD;
-use lockgate_common::extensions::{DamagedShard, UnreadableRecords};
+use lockgate_extensions::{DamagedShard, UnreadableRecords};
 use lockgate_log::store::PartitionId;
 use lockgate_store_bucket::{PartitionOffsets, ShardReport};
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use lockgate_auth::quota::{QuotaShare, QuotaUsage};
 use lockgate_cluster_state::journal::{AwaitedMember, MemberReport};
 use lockgate_cluster_state::{Address, Incarnation};
-use lockgate_common::extensions::NoticedDamage;
+use lockgate_extensions::NoticedDamage;
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_services::peers::RelayedRequest;
 use lockgate_services::schemas::{SchemaLogRequest, SchemaLogResponse};

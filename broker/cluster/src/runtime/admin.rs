@@ -18,9 +18,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::journal::{AwaitedMember, MemberState};
 use lockgate_cluster_state::{Address, BrokerId, Event, Incarnation};
-use lockgate_common::extensions::{
-    BackupRequest, ClusterStatus, DamageProgress, DamageRequest, RestorePointStatus, Rotation,
-};
+use lockgate_extensions::{BackupRequest, ClusterStatus, DamageProgress, DamageRequest, RestorePointStatus, Rotation};
 use lockgate_services::cluster::ClusterServices;
 use lockgate_services::control::{ClusterControl, ControlError, RepairAudit, encode_status, rotate_secret};
 use lockgate_services::remembered_defaults;

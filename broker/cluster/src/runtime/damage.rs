@@ -21,9 +21,7 @@ use futures_util::future::{BoxFuture, Shared, join_all, ready};
 use kafka_protocol::ResponseError;
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{CATALOG_SHARD, ShardId, View};
-use lockgate_common::extensions::{
-    DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage, TransferProgress,
-};
+use lockgate_extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage, TransferProgress};
 use lockgate_services::control::{ControlError, RepairAudit};
 use lockgate_store_bucket::{BucketStore, ShardEnvironment, has_lost_catalog, is_emptied, last_restore};
 use parking_lot::Mutex;

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lockgate_common::clock::Clock;
-use lockgate_common::extensions::JournalLoss;
+use lockgate_extensions::JournalLoss;
 use lockgate_log::store::StoreError;
 use lockgate_services::cluster::ClusterServices;
 use lockgate_store_bucket::AcceptedLoss;

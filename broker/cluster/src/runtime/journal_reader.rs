@@ -21,7 +21,7 @@ use lockgate_cluster_state::journal::{
     TailSource,
 };
 use lockgate_cluster_state::{Epoch, Incarnation, ShardId};
-use lockgate_common::extensions::JournalLoss;
+use lockgate_extensions::JournalLoss;
 use lockgate_log::store::StoreError;
 use lockgate_store_bucket::{JournalReader, RecoveredJournal};
 use tokio::time::Instant;

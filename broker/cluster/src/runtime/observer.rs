@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use lockgate_cluster_state::CATALOG_SHARD;
 use lockgate_cluster_state::journal::{common_machine, describe_copies};
-use lockgate_common::extensions::NoticedDamage;
 use lockgate_config::Config;
+use lockgate_extensions::NoticedDamage;
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_monitoring::metrics::{ObservedCluster, ObservedRecords, ObservedShard};
 use lockgate_services::Services;

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use lockgate_catalog::{Catalog, CatalogImage};
 use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{OPENING_REQUESTS, ShardId};
-use lockgate_common::extensions::{JournalMemberStatus, NoticedDamage};
 use lockgate_common::listeners::merge_listeners;
+use lockgate_extensions::{JournalMemberStatus, NoticedDamage};
 use lockgate_log::LogManager;
 use lockgate_trust::ClusterTrust;
 

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use askama::Template;
-use lockgate_common::extensions::{ClientName, ClientStatus, ClientsResponse};
+use lockgate_extensions::{ClientName, ClientStatus, ClientsResponse};
 
 use super::Page;
 use crate::PageError;

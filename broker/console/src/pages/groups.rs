@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use askama::Template;
 use lockgate_catalog::acl::Operation;
 use lockgate_client::admin::{Group, GroupKind, GroupMember, PartitionProgress, TopicPartition, WaitingLetters};
-use lockgate_common::extensions::{ClientEvent, ClientsRequest};
+use lockgate_extensions::{ClientEvent, ClientsRequest};
 
 use super::Page;
 use super::topic_head::TopicHead;

@@ -2,7 +2,7 @@
 //! largest *holders*, which use the most of it.
 
 use askama::Template;
-use lockgate_common::extensions::{LimitUsage, NamespaceUsage, PrincipalUsage};
+use lockgate_extensions::{LimitUsage, NamespaceUsage, PrincipalUsage};
 
 use super::Page;
 use crate::context::PageContext;

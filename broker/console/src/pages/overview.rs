@@ -7,7 +7,7 @@ use askama::Template;
 use futures_util::future::join_all;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_client::admin::{BalancerStatus, BrokerStatus, MirrorStatus, MoveStatus, ShardStatus};
-use lockgate_common::extensions::SettingValue;
+use lockgate_extensions::SettingValue;
 
 use super::{Page, mirrors};
 use crate::PageError;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lockgate_cluster_state::{Address, BrokerId};
-use lockgate_common::extensions::{LimitUsage, NoticedDamage};
+use lockgate_extensions::{LimitUsage, NoticedDamage};
 use lockgate_monitoring::metrics::{ObservedGroup, ObservedShare, ObservedState};
 use serde::{Deserialize, Serialize};
 

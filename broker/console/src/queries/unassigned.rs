@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockgate_common::extensions::{BacklogQuery, ReadPosition, lag_without_gaps};
+use lockgate_extensions::{BacklogQuery, ReadPosition, lag_without_gaps};
 use lockgate_services::Services;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use lockgate_common::display::printable;
-use lockgate_common::extensions::ClientEvent;
+use lockgate_extensions::ClientEvent;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

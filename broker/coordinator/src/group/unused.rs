@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use lockgate_common::extensions::FreeRequest;
 use lockgate_common::holdings::Holdings;
+use lockgate_extensions::FreeRequest;
 
 use super::changes::wait_until_durable;
 use super::coordinator::GroupCoordinator;

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
-use lockgate_common::extensions::FreeRequest;
+use lockgate_extensions::FreeRequest;
 use lockgate_log::LogError;
 
 use super::complete::DecisionSource;

@@ -9,7 +9,7 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_cluster_state::view::ConfirmedLeases;
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     ACCEPT_GAPS_TAG, BACKLOG_TAG, BACKUP_TAG, CLIENTS_TAG, CREDENTIALS_TAG, Command, DAMAGE_TAG, DEAD_LETTER_CHECK_TAG,
     DELETED_TOPICS_TAG, DISMISS_LOSS_TAG, DismissLossRequest, FINALIZE_TAG, FREE_TAG, FinalizeRequest, Guard,
     IDENTITY_TAG, IdentityQuery, JournalLoss, LOGS_TAG, MIRROR_TAG, NAMESPACE_TAG, PASSWORD_CHECK_TAG,
@@ -136,7 +136,7 @@ fn parse<C: Command>(field: &[u8]) -> Result<C, ControlError> {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_common::extensions::MirrorRequest;
+    use lockgate_extensions::MirrorRequest;
 
     use super::*;
 

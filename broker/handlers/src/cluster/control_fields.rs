@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{DescribeClusterResponse, ElectLeadersRequest, ElectLeadersResponse};
 use lockgate_cluster_state::BrokerId;
-use lockgate_common::extensions::{FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, ROTATION_TAG, RebalanceRequest, Rotation};
+use lockgate_extensions::{FORGET_TAG, LOCKGATE_TAG, REBALANCE_TAG, ROTATION_TAG, RebalanceRequest, Rotation};
 use lockgate_services::control::{ClusterControl, ControlError, invalid};
 
 /// The field of a drain command has a broker id of four bytes, followed by one of these actions.

@@ -5,7 +5,7 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest, requests_cluster_status};
-use lockgate_common::extensions::{CONSOLE_TAG, REGISTRY_TAG};
+use lockgate_extensions::{CONSOLE_TAG, REGISTRY_TAG};
 use lockgate_services::Services;
 
 use super::commands;

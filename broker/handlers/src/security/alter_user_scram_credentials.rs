@@ -15,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::Operation;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, ScramCredential, ScramMechanism, UserCredentials};
-use lockgate_common::extensions::{LOCKGATE_TAG, PASSWORD_OPTIONS_TAG, PasswordChange, PasswordOptions};
+use lockgate_extensions::{LOCKGATE_TAG, PASSWORD_OPTIONS_TAG, PasswordChange, PasswordOptions};
 use lockgate_services::Services;
 use lockgate_services::access::users::{
     MAX_ITERATIONS, MAX_NAME, MAX_SALT, MAX_USERS, MIN_ITERATIONS, can_keep_previous_password,

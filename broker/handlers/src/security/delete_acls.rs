@@ -12,7 +12,7 @@ use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, Permission, ResourceType};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
-use lockgate_common::extensions::SUBJECT_ACLS_TAG;
+use lockgate_extensions::SUBJECT_ACLS_TAG;
 use lockgate_services::Services;
 
 use super::acl_filter::{AclFilter, WireFilter, text_bytes};

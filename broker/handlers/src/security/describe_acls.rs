@@ -5,7 +5,7 @@ use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeA
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::acl::{AclBinding, Operation};
-use lockgate_common::extensions::SUBJECT_ACLS_TAG;
+use lockgate_extensions::SUBJECT_ACLS_TAG;
 use lockgate_services::Services;
 
 use super::acl_filter::{AclFilter, WireFilter, text_bytes};

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUser
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_catalog::{CatalogImage, UserCredentials};
-use lockgate_common::extensions::{CredentialDetails, LOCKGATE_TAG};
+use lockgate_extensions::{CredentialDetails, LOCKGATE_TAG};
 use lockgate_services::Services;
 use lockgate_services::access::users::can_keep_previous_password;
 

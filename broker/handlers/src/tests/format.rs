@@ -6,8 +6,8 @@ use std::convert::Infallible;
 use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::broker_settings::SettingsReport;
 use lockgate_cluster_state::BrokerId;
-use lockgate_common::extensions::JournalLoss;
 use lockgate_common::format::Format;
+use lockgate_extensions::JournalLoss;
 
 use super::moves::set_view;
 use super::test_broker::TestBroker;

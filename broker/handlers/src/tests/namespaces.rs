@@ -11,7 +11,7 @@ use lockgate_auth::{Principal, Session, authorize, supported_operations};
 use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::acl::{AclBinding, Permission, ResourceType};
 use lockgate_catalog::namespaces::{StoredNamespace, topic_of_subject};
-use lockgate_common::extensions::SUBJECT_ACLS_TAG;
+use lockgate_extensions::SUBJECT_ACLS_TAG;
 use lockgate_services::topics::{NewTopic, create_topics};
 use rand::RngExt;
 use rand::seq::IndexedRandom;

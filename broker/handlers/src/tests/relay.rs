@@ -9,7 +9,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{DescribeClusterRequest, ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use lockgate_auth::{Principal, Session};
-use lockgate_common::extensions::RELAY_TAG;
+use lockgate_extensions::RELAY_TAG;
 use lockgate_log::header::BatchHeader;
 use lockgate_services::peers::{PeerApi, RelayedRequest};
 use tokio::time::Instant;

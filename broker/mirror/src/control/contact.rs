@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
 use lockgate_catalog::topic_config::TopicDefaults;
 use lockgate_catalog::{CatalogImage, CatalogRecord};
-use lockgate_common::extensions::MirrorState;
+use lockgate_extensions::MirrorState;
 use uuid::Uuid;
 
 use super::limits;

@@ -41,7 +41,7 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::mirrors::TopicMirrorState;
 use lockgate_catalog::{CatalogError, CatalogImage, CatalogRecord, ChangeError};
-use lockgate_common::extensions::{MirrorRequest, MirrorStatus};
+use lockgate_extensions::{MirrorRequest, MirrorStatus};
 use lockgate_services::Services;
 use lockgate_services::control::ControlError;
 use lockgate_services::mirrors::MirrorService;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, Topic};
-use lockgate_common::extensions::MirrorProblem;
+use lockgate_extensions::MirrorProblem;
 use uuid::Uuid;
 
 use super::{Control, limits, peers};

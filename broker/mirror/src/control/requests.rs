@@ -18,7 +18,7 @@ use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::mirrors::{Mirror, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, Topic};
-use lockgate_common::extensions::{MirrorProblem, MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
+use lockgate_extensions::{MirrorProblem, MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
 use lockgate_services::control::ControlError;
 use lockgate_services::schemas::SCHEMAS_TOPIC;
 use tokio::time::timeout;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lockgate_auth::acl::WILDCARD;
 use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
-use lockgate_common::extensions::MirrorSpec;
+use lockgate_extensions::MirrorSpec;
 use lockgate_services::schemas::SCHEMAS_TOPIC;
 
 use crate::follow::selects;

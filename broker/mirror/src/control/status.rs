@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use lockgate_auth::Access;
 use lockgate_catalog::mirrors::{Mirror, MirrorOutcome, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, Topic};
-use lockgate_common::extensions::{MirrorPartitionStatus, MirrorProblem, MirrorState, MirrorStatus, MirrorTopicStatus};
+use lockgate_extensions::{MirrorPartitionStatus, MirrorProblem, MirrorState, MirrorStatus, MirrorTopicStatus};
 use serde::{Deserialize, Serialize};
 
 use super::peers::MirrorProgress;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::mirrors::{Findings, Mirror};
-use lockgate_common::extensions::MirrorState;
+use lockgate_extensions::MirrorState;
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;

@@ -7,7 +7,7 @@ use lockgate_catalog::acl::{AclBinding, Operation, PatternType, Permission, Reso
 use lockgate_catalog::mirrors::{Mirror, MirrorOutcome, TopicMirror, TopicMirrorState};
 use lockgate_catalog::topic_config::TopicDefaults;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
-use lockgate_common::extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorSpec, MirrorState, MirrorTls};
+use lockgate_extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorSpec, MirrorState, MirrorTls};
 use lockgate_log::store::PartitionId;
 use uuid::Uuid;
 

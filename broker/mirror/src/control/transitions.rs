@@ -15,7 +15,7 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{Mirror, MirrorOutcome, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
-use lockgate_common::extensions::{MirrorSecrets, MirrorState};
+use lockgate_extensions::{MirrorSecrets, MirrorState};
 use lockgate_log::store::PartitionId;
 use lockgate_services::control::ControlError;
 

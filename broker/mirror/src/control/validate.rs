@@ -6,8 +6,8 @@
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
-use lockgate_common::extensions::{MirrorSecrets, MirrorSpec};
 use lockgate_config::Config;
+use lockgate_extensions::{MirrorSecrets, MirrorSpec};
 use lockgate_services::control::ControlError;
 
 use super::transitions::{PROMOTION_SEALED, active_topics, is_ending};

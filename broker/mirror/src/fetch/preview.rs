@@ -18,7 +18,7 @@ use std::ops::Range;
 use futures_util::{StreamExt, stream};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::mirrors::Mirror;
-use lockgate_common::extensions::{MirrorPartitionStatus, MirrorState, MirrorStatus, MirrorTopicStatus};
+use lockgate_extensions::{MirrorPartitionStatus, MirrorState, MirrorStatus, MirrorTopicStatus};
 use lockgate_log::records::RecordError;
 use lockgate_log::store::Offset;
 use tokio::time::{Instant, timeout_at};

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::mirrors::TopicMirrorState;
 use lockgate_cluster_state::view::ConfirmedLeases;
-use lockgate_common::extensions::{MirrorProblem, MirrorState};
+use lockgate_extensions::{MirrorProblem, MirrorState};
 use lockgate_log::LogBounds;
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_monitoring::metrics::{ObservedMirror, ObservedMirrorTopic};

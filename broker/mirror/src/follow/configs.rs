@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use lockgate_catalog::topic_config::{
     self, ConfigDefinition, TOPIC_CONFIGS, TopicDefaults, acknowledge, list_items, normalize,
 };
-use lockgate_common::extensions::MirrorSpec;
+use lockgate_extensions::MirrorSpec;
 use lockgate_services::schemas::{CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC};
 
 use super::limits::MAX_CONFIG_VALUE_BYTES;

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{CopyHistory, Findings, Mirror, TopicMirror};
 use lockgate_catalog::{Catalog, CatalogImage, Topic};
-use lockgate_common::extensions::{MirrorProblem, MirrorRequest, MirrorState, MirrorTopicStatus};
+use lockgate_extensions::{MirrorProblem, MirrorRequest, MirrorState, MirrorTopicStatus};
 use lockgate_services::Services;
 use lockgate_services::mirrors::create_mirrored_topics;
 use lockgate_services::schemas::{CLEANUP_POLICY, SCHEMAS_TOPIC};

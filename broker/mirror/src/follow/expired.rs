@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::{Findings, Mirror};
 use lockgate_catalog::topic_config;
-use lockgate_common::extensions::MirrorProblem;
+use lockgate_extensions::MirrorProblem;
 use lockgate_log::LogConfig;
 use lockgate_services::Services;
 use lockgate_services::schemas::CLEANUP_POLICY;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{Findings, Mirror};
-use lockgate_common::extensions::MirrorProblem;
+use lockgate_extensions::MirrorProblem;
 use lockgate_services::Services;
 use uuid::Uuid;
 

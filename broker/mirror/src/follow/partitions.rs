@@ -1,7 +1,7 @@
 //! Gives copies the partitions that their source has added.
 
 use lockgate_catalog::mirrors::{Findings, Mirror};
-use lockgate_common::extensions::MirrorProblem;
+use lockgate_extensions::MirrorProblem;
 use lockgate_services::Services;
 use lockgate_services::mirrors::add_mirrored_partitions;
 

@@ -2,8 +2,8 @@
 //! The *source* is the cluster that the mirror copies from.
 
 use lockgate_catalog::{TopicName, topic_config};
-use lockgate_common::extensions::{MirrorSpec, matches_pattern};
 use lockgate_coordinator::group::limits::MAX_NAME_BYTES;
+use lockgate_extensions::{MirrorSpec, matches_pattern};
 use lockgate_services::schemas::SCHEMAS_TOPIC;
 
 use super::limits::MAX_PATTERNS;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{Findings, Mirror};
 use lockgate_catalog::{Catalog, Topic, TopicName};
-use lockgate_common::extensions::{MirrorState, MirrorTopicStatus};
+use lockgate_extensions::{MirrorState, MirrorTopicStatus};
 use lockgate_services::Services;
 use lockgate_services::mirrors::mirror_session;
 use lockgate_services::schemas::SCHEMAS_TOPIC;

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
-use lockgate_common::extensions::{DivergedTopic, MirrorStatus, MirrorTopicStatus, OffsetRange};
+use lockgate_extensions::{DivergedTopic, MirrorStatus, MirrorTopicStatus, OffsetRange};
 use lockgate_log::LogConfig;
 use lockgate_services::schemas::SCHEMAS_TOPIC;
 
@@ -149,7 +149,7 @@ fn shared_ends(mirror: &Mirror, source: &SourceTopic, copy: &MirrorTopicStatus, 
 mod tests {
     use lockgate_catalog::TopicName;
     use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirror};
-    use lockgate_common::extensions::MirrorPartitionStatus;
+    use lockgate_extensions::MirrorPartitionStatus;
     use lockgate_log::CleanupPolicy;
     use uuid::Uuid;
 

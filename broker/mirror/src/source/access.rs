@@ -6,7 +6,7 @@ use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryDat
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeClientQuotasRequest};
 use lockgate_catalog::UserCredentials;
-use lockgate_common::extensions::{CREDENTIALS_TAG, Credentials, CredentialsQuery, SUBJECT_ACLS_TAG};
+use lockgate_extensions::{CREDENTIALS_TAG, Credentials, CredentialsQuery, SUBJECT_ACLS_TAG};
 
 use super::mirrors::check_size;
 use super::{Api, Result, Source, SourceError};

@@ -5,7 +5,7 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, CreateAclsRequest};
 use lockgate_catalog::ScramMechanism;
 use lockgate_catalog::acl::AclBinding;
-use lockgate_common::extensions::{MIRROR_TAG, MirrorRequest};
+use lockgate_extensions::{MIRROR_TAG, MirrorRequest};
 use lockgate_services::access::users::MIN_ITERATIONS;
 use uuid::Uuid;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kafka_protocol::messages::DescribeClusterRequest;
-use lockgate_common::extensions::{LOCKGATE_TAG, MIRROR_TAG, MirrorRequest, MirrorStatus};
+use lockgate_extensions::{LOCKGATE_TAG, MIRROR_TAG, MirrorRequest, MirrorStatus};
 use serde::Serialize;
 
 use super::limits::{SOURCE_ARRAY_ELEMENTS, SOURCE_LIST_BYTES, SOURCE_RESPONSE_FIELDS};

@@ -28,8 +28,8 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use kafka_protocol::protocol::Request;
-use lockgate_common::extensions::{MirrorSecrets, MirrorSource};
 use lockgate_config::MirrorCredential;
+use lockgate_extensions::{MirrorSecrets, MirrorSource};
 use parking_lot::Mutex;
 
 pub use access::SourceUsers;

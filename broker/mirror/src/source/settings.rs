@@ -15,9 +15,9 @@ use lockgate_client::connection::{
     system_authorities,
 };
 use lockgate_client::{Cloud, LoginMechanism, SaslMechanism, SaslSettings};
-use lockgate_common::extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorTls};
 use lockgate_common::{Secret, pem, text};
 use lockgate_config::{MirrorCredential, MirrorMechanism, host_and_port};
+use lockgate_extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorTls};
 use parking_lot::Mutex;
 
 use super::limits::{

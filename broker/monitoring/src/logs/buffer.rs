@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use lockgate_common::clock::Clock;
-use lockgate_common::extensions::{LogEntry, LogLevel, LogStream, LogValue};
+use lockgate_extensions::{LogEntry, LogLevel, LogStream, LogValue};
 use parking_lot::Mutex;
 
 use crate::logs::limits::{LOG_BUFFER_BYTES, LOG_OBJECT_BYTES};

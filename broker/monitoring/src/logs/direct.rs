@@ -1,7 +1,7 @@
 //! Audit entries of commands that change the bucket without a broker.
 
 use lockgate_bucket::Bucket;
-use lockgate_common::extensions::{LogEntry, LogLevel, LogStream, LogValue};
+use lockgate_extensions::{LogEntry, LogLevel, LogStream, LogValue};
 use object_store::ObjectStoreExt;
 
 use crate::logs::AUDIT_TARGET;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::sync::Arc;
 
-use lockgate_common::extensions::{LogEntry, LogLevel, LogValue};
+use lockgate_extensions::{LogEntry, LogLevel, LogValue};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Subscriber};

@@ -3,7 +3,7 @@
 //! An object has entries of one process, one stream and one hour, as JSON lines after a line with their source. Its name
 //! has the times of its oldest and newest entry, so that queries and retention choose objects by a listing alone.
 
-use lockgate_common::extensions::{LogEntry, LogStream};
+use lockgate_extensions::{LogEntry, LogStream};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 

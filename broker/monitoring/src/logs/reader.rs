@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use lockgate_bucket::{Bucket, store_error_reason};
-use lockgate_common::extensions::{LogEntry, LogPage, LogPosition, LogQuery, LogStream, LogValue};
+use lockgate_extensions::{LogEntry, LogPage, LogPosition, LogQuery, LogStream, LogValue};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use tokio::sync::Semaphore;

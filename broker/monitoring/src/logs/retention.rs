@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt};
 use lockgate_bucket::{Bucket, store_error_reason};
 use lockgate_common::clock::Clock;
-use lockgate_common::extensions::LogStream;
+use lockgate_extensions::LogStream;
 
 use crate::logs::object::{HOUR_MS, ObjectName, stream_folder};
 

@@ -13,8 +13,8 @@ use std::time::Duration;
 use std::{io, panic, thread};
 
 use lockgate_bucket::{Bucket, UrlError, store_error_reason};
-use lockgate_common::extensions::{LogLevel, LogStream};
 use lockgate_common::tasks::essential;
+use lockgate_extensions::{LogLevel, LogStream};
 use object_store::ObjectStoreExt;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lockgate_common::extensions::{JournalCopies, NoticedDamage};
+use lockgate_extensions::{JournalCopies, NoticedDamage};
 
 use super::moves::ObservedMoves;
 use super::scrape::Scrape;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_common::extensions::{BrokerProblem, Usage};
+use lockgate_extensions::{BrokerProblem, Usage};
 
 use super::cluster::ObservedCluster;
 use super::lags::{self, ObservedGroup};

@@ -1,6 +1,6 @@
 //! Metrics of the limits that all principals share, the limits of namespaces, and traffic by namespace and principal.
 
-use lockgate_common::extensions::{LimitUsage, Usage};
+use lockgate_extensions::{LimitUsage, Usage};
 
 use super::scrape::Scrape;
 
@@ -64,7 +64,7 @@ fn write_namespace_limits(scrape: &mut Scrape, usage: &Usage, value_of: fn(&Limi
 
 #[cfg(test)]
 mod tests {
-    use lockgate_common::extensions::PrincipalUsage;
+    use lockgate_extensions::PrincipalUsage;
 
     use super::*;
     use crate::metrics::{Metrics, ObservedState};

@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use lockgate_catalog::{CatalogImage, group_config};
 use lockgate_common::display::printable;
-use lockgate_common::extensions::{BacklogQuery, ReadPosition, matches_pattern};
 use lockgate_coordinator::group::limits::MAX_GROUP_SERIES;
 use lockgate_coordinator::group::{CommittedOffset, GroupSeries, PartitionOwner};
+use lockgate_extensions::{BacklogQuery, ReadPosition, matches_pattern};
 use lockgate_log::store::{Offset, PartitionId};
 use lockgate_monitoring::metrics::{ObservedGroup, PartitionLag, Stall};
 use lockgate_services::cluster::LeaderLocation;

@@ -22,8 +22,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use lockgate_common::extensions::{Backlog, lag_without_gaps};
 use lockgate_coordinator::group::CommittedOffset;
+use lockgate_extensions::{Backlog, lag_without_gaps};
 use lockgate_log::LogConfig;
 use lockgate_log::store::Offset;
 use lockgate_monitoring::metrics::PartitionLag;

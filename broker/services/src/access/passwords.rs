@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lockgate_auth::Access;
 use lockgate_auth::sasl::FAILURE_DELAY;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ScramCredential, ScramMechanism};
-use lockgate_common::extensions::{CredentialName, PasswordAge, PasswordCheck, RemovePreviousPasswordsRequest};
+use lockgate_extensions::{CredentialName, PasswordAge, PasswordCheck, RemovePreviousPasswordsRequest};
 
 use crate::Services;
 use crate::control::{ControlError, invalid};

@@ -9,7 +9,7 @@ use kafka_protocol::messages::ApiKey;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_common::display::printable;
-use lockgate_common::extensions::{CLIENT_COUNTS, ClientEvent};
+use lockgate_extensions::{CLIENT_COUNTS, ClientEvent};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

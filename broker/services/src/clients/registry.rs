@@ -16,7 +16,7 @@ use lockgate_auth::{Access, ConnectionId, Principal, Proof, Session};
 use lockgate_catalog::UserCredentials;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::revocation::CheckedPassword;
-use lockgate_common::extensions::{ClientName, ClientStatus, ClientsRequest, ClientsResponse, UsedPassword};
+use lockgate_extensions::{ClientName, ClientStatus, ClientsRequest, ClientsResponse, UsedPassword};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

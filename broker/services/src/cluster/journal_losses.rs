@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 
 use lockgate_catalog::{CatalogRecord, ChangeError};
-use lockgate_common::extensions::JournalLoss;
 use lockgate_common::format::Format;
+use lockgate_extensions::JournalLoss;
 
 use super::ClusterServices;
 use crate::control::ControlError;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lockgate_auth::Session;
 use lockgate_cluster_state::View;
-use lockgate_common::extensions::{ClusterStatus, DamageProgress, DamageRequest, NoticedDamage};
+use lockgate_extensions::{ClusterStatus, DamageProgress, DamageRequest, NoticedDamage};
 
 use super::ControlError;
 use crate::Services;

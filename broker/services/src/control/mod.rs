@@ -13,9 +13,7 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::{Catalog, CatalogError, ChangeError};
 use lockgate_cluster_state::BrokerId;
-use lockgate_common::extensions::{
-    BackupRequest, ClusterStatus, DamageProgress, DamageRequest, RestorePointStatus, Rotation,
-};
+use lockgate_extensions::{BackupRequest, ClusterStatus, DamageProgress, DamageRequest, RestorePointStatus, Rotation};
 use lockgate_trust::{ClusterTrust, TrustError};
 use serde::Serialize;
 

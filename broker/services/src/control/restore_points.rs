@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_auth::Session;
-use lockgate_common::extensions::{BackupRequest, RestorePointStatus};
 use lockgate_common::limits::RESTORE_POINT_RETENTION_MS;
+use lockgate_extensions::{BackupRequest, RestorePointStatus};
 
 use super::{ControlError, invalid};
 use crate::Services;

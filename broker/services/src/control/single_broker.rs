@@ -10,7 +10,7 @@ use lockgate_catalog::Catalog;
 use lockgate_catalog::topic_config::remembered::DefaultsSection;
 use lockgate_cluster_state::BrokerId;
 use lockgate_common::clock::Clock;
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     BackupRequest, BrokerStatus, ClusterStatus, DamageProgress, DamageRequest, RestorePointStatus, Rotation,
 };
 use lockgate_trust::ClusterTrust;

@@ -1,7 +1,7 @@
 //! Serves the logs in the bucket, in a tagged field of DescribeCluster.
 
 use kafka_protocol::ResponseError;
-use lockgate_common::extensions::{LogPage, LogQuery};
+use lockgate_extensions::{LogPage, LogQuery};
 use lockgate_monitoring::logs::LogReader;
 
 use super::{ControlError, invalid};

@@ -16,8 +16,8 @@ use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::share_config::{DEAD_LETTER_TOPIC, DeadLetterConfig};
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use lockgate_cluster_state::view::ConfirmedLeases;
-use lockgate_common::extensions::{DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
 use lockgate_coordinator::group::limits::MAX_NAME_BYTES;
+use lockgate_extensions::{DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
 
 use super::{DeadLetterTopicError, new_topic_configs};
 use crate::Services;

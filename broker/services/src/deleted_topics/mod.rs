@@ -15,8 +15,8 @@ use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::retained::RetainedTopic;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
-use lockgate_common::extensions::{DeletedTopicStatus, DeletedTopicsRequest};
 use lockgate_config::Config;
+use lockgate_extensions::{DeletedTopicStatus, DeletedTopicsRequest};
 use uuid::Uuid;
 
 pub use self::expiry::purge_deleted_topics;

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, stream};
 use lockgate_auth::Access;
 use lockgate_cluster_state::Address;
-use lockgate_common::extensions::{Backlog, BacklogQuery, ReadPosition, SKIPPED_OFFSETS};
+use lockgate_extensions::{Backlog, BacklogQuery, ReadPosition, SKIPPED_OFFSETS};
 use lockgate_log::Partition;
 use lockgate_log::store::{Offset, PartitionId};
 use parking_lot::Mutex;

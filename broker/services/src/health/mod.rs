@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use lockgate_auth::Session;
 use lockgate_cluster_state::Address;
-use lockgate_common::extensions::{BrokerProblem, ReadPosition};
+use lockgate_extensions::{BrokerProblem, ReadPosition};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
-use lockgate_common::extensions::{AcceptGapsRequest, AcceptedGap, BrokerProblem};
+use lockgate_extensions::{AcceptGapsRequest, AcceptedGap, BrokerProblem};
 use lockgate_log::store::{MissingOffsets, PartitionId};
 
 use crate::Services;

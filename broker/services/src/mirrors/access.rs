@@ -18,9 +18,9 @@ use lockgate_catalog::copied_access::AccessItem;
 use lockgate_catalog::quota::QuotaEntity;
 use lockgate_catalog::scram::PasswordKeys;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ScramMechanism, UserCredentials};
-use lockgate_common::extensions::{Credentials, CredentialsQuery, PasswordAge};
 use lockgate_common::limits::QUOTA_ENTITIES;
 use lockgate_common::names::{FIRST_USERS, is_mirror_login};
+use lockgate_extensions::{Credentials, CredentialsQuery, PasswordAge};
 
 use crate::Services;
 use crate::access::acls::{MAX_BINDINGS, admit};

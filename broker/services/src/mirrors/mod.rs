@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use lockgate_auth::{Access, Session};
 use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic};
-use lockgate_common::extensions::{MirrorRequest, MirrorStatus};
+use lockgate_extensions::{MirrorRequest, MirrorStatus};
 use uuid::Uuid;
 
 use crate::control::ControlError;

@@ -15,8 +15,8 @@ use lockgate_auth::{Access, Proof};
 use lockgate_catalog::acl::{AclBinding, Operation};
 use lockgate_catalog::namespaces::{Namespaces, StoredNamespace};
 use lockgate_catalog::{CatalogImage, CatalogRecord};
-use lockgate_common::extensions::{Identity, Namespace, NamespaceRequest, NamespaceStatus};
 use lockgate_config::Config;
+use lockgate_extensions::{Identity, Namespace, NamespaceRequest, NamespaceStatus};
 
 pub(crate) use self::rules::{CheckStage, Rules, check_new_defaults, enforce};
 use crate::Services;

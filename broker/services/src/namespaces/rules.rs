@@ -13,7 +13,7 @@ use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::namespaces::StoredNamespace;
 use lockgate_catalog::topic_config::{self, ConfigDefinition, TopicDefaults};
 use lockgate_catalog::{CatalogImage, Topic};
-use lockgate_common::extensions::ConfigRule;
+use lockgate_extensions::ConfigRule;
 use regex::Regex;
 
 use crate::topics::TopicError;

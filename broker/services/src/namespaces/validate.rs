@@ -9,8 +9,8 @@ use lockgate_catalog::CatalogImage;
 use lockgate_catalog::limits::NAMESPACES;
 use lockgate_catalog::namespaces::StoredNamespace;
 use lockgate_catalog::topic_config::{self, ConfigType};
-use lockgate_common::extensions::{ConfigRule, Namespace};
 use lockgate_config::Config;
+use lockgate_extensions::{ConfigRule, Namespace};
 
 use crate::control::{ControlError, invalid, to_json};
 

@@ -15,7 +15,7 @@ use lockgate_auth::Access;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
 use lockgate_cluster_state::view::ConfirmedLeases;
-use lockgate_common::extensions::{FreeRequest, Freed};
+use lockgate_extensions::{FreeRequest, Freed};
 
 use super::peers::Query;
 use crate::Services;

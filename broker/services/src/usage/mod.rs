@@ -17,11 +17,11 @@ use lockgate_auth::Access;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::namespaces::StoredNamespace;
-use lockgate_common::extensions::{LimitUsage, NamespaceUsage, PrincipalUsage, Usage};
 use lockgate_common::holdings::{Holdings, SharedLimit, largest};
 use lockgate_common::limits::{QUOTA_BUCKETS, QUOTA_ENTITIES};
 use lockgate_coordinator::group::limits::MAX_BYTES;
 use lockgate_coordinator::runtime::{Admission, Coordinator};
+use lockgate_extensions::{LimitUsage, NamespaceUsage, PrincipalUsage, Usage};
 use lockgate_share_groups::limits::SHARE_SESSION_PARTITIONS;
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use lockgate_auth::Session;
 use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::namespaces::Namespaces;
-use lockgate_common::extensions::PrincipalUsage;
+use lockgate_extensions::PrincipalUsage;
 use parking_lot::RwLock;
 use uuid::Uuid;
 

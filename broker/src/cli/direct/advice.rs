@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use lockgate_cli::CliResult;
 use lockgate_cluster::backup::PointStore;
 use lockgate_common::display::shell_quoted;
-use lockgate_common::extensions::RestorePointStatus;
+use lockgate_extensions::RestorePointStatus;
 
 use super::{failed, open_points};
 

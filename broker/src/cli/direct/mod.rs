@@ -12,7 +12,7 @@ use lockgate_client::transfer::{TopicRestore, TopicRestoreReport};
 use lockgate_cluster::backup::{self, BackupError, PointStore, Transfers};
 use lockgate_cluster::damage;
 use lockgate_common::clock::{Clock, SystemClock};
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     CopyOptions, CopyReport, DamageReport, DamageTask, RestoreOptions, RestorePointStatus, RestoreReport,
     TransferProgress,
 };

@@ -128,7 +128,7 @@ async fn segment_that_is_deleted_while_the_store_runs_ends_the_handle() {
 
 #[tokio::test]
 async fn restored_partition_skips_offsets_once_unless_it_is_mirrored() {
-    const SKIPPED: Offset = lockgate_common::extensions::SKIPPED_OFFSETS;
+    const SKIPPED: Offset = lockgate_extensions::SKIPPED_OFFSETS;
     for (mirrored, last_base, end) in
         [(false, 0, 50 + SKIPPED), (false, 50 + 2 * SKIPPED, 50 + 3 * SKIPPED), (true, 0, 50)]
     {

@@ -6,7 +6,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use lockgate_common::extensions::SKIPPED_OFFSETS;
+use lockgate_extensions::SKIPPED_OFFSETS;
 use lockgate_log::store::{Offset, PartitionId, PartitionOptions, StoreError};
 
 use super::recovery::{FileTrust, recover};

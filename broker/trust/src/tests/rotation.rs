@@ -1,6 +1,6 @@
 use std::sync::atomic::Ordering;
 
-use lockgate_common::extensions::{AuthorityStage, AuthorityStep};
+use lockgate_extensions::{AuthorityStage, AuthorityStep};
 use lockgate_store_bucket::testing::{ConditionalWrites, TestStore};
 
 use super::in_bucket::bucket_on;

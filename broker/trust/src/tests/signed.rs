@@ -1,7 +1,7 @@
 //! Rotation to an authority that the PKI of a company has signed.
 
-use lockgate_common::extensions::{AuthorityStage, AuthorityStep};
 use lockgate_common::pem;
+use lockgate_extensions::{AuthorityStage, AuthorityStep};
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
 use time::{Duration, OffsetDateTime};
 

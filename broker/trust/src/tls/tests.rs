@@ -1,7 +1,7 @@
 use std::fs;
 
 use lockgate_common::clock::{ManualClock, SystemClock};
-use lockgate_common::extensions::AuthorityStep;
+use lockgate_extensions::AuthorityStep;
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConnection};

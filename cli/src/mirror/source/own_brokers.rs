@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use lockgate_client::admin::Broker;
 use lockgate_client::{Admin, ClusterUrl, Error, ErrorCode, Settings, discovery};
-use lockgate_common::extensions::{DamageProgress, DamageRequest};
+use lockgate_extensions::{DamageProgress, DamageRequest};
 
 use crate::{BucketAccess, CliError, CliResult, ConnectionArgs};
 

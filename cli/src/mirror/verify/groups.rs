@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use lockgate_client::admin::{GroupKind, MirrorTopicStatus, OffsetSpec, TopicPartition};
 use lockgate_client::{Admin, ErrorCode};
-use lockgate_common::extensions::matches_pattern;
+use lockgate_extensions::matches_pattern;
 
 use crate::failure::{CliResult, ItemErrors};
 use crate::offsets::{ALL_PARTITIONS, offsets, partitions};

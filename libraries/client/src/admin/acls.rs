@@ -7,7 +7,7 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
-use lockgate_common::extensions::SUBJECT_ACLS_TAG;
+use lockgate_extensions::SUBJECT_ACLS_TAG;
 use serde::Serialize;
 
 use super::client::{Admin, Api};

@@ -1,6 +1,6 @@
 //! Restore points of a Lockgate cluster.
 
-use lockgate_common::extensions::{BackupRequest, RestorePointStatus};
+use lockgate_extensions::{BackupRequest, RestorePointStatus};
 
 use super::client::{Admin, Api};
 use crate::error::Result;

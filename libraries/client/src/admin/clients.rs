@@ -1,6 +1,6 @@
 //! The clients of a Lockgate cluster.
 
-use lockgate_common::extensions::{ClientsRequest, ClientsResponse};
+use lockgate_extensions::{ClientsRequest, ClientsResponse};
 
 use super::client::{Admin, Api};
 use crate::error::Result;

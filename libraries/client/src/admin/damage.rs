@@ -1,6 +1,6 @@
 //! Checks and repairs of the bucket of a Lockgate cluster.
 
-use lockgate_common::extensions::{DamageProgress, DamageRequest};
+use lockgate_extensions::{DamageProgress, DamageRequest};
 
 use super::client::{Admin, Api};
 use crate::error::Result;

@@ -3,7 +3,7 @@
 //! A *dead letter* is a record that a share group has given up on, and that goes to the group's dead-letter topic. It
 //! *waits* while it cannot be written there. Apache Kafka reports nothing.
 
-use lockgate_common::extensions::{Command, DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
+use lockgate_extensions::{Command, DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
 
 use super::client::{Admin, Api};
 use super::configs::{Alteration, ConfigChange, ConfigResource};

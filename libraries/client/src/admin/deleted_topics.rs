@@ -1,6 +1,6 @@
 //! Deleted topics that a Lockgate cluster keeps for a grace period. All calls need Alter on the cluster, or an owner.
 
-use lockgate_common::extensions::{DeletedTopicStatus, DeletedTopicsRequest};
+use lockgate_extensions::{DeletedTopicStatus, DeletedTopicsRequest};
 
 use super::client::{Admin, Api};
 use crate::error::Result;

@@ -1,6 +1,6 @@
 //! The logs that the brokers of a Lockgate cluster keep in its bucket.
 
-use lockgate_common::extensions::{LogPage, LogQuery};
+use lockgate_extensions::{LogPage, LogQuery};
 
 use super::client::{Admin, Api};
 use crate::error::Result;

@@ -1,6 +1,6 @@
 //! Mirrors of a Lockgate cluster. Changes return before they have taken effect; the status shows their progress.
 
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     MirrorRequest, MirrorSasl, MirrorSecrets, MirrorSource, MirrorState, MirrorStatus, MirrorTls,
 };
 

@@ -51,15 +51,13 @@ pub use configs::{Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigS
 pub use group_offsets::{OffsetMove, OffsetTarget, OutOfRange};
 pub use groups::{Group, GroupKind, GroupListing, GroupMember, TopicPartitions};
 pub use literal_star::LiteralStar;
-pub use lockgate_common::extensions::WaitingLetters;
-pub use lockgate_common::extensions::{
+pub use lockgate_extensions::WaitingLetters;
+pub use lockgate_extensions::{
     AuthorityProgress, AuthorityStage, AuthorityStep, BalancerStatus, BrokerStatus, BrokerTraffic, ClusterStatus,
     JournalMemberStatus, MoveStatus, PlannedMove, RebalancePlan, Rotation, ShardStatus,
 };
-pub use lockgate_common::extensions::{
-    ConfigRule, Namespace, NamespaceLimits, NamespaceRequest, NamespaceStatus, TopicRules,
-};
-pub use lockgate_common::extensions::{
+pub use lockgate_extensions::{ConfigRule, Namespace, NamespaceLimits, NamespaceRequest, NamespaceStatus, TopicRules};
+pub use lockgate_extensions::{
     DivergedTopic, MirrorPartitionStatus, MirrorProblem, MirrorRequest, MirrorSasl, MirrorSecrets, MirrorSource,
     MirrorSpec, MirrorState, MirrorStatus, MirrorTls, MirrorTopicStatus, OffsetRange,
 };

@@ -1,6 +1,6 @@
 //! The namespaces and the usage of a Lockgate cluster, and the client's own identity.
 
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     FreeRequest, Freed, Identity, IdentityQuery, NamespaceRequest, NamespaceStatus, Usage, UsageQuery,
 };
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use lockgate_common::extensions::{Backlog, BacklogQuery, ReadPosition, SKIPPED_OFFSETS, lag_without_gaps};
+use lockgate_extensions::{Backlog, BacklogQuery, ReadPosition, SKIPPED_OFFSETS, lag_without_gaps};
 use serde::Serialize;
 
 use super::client::{Admin, Api};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kafka_protocol::messages::DescribeClusterRequest;
-use lockgate_common::extensions::LOCKGATE_TAG;
+use lockgate_extensions::LOCKGATE_TAG;
 
 use super::acls::AclOperation;
 use super::client::Admin;

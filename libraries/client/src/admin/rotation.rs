@@ -1,8 +1,8 @@
 //! Rotation of the cluster's certificate authority, and of the passwords of the users `admin` and `terraform`. The brokers
 //! store these secrets, and replace them on request.
 
-use lockgate_common::extensions::{AuthorityProgress, AuthorityStep, ROTATION_TAG, Rotation};
 use lockgate_common::pem;
+use lockgate_extensions::{AuthorityProgress, AuthorityStep, ROTATION_TAG, Rotation};
 use rustls::pki_types::CertificateDer;
 
 use super::client::{Admin, Api};

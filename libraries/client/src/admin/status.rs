@@ -12,7 +12,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     AcceptGapsRequest, AcceptedGap, CONSOLE_TAG, ClusterStatus, Command, DismissLossRequest, FORGET_TAG,
     FinalizeRequest, JournalLoss, LOCKGATE_TAG, REBALANCE_TAG, REGISTRY_TAG, RELAY_TAG, RebalancePlan,
     RebalanceRequest,

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
     MetadataResponse, RequestHeader, SaslAuthenticateResponse,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
-use lockgate_common::extensions::{LOCKGATE_TAG, RELAY_TAG};
+use lockgate_extensions::{LOCKGATE_TAG, RELAY_TAG};
 
 use super::names::{group_id, str_bytes, topic_name};
 use super::{Admin, NewTopic, OffsetSpec, TopicPartition};

@@ -13,7 +13,7 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     ClientsRequest, ClientsResponse, ComparedPassword, CredentialDetails, CredentialName, LOCKGATE_TAG,
     PASSWORD_OPTIONS_TAG, PasswordAge, PasswordChange, PasswordCheck, PasswordOptions, RemovePreviousPasswordsRequest,
 };

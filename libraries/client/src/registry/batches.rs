@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Buf;
-use lockgate_common::registry::{BATCH_TARGET, BatchedRequest, BatchedResponse, MAX_BATCHED_REQUESTS};
+use lockgate_extensions::registry::{BATCH_TARGET, BatchedRequest, BatchedResponse, MAX_BATCHED_REQUESTS};
 use tokio::sync::oneshot;
 
 use super::transport::Response;

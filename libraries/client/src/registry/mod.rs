@@ -12,7 +12,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use lockgate_common::registry::SubjectSummaries;
+use lockgate_extensions::registry::SubjectSummaries;
 use lockgate_schema_formats::framing::SchemaId;
 use lockgate_schema_formats::{
     Budget, CompatibilityLevel, MAX_REFERENCES, ReferencedText, Schema, SchemaReference, SchemaType,

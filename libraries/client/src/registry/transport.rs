@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lockgate_common::registry::{BatchedRequest, MAX_BATCHED_REQUESTS};
+use lockgate_extensions::registry::{BatchedRequest, MAX_BATCHED_REQUESTS};
 use reqwest::header::CONTENT_TYPE;
 use url::Url;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
-use lockgate_common::extensions::DamageReport;
-use lockgate_common::extensions::SKIPPED_OFFSETS;
+use lockgate_extensions::DamageReport;
+use lockgate_extensions::SKIPPED_OFFSETS;
 use lockgate_harness::broker::{Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::Process;

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_client::admin::{AclOperation, AclResourceType};
-use lockgate_common::extensions::{BACKLOG_TAG, LOCKGATE_TAG};
+use lockgate_extensions::{BACKLOG_TAG, LOCKGATE_TAG};
 use lockgate_harness::batch::{Batch, now_ms};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::command::Process;

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_client::{Admin, Profile, SaslSettings, Settings, TlsSettings};
-use lockgate_common::extensions::{
+use lockgate_extensions::{
     MirrorRequest, MirrorSasl, MirrorSecrets, MirrorSource, MirrorSpec, MirrorState, MirrorStatus, MirrorTls,
 };
 use lockgate_harness::broker::{Broker, Options};

@@ -1,7 +1,7 @@
 //! What a mirror does without options: it loses no records or offsets, and holds no administrator's password.
 
 use anyhow::{Result, ensure};
-use lockgate_common::extensions::{MirrorSecrets, MirrorSpec};
+use lockgate_extensions::{MirrorSecrets, MirrorSpec};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use lockgate_common::extensions::MirrorRequest;
+use lockgate_extensions::MirrorRequest;
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;

@@ -1,7 +1,7 @@
 //! Offsets of groups whose coordinators are on all brokers of a cluster.
 
 use anyhow::{Context, Result};
-use lockgate_common::extensions::MirrorSecrets;
+use lockgate_extensions::MirrorSecrets;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::Kcat;

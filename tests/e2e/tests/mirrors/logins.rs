@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
-use lockgate_common::extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorSpec, MirrorTls};
+use lockgate_extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorSpec, MirrorTls};
 use lockgate_harness::authority::Authority;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::issuer::{Issuer, SCOPE};

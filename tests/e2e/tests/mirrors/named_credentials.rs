@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
-use lockgate_common::extensions::{MirrorSecrets, MirrorSource, MirrorSpec};
+use lockgate_extensions::{MirrorSecrets, MirrorSource, MirrorSpec};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::Operator;

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use lockgate_common::extensions::MirrorSecrets;
+use lockgate_extensions::MirrorSecrets;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::OldestKafka;
 use lockgate_harness::kcat::Kcat;

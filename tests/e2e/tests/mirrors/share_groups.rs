@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use lockgate_common::extensions::MirrorSecrets;
+use lockgate_extensions::MirrorSecrets;
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewPartitions};
-use lockgate_common::extensions::{MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
+use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::{Kafka, OldestKafka};
 use lockgate_harness::kcat::Kcat;

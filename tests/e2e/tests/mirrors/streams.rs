@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use lockgate_client::admin::{NewTopic, OffsetSpec, TopicPartition};
-use lockgate_common::extensions::{MirrorRequest, MirrorSecrets, MirrorState};
+use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorState};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};

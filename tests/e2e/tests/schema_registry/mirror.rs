@@ -1,7 +1,7 @@
 //! A registry whose topic is mirrored from another cluster, and back.
 
 use anyhow::{Result, ensure};
-use lockgate_common::extensions::{MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState};
+use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState};
 use lockgate_harness::mirrors::{MirrorHandle, plain_spec};
 use lockgate_harness::until;
 

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, decode_request_header_from_buffer};
 use lockgate_client::admin::{AclOperation, AclResourceType};
-use lockgate_common::extensions::{MirrorSecrets, MirrorSource, MirrorSpec};
+use lockgate_extensions::{MirrorSecrets, MirrorSource, MirrorSpec};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::command::{Process, stdout_of};
 use lockgate_harness::http::{Request, reply};

@@ -96,7 +96,7 @@ fn every_api_that_changes_something_has_an_entry() -> Result<()> {
     let needs_no_entry = Regex::new(&format!("{READS}|{TRAFFIC}"))?;
     for (file, pattern) in [
         ("broker/protocol/src/api.rs", r"(?m)^ +\[(\w+) +\d"),
-        ("libraries/common/src/extensions/command.rs", r"\b([A-Z]\w+(?:Request|Query|Check))\b"),
+        ("libraries/extensions/src/command.rs", r"\b([A-Z]\w+(?:Request|Query|Check))\b"),
     ] {
         let source = std::fs::read_to_string(workspace().join(file))?;
         let names: Vec<_> = Regex::new(pattern)?.captures_iter(&source).map(|found| found[1].to_owned()).collect();

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use kafka_protocol::messages::DescribeClusterRequest;
-use lockgate_common::extensions::DELETED_TOPICS_TAG;
+use lockgate_extensions::DELETED_TOPICS_TAG;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::console::{LinkSession, ask};
 use lockgate_harness::guide::{Guide, Prompt};

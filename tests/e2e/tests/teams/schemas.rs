@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::DescribeClusterRequest;
-use lockgate_common::extensions::{LOCKGATE_TAG, REGISTRY_TAG};
+use lockgate_extensions::{LOCKGATE_TAG, REGISTRY_TAG};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::wire::{Connection, tls_config};

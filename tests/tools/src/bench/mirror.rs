@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use lockgate_common::extensions::MirrorSecrets;
+use lockgate_extensions::MirrorSecrets;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::mirror_maker::{MirrorMaker, TIMEOUT};
 use lockgate_harness::mirrors::plain_spec;

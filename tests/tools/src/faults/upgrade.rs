@@ -12,8 +12,8 @@ use super::load::{Load, LoadSettings, MOVED_TOPICS, create_topics, finish_mover,
 use super::plan::BROKERS;
 use super::{count, empty_folder, finished_moves};
 use crate::bench::store::{DataObjects, MeteredStore, ObjectKind, Traffic};
-use lockgate_common::extensions::{BackupRequest, Namespace, NamespaceRequest};
 use lockgate_common::format::Format;
+use lockgate_extensions::{BackupRequest, Namespace, NamespaceRequest};
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;

@@ -12,7 +12,7 @@ use lockgate_catalog::limits::MOVE_HISTORY;
 use lockgate_catalog::moves::{MoveCause, PartitionMove};
 use lockgate_cluster_state::balancer::{LoadReports, Plan, Reason, Unsettled, Wait};
 use lockgate_cluster_state::{SLOW_BUCKET_MS, View};
-use lockgate_common::extensions::{BalancerStatus, BrokerTraffic, MoveStatus, PlannedMove, RebalancePlan};
+use lockgate_extensions::{BalancerStatus, BrokerTraffic, MoveStatus, PlannedMove, RebalancePlan};
 use lockgate_monitoring::metrics::ObservedMoves;
 
 use super::{Balancing, input};

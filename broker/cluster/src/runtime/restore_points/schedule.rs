@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockgate_common::extensions::RestorePointStatus;
+use lockgate_extensions::RestorePointStatus;
 use lockgate_monitoring::metrics::ObservedRestorePoints;
 use lockgate_services::control::ControlError;
 use tokio::time::sleep;

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use lockgate_catalog::mirrors::{Findings, Mirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
-use lockgate_common::extensions::MirrorState;
+use lockgate_extensions::MirrorState;
 use lockgate_log::store::PartitionId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

@@ -7,7 +7,7 @@ use lockgate_catalog::mirrors::MirrorOutcome;
 use lockgate_catalog::{Catalog, CatalogRecord};
 use lockgate_cluster_state::view::{ConfirmedLeases, Membership};
 use lockgate_common::clock::ManualClock;
-use lockgate_common::extensions::MirrorSpec;
+use lockgate_extensions::MirrorSpec;
 use lockgate_services::testing;
 use tokio_util::task::AbortOnDropHandle;
 

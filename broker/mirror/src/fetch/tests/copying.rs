@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 use lockgate_catalog::mirrors::MirrorOutcome;
-use lockgate_common::extensions::MirrorState;
+use lockgate_extensions::MirrorState;
 
 use super::*;
 use crate::source::mock::{MockRequest, Reply};

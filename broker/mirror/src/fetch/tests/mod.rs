@@ -19,7 +19,7 @@ use lockgate_catalog::topic_config::TopicDefaults;
 use lockgate_catalog::{Catalog, CatalogRecord, Topic, TopicName};
 use lockgate_cluster_state::view::{ConfirmedLeases, Membership, testing};
 use lockgate_common::clock::ManualClock;
-use lockgate_common::extensions::MirrorSpec;
+use lockgate_extensions::MirrorSpec;
 use lockgate_log::header::{Attributes, BatchHeader};
 use lockgate_log::records::{NewRecord, build_batch, read_records};
 use lockgate_log::store::PartitionId;

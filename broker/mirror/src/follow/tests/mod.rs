@@ -12,7 +12,7 @@ use lockgate_catalog::mirrors::{Mirror, TopicMirrorState};
 use lockgate_catalog::{Catalog, CatalogRecord, Topic};
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::ManualClock;
-use lockgate_common::extensions::MirrorSpec;
+use lockgate_extensions::MirrorSpec;
 use lockgate_log::records::NewRecord;
 use lockgate_log::{LogError, Partition};
 use lockgate_services::topics::{NewTopic, create_topics};

@@ -3,7 +3,7 @@ use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::{ApiKey, DescribeConfigsRequest, DescribeConfigsResponse};
 use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirrorState};
-use lockgate_common::extensions::MirrorState;
+use lockgate_extensions::MirrorState;
 
 use super::{Fixture, NOW_MS};
 use crate::fetch::PartitionProgress;

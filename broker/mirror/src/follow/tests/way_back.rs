@@ -1,6 +1,6 @@
 use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::mirrors::{TopicMirror, TopicMirrorState};
-use lockgate_common::extensions::{MirrorPartitionStatus, MirrorState, MirrorStatus, MirrorTopicStatus, OffsetRange};
+use lockgate_extensions::{MirrorPartitionStatus, MirrorState, MirrorStatus, MirrorTopicStatus, OffsetRange};
 
 use super::Fixture;
 use crate::follow::adoption;

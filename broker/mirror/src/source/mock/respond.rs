@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
     ListOffsetsResponse, MetadataRequest, MetadataResponse, OffsetFetchRequest, OffsetFetchResponse,
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
-use lockgate_common::extensions::LOCKGATE_TAG;
+use lockgate_extensions::LOCKGATE_TAG;
 
 use super::{BatchHeader, MockPartition, MockRequest, MockState, Reply};
 use crate::source::metadata::topic_name;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use kafka_protocol::messages::{ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeResponse};
-use lockgate_common::extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorTls};
 use lockgate_common::pem;
 use lockgate_config::{MirrorCredential, MirrorMechanism};
+use lockgate_extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorTls};
 use parking_lot::Mutex;
 use rustls::server::WebPkiClientVerifier;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -5,7 +5,7 @@ mod nonsense;
 mod requests;
 mod settings;
 
-use lockgate_common::extensions::{MirrorSasl, MirrorSecrets, MirrorSource};
+use lockgate_extensions::{MirrorSasl, MirrorSecrets, MirrorSource};
 
 use super::{NamedCredentials, Result, Source};
 

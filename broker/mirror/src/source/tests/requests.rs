@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest};
-use lockgate_common::extensions::{MirrorRequest, MirrorSecrets, MirrorStatus};
+use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorStatus};
 
 use crate::source::metadata::topic_name;
 use crate::source::mock::{CLUSTER_ID, MockSource, Reply};

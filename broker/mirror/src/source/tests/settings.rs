@@ -1,7 +1,7 @@
 //! Validation of a source's settings, which does no I/O on the network.
 
-use lockgate_common::extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorTls};
 use lockgate_config::MirrorCredential;
+use lockgate_extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorTls};
 
 use super::{PASSWORD, certificate, open, password, sasl};
 use crate::source::{NamedCredentials, Source, SourceError};

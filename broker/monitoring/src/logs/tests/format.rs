@@ -1,6 +1,6 @@
 //! Entries and objects.
 
-use lockgate_common::extensions::LogValue;
+use lockgate_extensions::LogValue;
 use rand::RngExt;
 use serde_json::json;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::TryStreamExt;
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::ManualClock;
-use lockgate_common::extensions::{LogEntry, LogLevel, LogQuery, LogStream};
+use lockgate_extensions::{LogEntry, LogLevel, LogQuery, LogStream};
 use lockgate_store_bucket::testing::{ConditionalWrites, TestStore};
 use tracing_subscriber::layer::SubscriberExt;
 

@@ -1,6 +1,6 @@
 //! Pages, filters and retention.
 
-use lockgate_common::extensions::LogPosition;
+use lockgate_extensions::LogPosition;
 use object_store::ObjectStoreExt;
 use object_store::local::LocalFileSystem;
 use rand::RngExt;

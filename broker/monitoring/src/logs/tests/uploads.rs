@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use lockgate_common::extensions::LogValue;
+use lockgate_extensions::LogValue;
 
 use super::*;
 use crate::logs::limits::{LOG_BUFFER_BYTES, LOG_UPLOAD_INTERVAL};

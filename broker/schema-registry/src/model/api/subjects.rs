@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lockgate_common::registry::{LatestVersion, SubjectSummaries, SubjectSummary};
+use lockgate_extensions::registry::{LatestVersion, SubjectSummaries, SubjectSummary};
 
 use super::{Action, Answer, Handler, Response};
 use crate::model::state::{Entry, SoftDeleted};

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::Bucket;
-use lockgate_common::extensions::CopyOptions;
+use lockgate_extensions::CopyOptions;
 use lockgate_log::store::StoreError;
 use object_store::path::Path;
 use tokio::sync::watch;

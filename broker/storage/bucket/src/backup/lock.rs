@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use lockgate_bucket::Bucket;
-use lockgate_common::extensions::TransferProgress;
+use lockgate_extensions::TransferProgress;
 use lockgate_log::store::StoreError;
 use object_store::ObjectMeta;
 use object_store::path::Path;

@@ -45,7 +45,7 @@ use chrono::{DateTime, Datelike, Timelike};
 use futures_util::{StreamExt, stream};
 use lockgate_bucket::{Bucket, store_error_reason};
 use lockgate_common::display::shell_quoted;
-use lockgate_common::extensions::{DamagedObject, RestorePointStatus};
+use lockgate_extensions::{DamagedObject, RestorePointStatus};
 use lockgate_log::store::StoreError;
 use object_store::memory::InMemory;
 use object_store::path::Path;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use lockgate_bucket::Bucket;
-use lockgate_common::extensions::{DamageReport, RestorePointStatus};
+use lockgate_extensions::{DamageReport, RestorePointStatus};
 use lockgate_log::store::StoreError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::http::BulkUpload;
 use lockgate_bucket::{Bucket, StoreCopier, store_error_reason};
-use lockgate_common::extensions::{CopiedObjects, TransferProgress};
+use lockgate_extensions::{CopiedObjects, TransferProgress};
 use lockgate_log::store::StoreError;
 use object_store::path::Path;
 use object_store::{Error, MultipartUpload, ObjectMeta, ObjectStoreExt, PutOptions};

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::Bucket;
-use lockgate_common::extensions::RestorePointStatus;
+use lockgate_extensions::RestorePointStatus;
 use lockgate_log::store::StoreError;
 use object_store::path::Path;
 

@@ -33,7 +33,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::Bucket;
-use lockgate_common::extensions::{DamagedObject, TransferProgress};
+use lockgate_extensions::{DamagedObject, TransferProgress};
 use lockgate_log::store::{Offset, PartitionId, StoreError};
 use object_store::path::Path;
 use tokio::sync::watch;

@@ -19,7 +19,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::Bucket;
-use lockgate_common::extensions::TransferProgress;
+use lockgate_extensions::TransferProgress;
 use lockgate_log::store::header::{StoredBatchHeader, crc_matches};
 use lockgate_log::store::{Offset, StoreError};
 use object_store::ObjectStoreExt;

@@ -39,7 +39,7 @@ use super::{corrupt, unknown};
 /// bucket, hours of acknowledged writes could exist only in the journal.
 pub(super) const MAX_UNDURABLE_AGE: Duration = Duration::from_secs(5);
 /// More offsets than a partition can get within [`MAX_UNDURABLE_AGE`].
-pub const SKIPPED_OFFSETS: i64 = lockgate_common::extensions::SKIPPED_OFFSETS;
+pub const SKIPPED_OFFSETS: i64 = lockgate_extensions::SKIPPED_OFFSETS;
 /// The length that stands for the value of a deleted key in an encoded write.
 const DELETED: u32 = u32::MAX;
 

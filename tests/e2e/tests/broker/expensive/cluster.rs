@@ -8,8 +8,8 @@ use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
-use lockgate_common::extensions::{CONSOLE_TAG, DEAD_LETTER_CHECK_TAG, LOCKGATE_TAG, REGISTRY_TAG};
 use lockgate_common::limits::REQUEST_ELEMENTS;
+use lockgate_extensions::{CONSOLE_TAG, DEAD_LETTER_CHECK_TAG, LOCKGATE_TAG, REGISTRY_TAG};
 use lockgate_harness::requests::topic_name;
 use serde_json::json;
 

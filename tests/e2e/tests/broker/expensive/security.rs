@@ -11,8 +11,8 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::*;
-use lockgate_common::extensions::LOCKGATE_TAG;
 use lockgate_common::limits::REQUEST_ELEMENTS;
+use lockgate_extensions::LOCKGATE_TAG;
 
 use super::fixture::{Fixture, ensure_all, names, numbered, unknown_tags};
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lockgate_common::clock::{Clock, ManualClock, SystemClock};
-use lockgate_common::extensions::{CopiedObjects, CopyOptions};
 use lockgate_common::format::Format;
+use lockgate_extensions::{CopiedObjects, CopyOptions};
 use lockgate_log::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
 use lockgate_log::store::{FlushTiming, Offset, PartitionId, PartitionStore, Store};
 use object_store::memory::InMemory;

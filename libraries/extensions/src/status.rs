@@ -17,7 +17,7 @@ pub struct ClusterStatus {
     /// Partitions may still move.
     pub balanced: bool,
     pub catalog_version: u64,
-    /// The number of the [format](crate::format) of the stored data. `None` if the controller does not report it.
+    /// The number of the [format](lockgate_common::format) of the stored data. `None` if the controller does not report it.
     pub format: Option<u8>,
     /// The brokers, sorted by id.
     pub brokers: Vec<BrokerStatus>,

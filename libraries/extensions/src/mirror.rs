@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::secret::{Secret, serialize_exposed};
+use lockgate_common::{Secret, serialize_exposed};
 
 /// A request in [`MIRROR_TAG`](super::MIRROR_TAG). The response is a list of [`MirrorStatus`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

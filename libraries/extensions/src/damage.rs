@@ -47,10 +47,10 @@ pub struct DamageReport {
     pub damaged_points: Vec<RestorePointStatus>,
     /// The shards that name journal members. Their newest acknowledged records may be only on these brokers' disks, which
     /// a check does not read.
-    #[serde(default = "crate::previous_release::omitted_field")]
+    #[serde(default = "lockgate_common::previous_release::omitted_field")]
     pub journal_shards: Vec<u32>,
     /// The shards that are offline until their journal members answer. Only running brokers know them.
-    #[serde(default = "crate::previous_release::omitted_field")]
+    #[serde(default = "lockgate_common::previous_release::omitted_field")]
     pub waiting_shards: Vec<u32>,
 }
 

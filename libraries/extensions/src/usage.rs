@@ -73,7 +73,7 @@ pub struct FreeRequest {
     /// Whether the configs of groups that do not exist are deleted, too.
     pub group_configs: bool,
     /// Whether groups with committed offsets are kept.
-    #[serde(default = "crate::previous_release::omitted_field")]
+    #[serde(default = "lockgate_common::previous_release::omitted_field")]
     pub keep_offsets: bool,
     pub dry_run: bool,
 }

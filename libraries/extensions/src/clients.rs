@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{PasswordAge, UsedPassword};
-use crate::display::bytes;
+use lockgate_common::display::bytes;
 
 /// The names of [`ClientStatus::counts`].
 pub const CLIENT_COUNTS: [&str; 6] = ["connects", "requests", "received", "sent", "throttled_ms", "errors"];

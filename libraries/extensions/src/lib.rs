@@ -14,6 +14,7 @@ mod logs;
 mod mirror;
 mod namespace;
 mod passwords;
+pub mod registry;
 mod rotation;
 mod status;
 mod usage;
