@@ -10,11 +10,11 @@ use kafka_protocol::messages::streams_group_heartbeat_request::TopicInfo;
 use kafka_protocol::messages::{CreateTopicsRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use kafka_protocol::protocol::Message;
 use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest, authorize};
+use lockgate_common::tasks::off_worker;
 use lockgate_coordinator::group::{GroupError, StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus};
 use lockgate_coordinator::runtime::Requester;
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
-use lockgate_services::work::off_worker;
 
 use crate::conversions::{owned_str, requester};
 use crate::{RequestContext, RequestHandler};

@@ -14,7 +14,7 @@ use std::task::Poll;
 
 use lockgate_auth::Principal;
 use lockgate_common::limits::RESPONSE_BYTES;
-use tokio::runtime::{Handle, RuntimeFlavor};
+use lockgate_common::tasks::off_worker;
 use tokio::sync::Semaphore;
 
 pub use self::memory::MemoryPermit;
@@ -121,14 +121,6 @@ impl RequestWork {
             WorkSize::Large => &self.large,
         }
     }
-}
-
-/// Runs `work` on this thread, while another thread takes over its sockets and its other tasks.
-pub fn off_worker<T>(work: impl FnOnce() -> T) -> T {
-    // A runtime with a single thread, as in tests, cannot hand anything over.
-    let can_hand_over =
-        Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if can_hand_over { tokio::task::block_in_place(work) } else { work() }
 }
 
 /// Waits until the task is polled again. Another future must have registered its waker.

@@ -26,6 +26,7 @@ use super::header::{BatchHeader, NO_TIMESTAMP};
 use super::marker::EndMarker;
 use super::partition::Partition;
 use super::producer_state::{ProducerAppendInfo, SequenceCheck, has_gap_before};
+use super::validation_work::validate_without_stalling;
 use super::{Acks, LogAppendInfo, LogError, PendingFlush, records, refusal, validate};
 use crate::store::{FlushTiming, NewBatch, StateEntry};
 
@@ -108,12 +109,7 @@ impl Partition {
 
         let handle = self.handle()?;
         let now = self.clock.now_ms();
-        // Validation needs no lock. If it takes long, the other tasks of this worker move to another thread.
-        let validated = if validate::is_slow_to_validate(&batch, &config) && can_block_in_place() {
-            tokio::task::block_in_place(|| validate::validate(&batch, &config, now))?
-        } else {
-            validate::validate(&batch, &config, now)?
-        };
+        let validated = validate_without_stalling(&batch, &config, now)?;
 
         let flush = if acks == Acks::All { FlushTiming::Now } else { FlushTiming::Soon };
         let log_append_time = (config.timestamp_type == TimestampType::LogAppendTime).then_some(now);
@@ -481,12 +477,6 @@ impl VerificationGuard {
 /// The `state_changes` of [`Partition::write_batch`] for a batch without a producer.
 pub(super) fn no_state_changes() -> Vec<StateEntry> {
     Vec::new()
-}
-
-/// Whether `block_in_place` works here: it panics in a single-threaded runtime.
-pub(super) fn can_block_in_place() -> bool {
-    let runtime = tokio::runtime::Handle::try_current();
-    runtime.is_ok_and(|runtime| runtime.runtime_flavor() == tokio::runtime::RuntimeFlavor::MultiThread)
 }
 
 /// The result for a newly written batch, without a log append time.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::append::can_block_in_place;
+use lockgate_common::tasks::off_worker;
 
 /// Far longer than an append to the page cache, so that ordinary contention costs no hand-over between threads.
 const BRIEF_WAIT: Duration = Duration::from_millis(2);
@@ -23,6 +23,6 @@ impl<T> AppendLock<T> {
         if let Some(guard) = self.0.try_lock_for(BRIEF_WAIT) {
             return guard;
         }
-        if can_block_in_place() { tokio::task::block_in_place(|| self.0.lock()) } else { self.0.lock() }
+        off_worker(|| self.0.lock())
     }
 }

@@ -50,6 +50,7 @@ mod traffic;
 mod transaction_tests;
 mod transactions;
 pub mod validate;
+mod validation_work;
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -21,9 +21,13 @@ pub const OTHER_DESCRIPTORS: u64 = 32;
 /// that a record that is not named is valid, and may send it again.
 pub const RECORD_ERRORS: usize = 10_000;
 
-/// Largest compressed batch that is decompressed on an async worker (bytes). This takes well under a millisecond for
-/// normal data. For malicious data, the limit on the decompressed size bounds the time.
+/// Largest compressed batch that is decompressed on an async worker (bytes). This takes about a millisecond at most.
 pub const INLINE_DECOMPRESSION_BYTES: usize = 32 << 10;
+/// A batch that decompresses to more than this multiple of its size, and of [`INLINE_DECOMPRESSION_BYTES`], is validated in turn with
+/// others of its kind. Together the two are 1 MiB, which is more than producers put into a batch by default.
+pub const ORDINARY_COMPRESSION_RATIO: usize = 32;
+/// The most batches that wait for such a turn. Each blocks one of Tokio's 512 threads for blocking work.
+pub const WAITING_EXPANSIONS: usize = 128;
 
 /// Largest log end that a mirror copies from its source cluster. The offsets above it are left for producers, which
 /// write the topic once it is no longer mirrored.

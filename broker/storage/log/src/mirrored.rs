@@ -19,8 +19,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use kafka_protocol::ResponseError;
+use lockgate_common::tasks::off_worker_if;
 
-use super::append::{append_info, can_block_in_place, no_state_changes};
+use super::append::{append_info, no_state_changes};
 use super::config::WriteMode;
 use super::handle::{LogTail, PartitionHandle};
 use super::header::{BatchHeader, HEADER_LEN};
@@ -204,11 +205,7 @@ fn prepare_without_stalling(
 ) -> Result<MirroredBatch<'_>, LogError> {
     let offset_for_message = offsets.start;
     let is_slow = batch.len() > INLINE_DECOMPRESSION_BYTES && needs_decompression(batch, &offsets, is_compacted);
-    let result = if is_slow && can_block_in_place() {
-        tokio::task::block_in_place(|| prepare(batch, offsets, is_compacted))
-    } else {
-        prepare(batch, offsets, is_compacted)
-    };
+    let result = off_worker_if(is_slow, || prepare(batch, offsets, is_compacted));
     result.map_err(|error| error.at(offset_for_message))
 }
 

@@ -146,7 +146,7 @@ fn parse(batch: &[u8]) -> Result<BatchHeader, MirroredBatchError> {
 /// Checks that the records can be read, and that their offsets ascend within those of the batch.
 fn check_records(header: &BatchHeader, codec: Codec, records: &[u8]) -> Result<(), RecordError> {
     let mut previous_delta = -1;
-    records::try_walk(codec, records, header.count, |record| {
+    records::try_walk(codec, records, header.count, usize::MAX, |record| {
         if record.offset_delta <= previous_delta || record.offset_delta > header.last_offset_delta {
             return Err(RecordError::OffsetDelta(record.offset_delta));
         }

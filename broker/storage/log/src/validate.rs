@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::codec::{self, Codec};
 use super::config::{CompressionType, LogConfig, TimestampType};
-use super::header::{BatchHeader, BatchHeaderError, HEADER_LEN, NO_PRODUCER, NO_TIMESTAMP, crc_of, is_compressed};
+use super::header::{BatchHeader, BatchHeaderError, HEADER_LEN, NO_PRODUCER, NO_TIMESTAMP, crc_of};
 use super::records::{self, RecordError};
 use super::{LogError, refusal};
 use crate::limits;
@@ -51,10 +51,20 @@ impl fmt::Display for BadRecord {
 
 /// Validates exactly one batch of a client, and applies the topic's codec and timestamp type.
 pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<ValidatedBatch<'a>, LogError> {
+    validate_within(batch, config, now_ms, usize::MAX)
+}
+
+/// Like [`validate`], but records that decompress to more than `max_bytes` are invalid.
+pub(super) fn validate_within<'a>(
+    batch: &'a [u8],
+    config: &LogConfig,
+    now_ms: i64,
+    max_bytes: usize,
+) -> Result<ValidatedBatch<'a>, LogError> {
     let header = parse_single_batch(batch, config.max_message_bytes)?;
     check_header(&header)?;
     let records = &batch[HEADER_LEN..];
-    let max_timestamp = check_records(&header, records, config, now_ms)?;
+    let max_timestamp = check_records(&header, records, config, now_ms, max_bytes)?;
 
     let mut validated = ValidatedBatch { header, records: Cow::Borrowed(records), log_append_time: NO_TIMESTAMP };
     if let Some(codec) = stored_codec(config.compression)
@@ -84,11 +94,10 @@ pub fn validate<'a>(batch: &'a [u8], config: &LogConfig, now_ms: i64) -> Result<
     Ok(validated)
 }
 
-/// Whether validating this batch would block an async worker: it is large, and must be decompressed or compressed.
-pub(super) fn is_slow_to_validate(batch: &[u8], config: &LogConfig) -> bool {
-    let is_large = batch.len() > limits::INLINE_DECOMPRESSION_BYTES;
-    let topic_compresses = !matches!(config.compression, CompressionType::Producer | CompressionType::Uncompressed);
-    is_large && (is_compressed(batch) || topic_compresses)
+/// Whether the topic stores this batch in another codec.
+pub(super) fn is_recompressed(batch: &[u8], config: &LogConfig) -> bool {
+    let Some(codec) = stored_codec(config.compression) else { return false };
+    BatchHeader::parse(batch).is_ok_and(|header| header.attributes.codec() != Some(codec))
 }
 
 /// Parses the header of exactly one batch, and checks length and CRC.
@@ -178,7 +187,13 @@ fn check_header(header: &BatchHeader) -> Result<(), LogError> {
 }
 
 /// Checks every record, and returns the largest timestamp.
-fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_ms: i64) -> Result<i64, LogError> {
+fn check_records(
+    header: &BatchHeader,
+    records: &[u8],
+    config: &LogConfig,
+    now_ms: i64,
+    max_bytes: usize,
+) -> Result<i64, LogError> {
     let codec = header.attributes.codec().unwrap_or(Codec::None);
     // Refuses compressed forms that the broker could read, but Kafka's Java client cannot.
     codec::check(codec, records).map_err(|error| refusal(ResponseError::InvalidRecord, RecordError::from(error)))?;
@@ -187,7 +202,7 @@ fn check_records(header: &BatchHeader, records: &[u8], config: &LogConfig, now_m
     let mut index = 0;
     let mut max_timestamp = NO_TIMESTAMP;
     let mut bad_records = Vec::new();
-    let walk_result = records::try_walk(codec, records, header.count, |record| {
+    let walk_result = records::try_walk(codec, records, header.count, max_bytes, |record| {
         // A client's records have consecutive offsets, so each one's delta is its index.
         if record.offset_delta != index {
             return Err(RecordError::OffsetDelta(record.offset_delta));
@@ -320,24 +335,6 @@ mod tests {
 
     fn stored(validated: &ValidatedBatch<'_>) -> Bytes {
         Bytes::from([&validated.header.encode()[..], &validated.records].concat())
-    }
-
-    #[test]
-    fn large_compressed_batches_are_slow_to_validate() {
-        let mut rng = lockgate_seed::rng(1);
-        let value: String =
-            (0..limits::INLINE_DECOMPRESSION_BYTES).map(|_| char::from(rng.random_range(b'a'..=b'z'))).collect();
-        let sized = |value: &str, codec| batch_of(&[record("a", value, NOW)], codec, |_| {});
-        let gzip = LogConfig { compression: CompressionType::Gzip, ..LogConfig::default() };
-        let plain = LogConfig { compression: CompressionType::Uncompressed, ..LogConfig::default() };
-        let large = sized(&value, Codec::None);
-        assert!(!is_slow_to_validate(&large, &LogConfig::default()), "a large batch without compression is fast");
-        assert!(!is_slow_to_validate(&large, &plain));
-        assert!(is_slow_to_validate(&large, &gzip));
-        assert!(!is_slow_to_validate(&sized("1", Codec::None), &gzip));
-        let doubled = sized(&value.repeat(3), Codec::Snappy);
-        assert!(is_slow_to_validate(&doubled, &LogConfig::default()));
-        assert!(!is_slow_to_validate(&sized("1", Codec::Zstd), &LogConfig::default()));
     }
 
     #[test]

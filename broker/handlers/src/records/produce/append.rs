@@ -15,6 +15,7 @@ use kafka_protocol::messages::{BrokerId, ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::AuthorizedRequest;
 use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_common::tasks::off_worker;
 use lockgate_log::header::is_transactional;
 use lockgate_log::store::{Offset, StoreError};
 use lockgate_log::{Acks, BadRecord, LogAppendInfo, LogError, Partition};
@@ -23,7 +24,6 @@ use lockgate_services::acknowledgement::advice::ProduceSample;
 use lockgate_services::clients::refused_batches::SentBatch;
 use lockgate_services::clients::zones;
 use lockgate_services::usage::Direction;
-use lockgate_services::work::off_worker;
 use uuid::Uuid;
 
 use super::{Checks, PendingProduce, ProduceOptions, ResponsePosition, UndurableAppend, topic_of};

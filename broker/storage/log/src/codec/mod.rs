@@ -82,6 +82,11 @@ impl<'a> Decoder<'a> {
         };
         Ok(Self { inner, left: decompressed_limit(bytes.len()) })
     }
+
+    /// Lowers the limit on the decompressed size.
+    pub(crate) fn limited_to(self, max_bytes: usize) -> Self {
+        Self { left: self.left.min(max_bytes), ..self }
+    }
 }
 
 impl Read for Decoder<'_> {

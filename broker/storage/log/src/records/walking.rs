@@ -43,9 +43,19 @@ pub fn walk(
     count: i32,
     visit: impl FnMut(RecordHead) -> ControlFlow<()>,
 ) -> Result<(), RecordError> {
+    walk_within(codec, records, count, usize::MAX, visit)
+}
+
+fn walk_within(
+    codec: Codec,
+    records: &[u8],
+    count: i32,
+    max_bytes: usize,
+    visit: impl FnMut(RecordHead) -> ControlFlow<()>,
+) -> Result<(), RecordError> {
     match codec {
         Codec::None => walk_input(SliceInput { rest: records }, count, visit),
-        _ => walk_compressed(codec, records, count, visit),
+        _ => walk_compressed(codec, records, count, max_bytes, visit),
     }
 }
 
@@ -54,6 +64,7 @@ fn walk_compressed(
     codec: Codec,
     records: &[u8],
     count: i32,
+    max_bytes: usize,
     visit: impl FnMut(RecordHead) -> ControlFlow<()>,
 ) -> Result<(), RecordError> {
     thread_local! {
@@ -64,7 +75,7 @@ fn walk_compressed(
     let mut buffer = BUFFER.take();
     buffer.resize(WALK_BUFFER_BYTES, 0);
 
-    let decoder = Decoder::new(codec, records)?;
+    let decoder = Decoder::new(codec, records)?.limited_to(max_bytes);
     let input = StreamInput { reader: decoder, buffer: &mut buffer, position: 0, filled: 0 };
     let result = walk_input(input, count, visit);
 
@@ -72,15 +83,17 @@ fn walk_compressed(
     result
 }
 
-/// Walks like [`walk`], but stops at the first error of `check`, and returns that error.
+/// Walks like [`walk`], but stops at the first error of `check`, and returns that error. It also fails if the records
+/// decompress to more than `max_bytes`.
 pub(crate) fn try_walk(
     codec: Codec,
     records: &[u8],
     count: i32,
+    max_bytes: usize,
     mut check: impl FnMut(RecordHead) -> Result<(), RecordError>,
 ) -> Result<(), RecordError> {
     let mut check_result = Ok(());
-    walk(codec, records, count, |record| match check(record) {
+    walk_within(codec, records, count, max_bytes, |record| match check(record) {
         Ok(()) => ControlFlow::Continue(()),
         Err(error) => {
             check_result = Err(error);

@@ -25,6 +25,8 @@ cases! {
     long Produce produce_to_unknown_partitions,
     long Produce produce_largest_request,
     ci Produce produce_small_batches_that_decompress_to_much,
+    ci Produce produce_one_small_batch_that_decompresses_to_much,
+    long Produce many_producers_of_batches_that_decompress_to_much,
     long Fetch fetch_unknown_partitions,
     long Fetch fetch_below_a_huge_name,
     long ShareFetch share_fetch_unknown_partitions,
@@ -65,8 +67,13 @@ fn produce_codes(response: &ProduceResponse) -> impl Iterator<Item = i16> {
 
 /// A valid batch of about 16 KiB with a record of 16 MiB.
 fn compressed_batch() -> Result<Bytes> {
+    gzip_batch_of_zeros(16 << 20)
+}
+
+/// A valid batch with one record, compressed to a thousandth.
+fn gzip_batch_of_zeros(record_bytes: usize) -> Result<Bytes> {
     const GZIP: i16 = 1;
-    let plain = Batch { attributes: GZIP, ..Batch::of([vec![0_u8; 16 << 20]]) }.encode();
+    let plain = Batch { attributes: GZIP, ..Batch::of([vec![0_u8; record_bytes]]) }.encode();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
     gzip.write_all(&plain[HEAD..])?;
 
@@ -96,6 +103,30 @@ fn produce_small_batches_that_decompress_to_much(fixture: &mut Fixture) -> Resul
     let request = produce_request(topic_name(TOPIC), COMPRESSED_PARTITIONS, Some(compressed_batch()?));
     let response = fixture.answered(&request, PRODUCE)?;
     ensure_all(produce_codes(&response), COMPRESSED_PARTITIONS, None)
+}
+
+/// The batch is small enough to begin on the socket's thread, and its topic compresses it again.
+fn produce_one_small_batch_that_decompresses_to_much(fixture: &mut Fixture) -> Result<()> {
+    fixture.operator()?.topic(TOPIC, 1, &[("compression.type", "zstd"), ("compression.zstd.level", "19")])?;
+    let batch = gzip_batch_of_zeros(30 << 20)?;
+    ensure!(batch.len() <= lockgate_log::limits::INLINE_DECOMPRESSION_BYTES, "{} bytes", batch.len());
+
+    let response = fixture.answered(&produce_request(topic_name(TOPIC), 1, Some(batch)), PRODUCE)?;
+    ensure_all(produce_codes(&response), 1, None)
+}
+
+/// To be compressed again, each batch has to be in memory whole. All of them together would take 6 GiB.
+fn many_producers_of_batches_that_decompress_to_much(fixture: &mut Fixture) -> Result<()> {
+    const PRODUCERS: usize = 100;
+    fixture.operator()?.topic(TOPIC, 1, &[("compression.type", "zstd")])?;
+    let request = produce_request(topic_name(TOPIC), 1, Some(gzip_batch_of_zeros(60 << 20)?));
+
+    let responses = fixture.at_once(PRODUCERS, &request, PRODUCE)?;
+    ensure!(responses.iter().all(Option::is_some), "a connection was closed");
+    let stored =
+        lockgate_harness::requests::produce(&mut fixture.connect()?, TOPIC, 0, Batch::of(["last"]).encode().freeze())?;
+    ensure!(stored == PRODUCERS as i64, "{stored} batches are stored");
+    Ok(())
 }
 
 fn fetch_request(topic: TopicName, partitions: usize) -> FetchRequest {
