@@ -38,7 +38,8 @@ impl Coordinator for TransactionCoordinator {
                     transaction = transaction.fenced_by_restore(now_ms);
                 }
                 let holder = self.runtime.loaded_holder(&mut holders, &id);
-                handles.push((id, TransactionHandle::new(transaction, coordinator_epoch, holder, now_ms)));
+                handles
+                    .push((id, TransactionHandle::new(transaction, coordinator_epoch, holder, &self.memory, now_ms)));
             }
 
             // The loop has taken out the holders of all ids that exist.

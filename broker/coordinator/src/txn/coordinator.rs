@@ -29,6 +29,7 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::acl::ResourceType;
 use lockgate_common::clock::Clock;
+use lockgate_common::holdings::{Holdings, SharedLimit};
 use lockgate_log::LogError;
 use lockgate_log::records::NewRecord;
 use tokio::sync::MutexGuard;
@@ -37,7 +38,7 @@ use tokio::time::{Instant, timeout_at};
 use super::TransactionCoordinatorSettings;
 use super::complete::{DecisionSource, MarkerWriter};
 use super::handle::{DurableFuture, LatestTransaction, TransactionEntry, TransactionHandle};
-use super::limits::{MAX_NAME_BYTES, MAX_PARTITIONS, MAX_TRANSACTIONAL_IDS};
+use super::limits::{MAX_NAME_BYTES, MAX_OPEN_TRANSACTION_BYTES, MAX_PARTITIONS, MAX_TRANSACTIONAL_IDS};
 use super::records::{encode_key, encode_value};
 use super::state::{
     EndAction, InitAction, ProducerIdAndEpoch, TRANSACTION_VERSION_2, Transaction, TransactionPartitions,
@@ -48,6 +49,7 @@ use crate::runtime::{Coordinator, CoordinatorRuntime, Requester, StateLog, WorkQ
 /// How long a request waits for the markers of the previous transaction. Kafka does not wait: it returns
 /// CONCURRENT_TRANSACTIONS at once, and the client retries.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Allocates producer ids. An id is never returned twice.
 pub trait ProducerIdGenerator: Send + Sync + 'static {
@@ -72,6 +74,9 @@ pub struct TransactionCoordinator {
     pub(super) id_added: tokio::sync::Notify,
     /// Matches the patterns of listings.
     pub(super) patterns: WorkQueue,
+    /// The bytes of the partitions in unfinished transactions.
+    pub(super) memory: Arc<Holdings>,
+    memory_logged_at: parking_lot::Mutex<Option<Instant>>,
 }
 
 /// The outcome of one attempt to initialize a producer.
@@ -97,6 +102,8 @@ impl TransactionCoordinator {
             timed_out: AtomicUsize::new(0),
             id_added: tokio::sync::Notify::new(),
             patterns: WorkQueue::default(),
+            memory: Arc::default(),
+            memory_logged_at: parking_lot::Mutex::default(),
         })
     }
 
@@ -201,10 +208,34 @@ impl TransactionCoordinator {
             if partition_count > MAX_PARTITIONS {
                 return Err(ResponseError::InvalidRequest);
             }
+            self.admit_partitions(&entry.id, &latest, &next_state)?;
             self.append_without_waiting(entry, &mut latest, next_state)?;
         }
 
         unlock_and_wait_until_durable(latest).await
+    }
+
+    /// Refuses a state whose partitions do not fit into the memory. Clients retry, and transactions end or time out meanwhile.
+    fn admit_partitions(&self, id: &str, latest: &LatestTransaction, next: &Transaction) -> Result<(), ResponseError> {
+        let limit = SharedLimit::fixed(MAX_OPEN_TRANSACTION_BYTES);
+        let principal = latest.memory.holder();
+        let increase = next.partition_bytes().saturating_sub(latest.transaction.partition_bytes());
+        if self.memory.admits_at(limit, self.memory.total(), principal, increase) {
+            return Ok(());
+        }
+
+        let mut logged_at = self.memory_logged_at.lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(
+                transactional_id = id,
+                principal,
+                limit_bytes = limit.0,
+                largest_holders = ?self.memory.largest(),
+                "memory limit of open transactions reached: no partitions are added until transactions end; see `lockgate transaction list`"
+            );
+        }
+        Err(ResponseError::CoordinatorNotAvailable)
     }
 
     /// Waits for the markers of a decided transaction. A marker that arrives later would otherwise end the producer's
@@ -359,6 +390,7 @@ impl TransactionCoordinator {
         if !was_open {
             latest.times_out_at = Instant::now() + next.full_timeout();
         }
+        latest.memory.set(next.partition_bytes());
         latest.transaction = next;
         Ok(latest.durable.clone())
     }
@@ -463,7 +495,7 @@ impl TransactionCoordinator {
                 self.runtime.log.leader_epoch(partition.index).map_err(|_| ResponseError::NotCoordinator)?;
             self.id_added.notify_one();
             let transaction = Transaction::new(producer_id, timeout_ms, now_ms);
-            Ok(TransactionHandle::new(transaction, coordinator_epoch, Some(holder), now_ms))
+            Ok(TransactionHandle::new(transaction, coordinator_epoch, Some(holder), &self.memory, now_ms))
         })?;
         // Store which principal the id counts for, so that the next load knows it too.
         self.runtime.store_holder(&entry, entry.holder.as_ref(), now_ms);

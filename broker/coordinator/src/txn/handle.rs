@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{self, BoxFuture, Shared};
 use kafka_protocol::ResponseError;
+use lockgate_common::holdings::{Holding, Holdings};
 use lockgate_log::records::Record;
 use lockgate_log::{DecodedBatch, LogError};
 use tokio::sync::{Mutex, Notify};
@@ -44,6 +45,8 @@ pub(super) struct LatestTransaction {
     /// Whether the transaction includes a topic whose writes wait for the *bucket* (the object store), and not just for copies
     /// on other brokers. Its own states then wait for the bucket too.
     pub(super) needs_bucket: bool,
+    /// Counts the partitions of `transaction` towards the limit on their memory.
+    pub(super) memory: Holding,
 }
 
 impl LatestTransaction {
@@ -58,6 +61,7 @@ impl TransactionHandle {
         transaction: Transaction,
         coordinator_epoch: i32,
         holder: Option<EntryHolder>,
+        memory: &Arc<Holdings>,
         now_ms: i64,
     ) -> Self {
         let durable = future::ready(Ok(())).boxed().shared();
@@ -68,6 +72,7 @@ impl TransactionHandle {
                 times_out_at: Instant::now() + transaction.time_left(now_ms),
                 // A loaded open transaction is assumed to need the bucket, because its topics' configs may have changed.
                 needs_bucket: transaction.status == TransactionStatus::Ongoing,
+                memory: memory.take(holder.as_ref().and_then(EntryHolder::principal), transaction.partition_bytes()),
                 transaction,
                 durable,
             }),

@@ -6,6 +6,9 @@ pub const MAX_NAME_BYTES: usize = 1 << 10;
 pub const MAX_PARTITIONS: usize = 10_000;
 /// Transactional ids of this broker. Each takes about 300 bytes without an open transaction.
 pub const MAX_TRANSACTIONAL_IDS: usize = 200_000;
+/// Memory for the partitions of all unfinished transactions (bytes). It is enough for each id to have one with a few partitions, or
+/// for a thousand of the largest.
+pub const MAX_OPEN_TRANSACTION_BYTES: usize = 128 << 20;
 /// `max.message.bytes` of the topic: one record with [`MAX_PARTITIONS`].
 pub const MAX_BATCH_BYTES: usize = 16 << 20;
 /// Markers also go to topics that were deleted this long before their transaction began (milliseconds), in case the clock

@@ -172,6 +172,16 @@ impl Transaction {
         }
     }
 
+    /// An estimate of the memory that the transaction's partitions take.
+    pub(super) fn partition_bytes(&self) -> u64 {
+        /// A topic's place in the map, the counters of its name, and the first node of its set.
+        const TOPIC_BYTES: usize = 160;
+        const PARTITION_BYTES: usize = 12;
+
+        let topics = self.partitions.iter();
+        topics.map(|(name, indexes)| (TOPIC_BYTES + name.len() + PARTITION_BYTES * indexes.len()) as u64).sum()
+    }
+
     pub(super) fn producer(&self) -> ProducerIdAndEpoch {
         (self.producer_id, self.epoch)
     }

@@ -232,6 +232,34 @@ async fn restore_aborts_open_transactions_and_fences_all_epochs() {
 }
 
 #[tokio::test]
+async fn open_transactions_share_a_limit_on_memory() {
+    let fixture = CoordinatorFixture::new().await;
+    let producer = fixture.init().await.unwrap();
+    fixture.add(producer, 0, 1).await.unwrap();
+    let one_partition = fixture.coordinator.memory.total();
+    assert!(one_partition > 0);
+    let fixture = fixture.restart().await;
+    let memory = &fixture.coordinator.memory;
+    assert_eq!(memory.total(), one_partition, "a loaded transaction counts");
+
+    let others = memory.take(Some("User:test"), limits::MAX_OPEN_TRANSACTION_BYTES as u64);
+    assert_eq!(fixture.add(producer, 1, 1).await, Err(ResponseError::CoordinatorNotAvailable));
+    fixture.add(producer, 0, 1).await.unwrap();
+    fixture.end(producer, true, 1).await.unwrap();
+    fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
+    drop(others);
+    assert_eq!(memory.total(), 0);
+}
+
+#[tokio::test]
+async fn principal_with_few_partitions_gets_the_reserve_of_memory() {
+    let fixture = CoordinatorFixture::new().await;
+    let _other = fixture.coordinator.memory.take(Some("User:other"), limits::MAX_OPEN_TRANSACTION_BYTES as u64);
+    let producer = fixture.init().await.unwrap();
+    fixture.add(producer, 0, 1).await.unwrap();
+}
+
+#[tokio::test]
 async fn commit_writes_marker_to_each_partition() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
