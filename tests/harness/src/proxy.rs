@@ -27,6 +27,8 @@ struct Shared {
     stopped: AtomicBool,
     cutting: AtomicBool,
     refuses_next: AtomicBool,
+    refuses_every_other: AtomicBool,
+    resets: AtomicUsize,
     cuts: AtomicUsize,
     open: Mutex<Vec<TcpStream>>,
 }
@@ -40,6 +42,8 @@ impl Proxy {
             stopped: AtomicBool::new(false),
             cutting: AtomicBool::new(false),
             refuses_next: AtomicBool::new(false),
+            refuses_every_other: AtomicBool::new(false),
+            resets: AtomicUsize::new(0),
             cuts: AtomicUsize::new(0),
             open: Mutex::new(Vec::new()),
         });
@@ -70,6 +74,16 @@ impl Proxy {
 
     pub fn set_cutting(&self, on: bool) {
         self.shared.cutting.store(on, Ordering::Relaxed);
+    }
+
+    /// Resets every other new connection from now on, whether or not it cuts any.
+    pub fn refuse_every_other_connection(&self) {
+        self.shared.refuses_every_other.store(true, Ordering::Relaxed);
+    }
+
+    /// New connections that were reset so far.
+    pub fn resets(&self) -> usize {
+        self.shared.resets.load(Ordering::Relaxed)
     }
 
     /// Connections cut so far.
@@ -120,8 +134,12 @@ fn accept(listener: &TcpListener, target: SocketAddr, shared: &Arc<Shared>) {
         };
         let _ = client.set_nonblocking(false);
         if shared.refuses_next.swap(false, Ordering::Relaxed) {
+            shared.resets.fetch_add(1, Ordering::Relaxed);
             thread::spawn(move || reset(client));
             continue;
+        }
+        if shared.refuses_every_other.load(Ordering::Relaxed) {
+            shared.refuses_next.store(true, Ordering::Relaxed);
         }
 
         let Ok(server) = TcpStream::connect(target) else { continue };

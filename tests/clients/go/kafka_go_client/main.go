@@ -81,6 +81,21 @@ func group(ctx context.Context) {
 	}
 }
 
+// Each record needs a new connection, because the last one has been idle for too long. The writer retries those that are reset.
+func refused(ctx context.Context) {
+	const records = 10
+	writer := kafka.Writer{
+		Addr: kafka.TCP(strings.Split(os.Getenv("LG_CUT"), ",")...), Topic: prefix + "idempotent", RequiredAcks: kafka.RequireAll,
+		BatchSize: 1, Transport: &kafka.Transport{TLS: dialer.TLS, SASL: dialer.SASLMechanism, IdleTimeout: time.Millisecond},
+	}
+	for i := range records {
+		check(writer.WriteMessages(ctx, kafka.Message{Value: fmt.Appendf(nil, "%d 0", i)}))
+		time.Sleep(50 * time.Millisecond)
+	}
+	check(writer.Close())
+	check(read(ctx, kafka.ReaderConfig{Topic: prefix + "idempotent"}, 0, records).Close())
+}
+
 func gaps(ctx context.Context) {
 	for _, maxBytes := range []int{1 << 20, 1} {
 		reader := read(ctx, kafka.ReaderConfig{Topic: prefix + "gaps", MaxBytes: maxBytes}, 0, 10)
@@ -99,7 +114,7 @@ func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 	defer cancel()
 
-	scenarios := map[string]func(context.Context){"codecs": codecs, "gaps": gaps, "group": group}
+	scenarios := map[string]func(context.Context){"codecs": codecs, "gaps": gaps, "group": group, "refused": refused}
 	for _, name := range os.Args[1:] {
 		started := time.Now()
 		scenarios[name](ctx)

@@ -180,7 +180,15 @@ fn kafka_go() -> Result<()> {
     let client = Client { name: "kafka-go", command, codecs: &CODECS, mechanism: "SCRAM-SHA-512" };
     let fixture = ClientFixture::start(client.name)?;
     run(&client.command, &["codecs", "group"], &fixture.environment(&client, &fixture.user))?;
-    fixture.check_codecs(&client)
+    fixture.check_codecs(&client)?;
+
+    for proxy in &fixture.proxies {
+        proxy.refuse_every_other_connection();
+    }
+    run(&client.command, &["refused"], &fixture.environment(&client, &fixture.user))?;
+    let resets: usize = fixture.proxies.iter().map(Proxy::resets).sum();
+    ensure!(resets >= 3, "too few connections were reset: {resets}");
+    Ok(())
 }
 
 #[test]
