@@ -194,7 +194,7 @@ pub fn excludes_prefix(pattern: &Regex, prefix: &str) -> Option<bool> {
 }
 
 /// Replaces two constructs that only Java's syntax has: the quotes `\Q…\E` that Hadoop's tools write, and `\p{Alnum}`.
-fn convert_pattern(java: &str) -> String {
+pub fn convert_pattern(java: &str) -> String {
     let mut pattern = String::new();
     let mut rest = java;
     while let Some((before, escaped)) = rest.split_once('\\') {

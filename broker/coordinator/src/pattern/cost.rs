@@ -15,6 +15,11 @@ const NAMED_CLASS_RANGES: usize = 1_000;
 /// Looking up a Unicode property. The slowest, `\p{Age=…}`, merges a table for each version of Unicode.
 const PROPERTY_STEPS: usize = 10_000;
 
+/// The steps for translating a pattern in the library's own syntax. An invalid one is not translated, and takes none.
+pub fn translation_steps_of_text(pattern: &str) -> usize {
+    ast::parse::Parser::new().parse(pattern).map_or(0, |parsed| translation_steps(&parsed))
+}
+
 pub(super) fn translation_steps(pattern: &Ast) -> usize {
     let Ok(steps) = ast::visit(pattern, Estimate::default());
     steps

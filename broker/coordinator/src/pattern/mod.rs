@@ -7,7 +7,7 @@
 //! Matching builds an automaton as it goes. A known transition costs next to nothing. A new one costs as much as the states at its
 //! ends are large, and a state is as large as the number of places in the pattern that the name may have reached.
 
-mod cost;
+pub mod cost;
 pub mod limits;
 mod re2;
 #[cfg(test)]

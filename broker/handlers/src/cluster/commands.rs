@@ -7,8 +7,10 @@ use std::future::ready;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
+use lockgate_catalog::CatalogImage;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_cluster_state::view::ConfirmedLeases;
+use lockgate_common::limits::RESPONSE_BYTES;
 use lockgate_extensions::{
     ACCEPT_GAPS_TAG, BACKLOG_TAG, BACKUP_TAG, CLIENTS_TAG, CREDENTIALS_TAG, Command, DAMAGE_TAG, DEAD_LETTER_CHECK_TAG,
     DELETED_TOPICS_TAG, DISMISS_LOSS_TAG, DismissLossRequest, FINALIZE_TAG, FREE_TAG, FinalizeRequest, Guard,
@@ -60,6 +62,28 @@ pub(crate) async fn respond(
         }
         _ => return None,
     })
+}
+
+/// An estimate of the memory for a command's answer, if that grows with the catalog. The other answers have limits of their own.
+pub(super) fn answer_bytes(image: &CatalogImage, tag: i32, field: &[u8]) -> usize {
+    /// A topic, partition, user or warning in an answer.
+    const ITEM_BYTES: usize = 512;
+    /// An answer is in memory as values, and as JSON.
+    const COPIES: usize = 2;
+
+    let bytes = match tag {
+        MIRROR_TAG => {
+            let items: usize = image.topics_with_origin().map(|(topic, _)| 1 + topic.partitions as usize).sum();
+            items * ITEM_BYTES
+        }
+        DELETED_TOPICS_TAG => image.retained.len() * ITEM_BYTES,
+        CREDENTIALS_TAG => image.users.len() * ITEM_BYTES,
+        DEAD_LETTER_CHECK_TAG => image.group_configs.len() * ITEM_BYTES,
+        NAMESPACE_TAG => parse(field).map_or(0, |request| namespaces::status_bytes(image, &request)),
+        _ => 0,
+    };
+    // These are upper bounds, so they may make a request wait, but must not get it refused.
+    (COPIES * bytes).min(RESPONSE_BYTES / 2)
 }
 
 async fn finalize(services: &Services, access: &Access) -> Result<Vec<String>, ControlError> {

@@ -90,6 +90,12 @@ impl RequestHandler for DescribeClusterRequest {
         }
     }
 
+    fn answer_bytes(_: &Services, _: &RequestContext, request: &AuthorizedRequest<Self>) -> usize {
+        let image = request.access.image();
+        let fields = request.request.unknown_tagged_fields.iter();
+        fields.map(|(tag, field)| commands::answer_bytes(image, *tag, field)).max().unwrap_or(0)
+    }
+
     fn refuse(refusal: AuthorizationError, _: &Self, _: &RequestContext) -> DescribeClusterResponse {
         DescribeClusterResponse::default().with_error_code(refusal.0.code())
     }

@@ -7,6 +7,7 @@
 
 mod audit;
 mod dry_run;
+mod patterns;
 mod rules;
 mod validate;
 
@@ -24,6 +25,10 @@ use crate::control::ControlError;
 
 /// A list in a response has at most this many lines. The others are only counted.
 const LISTED_LINES: usize = 1_000;
+/// The most violations in a list of all namespaces, each of which gets an equal share.
+const LISTED_VIOLATIONS: usize = 50_000;
+/// Longer lines are cut. They may quote a long pattern or config.
+const LINE_BYTES: usize = 1_000;
 /// One line of a message has at most this many names.
 pub(crate) const NAMES_IN_LINE: usize = 10;
 
@@ -97,6 +102,19 @@ pub async fn respond(
     })
 }
 
+/// The most bytes that the statuses in the response to a request have.
+pub fn status_bytes(image: &CatalogImage, request: &NamespaceRequest) -> usize {
+    let namespace_count = image.namespaces.iter().len();
+    let spec_bytes = namespace_count * validate::MAX_NAMESPACE_BYTES;
+    match request {
+        NamespaceRequest::List { prefix: None, with_violations: false } => spec_bytes,
+        NamespaceRequest::List { prefix: None, with_violations: true } => {
+            spec_bytes + LISTED_VIOLATIONS.min(namespace_count * LISTED_LINES) * LINE_BYTES
+        }
+        _ => validate::MAX_NAMESPACE_BYTES + LISTED_LINES * LINE_BYTES,
+    }
+}
+
 async fn status_after_create(
     services: &Services,
     image: &CatalogImage,
@@ -128,7 +146,8 @@ fn status_after_delete(image: &CatalogImage, namespace: &StoredNamespace) -> Nam
 
 /// The status with the namespace's violations, and with warnings about its rules and its unknown owners.
 fn status_with_warnings(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> NamespaceStatus {
-    let mut status = NamespaceStatus { violations: violations(services, image, namespace), ..status(namespace) };
+    let mut status =
+        NamespaceStatus { violations: violations(services, image, namespace, LISTED_LINES), ..status(namespace) };
     status.warnings = Rules::new(namespace).warnings(&services.topic_defaults(image));
     for owner in &namespace.spec.owners {
         if !validate::is_known_owner(&services.config, image, owner) {
@@ -202,12 +221,15 @@ fn list(
 ) -> Result<Vec<NamespaceStatus>, ControlError> {
     let image = access.image();
     let sees_all = access.allows_on_cluster(Operation::Describe);
+    let listed_namespaces = if prefix.is_some() { 1 } else { image.namespaces.iter().len().max(1) };
+    let max_lines = LISTED_LINES.min(LISTED_VIOLATIONS / listed_namespaces);
 
     let mut statuses = Vec::new();
     for namespace in image.namespaces.iter() {
         let is_visible = sees_all || access.owns(namespace);
         if is_visible && prefix.as_ref().is_none_or(|prefix| namespace.spec.prefix == *prefix) {
-            let violations = if with_violations { violations(services, image, namespace) } else { Vec::new() };
+            let violations =
+                if with_violations { violations(services, image, namespace, max_lines) } else { Vec::new() };
             statuses.push(NamespaceStatus { violations, ..status(namespace) });
         }
     }
@@ -237,9 +259,17 @@ fn alone(namespace: &StoredNamespace) -> Namespaces {
     namespaces
 }
 
-/// Keeps the first [`LISTED_LINES`] lines, and replaces the rest with their count.
-fn limited(mut lines: impl Iterator<Item = String>) -> Vec<String> {
-    let mut first_lines: Vec<_> = lines.by_ref().take(LISTED_LINES).collect();
+/// Keeps the first `max_lines` lines, and replaces the rest with their count.
+fn limited(mut lines: impl Iterator<Item = String>, max_lines: usize) -> Vec<String> {
+    let mut first_lines = Vec::new();
+    for line in lines.by_ref().take(max_lines) {
+        if line.len() > LINE_BYTES {
+            first_lines.push(format!("{}...", &line[..line.floor_char_boundary(LINE_BYTES)]));
+        } else {
+            first_lines.push(line);
+        }
+    }
+
     let more = lines.count();
     if more > 0 {
         first_lines.push(format!("and {more} more"));
@@ -250,10 +280,10 @@ fn limited(mut lines: impl Iterator<Item = String>) -> Vec<String> {
 fn acls_inside(image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
     let namespaces = alone(namespace);
     let acls = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some());
-    limited(acls.map(|acl| AclBinding::to_string(acl)))
+    limited(acls.map(|acl| AclBinding::to_string(acl)), LISTED_LINES)
 }
 
-fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
+fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNamespace, max_lines: usize) -> Vec<String> {
     let rules = Rules::new(namespace);
     let defaults = services.topic_defaults(image);
 
@@ -266,7 +296,7 @@ fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNames
         .map(|limit| format!("{}: {}", limit.name, limit.text()));
     let broken_rules =
         namespace.topics(image).flat_map(|topic| rules.of_topic(topic.name.as_str(), &topic.configs, &defaults));
-    limited(exceeded_limits.chain(broken_rules))
+    limited(exceeded_limits.chain(broken_rules), max_lines)
 }
 
 /// Lists the existing resources inside a new namespace, which come under the control of its owners.

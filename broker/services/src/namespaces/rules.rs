@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_auth::mapping::{compile_whole, excludes_prefix};
+use lockgate_auth::mapping::excludes_prefix;
 use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::namespaces::StoredNamespace;
 use lockgate_catalog::topic_config::{self, ConfigDefinition, TopicDefaults};
@@ -16,6 +16,7 @@ use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_extensions::ConfigRule;
 use regex::Regex;
 
+use super::patterns;
 use crate::topics::TopicError;
 
 type Configs = BTreeMap<String, String>;
@@ -76,8 +77,8 @@ impl<'a> Rules<'a> {
     /// Compiles the namespace's patterns to match whole names. They were checked before they were stored, so errors are ignored.
     pub(crate) fn new(namespace: &'a StoredNamespace) -> Self {
         let topics = &namespace.spec.topics;
-        let name = topics.name_pattern.as_ref().and_then(|pattern| compile_whole(pattern).ok());
-        let exempt = topics.exempt.iter().filter_map(|pattern| compile_whole(pattern).ok()).collect();
+        let name = topics.name_pattern.as_ref().and_then(|pattern| patterns::compile(pattern).ok());
+        let exempt = topics.exempt.iter().filter_map(|pattern| patterns::compile(pattern).ok()).collect();
         Self { namespace, name, exempt }
     }
 

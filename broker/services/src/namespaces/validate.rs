@@ -4,7 +4,6 @@
 //! `image` is the cluster's current metadata.
 
 use kafka_protocol::ResponseError;
-use lockgate_auth::mapping::compile_whole;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::limits::NAMESPACES;
 use lockgate_catalog::namespaces::StoredNamespace;
@@ -12,11 +11,12 @@ use lockgate_catalog::topic_config::{self, ConfigType};
 use lockgate_config::Config;
 use lockgate_extensions::{ConfigRule, Namespace};
 
+use super::patterns;
 use crate::control::{ControlError, invalid, to_json};
 
 const MAX_PREFIX_BYTES: usize = 200;
 /// The size of a namespace as JSON. It has room for some hundred owners, and rules for all configs.
-const MAX_NAMESPACE_BYTES: usize = 32 << 10;
+pub(super) const MAX_NAMESPACE_BYTES: usize = 32 << 10;
 const MAX_EXEMPT_PATTERNS: usize = 20;
 
 /// Checks `spec` and converts it to the stored form. `before` is the namespace that it replaces, if any.
@@ -110,9 +110,7 @@ fn check(spec: &Namespace) -> Result<(), String> {
         }
     }
 
-    for pattern in topics.name_pattern.iter().chain(&topics.exempt) {
-        compile_whole(pattern).map_err(|error| format!("{pattern:?} is not a valid regular expression: {error}"))?;
-    }
+    patterns::check(topics.name_pattern.iter().chain(&topics.exempt))?;
     for (name, rule) in &topics.configs {
         check_rule(name, rule).map_err(|why| format!("rule for {name}: {why}"))?;
     }

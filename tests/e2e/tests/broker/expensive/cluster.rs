@@ -9,7 +9,7 @@ use kafka_protocol::messages::list_partition_reassignments_request::ListPartitio
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
 use lockgate_common::limits::REQUEST_ELEMENTS;
-use lockgate_extensions::{CONSOLE_TAG, DEAD_LETTER_CHECK_TAG, LOCKGATE_TAG, REGISTRY_TAG};
+use lockgate_extensions::{CONSOLE_TAG, DEAD_LETTER_CHECK_TAG, LOCKGATE_TAG, NAMESPACE_TAG, REGISTRY_TAG};
 use lockgate_harness::requests::topic_name;
 use serde_json::json;
 
@@ -21,6 +21,8 @@ cases! {
     long DescribeCluster commands_of_the_largest_size,
     long DescribeCluster command_with_many_empty_names,
     long DescribeCluster command_with_many_configs_of_a_huge_group_id,
+    long DescribeCluster namespace_with_an_expensive_pattern,
+    long DescribeCluster violations_that_quote_a_long_pattern,
     long DescribeLogDirs describe_sizes_of_unknown_topics,
     ci ElectLeaders elect_leaders_below_a_long_name,
     long ElectLeaders elect_leaders_of_unknown_partitions,
@@ -92,6 +94,37 @@ fn command_with_many_configs_of_a_huge_group_id(fixture: &mut Fixture) -> Result
     let configs: serde_json::Map<_, _> = (0..300_000).map(|number| (number.to_string(), json!(""))).collect();
     let check = json!({ "group": { "name": "x".repeat(4 << 20), "configs": configs } });
     ensure_no_warnings(&command(fixture, DEAD_LETTER_CHECK_TAG, check.to_string())?)
+}
+
+fn create_namespace(fixture: &mut Fixture, name_pattern: &str) -> Result<DescribeClusterResponse> {
+    let namespace = json!({ "prefix": "shop.", "topics": { "name_pattern": name_pattern } });
+    command(fixture, NAMESPACE_TAG, json!({ "create": { "namespace": namespace, "dry_run": false } }).to_string())
+}
+
+fn namespace_with_an_expensive_pattern(fixture: &mut Fixture) -> Result<()> {
+    let response = create_namespace(fixture, &format!("(?i){}", r"[\x00-\x{10FFFF}]".repeat(1_500)))?;
+    ensure!(response.error_message.as_ref().is_some_and(|message| message.contains("too much work")), "{response:?}");
+    Ok(())
+}
+
+/// With the whole pattern in each violation, the answers would take 2 GiB.
+fn violations_that_quote_a_long_pattern(fixture: &mut Fixture) -> Result<()> {
+    const TOPICS: usize = 500;
+    const CLIENTS: usize = 70;
+    let operator = fixture.operator()?;
+    for number in 0..TOPICS {
+        operator.topic(&format!("shop.{number}"), 1, &[])?;
+    }
+    let created = create_namespace(fixture, &format!("(?x)shop#{}\n", "x".repeat(30_000)))?;
+    ensure!(created.error_code == 0, "{:?}", created.error_message);
+
+    let list = json!({ "list": { "prefix": null, "with_violations": true } }).to_string();
+    let request = DescribeClusterRequest::default().with_unknown_tagged_field(NAMESPACE_TAG, list.into());
+    for response in fixture.unread(CLIENTS, &request, 0)? {
+        let bytes = response.map_or(0, |frame| frame.len());
+        ensure!((TOPICS * 1_000..TOPICS * 1_200).contains(&bytes), "a response has {bytes} bytes");
+    }
+    Ok(())
 }
 
 fn describe_sizes_of_unknown_topics(fixture: &mut Fixture) -> Result<()> {
