@@ -69,7 +69,6 @@ impl OperationMasks {
     }
 }
 
-/// ACLs of one principal on one resource pattern.
 #[derive(Debug, Default)]
 struct HostMasks {
     any_host: OperationMasks,
@@ -103,7 +102,6 @@ impl HostMasks {
     }
 }
 
-/// The ACLs of one resource pattern.
 #[derive(Debug, Default)]
 struct PatternAcls {
     any_user: HostMasks,
@@ -134,7 +132,6 @@ impl PatternAcls {
     }
 }
 
-/// The ACLs of one resource type, by pattern.
 #[derive(Debug, Default)]
 struct ResourceTypeAcls {
     wildcard: PatternAcls,

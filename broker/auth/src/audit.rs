@@ -69,7 +69,6 @@ struct AuditLimits {
     sources: HashMap<u64, TokenBucket>,
     /// The number of entries that were suppressed since the last written one.
     suppressed: u64,
-    /// When the buckets of idle sources were last removed.
     swept_ms: i64,
 }
 
@@ -77,11 +76,9 @@ struct AuditLimits {
 pub struct AuditLog {
     clock: Arc<dyn Clock>,
     hasher: RandomState,
-    /// The limits for denied operations, failed authentications and failed changes.
     refusals: Mutex<AuditLimits>,
     /// Routine entries such as logins are limited apart from refusals, so that neither kind suppresses the other.
     routine: Mutex<AuditLimits>,
-    /// The number of denied operations since the start.
     denied: AtomicU64,
     authentication_failures: AtomicU64,
 }
@@ -104,7 +101,6 @@ impl AuditLog {
         (self.denied.load(Ordering::Relaxed), self.authentication_failures.load(Ordering::Relaxed))
     }
 
-    /// Logs an operation that an authenticated principal may not do.
     pub fn log_denied(&self, session: &Session, operation: Operation, resource: ResourceType, name: &str) {
         self.denied.fetch_add(1, Ordering::Relaxed);
         let Some(suppressed) = self.admit_entry(&self.refusals, (session.principal.as_str(), session.host)) else {
@@ -138,7 +134,6 @@ impl AuditLog {
         );
     }
 
-    /// Logs a successful authentication.
     pub fn log_login(&self, session: &Session, mechanism: &str) {
         let Some(suppressed) = self.admit_entry(&self.routine, (&session.principal, session.host)) else { return };
         let checked_password = session.principal.proof().and_then(Proof::password);
@@ -255,7 +250,6 @@ impl AuditLimits {
         }
     }
 
-    /// Takes a token from the bucket of all sources. Returns `false` if the bucket is empty.
     fn take_total_token(&mut self, now_ms: i64) -> bool {
         self.total.take_one(TOTAL_RATE, now_ms).is_ok()
     }
@@ -268,7 +262,6 @@ impl AuditLimits {
         }
     }
 
-    /// Takes a token from the source's bucket. Returns `false` if the bucket is empty.
     fn take_source_token(&mut self, source: u64, now_ms: i64) -> bool {
         if self.sources.len() >= MAX_SOURCES && !self.sources.contains_key(&source) {
             // There is no room for another bucket, so only the total rate limits this source.

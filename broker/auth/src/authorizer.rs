@@ -9,7 +9,7 @@ use super::acl::AclIndex;
 use super::audit::AuditLog;
 use super::{Access, Principal, Session};
 
-/// Creates the [`Access`] of requests, and keeps the index of the newest ACLs. A broker has one.
+/// Keeps the index of the newest ACLs. A broker has one.
 pub struct Authorizer {
     super_users: Arc<[Principal]>,
     audit: Arc<AuditLog>,

@@ -50,8 +50,8 @@ pub struct Session {
     pub listener: Arc<str>,
 }
 
-/// The permissions of one session, by one catalog image. An operation is allowed to a super user, by an ACL, or to an owner of
-/// the resource's namespace (a prefix of names).
+/// The permissions of one session, by one catalog image. An operation is allowed to a super user, by an ACL, or to an
+/// owner of the resource's namespace.
 #[derive(Clone)]
 pub struct Access {
     session: Arc<Session>,
@@ -158,7 +158,6 @@ impl Access {
     pub fn log_denied(&self, operation: Operation, resource: ResourceType, name: &str) {
         self.audit.log_denied(&self.session, operation, resource, name);
         if let Some(first_denial) = &self.first_denial {
-            // Fills the cell, unless it has an earlier denial.
             first_denial.get_or_init(|| Denial { resource, name: name.to_owned() });
         }
     }

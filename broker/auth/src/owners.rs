@@ -1,7 +1,7 @@
 //! The rights of a namespace's owners.
 //!
-//! A *namespace* covers the resources whose names begin with its prefix. Its *owners* are users or groups. They may do every
-//! operation on these resources that no ACL denies, and may manage the ACLs inside the namespace.
+//! Owners are users or groups. They may do every operation on the namespace's resources that no ACL denies, and may
+//! manage the ACLs inside the namespace.
 
 use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::namespaces::StoredNamespace;
@@ -22,7 +22,6 @@ impl Access {
         self.session.principal.groups().binary_search_by(|group| (**group).cmp(name)).is_ok()
     }
 
-    /// Whether an ACL of one of the resources denies the operation.
     fn is_denied(&self, operation: Operation, resources: &[(ResourceType, &str)]) -> bool {
         self.acls.index().denies(&self.session.principal, self.session.host, operation, resources)
     }

@@ -1,4 +1,4 @@
-//! ACL bindings as the catalog (the cluster's metadata) stores them. The broker's authorizer applies them.
+//! ACL bindings as the catalog stores them.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,6 @@ macro_rules! wire_enums {
         impl $name {
             pub const VARIANTS: &[Self] = &[$(Self::$variant),+];
 
-            /// Kafka's wire code.
             pub fn code(self) -> i8 {
                 self as i8
             }
@@ -27,7 +26,6 @@ macro_rules! wire_enums {
 }
 
 wire_enums! {
-    /// The type of a protected resource.
     pub enum ResourceType {
         Topic = 2,
         Group = 3,
@@ -46,7 +44,6 @@ wire_enums! {
         Prefixed = 4,
     }
 
-    /// The operation on a resource.
     pub enum Operation {
         All = 2,
         Read = 3,
@@ -71,7 +68,6 @@ wire_enums! {
     }
 }
 
-/// One ACL binding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclBinding {
     pub resource_type: ResourceType,

@@ -1,7 +1,7 @@
 //! The cluster-wide settings that each broker has reported, and the format that it supports.
 //!
 //! Some settings should be equal in the config files of all brokers. Each broker stores its values as a *report* in the
-//! catalog (the cluster's metadata), so that the cluster can show differences and choose the safest value.
+//! catalog, so that the cluster can show differences and choose the safest value.
 //!
 //! One of these settings is `hold_features`. It keeps the format from rising, so that a downgrade stays possible.
 //!
@@ -27,7 +27,6 @@ pub const CHECKSUM_PREFIX: &str = "checksum:";
 /// The settings of one process of a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsReport {
-    /// The id of the process. A restarted broker has another one.
     pub incarnation: Uuid,
     /// The number of the newest format that it supports; 0 if the report does not say.
     #[serde(default)]
@@ -86,7 +85,6 @@ impl Retention {
     }
 }
 
-/// The reports. They are part of the *image*, the catalog's content in memory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BrokerSettings {
     /// The last report from each address. It outlasts a short absence of its broker.
@@ -116,7 +114,6 @@ impl BrokerSettings {
         };
     }
 
-    /// The records that rebuild this part of the image.
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         self.reports.iter().map(|(address, report)| CatalogRecord::settings_of(address, Some(report)))
     }

@@ -1,11 +1,11 @@
-//! Changes the *catalog*, the cluster's metadata, from any broker.
+//! Changes the catalog from any broker.
 //!
-//! The caller supplies a function that *decides* on the change: it reads an *image*, the catalog at one version, and
-//! returns either the records to write or a refusal. The change joins a [group](super::group) with the others that wait at this broker.
+//! The caller supplies a function that *decides* on the change: it reads an image, and returns either the records to
+//! write or a refusal. The change joins a [group](super::group) with the others that wait at this broker.
 //!
-//! - A single broker appends the group to the log itself. So does the controller of a cluster, which is the catalog's *leader*.
-//! - Any other broker is a *follower*. It decides with its own image, and *proposes* the group to the leader. If that image was
-//!   not the newest one, the leader rejects the proposal, and the follower decides again with a newer image.
+//! - A single broker appends the group to the log itself. So does the controller of a cluster.
+//! - A follower decides with its own image, and *proposes* the group to the leader. If that image was not the newest
+//!   one, the leader rejects the proposal, and the follower decides again with a newer image.
 //!
 //! While a cluster has no controller, `change_in_cluster` makes further *attempts*, each in the role that the broker has by then.
 
@@ -25,7 +25,6 @@ use super::{Catalog, CatalogError, CatalogImage, CatalogRecord, ChangeError};
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a change waits for a controller. Most failovers are over by then, although one can take up to 15 s.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(12);
-/// Interval between attempts while there is no controller.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Decides on a change, and returns the records to write. A refusal has none; its reason stays in the [`Decider`].
@@ -69,8 +68,7 @@ impl Catalog {
     ///
     /// The image may include concurrent changes that are not durable yet. If they fail, this change fails too.
     ///
-    /// When this returns, the change is durable, in this broker's image, and applied by all brokers that have a *lease*:
-    /// the controller's time-limited permission to rely on their image.
+    /// When this returns, the change is durable, in this broker's image, and applied by all brokers that have a lease.
     pub async fn change<T: Send, E: Send>(
         &self,
         decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,

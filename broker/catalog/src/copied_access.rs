@@ -1,7 +1,7 @@
-//! Tracks which ACLs, quotas and users were copied by a *mirror*, which replicates another cluster into this one.
+//! Tracks which ACLs, quotas and users were copied by a mirror.
 //!
-//! The *image*, the cluster's metadata in memory, lists these *copies* in `copied_access`, and mirrors keep them equal
-//! to their source. If anyone but a mirror changes a copy, it is removed from that list: it is then this cluster's own.
+//! Mirrors keep the items in [`CatalogImage::copied_access`] equal to their source. If anyone but a mirror changes one,
+//! it is removed from that list: it is then this cluster's own.
 
 use std::fmt;
 use std::sync::Arc;
@@ -101,7 +101,6 @@ impl CatalogImage {
         }
     }
 
-    /// The records that rebuild the list of copies.
     pub(crate) fn copied_access_snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         let copies = self.copied_access.iter();
         copies.map(|(item, id)| CatalogRecord::AccessCopied { item: item.clone(), source_cluster_id: id.clone() })

@@ -1,9 +1,7 @@
-//! The *feed* streams changes of the *catalog*, the cluster's metadata, from the leader to the other brokers. Each of
-//! them keeps an *image*: the catalog at one version, in memory.
+//! The *feed* streams changes of the catalog from the leader to the other brokers.
 //!
-//! The leader is the broker that writes the catalog's log, and the others are its followers. A follower subscribes with the
-//! version that it has ([`Catalog::feed`]), and applies each update that it receives ([`Catalog::apply`]). An update leads from one
-//! version, its *base*, to a later one.
+//! A follower subscribes with the version that it has ([`Catalog::feed`]), and applies each update that it receives
+//! ([`Catalog::apply`]). An update leads from one version, its *base*, to a later one.
 //!
 //! The leader has no queue per follower, only one history of the newest changes. A follower that is further behind than the
 //! history gets a *snapshot*: an update without a base that has the whole catalog.
@@ -21,9 +19,7 @@ use super::leader::CatalogLeader;
 use super::replication::CatalogUpdate;
 use super::{Catalog, CatalogError, CatalogImage};
 
-/// The maximum number of changes in the history.
 const KEPT_UPDATES: usize = 1_000;
-/// The maximum size of the records in the history.
 const KEPT_BYTES: usize = 4 << 20;
 
 /// The newest changes, oldest first and without gaps.
@@ -75,7 +71,6 @@ fn size(records: &[Bytes]) -> usize {
     records.iter().map(Bytes::len).sum()
 }
 
-/// The next update for a follower.
 enum NextUpdate {
     Change(CatalogUpdate),
     Snapshot(Arc<CatalogImage>),
@@ -83,7 +78,6 @@ enum NextUpdate {
     Nothing,
 }
 
-/// How the wait of a follower that is up to date has ended.
 enum Wakeup {
     NewVersion,
     FeedEnded,
@@ -123,7 +117,6 @@ impl FeedFollower {
         }
     }
 
-    /// Waits until the leader publishes a version, or stops leading.
     async fn wait_for_version(&mut self) -> Wakeup {
         tokio::select! {
             biased;
@@ -175,7 +168,6 @@ fn starting_image(current: &CatalogImage, base: Option<u64>, version: u64) -> Re
     }
 }
 
-/// The error for an update from `base` to `version` that does not continue at this broker's version.
 fn out_of_order_error(base: Option<u64>, version: u64, local_version: u64) -> CatalogError {
     let start = match base {
         Some(base) => format!("version {base}"),
@@ -228,7 +220,6 @@ impl Catalog {
         batch.apply(&mut image);
         image.version = version;
         role.usable = true;
-        // Makes this the image that readers get.
         self.publish(image);
         Ok(version)
     }

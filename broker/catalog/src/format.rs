@@ -40,14 +40,12 @@ impl CatalogImage {
         missing.map(|format| format.name().to_owned()).collect()
     }
 
-    /// The records that rebuild the format.
     pub(crate) fn format_snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
         Format::ALL.iter().copied().filter(|format| self.has_format(*format)).map(CatalogRecord::format)
     }
 }
 
 impl Catalog {
-    /// Raises the catalog to a format, unless it has that already.
     pub async fn raise_format(&self, format: Format) -> Result<(), CatalogError> {
         self.raise_format_if(format, |_image| true).await
     }

@@ -2,8 +2,6 @@
 //!
 //! They apply to three kinds of groups: consumer groups with the protocol of KIP-848, in which the broker sets the members'
 //! timeouts, [share groups](super::share_config), and [streams groups](super::streams_config).
-//!
-//! The values that are set come from the `CatalogImage`, the cluster's metadata in memory.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -261,7 +259,6 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
     },
 ];
 
-/// The config with this name.
 pub fn find(name: &str) -> Option<&'static ConfigDefinition> {
     GROUP_CONFIGS.iter().find(|config| config.name == name)
 }
@@ -281,7 +278,6 @@ pub fn from_file(consumer_times: GroupTimes, share_settings: &ShareGroupSettings
         (HEARTBEAT_INTERVAL, consumer_times.heartbeat_interval.as_millis()),
         (SESSION_TIMEOUT, consumer_times.session_timeout.as_millis()),
     ];
-    // `bounded` lists the numeric configs for which the file has a default, a minimum and a maximum.
     let share_values = share_settings.bounded().map(|config| (config.name, u128::from(config.default)));
 
     consumer_values
@@ -308,7 +304,6 @@ impl GroupTimes {
         }
     }
 
-    /// Overrides these times with those that a consumer group's configs set.
     fn with(self, configs: &BTreeMap<String, String>) -> Self {
         let configured_time =
             |name: &str| configs.get(name).and_then(|value| value.trim().parse().ok()).map(Duration::from_millis);

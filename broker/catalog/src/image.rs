@@ -1,11 +1,7 @@
-//! An *image* is the catalog (the cluster's metadata) at one version, like Kafka's `MetadataImage`. It never changes
-//! once readers can see it.
+//! The catalog at one version, like Kafka's `MetadataImage`. An image never changes once readers can see it.
 //!
 //! [`CatalogImage::apply`] builds an image from the records of the catalog's log, and [`CatalogImage::snapshot`] turns it back
 //! into records.
-//!
-//! A *shard* is a database that stores many partitions of a cluster. A *mirror* copies topics from another cluster. A *retained*
-//! topic is a deleted one that can still be restored, until it is *purged*. A *format* is a numbered version of the stored data.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -31,7 +27,6 @@ use super::scram::PasswordKeys;
 use super::topic_config::TopicDefaults;
 use crate::limits;
 
-/// A topic with its current partitions and configs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
     pub id: Uuid,
@@ -85,7 +80,6 @@ impl std::fmt::Debug for ScramCredential {
     }
 }
 
-/// A user's credentials by mechanism.
 pub type UserCredentials = BTreeMap<ScramMechanism, ScramCredential>;
 
 /// All ACLs. Each is in an `Arc`, so that a change of the set copies only pointers.
@@ -125,7 +119,6 @@ pub struct CatalogImage {
     pub schema_ids: SchemaIds,
     /// The number of the cluster's format. It is 0 before format 5, which is the first that has a catalog record.
     pub format: u8,
-    /// The moves of partitions between shards.
     pub moves: Moves,
     pub mirrors: Arc<BTreeMap<String, Arc<Mirror>>>,
     /// When each mirror last reached its source. This is not part of `mirrors`, because it changes regularly.
@@ -135,7 +128,6 @@ pub struct CatalogImage {
     pub copied_access: Arc<BTreeMap<AccessItem, String>>,
     /// The cluster's last restore from a restore point, if there was one.
     pub restored: Option<Restored>,
-    /// The name prefixes that have their own owners and limits.
     pub namespaces: Arc<Namespaces>,
     /// The lost journals that have not been dismissed, the oldest first.
     pub journal_losses: Vec<JournalLoss>,
@@ -157,8 +149,6 @@ impl CatalogImage {
 
     /// Applies a record. One that deletes an unknown object changes nothing.
     pub fn apply(&mut self, record: &CatalogRecord) {
-        // An ACL, quota or user that the record changes is removed from `copied_access`. If a mirror made the change, a record
-        // `AccessCopied` follows and adds it again.
         self.forget_copy(record);
 
         match record {
@@ -238,7 +228,6 @@ impl CatalogImage {
     pub(crate) fn count_partitions(&mut self, before: Option<&Topic>, after: Option<&Topic>) {
         let shards_before: &[u32] = before.map_or(&[], |topic| &topic.shards);
         let shards_after: &[u32] = after.map_or(&[], |topic| &topic.shards);
-        // Updates `shard_loads`.
         self.count_shards(shards_before, shards_after);
 
         let partitions_before = before.map_or(0, |topic| i64::from(topic.partitions));

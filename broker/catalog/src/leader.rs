@@ -1,13 +1,11 @@
-//! The *leader* is the broker that writes the log of the *catalog*, the cluster's metadata. It stores groups of changes one
-//! after the other: its own, and those that the other brokers, its *followers*, propose. An *image* is the catalog at one
-//! version, in memory.
+//! The leader of the catalog stores groups of changes one after the other: its own, and those that followers propose.
 //!
 //! A *commit* has these steps:
 //!
 //! 1. Lock the log's writer. Read the log again if the writer is *stale*: the log may have records that the image lacks.
 //! 2. Let this broker's [group](super::group) of changes decide on the newest image, or check that a proposal is based on it.
 //! 3. Append the records to the log.
-//! 4. *Publish* the new image, so that this broker's readers and the followers see it.
+//! 4. Publish the new image, so that this broker's readers and the followers see it.
 //! 5. Wait until the other brokers have applied the change. Meanwhile, replace the log by a snapshot if it has grown long.
 //!
 //! Each period of leadership is a *term*, and has a [`CatalogLeader`] of its own. The catalog's `role` holds that of the current
@@ -49,12 +47,10 @@ pub(super) struct CatalogLeader {
     /// Whether the last proposal was outdated, so that its sender will soon repeat it.
     expects_retry: AtomicBool,
     outdated_proposals: AtomicU64,
-    /// Waits until the other brokers have applied a version.
     barrier: Arc<dyn VersionBarrier>,
     /// The newest changes, for followers. The lock is held while an image is published, so that the history always
     /// ends at the version of the image.
     pub(super) history: Mutex<UpdateHistory>,
-    /// This token is cancelled when the broker stops leading.
     pub(super) stop: CancellationToken,
 }
 
@@ -88,7 +84,6 @@ impl CatalogLeader {
         self.while_leading(work).await?
     }
 
-    /// Fails if this leader's term has ended.
     fn check_term(&self, role: &CatalogRole) -> Result<(), CatalogError> {
         if role.is(self) { Ok(()) } else { Err(stopped_leading_error()) }
     }
@@ -132,7 +127,6 @@ impl Catalog {
         self.role.lock().end();
     }
 
-    /// Whether this broker leads the catalog.
     pub fn leads(&self) -> bool {
         self.leader().is_some()
     }
@@ -245,7 +239,6 @@ impl Catalog {
 
     /// Reads the log again after an append with an unknown outcome.
     async fn reread(&self, leader: &CatalogLeader, writer: &mut CatalogLogWriter) -> Result<(), CatalogError> {
-        // A successful read also resets `writer.stale`.
         let image = leader.try_while_leading(writer.reread()).await?;
 
         let role = self.role.lock();
@@ -314,7 +307,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// Refuses an image that is older than this broker's.
     fn check_version(&self, image_from_log: &CatalogImage) -> Result<(), CatalogError> {
         let applied_version = self.image().version;
         if image_from_log.version < applied_version {

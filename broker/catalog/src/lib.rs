@@ -1,10 +1,9 @@
 //! The catalog: topics, configs, ACLs, users, quotas and producer-id blocks. It is stored as an ordered log of records,
 //! like Kafka's metadata log. An *image* is its content at one version, in memory.
 //!
-//! A change is checked against the newest image and appended in one atomic batch with the others that wait.
-//! When it is durable, the resulting image is
-//! *published*: it replaces the one that readers get.
-//! [`CatalogLog`] hides where the log is stored.
+//! A change is checked against the newest image and appended in one atomic batch with the others that wait. When it is
+//! durable, the resulting image is *published*: it replaces the one that readers get. [`CatalogLog`] hides where the
+//! log is stored.
 //!
 //! The broker that writes the log is the catalog's *leader*. In a cluster, that is the controller. The other brokers
 //! follow its [feed](Catalog::feed), a stream of updates, and propose their changes to it. A version is an offset of
@@ -143,7 +142,6 @@ pub struct Catalog {
     password_watches: parking_lot::Mutex<PasswordWatches>,
 }
 
-/// Whether this broker is the catalog's leader.
 #[derive(Default)]
 struct CatalogRole {
     leader: Option<Arc<CatalogLeader>>,
@@ -154,7 +152,6 @@ struct CatalogRole {
 }
 
 impl CatalogRole {
-    /// Begins a term as leader, after ending the previous one.
     fn begin(&mut self, leader: Arc<CatalogLeader>) {
         self.end();
         self.leader = Some(leader);
@@ -215,12 +212,10 @@ impl Catalog {
         self.version.subscribe()
     }
 
-    /// Whether a complete catalog has been read. The image may be outdated.
     pub fn is_usable(&self) -> bool {
         self.role.lock().usable
     }
 
-    /// Waits until [`Self::is_usable`].
     pub async fn wait_until_usable(&self) {
         let mut versions = self.watch();
         while !self.is_usable() {

@@ -1,7 +1,7 @@
-//! Mirrors and the state of their topics, as the catalog (the cluster's metadata) stores them.
+//! Mirrors and the state of their topics, as the catalog stores them.
 //!
-//! A *mirror* copies topics from another cluster, its *source*. The copies refuse producers until a *promotion*, which first waits
-//! for all records of the source, or a *failover*, which does not. A *sealed* topic gets no records at all.
+//! A mirror's topics refuse producers until a *promotion*, which first waits for all records of the source, or a
+//! *failover*, which does not. A *sealed* topic gets no records at all.
 //!
 //! A topic's *origin* is its [`TopicMirror`], which has its source and its state. A promotion leads through the states `Mirroring`,
 //! `Promoting`, `Sealed` and `Ended`. A mirror usually creates its topics, but it can also *adopt* an existing topic, and append

@@ -1,4 +1,4 @@
-//! Namespaces as the catalog (the cluster's metadata) stores them, and which names and ACLs belong to one.
+//! Namespaces as the catalog stores them, and which names and ACLs belong to one.
 //!
 //! A *namespace* is a name prefix with owners and limits. It contains the topics, groups, transactional ids and schema registry
 //! subjects whose names start with the prefix. It may have a second prefix for its dead letter topics.
@@ -24,8 +24,7 @@ pub struct StoredNamespace {
     /// The prefix of the namespace's dead letter topics. It is fixed when the namespace is created, so that a later change of
     /// the brokers' dead letter prefix does not give the owners other topics.
     pub dead_letter_prefix: Option<String>,
-    /// Whether owners may *purge* deleted topics, so that they can no longer be restored. It is stored here, and not
-    /// in `spec`.
+    /// Whether owners may purge deleted topics. It is stored here, and not in `spec`.
     #[serde(default)]
     pub owners_may_purge: bool,
 }

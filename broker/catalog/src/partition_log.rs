@@ -1,4 +1,4 @@
-//! Stores the log of the catalog (the cluster's metadata) in a partition, which is recovered and reopened like any other.
+//! Stores the log of the catalog in a partition, which is recovered and reopened like any other.
 
 use std::sync::Arc;
 
@@ -11,7 +11,6 @@ use lockgate_log::{LogBounds, LogConfig, LogError, LogManager, Partition, read_s
 
 use super::{CatalogError, CatalogLog};
 
-/// Bytes that are read at a time.
 const READ_BYTES: usize = 4 << 20;
 
 pub struct PartitionCatalogLog {

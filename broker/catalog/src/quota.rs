@@ -1,4 +1,4 @@
-//! Client quotas in the cluster's metadata, under Kafka's names.
+//! Client quotas in the catalog, under Kafka's names.
 
 use std::collections::BTreeMap;
 use std::fmt;

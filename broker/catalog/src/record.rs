@@ -1,10 +1,8 @@
-//! The records in the log of the *catalog*, the cluster's metadata. Each is a JSON object; several form an atomic batch.
+//! The records in the catalog's log. Each is a JSON object; several form an atomic batch.
 //!
-//! A *shard* is a database with many partitions. A *mirror* copies topics from another cluster. A *namespace* is a name
-//! prefix with owners and limits.
-//!
-//! A *format* is a numbered version of the cluster's stored data. A broker that does not know a format cannot decode the record
-//! that switches to it, and so stops before it misreads any data.
+//! The records `Format5`, `Format6` and so on switch the cluster to a [`Format`](lockgate_common::format::Format) for
+//! good, and each includes the earlier ones. A broker that does not know a format cannot decode its record, and so
+//! stops before it misreads any data.
 
 use lockgate_extensions::JournalLoss;
 use serde::{Deserialize, Serialize};
@@ -78,10 +76,10 @@ pub enum CatalogRecord {
     DataShards {
         count: u32,
     },
-    /// The cluster has switched to format 5, for good: it can have data objects.
+    /// The cluster can have data objects.
     #[serde(rename = "format-5")]
     Format5,
-    /// The cluster has switched to format 6, for good: partitions can move. It includes format 5.
+    /// Partitions can move.
     #[serde(rename = "format-6")]
     Format6,
     /// Starts a move of a partition to another shard. For a running move, it replaces the move that is queued behind it.
@@ -94,7 +92,7 @@ pub enum CatalogRecord {
     },
     /// An entry of the history of moves.
     MoveFinished(FinishedMove),
-    /// The cluster has switched to format 7, for good: it can have mirrors and restorable topics. It includes format 6.
+    /// The cluster can have mirrors and restorable topics.
     #[serde(rename = "format-7")]
     Format7,
     Mirror(Box<Mirror>),
@@ -106,13 +104,13 @@ pub enum CatalogRecord {
         id: Uuid,
         at_ms: i64,
     },
-    /// The cluster has switched to format 8, for good: it can have share groups. It includes format 7.
+    /// The cluster can have share groups.
     #[serde(rename = "format-8")]
     Format8,
-    /// The cluster has switched to format 9, for good: it can have streams groups. It includes format 8.
+    /// The cluster can have streams groups.
     #[serde(rename = "format-9")]
     Format9,
-    /// The cluster has switched to format 10, for good: it can have restore points. It includes format 9.
+    /// The cluster can have restore points.
     #[serde(rename = "format-10")]
     Format10,
     Restored(Restored),
@@ -121,19 +119,18 @@ pub enum CatalogRecord {
         item: AccessItem,
         source_cluster_id: String,
     },
-    /// The cluster has switched to format 11, for good: it can have namespaces. It includes format 10.
+    /// The cluster can have namespaces.
     #[serde(rename = "format-11")]
     Format11,
     Namespace(Box<StoredNamespace>),
     NamespaceDeleted {
         prefix: String,
     },
-    /// The cluster has switched to format 12, for good: it lists lost journals. It includes format 11.
+    /// The catalog lists lost journals.
     #[serde(rename = "format-12")]
     Format12,
     /// Adds a loss, or replaces the one with the same shard and epoch.
     JournalLoss(JournalLoss),
-    /// Removes all losses.
     JournalLossesDismissed,
 }
 

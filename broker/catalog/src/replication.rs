@@ -12,7 +12,6 @@ use super::CatalogError;
 pub struct CatalogUpdate {
     /// The version before this update; `None` if the records are the whole catalog.
     pub base: Option<u64>,
-    /// The version after this update.
     pub version: u64,
     /// Records as stored in the log. Empty if a snapshot has replaced the log, which changes only the version.
     pub records: Vec<Bytes>,
@@ -26,7 +25,6 @@ pub struct CatalogProposal {
     pub records: Vec<Bytes>,
 }
 
-/// Why a proposal failed.
 #[derive(Clone, Debug, Error)]
 pub enum ProposeError {
     /// The catalog has this newer version. Decide again by its image.
@@ -35,7 +33,6 @@ pub enum ProposeError {
     /// No controller accepts proposals now. Nothing was changed.
     #[error("no controller available: {0}")]
     NoController(String),
-    /// The outcome is unknown.
     #[error(transparent)]
     Unknown(CatalogError),
 }

@@ -1,8 +1,8 @@
 //! Deleted topics whose data is kept for a grace period.
 //!
-//! Such a *retained* topic cannot be found by its name, but keeps its partitions. A [`CatalogRecord::Topic`] with its id
-//! restores it, and a [`CatalogRecord::TopicDeleted`] *purges* it: deletes it for good. *Stored* topics are the live and
-//! the retained ones. `CatalogImage` is the cluster's metadata in memory.
+//! Such a *retained* topic cannot be found by its name, but keeps its partitions. A [`CatalogRecord::Topic`] with its
+//! id restores it, and a [`CatalogRecord::TopicDeleted`] *purges* it: deletes it for good. *Stored* topics are the live
+//! and the retained ones.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ impl CatalogImage {
     /// Turns a topic into a retained one, and remembers the name that it had.
     pub(crate) fn retain_topic(&mut self, topic: &Topic, deletion: &TopicDeletion) {
         let previous_topic = self.take_topic(topic.id);
-        // The record may be outdated for partitions that have moved to another shard (a database with many partitions).
+        // The record may be outdated for partitions that have moved to another shard.
         let topic = Arc::new(self.moves.with_current_shards(topic));
         self.count_partitions(previous_topic.as_deref(), Some(&topic));
         self.add_former_name(&topic.name, topic.id, deletion.deleted_ms);

@@ -28,7 +28,6 @@ pub struct PasswordKeys {
     pub id: Vec<u8>,
 }
 
-/// The names of each mechanism, and its functions of RFC 5802.
 impl ScramMechanism {
     /// The mechanism with this number in Kafka's protocol.
     pub fn from_code(code: i8) -> Option<Self> {

@@ -8,7 +8,6 @@ use lockgate_log::store::PartitionId;
 use super::{Catalog, CatalogError, CatalogImage, CatalogRecord, ChangeError, Topic};
 
 impl Topic {
-    /// The shard of a partition.
     pub fn shard(&self, index: i32) -> Option<u32> {
         self.shards.get(usize::try_from(index).ok()?).copied()
     }

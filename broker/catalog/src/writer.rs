@@ -1,8 +1,7 @@
-//! Writes the log of the *catalog*, the cluster's metadata, and replays it into an *image*: its content in memory. Only
-//! the controller, or a single broker, has a writer.
+//! Writes the catalog's log, and replays it into an image. Only the catalog's leader has a writer.
 //!
-//! A *snapshot* is a run of records that rebuilds the whole image. It is appended like any change, and the records before it can
-//! then be deleted. A *version* is one past the offset of the last record that an image includes.
+//! A *snapshot* is a run of records that rebuilds the whole image. It is appended like any change, and the records
+//! before it can then be deleted.
 
 use bytes::Bytes;
 
@@ -16,19 +15,16 @@ const SNAPSHOT_BATCH: usize = 1_000;
 
 /// Where a snapshot is in the log.
 pub(super) struct WrittenSnapshot {
-    /// The offset of the snapshot's first record.
     pub(super) start_offset: i64,
     /// One past the offset of its last record.
     pub(super) version: u64,
 }
 
-/// The result of reading the whole log.
 struct ReplayedLog {
     image: CatalogImage,
     records_in_log: usize,
 }
 
-/// Appends to the log, and keeps track of its length.
 pub(super) struct CatalogLogWriter {
     log: Box<dyn CatalogLog>,
     records_in_log: usize,
@@ -37,13 +33,11 @@ pub(super) struct CatalogLogWriter {
 }
 
 impl CatalogLogWriter {
-    /// Reads the whole log.
     pub(super) async fn open(log: Box<dyn CatalogLog>) -> Result<(Self, CatalogImage), CatalogError> {
         let ReplayedLog { image, records_in_log } = replay(log.as_ref()).await?;
         Ok((Self { log, records_in_log, stale: false }, image))
     }
 
-    /// Reads the whole log again.
     pub(super) async fn reread(&mut self) -> Result<CatalogImage, CatalogError> {
         let ReplayedLog { image, records_in_log } = replay(self.log.as_ref()).await?;
         self.records_in_log = records_in_log;

@@ -1,14 +1,11 @@
-//! The controller's record of which broker *owns* (writes and serves) one *shard*, a database with many partitions.
+//! The controller's record of which broker owns one shard.
 //!
-//! Each opening of a shard raises its *epoch*, which is stored in the shard's *manifest* in the bucket. That fences all
-//! earlier owners: they can no longer write. But they may still have a *lease*, a time-limited permission to serve reads.
-//!
-//! The controller *orders* a broker to open the shard. The broker then *claims* the shard in its heartbeats, and the
+//! The controller orders a broker to open the shard. The broker then claims the shard in its heartbeats, and the
 //! controller *confirms* it as the owner by granting it a lease.
 //!
-//! An owner can also give itself short leases, by *proving* through the bucket that no other broker has opened the shard.
-//! So a new owner has to *settle*: it waits until such leases of earlier owners have expired. It need not wait after a
-//! *clean* stop, in which a settled owner has reported that it no longer serves the shard.
+//! An owner can also give itself short leases, so a new owner has to *settle*: it waits until such leases of earlier
+//! owners have expired. It need not wait after a *clean* stop, in which a settled owner has reported that it no longer
+//! serves the shard.
 //!
 //! A move of a shard from broker A in epoch 7 to broker B goes through these [phases](AssignmentPhase):
 //!
@@ -23,10 +20,6 @@
 //! If A fails instead, its lease is not ended early. B may open the shard, but is confirmed only at `free_at`.
 //! A new controller starts at `Unknown`, and goes straight to `Held` when the present owner claims the shard.
 //! The orders are given in [`super::placement`].
-//!
-//! A broker is identified by its [`Incarnation`], the id of its process. It is *reachable* while the controller's answers arrive
-//! there, and *suspected* if it seems to have failed, for example because it refuses connections. Times are [`ActiveTime`],
-//! which hardly advances while the controller's process is paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,27 +80,21 @@ pub(super) struct PendingRead {
     pub(super) has_failed: bool,
 }
 
-/// A broker's claim to a shard.
 struct BrokerClaim {
     epoch: Epoch,
     by: Incarnation,
-    /// Whether the broker serves the shard already.
     is_active: bool,
 }
 
-/// A broker that has got a lease on the shard, with the epoch in which it owns the shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ConfirmedOwner {
     by: Incarnation,
     epoch: Epoch,
 }
 
-/// Describes a shard that the previous controller owned itself.
 #[derive(Clone, Copy)]
 pub(super) struct PredecessorOwnership {
-    /// The epoch in which the previous controller owned the shard.
     pub(super) epoch: Epoch,
-    /// The time by which all leases have expired that the previous controller got before its own election.
     pub(super) leases_end: ActiveTime,
 }
 
@@ -155,7 +142,6 @@ impl Retries {
         self.has_failed_repeatedly() && at.active_time < self.retry_at
     }
 
-    /// Notes that the shard has a new owner, which ends the previous ownership.
     fn change_owner(&mut self, at: &Moment) {
         self.end_ownership(at);
         self.held_since = Some(at.active_time);
@@ -237,7 +223,6 @@ impl Assignment {
         matches!(self.phase, AssignmentPhase::Held { epoch, .. } if self.settled == Some(epoch))
     }
 
-    /// Whether a broker may be ordered to open the shard.
     pub(super) fn may_be_placed(&self, at: &Moment) -> bool {
         !self.retries.is_pausing(at)
     }
@@ -291,7 +276,6 @@ impl Assignment {
 
     /// Frees the shard if no broker has claimed it, or if its broker is suspected, gone or too slow.
     fn free_if_abandoned(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
-        // A release gets the failover time, extended by the present duration of a few requests to the bucket.
         let release_timeout_ms = at.extended(timing.failover_ms);
         let is_suspected = |broker| registry.get(broker).is_some_and(BrokerRegistration::is_suspected);
 
@@ -330,7 +314,6 @@ impl Assignment {
         }
     }
 
-    /// Frees the shard after `broker` has failed to open it.
     fn give_up_order(&mut self, at: &Moment, broker: Incarnation, clean_epoch: Option<Epoch>) {
         self.retries.record_failure(at);
         self.retries.tried.insert(broker);
@@ -434,7 +417,6 @@ impl Assignment {
         self.phase == AssignmentPhase::Held { by, epoch } && self.epoch == Some(epoch)
     }
 
-    /// Whether this controller has granted the broker a lease for `epoch`.
     fn has_confirmed(&self, by: Incarnation, epoch: Epoch) -> bool {
         self.leased == Some(ConfirmedOwner { by, epoch })
     }

@@ -1,9 +1,8 @@
-//! Chooses the brokers for *shards*, the databases that store the partitions: evenly over brokers first and then over
-//! zones, with as few moves as possible. These are pure functions.
+//! Chooses the brokers for shards: evenly over brokers first and then over zones, with as few moves as possible.
 //!
-//! The *load* of a broker or a zone is its number of shards. The *size* of a shard is its number of partitions, and that
-//! of a broker is the sum over its shards. The controller always has shard 0, which holds the cluster's metadata and
-//! causes almost no work. All others are *data shards*, and a controller without one is *idle*.
+//! The *load* of a broker or a zone is its number of shards. The *size* of a shard is its number of partitions, and
+//! that of a broker is the sum over its shards. Shard 0 causes almost no work, so a controller without a data shard is
+//! *idle*.
 //!
 //! Loads decide whether a shard moves:
 //!
@@ -25,7 +24,6 @@ pub(super) const MIN_UNEVEN_DIFFERENCE: usize = 2;
 /// A broker that accepts shards.
 #[derive(Clone, Debug)]
 pub(super) struct PlacementCandidate {
-    /// The id of the broker's process.
     pub(super) incarnation: Incarnation,
     pub(super) id: BrokerId,
     pub(super) zone: Arc<str>,
@@ -38,7 +36,6 @@ pub(super) struct PlacementCandidate {
 }
 
 impl PlacementCandidate {
-    /// Whether this broker is the controller and has no data shard. Shard 0 causes almost no work.
     fn is_idle_controller(&self) -> bool {
         self.is_controller() && self.data_shard_count() == 0
     }
@@ -47,7 +44,6 @@ impl PlacementCandidate {
         self.shards.contains(&CATALOG_SHARD)
     }
 
-    /// The number of shards beside shard 0.
     fn data_shard_count(&self) -> usize {
         if self.is_controller() { self.shards.len() - 1 } else { self.shards.len() }
     }
@@ -61,8 +57,7 @@ fn zone_loads(candidates: &[PlacementCandidate]) -> BTreeMap<&str, usize> {
     loads
 }
 
-/// How well a broker suits a shard without an owner. Ranks are compared field by field, and the lowest wins (`false` is lower
-/// than `true`).
+/// How well a broker suits a shard without an owner. The lowest rank wins, and earlier fields count more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct BrokerRank {
     is_avoided: bool,
@@ -98,7 +93,6 @@ struct MoveRank {
     receiver: Reverse<BrokerId>,
 }
 
-/// The two brokers of a possible move.
 struct RankedMove<'a> {
     rank: MoveRank,
     from: &'a PlacementCandidate,

@@ -1,10 +1,7 @@
-//! Decides when a change of the *catalog*, the cluster's metadata, is acknowledged: after all brokers with a lease have
-//! applied it. A *lease* is the controller's time-limited permission for a broker to rely on its copy of the catalog.
+//! Decides when a change of the catalog is acknowledged: after all brokers with a lease on it have applied the change.
 //!
 //! A slow broker delays the acknowledgement by at most `max_wait_ms`. That is safe, because the broker's lease counts from
 //! the moment at which it was last up to date, and so has expired by then.
-//!
-//! Waits are measured in `at.active_time`, the time for which this process has been running.
 
 use std::collections::VecDeque;
 
@@ -31,7 +28,6 @@ pub(super) struct CatalogReplication {
     /// The newest acknowledged version; no broker has a lease with an older one. `None` until this controller has
     /// read the catalog.
     replicated: Option<u64>,
-    /// The newest committed version.
     newest: u64,
 }
 

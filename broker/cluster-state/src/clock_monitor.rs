@@ -2,7 +2,7 @@
 //! brokers.
 //!
 //! The wall clock is *trusted* unless it has jumped, compared with the monotonic clock, or is far from the clock of the
-//! bucket (the *store*). The *cluster's time* is the latest time that any broker has seen.
+//! bucket. The *cluster's time* is the latest time that any broker has seen.
 //!
 //! All times are passed in as arguments, so that this can be simulated. Which broker may write never depends on clocks.
 
@@ -11,7 +11,6 @@ use lockgate_common::clock::ClockTooFarAhead;
 use super::lease::SET_BACK_MS;
 use super::time::{ClockReading, signed};
 
-/// Compares this machine's wall clock with its monotonic clock, with the bucket and with other brokers.
 #[derive(Clone, Debug)]
 pub(super) struct ClockMonitor {
     max_skew_ms: u64,

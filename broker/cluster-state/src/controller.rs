@@ -1,19 +1,11 @@
 //! The controller's state, which exists while this broker is the controller: registers brokers, assigns shards,
 //! confirms their owners, and answers heartbeats.
 //!
-//! A *shard* is a database with many partitions, which one broker, its *owner*, writes. Shard 0 has the *catalog*, the
-//! cluster's metadata. A *lease* is a time-limited permission to serve reads. An *incarnation* is one process of a broker.
+//! The *predecessor* is the previous controller. Leases count from the newest proof that this broker owns shard 0.
 //!
-//! The controller *orders* a broker to open a shard, which raises the shard's *epoch*. The broker then *claims* the shard in
-//! its heartbeats, and the controller *confirms* the claim by granting a lease. A claim is *active* once the broker serves it.
-//!
-//! The controller is the owner of shard 0, and the *predecessor* is the previous controller. A *proof* is a request to the
-//! bucket which shows that this broker still owned shard 0 when the request began. Leases count from the newest proof.
-//! All waits are measured in `at.active_time`, the time for which this process has been running.
-//!
-//! The work has three steps. [`ControllerState::heartbeat`] records what a broker reports. [`ControllerState::tick`] decides
-//! who owns which shard, and renews the *view*, the list of brokers and owners that clients get. [`ControllerState::answer`]
-//! then gives each broker in `answers_due` its leases, its orders and the view.
+//! The work has three steps. [`ControllerState::heartbeat`] records what a broker reports. [`ControllerState::tick`]
+//! decides who owns which shard, and renews the view. [`ControllerState::answer`] then gives each broker in
+//! `answers_due` its leases, its orders and the view.
 //!
 //! A new controller knows only its predecessor's last view, and learns the rest from heartbeats. So it delays its tasks
 //! until `place_shards_at`, `all_registered_at` and `activate_journals_at`: by default for 0.5 s, 6 s and 6 s.
@@ -41,7 +33,6 @@ const EPOCH_READ_INTERVAL_MS: u64 = 3_000;
 /// Minimum time between two requests for a proof (ms).
 const MIN_PROOF_INTERVAL_MS: u64 = 50;
 
-/// The previous controller.
 pub(super) struct Predecessor {
     pub(super) controller: ControllerRef,
     /// When this broker learned of that controller.
@@ -51,7 +42,6 @@ pub(super) struct Predecessor {
 #[derive(Debug)]
 pub(super) struct ControllerState {
     pub(super) timing: ClusterTiming,
-    /// This controller's own epoch, incarnation and address.
     pub(super) controller: ControllerRef,
 
     /// The time at which unregistered brokers have been silent for the failover time, so that their leases have expired.
@@ -67,12 +57,10 @@ pub(super) struct ControllerState {
     is_first: bool,
 
     pub(super) registry: BrokerRegistry,
-    /// Brokers that were recently [suspected](super::suspicion) of having failed, and are not suspected again for a while.
     pub(super) suspicion_pauses: SuspicionPauses,
     /// No broker is suspected before this time. It is set when most brokers seem to fail at once.
     pub(super) ignores_suspicions_until: ActiveTime,
     pub(super) assignments: Assignments,
-    /// Tracks which catalog changes the brokers have applied.
     replication: CatalogReplication,
 
     /// Start of the newest proof that this broker owns shard 0.
@@ -88,7 +76,6 @@ pub(super) struct ControllerState {
     /// wait longer, because the leases that it gave itself afterwards expire before a new owner starts to serve.
     predecessor_leases_end: ActiveTime,
 
-    /// The number of the last order that this controller has given.
     last_order: u64,
     /// Brokers that an answer has to be sent to.
     pub(super) answers_due: BTreeSet<Incarnation>,
@@ -160,7 +147,6 @@ impl ControllerState {
         &self.view
     }
 
-    /// Takes a broker's heartbeat. `skewed` says that the broker's wall clock differs too much from the cluster's time.
     pub(super) fn heartbeat(&mut self, at: &Moment, heartbeat: Heartbeat, skewed: bool, effects: &mut Vec<Effect>) {
         let incarnation = heartbeat.broker.incarnation;
         let may_assign_ids = at.active_time >= self.all_registered_at;
@@ -193,7 +179,6 @@ impl ControllerState {
         }
     }
 
-    /// Requests a proof, unless one was requested a moment ago.
     fn request_proof(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let has_just_requested_proof = self
             .proof_requested_at
@@ -238,7 +223,6 @@ impl ControllerState {
         }
     }
 
-    /// Records that this version of the catalog is durable.
     pub(super) fn committed(&mut self, at: &Moment, version: u64) {
         self.replication.record_commit(at, version);
     }
@@ -265,7 +249,6 @@ impl ControllerState {
         self.renew_view(at, effects);
     }
 
-    /// Updates each shard's assignment from the heartbeats.
     fn update_assignments(&mut self, at: &Moment) {
         for (shard, assignment) in &mut self.assignments {
             assignment.update(at, *shard, &self.registry, &self.timing);
@@ -342,7 +325,6 @@ impl ControllerState {
         }
     }
 
-    /// Builds the view again, and tells all brokers if it has changed.
     fn renew_view(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let Self { format, has_journals, .. } = *self;
         debug_assert!(format >= self.view.format, "a controller never lowers the format");
@@ -512,7 +494,6 @@ impl ControllerState {
         granted
     }
 
-    /// Lists the shards that a broker has to open or to release.
     fn orders_for(&mut self, to: Incarnation) -> Vec<Order> {
         let mut orders: Vec<Order> =
             self.assignments.iter().filter_map(|(shard, assignment)| pending_order(*shard, assignment, to)).collect();

@@ -1,17 +1,15 @@
 //! Election of the controller.
 //!
-//! The controller is the broker that has opened *shard 0*, the database with the *catalog* (the cluster's metadata).
-//! Each opening raises the shard's *epoch*, which fences the previous controller. The controller answers heartbeats
-//! with *leases*: time-limited permissions to serve reads. An *incarnation* is one process of a broker.
+//! The controller is the broker that has opened shard 0. Each opening raises the shard's epoch, which fences the
+//! previous controller.
 //!
 //! The newest *controller object*, an object under `controller/` in the bucket, names the controller. A broker starts a
 //! *pre-vote*, as in Kafka, if the controller has not answered for the failover time or is [suspected](super::suspicion):
 //! the broker asks its peers whether they still hear the controller. If no peer does, the broker opens shard 0 with the
 //! next epoch. If two brokers try that at once, one fails, because both expect to find the same epoch.
 //!
-//! The *view* is the last list of brokers that a controller has sent. A broker without a view, or without the votes of most
-//! brokers in its view, may itself be cut off from the network. It takes over only if the controller also leaves a
-//! [liveness request](super::liveness) in the bucket unanswered.
+//! A broker without a view, or without the votes of most brokers in its view, may itself be cut off from the network.
+//! It takes over only if the controller also leaves a [liveness request](super::liveness) in the bucket unanswered.
 //!
 //! An election is *early* if a suspicion starts it before the failover time has passed. The winner *announces* itself by
 //! creating the controller object for its epoch.
@@ -27,9 +25,6 @@
 //! | 12 s    | `is_pre_vote_won`  | A broker that reaches only a minority of its peers has waited enough.    |
 //!
 //! A refused connection has the first three consequences at once.
-//!
-//! Waits are measured in `at.active_time`, the time for which this process has been running. `at.extended(limit)` lengthens a
-//! limit on a slow bucket.
 
 use std::collections::BTreeMap;
 
@@ -169,7 +164,6 @@ enum ElectionStep {
 #[derive(Debug)]
 pub(super) struct ControllerElection {
     timing: ClusterTiming,
-    /// This broker's incarnation.
     own: Incarnation,
     random: StdRng,
 
@@ -192,7 +186,6 @@ pub(super) struct ControllerElection {
     next_list: ActiveTime,
     first_listed: FirstList,
     unannounced: Option<UnannouncedEpoch>,
-    /// The number of pre-votes that this broker has started.
     rounds: u64,
     /// How often the wait before an election is doubled. See [`MAX_DOUBLINGS`].
     doublings: u32,
@@ -220,7 +213,6 @@ impl ControllerElection {
         }
     }
 
-    /// The epoch of the newest known controller; 0 if none is known.
     fn controller_epoch(&self) -> Epoch {
         self.controller.as_ref().map_or(0, |controller| controller.epoch)
     }
@@ -279,7 +271,6 @@ impl ControllerElection {
         has_normal_wait && is_before_failover && self.suspicion.allows_election(at, controller, &self.timing)
     }
 
-    /// Time since the controller became known or last answered (ms).
     pub(super) fn silent_ms(&self, at: &Moment) -> u64 {
         at.active_time.since(self.silent_since)
     }
@@ -411,7 +402,6 @@ impl ControllerElection {
         }
     }
 
-    /// Requests the list of controller objects, and schedules the next request.
     fn list(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let interval_ms = self.timing.list_interval_ms;
         let jitter_ms = self.random.random_range(0..=interval_ms / 4);
@@ -439,12 +429,10 @@ impl ControllerElection {
         is_other_process_here && was_elected_earlier
     }
 
-    /// Doubles a wait as often as `doublings` says.
     fn with_backoff(&self, wait_ms: u64) -> u64 {
         wait_ms << self.doublings
     }
 
-    /// Whether a pre-vote should start now.
     fn is_due(&self, at: &Moment, own_address: &Address, may_be_early: bool) -> bool {
         if self.first_listed == FirstList::Pending || at.active_time < self.not_before {
             return false;
@@ -490,7 +478,6 @@ impl ControllerElection {
         self.list(at, effects);
     }
 
-    /// A pending vote for each known broker, except for this one and the controller.
     fn pending_votes(&self, view: &View, own_address: &Address) -> BTreeMap<Address, Vote> {
         let controller_address = self.controller.as_ref().map(|controller| &controller.address);
         let known_peers: Vec<&Address> = if view.brokers.is_empty() {
@@ -591,7 +578,6 @@ impl ControllerElection {
         is_majority_of_view && (is_view_current || votes > controller_brokers)
     }
 
-    /// Whether a controller is known for this epoch of shard 0, or for a later one.
     fn is_announced(&self, epoch: Epoch) -> bool {
         epoch <= self.controller_epoch()
     }

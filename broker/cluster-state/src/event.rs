@@ -2,10 +2,6 @@
 //!
 //! The *driver* is the code that does the state machine's I/O. It carries out each [`Effect`], and reports the result, and
 //! anything else that happens, as an [`Event`].
-//!
-//! A *shard* is a database in the bucket with many partitions, which one broker, its *owner*, writes. Each opening
-//! raises the *epoch* in the shard's *manifest* object, which fences earlier owners. The *catalog* is the cluster's
-//! metadata, and a *lease* is a time-limited permission to serve reads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,7 +135,7 @@ pub enum Effect {
     /// List the bucket's objects `controller/<epoch>`. The newest one names the controller.
     ListControllers,
     CreateController(ControllerRef),
-    /// Read one of the two objects through which brokers ask whether the controller is alive, and it responds.
+    /// Read one of the two objects that brokers use to find out whether the controller is alive.
     ReadLiveness(LivenessObject),
     WriteLiveness(LivenessObject, LivenessNote),
     ReadEpoch {
@@ -169,7 +165,6 @@ pub enum Effect {
         shard: ShardId,
         epoch: Epoch,
     },
-    /// Read the bucket's clock.
     ReadStoreClock,
 
     /// The shard may be served from now on, with reads only while

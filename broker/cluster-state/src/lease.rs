@@ -1,8 +1,4 @@
-//! A lease: how long a broker may serve reads without a new confirmation.
-//!
-//! A *shard* is a database with many partitions, and the broker that opened it last is its *owner*. A lease counts from a
-//! *proof*: a request to the bucket which shows that no other broker had opened a shard when the request began. On a slow
-//! bucket, a lease can be *late*: it arrives only after the previous one has expired.
+//! Leases: how long a broker may serve reads without a new confirmation.
 
 use super::time::{ClockReading, signed};
 
@@ -13,7 +9,10 @@ pub(super) const SET_BACK_MS: i64 = 400;
 /// For this long after a late lease has arrived, requests wait for the next lease. It also limits each such wait (ms).
 pub const LATE_LEASE_MS: u64 = 6_000;
 
-/// Permission for a limited time, which counts from the proof that it is based on.
+/// Permission to serve reads of a shard, or to rely on the local copy of the catalog, for a limited time.
+///
+/// It counts from a *proof*: a request to the bucket which shows that no other broker had opened the shard when the
+/// request began. For leases that the controller grants, that shard is shard 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
     /// The time from which the lease counts.
@@ -80,7 +79,6 @@ impl LateLease {
     /// Stores `lease` in `newest` if it ends later and its proof is recent. The age is checked because a controller without
     /// new proofs keeps repeating its last one.
     pub(super) fn update(newest: &mut Option<Self>, lease: Lease, received: ClockReading) {
-        // `longest_since` is the elapsed time on the monotonic clock or on the wall clock, whichever is more.
         let is_recent = received.longest_since(lease.proven) < LATE_LEASE_MS as i64;
         let ends_later = newest.is_none_or(|newest| lease.end_ms() > newest.lease.end_ms());
         if is_recent && ends_later {

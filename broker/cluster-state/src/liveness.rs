@@ -14,9 +14,6 @@
 //! 3. The controller reads the request (`poll_request`), and writes a new response (`request_read`).
 //! 4. The broker reads the response again. If it has changed, the controller is alive, and the broker writes the next request.
 //!    If it is unchanged after the timeout, the request is *unanswered*, and the broker may take over without a majority.
-//!
-//! Waits are measured in `at.active_time`, the time for which this process has been running. `at.extended(limit)` lengthens a
-//! limit on a slow bucket. The *failover time* is the controller's silence after which an election is due.
 
 use super::event::Effect;
 use super::message::{Address, Identity, Incarnation, Message};
@@ -39,14 +36,13 @@ pub enum LivenessObject {
 /// Content of a [`LivenessObject`], which differs with every write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LivenessNote {
-    /// The id of the writer's process.
     pub incarnation: Incarnation,
     /// Counts the writes of this incarnation, so that no two notes are equal.
     pub number: u64,
     pub address: Address,
     /// The writer knows that the controller is alive, and gets no answers from it.
     pub isolated: bool,
-    /// The number of brokers in the controller's *view*, its list of the cluster's brokers. It counts only in a response.
+    /// The number of brokers in the controller's view. It counts only in a response.
     pub brokers: usize,
 }
 
@@ -81,7 +77,6 @@ struct PendingRequest {
 /// The requests of a broker while it misses the controller.
 #[derive(Debug, Default)]
 struct Inquiry {
-    /// When the response object is read again.
     next_read: ActiveTime,
     response: LastResponse,
     pending: Option<PendingRequest>,
@@ -123,7 +118,6 @@ impl Inquiry {
 /// The side of the exchange that responds to requests.
 #[derive(Debug, Default)]
 struct Responder {
-    /// When this broker next reads the request object, in order to respond.
     next_poll: ActiveTime,
     /// The request that was read last.
     read_request: Option<LivenessNote>,
@@ -131,7 +125,6 @@ struct Responder {
     answered_request: Option<LivenessNote>,
     /// No isolated broker is reported before this time.
     next_report: ActiveTime,
-    /// The number of brokers in the view at the last response.
     brokers: usize,
 }
 
@@ -216,7 +209,6 @@ impl Liveness {
         }
     }
 
-    /// Starts an inquiry if there is none, and reads the response object when that is due.
     fn poll_response(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let response_timeout = self.response_timeout_ms(at);
         let inquiry = self.inquiry.get_or_insert_default();
@@ -237,7 +229,6 @@ impl Liveness {
         at.extended(timeout_ms)
     }
 
-    /// Returns the effect that writes a new note to `object`.
     fn write(&mut self, object: LivenessObject) -> Effect {
         self.written_notes += 1;
         let note = LivenessNote {
@@ -307,12 +298,10 @@ impl Liveness {
         }
     }
 
-    /// Records that a message of this broker has arrived at the controller's address.
     pub(super) fn delivered(&mut self, at: &Moment) {
         self.network.delivered_at = Some(at.active_time);
     }
 
-    /// Records that a message of another broker has arrived here.
     pub(super) fn received(&mut self, at: &Moment, message: &Message) {
         self.network.received_at = at.active_time;
         if matches!(message, Message::Answer(_)) {

@@ -2,12 +2,8 @@
 //!
 //! Messages may be lost, delayed, duplicated or reordered. So each one describes a state, and none a change.
 //!
-//! A *shard* is a database with many partitions, which one broker, its *owner*, writes. The *catalog* is the cluster's
-//! metadata. A *lease* is a time-limited permission to serve reads from either.
-//!
-//! Each broker sends [`Heartbeat`]s to the controller, with a [`Claim`] for each shard that it has open. The [`Answer`] has
-//! leases, [`Order`]s and the [`View`]. Leases count from the controller's *proof*: a request to the bucket which shows that
-//! it still owned shard 0. The other messages serve the election of a controller.
+//! Each broker sends [`Heartbeat`]s to the controller, with a [`Claim`] for each shard that it has open. The [`Answer`]
+//! has leases, [`Order`]s and the [`View`]. The other messages serve the election of a controller.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,16 +15,17 @@ use super::time::ClockReading;
 
 /// A broker's number, which the controller assigns.
 pub type BrokerId = i32;
-/// Number of a shard. Shard 0 holds the catalog, and its owner is the controller.
+/// Number of a shard. Shard 0 holds the catalog, and its owner is the controller. All others are *data shards*.
 pub type ShardId = u32;
-/// Writer epoch of a shard, which increases with every opening. For shard 0 it is the controller's epoch.
+/// Writer epoch of a shard. Every opening raises it in the shard's manifest, which fences earlier owners. For shard 0
+/// it is the controller's epoch.
 pub type Epoch = u64;
 /// `host:port` of a broker's internal listener.
 pub type Address = Arc<str>;
 
 pub const CATALOG_SHARD: ShardId = 0;
 
-/// Identifies one process of a broker. Never reused.
+/// Identifies one run of a broker's process. A restarted broker has another one, and none is ever reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub Uuid);
 
@@ -150,8 +147,7 @@ pub struct Claim {
     pub active: bool,
     /// Age of the oldest write that is not durable yet (ms).
     pub undurable_ms: u64,
-    /// The number of brokers that keep new writes until the bucket has them, including the owner. It is 0 without such
-    /// copies (the *journal*).
+    /// The number of journal members, including the owner; 0 without a journal.
     pub journal_copies: u32,
 }
 
@@ -200,7 +196,6 @@ pub struct Answer {
     pub cluster_ms: i64,
 }
 
-/// State of a broker's registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegistrationState {
     Registered(BrokerId),
@@ -210,7 +205,7 @@ pub enum RegistrationState {
     Refused(Arc<str>),
 }
 
-/// The cluster as clients see it.
+/// The cluster as clients see it: its brokers and the owners of shards. The controller sends it with every answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
     /// The controller's epoch and `version` order the views.

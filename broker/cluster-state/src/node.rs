@@ -1,21 +1,11 @@
 //! One broker's state machine: takes events, returns effects, and knows what may be served.
 //!
-//! A *shard* is a database with many partitions. A broker becomes its *owner* by opening it, which raises its *epoch*.
-//! The *catalog* is the cluster's metadata. A *lease* is a time-limited permission to serve reads from either. It counts
-//! from a *proof*: a request to the bucket which shows that no other broker has opened a shard. A lease is *late* if it
-//! arrives after the previous one has expired.
-//!
 //! For each event, [`ClusterNode::handle`] ends the expired leases, passes the event to the part that it concerns, and then
 //! does the [work that is due](super::tick). The parts are:
 //!
 //! * [`super::ownership`] has this broker's shards, with their proofs, leases and late leases.
 //! * [`super::election`] and [`super::liveness`] find the controller, and replace one that has failed.
 //! * [`super::controller`] assigns shards, while this broker is the controller.
-//!
-//! The *driver* is the caller, which does all I/O. A broker that *drains* hands its shards over and accepts none.
-//!
-//! The controller is the broker that has shard 0, the catalog's shard, open. It announces itself by creating a *controller
-//! object* in the bucket. Its *view* lists the brokers and the owners of shards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -42,9 +32,7 @@ pub struct ClusterNode {
     pub(super) timing: ClusterTiming,
 
     // Time.
-    /// Watches the wall clock for jumps and skew.
     pub(super) clock: ClockMonitor,
-    /// Measures the time for which this process has been running. Waits count in it, so a pause does not end them.
     active_time: ActiveClock,
     /// When the wall clock is next compared with the bucket's.
     pub(super) store_clock_due: ActiveTime,
@@ -59,25 +47,20 @@ pub struct ClusterNode {
     pub(super) ownership: ShardOwnership,
     /// Present while this broker is the controller.
     pub(super) controller_state: Option<ControllerState>,
-    /// The id of the last [`Effect::ReadEpoch`].
     pub(super) requests: u64,
 
     // Heartbeats.
     pub(super) heartbeat_due: ActiveTime,
     /// The recent heartbeats, newest last.
     pub(super) sent_heartbeats: VecDeque<SentHeartbeat>,
-    /// The number of the last heartbeat that was sent.
     pub(super) sequence: u64,
-    /// The number of the newest heartbeat whose answer has arrived.
     pub(super) answered_sequence: u64,
 
     // What the controller has answered.
     pub(super) view: Arc<View>,
     pub(super) id: Option<BrokerId>,
     pub(super) refusal: Option<Refusal>,
-    /// The lease on the catalog.
     pub(super) broker_lease: Option<Lease>,
-    /// The newest lease on the catalog that arrived after the previous one had expired.
     pub(super) late_broker_lease: Option<LateLease>,
 
     // What the driver has reported of the catalog.
@@ -201,7 +184,6 @@ impl ClusterNode {
         debug_assert!(!self.stopped || self.ownership.serves_nothing(), "a stopped broker serves no shard");
     }
 
-    /// Advances the active time to `now`, and returns both with the bucket's latency.
     pub(super) fn moment(&mut self, now: ClockReading) -> Moment {
         Moment { bucket_ms: self.bucket_ms, ..self.active_time.advance(now) }
     }
@@ -400,7 +382,6 @@ impl ClusterNode {
         }
     }
 
-    /// Names the next controller after shard 0 was released.
     fn hand_over_control(&mut self, at: &Moment, epoch: Epoch, effects: &mut Vec<Effect>) {
         self.notify_successor(at, epoch, effects);
         self.step_down(at, effects);
@@ -424,7 +405,6 @@ impl ClusterNode {
         self.send_heartbeat(at, effects);
     }
 
-    /// Releases all shards immediately, including shard 0.
     pub(super) fn release_all_shards(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let catalog_epoch = self.ownership.epoch(CATALOG_SHARD);
         self.ownership.release_all(effects);
@@ -434,7 +414,6 @@ impl ClusterNode {
         }
     }
 
-    /// The newest known view of the cluster.
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }
@@ -444,7 +423,6 @@ impl ClusterNode {
         self.id
     }
 
-    /// The newest known controller.
     pub fn controller(&self) -> Option<&ControllerRef> {
         self.election.controller.as_ref()
     }

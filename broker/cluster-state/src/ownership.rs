@@ -1,27 +1,20 @@
 //! The shards that this broker opens, serves and releases.
 //!
-//! A *shard* is a database with many partitions, which one broker, its *owner*, writes. A *lease* is a time-limited
-//! permission to serve reads from it. Shard 0 has the *catalog*, the cluster's metadata. All others are *data shards*,
-//! and go through these steps:
+//! Data shards go through these steps:
 //!
-//! 1. *Opening*: the controller has ordered this broker to open the shard, and the opening is under way.
-//! 2. *Claimed*: the shard is open in a new *epoch*, which fences earlier owners. The broker's heartbeats list it.
+//! 1. *Opening*: the controller has ordered this broker to open the shard.
+//! 2. *Claimed*: the shard is open in a new epoch, and the broker's heartbeats list it.
 //! 3. *Confirmed*: the controller has answered a claim by granting a lease.
-//! 4. *Active*: the broker serves the shard. For that, it has to be confirmed, and must also have *settled*: it has waited
-//!    until the leases that earlier owners gave themselves have expired.
+//! 4. *Active*: the broker serves the shard. For that it must also have [settled](super::assignment).
 //! 5. *Stopping*: the controller has ordered the broker to release the shard, and the last writes are being made durable.
 //! 6. *Stopped*: the broker neither serves nor claims the shard. It closes the shard when the next owner serves it.
 //!
 //! Shard 0 needs no orders or claims: a broker opens it in an election, and is confirmed by winning that election.
 //!
-//! Reads of an active shard need a lease, and every lease rests on a *proof*: a request to the bucket which shows that no
-//! other broker had opened a shard when the request began. A lease has one of two sources:
+//! Reads of an active shard need a [`Lease`], which has one of two sources:
 //!
 //! * The controller grants it in the answer to a heartbeat, based on the controller's proof for shard 0.
 //! * The owner gives it to itself, based on its own proof for the shard.
-//!
-//! A lease is *late* if it arrives after all earlier ones have expired. Reads that have waited for it can still be
-//! answered; see [`LateLease`].
 //!
 //! Invariant: a shard is served only after a controller has confirmed its owner with a proof that is younger than the
 //! opening. Then no other broker can be confirmed, and the leases of earlier owners have expired.
@@ -64,7 +57,6 @@ enum Stage {
     Stopping,
 }
 
-/// The leases for reads of one shard.
 #[derive(Debug, Default)]
 struct ShardLeases {
     /// The lease that the controller has granted.
@@ -95,17 +87,14 @@ struct OpenShard {
     epoch: Epoch,
     /// The order to open the shard. It is kept until a granted lease shows that the controller has seen the claim.
     order: Option<OrderId>,
-    /// The time at which the opening ended.
     opened: ClockReading,
     /// The time at which this owner has settled. It does not serve the shard before.
     settled: ActiveTime,
     stage: Stage,
     leases: ShardLeases,
-    /// The time at which this broker last requested a proof.
     proof_asked: Option<ActiveTime>,
     /// The start of the oldest write that is not durable yet.
     undurable_since: Option<MonotonicTime>,
-    /// The number of brokers that keep new writes until the bucket has them. Heartbeats report it.
     journal_copies: u32,
 }
 
@@ -134,13 +123,11 @@ impl OpenShard {
         }
     }
 
-    /// Adds a lease from the controller, and keeps the longer of the old and the new one.
     fn add_granted_lease(&mut self, lease: Lease, now: ClockReading) {
         self.note_if_late(lease, now);
         self.leases.granted = Lease::longer(self.leases.granted, lease, now);
     }
 
-    /// Adds a lease from this broker's own proof, and keeps the longer of the old and the new one.
     fn add_proven_lease(&mut self, lease: Lease, now: ClockReading) {
         self.note_if_late(lease, now);
         self.leases.proven = Lease::longer(self.leases.proven, lease, now);
@@ -170,7 +157,6 @@ impl OpenShard {
     }
 }
 
-/// The states of all shards on this broker.
 #[derive(Debug)]
 pub(super) struct ShardOwnership {
     timing: ClusterTiming,
@@ -216,7 +202,6 @@ impl ShardOwnership {
         effects.push(Effect::OpenShard { shard, expected: expected_epoch });
     }
 
-    /// Removes a handle and closes its shard.
     fn drop_handle(&mut self, shard: ShardId, effects: &mut Vec<Effect>) {
         // An opening cannot be cancelled, so its handle stays until it ends.
         if self.is_opening(shard) {
@@ -463,7 +448,6 @@ impl ShardOwnership {
         }
     }
 
-    /// Releases all shards immediately.
     pub(super) fn release_all(&mut self, effects: &mut Vec<Effect>) {
         let shards: Vec<_> = self.handles.keys().copied().collect();
         for shard in shards {
@@ -502,7 +486,6 @@ impl ShardOwnership {
         self.failed.iter().map(|(shard, order)| (*shard, *order)).collect()
     }
 
-    /// The shards that are being opened.
     pub(super) fn opening(&self) -> Vec<ShardId> {
         self.shards().filter(|shard| self.is_opening(*shard)).collect()
     }
@@ -540,7 +523,6 @@ impl ShardOwnership {
         }
     }
 
-    /// The epoch of an open shard.
     pub(super) fn epoch(&self, shard: ShardId) -> Option<Epoch> {
         match self.handles.get(&shard) {
             Some(ShardHandle::Open(open)) => Some(open.epoch),
@@ -566,14 +548,12 @@ impl ShardOwnership {
     }
 }
 
-/// Starts to serve a shard.
 fn activate(shard: ShardId, open: &mut OpenShard, effects: &mut Vec<Effect>) {
     debug_assert!(open.stage == Stage::Confirmed, "only a confirmed owner reads under a lease");
     open.stage = Stage::Active;
     effects.push(Effect::ShardActive { shard, epoch: open.epoch });
 }
 
-/// Requests a proof if one is due.
 fn ask_for_proof(at: &Moment, shard: ShardId, open: &mut OpenShard, timing: &ClusterTiming, effects: &mut Vec<Effect>) {
     let needs_proof = if shard == CATALOG_SHARD {
         // The leases of all brokers depend on this proof, so it always has to be recent.

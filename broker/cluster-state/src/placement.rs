@@ -1,14 +1,7 @@
-//! The controller's assignment of shards to brokers. A *shard* is a database in the bucket with many partitions, which
-//! one broker, its *owner*, writes. Shard 0 has the cluster's metadata, and stays with the controller.
+//! The controller's assignment of shards to brokers. Shard 0 stays with the controller.
 //!
 //! Shards without an owner go at once to a *candidate*: a broker that accepts shards. Others are moved a few at a time,
 //! through the phases `Held`, `Releasing`, `Free`, `Ordered` (to be opened) and `Held` again.
-//!
-//! Each opening raises the shard's *epoch*. The new owner then has to *settle*: it waits for the end of earlier owners'
-//! *leases*, the times in which they may still answer reads. It need not wait after a *clean* stop, in which a settled
-//! owner has reported that it no longer serves the shard.
-//!
-//! Brokers are identified by *incarnation*, which is new at each start of a process.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +41,6 @@ impl ControllerState {
 
         let mut candidates = self.candidates(at);
         if let Some(assignment) = self.assignments.get_mut(&shard) {
-            // After repeated failures, the brokers that were tried already are left out.
             assignment.narrow_candidates(&mut candidates);
         }
         let Some(to) = balance::choose_broker(&candidates, avoid) else {
@@ -104,8 +96,7 @@ impl ControllerState {
         shards
     }
 
-    /// Starts the next move, if one is due: from a *draining* broker (one that gives up all shards), of a stalled shard,
-    /// or for balance.
+    /// Starts the next move, if one is due: from a draining broker, of a stalled shard, or for balance.
     pub(super) fn plan_moves(&mut self, at: &Moment) {
         let running_moves = self.assignments.values().filter(|assignment| is_moving(assignment.phase)).count();
         let candidates = self.candidates(at);
@@ -164,7 +155,6 @@ impl ControllerState {
     /// Finds a stalled shard, provided that another broker's writes are healthy. If no broker can write, the bucket itself has
     /// stalled, and moves would only add load.
     fn next_stalled_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
-        // The limit is longer on a slow bucket.
         let stall_ms = at.extended(self.timing.undurable_limit_ms);
         let healthy_ms = stall_ms / HEALTHY_WRITE_DIVISOR;
         for (&shard, assignment) in &self.assignments {
@@ -187,7 +177,6 @@ impl ControllerState {
     /// The age of a shard's oldest write that is not durable yet; 0 if its owner reports none.
     fn oldest_write_in_shard_ms(&self, owner: Incarnation, shard: ShardId) -> u64 {
         let Some(registration) = self.registry.get(owner) else { return 0 };
-        // The claims are the shards that a broker lists in its heartbeat.
         registration.claims().iter().find(|claim| claim.shard == shard).map_or(0, |claim| claim.undurable_ms)
     }
 
@@ -251,7 +240,7 @@ impl ControllerState {
             .assignments
             .keys()
             .all(|shard| owners.get(shard).is_some_and(|owner| owner.incarnation != self.controller.incarnation));
-        // The view, which is the list of owners sent to all brokers, still shows an owner that is releasing its shard.
+        // The view still shows an owner that is releasing its shard.
         others_serve_all && self.is_complete()
     }
 }

@@ -1,12 +1,4 @@
-//! Handles messages from other brokers. It does no I/O: what has to be done is added to `effects`.
-//!
-//! A *shard* is a database of partitions that one broker owns. Shard 0 has the *catalog*, the cluster's metadata, and
-//! its owner is the controller. The controller's *answer* to a heartbeat brings this broker's id, and:
-//!
-//! - the *view*: the list of brokers and shard owners;
-//! - *orders* to open or release shards;
-//! - *leases*: times in which this broker may answer reads of a shard, or rely on its copy of the catalog. They count
-//!   from the controller's *proof*, a request to the bucket which shows that it still owned shard 0.
+//! Handles messages from other brokers.
 //!
 //! Brokers share no clock, so an answer gives its times as offsets from the heartbeat's arrival. This broker applies them to the
 //! heartbeat's sending, which was earlier, so a lease can only come out too short. For example, a heartbeat is sent at 10.0 s,
@@ -26,7 +18,6 @@ const SETTLE_AFTER_RESIGNATION_MS: u64 = 0;
 
 impl ClusterNode {
     pub(super) fn receive(&mut self, at: &Moment, from: Address, message: Message, effects: &mut Vec<Effect>) {
-        // `liveness` asks through the bucket whether the controller is alive, when the network does not show it.
         self.liveness.received(at, &message);
 
         match message {
@@ -103,7 +94,6 @@ impl ClusterNode {
             return;
         };
 
-        // A broker is *skewed* if its wall clock differs too much from the controller's. It then gets no shards.
         let skew_ms = heartbeat.wall_ms.abs_diff(at.now.wall_ms);
         let skewed = skew_ms > self.timing.max_skew_ms;
         if heartbeat.clock_trusted && !skewed {
@@ -113,7 +103,7 @@ impl ClusterNode {
         state.heartbeat(at, heartbeat, skewed, effects);
     }
 
-    /// Whether this broker has answered its own heartbeat, as a controller does. An incarnation identifies a process.
+    /// Whether this broker has answered its own heartbeat, as a controller does.
     fn is_own_answer(&self, answer: &Answer) -> bool {
         answer.controller.incarnation == self.identity.incarnation
     }
@@ -131,7 +121,6 @@ impl ClusterNode {
             return;
         }
 
-        // Any answer shows that the controller runs, and ends a suspicion of it.
         self.election.answer_arrived(at, answer.controller.epoch);
 
         self.election.learn_controller(at, &answer.controller);

@@ -7,9 +7,6 @@
 //! when it becomes unreachable or is [suspected](super::suspicion) of having failed. It is removed when it leaves, or has
 //! been silent for the failover time.
 //!
-//! Entries are keyed by *incarnation*, which is new at each start of a broker's process. Only brokers with an id get
-//! *shards*, the databases that hold the partitions. *Active time* leaves out pauses of the controller's process.
-//!
 //! For example:
 //!
 //! | Heartbeat | `heard` | State        | Reason                                                          |
@@ -45,7 +42,6 @@ pub(super) struct BrokerRegistration {
     /// The newest heartbeat.
     pub(super) heartbeat: Heartbeat,
     pub(super) state: RegistrationState,
-    /// Arrival of the newest heartbeat.
     pub(super) received: Moment,
     /// Arrival of the first heartbeat.
     joined: ActiveTime,
@@ -56,7 +52,7 @@ pub(super) struct BrokerRegistration {
     contact: Contact,
     /// The first sign of a failure since the newest heartbeat.
     pub(super) sign: Option<FailureSign>,
-    /// Until this time the broker may have a *lease*: the right to rely on its copy of the *catalog* (cluster metadata).
+    /// Until this time the broker may have a lease on the catalog.
     pub(super) leased_until: ActiveTime,
     /// When the broker last failed to open a shard.
     failed: Option<ActiveTime>,
@@ -88,7 +84,6 @@ impl BrokerRegistration {
         }
     }
 
-    /// The shards that the broker says it has.
     pub(super) fn claims(&self) -> &[Claim] {
         &self.heartbeat.shards
     }
@@ -348,7 +343,6 @@ impl BrokerRegistry {
     /// Removes brokers that were silent for the failover time. Brokers that answers do not reach lose their id, but
     /// stay in the registry: they may have leases from the last answers.
     pub(super) fn expire(&mut self, at: &Moment, timing: &ClusterTiming) {
-        // On a slow bucket, the limit is longer than the failover time.
         let limit_ms = at.extended(timing.failover_ms);
         self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < limit_ms);
         for registration in self.by_incarnation.values_mut() {

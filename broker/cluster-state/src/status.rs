@@ -1,5 +1,4 @@
-//! Status of brokers and shards for operators. A *shard* is a database of partitions that one broker, its *owner*,
-//! writes. Shard 0 has the *catalog*, the cluster's metadata, and belongs to the controller.
+//! Status of brokers and shards for operators.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +31,6 @@ impl ClusterNode {
         let at = self.moment(now);
         let state = self.controller_state.as_ref()?;
 
-        // The registry has the brokers by incarnation: the id of one run of a process.
         let own_id = state.registry.get(self.identity.incarnation).and_then(BrokerRegistration::id);
         let catalog = ShardStatus {
             shard: CATALOG_SHARD,
@@ -59,7 +57,6 @@ impl ClusterNode {
 
 impl ControllerState {
     fn describe_shard(&self, shard: ShardId, partitions: &BTreeMap<ShardId, i64>) -> ShardStatus {
-        // The view is the controller's list of owners. A claim is what a broker's heartbeat says about one shard.
         let shard_view = self.view().shards.get(&shard);
         let owner = shard_view.and_then(|view| self.registry.get(view.incarnation));
         let claim = owner.and_then(|owner| owner.claims().iter().find(|claim| claim.shard == shard));
@@ -72,7 +69,6 @@ impl ControllerState {
             oldest_write_ms: claim.map_or(0, |claim| claim.undurable_ms),
             // The caller fills this in.
             waits_for: Vec::new(),
-            // The journal is the brokers' copies of the writes that the bucket does not have yet.
             journal_copies: claim.and_then(|claim| describe_copies(self.view(), shard, claim.journal_copies)),
         }
     }
@@ -87,7 +83,6 @@ impl ControllerState {
             return false;
         }
 
-        // The candidates are the brokers that accept shards.
         let mut candidates = self.candidates(at);
         // A broker that has just joined gets shards only after a delay. Those moves count as pending, so the delay is left out.
         for candidate in &mut candidates {

@@ -1,8 +1,8 @@
 //! Suspicions: signs that a broker has failed, before the failover time has passed.
 //!
 //! No sign is certain: a firewall refuses connections just as a machine without the process does. So a suspicion only
-//! starts the takeover of the broker's *shards*, the databases with its partitions. They are served again only after
-//! its *leases*, the times in which it may answer reads. A false suspicion thus costs no more than a pause.
+//! starts the takeover of the broker's shards, which are served again only after its leases have expired. A false
+//! suspicion thus costs no more than a pause.
 //!
 //! A *sign* is a refused connection, another process at the broker's address, or silence. Both sides watch for signs:
 //! [`ControllerSuspicion`] is a follower's suspicion of the controller, and [`ControllerState::act_on_suspicions`] handles
@@ -40,7 +40,6 @@ impl fmt::Display for SuspicionCause {
     }
 }
 
-/// A sign that a broker has failed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FailureSign {
     pub(super) cause: SuspicionCause,
@@ -51,7 +50,6 @@ pub(super) struct FailureSign {
 /// shards all the time; the failover time still applies. A restarted broker is a new process, and can be suspected at once.
 #[derive(Debug, Default)]
 pub(super) struct SuspicionPauses {
-    /// The end of the pause for each process, on a clock that leaves out the times in which this process did not run.
     until: BTreeMap<Incarnation, ActiveTime>,
 }
 
@@ -85,7 +83,6 @@ impl ControllerSuspicion {
     }
 
     pub(super) fn is_suspected(&self, at: &Moment, timing: &ClusterTiming) -> bool {
-        // The limit is longer on a slow bucket.
         let limit_ms = at.extended(timing.suspect_controller_after_ms());
         self.is_refused || self.answer_at.is_some_and(|answer_at| at.active_time.since(answer_at) >= limit_ms)
     }

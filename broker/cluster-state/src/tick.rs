@@ -1,9 +1,5 @@
-//! The work of the cluster's state machine after every event: clock check, election, heartbeats, the controller's
-//! *answers* to them, and draining. It does no I/O: what has to be done is added to `effects`.
-//!
-//! A *shard* is a database of partitions. Its *owner* may answer reads for a limited time, a *lease*, which answers
-//! renew. Shard 0 has the *catalog*, the cluster's metadata, and its owner is the controller. The *view* is the
-//! controller's list of brokers and owners. An *incarnation* identifies one run of a broker's process.
+//! The work of the state machine after every event: clock check, election, heartbeats, the controller's answers to
+//! them, and draining.
 //!
 //! A broker that *drains* hands its shards over, shard 0 last. It is *drained*, and may stop, when it has none left or
 //! no other broker can take them.
@@ -34,7 +30,6 @@ impl ClusterNode {
         }
 
         self.check_clock(at, effects);
-        // Ask through the bucket whether a silent controller is alive, or respond to such a question.
         self.liveness.tick(at, self.election.misses_controller(at), self.vouches_for_controller(at), effects);
         self.run_election(at, effects);
         self.exchange_heartbeats(at, effects);
@@ -58,7 +53,6 @@ impl ClusterNode {
         }
     }
 
-    /// Makes the controller's decisions and sends its answers, if this broker is the controller.
     fn run_controller(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         if let Some(state) = &mut self.controller_state {
             let last_request_id = &mut self.requests;
@@ -86,7 +80,6 @@ impl ClusterNode {
         }
     }
 
-    /// Whether this broker may open shards.
     pub(super) fn accepts_shards(&self) -> bool {
         self.is_clock_trusted() && !self.draining && !self.stopped
     }
@@ -116,7 +109,6 @@ impl ClusterNode {
         }
     }
 
-    /// Advances the election, and opens shard 0 if this broker should take over.
     fn run_election(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let candidacy = self.candidacy(at);
         let address = &self.identity.address;
@@ -181,7 +173,6 @@ impl ClusterNode {
         }
     }
 
-    /// Sends the answers that are due, if this broker is the controller.
     fn send_answers(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let cluster_ms = self.clock.now_ms(at.now);
         while let Some(to) = self.take_next_recipient() {
@@ -264,12 +255,10 @@ impl ClusterNode {
     /// Whether this broker serves shard 0, and other brokers serve all data shards.
     fn has_only_catalog_left(&self, at: &Moment) -> bool {
         self.ownership.active(CATALOG_SHARD).is_some()
-            // The claims are this broker's shards other than shard 0.
             && self.ownership.claims(at).is_empty()
             && self.controller_state.as_ref().is_some_and(ControllerState::has_handed_over)
     }
 
-    /// Continues to hand over shards, shard 0 last.
     fn continue_drain(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         if !self.draining {
             self.set_drained(false, effects);

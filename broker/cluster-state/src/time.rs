@@ -9,8 +9,9 @@ use super::timing::OPERATION_REQUESTS;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MonotonicTime(u64);
 
-/// Time during which this process was running (ms since its start). It hardly advances during a pause of the process
-/// or a jump of the monotonic clock, so that a paused broker does not consider all others silent.
+/// Time during which this process was running (ms since its start). It hardly advances during a pause of the process or
+/// a jump of the monotonic clock, so that a paused broker does not consider all others silent. All waits are measured
+/// in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ActiveTime(u64);
 
@@ -88,8 +89,8 @@ impl ClockReading {
 pub(super) struct Moment {
     pub(super) now: ClockReading,
     pub(super) active_time: ActiveTime,
-    /// The latency of the bucket (ms). A time limit grows by this much for each consecutive request that it has to cover.
-    /// Leases, the times in which a broker may answer reads, are never extended.
+    /// The latency of the bucket (ms). A time limit grows by this much for each consecutive request that it has to
+    /// cover. Leases are never extended.
     pub(super) bucket_ms: u64,
 }
 

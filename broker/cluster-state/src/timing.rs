@@ -1,10 +1,4 @@
 //! Durations of the cluster protocol, and the relations between them that its safety depends on.
-//!
-//! - A *shard* is a database in the bucket that one broker, its *owner*, writes. *Data shards* hold the partitions.
-//! - The *catalog* is the cluster's metadata.
-//! - A *lease* is the time in which a broker may answer reads of a shard, or rely on its copy of the catalog.
-//! - A *proof* is a request to the bucket which shows that no other broker had opened a shard when the request began.
-//! - A broker is *suspected* when there are signs of its failure before the failover time has passed.
 
 use thiserror::Error;
 
@@ -26,7 +20,7 @@ pub const SLOW_BUCKET_MS: u64 = 500;
 pub struct ClusterTiming {
     /// Interval between heartbeats.
     pub heartbeat_ms: u64,
-    /// A broker or controller that was silent for this time counts as failed.
+    /// The *failover time*: a broker or controller that was silent for this long counts as failed.
     pub failover_ms: u64,
     /// A broker that was silent for this time is suspected. A value of `failover_ms` or more has no effect.
     pub suspect_after_ms: u64,

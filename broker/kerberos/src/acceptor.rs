@@ -1,8 +1,7 @@
 //! The checks of a client's first token (RFC 4120, section 3.2.3).
 //!
-//! The token has a *ticket*, which the KDC has encrypted with the broker's key, and an *authenticator*, which the
-//! client has encrypted with the session key in the ticket. Both are decrypted. Then the names and the times are
-//! checked, and last that the authenticator has not been used before.
+//! Ticket and authenticator are decrypted. Then the names and the times are checked, and last that the authenticator
+//! has not been used before.
 
 use crate::crypto::Usage;
 use crate::limits::{REPLAY_ENTRIES, REPLAY_ENTRIES_PER_CLIENT};

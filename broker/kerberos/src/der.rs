@@ -96,7 +96,6 @@ impl<'a> Fields<'a> {
         self.content(number, SEQUENCE).map(Self)
     }
 
-    /// Reads an integer.
     /// Some implementations write large unsigned numbers as negative ones, so both forms give the same 32 bits.
     pub(crate) fn integer(self, number: u8) -> Result<u32, Malformed> {
         let bytes = self.content(number, INTEGER)?;

@@ -64,7 +64,6 @@ impl Keytab {
             .any(|key_host| key_host.eq_ignore_ascii_case(host))
     }
 
-    /// The entries whose encryption type is supported.
     fn usable_entries(&self) -> impl Iterator<Item = &Entry> {
         self.0.iter().filter(|entry| entry.key.is_some())
     }

@@ -219,7 +219,6 @@ impl<'a> Authenticator<'a> {
     }
 }
 
-/// Puts a message into the frame of a GSS-API token.
 pub(crate) fn encode_token(token_id: [u8; 2], message: &[u8]) -> Vec<u8> {
     let mechanism = der::encode(OBJECT_IDENTIFIER, &KERBEROS_OID);
     der::encode(APPLICATION, &[&mechanism[..], &token_id[..], message].concat())

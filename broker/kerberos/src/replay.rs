@@ -1,7 +1,7 @@
 //! The replay cache, which ensures that each authenticator logs in only once.
 //!
 //! An authenticator is remembered for as long as its time is within the clock skew. After that it is refused for its
-//! age, and a *sweep* removes its entry.
+//! age, and a sweep removes its entry.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -84,7 +84,6 @@ pub use for_each_api;
 macro_rules! define_apis {
     ($([$key:ident $min:literal..=$max:literal $handler:ident $throttle_time:ident $pipelining:ident
         $on_disconnect:ident $relay:ident $work:ident $request:ident])*) => {
-        /// All APIs that are served.
         pub const APIS: &[Api] = &[$(Api {
             key: ApiKey::$key,
             min: $min,
@@ -104,9 +103,7 @@ for_each_api!(define_apis);
 #[derive(Clone, Copy, Debug)]
 pub struct Api {
     pub key: ApiKey,
-    /// First version that is served.
     pub min: i16,
-    /// Last version that is served.
     pub max: i16,
     pub handler: Handler,
     pub throttle_time: ThrottleTime,

@@ -12,7 +12,6 @@ pub struct Feature {
 /// The release of Apache Kafka that tools should assume: the first with the group and transaction protocols below.
 const METADATA_VERSION_4_0_IV3: i16 = 25;
 
-/// All features of the cluster.
 pub const FEATURES: &[Feature] = &[
     // Lockgate's own feature, by which its tools recognize the cluster. Kafka's clients ignore unknown features.
     // 1: every broker answers every admin request, and knows of a change as soon as the change is answered.

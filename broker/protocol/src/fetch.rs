@@ -1,10 +1,6 @@
 //! Fetch responses, encoded around records that stay in files or shared buffers.
 //!
 //! Field order and versions follow Kafka's `FetchResponse.json`.
-//!
-//! A `FrameEncoder` writes fields into its buffer `frame`, and links records in without copying them. In *flexible*
-//! versions, each struct ends with its tagged fields: their number, and then the tag, size and value of each.
-//! `put_no_tags` ends a struct that has none.
 
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::protocol::{HeaderVersion, StrBytes};
@@ -81,7 +77,6 @@ pub struct FetchedPartition {
 }
 
 impl FetchedPartition {
-    /// A partition with an error and no records.
     pub fn error(index: i32, error_code: i16) -> Self {
         Self {
             index,

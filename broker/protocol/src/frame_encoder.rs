@@ -12,8 +12,7 @@ use super::response::{LENGTH_BYTES, finish_frame};
 /// follow, the content of `frame` becomes one part, and the records become the next parts.
 pub(super) struct FrameEncoder {
     pub(super) version: i16,
-    /// Whether the version is flexible. Flexible versions have tagged fields, and write a length as a varint of the
-    /// length plus one, so that 0 can mean null.
+    /// Whether the version is [flexible](crate::schema).
     pub(super) flexible: bool,
     pub(super) frame: BytesMut,
     parts: Vec<ByteSource>,

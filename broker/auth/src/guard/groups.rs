@@ -1,7 +1,6 @@
-//! ACL checks of requests about groups, their members and offsets. A check either refuses the whole request, or removes the
-//! denied items from it and returns them as `Denied`, so that the handler answers each with an error.
+//! Requests about groups, their members and offsets.
 //!
-//! Heartbeats that name topics are an exception: nothing is removed, and `Denied` only says whether any topic is denied.
+//! Heartbeats that name topics lose none of them: their `Denied` only says whether any topic is denied.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -24,7 +23,6 @@ const GROUP_KEY: i8 = 0;
 const TRANSACTION_KEY: i8 = 1;
 const SHARE_KEY: i8 = 2;
 
-/// Refuses the whole request unless the session may do the operation on the group.
 pub(super) fn require_on_group(access: &Access, operation: Operation, group: &str) -> Result<(), AuthorizationError> {
     let is_allowed = access.allows(operation, ResourceType::Group, group);
     super::require(is_allowed, ResponseError::GroupAuthorizationFailed)
@@ -132,7 +130,6 @@ impl AuthorizeRequest for OffsetCommitRequest {
     }
 }
 
-/// Denied items of an OffsetFetch.
 #[derive(Debug, Default)]
 pub struct DeniedOffsets {
     /// Topics of the single group in versions up to 7.
@@ -161,13 +158,11 @@ impl AuthorizeRequest for OffsetFetchRequest {
     }
 }
 
-/// Removes and returns the denied topics of a request for a single group.
 fn remove_denied_topics(request: &mut OffsetFetchRequest, access: &Access) -> Vec<OffsetFetchRequestTopic> {
     let Some(topics) = &mut request.topics else { return Vec::new() };
     topics.extract_if(.., |topic| !access.allows(Operation::Describe, ResourceType::Topic, &topic.name)).collect()
 }
 
-/// Removes and returns the denied groups of a batch.
 fn remove_denied_groups(request: &mut OffsetFetchRequest, access: &Access) -> Vec<GroupId> {
     let denied_groups = request
         .groups
@@ -213,8 +208,6 @@ impl AuthorizeRequest for ListGroupsRequest {
     }
 }
 
-// Each row names a list of group ids in a request. Groups on which the session lacks the operation are removed from it.
-// `GroupId.0` is the group's name: the string that the type `GroupId` wraps.
 list_requests! {
     DescribeGroupsRequest.groups: GroupId.0 needs Describe on Group;
     ConsumerGroupDescribeRequest.group_ids: GroupId.0 needs Describe on Group;

@@ -30,7 +30,6 @@ macro_rules! session_requests {
 
 session_requests!(ShareFetchRequest, ShareAcknowledgeRequest);
 
-/// Denied items of a DescribeShareGroupOffsets.
 #[derive(Debug, Default)]
 pub struct DeniedShareOffsets {
     pub groups: Vec<GroupId>,

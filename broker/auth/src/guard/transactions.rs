@@ -13,7 +13,6 @@ use super::groups::{is_topic_denied, require_on_group};
 use super::require_on_cluster;
 use crate::{Access, AuthorizationError, AuthorizeRequest};
 
-/// Requires Write on the transactional id.
 pub(super) fn require_write(access: &Access, id: &str) -> Result<(), AuthorizationError> {
     super::require(
         access.allows(Operation::Write, ResourceType::TransactionalId, id),

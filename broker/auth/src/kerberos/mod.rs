@@ -103,7 +103,7 @@ impl KerberosVerifier {
 }
 
 impl VerifierState {
-    /// Returns the client's principal and the accepted ticket. It blocks, because it reads the keytab file.
+    /// It blocks, because it reads the keytab file.
     fn verify(&mut self, token: &[u8]) -> Result<(Principal, Accepted), TicketError> {
         self.reload();
         let ticket = self.acceptor.accept(&self.keytab, token, self.clock.now_ms()).map_err(|refusal| TicketError {

@@ -62,7 +62,6 @@ struct FormatParameter {
     text_after: String,
 }
 
-/// The part of a Kerberos name that a parameter stands for.
 #[derive(Debug)]
 enum NamePart {
     /// `$0`.
@@ -113,7 +112,6 @@ impl Rule {
         if text == "DEFAULT" { Ok(Self::Default) } else { CustomRule::parse(text).map(Self::Custom) }
     }
 
-    /// The principal's name, or `None` if the rule does not apply to the client.
     fn apply(&self, client: &Name, default_realm: &str) -> Option<String> {
         match self {
             Self::Default if client.realm == default_realm => Some(client.components[0].clone()),
@@ -179,7 +177,6 @@ impl Substitution {
 struct RuleParser<'a> {
     /// The whole rule, for errors.
     rule: &'a str,
-    /// The text that has not been read yet.
     rest: &'a str,
 }
 

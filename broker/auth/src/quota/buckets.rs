@@ -16,7 +16,6 @@ const SHARED_BUCKET: QuotaId = 0;
 #[derive(Debug, Default)]
 pub(super) struct QuotaBuckets {
     by_quota: HashMap<QuotaId, TokenBucket>,
-    /// The time of the last sweep.
     swept_ms: i64,
 }
 

@@ -48,7 +48,6 @@ impl QuotaUsage {
         if self.throttled { self.used + 1.0 } else { self.used }
     }
 
-    /// A broker's share is its weight divided by the sum of all brokers' weights.
     fn weight(&self) -> f32 {
         let factor = if self.throttled { THROTTLED_FACTOR } else { SATISFIED_FACTOR };
         self.used.min(1.0) * factor + BASE_WEIGHT

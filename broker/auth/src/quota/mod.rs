@@ -146,7 +146,6 @@ impl ClientQuotas {
         Some(rate * share)
     }
 
-    /// Sets the number of brokers that share the rates.
     pub fn set_broker_count(&self, count: u32) {
         self.shares.set_broker_count(count);
     }
@@ -156,7 +155,6 @@ impl ClientQuotas {
         self.shares.take_usages(self.clock.now_ms())
     }
 
-    /// Uses the shares that the controller assigned.
     pub fn apply_shares(&self, shares: &[QuotaShare]) {
         self.shares.apply(shares, self.clock.now_ms());
     }
@@ -317,7 +315,6 @@ impl TopicMutationQuota<'_> {
         true
     }
 
-    /// The strict variant of [`Self::take`].
     fn take_unless_in_debt(&mut self, amount: f64) -> bool {
         self.throttle_ms = self.quotas.debt_ms(Self::KEY, self.client);
         if self.throttle_ms > 0 {

@@ -63,7 +63,6 @@ impl LocalUsage {
     }
 }
 
-/// This broker's usages and shares of all quotas.
 pub(super) struct LocalShares {
     broker_count: AtomicU32,
     usages: Mutex<LocalUsages>,
@@ -72,7 +71,6 @@ pub(super) struct LocalShares {
 #[derive(Default)]
 struct LocalUsages {
     by_quota: HashMap<QuotaId, LocalUsage>,
-    /// When the last report was made.
     reported_ms: i64,
 }
 
@@ -99,7 +97,7 @@ impl LocalUsages {
     }
 }
 
-/// Cuts a report that is too long down to the usages with the highest *rank*: the used fraction, plus 1 if clients had to wait.
+/// Cuts a report that is too long down to the usages with the highest rank.
 fn truncate_report(report: &mut Vec<QuotaUsage>) {
     if report.len() > limits::QUOTA_REPORTED {
         report.sort_unstable_by(|one, other| other.rank().total_cmp(&one.rank()));
@@ -163,7 +161,6 @@ impl LocalShares {
         report
     }
 
-    /// Stores the shares that the controller assigned.
     pub(super) fn apply(&self, shares: &[QuotaShare], now_ms: i64) {
         let mut usages = self.usages.lock();
         for share in shares {

@@ -74,9 +74,7 @@ impl SaslMechanism {
 pub struct SaslAuthenticator {
     catalog: Arc<Catalog>,
     plain: PlainVerifier,
-    /// Verifies the tokens of OAUTHBEARER. `None` if no issuer is configured.
     tokens: Option<Arc<TokenVerifier>>,
-    /// Verifies the tickets of GSSAPI. `None` without a keytab.
     kerberos: Option<KerberosVerifier>,
     /// Salts of unknown users are derived from it: they stay the same while the broker runs, like those of real users.
     secret: [u8; 32],
@@ -96,7 +94,6 @@ pub enum SaslStep {
     Failed(SaslFailure),
 }
 
-/// Why an exchange failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SaslFailure {
     /// The error code is `SaslAuthenticationFailed` or `IllegalSaslState`.
@@ -195,12 +192,10 @@ struct Transition {
 }
 
 impl Transition {
-    /// Ends the exchange with this step.
     fn finish(step: SaslStep) -> Self {
         Self { step, next_state: SaslState::Finished }
     }
 
-    /// Ends the exchange with the error `IllegalSaslState`.
     fn illegal_state(reason: &'static str) -> Self {
         Self::finish(SaslStep::Failed(SaslFailure::out_of_order(reason)))
     }
@@ -235,7 +230,6 @@ impl SaslAuthenticator {
         Arc::new(Self { catalog, plain: PlainVerifier::new(), tokens, kerberos, secret: rand::random() })
     }
 
-    /// The verifier of tokens, if an issuer is configured.
     pub fn tokens(&self) -> Option<&Arc<TokenVerifier>> {
         self.tokens.as_ref()
     }
@@ -245,13 +239,11 @@ impl SaslAuthenticator {
         SaslSession { shared: self.clone(), mechanisms, state: SaslState::Start, selected: None }
     }
 
-    /// Processes the only message of PLAIN.
     async fn check_password(&self, message: &[u8]) -> Transition {
         let step = self.plain.authenticate(&self.catalog.image().users, message).await;
         Transition::finish(step)
     }
 
-    /// Processes either message of SCRAM.
     fn advance_scram(&self, exchange: ScramExchange, message: &[u8]) -> Transition {
         let users = self.catalog.image().users.clone();
         let (step, next_exchange) = exchange.advance(&users, &self.secret, message);
@@ -299,7 +291,6 @@ impl SaslSession {
         self.mechanisms.iter().map(|mechanism| mechanism_name(*mechanism))
     }
 
-    /// The mechanism that the client selected.
     pub fn mechanism(&self) -> Option<SaslMechanism> {
         self.selected
     }

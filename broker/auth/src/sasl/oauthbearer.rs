@@ -84,7 +84,6 @@ fn bearer_token(value: &str) -> Result<&str, &'static str> {
     Ok(token)
 }
 
-/// Processes the first message.
 pub(super) async fn authenticate(tokens: &TokenVerifier, message: &[u8]) -> SaslStep {
     let mechanism = SaslMechanism::OauthBearer;
     let response = match parse(message) {

@@ -245,7 +245,6 @@ impl ScramExchange {
             return (last_step, None);
         }
 
-        // No challenge was sent yet, so this is the client's first message.
         match self.challenge(users, secret, message) {
             Ok((next_exchange, reply)) => (SaslStep::Continue(reply), Some(next_exchange)),
             Err(error) => (self.failed_step(error), None),

@@ -65,7 +65,6 @@ fn without_query(url: &Url) -> String {
     }
 }
 
-/// Whether the location is an endpoint and not a file.
 pub fn is_url(place: &str) -> bool {
     place.starts_with("https://") || place.starts_with("http://")
 }

@@ -89,7 +89,6 @@ enum PublicKey {
     Ed25519(Vec<u8>),
 }
 
-/// A public key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerificationKey {
     id: Option<String>,
@@ -99,7 +98,6 @@ pub struct VerificationKey {
 }
 
 impl VerificationKey {
-    /// Whether the key may be used with the algorithm.
     fn supports(&self, algorithm: SignatureAlgorithm) -> bool {
         let fits_key_type = match &self.public {
             PublicKey::Rsa { .. } => algorithm.rsa().is_some(),

@@ -28,15 +28,12 @@ struct CachedKeySet {
     read_ms: i64,
 }
 
-/// The keys of one issuer.
 pub struct IssuerKeys {
     source: KeySetSource,
     /// The file with the bearer token for the issuer's endpoint, if it needs one.
     token_file: Option<PathBuf>,
-    /// Whether the latest read has failed.
     has_read_failed: AtomicBool,
     clock: Arc<dyn Clock>,
-    /// The interval between regular reads.
     refresh: Duration,
     /// For how long after a successful read the cached keys are valid.
     keep_ms: i64,

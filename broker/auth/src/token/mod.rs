@@ -169,7 +169,6 @@ impl TokenRules {
     }
 
     fn has_audience(&self, claims: &Map<String, Value>) -> bool {
-        // The claim is one string, or a list of strings.
         let mut token_audiences = strings(self.claim(claims, &self.audience_claim));
         token_audiences.any(|audience| self.audiences.iter().any(|accepted| accepted == audience))
     }
@@ -240,7 +239,6 @@ impl TokenRules {
 
     /// The refusal of a token with a valid signature. It names the token's user for the audit log.
     fn refusal(&self, claims: &Map<String, Value>, reason: Cow<'static, str>) -> TokenError {
-        // A policy may put a prefix, such as `aws:`, before the names of its issuer's users.
         let prefix = self.policy.as_ref().map_or("", |policy| &policy.prefix);
         let claimed = self.principal_name(claims).map(|name| format!("{prefix}{name}"));
         TokenError { claimed, reason, needed_scopes: None }

@@ -107,7 +107,6 @@ impl TokenVerifier {
         Ok(Some(Arc::new(Self { issuers, clock })))
     }
 
-    /// The keys of each issuer.
     pub fn keys(&self) -> impl Iterator<Item = &Arc<IssuerKeys>> {
         self.issuers.iter().map(|issuer| &issuer.keys)
     }

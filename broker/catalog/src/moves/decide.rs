@@ -1,11 +1,7 @@
-//! Builds the records that start, queue and finish moves of partitions between *shards*: databases with many
-//! partitions, each written by one broker, its *owner*. They depend on an *image*, the cluster's metadata at one version.
+//! Builds the records that start, queue and finish moves of partitions.
 //!
 //! In a move, the *source* shard first *seals* the partition against writes, and the *target* shard then *imports* it.
-//! A partition that a person has placed is *pinned*: for some time, balancing leaves it where it is.
-//!
-//! A shard's *writer epoch* rises each time a broker opens the shard. A partition's *placement* has its shard, its pin, and an
-//! *epoch offset*. The leader epoch that clients see is the writer epoch plus that offset, and must not fall in a move.
+//! The leader epoch that clients see must not fall in a move; see [`Placement::epoch_offset`].
 
 use lockgate_log::store::PartitionId;
 use thiserror::Error;
@@ -13,7 +9,6 @@ use thiserror::Error;
 use super::{FinishedMove, MoveCause, NextMove, PartitionMove, Placement, placed_record};
 use crate::{CatalogImage, CatalogRecord, limits};
 
-/// A request to move a partition to a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MoveRequest {
     pub partition: PartitionId,
@@ -107,7 +102,7 @@ impl MovePlan {
 
     /// Checks that the target exists, and that the partition's leader epoch has room for another move.
     fn check_possible(&self, placement: Placement, to: u32) -> Result<(), MoveRefusal> {
-        // Shard 0 has the cluster's metadata, and is no target.
+        // Shard 0 is no target.
         if !(1..=self.image.data_shards).contains(&to) {
             return Err(MoveRefusal::UnknownShard(to));
         }
@@ -208,7 +203,6 @@ impl MovePlan {
         self.now_ms.saturating_add(limits::PIN_TIME.as_millis() as i64)
     }
 
-    /// Adds a record to the plan.
     fn push(&mut self, record: CatalogRecord) {
         self.image.apply(&record);
         self.records.push(record);

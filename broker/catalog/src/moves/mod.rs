@@ -1,5 +1,5 @@
 //! Moves of partitions between shards: where moved partitions are, which moves are in progress, and the last ones that
-//! have finished. A *shard* is a database with many partitions, which one broker, its *owner*, leads.
+//! have finished.
 //!
 //! The moves of a partition are numbered, and its [`Placement`] has the number of the last finished one. At most one move is in
 //! progress, and it has the next number. Once a move is stored, it is never rolled back.
@@ -21,7 +21,6 @@ use uuid::Uuid;
 pub use self::decide::{MoveOutcome, MovePlan, MoveRefusal, MoveRequest};
 use crate::{CatalogImage, CatalogRecord, Topic, TopicName, limits};
 
-/// The reason for a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MoveCause {
@@ -54,16 +53,13 @@ impl MoveCause {
     }
 }
 
-/// A move of a partition from one shard to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionMove {
     pub topic: Uuid,
     pub index: i32,
     /// The number of this move among those of its partition, from 1.
     pub number: u32,
-    /// The source shard.
     pub from: u32,
-    /// The target shard.
     pub to: u32,
     pub cause: MoveCause,
     /// A phrase for operators; may be empty.
@@ -97,7 +93,6 @@ pub struct NextMove {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinishedMove {
     pub topic: TopicName,
-    /// The move that has finished.
     pub moved: PartitionMove,
     /// The owners of the two shards at the end of the move.
     pub from_broker: Option<i32>,
@@ -111,7 +106,7 @@ pub struct Placement {
     pub shard: u32,
     /// The number of the move that brought the partition to this shard; 0 if it was created there.
     pub move_number: u32,
-    /// The partition's leader epoch is this offset plus the shard's epoch, which rises each time a broker opens the shard.
+    /// The partition's leader epoch is this offset plus the shard's epoch.
     pub epoch_offset: i32,
     /// The time at which the last move finished; 0 if the partition has never moved.
     pub moved_ms: i64,
@@ -125,7 +120,6 @@ impl Placement {
     }
 }
 
-/// The part of the *image*, the cluster's metadata in memory, that is about moves.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Moves {
     /// The moves in progress.
@@ -244,10 +238,8 @@ impl CatalogImage {
         }
 
         let has_moved = placement.move_number > old_placement.move_number;
-        // This also finds a deleted topic that can still be restored.
         if has_moved && let Some(topic) = self.stored_topic_mut(id.topic) {
             topic.shards[id.index as usize] = placement.shard;
-            // Updates the partition counts of both shards.
             self.count_shards(&[old_placement.shard], &[placement.shard]);
         }
     }

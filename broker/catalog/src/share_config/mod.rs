@@ -1,8 +1,7 @@
 //! Configs of share groups: the broker's defaults and bounds, and the effective values for one group.
 //!
-//! [`ShareGroupSettings`] comes from the broker's config file. A group can override its defaults with group configs,
-//! which `CatalogImage`, the cluster's metadata, has as text. [`ShareGroupSettings::of`] combines both into a
-//! [`ShareGroupConfig`].
+//! [`ShareGroupSettings`] comes from the broker's config file. A group can override its defaults with group configs.
+//! [`ShareGroupSettings::of`] combines both into a [`ShareGroupConfig`].
 
 mod offset_reset;
 #[cfg(test)]
@@ -58,7 +57,6 @@ static BROKER_CONFIGS: [ConfigDefinition; 2] = [
     },
 ];
 
-/// The dynamic broker config of share groups with this name.
 pub fn find_broker_config(name: &str) -> Option<&'static ConfigDefinition> {
     BROKER_CONFIGS.iter().find(|config| config.name == name)
 }
@@ -195,7 +193,6 @@ pub struct RedeliveryBackoff {
 }
 
 impl RedeliveryBackoff {
-    /// Reads the backoff from the configs of a group.
     fn of(configs: &Configs) -> Self {
         let first_ms = number(configs, REDELIVERY_BACKOFF).unwrap_or(0);
         let max_ms = number(configs, REDELIVERY_BACKOFF_MAX).unwrap_or(LONGEST_BACKOFF_MS);
@@ -229,12 +226,10 @@ fn milliseconds(count: u32) -> Duration {
     Duration::from_millis(count.into())
 }
 
-/// The value of a numeric config; `None` if it is not set or not a number.
 fn number(configs: &Configs, name: &str) -> Option<u32> {
     configs.get(name)?.parse().ok()
 }
 
-/// The value of a boolean config; `None` if it is not set.
 fn flag(configs: &Configs, name: &str) -> Option<bool> {
     configs.get(name).map(|value| value.eq_ignore_ascii_case("true"))
 }

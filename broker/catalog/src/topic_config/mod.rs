@@ -4,8 +4,8 @@
 //! A config's value comes from the first of these sources that has one: the topic, the broker configs that were set through the
 //! API, the broker's config file, and the built-in default in [`TOPIC_CONFIGS`].
 //!
-//! The file's defaults that decide how long records live are also *remembered*: stored in the cluster's metadata, so
-//! that a line that is lost from the file deletes no records.
+//! The file's defaults that decide how long records live are also *remembered*: stored in the catalog, so that a line
+//! that is lost from the file deletes no records.
 
 pub mod acknowledge;
 pub mod legacy_lz4;
@@ -83,7 +83,6 @@ pub struct ConfigDefinition {
     pub doc: &'static str,
 }
 
-/// The config with this name.
 pub fn find(name: &str) -> Option<&'static ConfigDefinition> {
     TOPIC_CONFIGS.iter().chain(VENDOR_CONFIGS).find(|config| config.name == name)
 }
@@ -142,7 +141,6 @@ impl<'a> TopicDefaults<'a> {
         lifetime_config.replacement(self.dynamic)
     }
 
-    /// The default value of a config.
     pub fn value_of(&self, config: &ConfigDefinition) -> &'a str {
         self.values_of(config).next().map_or(config.default, |(_, value)| value)
     }
@@ -286,8 +284,8 @@ fn compression_and_level(
     }
 }
 
-/// The log settings of a topic's partitions. `internal` is passed on as [`LogConfig::internal`]. [`LogConfig::journaled`] is
-/// false; a caller sets it if copies on other brokers may acknowledge writes before the bucket has them.
+/// The log settings of a topic's partitions. `internal` is passed on as [`LogConfig::internal`].
+/// [`LogConfig::journaled`] is false; a caller sets it if the journal may acknowledge writes.
 pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, internal: bool) -> LogConfig {
     let text = |name| text_value(configs, defaults, name);
     let long = |name| number::<i64>(configs, defaults, name);

@@ -1,5 +1,5 @@
-//! The defaults that decide how long records live. The catalog (the cluster's metadata) remembers them, so that no
-//! records are deleted because a config file has lost a line.
+//! The defaults that decide how long records live. The catalog remembers them, so that no records are deleted because a
+//! config file has lost a line.
 //!
 //! For example, a file sets `retention.ms` to a year, and later lacks that line. The remembered year then applies instead of the
 //! built-in week. To shorten the retention, the file has to state the shorter value.
@@ -51,7 +51,6 @@ impl LifetimeConfig {
         find(self.name()).expect("the config name is in the table")
     }
 
-    /// The name of the hidden broker config with the remembered value.
     fn hidden_name(self) -> String {
         format!("lockgate.remembered.{}", self.name())
     }
@@ -95,7 +94,6 @@ impl LifetimeConfig {
     }
 }
 
-/// Whether a value of `cleanup.policy`, which is a list, includes this policy.
 fn has_policy(policies: &str, policy: &str) -> bool {
     list_items(policies).any(|item| item == policy)
 }

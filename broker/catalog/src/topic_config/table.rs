@@ -2,7 +2,6 @@
 
 use super::{ConfigDefinition, ConfigType, ValidValues, acknowledge};
 
-/// One row of the table. `broker_name` is the broker config with the default for all topics, or empty if there is none.
 const fn config(
     name: &'static str,
     broker_name: &'static str,
@@ -21,7 +20,6 @@ const LONG_MAX: &str = "9223372036854775807";
 /// Kafka's default of `max.decompressed.message.bytes`, the size of Java's largest array.
 const NO_RECORD_LIMIT: &str = "2147483639";
 
-// Documentation texts of the table's rows.
 const THROTTLED: &str = "No effect; partitions have no replicas.";
 const OWN_FLUSH: &str = "No effect; records are flushed when producers wait for acknowledgements.";
 const TIERED: &str = "No effect; there is no tiered storage.";
@@ -34,7 +32,6 @@ const KEY_VALIDATION: &str = "Refuses records whose key lacks the id of a schema
 const VALUE_VALIDATION: &str = "Refuses records whose value lacks the id of a schema that is registered for the topic.";
 const STRATEGY: &str = "The serializers' subject name strategy, which selects the subjects for validation.";
 
-// The Java classes of the subject name strategies.
 const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
 pub(super) const TOPIC_RECORD_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
 pub(super) const RECORD_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";

@@ -100,7 +100,6 @@ pub fn check_length(name: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The items of a list value.
 pub fn list_items(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|item| !item.is_empty())
 }

@@ -1,6 +1,4 @@
 //! The balancer's input: the brokers, shards and partitions of a cluster, and the loads of the partitions.
-//!
-//! A *shard* is a database with many partitions, all of which are led by one broker, its *owner*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +38,6 @@ impl Load {
         }
     }
 
-    /// The bytes in and out together.
     pub(crate) fn bytes(self) -> u64 {
         ((self.bytes_in + self.bytes_out).round() as u64).min(MAX_LOAD)
     }
@@ -55,7 +52,6 @@ impl Load {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     pub id: BrokerId,
-    /// Identifies the broker's process, so it differs after a restart.
     pub incarnation: u128,
     pub zone: Arc<str>,
     /// The broker hands its shards over and accepts none.
@@ -73,7 +69,7 @@ pub struct Partition {
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub brokers: Vec<Broker>,
-    /// Number of shards, which are numbered from 1. Shard 0, with the cluster's metadata, is not counted.
+    /// Number of shards, which are numbered from 1. Shard 0 is not counted.
     pub shards: u32,
     pub owners: BTreeMap<ShardId, BrokerId>,
     /// The partitions of all topics, internal ones included.

@@ -1,8 +1,5 @@
 //! Evens out the numbers of partitions on the brokers, for topics with too little traffic to be balanced by load. An even
 //! spread of each topic comes first, and an even total second.
-//!
-//! Topics, partitions and brokers are positions in the lists of the [`Layout`], a working copy of the cluster. A *weight*
-//! is traffic in bytes per second. A *pinned* partition has to stay: a person has placed it, or it is still moving.
 
 use crate::balancer::Reason;
 use crate::balancer::layout::Layout;
@@ -34,13 +31,12 @@ pub(crate) fn are_uneven(layout: &Layout) -> bool {
         .any(|(before, after)| after.partitions > before.partitions + significant_gain)
 }
 
-/// The difference between the highest and the lowest number of partitions on a broker.
 fn largest_difference(layout: &Layout) -> usize {
     let counts = layout.brokers.iter().map(|broker| broker.partitions);
     counts.clone().max().unwrap_or(0) - counts.min().unwrap_or(0)
 }
 
-/// Spreads each topic that is balanced by count, and repeats that until no partition moves.
+/// Spreads each topic that is balanced by count, until no partition moves.
 pub(crate) fn even_out(layout: &mut Layout) {
     let topics: Vec<_> = (0..layout.topics.len()).filter(|topic| layout.is_spread_by_count(*topic)).collect();
     for _ in 0..MAX_PASSES {

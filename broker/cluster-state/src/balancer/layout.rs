@@ -2,13 +2,6 @@
 //! and topics. The steps of a plan move partitions in this copy.
 //!
 //! Brokers, zones, topics and partitions are identified by their positions in the lists of the [`Layout`].
-//!
-//! A *weight* is a load as one number: the bytes in and out per second, or more if the batches are small. A *pinned* partition
-//! is one that a person has placed, or that is still moving. The balancer never moves it.
-//!
-//! A *shard* is a database with many partitions, all of which are led by one broker, its *owner*. It is *busy* from
-//! [`BUSY_WRITES`] writes per second on, and each busy shard costs requests to the bucket. So all partitions that move
-//! to a broker go into one of its shards, its *receiving* shard.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -20,9 +13,7 @@ use crate::balancer::{BrokerId, Cluster, Load, Partition, Reason, ShardId};
 
 /// A position in [`Layout::brokers`]. It is not the broker's id.
 pub(crate) type BrokerPosition = usize;
-/// A position in [`Layout::zones`].
 pub(crate) type ZonePosition = usize;
-/// A position in [`Layout::topics`].
 pub(crate) type TopicPosition = usize;
 /// A position in [`Layout::partitions`]. It is not the partition's index in its topic.
 pub(crate) type PartitionPosition = usize;
@@ -52,10 +43,10 @@ pub(crate) enum NewShards {
 pub(crate) struct BrokerLoad {
     pub(crate) id: BrokerId,
     pub(crate) zone: ZonePosition,
-    /// The shard that receives partitions; `None` until one is added.
+    /// The broker's *receiving* shard; `None` until one is added. All partitions that move to the broker go into this
+    /// one, because each busy shard costs requests to the bucket.
     pub(crate) shard: Option<ShardId>,
     pub(crate) weight: u64,
-    /// The number of partitions on the broker.
     pub(crate) partitions: usize,
 }
 
@@ -74,7 +65,6 @@ impl ZoneLoad {
     }
 }
 
-/// A broker in a set that is ordered by weight.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WeightedBroker {
     weight: u64,
@@ -167,9 +157,7 @@ struct Measurements {
     shards: BTreeMap<ShardId, ShardLoad>,
     /// The bytes in and out per second, by topic id.
     topic_bytes: HashMap<u128, u64>,
-    /// Some broker has a significant number of partitions.
     has_many_partitions: bool,
-    /// No broker has a significant load.
     is_quiet: bool,
 }
 

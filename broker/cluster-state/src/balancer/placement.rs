@@ -1,4 +1,4 @@
-//! Chooses the shards of new partitions. A *shard* is a database whose partitions are all led by one broker, its *owner*.
+//! Chooses the shards of new partitions.
 //!
 //! A topic is spread evenly over the zones, and then over their brokers. All new partitions of one broker go into the
 //! same shard.
@@ -20,7 +20,6 @@ pub struct OwnedShard<'a> {
     pub partitions: u64,
 }
 
-/// A broker that can get new partitions.
 struct Receiver {
     zone: usize,
     /// The broker's shard with the most partitions. It gets the broker's new partitions.

@@ -1,12 +1,7 @@
 //! Finds the imbalances of a settled cluster, and the moves that repair them. Both depend only on the cluster and its loads.
 //!
-//! A *shard* is a database with many partitions, all of which are led by one broker, its *owner*.
-//! A cluster is *settled* if every shard has an owner and nothing is moving. A shard is *busy* if it is written often
-//! enough for its requests to the bucket to cost money. A broker needs only one busy shard; its others are *surplus*.
-//!
-//! A plan is made by moving partitions in a [`Layout`], a working copy of the cluster. Surplus shards are emptied first. Then
-//! the zones, the brokers' *weights* (their traffic) and their numbers of partitions are evened out. A *pinned* partition,
-//! which a person has placed or which is still moving, stays where it is.
+//! A plan is made by moving partitions in a [`Layout`]. Surplus shards are emptied first. Then the zones, the brokers'
+//! weights and their numbers of partitions are evened out.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -104,7 +99,6 @@ pub(crate) fn examine(cluster: &Cluster, history: &LoadHistory) -> Findings {
 
     let mut found: Vec<_> =
         weights::overloaded(&layout).into_iter().map(|broker| Finding::Overloaded(layout.brokers[broker].id)).collect();
-    // A *costly* topic is spread unevenly over the zones, and has enough traffic to be worth moves.
     if !zones::costly_topics(&layout).is_empty() {
         found.push(Finding::Zones);
     }
@@ -143,7 +137,6 @@ pub(crate) fn plan(cluster: &Cluster, history: &LoadHistory, trigger: Trigger) -
     Plan { shards_to_add: brokers_needing_shard.len().min(max_new_shards) as u32, moves }
 }
 
-/// The layout before any move. It allows new shards if the cluster has room for them.
 fn current_layout(cluster: &Cluster, history: &LoadHistory) -> Layout {
     let new_shards = if room_for_shards(cluster) > 0 { NewShards::Allowed } else { NewShards::Forbidden };
     Layout::new(cluster, history, new_shards)
@@ -175,7 +168,6 @@ fn plan_moves(cluster: &Cluster, mut layout: Layout, trigger: Trigger) -> Vec<Mo
     moves_of(&layout)
 }
 
-/// Evens out the zones, then the weights, and then the numbers of partitions.
 fn even_out(layout: &mut Layout, trigger: Trigger) {
     // A command spreads every uneven topic, even one whose traffic is not worth the moves.
     let topics = match trigger {

@@ -1,7 +1,6 @@
 //! Empties shards, so that a cluster does not pay for more busy shards than it has brokers.
 //!
-//! A shard is *busy* from [`BUSY_WRITES`] writes per second on. Each broker keeps its *receiving* shard, into which
-//! partitions move. Its other busy shards are *surplus*, unless they have a pinned partition.
+//! Each broker keeps its receiving shard. Its other busy shards are *surplus*, unless they have a pinned partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,6 @@
 //! When to move: follows the loads over time, and hands out the moves of a plan in batches.
 //!
-//! Partitions move between *shards*: databases whose partitions are all led by one broker, the *owner*. A *finding* is an
-//! imbalance that moves could mend. A plan is made when a finding has lasted long enough, and the cluster is *settled*:
-//! every shard has an owner that is not *draining* (handing its shards over), and nothing is moving.
+//! A plan is made when a [`Finding`] has lasted long enough, and the cluster [is settled](Cluster::check_settled).
 //!
 //! The controller passes each poll of the loads to [`Balancer::record`], and asks [`Balancer::decide`] what to do.
 //!
@@ -25,17 +23,13 @@ use crate::balancer::{Broker, BrokerId, Cluster, Finding, Load, Move, PartitionK
 /// The loads of the partitions with traffic, by the broker that has reported them.
 pub type LoadReports = BTreeMap<BrokerId, Vec<(PartitionKey, Load)>>;
 
-/// The durations of balancing. [`limits`] has their values and reasons.
+/// The durations of balancing. [`limits`] explains each of them.
 #[derive(Clone, Copy, Debug)]
 pub struct BalancerTiming {
     pub poll_interval: Duration,
-    /// A load is the mean over one to two of these windows.
     window: Duration,
-    /// How long a finding usually has to last.
     delay: Duration,
-    /// How long a finding has to last shortly after a broker has joined or left.
     change_delay: Duration,
-    /// For how long after such a change `change_delay` applies.
     change_period: Duration,
 }
 
@@ -95,11 +89,9 @@ enum Measured {
 
 /// Measures how long ago a broker has joined or left.
 struct ChangeClock {
-    /// The measured time since a broker has joined or left.
     since_change: Duration,
     /// The part of `since_change` in which some broker had a significant load.
     loaded_since_change: Duration,
-    /// No broker had a significant load at the last poll.
     is_quiet: bool,
 }
 
@@ -141,7 +133,6 @@ pub struct Balancer {
     findings: BTreeMap<Finding, Duration>,
     /// The moves of the current plan that have not been started.
     planned: VecDeque<Move>,
-    /// Whether a command or the balancer itself has asked for the current plan.
     trigger: Trigger,
 }
 
@@ -185,7 +176,6 @@ impl Balancer {
         self.is_undisturbed = is_settled;
     }
 
-    /// Adds the reported loads to the history, and updates the findings and their ages.
     fn add_measurement(&mut self, cluster: &Cluster, interval: Duration, reports: &LoadReports) {
         self.history.add(self.timing.window, interval, reports.values().flatten());
 
@@ -214,7 +204,6 @@ impl Balancer {
         self.take_next_batch()
     }
 
-    /// The finding that has lasted longest, with its age.
     fn oldest_finding(&self) -> Option<(Finding, Duration)> {
         let (finding, age) = self.findings.iter().max_by_key(|(_, age)| **age)?;
         Some((*finding, *age))
@@ -237,7 +226,6 @@ impl Balancer {
         self.take_next_batch()
     }
 
-    /// Takes the next moves out of the current plan.
     fn take_next_batch(&mut self) -> Decision {
         if self.planned.is_empty() {
             return Decision::Wait(Wait::NothingToMove);
@@ -270,7 +258,6 @@ impl Balancer {
         self.planned.len()
     }
 
-    /// Makes these moves the current plan, and forgets the findings that led to it.
     fn adopt(&mut self, moves: Vec<Move>, trigger: Trigger) {
         self.findings.clear();
         self.planned = moves.into();
@@ -309,8 +296,6 @@ impl Balancer {
     }
 
     /// How long a finding has to last before partitions move.
-    ///
-    /// The delay is shorter for a period after a broker has joined or left.
     fn delay(&self, cluster: &Cluster) -> Duration {
         let is_change_recent = self.change_clock.elapsed() <= self.timing.change_period;
         // During an upgrade or a drain, the same brokers will soon serve again, so there is no hurry.

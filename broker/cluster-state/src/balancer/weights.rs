@@ -4,15 +4,12 @@
 //! A partition moves to another zone only if that zone has fewer partitions of its topic. Partitions of different zones are
 //! never swapped: the load of clients that stay in their zone does not move with a partition, so swaps would not end.
 //!
-//! A weight is traffic in bytes per second. Take two brokers of one zone with 130 and 70 MB/s, so that the mean is 100:
+//! Take two brokers of one zone with 130 and 70 MB/s, so that the mean is 100:
 //!
 //! * Balancing starts because they differ by more than 20 % of the mean. It ends when they differ by 10 % or less.
 //! * A move is *worthwhile* for a partition of up to 48 MB/s, because the difference of 60 has to be 1.25 times its weight.
 //! * A move *fits* for a partition of up to 35 MB/s, which takes neither broker more than 5 % past the mean.
 //! * Moves are *urgent* if the first broker's largest partition is below 30 MB/s, and so cannot explain its excess.
-//!
-//! The moves are made in a [`Layout`], a working copy of the cluster. It lists the partitions with the heaviest first, and the
-//! brokers of each zone with the lightest first.
 
 use std::collections::BTreeSet;
 
@@ -32,9 +29,7 @@ const MAX_PASSES: usize = 32;
 /// A difference between two brokers' weights is worth a move if it exceeds both of these limits.
 #[derive(Clone, Copy)]
 struct Threshold {
-    /// The limit as a share of the mean weight.
     share: f64,
-    /// The limit as an absolute weight.
     weight: u64,
 }
 
@@ -161,7 +156,6 @@ impl Pass {
         Self { threshold, mean: weight as f64 / layout.brokers.len() as f64, largest }
     }
 
-    /// Records that a partition of this weight moves to `broker`.
     fn note_arrival(&mut self, broker: BrokerPosition, weight: u64) {
         self.largest[broker] = self.largest[broker].max(weight);
     }
@@ -190,7 +184,6 @@ impl Pass {
     /// The least loaded broker to which a move of the partition is allowed and worthwhile.
     fn target(&self, layout: &Layout, partition: PartitionPosition) -> Option<Target> {
         let load = &layout.partitions[partition];
-        // A pinned partition has to stay: a person has placed it, or it is still moving.
         if load.partition.is_pinned || load.weight == 0 {
             return None;
         }
@@ -215,7 +208,6 @@ impl Pass {
 
         let emptier_zones =
             (0..layout.zones.len()).filter(|zone| partitions_in_zone[*zone] < partitions_in_zone[own_zone]);
-        // Brokers are ordered by weight, so a zone's first broker is its lightest.
         let lightest_of_each_zone = emptier_zones.filter_map(|zone| layout.zones[zone].brokers.first());
         let lightest = lightest_of_each_zone.min()?;
         self.judge(layout, partition, lightest.broker, self.mean)

@@ -1,8 +1,4 @@
 //! Gives each topic equally many partitions in each zone, so that clients can keep their traffic within their own zone.
-//!
-//! Topics, partitions, brokers and zones are positions in the lists of the [`Layout`], a working copy of the cluster.
-//! A *weight* is traffic in bytes per second. A *pinned* partition has to stay: a person has placed it, or it is still
-//! moving. A partition's *preferred* zone is its index modulo the number of zones.
 
 use std::collections::BTreeSet;
 
@@ -94,7 +90,6 @@ fn move_from_fullest_zones(layout: &mut Layout, topic: usize, counts: &mut [u32]
     }
 }
 
-/// Finds the partition whose weight is nearest to `ideal_weight`.
 fn nearest(partitions: &BTreeSet<MovablePartition>, ideal_weight: u64) -> Option<MovablePartition> {
     // The boundary sorts before every partition that has at least the ideal weight.
     let boundary = MovablePartition { weight: ideal_weight, partition: 0 };

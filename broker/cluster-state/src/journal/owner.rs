@@ -1,16 +1,13 @@
 //! The owner's side of a journal: which of its writes are acknowledged.
 //!
-//! A *shard* is a database in the bucket, which one broker, its *owner*, writes. The *journal* is the copies of its
-//! newest writes on the disks of brokers, the *members*, one of which is the owner. With them, producers need not wait for the bucket.
+//! The owner's row has a sequence number like any other write. The *current* row is the newest one that the bucket has,
+//! and the *next* row is still on its way there.
 //!
-//! The owner *names* the members by writing a *row*, a database entry with their list. It has a sequence number like any
-//! other write. The *current* row is the newest one that the bucket has, and the *next* row is still on its way there.
+//! A *follower* is a member of either row. A write is *acknowledged* when it is *durable*, which means in the bucket,
+//! or when all followers hold it. A broker can be a member several times, so its answers are matched by its incarnation
+//! and by `joined`, the number of the row that began its membership.
 //!
-//! A *follower* is a member of either row. A write is *acknowledged* when it is *durable*, which means in the bucket, or
-//! when all followers hold it. A broker can be a member several times, so its answers are matched by its *incarnation*
-//! (the id of its process) and by `joined`, the number of the row that began its membership.
-//!
-//! The methods `named`, `held`, `failed` and `durable` each record an event. In this example, C replaces the member B:
+//! In this example, C replaces the member B:
 //!
 //! | Event                               | Current row | Next row | Acknowledged up to        |
 //! |-------------------------------------|-------------|----------|---------------------------|
@@ -186,7 +183,6 @@ impl JournalOwner {
         }
     }
 
-    /// Finds the follower with this membership, unless it has failed.
     fn follower(&mut self, member: Incarnation, joined: Sequence) -> Option<&mut Follower> {
         self.followers.iter_mut().find(|follower| follower.is_working_as(member, joined))
     }
@@ -199,7 +195,6 @@ impl JournalOwner {
         }
     }
 
-    /// Completes a change of members, and drops those that only the old row has named.
     fn make_next_row_current(&mut self) {
         self.next_row = None;
         self.followers.retain(Follower::is_next);

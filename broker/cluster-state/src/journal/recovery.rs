@@ -71,12 +71,10 @@ impl<W> TailSearch<W> {
         }
     }
 
-    /// The members to ask.
     pub fn unanswered(&self) -> &[JournalMember] {
         &self.unanswered
     }
 
-    /// The members that an operator has given up.
     pub fn forgotten(&self) -> &[JournalMember] {
         &self.forgotten
     }

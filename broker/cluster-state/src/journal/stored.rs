@@ -18,9 +18,8 @@ const VERSION: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TailHeader {
     pub shard: ShardId,
-    /// Identifies the owner that chose the member. A shard's epoch rises each time a broker opens it.
+    /// Epoch of the owner that chose the member.
     pub epoch: Epoch,
-    /// The id of the member's process.
     pub member: Incarnation,
     /// The bucket has all writes up to this one. The record at `start` is the next.
     pub durable: Sequence,

@@ -1,13 +1,11 @@
 //! Keeps copies of shards' newest writes in memory until the bucket has them.
 //!
-//! A *shard* is a database in the bucket. One broker writes it: its *owner*, which is identified by an *epoch* that rises
-//! with each new owner. The shard's *tail* is the writes that the bucket may still lack. The brokers that keep it are the
-//! *members* of the shard's *journal*. The owner makes this broker a member by writing a *row*, a database entry that
-//! names it, and `joined` is the sequence number of that write.
+//! `joined` is the sequence number of the row that made this broker a member.
 //!
-//! A member first [joins](JournalTails::join) an owner. It then [appends](JournalTails::append) that owner's writes, and
-//! [trims](JournalTails::trim) them when they are *durable*, which means in the bucket. After a failover, the new owner
-//! [seals](JournalTails::seal) the tail, so that the old owner can add nothing, and then [reads](JournalTails::read) it.
+//! A member first [joins](JournalTails::join) an owner. It then [appends](JournalTails::append) that owner's writes,
+//! and [trims](JournalTails::trim) them when they are durable. After a failover, the new owner
+//! [seals](JournalTails::seal) the tail, so that the old owner can add nothing, and then [reads](JournalTails::read)
+//! it.
 //!
 //! In this example for one shard, `newest` is the newest known owner, and `epoch` is the owner whose writes are kept:
 //!
@@ -123,7 +121,6 @@ impl<W: JournalWrite> ShardTail<W> {
 }
 
 impl<W: JournalWrite> JournalTails<W> {
-    /// Creates empty tails. `max_bytes` is the limit for all writes together.
     pub fn new(max_bytes: usize) -> Self {
         Self { shards: BTreeMap::new(), bytes: 0, max_bytes }
     }
@@ -132,7 +129,6 @@ impl<W: JournalWrite> JournalTails<W> {
         self.bytes
     }
 
-    /// Whether writes of a shard are kept.
     pub fn has_writes(&self, shard: ShardId) -> bool {
         self.shards.get(&shard).is_some_and(|tail| !tail.writes.is_empty())
     }

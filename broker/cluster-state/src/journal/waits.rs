@@ -59,7 +59,6 @@ impl AwaitedMember {
     }
 }
 
-/// Identifies the wait of one shard for one member.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct WaitKey {
     shard: ShardId,

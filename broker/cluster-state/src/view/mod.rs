@@ -1,15 +1,11 @@
 //! The brokers and shard owners that this broker knows. Request handlers use it for single brokers and for clusters
 //! alike.
 //!
-//! A *shard* is a database of partitions, all led by one broker, its *owner*. Each opening raises its *epoch*. Shard 0
-//! has the *catalog*, the cluster's metadata.
+//! A broker that has left the [`View`] has *departed*. It is also *lost* if it did not drain first.
 //!
-//! The *view* is the controller's list of brokers and shard owners. A broker that has left the view has *departed*. It is
-//! also *lost* if it did not *drain* (hand its shards over) first.
-//!
-//! Reads need a *lease*: a time in which no other broker can serve the shard. On a slow bucket, leases are *late*: each arrives
-//! only after the previous one has expired. A request then waits for the next lease, which *confirms* that this broker still
-//! owned the shard when the request arrived. The methods of [`Membership`] answer these questions:
+//! On a slow bucket, leases arrive [late](crate::LateLease). A request then waits for the next lease, which *confirms*
+//! that this broker still owned the shard when the request arrived. The methods of [`Membership`] answer these
+//! questions:
 //!
 //! | Method         | Question                                                             | For the catalog       |
 //! |----------------|----------------------------------------------------------------------|-----------------------|
@@ -72,7 +68,6 @@ pub struct Node {
     pub rack: Option<StrBytes>,
 }
 
-/// The leader of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leader {
     pub id: BrokerId,
@@ -93,7 +88,6 @@ pub trait LateLeases: Send + Sync {
 
 pub type Confirmation<'a> = Pin<Box<dyn Future<Output = Vec<(ShardId, Epoch)>> + Send + 'a>>;
 
-/// The brokers of the cluster.
 pub struct Membership {
     id: AtomicI32,
     /// The state of the cluster; `None` for a single broker, which leads all partitions.
@@ -109,7 +103,6 @@ struct ClusterView {
     late: Option<Arc<dyn LateLeases>>,
 }
 
-/// Brokers that have left the view.
 struct Departures {
     /// The time of the last departure. At first it is the start of this broker, which cannot rule out a departure just before.
     last: Instant,
@@ -198,7 +191,6 @@ impl Membership {
         Arc::new(Self { id: AtomicI32::new(id), cluster: None })
     }
 
-    /// A broker in a cluster, without a view yet.
     pub fn in_cluster(may_read: LeaseCheck) -> Arc<Self> {
         Self::with_late_leases(may_read, None)
     }
@@ -292,7 +284,6 @@ impl Membership {
         self.may_read(shard) || self.late_shards().iter().any(|(late_shard, _)| *late_shard == shard)
     }
 
-    /// The shards whose leases arrive late, with their epochs; usually none.
     pub fn late_shards(&self) -> Vec<(ShardId, Epoch)> {
         self.late().map(LateLeases::late_shards).unwrap_or_default()
     }
@@ -324,7 +315,6 @@ impl Membership {
         !confirmed.shards().is_empty()
     }
 
-    /// The source of late leases, if this broker has one.
     fn late(&self) -> Option<&dyn LateLeases> {
         self.cluster.as_ref()?.late.as_deref()
     }
@@ -433,8 +423,7 @@ fn is_lost(broker: &BrokerView, view: &View) -> bool {
     !broker.draining && !has_broker_at(view, &broker.address)
 }
 
-/// Logs which brokers have joined and left. Warns when copies of a *journal*, a shard's writes that the bucket does not
-/// have yet, begin to share a machine.
+/// Logs which brokers have joined and left. Warns when copies of a journal begin to share a machine.
 fn log_changes(before: &View, view: &View) {
     for (id, broker) in view.brokers.iter().filter(|(_, broker)| !has_broker_at(before, &broker.address)) {
         tracing::info!(id, address = &*broker.address, "broker joined");
@@ -460,7 +449,6 @@ fn has_broker_at(view: &View, address: &Address) -> bool {
     view.brokers.values().any(|broker| broker.address == *address)
 }
 
-/// Whether this is a real id, and not [`NO_ID`].
 fn is_assigned(id: BrokerId) -> bool {
     id >= 0
 }
@@ -471,7 +459,6 @@ fn own_node(id: BrokerId, own_address: &(StrBytes, i32)) -> Node {
     Node { id, host: host_of(id, host), port: *port, rack: None }
 }
 
-/// Looks a broker up in the view, and returns its address on `listener`.
 fn node_of(view: &View, id: BrokerId, listener: &str) -> Option<Node> {
     node_at(id, view.brokers.get(&id)?, listener)
 }

@@ -1,7 +1,7 @@
 //! AES in CBC mode with ciphertext stealing and a zero IV (RFC 3962, section 5).
 //!
 //! Ciphertext stealing makes the ciphertext exactly as long as the plaintext. It needs at least one whole block, which
-//! every Kerberos message has: the message begins with a random block, the *confounder*.
+//! every Kerberos message has: the message begins with its confounder.
 
 use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use aes::{Aes128, Aes256, Block};

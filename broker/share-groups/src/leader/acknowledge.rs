@@ -2,11 +2,6 @@
 //!
 //! A request takes three steps: [`acknowledge`] changes the states in memory, [`Applied::wait_for_coordinator`] waits until
 //! they are stored, and [`Written::confirm`] checks that this broker still leads the partitions.
-//!
-//! A partition's *state* says which of its records the group's members hold or have finished. The leader's copy in memory is the
-//! *live* state, and the group's coordinator stores the durable one.
-//!
-//! A *lease* is this broker's time-limited right to serve a partition. `leases` has those that were confirmed for the request.
 
 use std::sync::Arc;
 
@@ -29,7 +24,6 @@ use crate::state::{AcknowledgeType, Acknowledgement};
 /// The acknowledgements of a request, by partition. If it names a partition twice, the last ones count, as in Kafka.
 pub type Acknowledgements<'a> = IndexMap<PartitionId, Vec<Acknowledgement<'a>>>;
 
-/// What a request has done to the state of one partition.
 enum Changed {
     /// The request names the partition without acknowledgements.
     Nothing,
@@ -82,11 +76,9 @@ fn apply_to_partition(
     }
 
     let live = session.group.partition(id).ok_or_else(|| no_state_error(broker, topic, id.index))?;
-    // This fails unless the log is open, and this broker has its lease.
     live.log.check(broker, leases)?;
 
     let now = Instant::now().into_std();
-    // Records are locked under this name, which combines the member id and the principal.
     let member = session.holder();
     let Some(result) = live.change(|state, config| state.acknowledge(member, batches, config, now)) else {
         // The state is closed, or not loaded yet.
@@ -146,7 +138,6 @@ pub struct Written {
     writes: Vec<StateWrite>,
 }
 
-/// How the write of one partition's state has ended.
 struct StateWrite {
     id: PartitionId,
     live: Arc<LivePartition>,

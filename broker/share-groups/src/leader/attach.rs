@@ -1,10 +1,7 @@
-//! *Attaches* the new partitions of a session: connects them with their delivery states, so that they can deliver records.
+//! *Attaches* the new partitions of a session: connects them with their live states, so that they can deliver records.
 //!
-//! A *delivery state* says which records the group's members hold or have finished. It is *live* while this broker has it in
-//! memory, and is loaded from the coordinator otherwise. A live state is *outdated* if the group's offsets were reset since it
-//! was loaded. It is then closed, and a new one is loaded.
-//!
-//! `leases` are this broker's time-limited rights to serve partitions, as confirmed for the request.
+//! A state that this broker does not have in memory is loaded from the coordinator. A live state is *outdated* if the
+//! group's offsets were reset since it was loaded. It is then closed, and a new one is loaded.
 
 use std::sync::Arc;
 
@@ -29,7 +26,6 @@ use crate::state::Snapshot;
 /// result, because clients do not expect a coordinator's error in a fetch response.
 pub(super) type Attached = Vec<(PartitionId, Result<(), ShareError>)>;
 
-/// How an attempt to attach a partition has ended.
 enum AttachOutcome {
     /// The coordinator has stored or checked the live state.
     Confirmed,
@@ -73,7 +69,6 @@ async fn attach_once(
         match wait_for_coordinator(&live).await {
             AttachOutcome::Confirmed => {
                 session.state.lock().unattached.swap_remove(&live.id());
-                // Fetches look for records in the partitions of this queue.
                 session.queue.push(live.id());
                 results.push((live.id(), Ok(())));
             }
@@ -117,7 +112,7 @@ fn subscribe(
         let result = readable_topic(access, id).and_then(|topic| {
             session.group.subscribe(broker, leases, topic, id.index, &session.queue).map_err(ShareError::from)
         });
-        // A slot is the session's entry for a partition. It is gone if the session has ended or has dropped the partition.
+        // The slot is gone if the session has ended or has dropped the partition.
         match result {
             Ok(subscription) => {
                 if let Some(slot) = session.state.lock().slots.get_mut(&id) {

@@ -1,11 +1,8 @@
 //! Acquires records for a ShareFetch, and waits for them as long as the client allows.
 //!
-//! A fetch first *attaches* its session's new partitions: it connects each with its *live* state, which says in memory which
-//! records the group's members hold or have finished. Then it runs *rounds*. A round *visits* the partitions that may have records,
-//! which are in the session's queue: it reads their logs and acquires records.
-//!
-//! If they have nothing, the fetch *parks*: it sleeps until a partition is added to the queue. New records wake only one parked
-//! fetch, so a fetch that does not take them has to wake the next one.
+//! A fetch first [attaches](super::attach) its session's new partitions. Then it runs *rounds*. A round *visits* the
+//! partitions in the session's [ready queue](super::ready): it reads their logs and acquires records. If they have
+//! nothing, the fetch parks.
 //!
 //! A partition is *cold* if its next records are only in object storage. No read waits for them: the fetch starts to load them,
 //! and is woken when they arrive.
@@ -46,7 +43,6 @@ pub struct FetchLimits {
 }
 
 impl FetchLimits {
-    /// Lowers the limits by the records and bytes that were added to the response.
     fn subtract(&mut self, ranges: &[AcquiredRange], bytes: usize) {
         let record_count: i64 = ranges.iter().map(|range| range.last_offset - range.first_offset + 1).sum();
         self.max_records = self.max_records.saturating_sub(record_count.try_into().unwrap_or(i32::MAX));
@@ -62,7 +58,6 @@ fn batch_offsets(list: &BatchList) -> Vec<Batch> {
         .collect()
 }
 
-/// How the visit of a partition has ended.
 enum VisitOutcome {
     /// Its records are in the response. The next fetch visits it again.
     Served,
@@ -76,7 +71,6 @@ enum VisitOutcome {
     Closed,
 }
 
-/// How one read of a partition has ended.
 enum ReadOutcome {
     EndVisit(VisitOutcome),
     /// The read had nothing for this member, but a further one may have.
@@ -91,7 +85,6 @@ struct RoundFindings {
     is_loading: bool,
 }
 
-/// What a fetch does after a round.
 enum NextStep {
     Respond,
     AttachAgain,
@@ -108,7 +101,6 @@ enum Contribution {
     NeedsVisit,
 }
 
-/// The cold partitions of one round.
 #[derive(Default)]
 struct ColdPartitions {
     /// The field `at` of each is its index in `cold_logs`.
@@ -147,7 +139,6 @@ pub struct ShareFetch<'a> {
     broker: &'a Arc<dyn Broker>,
     is_throttled: &'a (dyn Fn() -> bool + Sync),
     access: &'a Access,
-    /// This broker's time-limited rights to serve partitions, as confirmed for the request.
     leases: &'a ConfirmedLeases,
     session: &'a ShareSession,
     limits: FetchLimits,
@@ -194,7 +185,7 @@ impl<'a> ShareFetch<'a> {
         outcomes: &'a mut Outcomes,
     ) -> Self {
         let mut state = session.state.lock();
-        // After a change of the catalog (topics, ACLs and configs), all partitions are visited. `slots` has an entry for each.
+        // After a change of the catalog, all partitions are visited.
         let is_outdated = state.catalog_version != access.image().version;
         state.catalog_version = access.image().version;
         let ready = if is_outdated { state.slots.keys().copied().collect() } else { VecDeque::new() };
@@ -381,12 +372,10 @@ impl<'a> ShareFetch<'a> {
         self.ready.extend(partitions);
     }
 
-    /// Whether the response can take more records.
     fn has_room(&self) -> bool {
         self.limits.max_records > 0 && self.limits.max_bytes > 0
     }
 
-    /// Fails unless the partition's log is open, and this broker still has the right to serve it.
     fn check_leadership(&self, live: &LivePartition) -> Result<(), LogError> {
         live.log.check(self.broker.as_ref(), self.leases)
     }
@@ -408,7 +397,7 @@ impl<'a> ShareFetch<'a> {
     /// Finds out how many of `missing_bytes` a partition has, without acquiring records.
     async fn measure(&self, live: &Arc<LivePartition>, missing_bytes: usize, rules: &GroupRules) -> Contribution {
         let queue = &self.session.queue;
-        // `supply` finds the offsets to read next. Only the first is needed, so it is asked for one record.
+        // Only the first offset is needed.
         let from = match live.supply(queue, 1, rules) {
             Supply::Records(offsets) => offsets.start,
             Supply::Nothing if self.check_leadership(live).is_ok() => return Contribution::Bytes(0),
@@ -512,7 +501,6 @@ impl<'a> ShareFetch<'a> {
         let batches = batch_offsets(list);
         let read = LogRead { offsets: from..list.next_offset, batches: &batches };
         let FetchLimits { mode, max_records, batch_size, .. } = self.limits;
-        // `holder` is the name under which the session locks records.
         let request = AcquireRequest { member: self.session.holder(), mode, max_records, batch_size };
 
         let now = Instant::now().into_std();

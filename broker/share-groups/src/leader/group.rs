@@ -1,7 +1,7 @@
 //! A share group on this broker: its live partitions, its configs, and the work of its [task](super::group_task).
 //!
-//! A partition is *live* while its delivery state (which records the members hold or have finished) is in memory. The *agenda* is
-//! the task's work: the partitions that need its attention, and the next time at which a record lock or a redelivery delay ends.
+//! The *agenda* is the task's work: the partitions that need its attention, and the next time at which a record lock or
+//! a redelivery delay ends.
 //!
 //! A group is created by its first session. Its task removes it when it has neither sessions nor live partitions.
 
@@ -33,7 +33,7 @@ pub struct GroupRules {
     pub(super) delivery: DeliveryConfig,
     pub(super) isolation: IsolationLevel,
     pub(super) offset_reset: OffsetReset,
-    /// The version of the catalog (the cluster's metadata) from which these configs were read.
+    /// The version of the catalog from which these configs were read.
     pub(super) catalog_version: u64,
 }
 
@@ -110,7 +110,6 @@ impl LiveGroup {
             None => {
                 let group = Arc::new(Self::new(broker.as_ref(), name));
                 groups.insert(group.name.clone(), group.clone());
-                // `essential` reports a panic of the task, which ends the process.
                 tokio::spawn(essential("share group", GroupTask::new(broker.clone(), group.clone()).run()));
                 group
             }
@@ -191,7 +190,6 @@ impl LiveGroup {
         let mut partitions = self.partitions.lock();
         if let Some(live) = partitions.get(&id) {
             if live.log.check_open().is_ok() && !live.is_closed() {
-                // This fails without the lease, the broker's time-limited right to serve the partition.
                 live.log.check(broker.as_ref(), leases)?;
                 return Ok(live.subscribe(queue));
             }
@@ -226,13 +224,11 @@ impl LiveGroup {
         drop(due_partitions);
     }
 
-    /// Puts a partition on the agenda, and wakes the group's task.
     pub(super) fn schedule(&self, live: Arc<LivePartition>) {
         self.agenda.lock().due.push_back(live);
         self.notify.notify_one();
     }
 
-    /// Takes the next partition off the agenda.
     pub(super) fn next_due(&self) -> Option<Arc<LivePartition>> {
         self.agenda.lock().due.pop_front()
     }

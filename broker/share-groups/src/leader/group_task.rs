@@ -4,8 +4,8 @@
 //! - *Expiry:* it ends the record locks and redelivery delays whose time is over.
 //! - *Checks:* it periodically asks the coordinator whether the stored states were reset or deleted.
 //!
-//! A partition's *delivery state* says which records the members hold or have finished. A `LivePartition` has it in memory.
-//! A write that fails is repeated with the newest state, so that members keep their records while the coordinator moves.
+//! A write that fails is repeated with the newest state, so that members keep their records while the coordinator
+//! moves.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -29,7 +29,6 @@ use crate::state::Snapshot;
 /// The approximate bytes that a partition adds to a write, besides its encoded state.
 const WRITE_OVERHEAD_BYTES: usize = 100;
 
-/// A partition in a write.
 struct WrittenPartition {
     live: Arc<LivePartition>,
     /// A partition numbers its changes and checks. A successful write confirms them up to this number.
@@ -52,13 +51,11 @@ struct FinishedWrite {
 pub(super) struct GroupTask {
     broker: Arc<dyn Broker>,
     group: Arc<LiveGroup>,
-    /// The writes that are in flight.
     writes: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
     /// After a failed write, no other starts before this time.
     paused_until: Option<Instant>,
     /// Since when writes have been failing without a warning in the log. `None` while writes succeed.
     failing_since: Option<Instant>,
-    /// When all states are checked next.
     next_check: Instant,
     /// The next search for ended locks and delays does not run before this time.
     earliest_expiry: Instant,

@@ -1,18 +1,16 @@
-//! The *delivery state* of one partition in one share group: which records the members hold or have finished. It is *live*
-//! while it is in memory.
+//! The live state of one partition in one share group.
 //!
 //! The state is stored with the group's coordinator. A *check* asks the coordinator whether the stored state was reset or
 //! deleted. Each change and each check gets a sequence number. A write carries the whole state, so its success confirms
 //! all numbers up to its own.
 //!
-//! A partition does not write by itself. It puts itself on the *agenda*, the work queue of the group's task, which then calls
+//! A partition does not write by itself. It puts itself on the agenda of the group's task, which then calls
 //! [`LivePartition::take_work`] and [`LivePartition::finish_write`].
 //!
-//! Sessions *subscribe* to the partition. Each is identified by its *ready queue*, the partitions in which its fetches look for
-//! records. A session that finds none *waits*, until the partition has records again and adds itself to the queue.
+//! Sessions *subscribe* to the partition. Each is identified by its [`ReadyQueue`]. A session that finds none *waits*,
+//! until the partition has records again and adds itself to the queue.
 //!
-//! A record that was rejected or has reached the delivery limit may need a *dead letter*, a record about it in another topic.
-//! A separate task writes these letters, and then finishes the failed records.
+//! A separate task writes [dead letters](super::dead_letters), and then finishes the failed records.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -88,13 +86,11 @@ struct WriteProgress {
     waiters: Vec<ConfirmationWaiter>,
 }
 
-/// A caller that waits for a [`Confirmation`].
 struct ConfirmationWaiter {
     sequence: u64,
     sender: oneshot::Sender<()>,
 }
 
-/// How a write to the coordinator has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteOutcome {
     Stored,
@@ -150,7 +146,6 @@ pub(super) enum Supply {
 }
 
 impl Inner {
-    /// The index of the subscriber with this queue.
     fn position(&self, queue: &Arc<ReadyQueue>) -> Option<usize> {
         self.subscribers.iter().position(|subscriber| Arc::ptr_eq(&subscriber.queue, queue))
     }
@@ -349,7 +344,6 @@ impl LivePartition {
         Some(loaded.progress.confirmation())
     }
 
-    /// Calls `inspect` with the state, if that is loaded.
     pub(super) fn inspect(&self, inspect: impl FnOnce(&SharePartition)) {
         if let Phase::Loaded(loaded) = &self.inner.lock().phase {
             inspect(&loaded.state);
@@ -470,7 +464,6 @@ impl LivePartition {
         let Phase::Loaded(loaded) = &mut inner.phase else { return None };
 
         if loaded.has_new_dead_letters() {
-            // `essential` reports a panic of the task, which ends the process.
             let task = tokio::spawn(essential("dead letters", self.clone().archive(broker.clone())));
             loaded.dead_letters = Some(AbortOnDropHandle::new(task));
         }

@@ -1,6 +1,7 @@
 //! Share groups at the leader of a partition: which member holds which record.
 //!
-//! That is the partition's *state*. The group's coordinator stores it, and the leader's copy in memory is the *live* state.
+//! A partition's [delivery state](crate::state) is stored by the group's coordinator. The leader's copy in memory is
+//! the *live* state.
 //!
 //! 1. A ShareFetch opens a [session](sessions), which subscribes to the [live state](live) of each of its partitions. The
 //!    first subscriber [loads](attach) it from the group's coordinator.

@@ -40,7 +40,6 @@ impl ReadyQueue {
         was_parked
     }
 
-    /// Removes and returns all ready partitions.
     pub(super) fn take(&self) -> IndexSet<PartitionId> {
         std::mem::take(&mut self.state.lock().ready)
     }

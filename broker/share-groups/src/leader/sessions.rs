@@ -2,8 +2,8 @@
 //!
 //! A session belongs to the principal that opened it, and ends with the connection on which that happened.
 //!
-//! Each partition of a session has a [`Slot`]. The partition is *attached*, and can deliver records, once the slot has subscribed
-//! to its *delivery state* (which records the members hold or have finished), and the coordinator has confirmed that state.
+//! Each partition of a session has a [`Slot`]. The partition is *attached*, and can deliver records, once the slot has
+//! subscribed to its live state, and the coordinator has confirmed that state.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -128,7 +128,7 @@ pub(super) struct SessionState {
     holdings: Option<SessionHoldings>,
     /// Whether any fetch of this session has returned records.
     pub(super) has_delivered: bool,
-    /// The version of the cluster's metadata at which a fetch last looked at all partitions.
+    /// The version of the catalog at which a fetch last looked at all partitions.
     pub(super) catalog_version: u64,
     pub(super) slots: HashMap<PartitionId, Slot>,
     /// Partitions that are new or have had an error. They deliver once their state is loaded or checked.
@@ -161,7 +161,6 @@ impl ShareSession {
         }
     }
 
-    /// The name under which the session locks records.
     pub(super) fn holder(&self) -> &Arc<str> {
         &self.key.holder
     }

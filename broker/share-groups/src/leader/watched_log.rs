@@ -1,10 +1,7 @@
 //! Watches the log of a partition for all share groups that read it.
 //!
-//! A log's *readers* are the groups' delivery states of the partition ([`LivePartition`]). One task for each log wakes them when
-//! records arrive, and closes them when the partition fails, is closed, or gets another leader epoch. It also ends when no reader
-//! is left.
-//!
-//! A *lease* is this broker's time-limited right to serve a partition.
+//! A log's *readers* are the groups' [`LivePartition`]s. One task for each log wakes them when records arrive, and
+//! closes them when the partition fails, is closed, or gets another leader epoch. It also ends when no reader is left.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -64,7 +61,6 @@ impl WatchedLog {
             _ => {
                 let log = Arc::new(new_log);
                 logs.insert(log.partition.id(), log.clone());
-                // `essential` reports a panic of the task, which ends the process.
                 tokio::spawn(essential("share partition", log.clone().run(broker.clone(), changes)));
                 log
             }
@@ -79,8 +75,7 @@ impl WatchedLog {
         Arc::ptr_eq(&self.partition, &other.partition) && self.leader_epoch == other.leader_epoch
     }
 
-    /// Fails unless the partition is still open in the same leader epoch, and this broker has its lease. `leases` has those that
-    /// were confirmed for a request. With `ConfirmedLeases::NONE`, only a lease that is valid now counts.
+    /// Fails unless the partition is still open in the same leader epoch, and this broker has its lease.
     pub(super) fn check(&self, broker: &dyn Broker, leases: &ConfirmedLeases) -> Result<(), LogError> {
         self.check_open()?;
         broker.check_lease(&self.topic, self.partition.id().index, leases)

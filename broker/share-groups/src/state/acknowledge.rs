@@ -1,7 +1,4 @@
 //! Acknowledgements. Those of one request for one partition are checked first, and then applied together.
-//!
-//! They change the partition's *window*: the offsets from the start offset to the last delivered one, kept as *spans* of
-//! neighboring offsets in the same state. A *finished* record is never delivered again.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -101,7 +98,6 @@ impl SharePartition {
             AcknowledgeType::Reject => {
                 let counters = self.counters.get_or_insert_default();
                 counters.rejected += len(&span.offsets) as u64;
-                // The records wait to be reported in the group's dead letter topic. Without such a topic, they are finished.
                 give_up(span, DeadLetterCause::Rejected, config, counters);
             }
             AcknowledgeType::Renew => {
@@ -111,7 +107,7 @@ impl SharePartition {
             }
         });
 
-        // `is_changed` asks for the state to be stored. Locks are not stored, so a renewal needs no write.
+        // Locks are not stored, so a renewal needs no write.
         let has_only_renewals = changes.iter().all(|(_, kind)| *kind == AcknowledgeType::Renew);
         if !has_only_renewals {
             self.is_changed = true;

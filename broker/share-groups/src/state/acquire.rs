@@ -3,8 +3,7 @@
 //! An acquisition first plans its steps in a [`Selection`], and then applies them all. Records that have failed repeatedly
 //! are delivered in ever smaller *pieces*, so that one bad record does not use up the deliveries of its neighbors.
 //!
-//! The *window* has the offsets from the start offset to the last delivered one, as *spans* of neighbors in the same state.
-//! Offsets after the window are *new*. A *finished* offset is never delivered again.
+//! Offsets after the [`Window`] are *new*.
 //!
 //! Three limits end an acquisition: the request's `max_records`, the *lock limit* (how far beyond the start offset new records are
 //! delivered), and the size of a piece. It may *overshoot* the first two to reach the end of a batch.
@@ -196,13 +195,9 @@ fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
 
 #[derive(PartialEq, Eq)]
 enum Step {
-    /// Finishes offsets that have nothing to deliver.
     Skip,
-    /// Delivers records.
     Deliver {
-        /// The number of earlier deliveries.
         earlier: i16,
-        /// The first of those deliveries, if there was one.
         first: Option<FirstDelivery>,
         /// The size limit after repeated failures. It follows from the other two fields, by [`piece_size`].
         piece: Option<i64>,

@@ -1,4 +1,5 @@
-//! The delivery state of one partition in one share group. No I/O and no clock.
+//! The *delivery state* of one partition in one share group: which records the members hold or have finished. No I/O
+//! and no clock.
 //!
 //! Each offset from the group's start offset on is in one state:
 //!
@@ -11,7 +12,7 @@
 //!     end of the session          after its last delivery   a dead letter topic)
 //! ```
 //!
-//! With a backoff, a record is delayed before it is available again.
+//! With a backoff, a record is delayed before it is available again. A *finished* record is never delivered again.
 //!
 //! The start offset moves past finished records. The partition's leader keeps a [`SharePartition`], and stores its
 //! [`Snapshot`] with the group's coordinator before it confirms an acknowledgement. Locks and delays are not stored: after a

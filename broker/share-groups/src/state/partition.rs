@@ -1,11 +1,4 @@
 //! [`SharePartition`]: loading and storing, locks that end without an acknowledgement, dead letters, and counters.
-//!
-//! The state is a *window*: the offsets from the start offset to the last delivered one, kept as *spans* of neighbors in the same
-//! state. A *finished* record is never delivered again. A *released* record is delivered again, unless it has reached the delivery
-//! limit. If the group has a backoff, it first waits for a *delay*. The [parent module](super) has a diagram of the states.
-//!
-//! A *snapshot* is the part of the state that is stored. A *dead letter* is a record in another topic that reports a record which
-//! was rejected or has reached the delivery limit.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! The durable part of a share group's delivery state for one partition, and its encoding. It says how often records were
-//! delivered, and which are *finished*: never to be delivered again.
+//! The durable part of a share group's delivery state for one partition, and its encoding. It says how often records
+//! were delivered, and which are finished.
 //!
 //! Big-endian: a version (`u8`), the start offset (`i64`), the number of ranges (`u32`), and for each range its length (`i64`),
 //! state (`u8`) and delivery count (`i16`). The ranges follow each other from the start offset on.
@@ -15,7 +15,7 @@ const HEADER_LEN: usize = 1 + 8 + 4;
 /// The encoded length, state and delivery count of one range.
 const RANGE_LEN: usize = 8 + 1 + 2;
 
-/// Why a record gets a *dead letter*: a record in another topic that reports its failure.
+/// Why a record gets a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeadLetterCause {
     Rejected,
@@ -57,7 +57,6 @@ pub(crate) struct StoredRange {
     pub delivery_count: i16,
 }
 
-/// Why bytes are not a [`Snapshot`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SnapshotError {
     #[error("the delivery state is truncated")]

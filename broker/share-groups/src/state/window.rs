@@ -1,5 +1,5 @@
-//! A share partition's *window*: the offsets from the start offset to the last delivered one, kept as *spans* of neighbors in the
-//! same state. All offsets before the window are *finished* (never delivered again), and those after it were never delivered.
+//! A share partition's *window*: the offsets from the start offset to the last delivered one, kept as *spans* of
+//! neighbors in the same state. All offsets before the window are finished, and those after it were never delivered.
 //!
 //! For example, a member holds the only span, 10..20. Accepting 14..16 cuts it into three: 10..14 is held, 16..20 is held, and
 //! 14..16 between them is finished. Accepting 10..14 next moves the start offset to 16, and leaves only the span 16..20.

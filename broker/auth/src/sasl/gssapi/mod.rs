@@ -25,7 +25,6 @@ pub(super) struct GssapiExchange {
     has_offered: bool,
 }
 
-/// The result of one message of the client.
 pub(super) enum GssapiProgress {
     /// Send the reply, and pass the client's next message to the exchange.
     Continue { reply: Bytes, exchange: Box<GssapiExchange> },
@@ -34,7 +33,6 @@ pub(super) enum GssapiProgress {
 }
 
 impl GssapiExchange {
-    /// Handles the client's first token.
     pub(super) async fn start(verifier: &KerberosVerifier, token: &[u8]) -> GssapiProgress {
         let (principal, mut accepted) = match verifier.verify(token).await {
             Ok(verified) => verified,
@@ -49,7 +47,6 @@ impl GssapiExchange {
         }
     }
 
-    /// Handles a later message of the client.
     pub(super) fn advance(self, message: &[u8]) -> GssapiProgress {
         if self.has_offered { self.handle_selection(message) } else { self.handle_acknowledgement(message) }
     }

@@ -1,5 +1,5 @@
-//! Builds a batch of dead letters. Each *letter* is a record about a record that was rejected or has reached the delivery limit,
-//! its *original*. The letter's headers name the original. It may also carry a *copy*: as in Kafka, the original's key and value.
+//! Builds a batch of dead letters. A letter's headers name the failed record, its *original*. A copy has the original's
+//! key and value, as in Kafka.
 
 use std::collections::VecDeque;
 
@@ -83,7 +83,6 @@ fn with_header(body: &[u8], count: i32, timestamp: i64) -> Bytes {
     let (mut header, _) = records::build_batch(&[NewRecord { key: None, value: None, timestamp }]);
     header.count = count;
     header.last_offset_delta = count - 1;
-    // This updates the header's length and CRC.
     header.seal(body);
     [&header.encode()[..], body].concat().into()
 }

@@ -1,9 +1,9 @@
 //! Writes *dead letters*: for each record that was rejected or has reached the delivery limit, one record in the group's dead
 //! letter topic. A letter names the failed record, and may carry a *copy* of its key and value.
 //!
-//! When [`write()`] returns, its caller *archives* the failed records: they are finished, and never delivered again. So, unlike in
-//! Kafka, a failed write is retried without limit. The write is cancelled if the partition's *live state* (its delivery state in
-//! memory) is closed.
+//! When [`write()`] returns, its caller *archives* the failed records: they are finished, and never delivered again.
+//! So, unlike in Kafka, a failed write is retried without limit. The write is cancelled if the partition's live state
+//! is closed.
 //!
 //! Each attempt waits until the coordinator has stored the delivery state, reads the group's config, and appends one batch of
 //! letters. A failed attempt is followed by a pause.
@@ -71,7 +71,6 @@ pub(super) async fn write(
     writer.due
 }
 
-/// Never returns.
 async fn wait_for_cancellation() {
     std::future::pending().await
 }
@@ -88,7 +87,7 @@ async fn wait_until_stored(live: Arc<LivePartition>, attempt: Attempt) -> Result
     if is_confirmed { Ok(()) } else { Err(StateClosed) }
 }
 
-/// Waits for `pause`, or until the catalog (the cluster's metadata) changes, since that may have corrected the config.
+/// Waits for `pause`, or until the catalog changes, since that may have corrected the config.
 async fn pause_before_retry(pause: Duration, catalog_changes: &mut watch::Receiver<u64>) {
     let catalog_change = async {
         // A minimum pause keeps a busy catalog from causing a stream of attempts.
@@ -103,7 +102,6 @@ pub(super) fn may_warn(group: &str, reason: String) -> bool {
     WARNINGS.admit((group.to_owned(), reason), Instant::now()).is_some()
 }
 
-/// How the attempts to write one batch have ended.
 enum BatchOutcome {
     Stored,
     /// The group has no dead letter topic, or the failed records are in that topic.
@@ -165,7 +163,6 @@ impl Writer<'_> {
             if matches!(error, WriteError::Append(ResponseError::MessageTooLarge)) {
                 halvings += 1;
             }
-            // `next_delay` also raises `backoff.failures`.
             let pause = backoff.next_delay();
             if backoff.failures > DEAD_LETTER_QUIET_FAILURES {
                 self.warn_of_failure(&config, &error);
@@ -263,7 +260,6 @@ impl Writer<'_> {
         }
     }
 
-    /// Reads the partition's log from the offset `from` on.
     async fn read(&self, from: i64) -> Result<SourceRecords, LogError> {
         let isolation = IsolationLevel::ReadUncommitted;
         match self.partition.fetch(from, DEAD_LETTER_READ_BYTES, /* at_least_one */ true, isolation).await {
