@@ -79,7 +79,7 @@ pub struct AuditLog {
     refusals: Mutex<AuditLimits>,
     /// Routine entries such as logins are limited apart from refusals, so that neither kind suppresses the other.
     routine: Mutex<AuditLimits>,
-    denied: AtomicU64,
+    denied_operations: AtomicU64,
     authentication_failures: AtomicU64,
 }
 
@@ -91,18 +91,18 @@ impl AuditLog {
             hasher: RandomState::new(),
             refusals: Mutex::new(AuditLimits::new(SOURCE_RATE, now_ms)),
             routine: Mutex::new(AuditLimits::new(ROUTINE_RATE, now_ms)),
-            denied: AtomicU64::new(0),
+            denied_operations: AtomicU64::new(0),
             authentication_failures: AtomicU64::new(0),
         }
     }
 
     /// Denied operations and authentication failures since the start, including suppressed entries.
     pub fn totals(&self) -> (u64, u64) {
-        (self.denied.load(Ordering::Relaxed), self.authentication_failures.load(Ordering::Relaxed))
+        (self.denied_operations.load(Ordering::Relaxed), self.authentication_failures.load(Ordering::Relaxed))
     }
 
     pub fn log_denied(&self, session: &Session, operation: Operation, resource: ResourceType, name: &str) {
-        self.denied.fetch_add(1, Ordering::Relaxed);
+        self.denied_operations.fetch_add(1, Ordering::Relaxed);
         let Some(suppressed) = self.admit_entry(&self.refusals, (session.principal.as_str(), session.host)) else {
             return;
         };

@@ -82,7 +82,7 @@ impl fmt::Display for AccessItem {
 impl CatalogImage {
     /// Makes the item that `record` changes this cluster's own. If the change is a mirror's, a
     /// [`CatalogRecord::AccessCopied`] follows and marks the item as a copy again.
-    pub(crate) fn forget_copy(&mut self, record: &CatalogRecord) {
+    pub(crate) fn unmark_as_copy(&mut self, record: &CatalogRecord) {
         if self.copied_access.is_empty() {
             return;
         }

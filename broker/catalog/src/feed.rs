@@ -19,8 +19,8 @@ use super::leader::CatalogLeader;
 use super::replication::CatalogUpdate;
 use super::{Catalog, CatalogError, CatalogImage};
 
-const KEPT_UPDATES: usize = 1_000;
-const KEPT_BYTES: usize = 4 << 20;
+const MAX_HISTORY_UPDATES: usize = 1_000;
+const MAX_HISTORY_BYTES: usize = 4 << 20;
 
 /// The newest changes, oldest first and without gaps.
 #[derive(Default)]
@@ -52,7 +52,7 @@ impl UpdateHistory {
     }
 
     fn exceeds_limits(&self) -> bool {
-        self.updates.len() > KEPT_UPDATES || self.bytes > KEPT_BYTES
+        self.updates.len() > MAX_HISTORY_UPDATES || self.bytes > MAX_HISTORY_BYTES
     }
 
     /// Removes all changes. The leader does so after it has reread its log, because the history may then have a gap.

@@ -149,7 +149,7 @@ impl CatalogImage {
 
     /// Applies a record. One that deletes an unknown object changes nothing.
     pub fn apply(&mut self, record: &CatalogRecord) {
-        self.forget_copy(record);
+        self.unmark_as_copy(record);
 
         match record {
             CatalogRecord::SnapshotStart => *self = Self { version: self.version, ..Self::default() },
@@ -228,7 +228,7 @@ impl CatalogImage {
     pub(crate) fn count_partitions(&mut self, before: Option<&Topic>, after: Option<&Topic>) {
         let shards_before: &[u32] = before.map_or(&[], |topic| &topic.shards);
         let shards_after: &[u32] = after.map_or(&[], |topic| &topic.shards);
-        self.count_shards(shards_before, shards_after);
+        self.update_shard_loads(shards_before, shards_after);
 
         let partitions_before = before.map_or(0, |topic| i64::from(topic.partitions));
         let partitions_after = after.map_or(0, |topic| i64::from(topic.partitions));

@@ -85,7 +85,7 @@ impl CatalogLeader {
     }
 
     fn check_term(&self, role: &CatalogRole) -> Result<(), CatalogError> {
-        if role.is(self) { Ok(()) } else { Err(stopped_leading_error()) }
+        if role.is_current_leader(self) { Ok(()) } else { Err(stopped_leading_error()) }
     }
 }
 
@@ -114,17 +114,17 @@ impl Catalog {
         if role.term != term_at_start {
             return Err(stopped_leading_error());
         }
-        self.check_version(&image)?;
+        self.refuse_older_image(&image)?;
 
         let version = image.version;
-        role.begin(CatalogLeader::new(writer, barrier));
+        role.begin_term(CatalogLeader::new(writer, barrier));
         self.publish(image);
         Ok(version)
     }
 
     /// Stops leading at once. The outcome of a change in progress is unknown.
     pub fn stop_leading(&self) {
-        self.role.lock().end();
+        self.role.lock().end_term();
     }
 
     pub fn leads(&self) -> bool {
@@ -243,7 +243,7 @@ impl Catalog {
 
         let role = self.role.lock();
         leader.check_term(&role)?;
-        if let Err(error) = self.check_version(&image) {
+        if let Err(error) = self.refuse_older_image(&image) {
             // The image is not published, so the next change has to read the log again.
             writer.stale = true;
             return Err(error);
@@ -307,7 +307,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn check_version(&self, image_from_log: &CatalogImage) -> Result<(), CatalogError> {
+    fn refuse_older_image(&self, image_from_log: &CatalogImage) -> Result<(), CatalogError> {
         let applied_version = self.image().version;
         if image_from_log.version < applied_version {
             return Err(CatalogError::Behind { log: image_from_log.version, applied: applied_version });

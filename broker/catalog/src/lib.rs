@@ -152,22 +152,20 @@ struct CatalogRole {
 }
 
 impl CatalogRole {
-    fn begin(&mut self, leader: Arc<CatalogLeader>) {
-        self.end();
+    fn begin_term(&mut self, leader: Arc<CatalogLeader>) {
+        self.end_term();
         self.leader = Some(leader);
         self.usable = true;
     }
 
-    /// Ends the current term, and cancels the work of its leader.
-    fn end(&mut self) {
+    fn end_term(&mut self) {
         self.term += 1;
         if let Some(leader) = self.leader.take() {
             leader.stop.cancel();
         }
     }
 
-    /// Whether `leader` belongs to the current term, and not to one that has ended.
-    fn is(&self, leader: &CatalogLeader) -> bool {
+    fn is_current_leader(&self, leader: &CatalogLeader) -> bool {
         self.leader.as_deref().is_some_and(|current| std::ptr::eq(current, leader))
     }
 }
@@ -176,8 +174,8 @@ impl Catalog {
     /// The catalog of a single broker: reads the whole log and leads.
     pub async fn load(log: Box<dyn CatalogLog>) -> Result<Arc<Self>, CatalogError> {
         let (writer, image) = CatalogLogWriter::open(log).await?;
-        let catalog = Self::new(/* controller */ None);
-        catalog.role.lock().begin(CatalogLeader::new(writer, Arc::new(NoFollowers)));
+        let catalog = Self::for_single_broker();
+        catalog.role.lock().begin_term(CatalogLeader::new(writer, Arc::new(NoFollowers)));
         catalog.publish(image);
         Ok(catalog)
     }
@@ -186,6 +184,10 @@ impl Catalog {
     /// leads.
     pub fn for_cluster(controller: Arc<dyn ControllerClient>) -> Arc<Self> {
         Self::new(Some(controller))
+    }
+
+    fn for_single_broker() -> Arc<Self> {
+        Self::new(None)
     }
 
     fn new(controller: Option<Arc<dyn ControllerClient>>) -> Arc<Self> {

@@ -149,7 +149,7 @@ mod tests {
             (vec![set(Sha512, credential(1, b"other", 1))], true),
             (vec![delete(Sha512), set(Sha512, first.clone())], true),
         ] {
-            let catalog = Catalog::new(/* controller */ None);
+            let catalog = Catalog::for_single_broker();
             publish(&catalog, &set(Sha512, first.clone()));
 
             let revocation = catalog.watch_password("alice", &current_password(&catalog));
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn password_that_is_replaced_during_the_login_is_revoked() {
-        let catalog = Catalog::new(/* controller */ None);
+        let catalog = Catalog::for_single_broker();
         publish(&catalog, &set(Sha512, credential(1, b"salt", 1)));
         let password = current_password(&catalog);
         publish(&catalog, &set(Sha512, credential(2, b"other", 1)));
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn sessions_end_exactly_when_their_password_no_longer_logs_in() {
         let mut random = lockgate_seed::rng(11);
-        let catalog = Catalog::new(/* controller */ None);
+        let catalog = Catalog::for_single_broker();
         publish(&catalog, &set(Sha512, credential(0, b"salt", 1)));
         let mut sessions = vec![(0, catalog.watch_password("alice", &current_password(&catalog)))];
 

@@ -58,7 +58,7 @@ impl CatalogImage {
     }
 
     /// Updates the number of partitions in each shard. `before` and `after` have the shard of each partition that a change affects.
-    pub(super) fn count_shards(&mut self, before: &[u32], after: &[u32]) {
+    pub(super) fn update_shard_loads(&mut self, before: &[u32], after: &[u32]) {
         if before == after {
             return;
         }

@@ -49,7 +49,7 @@ pub(super) enum AssignmentPhase {
     /// No broker has the shard.
     Free {
         /// The epoch of the last owner, if its stop was clean.
-        clean: Option<Epoch>,
+        clean_epoch: Option<Epoch>,
         /// A broker that gets the shard only if there is no other.
         avoid: Option<Incarnation>,
     },
@@ -62,7 +62,7 @@ pub(super) enum AssignmentPhase {
         /// For how long the new owner has to settle.
         settle_ms: u64,
         /// The epoch of the last owner, if its stop was clean. It is kept for the next order, in case this one fails.
-        clean: Option<Epoch>,
+        clean_epoch: Option<Epoch>,
         /// The start of the order's timeout.
         since: ActiveTime,
     },
@@ -92,6 +92,7 @@ struct ConfirmedOwner {
     epoch: Epoch,
 }
 
+/// A shard that the previous controller owned itself.
 #[derive(Clone, Copy)]
 pub(super) struct PredecessorOwnership {
     pub(super) epoch: Epoch,
@@ -106,16 +107,16 @@ pub(super) struct Assignment {
     /// that may have raised it.
     pub(super) epoch: Option<Epoch>,
     /// The read of the manifest that will set `epoch`.
-    pub(super) reading: Option<PendingRead>,
+    pub(super) pending_read: Option<PendingRead>,
 
     /// The last confirmed owner, until it has stopped.
-    leased: Option<ConfirmedOwner>,
+    confirmed_owner: Option<ConfirmedOwner>,
     /// No new owner is confirmed before this time, because an earlier one may still have a lease.
     free_at: ActiveTime,
     /// The newest epoch whose owner has settled. If an owner stops before it has settled, the next owner has to wait instead.
-    settled: Option<Epoch>,
+    settled_epoch: Option<Epoch>,
     /// Start of the last move for balance or because of a stalled store.
-    pub(super) moved: Option<ActiveTime>,
+    pub(super) moved_at: Option<ActiveTime>,
     retries: Retries,
 }
 
@@ -176,11 +177,11 @@ impl Assignment {
         Self {
             phase: AssignmentPhase::Unknown,
             epoch: None,
-            reading: None,
-            leased: None,
+            pending_read: None,
+            confirmed_owner: None,
             free_at,
-            settled: None,
-            moved: None,
+            settled_epoch: None,
+            moved_at: None,
             retries: Retries { failures: 0, tried: BTreeSet::new(), held_since: None, retry_at: free_at },
         }
     }
@@ -207,24 +208,24 @@ impl Assignment {
         if epoch == NEVER_OPENED {
             // There are no leases, so the first owner need not settle, just as after a clean stop.
             self.free_at = at.active_time;
-            self.phase = AssignmentPhase::Free { clean: Some(NEVER_OPENED), avoid: None };
+            self.phase = AssignmentPhase::Free { clean_epoch: Some(NEVER_OPENED), avoid: None };
         } else if let Some(predecessor) = predecessor
             && predecessor.epoch == epoch
         {
             // The previous controller was the last owner. `free_at` need not cover the leases that it gave itself, because
             // those expire while the next owner settles.
             self.free_at = predecessor.leases_end;
-            self.phase = AssignmentPhase::Free { clean: None, avoid: None };
+            self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: None };
         }
     }
 
     /// Whether the shard has an owner that has settled. Its stop would be clean, so the next owner would not have to wait.
     pub(super) fn has_settled(&self) -> bool {
-        matches!(self.phase, AssignmentPhase::Held { epoch, .. } if self.settled == Some(epoch))
+        matches!(self.phase, AssignmentPhase::Held { epoch, .. } if self.settled_epoch == Some(epoch))
     }
 
-    pub(super) fn may_be_placed(&self, at: &Moment) -> bool {
-        !self.retries.is_pausing(at)
+    pub(super) fn pauses_after_failures(&self, at: &Moment) -> bool {
+        self.retries.is_pausing(at)
     }
 
     /// After repeated failures, removes the candidates that were tried, so that each broker gets its turn. When all have been
@@ -276,7 +277,7 @@ impl Assignment {
 
     /// Frees the shard if no broker has claimed it, or if its broker is suspected, gone or too slow.
     fn free_if_abandoned(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry, timing: &ClusterTiming) {
-        let release_timeout_ms = at.extended(timing.failover_ms);
+        let release_timeout_ms = at.with_bucket_latency(timing.failover_ms);
         let is_suspected = |broker| registry.get(broker).is_some_and(BrokerRegistration::is_suspected);
 
         match self.phase {
@@ -284,31 +285,31 @@ impl Assignment {
             AssignmentPhase::Unknown => {
                 // No broker has claimed the shard in the time for which a lease of an earlier controller could last.
                 if self.have_leases_expired(at) && self.epoch.is_some() {
-                    self.phase = AssignmentPhase::Free { clean: None, avoid: None };
+                    self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: None };
                 }
             }
-            AssignmentPhase::Ordered { to, order, clean, since, .. } => {
+            AssignmentPhase::Ordered { to, order, clean_epoch, since, .. } => {
                 let has_failed =
                     registry.get(to).is_none_or(|broker| broker.heartbeat.failed_orders.contains(&(shard, order)));
                 let has_timed_out = at.active_time.since(since) >= timing.order_timeout_ms;
                 if has_failed || is_suspected(to) || has_timed_out {
-                    self.give_up_order(at, to, clean);
+                    self.give_up_order(at, to, clean_epoch);
                 }
             }
             AssignmentPhase::Held { by, .. } => {
                 let is_gone = registry.get(by).is_none_or(|owner| !owner.is_reachable());
                 if is_suspected(by) {
                     // The lease may still be valid. That is safe, because the next owner is not confirmed before `free_at`.
-                    self.phase = AssignmentPhase::Free { clean: None, avoid: Some(by) };
+                    self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: Some(by) };
                 } else if is_gone && self.have_leases_expired(at) {
-                    self.phase = AssignmentPhase::Free { clean: None, avoid: None };
+                    self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: None };
                 }
             }
             AssignmentPhase::Releasing { by, since, .. } => {
                 // A release has its own timeout, because flushing may take longer than the granted lease lasts.
                 let has_timed_out = at.active_time.since(since) >= release_timeout_ms;
                 if is_suspected(by) || has_timed_out {
-                    self.phase = AssignmentPhase::Free { clean: None, avoid: Some(by) };
+                    self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: Some(by) };
                 }
             }
         }
@@ -320,8 +321,8 @@ impl Assignment {
 
         // The failed opening may have raised the epoch, so it has to be read again.
         self.epoch = None;
-        self.reading = None;
-        self.phase = AssignmentPhase::Free { clean: clean_epoch, avoid: Some(broker) };
+        self.pending_read = None;
+        self.phase = AssignmentPhase::Free { clean_epoch, avoid: Some(broker) };
     }
 
     /// Accepts the claim with the highest epoch, whose opening has fenced all others.
@@ -341,12 +342,12 @@ impl Assignment {
     /// Records that the claiming broker has settled, if it serves the shard or has opened it directly after a clean stop.
     fn note_if_settled(&mut self, claim: &BrokerClaim) {
         let follows_clean_stop = match self.phase {
-            AssignmentPhase::Ordered { clean: Some(stopped_epoch), .. } => claim.epoch == stopped_epoch + 1,
+            AssignmentPhase::Ordered { clean_epoch: Some(stopped_epoch), .. } => claim.epoch == stopped_epoch + 1,
             _ => false,
         };
         let has_settled = claim.is_active || follows_clean_stop;
-        if has_settled && self.settled.is_none_or(|settled_epoch| claim.epoch > settled_epoch) {
-            self.settled = Some(claim.epoch);
+        if has_settled && self.settled_epoch.is_none_or(|settled_epoch| claim.epoch > settled_epoch) {
+            self.settled_epoch = Some(claim.epoch);
         }
     }
 
@@ -363,25 +364,25 @@ impl Assignment {
 
     /// Ends the lease of an owner that has stopped serving the shard, so that the next owner can be confirmed at once.
     fn end_lease_early(&mut self, at: &Moment) {
-        self.leased = None;
+        self.confirmed_owner = None;
         self.free_at = at.active_time;
     }
 
     /// Frees the shard and its lease when the owner's heartbeat no longer lists it: the broker has stopped serving it.
     fn apply_releases(&mut self, at: &Moment, shard: ShardId, registry: &BrokerRegistry) {
         // The lease is checked apart from the phase, because it may still belong to the owner before the present one.
-        if self.leased.is_some_and(|owner| has_released(registry, owner.by, shard, owner.epoch)) {
+        if self.confirmed_owner.is_some_and(|owner| has_released(registry, owner.by, shard, owner.epoch)) {
             self.end_lease_early(at);
         }
 
         match self.phase {
             AssignmentPhase::Releasing { by, epoch, .. } if has_released(registry, by, shard, epoch) => {
-                self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: Some(by) };
+                self.phase = AssignmentPhase::Free { clean_epoch: self.clean_stop(epoch), avoid: Some(by) };
             }
             AssignmentPhase::Held { by, epoch } if has_released(registry, by, shard, epoch) => {
                 // The owner stopped without an order, so the broker or the shard has a problem.
                 self.retries.record_failure(at);
-                self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: Some(by) };
+                self.phase = AssignmentPhase::Free { clean_epoch: self.clean_stop(epoch), avoid: Some(by) };
             }
             _ => {}
         }
@@ -389,19 +390,19 @@ impl Assignment {
 
     /// Returns the epoch of an owner that has stopped, if the stop is clean.
     fn clean_stop(&self, epoch: Epoch) -> Option<Epoch> {
-        if self.settled == Some(epoch) { Some(epoch) } else { None }
+        if self.settled_epoch == Some(epoch) { Some(epoch) } else { None }
     }
 
     /// Handles the last heartbeat of a stopping broker.
     pub(super) fn broker_left(&mut self, at: &Moment, broker: Incarnation) {
-        if self.leased.is_some_and(|owner| owner.by == broker) {
+        if self.confirmed_owner.is_some_and(|owner| owner.by == broker) {
             self.end_lease_early(at);
         }
 
         if let AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } = self.phase
             && by == broker
         {
-            self.phase = AssignmentPhase::Free { clean: self.clean_stop(epoch), avoid: None };
+            self.phase = AssignmentPhase::Free { clean_epoch: self.clean_stop(epoch), avoid: None };
         }
     }
 
@@ -418,7 +419,7 @@ impl Assignment {
     }
 
     fn has_confirmed(&self, by: Incarnation, epoch: Epoch) -> bool {
-        self.leased == Some(ConfirmedOwner { by, epoch })
+        self.confirmed_owner == Some(ConfirmedOwner { by, epoch })
     }
 
     /// Whether all leases that controllers have granted for the shard have ended.
@@ -439,13 +440,16 @@ impl Assignment {
     /// Records that an owner is being confirmed, with a lease that has expired at `until` in any case.
     pub(super) fn grant(&mut self, by: Incarnation, epoch: Epoch, until: ActiveTime) {
         debug_assert!(self.is_newest_owner(by, epoch), "only the owner of the newest known epoch gets a lease");
-        debug_assert!(self.leased.is_none_or(|owner| owner.epoch <= epoch), "leases never return to an older epoch");
+        debug_assert!(
+            self.confirmed_owner.is_none_or(|owner| owner.epoch <= epoch),
+            "leases never return to an older epoch"
+        );
         debug_assert!(
             !self.has_confirmed(by, epoch) || until >= self.free_at,
             "renewing a lease never shortens the wait for its end"
         );
 
-        self.leased = Some(ConfirmedOwner { by, epoch });
+        self.confirmed_owner = Some(ConfirmedOwner { by, epoch });
         self.free_at = until;
     }
 }
@@ -484,7 +488,7 @@ mod tests {
         let mut shard = Assignment::new(ActiveTime::default());
         let pause = |shard: &mut Assignment, ms: u64| {
             shard.retries.record_failure(&at(ms));
-            (ms..).step_by(50).find(|later| shard.may_be_placed(&at(*later))).map(|later| later - ms)
+            (ms..).step_by(50).find(|later| !shard.pauses_after_failures(&at(*later))).map(|later| later - ms)
         };
         let pauses: Vec<_> = (0..10).filter_map(|_| pause(&mut shard, 1_000)).collect();
         assert_eq!(pauses, [0, 0, 0, 250, 500, 1_000, 2_000, 4_000, 5_000, 5_000]);

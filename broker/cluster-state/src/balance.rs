@@ -29,8 +29,8 @@ pub(super) struct PlacementCandidate {
     pub(super) zone: Arc<str>,
     /// Shards that the broker has or was ordered to open, including shard 0.
     pub(super) shards: BTreeSet<ShardId>,
-    /// Whether shards may be moved here for balance. False for brokers that have just joined.
-    pub(super) settled: bool,
+    /// False for brokers that have just joined, which get only shards without an owner.
+    pub(super) may_receive_moves: bool,
     /// The broker has recently failed to open a shard, so others are preferred.
     pub(super) failed_recently: bool,
 }
@@ -185,7 +185,7 @@ fn best_pair_of_brokers<'a>(
 
     let mut best: Option<RankedMove<'_>> = None;
     for from in givers {
-        for to in brokers.iter().filter(|to| to.broker.settled) {
+        for to in brokers.iter().filter(|to| to.broker.may_receive_moves) {
             let rank = rank_move(from, to);
             if !is_useful_move(from.broker, to.broker, rank) {
                 continue;
@@ -222,7 +222,7 @@ mod tests {
             id: index as BrokerId,
             zone: Arc::from(*zone),
             shards: shards.iter().copied().collect(),
-            settled: true,
+            may_receive_moves: true,
             failed_recently: false,
         };
         spec.iter().enumerate().map(candidate).collect()

@@ -10,8 +10,8 @@
 //! A new controller knows only its predecessor's last view, and learns the rest from heartbeats. So it delays its tasks
 //! until `place_shards_at`, `all_registered_at` and `activate_journals_at`: by default for 0.5 s, 6 s and 6 s.
 //!
-//! A proof serves two purposes, with different age limits: for 4.5 s it renews leases (`is_proof_current`), and for 6 s it
-//! allows changes of assignments (`is_proven`).
+//! A proof serves two purposes, with different age limits: for 4.5 s it renews leases, and for 6 s it allows changes of
+//! assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::message::{
     Action, Answer, BrokerId, BrokerView, CATALOG_SHARD, ControllerRef, Epoch, Heartbeat, Incarnation, Order, OrderId,
     ShardId, ShardView, View,
 };
-use super::registry::{BrokerRegistration, BrokerRegistry, HeartbeatOutcome};
+use super::registry::{BrokerRegistration, BrokerRegistry, ClockSkew, HeartbeatOutcome};
 use super::suspicion::SuspicionPauses;
 use super::time::{ActiveTime, ClockReading, Moment, signed};
 use super::timing::ClusterTiming;
@@ -147,12 +147,18 @@ impl ControllerState {
         &self.view
     }
 
-    pub(super) fn heartbeat(&mut self, at: &Moment, heartbeat: Heartbeat, skewed: bool, effects: &mut Vec<Effect>) {
+    pub(super) fn heartbeat(
+        &mut self,
+        at: &Moment,
+        heartbeat: Heartbeat,
+        clock_skew: ClockSkew,
+        effects: &mut Vec<Effect>,
+    ) {
         let incarnation = heartbeat.broker.incarnation;
         let may_assign_ids = at.active_time >= self.all_registered_at;
         self.format = self.format.max(heartbeat.format);
 
-        match self.registry.heartbeat(at, heartbeat, skewed, may_assign_ids, self.format) {
+        match self.registry.heartbeat(at, heartbeat, clock_skew, may_assign_ids, self.format) {
             HeartbeatOutcome::Outdated | HeartbeatOutcome::TooManyBrokers => return,
             HeartbeatOutcome::Left => self.broker_left(at, incarnation),
             HeartbeatOutcome::Known | HeartbeatOutcome::Registered => self.prepare_answer(at, incarnation, effects),
@@ -207,12 +213,12 @@ impl ControllerState {
     /// Takes the result of an [`Effect::ReadEpoch`]. `epoch` is `None` if the read has failed.
     pub(super) fn epoch_read(&mut self, at: &Moment, request: u64, epoch: Option<Epoch>) {
         for (shard, assignment) in &mut self.assignments {
-            let Some(read) = assignment.reading.as_mut().filter(|read| read.request == request) else { continue };
+            let Some(read) = assignment.pending_read.as_mut().filter(|read| read.request == request) else { continue };
             let Some(epoch) = epoch else {
                 read.has_failed = true;
                 continue;
             };
-            assignment.reading = None;
+            assignment.pending_read = None;
 
             // If the predecessor was the last owner, the shard can be assigned without waiting for a claim.
             let last_owner = self.previous_view.shards.get(shard);
@@ -230,7 +236,7 @@ impl ControllerState {
     /// Makes all decisions that are due. Orders are part of the next answers.
     pub(super) fn tick(&mut self, at: &Moment, last_request_id: &mut u64, effects: &mut Vec<Effect>) {
         // An expired proof must not become valid again when the wall clock is set back.
-        if !self.is_proven(at) {
+        if !self.proof_allows_assignments(at) {
             self.proof = None;
         }
         self.registry.expire(at, &self.timing);
@@ -239,7 +245,7 @@ impl ControllerState {
         self.read_unknown_epochs(at, last_request_id, effects);
 
         let knows_enough_brokers = at.active_time >= self.place_shards_at || self.knows_all_owners(at);
-        if self.is_proven(at) && knows_enough_brokers {
+        if self.proof_allows_assignments(at) && knows_enough_brokers {
             self.place_unowned_shards(at);
             self.plan_moves(at);
         }
@@ -266,14 +272,14 @@ impl ControllerState {
     fn read_unknown_epochs(&mut self, at: &Moment, last_request_id: &mut u64, effects: &mut Vec<Effect>) {
         for (shard, assignment) in &mut self.assignments {
             // A running read is never replaced: its listing may take minutes, and the next one would take as long.
-            let interval_ms = at.extended(EPOCH_READ_INTERVAL_MS);
+            let interval_ms = at.with_bucket_latency(EPOCH_READ_INTERVAL_MS);
             let may_read = assignment
-                .reading
+                .pending_read
                 .is_none_or(|read| read.has_failed && at.active_time.since(read.since) >= interval_ms);
             if assignment.epoch.is_none() && may_read {
                 *last_request_id += 1;
                 let request = *last_request_id;
-                assignment.reading = Some(PendingRead { request, since: at.active_time, has_failed: false });
+                assignment.pending_read = Some(PendingRead { request, since: at.active_time, has_failed: false });
                 effects.push(Effect::ReadEpoch { shard: *shard, request });
             }
         }
@@ -300,7 +306,7 @@ impl ControllerState {
     }
 
     /// Whether a recent proof shows that this broker is the controller. Otherwise it changes no assignments.
-    fn is_proven(&self, at: &Moment) -> bool {
+    fn proof_allows_assignments(&self, at: &Moment) -> bool {
         let max_age_ms = signed(self.timing.failover_ms);
         // The age is taken from both clocks, because the monotonic one may stop while the machine is suspended.
         self.proof.is_some_and(|proof| at.now.longest_since(proof) < max_age_ms)
@@ -308,7 +314,7 @@ impl ControllerState {
 
     /// Whether the newest proof is young enough to renew leases. The limit grows by the bucket's latency, because a proof is
     /// already that old when it arrives.
-    pub(super) fn is_proof_current(&self, at: &Moment) -> bool {
+    pub(super) fn proof_renews_leases(&self, at: &Moment) -> bool {
         let max_age_ms = signed(self.timing.granted_lease_ms + at.bucket_ms);
         self.proof.is_some_and(|proof| at.now.longest_since(proof) < max_age_ms)
     }
@@ -519,8 +525,7 @@ impl ControllerState {
         stray_claims
     }
 
-    /// Whether all brokers had time to register, so that shards may be moved.
-    pub(super) fn is_settled(&self, at: &Moment) -> bool {
+    pub(super) fn brokers_had_time_to_register(&self, at: &Moment) -> bool {
         self.is_first || at.active_time >= self.all_registered_at
     }
 }

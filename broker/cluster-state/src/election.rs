@@ -122,7 +122,7 @@ impl PreVote {
 
         let has_bucket_answered = self.listed && self.epoch.is_some();
         if !has_bucket_answered {
-            return at.active_time >= self.until + at.extended(BUCKET_TIMEOUT_MS);
+            return at.active_time >= self.until + at.with_bucket_latency(BUCKET_TIMEOUT_MS);
         }
 
         let have_all_voted = self.peers.values().all(|vote| *vote == Vote::MissesController);
@@ -164,7 +164,7 @@ enum ElectionStep {
 #[derive(Debug)]
 pub(super) struct ControllerElection {
     timing: ClusterTiming,
-    own: Incarnation,
+    own_incarnation: Incarnation,
     random: StdRng,
 
     /// The newest known controller.
@@ -186,16 +186,16 @@ pub(super) struct ControllerElection {
     next_list: ActiveTime,
     first_listed: FirstList,
     unannounced: Option<UnannouncedEpoch>,
-    rounds: u64,
+    last_round: u64,
     /// How often the wait before an election is doubled. See [`MAX_DOUBLINGS`].
     doublings: u32,
 }
 
 impl ControllerElection {
-    pub(super) fn new(timing: ClusterTiming, own: Incarnation, seed: u64) -> Self {
+    pub(super) fn new(timing: ClusterTiming, own_incarnation: Incarnation, seed: u64) -> Self {
         Self {
             timing,
-            own,
+            own_incarnation,
             random: StdRng::seed_from_u64(seed),
             controller: None,
             known_since: ActiveTime::default(),
@@ -208,7 +208,7 @@ impl ControllerElection {
             next_list: ActiveTime::default(),
             first_listed: FirstList::Pending,
             unannounced: None,
-            rounds: 0,
+            last_round: 0,
             doublings: 0,
         }
     }
@@ -257,7 +257,7 @@ impl ControllerElection {
     pub(super) fn connections_refused(&mut self, address: &Address) {
         if let Some(controller) = &self.controller
             && controller.address == *address
-            && controller.incarnation != self.own
+            && controller.incarnation != self.own_incarnation
         {
             self.suspicion.is_refused = true;
         }
@@ -267,7 +267,7 @@ impl ControllerElection {
     fn is_early(&self, at: &Moment) -> bool {
         let Some(controller) = &self.controller else { return false };
         let has_normal_wait = self.doublings == 0;
-        let is_before_failover = self.silent_ms(at) < at.extended(self.timing.failover_ms);
+        let is_before_failover = self.silent_ms(at) < at.with_bucket_latency(self.timing.failover_ms);
         has_normal_wait && is_before_failover && self.suspicion.allows_election(at, controller, &self.timing)
     }
 
@@ -290,7 +290,7 @@ impl ControllerElection {
     pub(super) fn hears_controller(&self, at: &Moment, epoch: Epoch) -> bool {
         // The limit is half of the failover time: otherwise, the first broker that misses a dead controller would hear
         // from its peers that it still lives.
-        let limit_ms = at.extended(self.timing.failover_ms) / 2;
+        let limit_ms = at.with_bucket_latency(self.timing.failover_ms) / 2;
         let has_answered = self.last_answer.is_some_and(|answer_at| at.active_time.since(answer_at) < limit_ms);
         has_answered && self.controller_epoch() >= epoch && !self.suspicion.is_suspected(at, &self.timing)
     }
@@ -303,7 +303,7 @@ impl ControllerElection {
         }
         self.earlier_addresses = objects
             .iter()
-            .filter(|object| object.incarnation != self.own)
+            .filter(|object| object.incarnation != self.own_incarnation)
             .map(|object| object.address.clone())
             .collect();
 
@@ -418,7 +418,8 @@ impl ControllerElection {
     /// Whether there is no controller, or the controller was an earlier process of this broker.
     fn is_surely_gone(&self, own_address: &Address) -> bool {
         let Some(controller) = &self.controller else { return true };
-        let is_other_process_here = controller.address == *own_address && controller.incarnation != self.own;
+        let is_other_process_here =
+            controller.address == *own_address && controller.incarnation != self.own_incarnation;
 
         // A controller that was elected after this process started cannot be an earlier process. It is another broker that
         // advertises the same address.
@@ -438,7 +439,7 @@ impl ControllerElection {
             return false;
         }
 
-        let limit_ms = self.with_backoff(at.extended(self.timing.failover_ms));
+        let limit_ms = self.with_backoff(at.with_bucket_latency(self.timing.failover_ms));
         let has_timed_out = self.silent_ms(at) >= limit_ms;
         let starts_early = may_be_early && self.is_early(at);
         has_timed_out || starts_early || self.is_surely_gone(own_address)
@@ -453,20 +454,20 @@ impl ControllerElection {
         last_request_id: &mut u64,
         effects: &mut Vec<Effect>,
     ) {
-        self.rounds += 1;
+        self.last_round += 1;
         *last_request_id += 1;
         let epoch_request = *last_request_id;
 
         let peers = self.pending_votes(view, own_address);
         for peer in peers.keys() {
-            let message = Message::Ask { round: self.rounds, controller: self.controller_epoch() };
+            let message = Message::Ask { round: self.last_round, controller: self.controller_epoch() };
             effects.push(Effect::Send { to: peer.clone(), message });
         }
         effects.push(Effect::ReadEpoch { shard: CATALOG_SHARD, request: epoch_request });
 
         let jitter_ms = self.random.random_range(0..=self.timing.ask_ms / 2);
         self.step = ElectionStep::Asking(PreVote {
-            round: self.rounds,
+            round: self.last_round,
             began: at.active_time,
             until: at.active_time + self.timing.ask_ms + jitter_ms,
             peers,
@@ -502,7 +503,7 @@ impl ControllerElection {
         self.postpone_pre_vote(at);
         if self.is_early(at) {
             // The pause after an early pre-vote must not delay the regular one, which is due after the failover time.
-            let regular_start = self.silent_since + at.extended(self.timing.failover_ms);
+            let regular_start = self.silent_since + at.with_bucket_latency(self.timing.failover_ms);
             self.not_before = self.not_before.min(regular_start);
         }
         Some(pre_vote)
@@ -643,7 +644,7 @@ impl ControllerElection {
         is_elected
     }
 
-    /// Notes that this broker no longer has shard 0. `had_followers` says whether other brokers had registered.
+    /// Notes that this broker is no longer the controller. `had_followers` says whether other brokers had registered.
     pub(super) fn stepped_down(&mut self, at: &Moment, had_followers: bool) {
         if matches!(self.step, ElectionStep::Leading) {
             self.doublings = if had_followers { 0 } else { (self.doublings + 1).min(MAX_DOUBLINGS) };
@@ -651,6 +652,10 @@ impl ControllerElection {
             self.last_answer = None;
             self.suspicion.forget_signs();
         }
+        self.resume_following(at);
+    }
+
+    pub(super) fn resume_following(&mut self, at: &Moment) {
         self.step = ElectionStep::Following;
         self.next_list = at.active_time;
     }

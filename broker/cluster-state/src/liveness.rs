@@ -226,7 +226,7 @@ impl Liveness {
             // The request times out before an election is due, so that it does not delay the election.
             self.timing.failover_ms * 2 / 3
         };
-        at.extended(timeout_ms)
+        at.with_bucket_latency(timeout_ms)
     }
 
     fn write(&mut self, object: LivenessObject) -> Effect {
@@ -255,7 +255,7 @@ impl Liveness {
 
         let is_new_response = inquiry.record_response(response);
         // A response within the failover time shows no isolation: the controller may have written it just before it failed.
-        if is_new_response && silent_ms >= at.extended(self.timing.failover_ms) {
+        if is_new_response && silent_ms >= at.with_bucket_latency(self.timing.failover_ms) {
             self.hears_only_through_bucket = true;
         }
 

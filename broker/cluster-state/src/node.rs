@@ -32,8 +32,8 @@ pub struct ClusterNode {
     pub(super) timing: ClusterTiming,
 
     // Time.
-    pub(super) clock: ClockMonitor,
-    active_time: ActiveClock,
+    pub(super) clock_monitor: ClockMonitor,
+    active_clock: ActiveClock,
     /// When the wall clock is next compared with the bucket's.
     pub(super) store_clock_due: ActiveTime,
     /// Whether the wall clock was compared with the bucket's at least once.
@@ -47,7 +47,7 @@ pub struct ClusterNode {
     pub(super) ownership: ShardOwnership,
     /// Present while this broker is the controller.
     pub(super) controller_state: Option<ControllerState>,
-    pub(super) requests: u64,
+    pub(super) last_request_id: u64,
 
     // Heartbeats.
     pub(super) heartbeat_due: ActiveTime,
@@ -60,8 +60,8 @@ pub struct ClusterNode {
     pub(super) view: Arc<View>,
     pub(super) id: Option<BrokerId>,
     pub(super) refusal: Option<Refusal>,
-    pub(super) broker_lease: Option<Lease>,
-    pub(super) late_broker_lease: Option<LateLease>,
+    pub(super) catalog_lease: Option<Lease>,
+    pub(super) late_catalog_lease: Option<LateLease>,
 
     // What the driver has reported of the catalog.
     pub(super) catalog_version: u64,
@@ -102,8 +102,8 @@ impl ClusterNode {
     /// differ between brokers.
     pub fn new(identity: Identity, timing: ClusterTiming, data_shards: u32, now: ClockReading, seed: u64) -> Self {
         Self {
-            clock: ClockMonitor::new(now, timing.max_skew_ms),
-            active_time: ActiveClock::new(now.monotonic, timing.longest_gap_ms),
+            clock_monitor: ClockMonitor::new(now, timing.max_skew_ms),
+            active_clock: ActiveClock::new(now.monotonic, timing.longest_gap_ms),
             election: ControllerElection::new(timing.clone(), identity.incarnation, seed),
             liveness: Liveness::new(timing.clone(), &identity),
             ownership: ShardOwnership::new(timing.clone()),
@@ -117,14 +117,14 @@ impl ClusterNode {
             idle_since: None,
             no_successor_since: None,
             heartbeat_due: ActiveTime::default(),
-            broker_lease: None,
-            late_broker_lease: None,
+            catalog_lease: None,
+            late_catalog_lease: None,
             bucket_ms: 0,
             catalog_version: 0,
             data_shards,
             shard_sizes: Arc::default(),
             stored_format: 0,
-            requests: 0,
+            last_request_id: 0,
             store_clock_due: ActiveTime::default(),
             clock_checked: false,
             refusal: None,
@@ -159,17 +159,17 @@ impl ClusterNode {
 
     /// Checks the wall clock for a jump, and removes the leases that are no longer valid.
     fn end_expired_leases(&mut self, now: ClockReading) {
-        self.clock.advance(now);
+        self.clock_monitor.advance(now);
 
         // A wall clock that was set back cannot show for how long the machine was suspended, so then all leases end.
-        let clock_was_set_back = self.clock.was_set_back();
+        let clock_was_set_back = self.clock_monitor.was_set_back();
         self.ownership.end_leases(now, clock_was_set_back);
         if clock_was_set_back {
-            self.broker_lease = None;
-            self.late_broker_lease = None;
+            self.catalog_lease = None;
+            self.late_catalog_lease = None;
         } else {
-            self.broker_lease = self.broker_lease.filter(|lease| lease.holds(now));
-            self.late_broker_lease = self.late_broker_lease.filter(|late| late.is_recent(now));
+            self.catalog_lease = self.catalog_lease.filter(|lease| lease.holds(now));
+            self.late_catalog_lease = self.late_catalog_lease.filter(|late| late.is_recent(now));
         }
     }
 
@@ -185,7 +185,7 @@ impl ClusterNode {
     }
 
     pub(super) fn moment(&mut self, now: ClockReading) -> Moment {
-        Moment { bucket_ms: self.bucket_ms, ..self.active_time.advance(now) }
+        Moment { bucket_ms: self.bucket_ms, ..self.active_clock.advance(now) }
     }
 
     /// Lets the next heartbeat go out at the end of the current event, instead of after the usual interval.
@@ -207,8 +207,7 @@ impl ClusterNode {
 
             Event::LivenessRead(LivenessObject::Request, request) => {
                 // A broker that gets no answers asks through the bucket whether the controller is alive.
-                let may_respond = self.vouches_for_controller(at);
-                if may_respond {
+                if self.vouches_for_controller(at) {
                     self.liveness.request_read(at, request, self.view.brokers.len(), effects);
                 }
             }
@@ -259,7 +258,7 @@ impl ClusterNode {
 
             Event::StoreClockRead { wall_ms } => {
                 if let Some(store_ms) = wall_ms {
-                    self.clock.compare_with_store(at.now, store_ms);
+                    self.clock_monitor.compare_with_store(at.now, store_ms);
                     self.clock_checked = true;
                 }
             }
@@ -377,8 +376,7 @@ impl ClusterNode {
                 self.election.stepped_down(at, state.had_followers);
                 effects.push(Effect::SteppedDown { epoch: state.controller.epoch });
             }
-            // Only a controller that no broker has followed waits longer in the next election. This broker was no controller.
-            None => self.election.stepped_down(at, /* had_followers */ true),
+            None => self.election.resume_following(at),
         }
     }
 
@@ -471,19 +469,19 @@ impl ClusterNode {
 
     /// Whether the local catalog is complete enough to rely on. Otherwise new connections are not served.
     pub fn has_lease(&self, now: ClockReading) -> bool {
-        self.broker_lease.is_some_and(|lease| lease.holds(now)) && !self.stopped
+        self.catalog_lease.is_some_and(|lease| lease.holds(now)) && !self.stopped
     }
 
     /// The lease behind [`has_lease`](Self::has_lease). The caller may keep it for as long as a [`Self::read_lease`].
     pub fn catalog_lease(&self) -> Option<Lease> {
-        if self.stopped { None } else { self.broker_lease }
+        if self.stopped { None } else { self.catalog_lease }
     }
 
     /// The shards whose leases arrive late, with their epochs. Shard 0 in epoch 0 stands for the lease on the catalog.
     pub fn late_leases(&self) -> impl Iterator<Item = ((ShardId, Epoch), LateLease)> {
         let mut leases = Vec::new();
         if !self.stopped {
-            if let Some(late_lease) = self.late_broker_lease {
+            if let Some(late_lease) = self.late_catalog_lease {
                 leases.push((CATALOG_LEASE_KEY, late_lease));
             }
             leases.extend(self.ownership.late_leases());
@@ -493,12 +491,12 @@ impl ClusterNode {
 
     /// The cluster's time (ms since 1970).
     pub fn cluster_ms(&mut self, now: ClockReading) -> i64 {
-        self.clock.now_ms(now)
+        self.clock_monitor.now_ms(now)
     }
 
     /// How far the cluster's time is ahead of this machine's wall clock (ms).
     pub fn skew_ms(&self, now: ClockReading) -> i64 {
-        self.clock.skew_ms(now)
+        self.clock_monitor.skew_ms(now)
     }
 
     /// Whether [`Event::Drain`] is complete: no shard is left, or no broker can take the remaining ones.
@@ -512,6 +510,6 @@ impl ClusterNode {
 
     /// Whether the wall clock can be trusted. Otherwise this broker has no shards.
     pub fn is_clock_trusted(&self) -> bool {
-        self.clock_checked && self.clock.is_trusted()
+        self.clock_checked && self.clock_monitor.is_trusted()
     }
 }

@@ -87,12 +87,12 @@ struct OpenShard {
     epoch: Epoch,
     /// The order to open the shard. It is kept until a granted lease shows that the controller has seen the claim.
     order: Option<OrderId>,
-    opened: ClockReading,
+    opened_at: ClockReading,
     /// The time at which this owner has settled. It does not serve the shard before.
-    settled: ActiveTime,
+    settled_at: ActiveTime,
     stage: Stage,
     leases: ShardLeases,
-    proof_asked: Option<ActiveTime>,
+    proof_requested_at: Option<ActiveTime>,
     /// The start of the oldest write that is not durable yet.
     undurable_since: Option<MonotonicTime>,
     journal_copies: u32,
@@ -103,11 +103,11 @@ impl OpenShard {
         Self {
             epoch,
             order,
-            opened: at.now,
-            settled: at.active_time + settle_ms,
+            opened_at: at.now,
+            settled_at: at.active_time + settle_ms,
             stage: Stage::Claimed,
             leases: ShardLeases::default(),
-            proof_asked: None,
+            proof_requested_at: None,
             undurable_since: None,
             journal_copies: 0,
         }
@@ -152,7 +152,7 @@ impl OpenShard {
 
     /// Whether the broker should start to serve the shard now.
     fn is_ready_to_activate(&self, at: &Moment) -> bool {
-        let has_settled = at.active_time >= self.settled;
+        let has_settled = at.active_time >= self.settled_at;
         self.stage == Stage::Confirmed && has_settled
     }
 }
@@ -162,16 +162,22 @@ pub(super) struct ShardOwnership {
     timing: ClusterTiming,
     handles: BTreeMap<ShardId, ShardHandle>,
     /// The newest order that this broker has followed for each shard. Repeated and older orders are ignored.
-    followed: BTreeMap<ShardId, OrderId>,
+    followed_orders: BTreeMap<ShardId, OrderId>,
     /// The last order for each shard that this broker could not carry out. Heartbeats report them.
-    failed: BTreeMap<ShardId, OrderId>,
+    failed_orders: BTreeMap<ShardId, OrderId>,
     /// Whether the controller should get a heartbeat immediately.
     has_news: bool,
 }
 
 impl ShardOwnership {
     pub(super) fn new(timing: ClusterTiming) -> Self {
-        Self { timing, handles: BTreeMap::new(), followed: BTreeMap::new(), failed: BTreeMap::new(), has_news: false }
+        Self {
+            timing,
+            handles: BTreeMap::new(),
+            followed_orders: BTreeMap::new(),
+            failed_orders: BTreeMap::new(),
+            has_news: false,
+        }
     }
 
     /// Returns whether a shard has changed since the last call in a way that the controller should learn at once.
@@ -214,7 +220,7 @@ impl ShardOwnership {
                 // The controller may not have seen the claim, and so may still wait for the opening. Reporting the order as
                 // failed spares it the wait for the order's timeout.
                 if let Some(order) = open.order {
-                    self.failed.insert(shard, order);
+                    self.failed_orders.insert(shard, order);
                 }
                 if open.is_served() {
                     effects.push(Effect::ShardLost { shard, epoch: open.epoch });
@@ -233,7 +239,7 @@ impl ShardOwnership {
                 continue;
             }
 
-            self.followed.insert(order.shard, order.id);
+            self.followed_orders.insert(order.shard, order.id);
             match order.action {
                 Action::Own { expected, settle_ms } => {
                     self.follow_order_to_own(order, expected, settle_ms, accepts_shards, effects)
@@ -245,7 +251,7 @@ impl ShardOwnership {
 
     /// Whether an order is new, and can be carried out now.
     fn should_follow(&self, order: &Order) -> bool {
-        let is_outdated = self.followed.get(&order.shard).is_some_and(|last_order| *last_order >= order.id);
+        let is_outdated = self.followed_orders.get(&order.shard).is_some_and(|last_order| *last_order >= order.id);
         if is_outdated || order.shard == CATALOG_SHARD {
             return false;
         }
@@ -273,7 +279,7 @@ impl ShardOwnership {
         if accepts_shards {
             self.open(order.shard, expected_epoch, settle_ms, Some(order.id), effects);
         } else {
-            self.failed.insert(order.shard, order.id);
+            self.failed_orders.insert(order.shard, order.id);
             self.has_news = true;
         }
     }
@@ -325,7 +331,7 @@ impl ShardOwnership {
         if let Some(&ShardHandle::Opening { order, .. }) = self.handles.get(&shard) {
             self.handles.remove(&shard);
             if let Some(order) = order {
-                self.failed.insert(shard, order);
+                self.failed_orders.insert(shard, order);
             }
             self.has_news = true;
         }
@@ -395,7 +401,7 @@ impl ShardOwnership {
 
             // The controller may have been replaced since its proof. So the grant confirms this owner only if the proof
             // shows that the controller was still in charge when the shard was opened.
-            if proof_start.monotonic > open.opened.monotonic {
+            if proof_start.monotonic > open.opened_at.monotonic {
                 open.confirm();
             }
         }
@@ -483,7 +489,7 @@ impl ShardOwnership {
     }
 
     pub(super) fn failed_orders(&self) -> Vec<(ShardId, OrderId)> {
-        self.failed.iter().map(|(shard, order)| (*shard, *order)).collect()
+        self.failed_orders.iter().map(|(shard, order)| (*shard, *order)).collect()
     }
 
     pub(super) fn opening(&self) -> Vec<ShardId> {
@@ -566,9 +572,9 @@ fn ask_for_proof(at: &Moment, shard: ShardId, open: &mut OpenShard, timing: &Clu
     };
 
     let has_just_asked =
-        open.proof_asked.is_some_and(|asked_at| at.active_time.since(asked_at) < timing.proof_interval_ms);
+        open.proof_requested_at.is_some_and(|asked_at| at.active_time.since(asked_at) < timing.proof_interval_ms);
     if needs_proof && !has_just_asked {
-        open.proof_asked = Some(at.active_time);
+        open.proof_requested_at = Some(at.active_time);
         effects.push(Effect::ProveShard { shard, epoch: open.epoch });
     }
 }

@@ -9,6 +9,7 @@ use super::assignment::AssignmentPhase;
 use super::balance::{self, PlacementCandidate};
 use super::controller::ControllerState;
 use super::message::{CATALOG_SHARD, Incarnation, ShardId};
+use super::registry::ClockSkew;
 use super::time::Moment;
 use super::timing::SLOW_BUCKET_MS;
 
@@ -29,13 +30,12 @@ impl ControllerState {
     /// Orders a broker to open the shard if it is free. A shard that has to wait is tried again at the next tick.
     fn place_if_unowned(&mut self, at: &Moment, shard: ShardId) {
         let Some(assignment) = self.assignments.get(&shard) else { return };
-        let AssignmentPhase::Free { clean: cleanly_stopped_epoch, avoid } = assignment.phase else { return };
+        let AssignmentPhase::Free { clean_epoch, avoid } = assignment.phase else { return };
         let Some(current_epoch) = assignment.epoch else {
             // The order has to name the shard's epoch, which is still being read.
             return;
         };
-        let pauses_after_failures = !assignment.may_be_placed(at);
-        if pauses_after_failures {
+        if assignment.pauses_after_failures(at) {
             return;
         }
 
@@ -49,7 +49,7 @@ impl ControllerState {
         };
 
         // After a clean stop of the last owner, none of its leases is in use, so the new owner need not wait.
-        let last_stop_was_clean = cleanly_stopped_epoch == Some(current_epoch);
+        let last_stop_was_clean = clean_epoch == Some(current_epoch);
         let settle_ms = if last_stop_was_clean { 0 } else { self.timing.settle_ms };
         let order = self.next_order();
         if let Some(assignment) = self.assignments.get_mut(&shard) {
@@ -58,7 +58,7 @@ impl ControllerState {
                 order,
                 expected: current_epoch,
                 settle_ms,
-                clean: cleanly_stopped_epoch,
+                clean_epoch,
                 since: at.active_time,
             };
             // Orders travel in the controller's answers to heartbeats.
@@ -72,13 +72,12 @@ impl ControllerState {
             if registration.accepts_shards()
                 && let Some(id) = registration.id()
             {
-                let may_receive_moves = registration.is_settled(at, &self.timing);
                 candidates.push(PlacementCandidate {
                     incarnation,
                     id,
                     zone: registration.heartbeat.broker.zone.clone(),
                     shards: self.shards_of(incarnation),
-                    settled: may_receive_moves,
+                    may_receive_moves: registration.may_receive_moves(at, &self.timing),
                     failed_recently: registration.failed_recently(at, &self.timing),
                 });
             }
@@ -110,8 +109,7 @@ impl ControllerState {
         }
 
         // Moves for other reasons than draining wait until all brokers have registered, and all shards have an owner.
-        let brokers_had_time_to_register = self.is_settled(at);
-        let is_at_rest = running_moves == 0 && brokers_had_time_to_register && self.is_complete();
+        let is_at_rest = running_moves == 0 && self.brokers_had_time_to_register(at) && self.are_all_shards_held();
         if !is_at_rest {
             return;
         }
@@ -123,8 +121,7 @@ impl ControllerState {
         }
     }
 
-    /// Whether all shards have an owner.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(super) fn are_all_shards_held(&self) -> bool {
         self.assignments.values().all(|assignment| matches!(assignment.phase, AssignmentPhase::Held { .. }))
     }
 
@@ -137,7 +134,7 @@ impl ControllerState {
         for (&shard, assignment) in &self.assignments {
             if let AssignmentPhase::Held { by, .. } = assignment.phase
                 && let Some(registration) = self.registry.get(by)
-                && (registration.heartbeat.draining || registration.skewed)
+                && (registration.heartbeat.draining || registration.clock_skew == ClockSkew::TooLarge)
                 && !self.is_releasing(by)
             {
                 return Some(shard);
@@ -155,7 +152,7 @@ impl ControllerState {
     /// Finds a stalled shard, provided that another broker's writes are healthy. If no broker can write, the bucket itself has
     /// stalled, and moves would only add load.
     fn next_stalled_shard(&self, at: &Moment, candidates: &[PlacementCandidate]) -> Option<ShardId> {
-        let stall_ms = at.extended(self.timing.undurable_limit_ms);
+        let stall_ms = at.with_bucket_latency(self.timing.undurable_limit_ms);
         let healthy_ms = stall_ms / HEALTHY_WRITE_DIVISOR;
         for (&shard, assignment) in &self.assignments {
             let AssignmentPhase::Held { by, .. } = assignment.phase else { continue };
@@ -205,7 +202,7 @@ impl ControllerState {
 
     /// Whether the shard was moved so recently that it should not move again yet.
     fn was_moved(&self, at: &Moment, shard: ShardId) -> bool {
-        let last_move = self.assignments.get(&shard).and_then(|assignment| assignment.moved);
+        let last_move = self.assignments.get(&shard).and_then(|assignment| assignment.moved_at);
         last_move.is_some_and(|moved_at| at.active_time.since(moved_at) < self.timing.move_pause_ms)
     }
 
@@ -216,7 +213,7 @@ impl ControllerState {
             && let AssignmentPhase::Held { by, epoch } = assignment.phase
         {
             assignment.phase = AssignmentPhase::Releasing { by, epoch, order, since: at.active_time };
-            assignment.moved = Some(at.active_time);
+            assignment.moved_at = Some(at.active_time);
             self.answers_due.insert(by);
         }
     }
@@ -241,7 +238,7 @@ impl ControllerState {
             .keys()
             .all(|shard| owners.get(shard).is_some_and(|owner| owner.incarnation != self.controller.incarnation));
         // The view still shows an owner that is releasing its shard.
-        others_serve_all && self.is_complete()
+        others_serve_all && self.are_all_shards_held()
     }
 }
 

@@ -10,6 +10,7 @@ use super::event::Effect;
 use super::lease::{LateLease, Lease};
 use super::message::{Address, Answer, ControllerRef, Epoch, Heartbeat, Message, RegistrationState};
 use super::node::{ClusterNode, Refusal};
+use super::registry::ClockSkew;
 use super::time::{ClockReading, Moment, signed};
 
 /// The wait between opening shard 0 and serving it, after the previous controller has resigned (ms). That controller has
@@ -53,7 +54,7 @@ impl ClusterNode {
         effects: &mut Vec<Effect>,
     ) {
         let heard = match &self.controller_state {
-            Some(state) => state.is_proof_current(at),
+            Some(state) => state.proof_renews_leases(at),
             // While this broker opens shard 0, it also answers yes, to keep the peer from opening the shard too. The peer would
             // fence this broker, and on a slow bucket no opening would ever finish.
             None => self.election.is_opening() || self.election.hears_controller(at, controller_epoch),
@@ -95,12 +96,12 @@ impl ClusterNode {
         };
 
         let skew_ms = heartbeat.wall_ms.abs_diff(at.now.wall_ms);
-        let skewed = skew_ms > self.timing.max_skew_ms;
-        if heartbeat.clock_trusted && !skewed {
-            // The cluster's time takes this clock into account. That fails only if it is too far ahead, which `skewed` excludes.
-            let _ = self.clock.observe(at.now, heartbeat.wall_ms);
+        let clock_skew = if skew_ms > self.timing.max_skew_ms { ClockSkew::TooLarge } else { ClockSkew::Tolerated };
+        if heartbeat.clock_trusted && clock_skew == ClockSkew::Tolerated {
+            // The cluster's time takes this clock into account. That fails only if it is too far ahead, which it is not.
+            let _ = self.clock_monitor.observe(at.now, heartbeat.wall_ms);
         }
-        state.heartbeat(at, heartbeat, skewed, effects);
+        state.heartbeat(at, heartbeat, clock_skew, effects);
     }
 
     /// Whether this broker has answered its own heartbeat, as a controller does.
@@ -131,7 +132,7 @@ impl ClusterNode {
         }
 
         // The error means that the controller's time is too far ahead. That time is then not adopted, and a metric shows the skew.
-        let _ = self.clock.observe(at.now, answer.cluster_ms);
+        let _ = self.clock_monitor.observe(at.now, answer.cluster_ms);
 
         if let Some(sent_at) = self.sending_time(answer.sequence) {
             self.answered_sequence = self.answered_sequence.max(answer.sequence);
@@ -199,11 +200,11 @@ impl ClusterNode {
 
     /// Keeps the longer of the old and the new lease on the catalog.
     fn add_catalog_lease(&mut self, at: &Moment, lease: Lease) {
-        if self.broker_lease.is_none() {
+        if self.catalog_lease.is_none() {
             // No earlier lease is valid, so requests may be waiting for this one.
-            LateLease::update(&mut self.late_broker_lease, lease, at.now);
+            LateLease::update(&mut self.late_catalog_lease, lease, at.now);
         }
-        self.broker_lease = Lease::longer(self.broker_lease, lease, at.now);
+        self.catalog_lease = Lease::longer(self.catalog_lease, lease, at.now);
     }
 
     fn apply_registration(&mut self, at: &Moment, registration: &RegistrationState, effects: &mut Vec<Effect>) {

@@ -37,6 +37,14 @@ enum Contact {
     Suspected { suspected_sequence: u64 },
 }
 
+/// How far a broker's wall clock is from the controller's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ClockSkew {
+    Tolerated,
+    /// The broker gets no shards.
+    TooLarge,
+}
+
 #[derive(Debug)]
 pub(super) struct BrokerRegistration {
     /// The newest heartbeat.
@@ -44,7 +52,7 @@ pub(super) struct BrokerRegistration {
     pub(super) state: RegistrationState,
     pub(super) received: Moment,
     /// Arrival of the first heartbeat.
-    joined: ActiveTime,
+    joined_at: ActiveTime,
     /// The number of the first heartbeat that this controller got. Answers to earlier ones say nothing about reachability.
     first_sequence: u64,
     /// When a heartbeat last showed that the controller's answers arrive.
@@ -54,25 +62,23 @@ pub(super) struct BrokerRegistration {
     pub(super) sign: Option<FailureSign>,
     /// Until this time the broker may have a lease on the catalog.
     pub(super) leased_until: ActiveTime,
-    /// When the broker last failed to open a shard.
-    failed: Option<ActiveTime>,
-    /// The broker gets no shards, because its wall clock differs too much from the cluster's time.
-    pub(super) skewed: bool,
+    opening_failed_at: Option<ActiveTime>,
+    pub(super) clock_skew: ClockSkew,
 }
 
 impl BrokerRegistration {
-    fn new(at: &Moment, heartbeat: &Heartbeat, skewed: bool) -> Self {
+    fn new(at: &Moment, heartbeat: &Heartbeat, clock_skew: ClockSkew) -> Self {
         Self {
             state: RegistrationState::Waiting,
             received: *at,
-            joined: at.active_time,
+            joined_at: at.active_time,
             first_sequence: heartbeat.sequence,
             last_reachable: at.active_time,
             contact: Contact::Intact,
             sign: None,
             leased_until: at.active_time,
-            failed: None,
-            skewed,
+            opening_failed_at: None,
+            clock_skew,
             heartbeat: heartbeat.clone(),
         }
     }
@@ -131,7 +137,7 @@ impl BrokerRegistration {
     fn record_heartbeat(&mut self, at: &Moment, heartbeat: Heartbeat) {
         let reports_new_failure = heartbeat.failed_orders != self.heartbeat.failed_orders;
         if reports_new_failure {
-            self.failed = Some(at.active_time);
+            self.opening_failed_at = Some(at.active_time);
         }
 
         self.sign = None;
@@ -161,17 +167,17 @@ impl BrokerRegistration {
     pub(super) fn accepts_shards(&self) -> bool {
         let heartbeat = &self.heartbeat;
         let wants_shards = heartbeat.clock_trusted && !heartbeat.draining && !heartbeat.leaving;
-        self.id().is_some() && wants_shards && !self.skewed && self.is_reachable()
+        self.id().is_some() && wants_shards && self.clock_skew == ClockSkew::Tolerated && self.is_reachable()
     }
 
     /// Whether shards may be moved to the broker for balance.
-    pub(super) fn is_settled(&self, at: &Moment, timing: &ClusterTiming) -> bool {
-        at.active_time.since(self.joined) >= timing.join_delay_ms && !self.failed_recently(at, timing)
+    pub(super) fn may_receive_moves(&self, at: &Moment, timing: &ClusterTiming) -> bool {
+        at.active_time.since(self.joined_at) >= timing.join_delay_ms && !self.failed_recently(at, timing)
     }
 
     /// Whether the broker has recently failed to open a shard, so that others are preferred.
     pub(super) fn failed_recently(&self, at: &Moment, timing: &ClusterTiming) -> bool {
-        self.failed.is_some_and(|failed_at| at.active_time.since(failed_at) < timing.move_pause_ms)
+        self.opening_failed_at.is_some_and(|failed_at| at.active_time.since(failed_at) < timing.move_pause_ms)
     }
 }
 
@@ -233,7 +239,7 @@ impl BrokerRegistry {
         &mut self,
         at: &Moment,
         heartbeat: Heartbeat,
-        skewed: bool,
+        clock_skew: ClockSkew,
         may_assign_ids: bool,
         format: u8,
     ) -> HeartbeatOutcome {
@@ -258,11 +264,13 @@ impl BrokerRegistry {
             Contact::TimedOut | Contact::Suspected { .. } => RegistrationState::Waiting,
         };
 
-        let registration =
-            self.by_incarnation.entry(incarnation).or_insert_with(|| BrokerRegistration::new(at, &heartbeat, skewed));
+        let registration = self
+            .by_incarnation
+            .entry(incarnation)
+            .or_insert_with(|| BrokerRegistration::new(at, &heartbeat, clock_skew));
         registration.record_heartbeat(at, heartbeat);
         registration.state = state;
-        registration.skewed = skewed;
+        registration.clock_skew = clock_skew;
 
         if is_new { HeartbeatOutcome::Registered } else { HeartbeatOutcome::Known }
     }
@@ -343,7 +351,7 @@ impl BrokerRegistry {
     /// Removes brokers that were silent for the failover time. Brokers that answers do not reach lose their id, but
     /// stay in the registry: they may have leases from the last answers.
     pub(super) fn expire(&mut self, at: &Moment, timing: &ClusterTiming) {
-        let limit_ms = at.extended(timing.failover_ms);
+        let limit_ms = at.with_bucket_latency(timing.failover_ms);
         self.by_incarnation.retain(|_, registration| registration.silent_ms(at) < limit_ms);
         for registration in self.by_incarnation.values_mut() {
             if at.active_time.since(registration.last_reachable) >= limit_ms {

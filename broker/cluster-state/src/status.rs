@@ -78,7 +78,8 @@ impl ControllerState {
         let late_ms = LATE_HEARTBEATS * self.timing.heartbeat_ms;
         let are_all_heard = self.registry.iter().all(|(_, registration)| registration.silent_ms(at) < late_ms);
         let are_all_served = self.assignments.keys().all(|shard| self.view().shards.contains_key(shard));
-        let is_stable = are_all_heard && are_all_served && self.is_settled(at) && self.is_complete();
+        let is_stable =
+            are_all_heard && are_all_served && self.brokers_had_time_to_register(at) && self.are_all_shards_held();
         if !is_stable {
             return false;
         }
@@ -86,7 +87,7 @@ impl ControllerState {
         let mut candidates = self.candidates(at);
         // A broker that has just joined gets shards only after a delay. Those moves count as pending, so the delay is left out.
         for candidate in &mut candidates {
-            candidate.settled = true;
+            candidate.may_receive_moves = true;
         }
 
         // Shard 0 stays where it is if no broker could take it, or if the controller itself accepts shards.

@@ -83,7 +83,7 @@ impl ControllerSuspicion {
     }
 
     pub(super) fn is_suspected(&self, at: &Moment, timing: &ClusterTiming) -> bool {
-        let limit_ms = at.extended(timing.suspect_controller_after_ms());
+        let limit_ms = at.with_bucket_latency(timing.suspect_controller_after_ms());
         self.is_refused || self.answer_at.is_some_and(|answer_at| at.active_time.since(answer_at) >= limit_ms)
     }
 
@@ -168,7 +168,7 @@ impl ControllerState {
         // Silence does not count while the broker opens shards: that can starve a broker with little CPU, and another
         // one would have to start again.
         let is_opening = !broker.heartbeat.opening.is_empty();
-        let is_silent = broker.silent_ms(at) >= at.extended(self.timing.suspect_after_ms);
+        let is_silent = broker.silent_ms(at) >= at.with_bucket_latency(self.timing.suspect_after_ms);
         if is_silent && !is_opening { Some(SuspicionCause::Silent) } else { None }
     }
 }

@@ -9,6 +9,7 @@ use super::election::{Candidacy, Takeover};
 use super::event::Effect;
 use super::message::{CATALOG_SHARD, Epoch, Heartbeat, Incarnation, Message};
 use super::node::{ClusterNode, SentHeartbeat};
+use super::registry::ClockSkew;
 use super::time::Moment;
 
 /// Interval between reads of the bucket's clock while the wall clock is not trusted (ms).
@@ -55,8 +56,7 @@ impl ClusterNode {
 
     fn run_controller(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         if let Some(state) = &mut self.controller_state {
-            let last_request_id = &mut self.requests;
-            state.tick(at, last_request_id, effects);
+            state.tick(at, &mut self.last_request_id, effects);
             self.view = state.view().clone();
         }
         self.send_answers(at, effects);
@@ -65,7 +65,7 @@ impl ClusterNode {
     /// Compares the wall clock with the bucket's when that is due. A broker with a wrong wall clock releases its
     /// shards: its records would get wrong timestamps.
     fn check_clock(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let is_clock_trusted = self.clock.is_trusted();
+        let is_clock_trusted = self.clock_monitor.is_trusted();
         if !is_clock_trusted {
             self.release_all_shards(at, effects);
         }
@@ -87,7 +87,7 @@ impl ClusterNode {
     /// Whether this broker responds when another one asks through the bucket whether the controller is alive. Only the controller
     /// does, while it can prove that it owns shard 0.
     pub(super) fn vouches_for_controller(&self, at: &Moment) -> bool {
-        self.controller_state.as_ref().is_some_and(|state| state.is_proof_current(at))
+        self.controller_state.as_ref().is_some_and(|state| state.proof_renews_leases(at))
     }
 
     /// Decides under which condition this broker may replace a silent controller.
@@ -112,8 +112,7 @@ impl ClusterNode {
     fn run_election(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let candidacy = self.candidacy(at);
         let address = &self.identity.address;
-        let last_request_id = &mut self.requests;
-        let takeover = self.election.tick(at, candidacy, &self.view, address, last_request_id, effects);
+        let takeover = self.election.tick(at, candidacy, &self.view, address, &mut self.last_request_id, effects);
         if let Some(Takeover { expected_epoch }) = takeover {
             // In epoch 0 the shard was never opened, so there is no previous owner whose lease has to expire.
             let settle_ms = if expected_epoch == 0 { 0 } else { self.timing.settle_ms };
@@ -129,7 +128,7 @@ impl ClusterNode {
         let heartbeat = self.build_heartbeat(at, sequence, controller.epoch);
         match &mut self.controller_state {
             // The controller handles its own heartbeat. It is never skewed, because skew is measured against its clock.
-            Some(state) => state.heartbeat(at, heartbeat, /* skewed */ false, effects),
+            Some(state) => state.heartbeat(at, heartbeat, ClockSkew::Tolerated, effects),
             // After a restart, the bucket may still name an earlier process at this address as the controller. This
             // broker would only send the heartbeat to itself.
             None if controller.address == self.identity.address => {}
@@ -174,7 +173,7 @@ impl ClusterNode {
     }
 
     fn send_answers(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let cluster_ms = self.clock.now_ms(at.now);
+        let cluster_ms = self.clock_monitor.now_ms(at.now);
         while let Some(to) = self.take_next_recipient() {
             self.send_answer(at, to, cluster_ms, effects);
         }

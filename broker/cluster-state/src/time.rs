@@ -99,7 +99,7 @@ impl Moment {
     ///
     /// Limits for a broker's silence are extended too, for two reasons. If a lack of CPU makes the bucket seem slow, it delays
     /// messages as well. And if the bucket really is slow, a needless takeover takes long.
-    pub(super) fn extended(&self, limit_ms: u64) -> u64 {
+    pub(super) fn with_bucket_latency(&self, limit_ms: u64) -> u64 {
         limit_ms.saturating_add(OPERATION_REQUESTS * self.bucket_ms)
     }
 }

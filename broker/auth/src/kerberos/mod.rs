@@ -55,12 +55,10 @@ pub(crate) struct TicketError {
 pub struct KerberosVerifier(Arc<Mutex<VerifierState>>);
 
 struct VerifierState {
-    /// The path of the keytab file.
-    path: PathBuf,
+    keytab_path: PathBuf,
     settings: KerberosSettings,
     rules: NameRules,
-    /// The super users that a ticket may not log in as.
-    refused: Vec<Principal>,
+    refused_super_users: Vec<Principal>,
     clock: Arc<dyn Clock>,
     acceptor: Acceptor,
     /// The last usable content of the file.
@@ -80,10 +78,10 @@ impl KerberosVerifier {
     ) -> Result<Self, KerberosError> {
         let refused_super_users = super_users.iter().filter(|user| !settings.allowed_super_users.contains(user));
         let state = VerifierState {
-            path: path.to_owned(),
+            keytab_path: path.to_owned(),
             settings: settings.clone(),
             rules: NameRules::parse(&settings.principal_to_local_rules).map_err(KerberosError::Rules)?,
-            refused: refused_super_users.map(|user| Principal::parse(user)).collect(),
+            refused_super_users: refused_super_users.map(|user| Principal::parse(user)).collect(),
             clock,
             acceptor: Acceptor::new(settings.clock_skew_seconds),
             keytab,
@@ -121,7 +119,7 @@ impl VerifierState {
 
     /// Reads the file for each login: a new key works at once, and a removed one stops working.
     fn reload(&mut self) {
-        match read_keytab(&self.path, &self.settings.service_name) {
+        match read_keytab(&self.keytab_path, &self.settings.service_name) {
             Ok(keytab) => {
                 let had_problem = self.problem.is_some();
                 self.problem = None;
@@ -145,7 +143,7 @@ impl VerifierState {
         let default_realm = self.settings.default_realm.as_ref().unwrap_or(&ticket.service_realm);
         let name = self.rules.apply(&ticket.client, default_realm)?;
         let principal = Principal::from_external(&name)?;
-        if self.refused.contains(&principal) {
+        if self.refused_super_users.contains(&principal) {
             return Err(format!("{principal} is in super_users, but not in kerberos.allowed_super_users"));
         }
         Ok(principal)

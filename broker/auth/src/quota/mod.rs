@@ -38,7 +38,7 @@ use buckets::QuotaBuckets;
 pub use connection_rate::ConnectionRateLimiter;
 pub use divider::{QuotaDivider, QuotaShare, QuotaUsage};
 use rules::{QuotaOwner, QuotaRules, key_bit};
-use shares::LocalShares;
+use shares::{Charge, LocalShares};
 
 /// One percent of a processor is this many milliseconds of processor time per second.
 const PROCESSOR_MS_PER_PERCENT: f64 = 10.0;
@@ -189,9 +189,8 @@ impl ClientQuotas {
         let new_bucket = TokenBucket::full(local_rate, now_ms);
         let wait_ms = self.buckets.lock().get_or_insert(quota, new_bucket, now_ms).take(local_rate, amount, now_ms);
 
-        // Usage is reported in seconds of the whole cluster's rate: 6 MB at 10 MB/s are 0.6 s.
         let used_seconds = amount / cluster_rate.per_second;
-        self.shares.record_usage(quota, used_seconds, wait_ms, now_ms);
+        self.shares.record_usage(quota, Charge { used_seconds, wait_ms }, now_ms);
         wait_ms
     }
 
@@ -226,12 +225,12 @@ impl ClientQuotas {
         match admission {
             Ok(()) => {
                 let used_seconds = 1.0 / cluster_rate;
-                self.shares.record_usage(quota, used_seconds, /* wait_ms */ 0.0, now_ms);
+                self.shares.record_usage(quota, Charge { used_seconds, wait_ms: 0.0 }, now_ms);
                 Ok(())
             }
             Err(wait_ms) => {
                 // A refused connection uses none of the rate, but its wait tells the controller that this broker needs more.
-                self.shares.record_usage(quota, /* used_seconds */ 0.0, wait_ms, now_ms);
+                self.shares.record_usage(quota, Charge { used_seconds: 0.0, wait_ms }, now_ms);
                 let hold_ms = self.count_throttle(key, wait_ms.min(LONGEST_CONNECTION_WAIT_MS));
                 Err(Duration::from_millis(hold_ms as u64))
             }

@@ -27,10 +27,18 @@ const MIN_SHARE: f64 = 0.001;
 const MIN_REPORT_PERIOD_MS: i64 = 100;
 const MAX_REPORT_PERIOD_MS: i64 = 10_000;
 
+/// What one request or connection adds to the usage of a quota.
+pub(super) struct Charge {
+    /// The amount divided by the cluster's rate: 6 MB at 10 MB/s are 0.6 s.
+    pub(super) used_seconds: f64,
+    /// The time for which the client is throttled.
+    pub(super) wait_ms: f64,
+}
+
 /// This broker's usage and share of one quota.
 #[derive(Default)]
 struct LocalUsage {
-    /// The amount used since the last report, in seconds of the cluster's rate: 20 MB at a rate of 10 MB/s are 2.0.
+    /// The amount used since the last report, as the sum of [`Charge::used_seconds`].
     used: f64,
     /// The smoothed usage as a fraction of the whole rate. It follows a rise at once, and falls by [`USAGE_DECAY`] per report.
     average: f64,
@@ -129,9 +137,8 @@ impl LocalShares {
         assigned_share.unwrap_or(equal_share)
     }
 
-    /// Adds to the usage for the next report. `used_seconds` is the amount divided by the cluster's rate, and `wait_ms` the
-    /// time for which the client is throttled.
-    pub(super) fn record_usage(&self, quota: QuotaId, used_seconds: f64, wait_ms: f64, now_ms: i64) {
+    /// Adds to the usage for the next report.
+    pub(super) fn record_usage(&self, quota: QuotaId, charge: Charge, now_ms: i64) {
         if self.broker_count.load(Ordering::Relaxed) == 1 {
             return;
         }
@@ -143,9 +150,9 @@ impl LocalShares {
         }
 
         let usage = usages.by_quota.entry(quota).or_default();
-        usage.used += used_seconds;
-        if wait_ms > 0.0 {
-            usage.throttled_until_ms = usage.throttled_until_ms.max(now_ms.saturating_add(wait_ms as i64));
+        usage.used += charge.used_seconds;
+        if charge.wait_ms > 0.0 {
+            usage.throttled_until_ms = usage.throttled_until_ms.max(now_ms.saturating_add(charge.wait_ms as i64));
         }
     }
 

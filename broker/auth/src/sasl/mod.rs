@@ -137,9 +137,9 @@ impl SaslFailure {
         }
     }
 
-    /// The failure `IllegalSaslState`, for a message that no mechanism gets to see: it comes at the wrong time, is too long, or
+    /// For a message that no mechanism gets to see: it comes at the wrong time, is too long, or
     /// is for a mechanism that is not configured.
-    fn out_of_order(reason: &'static str) -> Self {
+    fn illegal_state(reason: &'static str) -> Self {
         Self {
             error: ResponseError::IllegalSaslState,
             message: reason.to_owned(),
@@ -197,7 +197,7 @@ impl Transition {
     }
 
     fn illegal_state(reason: &'static str) -> Self {
-        Self::finish(SaslStep::Failed(SaslFailure::out_of_order(reason)))
+        Self::finish(SaslStep::Failed(SaslFailure::illegal_state(reason)))
     }
 
     fn from_gssapi(progress: GssapiProgress) -> Self {
@@ -212,8 +212,7 @@ impl Transition {
 
 /// One client's authentication. A reauthentication (KIP-368) uses a new session.
 pub struct SaslSession {
-    /// The broker's authenticator, which checks the messages of all sessions.
-    shared: Arc<SaslAuthenticator>,
+    authenticator: Arc<SaslAuthenticator>,
     /// The mechanisms that the listener offers.
     mechanisms: Arc<[SaslMechanism]>,
     state: SaslState,
@@ -236,7 +235,7 @@ impl SaslAuthenticator {
 
     /// Starts an authentication with the listener's mechanisms, see [`offered_mechanisms`].
     pub fn session(self: &Arc<Self>, mechanisms: Arc<[SaslMechanism]>) -> SaslSession {
-        SaslSession { shared: self.clone(), mechanisms, state: SaslState::Start, selected: None }
+        SaslSession { authenticator: self.clone(), mechanisms, state: SaslState::Start, selected: None }
     }
 
     async fn check_password(&self, message: &[u8]) -> Transition {
@@ -329,16 +328,16 @@ impl SaslSession {
         // The session stays finished if the message is too long, or if this future is dropped.
         let state = std::mem::replace(&mut self.state, SaslState::Finished);
         if message.len() > self.max_message_bytes() {
-            return SaslStep::Failed(SaslFailure::out_of_order("the message is longer than any SASL mechanism needs"));
+            return SaslStep::Failed(SaslFailure::illegal_state("the message is longer than any SASL mechanism needs"));
         }
 
         let Transition { step, next_state } = match state {
             SaslState::Start => Transition::illegal_state("SaslHandshake has to choose a mechanism first"),
-            SaslState::Plain => self.shared.check_password(message).await,
-            SaslState::Scram(exchange) => self.shared.advance_scram(*exchange, message),
-            SaslState::Bearer => self.shared.check_bearer_token(message).await,
+            SaslState::Plain => self.authenticator.check_password(message).await,
+            SaslState::Scram(exchange) => self.authenticator.advance_scram(*exchange, message),
+            SaslState::Bearer => self.authenticator.check_bearer_token(message).await,
             SaslState::Rejected(failure) => Transition::finish(SaslStep::Failed(failure)),
-            SaslState::Ticket => self.shared.check_ticket(message).await,
+            SaslState::Ticket => self.authenticator.check_ticket(message).await,
             SaslState::Gssapi(exchange) => Transition::from_gssapi(exchange.advance(message)),
             SaslState::Finished => Transition::illegal_state("the authentication is over"),
         };

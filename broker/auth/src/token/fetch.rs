@@ -29,8 +29,8 @@ pub enum KeySetError {
     Http { url: String, reason: String },
     #[error("invalid discovery document at {url}: {source}")]
     Discovery { url: String, source: DiscoveryError },
-    #[error("invalid key set in {place}: {source}")]
-    Unusable { place: String, source: JwksError },
+    #[error("invalid key set in {location}: {source}")]
+    Unusable { location: String, source: JwksError },
 }
 
 /// Where the JSON Web Key Set is.
@@ -65,13 +65,13 @@ fn without_query(url: &Url) -> String {
     }
 }
 
-pub fn is_url(place: &str) -> bool {
-    place.starts_with("https://") || place.starts_with("http://")
+pub fn is_url(location: &str) -> bool {
+    location.starts_with("https://") || location.starts_with("http://")
 }
 
 /// The error in an endpoint's URL, if any. HTTPS is required, because an attacker in the network could insert a key.
-pub fn url_problem(place: &str) -> Option<String> {
-    let url = match Url::parse(place) {
+pub fn url_problem(location: &str) -> Option<String> {
+    let url = match Url::parse(location) {
         Ok(url) => url,
         Err(error) => return Some(format!("is not a valid URL: {error}")),
     };
@@ -104,13 +104,13 @@ pub fn issuer_client(url: &Url, authorities: Option<&Path>) -> Result<Client, Ke
 }
 
 impl KeySetSource {
-    /// The source for a key set whose URL or path is `place`. The key set is not read yet.
+    /// The source for a key set whose URL or path is `location`. The key set is not read yet.
     /// `authorities` is a PEM file with the authorities for the endpoint's certificate. By default those of the system are used.
-    pub fn open(place: &str, authorities: Option<&Path>) -> Result<Self, KeySetError> {
-        if !is_url(place) {
-            return Ok(Self::File(PathBuf::from(place)));
+    pub fn open(location: &str, authorities: Option<&Path>) -> Result<Self, KeySetError> {
+        if !is_url(location) {
+            return Ok(Self::File(PathBuf::from(location)));
         }
-        let url = Url::parse(place).map_err(|error| KeySetError::Url(error.to_string()))?;
+        let url = Url::parse(location).map_err(|error| KeySetError::Url(error.to_string()))?;
         let client = issuer_client(&url, authorities)?;
         Ok(Self::Endpoint { url, client })
     }
@@ -144,7 +144,7 @@ impl KeySetSource {
                 get(client, &keys_url, None).await?
             }
         };
-        KeySet::parse(&json).map_err(|source| KeySetError::Unusable { place: self.to_string(), source })
+        KeySet::parse(&json).map_err(|source| KeySetError::Unusable { location: self.to_string(), source })
     }
 }
 

@@ -28,7 +28,7 @@ pub enum JwksError {
     #[error("it contains more than {} keys", limits::JWKS_KEYS)]
     TooMany,
     #[error("it contains no key that can verify a signature (RSA of 2048 bits or more, P-256, P-384 or Ed25519)")]
-    Useless,
+    NoUsableKey,
 }
 
 /// Signature algorithms with public keys. `none` and algorithms with a shared secret (HS256, …) are not supported.
@@ -92,8 +92,8 @@ enum PublicKey {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerificationKey {
     id: Option<String>,
-    /// The only algorithm for this key, if the issuer names one.
-    only: Option<SignatureAlgorithm>,
+    /// `None` unless the issuer names one.
+    only_algorithm: Option<SignatureAlgorithm>,
     public: PublicKey,
 }
 
@@ -105,7 +105,7 @@ impl VerificationKey {
             PublicKey::P384(_) => algorithm == SignatureAlgorithm::Es384,
             PublicKey::Ed25519(_) => algorithm == SignatureAlgorithm::EdDsa,
         };
-        fits_key_type && self.only.is_none_or(|only_algorithm| only_algorithm == algorithm)
+        fits_key_type && self.only_algorithm.is_none_or(|only_algorithm| only_algorithm == algorithm)
     }
 
     /// Whether this key made the signature of the message.
@@ -151,7 +151,7 @@ impl KeySet {
             .into_iter()
             .filter_map(|key| serde_json::from_value::<Jwk>(key).ok()?.into_verification_key())
             .collect();
-        if keys.is_empty() { Err(JwksError::Useless) } else { Ok(Self(keys)) }
+        if keys.is_empty() { Err(JwksError::NoUsableKey) } else { Ok(Self(keys)) }
     }
 
     /// The keys that support the algorithm. If the token has a key `id`, only the keys with that id.
@@ -208,7 +208,7 @@ impl Jwk {
         }
 
         // A key for an unsupported algorithm must not be used with another one.
-        let only = match self.alg.as_deref() {
+        let only_algorithm = match self.alg.as_deref() {
             Some(name) => Some(SignatureAlgorithm::parse(name)?),
             None => None,
         };
@@ -227,7 +227,7 @@ impl Jwk {
             ("OKP", Some("Ed25519")) => PublicKey::Ed25519(octets(self.x.as_deref()?, ED25519_BYTES)?),
             _ => return None,
         };
-        Some(VerificationKey { id: self.kid, only, public })
+        Some(VerificationKey { id: self.kid, only_algorithm, public })
     }
 }
 

@@ -34,7 +34,7 @@ pub struct IssuerKeys {
     token_file: Option<PathBuf>,
     has_read_failed: AtomicBool,
     clock: Arc<dyn Clock>,
-    refresh: Duration,
+    refresh_interval: Duration,
     /// For how long after a successful read the cached keys are valid.
     keep_ms: i64,
     cached: ArcSwapOption<CachedKeySet>,
@@ -58,7 +58,7 @@ impl IssuerKeys {
             token_file,
             has_read_failed: AtomicBool::new(false),
             clock,
-            refresh: refresh_interval,
+            refresh_interval,
             keep_ms,
             cached: ArcSwapOption::empty(),
             attempt_ms: Mutex::default(),
@@ -164,7 +164,11 @@ impl IssuerKeys {
 
     /// The configured interval between reads. For a file, it is capped at a few seconds.
     fn regular_interval(&self) -> Duration {
-        if self.source.is_file() { limits::JWKS_FILE_INTERVAL.min(self.refresh) } else { self.refresh }
+        if self.source.is_file() {
+            limits::JWKS_FILE_INTERVAL.min(self.refresh_interval)
+        } else {
+            self.refresh_interval
+        }
     }
 
     /// Reads the keys at regular intervals until cancelled, and sooner after a failure.

@@ -64,7 +64,7 @@ impl Issuer {
     ) -> Result<Self, IssuerError> {
         let rules = TokenRules::new(settings, policy);
         let source = match &settings.jwks {
-            Some(place) => KeySetSource::open(place, settings.ca_file.as_deref())?,
+            Some(location) => KeySetSource::open(location, settings.ca_file.as_deref())?,
             None => KeySetSource::discover(&rules.issuer, settings.ca_file.as_deref())?,
         };
 

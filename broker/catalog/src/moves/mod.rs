@@ -240,7 +240,7 @@ impl CatalogImage {
         let has_moved = placement.move_number > old_placement.move_number;
         if has_moved && let Some(topic) = self.stored_topic_mut(id.topic) {
             topic.shards[id.index as usize] = placement.shard;
-            self.count_shards(&[old_placement.shard], &[placement.shard]);
+            self.update_shard_loads(&[old_placement.shard], &[placement.shard]);
         }
     }
 }

@@ -151,18 +151,17 @@ pub struct BoundedConfig {
 }
 
 impl BoundedConfig {
-    /// The value that the group's configs set, if they set one.
-    fn own(self, configs: &Configs) -> Option<u32> {
+    fn set_by_group(self, configs: &Configs) -> Option<u32> {
         number(configs, self.name)
     }
 
     fn is_changed(self, old: &Configs, new: &Configs) -> bool {
-        self.own(old) != self.own(new)
+        self.set_by_group(old) != self.set_by_group(new)
     }
 
     /// The group's value, or else the default. It is limited to the bounds, which may have changed since it was set.
     fn value(self, configs: &Configs) -> u32 {
-        match self.own(configs) {
+        match self.set_by_group(configs) {
             Some(group_value) => group_value.max(self.min).min(self.max),
             None => self.default,
         }
@@ -325,7 +324,7 @@ impl ShareGroupSettings {
     pub fn validate_change(&self, old: &Configs, new: &Configs) -> Result<(), String> {
         for config in self.bounded() {
             let BoundedConfig { name, min, max, .. } = config;
-            let Some(new_value) = config.own(new) else { continue };
+            let Some(new_value) = config.set_by_group(new) else { continue };
             if config.is_changed(old, new) && !(min..=max).contains(&new_value) {
                 return Err(format!("{name} must be in the range {min} to {max} inclusive."));
             }

@@ -2,7 +2,7 @@
 //! spread of each topic comes first, and an even total second.
 
 use crate::balancer::Reason;
-use crate::balancer::layout::Layout;
+use crate::balancer::layout::{BrokerPosition, Layout, PartitionPosition, TopicPosition};
 use crate::balancer::limits::{IDLE_LOAD, SIGNIFICANT_LOAD, SIGNIFICANT_PARTITIONS, START_DIFFERENCE};
 
 /// The maximum number of passes, which bounds the time for a plan. A few are usual.
@@ -51,7 +51,7 @@ pub(crate) fn even_out(layout: &mut Layout) {
 }
 
 /// Spreads the partitions of one topic, and returns whether one has moved.
-fn spread(layout: &mut Layout, topic: usize) -> bool {
+fn spread(layout: &mut Layout, topic: TopicPosition) -> bool {
     let partitions = layout.topics[topic].partitions.clone();
     let mut counts = layout.count_by_broker(&partitions);
     let mut has_moved = false;
@@ -75,7 +75,7 @@ struct PartitionCounts {
 
 /// Returns the emptiest broker that may receive the partition, if the move would make the numbers more even. `counts` has
 /// the number of the topic's partitions on each broker.
-fn target(layout: &Layout, partition: usize, counts: &[u32]) -> Option<usize> {
+fn target(layout: &Layout, partition: PartitionPosition, counts: &[u32]) -> Option<BrokerPosition> {
     let load = &layout.partitions[partition];
     if load.partition.is_pinned {
         return None;
@@ -92,7 +92,7 @@ fn target(layout: &Layout, partition: usize, counts: &[u32]) -> Option<usize> {
 }
 
 /// Whether the broker has room for the partition, and is in its zone or in one with fewer partitions of its topic.
-fn may_receive(layout: &Layout, broker: usize, partition: usize) -> bool {
+fn may_receive(layout: &Layout, broker: BrokerPosition, partition: PartitionPosition) -> bool {
     let load = &layout.partitions[partition];
     let from = &layout.brokers[load.broker];
     let to = &layout.brokers[broker];

@@ -43,9 +43,9 @@ pub(crate) enum NewShards {
 pub(crate) struct BrokerLoad {
     pub(crate) id: BrokerId,
     pub(crate) zone: ZonePosition,
-    /// The broker's *receiving* shard; `None` until one is added. All partitions that move to the broker go into this
+    /// `None` until a shard is added. All partitions that move to the broker go into this
     /// one, because each busy shard costs requests to the bucket.
-    pub(crate) shard: Option<ShardId>,
+    pub(crate) receiving_shard: Option<ShardId>,
     pub(crate) weight: u64,
     pub(crate) partitions: usize,
 }
@@ -273,7 +273,7 @@ impl Layout {
         // A partition of a shard that is being emptied leaves that shard even if it stays on its broker.
         let is_shard_emptied = load.reason == Some(Reason::BusyShards);
         let stays_in_shard = load.broker == load.origin && !is_shard_emptied;
-        if stays_in_shard { Some(load.partition.shard) } else { self.brokers[load.broker].shard }
+        if stays_in_shard { Some(load.partition.shard) } else { self.brokers[load.broker].receiving_shard }
     }
 
     /// Whether a topic's partitions are spread by their number, because its bytes are too few to decide by.
@@ -368,8 +368,8 @@ fn empty_brokers(
     for (position, broker) in participants.iter().enumerate() {
         let zone = zone_by_name[&*broker.zone];
         zones[zone].brokers.insert(WeightedBroker { weight: 0, broker: position });
-        let shard = shard_by_broker.get(&broker.id).copied();
-        brokers.push(BrokerLoad { id: broker.id, zone, shard, weight: 0, partitions: 0 });
+        let receiving_shard = shard_by_broker.get(&broker.id).copied();
+        brokers.push(BrokerLoad { id: broker.id, zone, receiving_shard, weight: 0, partitions: 0 });
     }
     (brokers, zones)
 }

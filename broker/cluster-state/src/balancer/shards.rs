@@ -21,7 +21,7 @@ pub(crate) fn busy_count(layout: &Layout) -> usize {
 
 /// Returns the busy shards that can be emptied, because their owner has another one.
 pub(crate) fn surplus(layout: &Layout) -> BTreeSet<ShardId> {
-    let receiving_shards: BTreeSet<_> = layout.brokers.iter().filter_map(|broker| broker.shard).collect();
+    let receiving_shards: BTreeSet<_> = layout.brokers.iter().filter_map(|broker| broker.receiving_shard).collect();
     layout
         .shards
         .iter()

@@ -154,7 +154,7 @@ impl Balancer {
 
     /// Takes the result of a poll. The brokers have reported for `interval`, the time since the previous poll.
     pub fn record(&mut self, cluster: &Cluster, interval: Duration, reports: &LoadReports) {
-        self.follow(cluster);
+        self.drop_obsolete_state(cluster);
 
         if let Some(silent_broker) = cluster.serving().find(|broker| !reports.contains_key(&broker.id)) {
             self.measured = Measured::LacksReport(silent_broker.id);
@@ -192,7 +192,7 @@ impl Balancer {
     /// Decides what to do now, and removes the returned moves from the plan. If `is_automatic` is false, the current plan is
     /// continued, but no new one is made.
     pub fn decide(&mut self, cluster: &Cluster, is_automatic: bool) -> Decision {
-        self.follow(cluster);
+        self.drop_obsolete_state(cluster);
         if let Err(reason) = self.check_ready(cluster) {
             return Decision::Wait(Wait::Unsettled(reason));
         }
@@ -240,7 +240,7 @@ impl Balancer {
 
     /// The plan for `lockgate cluster rebalance`. Unless it is a dry run or needs more shards, [`Self::decide`] continues with it.
     pub fn rebalance(&mut self, cluster: &Cluster, dry_run: bool) -> Result<Plan, Unsettled> {
-        self.follow(cluster);
+        self.drop_obsolete_state(cluster);
         self.check_ready(cluster)?;
         if !self.planned.is_empty() {
             return Err(Unsettled::PartitionsMove);
@@ -274,8 +274,8 @@ impl Balancer {
         }
     }
 
-    /// Catches up with the cluster: drops the measurements, findings and moves that its changes have made obsolete.
-    fn follow(&mut self, cluster: &Cluster) {
+    /// Drops the measurements, findings and moves that the cluster's changes have made obsolete.
+    fn drop_obsolete_state(&mut self, cluster: &Cluster) {
         let has_other_brokers = self.brokers != cluster.brokers;
         if has_other_brokers {
             self.brokers.clone_from(&cluster.brokers);

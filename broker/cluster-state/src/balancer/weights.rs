@@ -142,7 +142,7 @@ struct Pass {
     /// The mean weight of all brokers.
     mean: f64,
     /// The weight of the largest partition that each broker has had during the pass.
-    largest: Vec<u64>,
+    largest_partition: Vec<u64>,
 }
 
 impl Pass {
@@ -153,11 +153,11 @@ impl Pass {
         }
 
         let weight: u64 = layout.zones.iter().map(|zone| zone.weight).sum();
-        Self { threshold, mean: weight as f64 / layout.brokers.len() as f64, largest }
+        Self { threshold, mean: weight as f64 / layout.brokers.len() as f64, largest_partition: largest }
     }
 
     fn note_arrival(&mut self, broker: BrokerPosition, weight: u64) {
-        self.largest[broker] = self.largest[broker].max(weight);
+        self.largest_partition[broker] = self.largest_partition[broker].max(weight);
     }
 
     /// The partitions that have a target now, the largest first.
@@ -230,7 +230,7 @@ impl Pass {
             mean,
         };
 
-        let is_urgent = weights.is_urgent(self.largest[load.broker]);
+        let is_urgent = weights.is_urgent(self.largest_partition[load.broker]);
         if is_urgent || weights.is_worthwhile(self.threshold) {
             Some(Target { broker, is_urgent, fits: weights.fits() })
         } else {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::balancer::Reason;
-use crate::balancer::layout::Layout;
+use crate::balancer::layout::{Layout, PartitionPosition, TopicPosition};
 use crate::balancer::limits::{IDLE_LOAD, SIGNIFICANT_LOAD};
 
 /// Moving a partition makes two zones more even only if their numbers of partitions differ by this much.
@@ -13,15 +13,15 @@ const MIN_UNEVEN_DIFFERENCE: u32 = 2;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct MovablePartition {
     weight: u64,
-    partition: usize,
+    partition: PartitionPosition,
 }
 
-pub(crate) fn uneven_topics(layout: &Layout) -> Vec<usize> {
+pub(crate) fn uneven_topics(layout: &Layout) -> Vec<TopicPosition> {
     (0..layout.topics.len()).filter(|topic| is_uneven(layout, *topic)).collect()
 }
 
 /// Whether the topic has a movable partition in a zone that has at least two more of its partitions than another zone.
-fn is_uneven(layout: &Layout, topic: usize) -> bool {
+fn is_uneven(layout: &Layout, topic: TopicPosition) -> bool {
     let topic = &layout.topics[topic];
     let fewest = topic.in_zone.iter().min().copied().unwrap_or(0);
     topic.partitions.iter().any(|partition| {
@@ -32,7 +32,7 @@ fn is_uneven(layout: &Layout, topic: usize) -> bool {
 }
 
 /// The uneven topics that are not idle. Returns no topic if even their combined load is too small to be worth moves.
-pub(crate) fn costly_topics(layout: &Layout) -> Vec<usize> {
+pub(crate) fn costly_topics(layout: &Layout) -> Vec<TopicPosition> {
     let mut topics = uneven_topics(layout);
     topics.retain(|topic| layout.topics[*topic].bytes >= IDLE_LOAD);
     let bytes: u64 = topics.iter().map(|topic| layout.topics[*topic].bytes).sum();
@@ -40,7 +40,7 @@ pub(crate) fn costly_topics(layout: &Layout) -> Vec<usize> {
 }
 
 /// Moves the topic's partitions from its fullest zones to the emptiest, until their numbers differ by at most one.
-pub(crate) fn spread(layout: &mut Layout, topic: usize) {
+pub(crate) fn spread(layout: &mut Layout, topic: TopicPosition) {
     let mut counts = layout.count_by_broker(&layout.topics[topic].partitions);
     move_to_preferred_zones(layout, topic, &mut counts);
     move_from_fullest_zones(layout, topic, &mut counts);
@@ -48,7 +48,7 @@ pub(crate) fn spread(layout: &mut Layout, topic: usize) {
 
 /// Moves one partition at a time from the fullest broker to the emptiest, until their zones are even or no partition can
 /// move. `counts` has the number of the topic's partitions on each broker, and is kept up to date.
-fn move_from_fullest_zones(layout: &mut Layout, topic: usize, counts: &mut [u32]) {
+fn move_from_fullest_zones(layout: &mut Layout, topic: TopicPosition, counts: &mut [u32]) {
     let mut zone_weight = vec![0; layout.zones.len()];
     let mut movable_by_broker = vec![BTreeSet::new(); layout.brokers.len()];
     for &partition in &layout.topics[topic].partitions {
@@ -100,7 +100,7 @@ fn nearest(partitions: &BTreeSet<MovablePartition>, ideal_weight: u64) -> Option
 
 /// Moves partitions from zones with more than their share to their [preferred zones](Layout::preferred_zone). `counts` has
 /// the number of the topic's partitions on each broker, and is kept up to date.
-fn move_to_preferred_zones(layout: &mut Layout, topic: usize, counts: &mut [u32]) {
+fn move_to_preferred_zones(layout: &mut Layout, topic: TopicPosition, counts: &mut [u32]) {
     let partitions = layout.topics[topic].partitions.clone();
     let max_per_zone = partitions.len().div_ceil(layout.zones.len());
 

@@ -53,20 +53,19 @@ pub struct TailSearch<W> {
     forgotten: Vec<JournalMember>,
     needed_disks: usize,
     disks: usize,
-    /// The last write in the bucket.
-    last: Sequence,
-    /// The longest run of writes after it that a member has returned.
+    last_durable: Sequence,
+    /// The longest run of writes after `last_durable` that a member has returned.
     longest: Vec<(Sequence, W)>,
 }
 
 impl<W> TailSearch<W> {
-    pub fn new(row: &JournalRow, last: Sequence) -> Self {
+    pub fn new(row: &JournalRow, last_durable: Sequence) -> Self {
         Self {
             unanswered: row.members.clone(),
             forgotten: Vec::new(),
             needed_disks: DISKS.min(row.members.len()),
             disks: 0,
-            last,
+            last_durable,
             longest: Vec::new(),
         }
     }
@@ -121,9 +120,9 @@ impl<W> TailSearch<W> {
 
     /// The writes that follow the last one in the bucket without a gap.
     fn missing(&self, writes: Vec<(Sequence, W)>) -> Vec<(Sequence, W)> {
-        let newer_writes = writes.into_iter().skip_while(|(sequence, _)| *sequence <= self.last);
+        let newer_writes = writes.into_iter().skip_while(|(sequence, _)| *sequence <= self.last_durable);
         let mut missing_writes = Vec::new();
-        let mut previous_sequence = self.last;
+        let mut previous_sequence = self.last_durable;
         for (sequence, write) in newer_writes {
             if sequence != previous_sequence + 1 {
                 break;

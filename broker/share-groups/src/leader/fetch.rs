@@ -24,7 +24,7 @@ use super::Broker;
 use super::Outcomes;
 use super::attach::attach;
 use super::group::GroupRules;
-use super::live::{LivePartition, Supply};
+use super::live::{LivePartition, NextRead};
 use super::sessions::ShareSession;
 use super::{ShareError, readable_topic};
 use crate::limits::{SHARE_READS_PER_VISIT, SHARE_STATE_RETRY_PAUSE, SHARE_STATE_TIMEOUT};
@@ -92,10 +92,8 @@ enum NextStep {
 }
 
 /// What a partition contributes to the fetch's `min_bytes`.
-enum Contribution {
-    /// It has this many, which are fewer than the missing bytes.
-    Bytes(usize),
-    /// It has at least the missing bytes.
+enum AvailableBytes {
+    TooFew(usize),
     Enough,
     /// It is closed or cold, or has an error. Only a visit handles that.
     NeedsVisit,
@@ -103,25 +101,24 @@ enum Contribution {
 
 #[derive(Default)]
 struct ColdPartitions {
-    /// The field `at` of each is its index in `cold_logs`.
+    /// The field `at` of each is its index in `live_states`.
     cold: Vec<ColdPartition>,
-    /// The live states of the cold partitions, through which their logs are read.
-    cold_logs: Vec<Arc<LivePartition>>,
+    live_states: Vec<Arc<LivePartition>>,
 }
 
 impl ColdPartitions {
     /// Adds the partition if the read that returned `list` has found it cold. `has_records` says whether it was served.
     fn add_if_cold(&mut self, live: &Arc<LivePartition>, list: BatchList, has_records: bool) {
         let Some(read) = list.cold else { return };
-        let at = self.cold_logs.len();
+        let at = self.live_states.len();
         self.cold.push(ColdPartition { at, next_offset: list.next_offset, has_records, read });
-        self.cold_logs.push(live.clone());
+        self.live_states.push(live.clone());
     }
 
     /// Starts to load the next records, for a response of `max_bytes`. Their arrival wakes the session's fetch.
     fn start_loading(&self, max_bytes: usize, session: &ShareSession) {
         start_loads(&self.cold, max_bytes, |cold_partition, bytes| {
-            let partition = &self.cold_logs[cold_partition.at].log.partition;
+            let partition = &self.live_states[cold_partition.at].log.partition;
             partition.read_ahead(cold_partition.next_offset, bytes, &session.queue.notify)
         });
     }
@@ -387,37 +384,35 @@ impl<'a> ShareFetch<'a> {
             // The session registers before the partition is measured, so that all further records wake the fetch.
             live.wait_for_more(&self.session.queue);
             match self.measure(&live, missing_bytes, rules).await {
-                Contribution::Bytes(bytes) => missing_bytes -= bytes,
-                Contribution::Enough | Contribution::NeedsVisit => return true,
+                AvailableBytes::TooFew(bytes) => missing_bytes -= bytes,
+                AvailableBytes::Enough | AvailableBytes::NeedsVisit => return true,
             }
         }
         false
     }
 
     /// Finds out how many of `missing_bytes` a partition has, without acquiring records.
-    async fn measure(&self, live: &Arc<LivePartition>, missing_bytes: usize, rules: &GroupRules) -> Contribution {
+    async fn measure(&self, live: &Arc<LivePartition>, missing_bytes: usize, rules: &GroupRules) -> AvailableBytes {
         let queue = &self.session.queue;
         // Only the first offset is needed.
-        let from = match live.supply(queue, 1, rules) {
-            Supply::Records(offsets) => offsets.start,
-            Supply::Nothing if self.check_leadership(live).is_ok() => return Contribution::Bytes(0),
-            Supply::Nothing | Supply::Closed => return Contribution::NeedsVisit,
+        let from = match live.next_read(queue, 1, rules) {
+            NextRead::Offsets(offsets) => offsets.start,
+            NextRead::Nothing if self.check_leadership(live).is_ok() => return AvailableBytes::TooFew(0),
+            NextRead::Nothing | NextRead::Closed => return AvailableBytes::NeedsVisit,
         };
 
-        let read_result = live
-            .log
-            .partition
-            .fetch_buffered(from, missing_bytes, /* at_least_one */ true, rules.isolation, &queue.notify)
-            .await;
-        let Ok((log_read, cold_read)) = read_result else { return Contribution::NeedsVisit };
+        let at_least_one = true;
+        let read_result =
+            live.log.partition.fetch_buffered(from, missing_bytes, at_least_one, rules.isolation, &queue.notify).await;
+        let Ok((log_read, cold_read)) = read_result else { return AvailableBytes::NeedsVisit };
         if cold_read.is_some() {
-            return Contribution::NeedsVisit;
+            return AvailableBytes::NeedsVisit;
         }
 
         let bytes = log_read.slice.len();
         // A read stops before the visible end if the next batch is larger than the missing bytes, so there are enough.
         let has_more_records = log_read.slice.next_offset < log_read.bounds.visible_end(rules.isolation);
-        if bytes >= missing_bytes || has_more_records { Contribution::Enough } else { Contribution::Bytes(bytes) }
+        if bytes >= missing_bytes || has_more_records { AvailableBytes::Enough } else { AvailableBytes::TooFew(bytes) }
     }
 
     /// Reads a partition's log, and acquires records from it. A cold partition is added to `cold`.
@@ -434,11 +429,11 @@ impl<'a> ShareFetch<'a> {
 
         for attempt in 0..SHARE_READS_PER_VISIT {
             // This finds the offsets to read. If there are none, it arranges that new records wake the session.
-            let mut offsets = match live.supply(queue, self.limits.max_records as u64, rules) {
-                Supply::Records(offsets) => offsets,
-                Supply::Closed => return Ok(VisitOutcome::Closed),
-                Supply::Nothing if live.log.check_open().is_err() => return Ok(VisitOutcome::Closed),
-                Supply::Nothing => {
+            let mut offsets = match live.next_read(queue, self.limits.max_records as u64, rules) {
+                NextRead::Offsets(offsets) => offsets,
+                NextRead::Closed => return Ok(VisitOutcome::Closed),
+                NextRead::Nothing if live.log.check_open().is_err() => return Ok(VisitOutcome::Closed),
+                NextRead::Nothing => {
                     // A lost lease is reported to the client even without records.
                     self.check_leadership(live)?;
                     return Ok(VisitOutcome::Empty);

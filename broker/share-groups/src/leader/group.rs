@@ -1,8 +1,5 @@
 //! A share group on this broker: its live partitions, its configs, and the work of its [task](super::group_task).
 //!
-//! The *agenda* is the task's work: the partitions that need its attention, and the next time at which a record lock or
-//! a redelivery delay ends.
-//!
 //! A group is created by its first session. Its task removes it when it has neither sessions nor live partitions.
 
 use std::collections::{HashMap, VecDeque};
@@ -77,11 +74,12 @@ pub struct LiveGroup {
     sessions: AtomicUsize,
     partitions: Mutex<HashMap<PartitionId, Arc<LivePartition>>>,
     rules: Mutex<GroupRules>,
-    agenda: Mutex<Agenda>,
+    work_queue: Mutex<WorkQueue>,
 }
 
+/// The work of the group's task.
 #[derive(Default)]
-struct Agenda {
+struct WorkQueue {
     /// Partitions with something to store, with dead letters to write, or without users.
     due: VecDeque<Arc<LivePartition>>,
     /// When the group's task has to look for ended locks and delays. None of them ends earlier.
@@ -98,7 +96,7 @@ impl LiveGroup {
             sessions: AtomicUsize::new(0),
             partitions: Mutex::default(),
             rules: Mutex::new(GroupRules::of(broker, name)),
-            agenda: Mutex::default(),
+            work_queue: Mutex::default(),
         }
     }
 
@@ -219,38 +217,38 @@ impl LiveGroup {
             live.close();
         }
 
-        // The partitions are dropped after the agenda's lock is released.
-        let due_partitions = std::mem::take(&mut self.agenda.lock().due);
+        // The partitions are dropped after the work queue's lock is released.
+        let due_partitions = std::mem::take(&mut self.work_queue.lock().due);
         drop(due_partitions);
     }
 
     pub(super) fn schedule(&self, live: Arc<LivePartition>) {
-        self.agenda.lock().due.push_back(live);
+        self.work_queue.lock().due.push_back(live);
         self.notify.notify_one();
     }
 
     pub(super) fn next_due(&self) -> Option<Arc<LivePartition>> {
-        self.agenda.lock().due.pop_front()
+        self.work_queue.lock().due.pop_front()
     }
 
     /// Notes that a lock or delay ends at this time. Wakes the group's task if that is earlier than all others.
     pub(super) fn note_timeout(&self, at: Instant) {
-        let mut agenda = self.agenda.lock();
-        if agenda.timeout.is_none_or(|earliest| at < earliest) {
-            agenda.timeout = Some(at);
+        let mut work_queue = self.work_queue.lock();
+        if work_queue.timeout.is_none_or(|earliest| at < earliest) {
+            work_queue.timeout = Some(at);
             self.notify.notify_one();
         }
     }
 
     /// When the group's task has to call [`Self::expire`], or `None` if no lock or delay has been noted.
     pub(super) fn timeout(&self) -> Option<Instant> {
-        self.agenda.lock().timeout
+        self.work_queue.lock().timeout
     }
 
     /// Ends the locks and delays whose time is over.
     pub(super) fn expire(&self, now: Instant) {
         // Each `change` below notes the next timeout of its partition again.
-        self.agenda.lock().timeout = None;
+        self.work_queue.lock().timeout = None;
         for live in self.partitions() {
             live.change(|state, config| state.expire(config, now.into_std()));
         }

@@ -4,7 +4,7 @@
 //! deleted. Each change and each check gets a sequence number. A write carries the whole state, so its success confirms
 //! all numbers up to its own.
 //!
-//! A partition does not write by itself. It puts itself on the agenda of the group's task, which then calls
+//! A partition does not write by itself. It puts itself on the work queue of the group's task, which then calls
 //! [`LivePartition::take_work`] and [`LivePartition::finish_write`].
 //!
 //! Sessions *subscribe* to the partition. Each is identified by its [`ReadyQueue`]. A session that finds none *waits*,
@@ -39,7 +39,7 @@ struct Inner {
     phase: Phase,
     /// The sessions that use the partition. The one that has waited longest comes first.
     subscribers: Vec<Subscriber>,
-    /// Whether the partition is on the group's agenda.
+    /// Whether the partition is on the group's work queue.
     is_due: bool,
 }
 
@@ -136,9 +136,8 @@ impl Confirmation {
 }
 
 /// The answer to a fetch that asks the partition for records.
-pub(super) enum Supply {
-    /// The offsets to read.
-    Records(Range<Offset>),
+pub(super) enum NextRead {
+    Offsets(Range<Offset>),
     /// There are no records now. The session is woken when there are some.
     Nothing,
     /// The state is closed or not loaded.
@@ -325,7 +324,7 @@ impl LivePartition {
 
     /// Moves the state's counters into the metrics, and makes a write due if the state has changed.
     fn account_for_change(&self, loaded: &mut Loaded, config: &DeliveryConfig) {
-        self.count(&mut loaded.state, config);
+        self.report_counters(&mut loaded.state, config);
         loaded.note_change();
     }
 
@@ -367,15 +366,20 @@ impl LivePartition {
             self.group.note_timeout(timeout.into());
         }
         self.schedule_if_due(&mut inner);
-        self.wake_first(&mut inner, &rules);
+        self.wake_next_with_lock(&mut inner, &rules);
         Some(result)
     }
 
     /// Returns where to read the log for up to `max_records` records. If there are none, marks the session as waiting.
     /// It first finishes the records that the log has deleted.
-    pub(super) fn supply(self: &Arc<Self>, queue: &Arc<ReadyQueue>, max_records: u64, rules: &GroupRules) -> Supply {
+    pub(super) fn next_read(
+        self: &Arc<Self>,
+        queue: &Arc<ReadyQueue>,
+        max_records: u64,
+        rules: &GroupRules,
+    ) -> NextRead {
         let mut inner = self.inner.lock();
-        let Phase::Loaded(loaded) = &mut inner.phase else { return Supply::Closed };
+        let Phase::Loaded(loaded) = &mut inner.phase else { return NextRead::Closed };
 
         // The bounds are read under the lock. So records that arrive afterwards find the session marked as waiting, and wake it.
         let bounds = self.log.partition.bounds();
@@ -383,15 +387,15 @@ impl LivePartition {
         loaded.note_change();
 
         let readable_end = bounds.visible_end(rules.isolation);
-        let supply = match offsets_to_read(&loaded.state, readable_end, max_records, &rules.delivery) {
-            Some(offsets) => Supply::Records(offsets),
+        let next_read = match offsets_to_read(&loaded.state, readable_end, max_records, &rules.delivery) {
+            Some(offsets) => NextRead::Offsets(offsets),
             None => {
                 inner.add_waiter(queue);
-                Supply::Nothing
+                NextRead::Nothing
             }
         };
         self.schedule_if_due(&mut inner);
-        supply
+        next_read
     }
 
     /// Makes the next change wake a session, although there are records for it already.
@@ -402,11 +406,10 @@ impl LivePartition {
     /// Wakes one sleeping fetch, if there are records for it.
     pub(super) fn wake_next(&self) {
         let rules = self.group.rules();
-        self.wake_first(&mut self.inner.lock(), &rules);
+        self.wake_next_with_lock(&mut self.inner.lock(), &rules);
     }
 
-    /// Does the work of [`Self::wake_next`], for a caller that holds the lock.
-    fn wake_first(&self, inner: &mut Inner, rules: &GroupRules) {
+    fn wake_next_with_lock(&self, inner: &mut Inner, rules: &GroupRules) {
         let Phase::Loaded(loaded) = &inner.phase else { return };
         if inner.has_waiting_session() && self.has_acquirable_records(&loaded.state, rules) {
             inner.offer_to_waiting_sessions(self.id());
@@ -448,7 +451,7 @@ impl LivePartition {
         is_unused
     }
 
-    /// Puts the partition on the agenda if the group's task has to write something for it, or to remove it.
+    /// Puts the partition into the work queue if the group's task has to write something for it, or to remove it.
     fn schedule_if_due(self: &Arc<Self>, inner: &mut Inner) {
         if !inner.is_due && (inner.has_work() || inner.is_unused()) {
             inner.is_due = true;
@@ -456,7 +459,7 @@ impl LivePartition {
         }
     }
 
-    /// Called by the group's task when it takes the partition off the agenda. Starts a task for dead letters that are due,
+    /// Called by the group's task when it takes the partition out of the work queue. Starts a task for dead letters that are due,
     /// and returns the write to send to the coordinator, if one is due.
     pub(super) fn take_work(self: &Arc<Self>, broker: &Arc<dyn Broker>) -> Option<ShareStateWrite> {
         let mut inner = self.inner.lock();

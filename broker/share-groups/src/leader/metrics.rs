@@ -28,7 +28,7 @@ impl ShareLeader {
 
 impl LivePartition {
     /// Moves the state's counters into the metrics, and warns of discarded records.
-    pub(super) fn count(&self, state: &mut SharePartition, config: &DeliveryConfig) {
+    pub(super) fn report_counters(&self, state: &mut SharePartition, config: &DeliveryConfig) {
         let group = &*self.group.name;
         let topic = self.log.topic.name.as_str();
         let Counters { redelivered, accepted, rejected, exhausted, lock_timeouts, discarded } = state.take_counters();

@@ -11,7 +11,7 @@
 //!    states with the coordinator, and then the acknowledgement is confirmed, if this broker still leads the partition.
 //!
 //! Locks are taken in this order, and none is held across I/O: the table of sessions, a session, the table of groups, a group's
-//! partitions, the table of logs, a log's partitions, a live partition, and last a ready queue or a group's work queue (`agenda`).
+//! partitions, the table of logs, a log's partitions, a live partition, and last a ready queue or a group's work queue.
 
 mod acknowledge;
 mod attach;

@@ -123,7 +123,7 @@ impl SharePartition {
                     self.is_changed = true;
                     Delivery::FINISHED
                 }
-                Step::Deliver { earlier: earlier_deliveries, first: first_delivery, .. } => {
+                Step::Deliver { earlier_deliveries, first_delivery, .. } => {
                     self.count_delivery(&offsets, earlier_deliveries);
                     let count = earlier_deliveries.saturating_add(1);
                     acquired_ranges.push(AcquiredRange::new(&offsets, count));
@@ -195,10 +195,11 @@ fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
 
 #[derive(PartialEq, Eq)]
 enum Step {
+    /// Finishes offsets that have nothing to deliver.
     Skip,
     Deliver {
-        earlier: i16,
-        first: Option<FirstDelivery>,
+        earlier_deliveries: i16,
+        first_delivery: Option<FirstDelivery>,
         /// The size limit after repeated failures. It follows from the other two fields, by [`piece_size`].
         piece: Option<i64>,
     },
@@ -258,17 +259,17 @@ impl Selection<'_> {
                 continue;
             }
             let gap_before = next_offset..offsets.start;
-            self.visit(window, gap_before, Content::Nothing)?;
+            self.plan_range(window, gap_before, Content::Nothing)?;
 
             next_offset = offsets.end;
             let content = if batch.deliverable { Content::Records } else { Content::Nothing };
-            self.visit(window, offsets, content)?;
+            self.plan_range(window, offsets, content)?;
         }
-        self.visit(window, next_offset..read.offsets.end, Content::Nothing)
+        self.plan_range(window, next_offset..read.offsets.end, Content::Nothing)
     }
 
     /// Plans the steps for one batch, or for the gap between two: one step for each available span that overlaps it.
-    fn visit(&mut self, window: &Window, offsets: Range<i64>, content: Content) -> ControlFlow<()> {
+    fn plan_range(&mut self, window: &Window, offsets: Range<i64>, content: Content) -> ControlFlow<()> {
         if offsets.is_empty() {
             return ControlFlow::Continue(());
         }
@@ -306,7 +307,7 @@ impl Selection<'_> {
     fn deliver(&mut self, records: &AvailableRecords<'_>) -> ControlFlow<()> {
         let AvailableRecords { offsets, delivery, .. } = records;
         let piece = piece_size(delivery, self.config);
-        let step = Step::Deliver { earlier: delivery.count, first: delivery.first.clone(), piece };
+        let step = Step::Deliver { earlier_deliveries: delivery.count, first_delivery: delivery.first.clone(), piece };
         if !self.may_join_plan(&step) {
             return ControlFlow::Break(());
         }
@@ -329,8 +330,8 @@ impl Selection<'_> {
     /// Adds a step, or extends the last one if it is the same and directly before.
     /// With `BatchOptimized`, a step of first deliveries is not extended once it has the request's `batch_size`.
     fn push(&mut self, offsets: Range<i64>, step: Step) {
-        let has_size_limit =
-            self.request.mode == AcquireMode::BatchOptimized && matches!(step, Step::Deliver { earlier: 0, .. });
+        let has_size_limit = self.request.mode == AcquireMode::BatchOptimized
+            && matches!(step, Step::Deliver { earlier_deliveries: 0, .. });
 
         if let Some(last) = self.steps.last_mut() {
             let continues_last = last.offsets.end == offsets.start && last.step == step;

@@ -354,7 +354,7 @@ fn key_set_ignores_unusable_keys() {
     ];
     let parse = |keys: &[Value]| KeySet::parse(set(keys).to_string().as_bytes());
     for key in &useless {
-        assert_eq!(parse(std::slice::from_ref(key)), Err(jwk::JwksError::Useless), "{key}");
+        assert_eq!(parse(std::slice::from_ref(key)), Err(jwk::JwksError::NoUsableKey), "{key}");
     }
     let mixed: Vec<Value> = useless.into_iter().chain([ec.jwk("k")]).collect();
     assert_eq!(parse(&mixed).map(|keys| keys.len()), Ok(1));

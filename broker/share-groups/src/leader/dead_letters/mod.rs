@@ -262,7 +262,8 @@ impl Writer<'_> {
 
     async fn read(&self, from: i64) -> Result<SourceRecords, LogError> {
         let isolation = IsolationLevel::ReadUncommitted;
-        match self.partition.fetch(from, DEAD_LETTER_READ_BYTES, /* at_least_one */ true, isolation).await {
+        let at_least_one = true;
+        match self.partition.fetch(from, DEAD_LETTER_READ_BYTES, at_least_one, isolation).await {
             Ok(log_read) => {
                 // Even an empty read covers one offset, so that each batch has at least one letter.
                 let end_offset = log_read.slice.next_offset.max(from + 1);
