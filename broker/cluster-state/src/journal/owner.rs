@@ -242,14 +242,8 @@ impl JournalOwner {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
+    use super::super::testing::{member, view};
     use super::*;
-    use crate::BrokerView;
-
-    fn member(number: u128) -> JournalMember {
-        JournalMember { incarnation: Incarnation(Uuid::from_u128(number)), address: format!("b{number}:9").into() }
-    }
 
     fn id(number: u128) -> Incarnation {
         member(number).incarnation
@@ -317,19 +311,6 @@ mod tests {
 
     #[test]
     fn members_change_when_one_fails_or_leaves() {
-        let broker = |number: u128| BrokerView {
-            incarnation: id(number),
-            machine: "".into(),
-            address: member(number).address,
-            listeners: [].into(),
-            zone: "".into(),
-            metrics: None,
-            draining: false,
-        };
-        let view = |numbers: &[u128]| {
-            let brokers = numbers.iter().map(|number| (*number as i32, broker(*number))).collect();
-            View { brokers, ..View::default() }
-        };
         let mut owner = owner();
         let next = |owner: &JournalOwner, brokers: &[u128]| owner.next_members(&view(brokers), 0, id(1), &[]);
         assert_eq!(next(&owner, &[1, 2]), None);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::{BrokerId, ClusterDescription, Event};
-use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::cluster::{ScenarioAction, Setup, SimulatedCluster};
 
 fn cluster_description(cluster: &mut SimulatedCluster) -> Option<ClusterDescription> {
     let controller_changes =
@@ -33,7 +33,7 @@ fn wait_until_balanced(
 #[test]
 fn drained_broker_gets_no_shards_until_resumed() {
     for seed in 0..6 {
-        let mut cluster = SimulatedCluster::new(seed, 3, 6, None);
+        let mut cluster = SimulatedCluster::new(Setup { seed, brokers: 3, shards: 6 });
         let before = wait_until_balanced(&mut cluster, None, false);
         assert_eq!((before.brokers.len(), before.shards.len(), before.shards[2].partitions), (3, 7, 7));
         // In half of the runs, this broker is the controller.
@@ -55,11 +55,11 @@ fn drained_broker_gets_no_shards_until_resumed() {
 #[test]
 fn restarted_cluster_becomes_balanced() {
     for seed in 0..40_u64 {
-        let nodes = 1 + seed as usize % 3;
-        let mut cluster = SimulatedCluster::new(seed, nodes, 4, None);
+        let brokers = 1 + seed as usize % 3;
+        let mut cluster = SimulatedCluster::new(Setup { seed, brokers, shards: 4 });
         wait_until_balanced(&mut cluster, None, false);
         let end = |host| if seed.is_multiple_of(2) { ScenarioAction::Kill(host) } else { ScenarioAction::Stop(host) };
-        for host in 0..nodes {
+        for host in 0..brokers {
             cluster.schedule(50 * host as u64, end(host));
         }
         cluster.run_for(seed * 700);
@@ -68,7 +68,7 @@ fn restarted_cluster_becomes_balanced() {
         cluster.run_for(200);
         let alone = wait_until_balanced(&mut cluster, None, false);
         assert!(alone.shards.iter().all(|shard| shard.owner.is_some()), "seed {seed}: {alone:?}");
-        for host in 1..nodes {
+        for host in 1..brokers {
             cluster.schedule(0, ScenarioAction::Start(host));
         }
         cluster.run_for(200);

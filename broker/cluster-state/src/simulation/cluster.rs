@@ -152,6 +152,13 @@ impl Default for NetworkConditions {
     }
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct Setup {
+    pub(super) seed: u64,
+    pub(super) brokers: usize,
+    pub(super) shards: u32,
+}
+
 pub(super) struct SimulatedCluster {
     pub(super) time: u64,
     sequence: u64,
@@ -187,7 +194,12 @@ pub(super) struct SimulatedCluster {
 }
 
 impl SimulatedCluster {
-    pub(super) fn new(seed: u64, nodes: usize, data_shards: u32, mutation: Option<Mutation>) -> Self {
+    pub(super) fn new(setup: Setup) -> Self {
+        Self::with_mutation(setup, None)
+    }
+
+    pub(super) fn with_mutation(setup: Setup, mutation: Option<Mutation>) -> Self {
+        let Setup { seed, brokers, shards: data_shards } = setup;
         let mut timing = ClusterTiming::default();
         assert_eq!(timing.check(), Ok(()));
         if let Some(mutation) = &mutation {
@@ -198,7 +210,7 @@ impl SimulatedCluster {
             sequence: 0,
             queue: BTreeMap::new(),
             random: StdRng::seed_from_u64(seed),
-            hosts: (0..nodes).map(|index| Host::new(index, 3)).collect(),
+            hosts: (0..brokers).map(|index| Host::new(index, 3)).collect(),
             bucket: Bucket::default(),
             checker: InvariantChecker::default(),
             conditions: NetworkConditions::default(),
@@ -209,7 +221,7 @@ impl SimulatedCluster {
             rows_of_two: 0,
             has_fast_catalog: false,
             journal_arrivals: BTreeMap::new(),
-            disconnected: vec![vec![false; nodes + 1]; nodes + 1],
+            disconnected: vec![vec![false; brokers + 1]; brokers + 1],
             reported_isolated: Vec::new(),
             suspicions: Vec::new(),
             messages: 0,
@@ -218,7 +230,7 @@ impl SimulatedCluster {
             trace: None,
             steps: 0,
         };
-        for host in 0..nodes {
+        for host in 0..brokers {
             let after = cluster.random.random_range(0..300);
             cluster.schedule(after, ScenarioAction::Start(host));
         }

@@ -1,7 +1,7 @@
 //! The time until another broker serves the shards of a failed one.
 
 use super::super::{ClusterNode, ShardId, SuspicionCause};
-use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::cluster::{ScenarioAction, Setup, SimulatedCluster};
 use super::mutation::Mutation;
 use super::scenarios::{assert_invariants, controller, measure, shard_with_other_owner, shards_of, wait_until_stable};
 
@@ -15,7 +15,8 @@ pub(super) fn start_stable(seed: u64, brokers: usize) -> SimulatedCluster {
 }
 
 pub(super) fn start_mutated(seed: u64, brokers: usize, mutation: Option<Mutation>) -> SimulatedCluster {
-    let mut cluster = SimulatedCluster::new(seed, brokers, 3 * brokers as u32 - 1, mutation);
+    let mut cluster =
+        SimulatedCluster::with_mutation(Setup { seed, brokers, shards: 3 * brokers as u32 - 1 }, mutation);
     cluster.conditions.replay_ms = REPLAY_MS;
     cluster.conditions.work_ms = 200;
     cluster.has_fast_catalog = true;

@@ -2,7 +2,7 @@
 
 use super::super::ClusterNode;
 use super::super::journal::{MemberReport, MemberState};
-use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::cluster::{ScenarioAction, Setup, SimulatedCluster};
 use super::disk::Disk;
 use super::host::Host;
 use super::mutation::Mutation;
@@ -48,7 +48,7 @@ impl SimulatedCluster {
 
 /// Hosts 0 to 2 form a cluster under load, and the others do not run yet.
 fn start_three(seed: u64, hosts: usize, mutation: Option<Mutation>) -> Result<SimulatedCluster, String> {
-    let mut cluster = SimulatedCluster::new(seed, hosts, SHARDS, mutation);
+    let mut cluster = SimulatedCluster::with_mutation(Setup { seed, brokers: hosts, shards: SHARDS }, mutation);
     cluster.clear_schedule();
     cluster.journal = true;
     for host in 0..3 {

@@ -1,7 +1,7 @@
 //! Clusters of 100 brokers.
 
 use super::super::Event;
-use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::cluster::{ScenarioAction, Setup, SimulatedCluster};
 use super::failover::{REPLAY_MS, follower, take_over};
 use super::scenarios::{assert_invariants, controller};
 use super::{number, run_with_faults};
@@ -11,7 +11,7 @@ const BROKERS: usize = 100;
 const SHARDS: u32 = 199;
 
 fn start_large(seed: u64) -> SimulatedCluster {
-    let mut cluster = SimulatedCluster::new(seed, BROKERS, 1, None);
+    let mut cluster = SimulatedCluster::new(Setup { seed, brokers: BROKERS, shards: 1 });
     cluster.conditions.replay_ms = REPLAY_MS;
     cluster.journal = seed % 2 == 1;
     cluster.has_fast_catalog = true;

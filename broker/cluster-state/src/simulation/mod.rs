@@ -26,7 +26,7 @@ mod workload;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use cluster::{ScenarioAction, SimulatedCluster};
+use cluster::{ScenarioAction, Setup, SimulatedCluster};
 use mutation::Mutation;
 
 /// Duration of the phase with faults (ms).
@@ -51,9 +51,9 @@ struct Outcome {
 /// Simulates one cluster of 3 to 7 brokers with a minute of faults.
 fn run(seed: u64, mutation: Option<Mutation>, traced: bool) -> Outcome {
     let mut random = StdRng::seed_from_u64(seed ^ 0x5eed);
-    let nodes = random.random_range(3..=7);
+    let brokers = random.random_range(3..=7);
     let shards = random.random_range(1..=6);
-    let mut cluster = SimulatedCluster::new(seed, nodes, shards, mutation);
+    let mut cluster = SimulatedCluster::with_mutation(Setup { seed, brokers, shards }, mutation);
     cluster.trace = traced.then(Vec::new);
     cluster.conditions.loss = random.random_range(0..20);
     cluster.journal = mutation.map_or(seed % 2 == 1, Mutation::needs_journal);

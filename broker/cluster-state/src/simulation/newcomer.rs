@@ -1,7 +1,7 @@
 //! A new broker that cannot reach the others, or that they cannot reach.
 
 use super::super::ShardId;
-use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::cluster::{ScenarioAction, Setup, SimulatedCluster};
 use super::scenarios::{assert_invariants, controller, epochs, wait_until_stable};
 
 const SHARDS: [ShardId; 4] = [1, 2, 3, 4];
@@ -19,7 +19,7 @@ const CUTS: [Cut; 3] = [Cut::Inbound, Cut::Outbound, Cut::Both];
 
 /// A stable cluster. The newcomer is the last host, and does not run yet.
 fn start_without_newcomer(seed: u64, brokers: usize) -> SimulatedCluster {
-    let mut cluster = SimulatedCluster::new(seed, brokers + 1, SHARDS.len() as u32, None);
+    let mut cluster = SimulatedCluster::new(Setup { seed, brokers: brokers + 1, shards: SHARDS.len() as u32 });
     cluster.clear_schedule();
     for (index, host) in cluster.hosts[..=brokers].iter_mut().enumerate() {
         host.zone = format!("z{index}").into();

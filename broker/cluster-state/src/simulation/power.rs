@@ -5,7 +5,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::super::ShardId;
-use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::cluster::{ScenarioAction, Setup, SimulatedCluster};
 use super::disk::Disk;
 use super::journal::Takeover;
 use super::mutation::Mutation;
@@ -43,7 +43,8 @@ struct BadDisk {
 pub(super) fn outages(seed: u64, mutation: Option<Mutation>) -> Result<(), String> {
     let mut random = StdRng::seed_from_u64(seed ^ 0xd15c);
     let hosts = *[3, 3, 3, 4, 5].choose(&mut random).expect("not empty");
-    let mut cluster = SimulatedCluster::new(seed, hosts, random.random_range(1..=4), mutation);
+    let mut cluster =
+        SimulatedCluster::with_mutation(Setup { seed, brokers: hosts, shards: random.random_range(1..=4) }, mutation);
     cluster.journal = true;
     cluster.conditions.work_ms = WORK_MS;
     for host in &mut cluster.hosts {
@@ -271,7 +272,7 @@ fn power_cuts_and_long_partitions_lose_no_acknowledged_record() {
 
 #[test]
 fn logs_of_earlier_processes_are_removed_after_a_power_cut() {
-    let mut cluster = SimulatedCluster::new(0, 3, 2, None);
+    let mut cluster = SimulatedCluster::new(Setup { seed: 0, brokers: 3, shards: 2 });
     cluster.journal = true;
     assert_eq!(survive(&mut cluster, Outage::PowerCut), Ok(()));
     assert!(cluster.hosts.iter().any(|host| host.disk.has_earlier_logs()));

@@ -1,17 +1,17 @@
 //! Scenarios with single faults, and limits for their duration.
 
 use super::super::{Epoch, Event, ShardId};
-use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::cluster::{ScenarioAction, Setup, SimulatedCluster};
 use super::mutation::Mutation;
 use super::power::run_until_moment;
 
 const SEEDS: u64 = 12;
 
 /// Starts a healthy, balanced cluster in which shards open within 1 to 2 s.
-fn start_healthy(seed: u64, nodes: usize, shards: u32) -> SimulatedCluster {
-    let mut cluster = SimulatedCluster::new(seed, nodes, shards, None);
+fn start_healthy(setup: Setup) -> SimulatedCluster {
+    let mut cluster = SimulatedCluster::new(setup);
     cluster.conditions.replay_ms = (1_000, 1_800);
-    wait_until_stable(&mut cluster, seed);
+    wait_until_stable(&mut cluster, setup.seed);
     cluster
 }
 
@@ -86,7 +86,7 @@ fn longest_pause(cluster: &mut SimulatedCluster, shards: &[ShardId], for_ms: u64
 fn killed_broker_shards_move_within_10_seconds() {
     let mut longest = 0;
     for seed in 0..SEEDS {
-        let mut cluster = start_healthy(seed, 3, 4);
+        let mut cluster = start_healthy(Setup { seed, brokers: 3, shards: 4 });
         let victim = (controller(&cluster) + 1) % 3;
         let shards = shards_of(&cluster, victim);
         assert!(!shards.is_empty());
@@ -103,7 +103,7 @@ fn killed_controller_interrupts_only_its_own_shards() {
     let mut own = 0;
     let mut other = 0;
     for seed in 0..SEEDS {
-        let mut cluster = start_healthy(seed, 2 + seed as usize % 4, 6);
+        let mut cluster = start_healthy(Setup { seed, brokers: 2 + seed as usize % 4, shards: 6 });
         let victim = controller(&cluster);
         let mine = shards_of(&cluster, victim);
         let others = shard_with_other_owner(&cluster, victim);
@@ -133,7 +133,7 @@ fn killed_controller_interrupts_only_its_own_shards() {
 fn drain_interrupts_shards_for_less_than_2_seconds() {
     let mut longest = 0;
     for seed in 0..SEEDS {
-        let mut cluster = start_healthy(seed, 3, 6);
+        let mut cluster = start_healthy(Setup { seed, brokers: 3, shards: 6 });
         // An opening takes about 25 requests of 30 ms.
         cluster.conditions.replay_ms = (700, 900);
         let host = (controller(&cluster) + seed as usize % 2) % 3;
@@ -155,7 +155,7 @@ fn drain_interrupts_shards_for_less_than_2_seconds() {
 fn drained_broker_may_exit_immediately() {
     let mut longest = 0;
     for seed in 0..SEEDS {
-        let mut cluster = start_healthy(seed, 3, 6);
+        let mut cluster = start_healthy(Setup { seed, brokers: 3, shards: 6 });
         cluster.conditions.replay_ms = (700, 900);
         cluster.conditions.ends_when_drained = true;
         let host = (controller(&cluster) + seed as usize % 2) % 3;
@@ -175,22 +175,22 @@ fn drained_broker_may_exit_immediately() {
 fn simultaneous_drain_of_all_brokers_ends() {
     let mut longest = 0;
     for (seed, apart_ms) in (0..SEEDS).zip([0, 20, 300, 1_500].into_iter().cycle()) {
-        let nodes = 1 + seed as usize % 5;
-        let mut cluster = start_healthy(seed, nodes, 6);
+        let brokers = 1 + seed as usize % 5;
+        let mut cluster = start_healthy(Setup { seed, brokers, shards: 6 });
         cluster.conditions.ends_when_drained = true;
         measure(&mut cluster);
         // The controller is stopped first, last, or in between.
-        let first = (controller(&cluster) + seed as usize / 5) % nodes;
-        for host in 0..nodes {
-            cluster.schedule(apart_ms * host as u64, ScenarioAction::Drain((first + host) % nodes));
+        let first = (controller(&cluster) + seed as usize / 5) % brokers;
+        for host in 0..brokers {
+            cluster.schedule(apart_ms * host as u64, ScenarioAction::Drain((first + host) % brokers));
         }
-        cluster.run_for(apart_ms * (nodes as u64 - 1));
+        cluster.run_for(apart_ms * (brokers as u64 - 1));
         let told = cluster.time;
         let gone = cluster.run(told + 30_000, |cluster| cluster.hosts.iter().all(|host| host.node.is_none()));
         assert!(gone, "seed {seed}: {:?}", cluster.health_problem());
         longest = longest.max(cluster.time - told);
         cluster.conditions.ends_when_drained = false;
-        for host in 0..nodes {
+        for host in 0..brokers {
             cluster.schedule(1_000, ScenarioAction::Start(host));
         }
         cluster.run_for(1_500);
@@ -204,7 +204,7 @@ fn simultaneous_drain_of_all_brokers_ends() {
 #[test]
 fn broker_that_leaves_a_new_controller_is_not_listed_again() {
     for seed in 0..SEEDS {
-        let mut cluster = start_healthy(seed, 3, 2);
+        let mut cluster = start_healthy(Setup { seed, brokers: 3, shards: 2 });
         cluster.conditions.replay_ms = (100, 200);
         let first = controller(&cluster);
         drain_and_stop(&mut cluster, first);
@@ -238,7 +238,7 @@ fn drain_and_stop(cluster: &mut SimulatedCluster, host: usize) {
 #[test]
 fn drain_without_controller_ends() {
     for seed in 0..SEEDS {
-        let mut cluster = start_healthy(seed, 3, 6);
+        let mut cluster = start_healthy(Setup { seed, brokers: 3, shards: 6 });
         let victim = controller(&cluster);
         cluster.schedule(0, ScenarioAction::Kill(victim));
         for host in (0..3).filter(|host| *host != victim) {
@@ -253,7 +253,7 @@ fn drain_without_controller_ends() {
 /// For two minutes, either the controller's messages to a broker are lost, or the broker's messages to the
 /// controller.
 pub(super) fn one_way_cut(seed: u64, mutation: Option<Mutation>) -> Result<(), String> {
-    let mut cluster = start_healthy(seed, 4, 4);
+    let mut cluster = start_healthy(Setup { seed, brokers: 4, shards: 4 });
     cluster.mutation = mutation;
     let controller_changes = cluster.checker.controller_changes;
     let leader = controller(&cluster);
@@ -275,7 +275,7 @@ pub(super) fn one_way_cut(seed: u64, mutation: Option<Mutation>) -> Result<(), S
 
 /// Four brokers with one shard. Returns its owner, the two other journal members, and the fourth broker.
 fn start_with_journal(seed: u64, mutation: Option<Mutation>) -> (SimulatedCluster, [usize; 4]) {
-    let mut cluster = start_healthy(seed, 4, 1);
+    let mut cluster = start_healthy(Setup { seed, brokers: 4, shards: 1 });
     cluster.journal = true;
     cluster.mutation = mutation;
     cluster.conditions.work_ms = 5;
@@ -349,7 +349,7 @@ pub(super) fn late_join_of_a_former_owner(seed: u64, mutation: Option<Mutation>)
 /// The owner is cut off from the controller, and still has a lease and producers when the next owner opens the shard. In
 /// even seeds, it names its first members at that moment.
 pub(super) fn running_owner_replaced(seed: u64, mutation: Option<Mutation>) -> Result<(), String> {
-    let mut cluster = start_healthy(seed, 5, 2);
+    let mut cluster = start_healthy(Setup { seed, brokers: 5, shards: 2 });
     cluster.mutation = mutation;
     cluster.journal = seed % 2 == 1;
     cluster.conditions.work_ms = 5;
@@ -392,7 +392,7 @@ fn one_way_interruption_causes_no_election() {
 
 #[test]
 fn two_separated_brokers_keep_the_controller() {
-    let mut cluster = start_healthy(1, 2, 2);
+    let mut cluster = start_healthy(Setup { seed: 1, brokers: 2, shards: 2 });
     let controller_changes = cluster.checker.controller_changes;
     cluster.schedule(0, ScenarioAction::Disconnect { from: 0, to: 1 });
     cluster.schedule(0, ScenarioAction::Disconnect { from: 1, to: 0 });
@@ -403,7 +403,7 @@ fn two_separated_brokers_keep_the_controller() {
 
 #[test]
 fn single_broker_cluster_restarts_immediately() {
-    let mut cluster = start_healthy(3, 1, 2);
+    let mut cluster = start_healthy(Setup { seed: 3, brokers: 1, shards: 2 });
     cluster.schedule(0, ScenarioAction::Kill(0));
     cluster.schedule(1_000, ScenarioAction::Start(0));
     cluster.run_for(1_500);
@@ -412,7 +412,7 @@ fn single_broker_cluster_restarts_immediately() {
 
 #[test]
 fn duplicate_broker_id_is_refused_with_reason() {
-    let mut cluster = SimulatedCluster::new(5, 3, 2, None);
+    let mut cluster = SimulatedCluster::new(Setup { seed: 5, brokers: 3, shards: 2 });
     for host in 0..3 {
         cluster.hosts[host].configured_id = Some([1, 2, 2][host]);
     }
@@ -432,7 +432,7 @@ fn duplicate_broker_id_is_refused_with_reason() {
 
 #[test]
 fn restarted_broker_keeps_id_and_gets_shards() {
-    let mut cluster = start_healthy(7, 3, 6);
+    let mut cluster = start_healthy(Setup { seed: 7, brokers: 3, shards: 6 });
     let host = (controller(&cluster) + 1) % 3;
     let id = cluster.hosts[host].node.as_ref().and_then(|node| node.id());
     cluster.schedule(0, ScenarioAction::Kill(host));
@@ -445,7 +445,7 @@ fn restarted_broker_keeps_id_and_gets_shards() {
 
 #[test]
 fn shard_with_stalled_writes_moves() {
-    let mut cluster = start_healthy(9, 3, 3);
+    let mut cluster = start_healthy(Setup { seed: 9, brokers: 3, shards: 3 });
     let leader = controller(&cluster);
     let host = (leader + 1) % 3;
     let bucket = cluster.bucket_index();
@@ -465,7 +465,7 @@ fn shard_with_stalled_writes_moves() {
 #[test]
 fn clock_jump_releases_only_shards_of_that_broker() {
     for (seed, jump) in [(1, 61_000), (2, -61_000), (3, 365 * 86_400_000)] {
-        let mut cluster = start_healthy(seed, 3, 3);
+        let mut cluster = start_healthy(Setup { seed, brokers: 3, shards: 3 });
         let host = (controller(&cluster) + seed as usize % 2) % 3;
         cluster.schedule(0, ScenarioAction::ShiftWallClock(host, jump));
         cluster.run_for(30_000);
@@ -488,7 +488,7 @@ fn clock_jump_releases_only_shards_of_that_broker() {
 
 #[test]
 fn stopped_node_returns_no_effects() {
-    let mut cluster = start_healthy(13, 3, 2);
+    let mut cluster = start_healthy(Setup { seed: 13, brokers: 3, shards: 2 });
     let now = cluster.now(0);
     let Some(node) = &mut cluster.hosts[0].node else { return };
     node.handle(now, Event::Stop);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rand::RngExt as _;
 
 use super::super::{CATALOG_SHARD, ClockReading, Epoch, Event, LATE_LEASE_MS, ShardId};
-use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::cluster::{ScenarioAction, Setup, SimulatedCluster};
 use super::failover::{follower, start_stable};
 use super::scenarios::{assert_invariants, controller, epochs, shards_of};
 use super::{FAULTS_MS, RECOVERY_MS, number};
@@ -155,7 +155,7 @@ fn slow_bucket_moves_no_shard_and_a_failover_opens_each_once() {
 
 /// Random faults and latencies. Returns the number of reads after late leases.
 fn run_with_changing_latency(seed: u64, skips_wait: bool) -> Result<u64, String> {
-    let mut cluster = SimulatedCluster::new(seed, 3 + seed as usize % 3, 3, None);
+    let mut cluster = SimulatedCluster::new(Setup { seed, brokers: 3 + seed as usize % 3, shards: 3 });
     cluster.journal = seed % 2 == 1;
     cluster.run(40_000, |cluster| cluster.health_problem().is_none());
     cluster.plan_faults(1, FAULTS_MS);

@@ -1,7 +1,7 @@
 //! What brokers have to agree on: the format of the stored data, and whether they keep journals.
 
 use super::super::{Event, View};
-use super::cluster::{ScenarioAction, SimulatedCluster};
+use super::cluster::{ScenarioAction, Setup, SimulatedCluster};
 use super::scenarios::{assert_invariants, controller};
 
 /// The time for an election, and for the next controller to activate journals (ms).
@@ -11,7 +11,7 @@ const NEW_FORMAT: u8 = 2;
 
 /// Three brokers whose catalog has the new format.
 fn start_upgraded() -> SimulatedCluster {
-    let mut cluster = SimulatedCluster::new(1, 3, 2, None);
+    let mut cluster = SimulatedCluster::new(Setup { seed: 1, brokers: 3, shards: 2 });
     for host in &mut cluster.hosts {
         host.newest_format = NEW_FORMAT;
     }
@@ -46,7 +46,7 @@ fn assert_refused(cluster: &SimulatedCluster, host: usize) {
 
 #[test]
 fn journals_are_activated_when_all_brokers_allow_them_and_stay_active() {
-    let mut cluster = SimulatedCluster::new(11, 3, 1, None);
+    let mut cluster = SimulatedCluster::new(Setup { seed: 11, brokers: 3, shards: 1 });
     cluster.hosts[2].allows_journals = false;
     cluster.run_for(SETTLE_MS);
     assert_eq!(seen(&cluster, |view| view.has_journals), [false; 3]);
@@ -61,7 +61,7 @@ fn journals_are_activated_when_all_brokers_allow_them_and_stay_active() {
 
 #[test]
 fn broker_that_waits_for_an_id_prevents_journals() {
-    let mut cluster = SimulatedCluster::new(1, 3, 2, None);
+    let mut cluster = SimulatedCluster::new(Setup { seed: 1, brokers: 3, shards: 2 });
     cluster.run_for(3_000);
     let host = controller(&cluster);
     cluster.hosts[host].allows_journals = false;

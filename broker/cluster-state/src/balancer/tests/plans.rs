@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use rand::RngExt;
 
-use super::simulated::{MIB, SimulatedCluster};
+use super::simulated::{MIB, Setup, SimulatedCluster};
 use crate::balancer::plan::{Trigger, examine, plan};
 use crate::balancer::{Plan, Reason};
 
@@ -27,7 +27,7 @@ fn carry_out(simulated: &mut SimulatedCluster, trigger: Trigger) -> Plan {
 
 /// Two brokers of one zone with these partitions (MiB/s).
 fn two_brokers(first: &[f64], second: &[f64]) -> SimulatedCluster {
-    let mut simulated = SimulatedCluster::new(0, "aa", 2);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "aa", shards: 2 });
     for (shard, rates) in [(1, first), (2, second)] {
         simulated.create_topic_in(&[shard], &rates.iter().map(|rate| rate * MIB).collect::<Vec<_>>());
     }
@@ -55,7 +55,7 @@ fn few_large_partitions_move_instead_of_many_small_ones() {
 
 #[test]
 fn one_hot_partition_causes_no_moves_and_no_shards() {
-    let mut simulated = SimulatedCluster::new(0, "aaaaaa", 4);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "aaaaaa", shards: 4 });
     simulated.create_topic(&[50.0 * MIB]);
     simulated.create_topic(&[1_000.0; 400]);
     assert_eq!(plan_of(&simulated, Trigger::Automatic), Plan::default());
@@ -63,7 +63,7 @@ fn one_hot_partition_causes_no_moves_and_no_shards() {
 
 #[test]
 fn shards_are_added_only_for_brokers_that_get_a_load() {
-    let mut simulated = SimulatedCluster::new(0, &"a".repeat(12), 1);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: &"a".repeat(12), shards: 1 });
     simulated.create_topic(&[5.0 * MIB; 3]);
     simulated.create_topic(&[0.0; 50]);
     let plan = plan_of(&simulated, Trigger::Automatic);
@@ -74,7 +74,7 @@ fn shards_are_added_only_for_brokers_that_get_a_load() {
 
 #[test]
 fn broker_that_cannot_accept_shards_causes_at_most_one() {
-    let mut simulated = SimulatedCluster::new(0, "aa", 2);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "aa", shards: 2 });
     simulated.create_topic(&[MIB; 24]);
     simulated.join("a");
     assert_eq!(plan_of(&simulated, Trigger::Automatic).shards_to_add, 1);
@@ -85,7 +85,7 @@ fn broker_that_cannot_accept_shards_causes_at_most_one() {
 
 #[test]
 fn topics_with_one_partition_cross_zones() {
-    let mut simulated = SimulatedCluster::new(0, "abcabc", 6);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "abcabc", shards: 6 });
     for _ in 0..24 {
         simulated.create_topic_in(&[1], &[MIB]);
     }
@@ -95,7 +95,7 @@ fn topics_with_one_partition_cross_zones() {
 
 #[test]
 fn zones_are_evened_out_for_topics_with_traffic_although_the_bytes_are_even() {
-    let mut simulated = SimulatedCluster::new(0, "abc", 3);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "abc", shards: 3 });
     let topics = [1, 2, 3].map(|shard| simulated.create_topic_in(&[shard], &[MIB; 6]));
     let idle = simulated.create_topic_in(&[1], &[0.0; 6]);
     let moves = carry_out(&mut simulated, Trigger::Automatic).moves;
@@ -107,7 +107,7 @@ fn zones_are_evened_out_for_topics_with_traffic_although_the_bytes_are_even() {
 
 #[test]
 fn pinned_partitions_stay_and_keep_their_shard_busy() {
-    let mut simulated = SimulatedCluster::new(0, "a", 3);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "a", shards: 3 });
     simulated.create_topic_in(&[1, 1, 2, 3], &[MIB; 8]);
     simulated.cluster.partitions[2].is_pinned = true;
     carry_out(&mut simulated, Trigger::Automatic);
@@ -124,7 +124,7 @@ fn pinned_partitions_stay_and_keep_their_shard_busy() {
 #[test]
 fn command_spreads_idle_topics_by_count() {
     for zones in ["aaa", "abc"] {
-        let mut simulated = SimulatedCluster::new(0, zones, 4);
+        let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones, shards: 4 });
         let topic = simulated.create_topic_in(&[1, 2, 3, 4], &[0.0; 24]);
         assert_eq!(plan_of(&simulated, Trigger::Automatic), Plan::default());
         assert_eq!(carry_out(&mut simulated, Trigger::Command).moves.len(), 4);
@@ -140,7 +140,7 @@ fn command_spreads_idle_topics_by_count() {
 #[test]
 fn random_clusters_become_even_and_then_stay() {
     for seed in 0..300 {
-        let mut simulated = SimulatedCluster::new(seed, "a", 1);
+        let mut simulated = SimulatedCluster::new(Setup { seed, zones: "a", shards: 1 });
         let random = &mut simulated.random;
         let zone_count = random.random_range(1..=3);
         let zones: String =
@@ -179,7 +179,7 @@ fn random_clusters_become_even_and_then_stay() {
 /// Doubles the brokers of a cluster with 1,000 partitions for each of them in the end.
 fn double_cluster(brokers: usize) {
     let zones: String = "ab".chars().cycle().take(brokers / 2).collect();
-    let mut simulated = SimulatedCluster::new(1, &zones, brokers as u32 / 2);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 1, zones: &zones, shards: brokers as u32 / 2 });
     let shards: Vec<_> = simulated.cluster.owners.keys().copied().collect();
     for topic in 0..brokers * 20 {
         let rates: Vec<_> = (0..50).map(|_| 10f64.powf(simulated.random.random_range(3.0..5.5))).collect();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::simulated::{MIB, SimulatedCluster};
+use super::simulated::{MIB, Setup, SimulatedCluster};
 use crate::balancer::limits::MOVES_AT_ONCE;
 use crate::balancer::{Decision, Finding, Reason, Unsettled, Wait};
 
@@ -13,7 +13,7 @@ const LONG: Duration = Duration::from_secs(1_800);
 
 /// Three brokers of one zone with 8 MiB/s each, long after their start.
 fn loaded_cluster() -> SimulatedCluster {
-    let mut simulated = SimulatedCluster::new(0, "aaa", 4);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "aaa", shards: 4 });
     simulated.create_topic(&[MIB; 24]);
     simulated.assert_stable(LONG, "even from the start");
     simulated
@@ -31,7 +31,7 @@ fn from_3_to_12_brokers_and_back_takes_two_minutes_each() {
     for seed in 0..SEEDS {
         let zones = if seed % 2 == 0 { "abc" } else { "aaa" };
         let mib = if seed % 3 == 0 { 24.0 } else { 240.0 };
-        let mut simulated = SimulatedCluster::new(seed, zones, 4);
+        let mut simulated = SimulatedCluster::new(Setup { seed, zones, shards: 4 });
         simulated.noise = 0.2;
         simulated.create_topic_in(&[1, 2, 3, 4], &[0.0; 100]);
         let topic = simulated.create_topic(&[mib * MIB / 96.0; 96]);
@@ -64,7 +64,8 @@ fn from_3_to_12_brokers_and_back_takes_two_minutes_each() {
 #[test]
 fn topic_with_80_percent_is_spread_in_two_minutes_and_then_stays() {
     for seed in 0..SEEDS {
-        let mut simulated = SimulatedCluster::new(seed, if seed % 2 == 0 { "abcabc" } else { "aaaaaa" }, 4);
+        let mut simulated =
+            SimulatedCluster::new(Setup { seed, zones: if seed % 2 == 0 { "abcabc" } else { "aaaaaa" }, shards: 4 });
         simulated.noise = 0.3;
         let hot = simulated.create_topic_in(&[1, 1, 2], &[0.0; 24]);
         for _ in 0..18 {
@@ -84,7 +85,7 @@ fn topic_with_80_percent_is_spread_in_two_minutes_and_then_stays() {
 #[test]
 fn uneven_zones_get_equal_shares_which_their_brokers_divide() {
     for seed in 0..SEEDS {
-        let mut simulated = SimulatedCluster::new(seed, "abc", 4);
+        let mut simulated = SimulatedCluster::new(Setup { seed, zones: "abc", shards: 4 });
         simulated.noise = 0.2;
         let topic = simulated.create_topic(&[MIB; 37]);
         simulated.join("aaab");
@@ -99,7 +100,7 @@ fn uneven_zones_get_equal_shares_which_their_brokers_divide() {
 #[test]
 fn noise_does_not_move_the_odd_partition_back_and_forth() {
     for seed in 0..SEEDS {
-        let mut simulated = SimulatedCluster::new(seed, "abc", 4);
+        let mut simulated = SimulatedCluster::new(Setup { seed, zones: "abc", shards: 4 });
         simulated.create_topic(&[10.0 * MIB; 4]);
         simulated.run(180);
         simulated.noise = 0.9;
@@ -140,7 +141,7 @@ fn new_broker_gets_its_share_after_20_seconds() {
 #[test]
 fn new_brokers_get_their_share_of_small_batches_and_then_nothing_moves() {
     for seed in 0..SEEDS {
-        let mut simulated = SimulatedCluster::new(seed, "abc", 4);
+        let mut simulated = SimulatedCluster::new(Setup { seed, zones: "abc", shards: 4 });
         simulated.noise = 0.2;
         simulated.batch_bytes = 270.0;
         let topic = simulated.create_topic(&[2.0 * 270.0 * 2_000.0 / 60.0; 60]);
@@ -156,7 +157,7 @@ fn new_brokers_get_their_share_of_small_batches_and_then_nothing_moves() {
 
 #[test]
 fn new_brokers_get_their_share_of_many_idle_partitions() {
-    let mut simulated = SimulatedCluster::new(0, "abc", 4);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "abc", shards: 4 });
     let topic = simulated.create_topic(&[0.0; 3_000]);
     for zones in ["a", "bc"] {
         simulated.join(zones);
@@ -170,7 +171,7 @@ fn new_brokers_get_their_share_of_many_idle_partitions() {
 
 #[test]
 fn quiet_cluster_gets_no_shards_and_no_moves() {
-    let mut simulated = SimulatedCluster::new(0, "abc", 4);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "abc", shards: 4 });
     simulated.create_topic_in(&[1], &[0.9 * MIB / 24.0; 24]);
     simulated.create_topic_in(&[1, 2, 3, 4], &[10.0; 100]);
     simulated.assert_stable(LONG, "three brokers");
@@ -181,7 +182,7 @@ fn quiet_cluster_gets_no_shards_and_no_moves() {
 #[test]
 fn small_cluster_keeps_one_busy_shard_for_each_broker() {
     for (zones, leaders) in [("a", vec![24]), ("abc", vec![8, 8, 8])] {
-        let mut simulated = SimulatedCluster::new(0, zones, 4);
+        let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones, shards: 4 });
         let topic = simulated.create_topic_in(&[1, 2, 3, 4], &[0.0; 24]);
         simulated.assert_stable(LONG, "idle");
         simulated.rates.fill(2_000.0);
@@ -242,7 +243,7 @@ fn nothing_moves_during_a_rolling_restart() {
 
 #[test]
 fn large_plan_runs_in_batches_and_ends_when_brokers_change() {
-    let mut simulated = SimulatedCluster::new(0, "aaaa", 4);
+    let mut simulated = SimulatedCluster::new(Setup { seed: 0, zones: "aaaa", shards: 4 });
     simulated.is_automatic = false;
     simulated.create_topic_in(&[1], &[MIB; 800]);
     assert_eq!(simulated.balancer.rebalance(&simulated.cluster, true), Err(Unsettled::Measuring));

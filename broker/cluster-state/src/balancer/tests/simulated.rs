@@ -12,6 +12,13 @@ use crate::balancer::*;
 
 pub(super) const MIB: f64 = (1 << 20) as f64;
 
+pub(super) struct Setup<'a> {
+    pub(super) seed: u64,
+    /// One broker for each letter, which is its zone.
+    pub(super) zones: &'a str,
+    pub(super) shards: u32,
+}
+
 pub(super) struct SimulatedCluster {
     pub(super) cluster: Cluster,
     pub(super) balancer: Balancer,
@@ -33,8 +40,7 @@ fn load(bytes: f64, batch_bytes: f64) -> Load {
 }
 
 impl SimulatedCluster {
-    /// One broker for each letter, which is its zone.
-    pub(super) fn new(seed: u64, zones: &str, shards: u32) -> Self {
+    pub(super) fn new(Setup { seed, zones, shards }: Setup<'_>) -> Self {
         let mut simulated = Self {
             cluster: Cluster { shards, ..Cluster::default() },
             balancer: Balancer::new(BalancerTiming::scaled(1.0)),
