@@ -25,8 +25,8 @@ const ROTATION_AT: Range<usize> = 6..8;
 const SEQUENCE_AT: Range<usize> = 12..16;
 
 // The flags. The acceptor is the broker, and the initiator is the client.
-const SENT_BY_INITIATOR: u8 = 0;
-const SENT_BY_ACCEPTOR: u8 = 1;
+pub(crate) const SENT_BY_INITIATOR: u8 = 0;
+pub(crate) const SENT_BY_ACCEPTOR: u8 = 1;
 const SEALED: u8 = 2;
 
 /// The key and the sequence number that client and broker share after a ticket is accepted.

@@ -10,6 +10,7 @@ mod context;
 mod crypto;
 mod der;
 mod error;
+mod fields;
 mod keytab;
 pub mod limits;
 mod messages;

@@ -1,10 +1,8 @@
 //! The messages that a service receives and sends (RFC 4120, section 5), in their GSS-API frame (RFC 4121, 4.1).
-//!
-//! The fields of a message are numbered. The functions that read or write a message have constants for these numbers,
-//! which are those of the RFC's ASN.1 definitions.
 
 use crate::crypto::{EncryptionType, Key, Usage};
 use crate::der::{self, APPLICATION, Fields, OBJECT_IDENTIFIER, OCTET_STRING};
+use crate::fields::{authenticator, encrypted, reply, reply_part, request, ticket, ticket_part, typed};
 use crate::{Cause, Malformed, Name};
 
 /// The object identifier of Kerberos 5: 1.2.840.113554.1.2.2.
@@ -47,15 +45,11 @@ pub(crate) struct Encrypted<'a> {
 }
 
 impl<'a> Encrypted<'a> {
-    const TYPE: u8 = 0;
-    const KEY_VERSION: u8 = 1;
-    const CIPHER: u8 = 2;
-
     fn parse(fields: Fields<'a>) -> Result<Self, Malformed> {
         Ok(Self {
-            type_number: fields.integer(Self::TYPE)?.cast_signed(),
-            version: fields.optional(Self::KEY_VERSION, Fields::integer)?,
-            cipher: fields.content(Self::CIPHER, OCTET_STRING)?,
+            type_number: fields.integer(encrypted::TYPE)?.cast_signed(),
+            version: fields.optional(encrypted::KEY_VERSION, Fields::integer)?,
+            cipher: fields.content(encrypted::CIPHER, OCTET_STRING)?,
         })
     }
 }
@@ -70,16 +64,6 @@ pub(crate) struct Request<'a> {
 
 impl<'a> Request<'a> {
     pub(crate) fn parse(mut token: &'a [u8]) -> Result<Self, Malformed> {
-        // The fields of the request.
-        const VERSION: u8 = 0;
-        const OPTIONS: u8 = 2;
-        const TICKET_FIELD: u8 = 3;
-        const AUTHENTICATOR_FIELD: u8 = 4;
-        // The fields of the ticket.
-        const SERVICE_REALM: u8 = 1;
-        const SERVICE_NAME: u8 = 2;
-        const ENCRYPTED_PART: u8 = 3;
-
         if !is_initial_token(token) {
             return Err(Malformed("the message is not a GSS-API token"));
         }
@@ -90,16 +74,16 @@ impl<'a> Request<'a> {
 
         let message = content.strip_prefix(&REQUEST_TOKEN).ok_or(Malformed("the token is not an AP-REQ"))?;
         let fields = Fields::of_message(message, AP_REQ)?;
-        if fields.integer(VERSION)? != PROTOCOL_VERSION {
+        if fields.integer(request::VERSION)? != PROTOCOL_VERSION {
             return Err(Malformed("the version of Kerberos is not 5"));
         }
 
-        let ticket = Fields::of_message(fields.value(TICKET_FIELD)?, TICKET)?;
+        let ticket = Fields::of_message(fields.value(request::TICKET)?, TICKET)?;
         Ok(Self {
-            wants_reply: fields.flags(OPTIONS)? & OPTION_MUTUAL_REQUIRED != 0,
-            service: name(ticket, SERVICE_REALM, SERVICE_NAME)?,
-            ticket: Encrypted::parse(ticket.sequence(ENCRYPTED_PART)?)?,
-            authenticator: Encrypted::parse(fields.sequence(AUTHENTICATOR_FIELD)?)?,
+            wants_reply: fields.flags(request::OPTIONS)? & OPTION_MUTUAL_REQUIRED != 0,
+            service: name(ticket, ticket::SERVICE_REALM, ticket::SERVICE_NAME)?,
+            ticket: Encrypted::parse(ticket.sequence(ticket::ENCRYPTED_PART)?)?,
+            authenticator: Encrypted::parse(fields.sequence(request::AUTHENTICATOR)?)?,
         })
     }
 }
@@ -118,26 +102,17 @@ pub(crate) struct Ticket<'a> {
 
 impl<'a> Ticket<'a> {
     pub(crate) fn parse(plain: &'a [u8]) -> Result<Self, Malformed> {
-        const FLAGS: u8 = 0;
-        const SESSION_KEY: u8 = 1;
-        const CLIENT_REALM: u8 = 2;
-        const CLIENT_NAME: u8 = 3;
-        const TRANSITED: u8 = 4;
-        const AUTHENTICATION_TIME: u8 = 5;
-        const START_TIME: u8 = 6;
-        const END_TIME: u8 = 7;
-        // A field inside of `TRANSITED`.
-        const REALMS: u8 = 1;
-
         let fields = Fields::of_message(plain, ENC_TICKET_PART)?;
         Ok(Self {
-            flags: fields.flags(FLAGS)?,
-            key: fields.sequence(SESSION_KEY)?,
-            client: name(fields, CLIENT_REALM, CLIENT_NAME)?,
-            has_transited: !fields.sequence(TRANSITED)?.content(REALMS, OCTET_STRING)?.is_empty(),
+            flags: fields.flags(ticket_part::FLAGS)?,
+            key: fields.sequence(ticket_part::SESSION_KEY)?,
+            client: name(fields, ticket_part::CLIENT_REALM, ticket_part::CLIENT_NAME)?,
+            has_transited: !fields.sequence(ticket_part::TRANSITED)?.content(typed::VALUE, OCTET_STRING)?.is_empty(),
             // Without a start time, the ticket is valid from the time of the authentication.
-            starts_ms: fields.optional(START_TIME, Fields::time)?.unwrap_or(fields.time(AUTHENTICATION_TIME)?),
-            ends_ms: fields.time(END_TIME)?,
+            starts_ms: fields
+                .optional(ticket_part::START_TIME, Fields::time)?
+                .unwrap_or(fields.time(ticket_part::AUTHENTICATION_TIME)?),
+            ends_ms: fields.time(ticket_part::END_TIME)?,
         })
     }
 
@@ -162,25 +137,17 @@ pub(crate) struct Authenticator<'a> {
 
 impl<'a> Authenticator<'a> {
     pub(crate) fn parse(plain: &'a [u8]) -> Result<Self, Malformed> {
-        const CLIENT_REALM: u8 = 1;
-        const CLIENT_NAME: u8 = 2;
-        const CHECKSUM: u8 = 3;
-        const MICROSECONDS: u8 = 4;
-        const TIME: u8 = 5;
-        const SUBKEY: u8 = 6;
-        const SEQUENCE_NUMBER: u8 = 7;
-
         let fields = Fields::of_message(plain, AUTHENTICATOR)?;
-        let flags = gss_flags(fields.sequence(CHECKSUM)?)?;
-        let microseconds = fields.integer(MICROSECONDS)?;
+        let flags = gss_flags(fields.sequence(authenticator::CHECKSUM)?)?;
+        let microseconds = fields.integer(authenticator::MICROSECONDS)?;
         Ok(Self {
-            client: name(fields, CLIENT_REALM, CLIENT_NAME)?,
+            client: name(fields, authenticator::CLIENT_REALM, authenticator::CLIENT_NAME)?,
             wants_reply: flags & GSS_FLAG_MUTUAL != 0,
-            time_us: fields.time(TIME)? * 1000 + i64::from(microseconds),
-            encoded_time: fields.value(TIME)?,
+            time_us: fields.time(authenticator::TIME)? * 1000 + i64::from(microseconds),
+            encoded_time: fields.value(authenticator::TIME)?,
             microseconds,
-            subkey: fields.optional(SUBKEY, Fields::sequence)?,
-            sequence: fields.optional(SEQUENCE_NUMBER, Fields::integer)?.unwrap_or(0),
+            subkey: fields.optional(authenticator::SUBKEY, Fields::sequence)?,
+            sequence: fields.optional(authenticator::SEQUENCE_NUMBER, Fields::integer)?.unwrap_or(0),
         })
     }
 
@@ -190,30 +157,21 @@ impl<'a> Authenticator<'a> {
 
     /// The token with `AP-REP`, which proves that the service could read the ticket.
     pub(crate) fn reply(&self, session_key: &Key) -> Vec<u8> {
-        // The fields of the reply.
-        const VERSION: u8 = 0;
-        const MESSAGE_TYPE: u8 = 1;
-        const ENCRYPTED_PART: u8 = 2;
-        // The fields of its encrypted part.
-        const TIME: u8 = 0;
-        const MICROSECONDS: u8 = 1;
-        const SEQUENCE_NUMBER: u8 = 3;
-
         let reply_part = [
-            (TIME, self.encoded_time.to_vec()),
-            (MICROSECONDS, der::encode_integer(self.microseconds)),
-            (SEQUENCE_NUMBER, der::encode_integer(self.sequence)),
+            (reply_part::TIME, self.encoded_time.to_vec()),
+            (reply_part::MICROSECONDS, der::encode_integer(self.microseconds)),
+            (reply_part::SEQUENCE_NUMBER, der::encode_integer(self.sequence)),
         ];
         let cipher = session_key.encrypt(Usage::Reply, &der::encode_message(ENC_AP_REP_PART, &reply_part));
 
         let encrypted_part = [
-            (Encrypted::TYPE, der::encode_integer(session_key.kind() as u32)),
-            (Encrypted::CIPHER, der::encode(OCTET_STRING, &cipher)),
+            (encrypted::TYPE, der::encode_integer(session_key.kind() as u32)),
+            (encrypted::CIPHER, der::encode(OCTET_STRING, &cipher)),
         ];
         let fields = [
-            (VERSION, der::encode_integer(PROTOCOL_VERSION)),
-            (MESSAGE_TYPE, der::encode_integer(AP_REP.into())),
-            (ENCRYPTED_PART, der::encode_fields(&encrypted_part)),
+            (reply::VERSION, der::encode_integer(PROTOCOL_VERSION)),
+            (reply::MESSAGE_TYPE, der::encode_integer(AP_REP.into())),
+            (reply::ENCRYPTED_PART, der::encode_fields(&encrypted_part)),
         ];
         encode_token(REPLY_TOKEN, &der::encode_message(AP_REP, &fields))
     }
@@ -226,11 +184,8 @@ pub(crate) fn encode_token(token_id: [u8; 2], message: &[u8]) -> Vec<u8> {
 
 /// Reads the lowest byte of the flags that GSS-API puts into an authenticator in place of a checksum.
 fn gss_flags(checksum: Fields<'_>) -> Result<u8, Malformed> {
-    const TYPE: u8 = 0;
-    const BYTES: u8 = 1;
-
-    let is_gss = checksum.integer(TYPE)? == GSS_CHECKSUM;
-    match checksum.content(BYTES, OCTET_STRING)?.get(GSS_FLAGS_OFFSET) {
+    let is_gss = checksum.integer(typed::TYPE)? == GSS_CHECKSUM;
+    match checksum.content(typed::VALUE, OCTET_STRING)?.get(GSS_FLAGS_OFFSET) {
         Some(flags) if is_gss => Ok(*flags),
         _ => Err(Malformed("the authenticator was not made for GSS-API")),
     }
@@ -238,18 +193,13 @@ fn gss_flags(checksum: Fields<'_>) -> Result<u8, Malformed> {
 
 /// Reads a principal from two fields: its realm, and the RFC's type `PrincipalName`.
 fn name(fields: Fields<'_>, realm_field: u8, name_field: u8) -> Result<Name, Malformed> {
-    const COMPONENTS: u8 = 1;
-
-    Ok(Name { realm: fields.string(realm_field)?, components: fields.sequence(name_field)?.strings(COMPONENTS)? })
+    Ok(Name { realm: fields.string(realm_field)?, components: fields.sequence(name_field)?.strings(typed::VALUE)? })
 }
 
 /// Reads the RFC's type `EncryptionKey`. `what` describes the key in an error.
 fn key(fields: Fields<'_>, what: &'static str) -> Result<Key, Cause> {
-    const TYPE: u8 = 0;
-    const BYTES: u8 = 1;
-
-    let number = fields.integer(TYPE)?.cast_signed();
+    let number = fields.integer(typed::TYPE)?.cast_signed();
     let kind = EncryptionType::from_number(number).ok_or(Cause::UnsupportedType { what, number })?;
-    let bytes = fields.content(BYTES, OCTET_STRING)?;
+    let bytes = fields.content(typed::VALUE, OCTET_STRING)?;
     Ok(Key::new(kind, bytes).ok_or(Malformed("a key has the wrong length"))?)
 }

@@ -2,11 +2,16 @@
 
 use time::OffsetDateTime;
 
+use crate::context::{SENT_BY_ACCEPTOR, SENT_BY_INITIATOR};
 use crate::crypto::{Key, Usage};
 use crate::der::{self, BIT_STRING, GENERAL_STRING, GENERALIZED_TIME, OCTET_STRING, SEQUENCE};
 use crate::der::{encode, encode_fields, encode_integer};
+use crate::fields::{authenticator, encrypted, request, ticket, ticket_part, typed};
 use crate::messages::{self, GSS_CHECKSUM, GSS_FLAG_MUTUAL, GSS_FLAGS_OFFSET, PROTOCOL_VERSION};
 use crate::{EncryptionType, Name, SecurityContext, keytab};
+
+/// The type of a value whose type the broker does not read.
+const ANY_TYPE: u32 = 1;
 
 /// Parses a name such as `service/host@REALM`.
 pub fn name(text: &str) -> Name {
@@ -36,12 +41,16 @@ impl TestKey {
     }
 
     fn encode(self) -> Vec<u8> {
-        encode_fields(&[(0, encode_integer(self.type_number.into())), (1, encode(OCTET_STRING, &self.bytes()))])
+        encode_typed(self.type_number.into(), &self.bytes())
     }
 
     fn encrypt(self, usage: Usage, version: u32, plain: &[u8]) -> Vec<u8> {
         let cipher = encode(OCTET_STRING, &self.key().encrypt(usage, plain));
-        encode_fields(&[(0, encode_integer(self.type_number.into())), (1, encode_integer(version)), (2, cipher)])
+        encode_fields(&[
+            (encrypted::TYPE, encode_integer(self.type_number.into())),
+            (encrypted::KEY_VERSION, encode_integer(version)),
+            (encrypted::CIPHER, cipher),
+        ])
     }
 }
 
@@ -87,9 +96,9 @@ impl Login {
         Self {
             client: name("alice@EXAMPLE.COM"),
             service: name("kafka/broker@EXAMPLE.COM"),
-            service_key: TestKey { type_number: 18, byte: 1 },
+            service_key: TestKey { type_number: EncryptionType::Aes256Sha1 as u16, byte: 1 },
             key_version: 2,
-            session_key: TestKey { type_number: 18, byte: 2 },
+            session_key: TestKey { type_number: EncryptionType::Aes256Sha1 as u16, byte: 2 },
             subkey: None,
             ticket_flags: 0,
             transited: "",
@@ -109,32 +118,34 @@ impl Login {
     /// The first token, with any bytes as the decrypted ticket and authenticator.
     pub fn token_of(&self, ticket: &[u8], authenticator: &[u8]) -> Vec<u8> {
         let ticket = [
-            (0, encode_integer(PROTOCOL_VERSION)),
-            (1, encode_realm(&self.service)),
-            (2, encode_components(&self.service)),
-            (3, self.service_key.encrypt(Usage::Ticket, self.key_version, ticket)),
+            (ticket::VERSION, encode_integer(PROTOCOL_VERSION)),
+            (ticket::SERVICE_REALM, encode_realm(&self.service)),
+            (ticket::SERVICE_NAME, encode_components(&self.service)),
+            (ticket::ENCRYPTED_PART, self.service_key.encrypt(Usage::Ticket, self.key_version, ticket)),
         ];
         let request = [
-            (0, encode_integer(PROTOCOL_VERSION)),
-            (1, encode_integer(messages::AP_REQ.into())),
-            (2, encode_flags(0)),
-            (3, der::encode_message(messages::TICKET, &ticket)),
-            (4, self.session_key.encrypt(Usage::Authenticator, 0, authenticator)),
+            (request::VERSION, encode_integer(PROTOCOL_VERSION)),
+            (request::MESSAGE_TYPE, encode_integer(messages::AP_REQ.into())),
+            (request::OPTIONS, encode_flags(0)),
+            (request::TICKET, der::encode_message(messages::TICKET, &ticket)),
+            (request::AUTHENTICATOR, self.session_key.encrypt(Usage::Authenticator, 0, authenticator)),
         ];
         messages::encode_token(messages::REQUEST_TOKEN, &der::encode_message(messages::AP_REQ, &request))
     }
 
     pub fn ticket(&self) -> Vec<u8> {
-        let typed = |bytes: &[u8]| encode_fields(&[(0, encode_integer(1)), (1, encode(OCTET_STRING, bytes))]);
         let fields = [
-            (0, encode_flags(self.ticket_flags)),
-            (1, self.session_key.encode()),
-            (2, encode_realm(&self.client)),
-            (3, encode_components(&self.client)),
-            (4, typed(self.transited.as_bytes())),
-            (5, encode_time(self.starts_ms)),
-            (7, encode_time(self.ends_ms)),
-            (10, encode(SEQUENCE, &typed(&vec![0; self.authorization_bytes]))),
+            (ticket_part::FLAGS, encode_flags(self.ticket_flags)),
+            (ticket_part::SESSION_KEY, self.session_key.encode()),
+            (ticket_part::CLIENT_REALM, encode_realm(&self.client)),
+            (ticket_part::CLIENT_NAME, encode_components(&self.client)),
+            (ticket_part::TRANSITED, encode_typed(ANY_TYPE, self.transited.as_bytes())),
+            (ticket_part::AUTHENTICATION_TIME, encode_time(self.starts_ms)),
+            (ticket_part::END_TIME, encode_time(self.ends_ms)),
+            (
+                ticket_part::AUTHORIZATION_DATA,
+                encode(SEQUENCE, &encode_typed(ANY_TYPE, &vec![0; self.authorization_bytes])),
+            ),
         ];
         der::encode_message(messages::ENC_TICKET_PART, &fields)
     }
@@ -144,30 +155,34 @@ impl Login {
         checksum[0] = 16;
         checksum[GSS_FLAGS_OFFSET] = if self.is_mutual { GSS_FLAG_MUTUAL } else { 0 };
         let mut fields = vec![
-            (0, encode_integer(PROTOCOL_VERSION)),
-            (1, encode_realm(&self.client)),
-            (2, encode_components(&self.client)),
-            (3, encode_fields(&[(0, encode_integer(GSS_CHECKSUM)), (1, encode(OCTET_STRING, &checksum))])),
-            (4, encode_integer((self.client_ms % 1000 * 1000) as u32)),
-            (5, encode_time(self.client_ms)),
+            (authenticator::VERSION, encode_integer(PROTOCOL_VERSION)),
+            (authenticator::CLIENT_REALM, encode_realm(&self.client)),
+            (authenticator::CLIENT_NAME, encode_components(&self.client)),
+            (authenticator::CHECKSUM, encode_typed(GSS_CHECKSUM, &checksum)),
+            (authenticator::MICROSECONDS, encode_integer((self.client_ms % 1000 * 1000) as u32)),
+            (authenticator::TIME, encode_time(self.client_ms)),
         ];
-        fields.extend(self.subkey.map(|subkey| (6, subkey.encode())));
+        fields.extend(self.subkey.map(|subkey| (authenticator::SUBKEY, subkey.encode())));
         der::encode_message(messages::AUTHENTICATOR, &fields)
     }
 
     /// Signs a message for the broker.
     pub fn wrap(&self, message: &[u8]) -> Vec<u8> {
-        self.context().sign(0, Usage::InitiatorWrap, message)
+        self.context().sign(SENT_BY_INITIATOR, Usage::InitiatorWrap, message)
     }
 
     /// The message in a token of the broker.
     pub fn unwrap(&self, token: &[u8]) -> Option<Vec<u8>> {
-        self.context().open(1, Usage::AcceptorWrap, token)
+        self.context().open(SENT_BY_ACCEPTOR, Usage::AcceptorWrap, token)
     }
 
     fn context(&self) -> SecurityContext {
         SecurityContext { key: self.subkey.unwrap_or(self.session_key).key(), sequence: 0 }
     }
+}
+
+fn encode_typed(type_number: u32, bytes: &[u8]) -> Vec<u8> {
+    encode_fields(&[(typed::TYPE, encode_integer(type_number)), (typed::VALUE, encode(OCTET_STRING, bytes))])
 }
 
 fn encode_realm(name: &Name) -> Vec<u8> {
@@ -176,7 +191,7 @@ fn encode_realm(name: &Name) -> Vec<u8> {
 
 fn encode_components(name: &Name) -> Vec<u8> {
     let strings: Vec<u8> = name.components.iter().flat_map(|text| encode(GENERAL_STRING, text.as_bytes())).collect();
-    encode_fields(&[(0, encode_integer(1)), (1, encode(SEQUENCE, &strings))])
+    encode_fields(&[(typed::TYPE, encode_integer(ANY_TYPE)), (typed::VALUE, encode(SEQUENCE, &strings))])
 }
 
 fn encode_flags(flags: u32) -> Vec<u8> {
