@@ -15,16 +15,15 @@ mod fetch;
 mod jwk;
 mod keys;
 mod policy;
+mod rules;
 mod settings;
+mod unverified;
 mod verifier;
 
 use std::borrow::Cow;
 use std::fmt;
 
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 pub use claims::{InvalidRequiredClaims, RequiredClaims};
 pub use discovery::{DiscoveryError, key_set_url};
@@ -32,29 +31,10 @@ pub use fetch::{KeySetError, is_url, issuer_client, url_problem};
 pub use jwk::{KeySet, SignatureAlgorithm, VerificationKey};
 pub use keys::IssuerKeys;
 pub use settings::{IssuerSettings, OauthBearerSettings};
+pub use unverified::UnverifiedToken;
 pub use verifier::{InvalidIssuer, IssuerError, TokenVerifier};
 
 use super::Principal;
-use claims::strings;
-use policy::IssuerPolicy;
-
-/// Requirements on a token's claims.
-#[derive(Debug)]
-struct TokenRules {
-    issuer: String,
-    /// The token needs one of these audiences.
-    audiences: Vec<String>,
-    audience_claim: String,
-    /// The token needs all of these scopes.
-    scopes: Vec<String>,
-    principal_claim: String,
-    allowed_super_users: Vec<String>,
-    scope_claim: String,
-    /// Allowed difference between the clocks of issuer and broker (milliseconds).
-    skew_ms: i64,
-    /// `None` for `[oauthbearer]`, which is trusted with all names but those of the first users.
-    policy: Option<IssuerPolicy>,
-}
 
 /// The principal of a valid token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,201 +72,6 @@ fn mismatch(reason: &str, claim: &str, received: Option<&Value>, expected: &dyn 
         None => "missing".to_owned(),
     };
     format!("{reason}: {claim} is {received_text}, expected {expected:?}").into()
-}
-
-/// The parts of a token before its signature is verified.
-#[derive(Debug)]
-pub struct UnverifiedToken<'a> {
-    pub algorithm: SignatureAlgorithm,
-    pub key_id: Option<String>,
-    /// The text `header.claims`, which the signature covers.
-    signed_text: &'a str,
-    /// The claims, still in base64url.
-    claims: &'a str,
-    signature: Vec<u8>,
-}
-
-#[derive(Deserialize)]
-struct TokenHeader {
-    alg: String,
-    kid: Option<String>,
-    crit: Option<Value>,
-}
-
-impl<'a> UnverifiedToken<'a> {
-    /// Parses a token in the compact form (RFC 7515). Never panics.
-    pub fn parse(token: &'a str) -> Result<Self, &'static str> {
-        let (signed_text, signature) = token.rsplit_once('.').ok_or("the token is not a signed JWT")?;
-        let (header, claims) = signed_text.split_once('.').ok_or("the token is not a signed JWT")?;
-        if claims.contains('.') {
-            return Err("the token is not a signed JWT");
-        }
-
-        let header = BASE64_URL_SAFE_NO_PAD.decode(header).map_err(|_| "the token's header is not base64url")?;
-        let header: TokenHeader = serde_json::from_slice(&header).map_err(|_| "the token's header cannot be read")?;
-        if header.crit.is_some() {
-            return Err("the token has critical extensions, and none are known");
-        }
-
-        let algorithm =
-            SignatureAlgorithm::parse(&header.alg).ok_or("the token's algorithm is not one that is accepted")?;
-        let signature =
-            BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token's signature is not base64url")?;
-        Ok(Self { algorithm, key_id: header.kid, signed_text, claims, signature })
-    }
-
-    /// The claims, if the signature is by one of the keys.
-    pub fn verified_claims(&self, keys: &[VerificationKey]) -> Result<Map<String, Value>, &'static str> {
-        if !keys.iter().any(|key| key.verifies(self.algorithm, self.signed_text.as_bytes(), &self.signature)) {
-            return Err("the token's signature is not its issuer's");
-        }
-        self.unverified_claims()
-    }
-
-    fn unverified_claims(&self) -> Result<Map<String, Value>, &'static str> {
-        let claims = BASE64_URL_SAFE_NO_PAD.decode(self.claims).map_err(|_| "the token's claims are not base64url")?;
-        serde_json::from_slice(&claims).map_err(|_| "the token's claims cannot be read")
-    }
-}
-
-impl TokenRules {
-    fn new(settings: &OauthBearerSettings, policy: Option<IssuerPolicy>) -> Self {
-        Self {
-            issuer: settings.issuer.clone().unwrap_or_default(),
-            audiences: settings.audiences.clone(),
-            audience_claim: settings.audience_claim.clone(),
-            scopes: settings.scopes.clone(),
-            principal_claim: settings.principal_claim.clone(),
-            allowed_super_users: settings.allowed_super_users.clone(),
-            scope_claim: settings.scope_claim.clone(),
-            skew_ms: settings.clock_skew_seconds.saturating_mul(1000).min(i64::MAX as u64) as i64,
-            policy,
-        }
-    }
-
-    fn has_issuer(&self, claims: &Map<String, Value>) -> bool {
-        claims.get("iss").and_then(Value::as_str) == Some(self.issuer.as_str())
-    }
-
-    fn has_audience(&self, claims: &Map<String, Value>) -> bool {
-        let mut token_audiences = strings(self.claim(claims, &self.audience_claim));
-        token_audiences.any(|audience| self.audiences.iter().any(|accepted| accepted == audience))
-    }
-
-    fn has_scope(&self, claims: &Map<String, Value>, scope: &str) -> bool {
-        // Each string of the claim may have several scopes, separated by spaces.
-        let mut granted_scopes = strings(self.claim(claims, &self.scope_claim)).flat_map(|text| text.split(' '));
-        granted_scopes.any(|granted| granted == scope)
-    }
-
-    /// Finds a claim. Only issuers of `[[issuers]]` may name it by a JSON pointer; `[oauthbearer]` takes all names literally.
-    fn claim<'a>(&self, claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
-        let allows_json_pointers = self.policy.is_some();
-        if allows_json_pointers { claims::find(claims, name) } else { claims.get(name) }
-    }
-
-    /// Checks the claims of a token with a valid signature.
-    fn check(&self, claims: &Map<String, Value>, now_ms: i64) -> Result<TokenIdentity, TokenError> {
-        let ends_ms = self.check_times(claims, now_ms).map_err(|reason| self.refusal(claims, reason))?;
-        self.check_issuer_and_audience(claims)?;
-        let principal = self.principal(claims)?;
-        self.check_scopes(claims)?;
-        Ok(TokenIdentity { principal, ends_ms })
-    }
-
-    fn check_issuer_and_audience(&self, claims: &Map<String, Value>) -> Result<(), TokenError> {
-        if !self.has_issuer(claims) {
-            return Err(self.wrong_claim(claims, "the token is from another issuer", "iss", &self.issuer));
-        }
-        if !self.has_audience(claims) {
-            let reason = "the token is for another audience";
-            return Err(self.wrong_claim(claims, reason, &self.audience_claim, &self.audiences));
-        }
-        Ok(())
-    }
-
-    /// The principal that the token names, unless that name is refused.
-    fn principal(&self, claims: &Map<String, Value>) -> Result<Principal, TokenError> {
-        let Some(name) = self.principal_name(claims) else {
-            let reason = "the token does not have the claim that names the principal";
-            return Err(self.wrong_claim(claims, reason, &self.principal_claim, &format_args!("a string")));
-        };
-        if let Some(policy) = &self.policy {
-            return policy.principal(name, claims).map_err(|reason| self.refusal(claims, reason));
-        }
-
-        // Even without a policy, unprintable names and special ones such as `*` are refused.
-        let principal = Principal::from_external(name).map_err(|reason| self.refusal(claims, reason.into()))?;
-        if principal.is_reserved(&self.allowed_super_users) {
-            let reason = format!("{principal} needs its password, unless it is in oauthbearer.allowed_super_users");
-            return Err(self.refusal(claims, reason.into()));
-        }
-        Ok(principal)
-    }
-
-    fn check_scopes(&self, claims: &Map<String, Value>) -> Result<(), TokenError> {
-        if !self.scopes.iter().all(|scope| self.has_scope(claims, scope)) {
-            let reason = "the token does not have the scopes that are needed";
-            let refusal = self.wrong_claim(claims, reason, &self.scope_claim, &self.scopes);
-            return Err(TokenError { needed_scopes: Some(self.scopes.join(" ")), ..refusal });
-        }
-        Ok(())
-    }
-
-    fn principal_name<'a>(&self, claims: &'a Map<String, Value>) -> Option<&'a str> {
-        self.claim(claims, &self.principal_claim).and_then(Value::as_str)
-    }
-
-    /// The refusal of a token with a valid signature. It names the token's user for the audit log.
-    fn refusal(&self, claims: &Map<String, Value>, reason: Cow<'static, str>) -> TokenError {
-        let prefix = self.policy.as_ref().map_or("", |policy| &policy.prefix);
-        let claimed = self.principal_name(claims).map(|name| format!("{prefix}{name}"));
-        TokenError { claimed, reason, needed_scopes: None }
-    }
-
-    /// A refusal that shows the received and the expected value of `claim`.
-    fn wrong_claim(
-        &self,
-        claims: &Map<String, Value>,
-        reason: &str,
-        claim: &str,
-        expected: &dyn fmt::Debug,
-    ) -> TokenError {
-        self.refusal(claims, mismatch(reason, claim, self.claim(claims, claim), expected))
-    }
-
-    /// Checks that the token is valid now. Returns the time for [`TokenIdentity::ends_ms`].
-    fn check_times(&self, claims: &Map<String, Value>, now_ms: i64) -> Result<i64, Cow<'static, str>> {
-        let time_error = |reason, claim, before_or_after| {
-            mismatch(reason, claim, claims.get(claim), &format_args!("a time {before_or_after} {}", now_ms / 1000))
-        };
-
-        let expiry_ms = date_ms(claims, "exp")?.ok_or("the token has no expiry")?;
-        let expiry_with_skew_ms = expiry_ms.saturating_add(self.skew_ms);
-        if now_ms >= expiry_with_skew_ms {
-            return Err(time_error("the token has expired", "exp", "after"));
-        }
-
-        // The issuer's clock may be ahead of the broker's by the allowed skew.
-        let latest_issuer_time_ms = now_ms.saturating_add(self.skew_ms);
-        if date_ms(claims, "nbf")?.is_some_and(|not_before_ms| not_before_ms > latest_issuer_time_ms) {
-            return Err(time_error("the token is not valid yet", "nbf", "before"));
-        }
-        if date_ms(claims, "iat")?.is_some_and(|issued_ms| issued_ms > latest_issuer_time_ms) {
-            return Err(time_error("the token was issued in the future", "iat", "before"));
-        }
-
-        // A token that has expired but is within the allowed skew lasts until the end of the skew.
-        Ok(if expiry_ms > now_ms { expiry_ms } else { expiry_with_skew_ms })
-    }
-}
-
-/// Reads a claim that is a time in seconds since 1970, perhaps with a fraction, as milliseconds. `None` if the claim is missing.
-fn date_ms(claims: &Map<String, Value>, name: &str) -> Result<Option<i64>, &'static str> {
-    let Some(value) = claims.get(name) else { return Ok(None) };
-    let seconds = value.as_f64().ok_or("the token has a time that is no number")?;
-    // The conversion saturates.
-    Ok(Some((seconds * 1000.0) as i64))
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ use thiserror::Error;
 
 use super::fetch::{KeySetError, KeySetSource};
 use super::policy::IssuerPolicy;
+use super::rules::TokenRules;
 use super::{
-    InvalidRequiredClaims, IssuerKeys, IssuerSettings, OauthBearerSettings, TokenError, TokenIdentity, TokenRules,
-    UnverifiedToken,
+    InvalidRequiredClaims, IssuerKeys, IssuerSettings, OauthBearerSettings, TokenError, TokenIdentity, UnverifiedToken,
 };
 use crate::mapping::InvalidMappingRule;
 

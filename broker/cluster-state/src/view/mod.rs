@@ -1,62 +1,28 @@
 //! The brokers and shard owners that this broker knows. Request handlers use it for single brokers and for clusters
 //! alike.
-//!
-//! A broker that has left the [`View`] has *departed*. It is also *lost* if it did not drain first.
-//!
-//! On a slow bucket, leases arrive [late](crate::LateLease). A request then waits for the next lease, which *confirms*
-//! that this broker still owned the shard when the request arrived. The methods of [`Membership`] answer these
-//! questions:
-//!
-//! | Method         | Question                                                             | For the catalog       |
-//! |----------------|----------------------------------------------------------------------|-----------------------|
-//! | `may_read`     | Is a lease valid at this moment?                                     | `has_current_catalog` |
-//! | `is_serving`   | Is a lease valid, or is it worth waiting for a late one?             |                       |
-//! | `confirm`      | Which shards get a late lease for this request? This one waits.      | `confirm_catalog`     |
-//! | `is_confirmed` | Did that wait succeed, and does this broker still have the shard?    |                       |
+
+mod departures;
+mod leases;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+mod zones;
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use kafka_protocol::protocol::StrBytes;
 
+use self::departures::{Departures, is_lost, log_changes};
+pub use self::leases::{Confirmation, ConfirmedLeases, LateLeases, LeaseCheck};
 use crate::balance::MIN_UNEVEN_DIFFERENCE;
-use crate::journal::copies_share_machines;
-use crate::{Address, BrokerId, BrokerView, CATALOG_SHARD, Epoch, ShardId, View};
+use crate::{Address, BrokerId, BrokerView, ShardId, View};
 
-/// The number of lost brokers that are remembered. An alert names at most this many.
-const REMEMBERED_LOST_BROKERS: usize = 32;
-/// For how long a client may still know a departed broker: twice the default interval at which clients refresh their metadata.
-const CLIENT_MEMORY: Duration = Duration::from_secs(600);
 /// This broker's id until the controller has assigned one.
 const NO_ID: BrokerId = -1;
-
-/// The shards for which a request has waited for a [late lease](crate::LateLease), and got one. That lease shows that no
-/// other broker had served the shard when the request arrived.
-///
-/// A request waits once, before it reads anything. Its lease checks for these shards then pass for as long as this broker
-/// has them in the same epoch. A check that has to hold after a write needs a new wait.
-#[derive(Clone, Debug)]
-pub struct ConfirmedLeases {
-    /// The confirmed shards with their epochs; `None` if the request has not waited.
-    shards: Option<Vec<(ShardId, Epoch)>>,
-}
-
-impl ConfirmedLeases {
-    /// The value of a caller that has not waited: only leases that are valid now count.
-    pub const NONE: Self = Self { shards: None };
-
-    pub fn has_waited(&self) -> bool {
-        self.shards.is_some()
-    }
-
-    fn shards(&self) -> &[(ShardId, Epoch)] {
-        self.shards.as_deref().unwrap_or_default()
-    }
-}
 
 /// A broker's address on one listener, as in Kafka's `Node`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,20 +40,6 @@ pub struct Leader {
     pub epoch: i32,
 }
 
-/// Whether reads of a shard may be answered now, under this broker's lease. For shard 0: whether the local catalog is
-/// complete enough to rely on.
-pub type LeaseCheck = Arc<dyn Fn(ShardId) -> bool + Send + Sync>;
-
-/// The [late leases](crate::LateLease) of this broker. Shard 0 stands for the catalog.
-pub trait LateLeases: Send + Sync {
-    /// The shards whose leases arrive late, with their epochs; usually none.
-    fn late_shards(&self) -> Vec<(ShardId, Epoch)>;
-    /// Waits for a limited time, and returns those of `shards` that have got a lease which lasted at least until this call.
-    fn confirm(&self, shards: Vec<(ShardId, Epoch)>) -> Confirmation<'_>;
-}
-
-pub type Confirmation<'a> = Pin<Box<dyn Future<Output = Vec<(ShardId, Epoch)>> + Send + 'a>>;
-
 pub struct Membership {
     id: AtomicI32,
     /// The state of the cluster; `None` for a single broker, which leads all partitions.
@@ -103,89 +55,6 @@ struct ClusterView {
     late: Option<Arc<dyn LateLeases>>,
 }
 
-struct Departures {
-    /// The time of the last departure. At first it is the start of this broker, which cannot rule out a departure just before.
-    last: Instant,
-    /// The brokers that Metadata [may still list](Self::listed).
-    recent: BTreeMap<BrokerId, DepartedBroker>,
-    /// The last brokers that left without draining and have not returned, oldest first.
-    lost: Vec<LostBroker>,
-}
-
-#[derive(Clone)]
-struct DepartedBroker {
-    broker: BrokerView,
-    /// The broker's former shards that have no new owner yet.
-    unowned_shards: Vec<ShardId>,
-    at: Instant,
-}
-
-#[derive(Clone)]
-struct LostBroker {
-    id: BrokerId,
-    address: Address,
-    at: Instant,
-}
-
-impl Departures {
-    /// The departures after the view has changed from `before` to `view`.
-    fn updated(&self, before: &View, view: &View) -> Self {
-        let has_departure = before.brokers.keys().any(|id| !view.brokers.contains_key(id));
-        Self {
-            last: if has_departure { Instant::now() } else { self.last },
-            recent: self.updated_recent(before, view),
-            lost: self.updated_lost(before, view),
-        }
-    }
-
-    /// Adds the brokers that have just departed, and drops those that are replaced or long gone.
-    fn updated_recent(&self, before: &View, view: &View) -> BTreeMap<BrokerId, DepartedBroker> {
-        let mut recent = self.recent.clone();
-        let at = Instant::now();
-        for (id, broker) in before.brokers.iter().filter(|(id, _)| !view.brokers.contains_key(id)) {
-            let shards = before.shards.iter().filter(|(_, shard)| shard.owner == *id).map(|(shard, _)| *shard);
-            recent.insert(*id, DepartedBroker { broker: broker.clone(), unowned_shards: shards.collect(), at });
-        }
-
-        for departed in recent.values_mut() {
-            departed.unowned_shards.retain(|shard| !view.shards.contains_key(shard));
-        }
-
-        recent.retain(|id, departed| {
-            let is_replaced = view.brokers.contains_key(id) || has_broker_at(view, &departed.broker.address);
-            !is_replaced && (departed.at.elapsed() < CLIENT_MEMORY || !departed.unowned_shards.is_empty())
-        });
-        recent
-    }
-
-    /// The departed brokers that stay in Metadata, for the sake of librdkafka:
-    ///
-    /// - Those whose shards have no new owner yet. It stops looking for the successor of a coordinator that is not listed.
-    /// - All recent ones while the whole cluster stops. If it drops a broker just when its last connection closes, it misses
-    ///   that all brokers are down, and does not return to its bootstrap servers.
-    fn listed(&self, view: &View) -> impl Iterator<Item = (&BrokerId, &DepartedBroker)> {
-        let is_cluster_stopping = view.brokers.values().all(|broker| broker.draining);
-        self.recent.iter().filter(move |(_, departed)| is_cluster_stopping || !departed.unowned_shards.is_empty())
-    }
-
-    /// Adds the brokers that have just disappeared without draining, and drops those whose address is in use again.
-    fn updated_lost(&self, before: &View, view: &View) -> Vec<LostBroker> {
-        let mut lost = self.lost.clone();
-        lost.retain(|lost| !has_broker_at(view, &lost.address));
-
-        let at = Instant::now();
-        for (id, broker) in &before.brokers {
-            if is_lost(broker, view) {
-                lost.push(LostBroker { id: *id, address: broker.address.clone(), at });
-            }
-        }
-
-        let surplus = lost.len().saturating_sub(REMEMBERED_LOST_BROKERS);
-        lost.drain(..surplus);
-        lost
-    }
-}
-
 impl Membership {
     pub fn single_broker(id: BrokerId) -> Arc<Self> {
         Arc::new(Self { id: AtomicI32::new(id), cluster: None })
@@ -197,8 +66,7 @@ impl Membership {
 
     /// Like [`Self::in_cluster`], but requests can wait for late leases if `late` gives their source.
     pub fn with_late_leases(may_read: LeaseCheck, late: Option<Arc<dyn LateLeases>>) -> Arc<Self> {
-        let departures =
-            ArcSwap::from_pointee(Departures { last: Instant::now(), recent: BTreeMap::new(), lost: Vec::new() });
+        let departures = ArcSwap::from_pointee(Departures::new());
         let cluster = ClusterView { view: ArcSwap::default(), departures, zones: ArcSwap::default(), may_read, late };
         Arc::new(Self { id: AtomicI32::new(NO_ID), cluster: Some(cluster) })
     }
@@ -244,19 +112,6 @@ impl Membership {
         loads.values().all(|load| *load < own_load + MIN_UNEVEN_DIFFERENCE)
     }
 
-    /// Whether a broker may have left the cluster within this time.
-    pub fn had_departure_within(&self, time: Duration) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.departures.load().last.elapsed() < time)
-    }
-
-    /// The brokers that disappeared within this time without handing over their shards, and have not returned.
-    pub fn lost_within(&self, time: Duration) -> Vec<(BrokerId, Address)> {
-        let Some(cluster) = &self.cluster else { return Vec::new() };
-        let departures = cluster.departures.load();
-        let recent = departures.lost.iter().filter(|lost| lost.at.elapsed() < time);
-        recent.map(|lost| (lost.id, lost.address.clone())).collect()
-    }
-
     /// Whether this broker hands its shards over, or has done so.
     pub fn is_draining(&self) -> bool {
         let Some(view) = self.view() else { return false };
@@ -266,68 +121,6 @@ impl Membership {
     /// The newest view of the cluster; `None` for a single broker.
     pub fn view(&self) -> Option<Arc<View>> {
         self.cluster.as_ref().map(|cluster| cluster.view.load_full())
-    }
-
-    /// Returns [`Self::is_serving`] as a function; `None` for a single broker, which needs no leases.
-    pub fn lease_check(self: &Arc<Self>) -> Option<LeaseCheck> {
-        if self.is_single_broker() {
-            return None;
-        }
-        let membership = self.clone();
-        let check: LeaseCheck = Arc::new(move |shard| membership.is_serving(shard));
-        Some(check)
-    }
-
-    /// Whether reads of a shard are answered, at once or after a wait for a late lease. A read itself still has to pass
-    /// [`Self::may_read`] or [`Self::is_confirmed`].
-    pub fn is_serving(&self, shard: ShardId) -> bool {
-        self.may_read(shard) || self.late_shards().iter().any(|(late_shard, _)| *late_shard == shard)
-    }
-
-    pub fn late_shards(&self) -> Vec<(ShardId, Epoch)> {
-        self.late().map(LateLeases::late_shards).unwrap_or_default()
-    }
-
-    /// Waits for the leases of the wanted shards if they arrive late, see [`LateLeases::confirm`].
-    pub async fn confirm(&self, is_wanted: impl Fn(ShardId) -> bool) -> ConfirmedLeases {
-        let mut shards = self.late_shards();
-        shards.retain(|(shard, _)| is_wanted(*shard));
-        let confirmed_shards = match self.late() {
-            Some(late_leases) if !shards.is_empty() => late_leases.confirm(shards).await,
-            _ => Vec::new(),
-        };
-        ConfirmedLeases { shards: Some(confirmed_shards) }
-    }
-
-    /// Whether the shard's lease was confirmed, and this broker still has the shard in the same epoch.
-    pub fn is_confirmed(&self, shard: ShardId, leases: &ConfirmedLeases) -> bool {
-        // A shard leaves `late_shards` when this broker loses it, and has another epoch if it is opened again.
-        let is_still_owned = |epoch: Epoch| self.late_shards().contains(&(shard, epoch));
-        leases.shards().iter().any(|&(confirmed_shard, epoch)| confirmed_shard == shard && is_still_owned(epoch))
-    }
-
-    /// Whether the local catalog had all acknowledged changes at the time of the call. Waits if leases arrive late.
-    pub async fn confirm_catalog(&self) -> bool {
-        if self.has_current_catalog() {
-            return true;
-        }
-        let confirmed = self.confirm(|shard| shard == CATALOG_SHARD).await;
-        !confirmed.shards().is_empty()
-    }
-
-    fn late(&self) -> Option<&dyn LateLeases> {
-        self.cluster.as_ref()?.late.as_deref()
-    }
-
-    /// Whether the response to a read may be sent: no other broker can have written to the shard. Check it after
-    /// reading, since the process may have been paused at any point.
-    pub fn may_read(&self, shard: ShardId) -> bool {
-        self.cluster.as_ref().is_none_or(|cluster| (cluster.may_read)(shard))
-    }
-
-    /// Whether the local catalog contains all acknowledged changes.
-    pub fn has_current_catalog(&self) -> bool {
-        self.may_read(CATALOG_SHARD)
     }
 
     /// The controller's id, as shown to clients. If there is no controller, or clients of `listener` cannot reach it, this
@@ -418,37 +211,6 @@ impl Membership {
     }
 }
 
-/// Whether a broker of the previous view has disappeared from `view` without draining.
-fn is_lost(broker: &BrokerView, view: &View) -> bool {
-    !broker.draining && !has_broker_at(view, &broker.address)
-}
-
-/// Logs which brokers have joined and left. Warns when copies of a journal begin to share a machine.
-fn log_changes(before: &View, view: &View) {
-    for (id, broker) in view.brokers.iter().filter(|(_, broker)| !has_broker_at(before, &broker.address)) {
-        tracing::info!(id, address = &*broker.address, "broker joined");
-    }
-
-    let is_at_risk = |view: &View| view.has_journals && copies_share_machines(view);
-    if is_at_risk(view) && !is_at_risk(before) {
-        tracing::warn!(
-            "journal copies share a machine: run brokers on at least three; on a single one, the bucket acknowledges"
-        );
-    }
-
-    for (id, broker) in before.brokers.iter().filter(|(_, broker)| !has_broker_at(view, &broker.address)) {
-        if broker.draining {
-            tracing::info!(id, address = &*broker.address, "broker left")
-        } else {
-            tracing::warn!(id, address = &*broker.address, "broker lost before it handed over its shards");
-        }
-    }
-}
-
-fn has_broker_at(view: &View, address: &Address) -> bool {
-    view.brokers.values().any(|broker| broker.address == *address)
-}
-
 fn is_assigned(id: BrokerId) -> bool {
     id >= 0
 }
@@ -478,9 +240,3 @@ fn host_of(id: BrokerId, advertised: &str) -> StrBytes {
         None => advertised.to_owned().into(),
     }
 }
-
-#[cfg(any(test, feature = "testing"))]
-pub mod testing;
-#[cfg(test)]
-mod tests;
-mod zones;

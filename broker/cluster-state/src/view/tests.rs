@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use super::testing::{broker_1_of_3, view};
 use super::*;
 

@@ -3,6 +3,8 @@ mod issuers;
 use std::io::Write;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use lockgate_common::clock::ManualClock;
 use lockgate_common::limits;
 use ring::rand::SystemRandom;
@@ -12,7 +14,7 @@ use ring::signature::{
     Ed25519KeyPair, KeyPair, RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512, RSA_PSS_SHA256, RSA_PSS_SHA384,
     RSA_PSS_SHA512, RsaEncoding, RsaKeyPair,
 };
-use serde_json::json;
+use serde_json::{Map, json};
 use tempfile::NamedTempFile;
 
 use super::*;

@@ -13,16 +13,16 @@
 //! A proof serves two purposes, with different age limits: for 4.5 s it renews leases, and for 6 s it allows changes of
 //! assignments.
 
+mod answer;
+mod view;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::assignment::{Assignment, AssignmentPhase, Assignments, PendingRead, PredecessorOwnership};
-use super::catalog_replication::{CatalogReplication, NEVER_MS};
+use super::assignment::{Assignment, Assignments, PendingRead, PredecessorOwnership};
+use super::catalog_replication::CatalogReplication;
 use super::event::Effect;
-use super::message::{
-    Action, Answer, BrokerId, BrokerView, CATALOG_SHARD, ControllerRef, Epoch, Heartbeat, Incarnation, Order, OrderId,
-    ShardId, ShardView, View,
-};
+use super::message::{BrokerView, CATALOG_SHARD, ControllerRef, Epoch, Heartbeat, Incarnation, OrderId, ShardId, View};
 use super::registry::{BrokerRegistration, BrokerRegistry, ClockSkew, HeartbeatOutcome};
 use super::suspicion::SuspicionPauses;
 use super::time::{ActiveTime, ClockReading, Moment, signed};
@@ -331,79 +331,6 @@ impl ControllerState {
         }
     }
 
-    fn renew_view(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
-        let Self { format, has_journals, .. } = *self;
-        debug_assert!(format >= self.view.format, "a controller never lowers the format");
-
-        let brokers = self.brokers_for_view(at);
-        let shards = self.shards_for_view(&brokers);
-        let controller_id = self.registry.get(self.controller.incarnation).and_then(BrokerRegistration::id);
-
-        // Until its first renewal, the view is that of an earlier controller.
-        let is_own_view = self.view.controller == self.controller.epoch;
-        let is_unchanged = is_own_view
-            && self.view.brokers == brokers
-            && self.view.shards == shards
-            && self.view.format == format
-            && self.view.has_journals == has_journals
-            && self.view.controller_id == controller_id;
-        if is_unchanged {
-            return;
-        }
-
-        let version = if is_own_view { self.view.version + 1 } else { 1 };
-        let controller = self.controller.epoch;
-        self.view = Arc::new(View { controller, version, controller_id, brokers, shards, format, has_journals });
-        effects.push(Effect::ViewChanged);
-        self.answers_due.extend(self.registry.iter().map(|(incarnation, _)| incarnation));
-    }
-
-    fn brokers_for_view(&self, at: &Moment) -> BTreeMap<BrokerId, BrokerView> {
-        let mut brokers: BTreeMap<_, _> =
-            self.registry.registered().map(|(id, registration)| (id, broker_view(registration))).collect();
-        if at.active_time < self.all_registered_at {
-            self.add_unregistered(&mut brokers);
-        }
-        brokers
-    }
-
-    fn shards_for_view(&self, brokers: &BTreeMap<BrokerId, BrokerView>) -> BTreeMap<ShardId, ShardView> {
-        let mut shards = BTreeMap::new();
-        for (&shard, assignment) in &self.assignments {
-            if let Some(view) = self.shard_view(shard, assignment) {
-                shards.insert(shard, view);
-            }
-        }
-        self.add_unchecked(brokers, &mut shards);
-        shards
-    }
-
-    /// Keeps brokers from the previous view that have not registered yet: most of them still run, and clients should
-    /// keep using them.
-    fn add_unregistered(&self, brokers: &mut BTreeMap<BrokerId, BrokerView>) {
-        for (id, broker) in &self.previous_view.brokers {
-            let is_predecessor = Some(broker.incarnation) == self.predecessor;
-            let has_registered =
-                self.registry.iter().any(|(_, registration)| registration.heartbeat.broker.address == broker.address);
-            if !is_predecessor && !has_registered {
-                brokers.entry(*id).or_insert_with(|| broker.clone());
-            }
-        }
-    }
-
-    /// Keeps owners from the previous view until their claims are checked, which takes long on a slow bucket.
-    fn add_unchecked(&self, brokers: &BTreeMap<BrokerId, BrokerView>, shards: &mut BTreeMap<ShardId, ShardView>) {
-        for (shard, previous_entry) in &self.previous_view.shards {
-            let is_unchecked =
-                self.assignments.get(shard).is_some_and(|assignment| assignment.phase == AssignmentPhase::Unknown);
-            let is_owner_listed =
-                brokers.get(&previous_entry.owner).is_some_and(|owner| owner.incarnation == previous_entry.incarnation);
-            if is_unchecked && is_owner_listed {
-                shards.entry(*shard).or_insert(*previous_entry);
-            }
-        }
-    }
-
     /// Whether brokers from the previous view may still register and take shards.
     pub(super) fn expects_brokers(&self, at: &Moment) -> bool {
         if at.active_time >= self.all_registered_at {
@@ -427,119 +354,8 @@ impl ControllerState {
         })
     }
 
-    /// The shard's entry in the view. It has one once the owner reports that it serves the shard.
-    fn shard_view(&self, shard: ShardId, assignment: &Assignment) -> Option<ShardView> {
-        // A releasing owner counts too, because it serves the shard until it has stopped.
-        let (AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. }) = assignment.phase
-        else {
-            return None;
-        };
-
-        let registration = self.registry.get(by)?;
-        let owner = registration.id()?;
-        let serves =
-            registration.claims().iter().any(|claim| claim.shard == shard && claim.epoch == epoch && claim.active);
-        serves.then_some(ShardView { owner, incarnation: by, epoch })
-    }
-
-    /// Creates the answer to a broker's last heartbeat, and confirms the broker's shards. Returns `None` if the broker is no
-    /// longer in the registry.
-    pub(super) fn answer(&mut self, at: &Moment, to: Incarnation, cluster_ms: i64) -> Option<Answer> {
-        let heartbeat_arrival = self.registry.get(to)?.received;
-        let granted = self.grant_shard_leases(at, to);
-        let orders = self.orders_for(to);
-
-        let registration = self.registry.get_mut(to)?;
-        if registration.id().is_some() {
-            // The answer gives the broker a lease on the catalog, which has surely expired after the failover time.
-            registration.leased_until = heartbeat_arrival.active_time + self.timing.failover_ms;
-        }
-
-        // Brokers share no clock, so times are sent relative to the heartbeat: -300 means 300 ms before its arrival.
-        let proof_offset_ms = match self.proof {
-            Some(proof_start) => proof_start.minus(heartbeat_arrival.now),
-            // This offset is so long ago that no lease results.
-            None => NEVER_MS,
-        };
-        // When the broker's catalog was last up to date.
-        let catalog_offset_ms =
-            self.replication.offset_ms(at, registration.heartbeat.catalog_version, &heartbeat_arrival);
-
-        Some(Answer {
-            controller: self.controller.clone(),
-            to,
-            sequence: registration.heartbeat.sequence,
-            proof_offset_ms,
-            catalog_offset_ms,
-            registration: registration.state.clone(),
-            granted,
-            orders,
-            view: self.view.clone(),
-            cluster_ms,
-        })
-    }
-
-    /// Grants or renews a lease for each claim of the broker that may have one now. Returns those shards with their epochs.
-    fn grant_shard_leases(&mut self, at: &Moment, to: Incarnation) -> Vec<(ShardId, Epoch)> {
-        let Some(registration) = self.registry.get(to) else { return Vec::new() };
-        if !may_be_granted(registration) {
-            return Vec::new();
-        }
-
-        let wait_ms = ClusterTiming::shard_lease_wait_ms(registration.heartbeat.shard_lease_ms);
-        let shard_lease_end = registration.received.active_time + wait_ms;
-        let mut granted = Vec::new();
-        for claim in registration.claims() {
-            if let Some(assignment) = self.assignments.get_mut(&claim.shard)
-                && assignment.is_grantable(at, to, claim.epoch, claim.active)
-            {
-                assignment.grant(to, claim.epoch, shard_lease_end);
-                granted.push((claim.shard, claim.epoch));
-            }
-        }
-        granted
-    }
-
-    fn orders_for(&mut self, to: Incarnation) -> Vec<Order> {
-        let mut orders: Vec<Order> =
-            self.assignments.iter().filter_map(|(shard, assignment)| pending_order(*shard, assignment, to)).collect();
-        for (shard, epoch) in self.stray_claims(to) {
-            orders.push(Order { id: self.next_order(), shard, action: Action::Release { epoch } });
-        }
-        orders
-    }
-
-    /// The shards that a broker has open although they are not assigned to it, with their epochs.
-    fn stray_claims(&self, broker: Incarnation) -> Vec<(ShardId, Epoch)> {
-        let Some(registration) = self.registry.get(broker) else { return Vec::new() };
-
-        let mut stray_claims = Vec::new();
-        for (&shard, assignment) in &self.assignments {
-            let Some(claim) = registration.claims().iter().find(|claim| claim.shard == shard) else { continue };
-            let can_judge_claim = assignment.phase != AssignmentPhase::Unknown;
-            let is_assigned_to_broker = assignment.holder() == Some(broker);
-            if can_judge_claim && !is_assigned_to_broker {
-                stray_claims.push((shard, claim.epoch));
-            }
-        }
-        stray_claims
-    }
-
     pub(super) fn brokers_had_time_to_register(&self, at: &Moment) -> bool {
         self.is_first || at.active_time >= self.all_registered_at
-    }
-}
-
-/// The order for this shard that `broker` has not carried out yet. Every answer repeats it.
-fn pending_order(shard: ShardId, assignment: &Assignment, broker: Incarnation) -> Option<Order> {
-    match assignment.phase {
-        AssignmentPhase::Ordered { to, order, expected, settle_ms, .. } if to == broker => {
-            Some(Order { id: order, shard, action: Action::Own { expected, settle_ms } })
-        }
-        AssignmentPhase::Releasing { by, epoch, order, .. } if by == broker => {
-            Some(Order { id: order, shard, action: Action::Release { epoch } })
-        }
-        _ => None,
     }
 }
 
@@ -550,17 +366,4 @@ fn has_unconfirmed_claim(registration: &BrokerRegistration) -> bool {
 /// Whether the broker may get leases on shards.
 fn may_be_granted(registration: &BrokerRegistration) -> bool {
     registration.id().is_some() && registration.is_reachable()
-}
-
-fn broker_view(registration: &BrokerRegistration) -> BrokerView {
-    let broker = &registration.heartbeat.broker;
-    BrokerView {
-        incarnation: broker.incarnation,
-        address: broker.address.clone(),
-        listeners: broker.listeners.clone(),
-        zone: broker.zone.clone(),
-        machine: broker.machine.clone(),
-        metrics: broker.metrics.clone(),
-        draining: registration.heartbeat.draining,
-    }
 }

@@ -1,9 +1,5 @@
 //! The live state of one partition in one share group.
 //!
-//! The state is stored with the group's coordinator. A *check* asks the coordinator whether the stored state was reset or
-//! deleted. Each change and each check gets a sequence number. A write carries the whole state, so its success confirms
-//! all numbers up to its own.
-//!
 //! A partition does not write by itself. It puts itself on the work queue of the group's task, which then calls
 //! [`LivePartition::take_work`] and [`LivePartition::finish_write`].
 //!
@@ -12,16 +8,19 @@
 //!
 //! A separate task writes [dead letters](super::dead_letters), and then finishes the failed records.
 
+mod progress;
+
 use std::ops::Range;
 use std::sync::Arc;
 
 use lockgate_common::tasks::essential;
 use lockgate_log::store::{Offset, PartitionId};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+pub(super) use self::progress::Confirmation;
+use self::progress::WriteProgress;
 use super::Broker;
 use super::ShareStateWrite;
 use super::group::{GroupRules, LiveGroup};
@@ -60,37 +59,6 @@ struct Loaded {
     dead_letters: Option<AbortOnDropHandle<()>>,
 }
 
-/// How far the coordinator has confirmed the changes and checks.
-///
-/// An example of how the four sequence numbers move:
-///
-/// | Event                            | `changed` | `wanted` | `sent` | `confirmed` |
-/// |----------------------------------|-----------|----------|--------|-------------|
-/// | A stored state is loaded.        | 0         | 0        | 0      | 0           |
-/// | A member accepts a record.       | 1         | 1        | 0      | 0           |
-/// | Write 1 begins.                  | 1         | 1        | 1      | 0           |
-/// | Write 1 fails.                   | 1         | 1        | 0      | 0           |
-/// | A check is requested.            | 1         | 2        | 0      | 0           |
-/// | Write 2 begins, and succeeds.    | 1         | 2        | 2      | 2           |
-#[derive(Default)]
-struct WriteProgress {
-    /// The sequence number of the last change.
-    changed: u64,
-    /// The sequence number of the last change or check.
-    wanted: u64,
-    /// The numbers up to this one need no new write: they are confirmed, or a write with them is in flight.
-    sent: u64,
-    /// The sequence number of the last write that succeeded.
-    confirmed: u64,
-    /// Each waiter is told when its sequence number is confirmed.
-    waiters: Vec<ConfirmationWaiter>,
-}
-
-struct ConfirmationWaiter {
-    sequence: u64,
-    sender: oneshot::Sender<()>,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteOutcome {
     Stored,
@@ -116,22 +84,6 @@ impl Drop for Subscription {
             inner.subscribers.remove(at);
         }
         self.live.schedule_if_due(&mut inner);
-    }
-}
-
-/// Tells when the coordinator has stored or checked a state.
-pub(super) enum Confirmation {
-    Confirmed,
-    Pending(oneshot::Receiver<()>),
-}
-
-impl Confirmation {
-    /// Waits for the coordinator. Returns false if the partition was closed before.
-    pub(super) async fn wait(self) -> bool {
-        match self {
-            Self::Confirmed => true,
-            Self::Pending(receiver) => receiver.await.is_ok(),
-        }
     }
 }
 
@@ -218,64 +170,6 @@ impl Loaded {
     /// Whether dead letters are due, and no task is writing any.
     fn has_new_dead_letters(&self) -> bool {
         self.dead_letters.is_none() && self.state.dead_letters().next().is_some()
-    }
-}
-
-impl WriteProgress {
-    fn add_change(&mut self) {
-        self.wanted += 1;
-        self.changed = self.wanted;
-    }
-
-    fn add_check(&mut self) {
-        self.wanted += 1;
-    }
-
-    /// Whether there is a change or check that no write has carried yet, or whose write has failed.
-    fn is_write_due(&self) -> bool {
-        self.wanted > self.sent
-    }
-
-    fn has_unstored_change(&self) -> bool {
-        self.changed > self.confirmed
-    }
-
-    /// Notes that a write begins, and returns its sequence number.
-    fn mark_all_sent(&mut self) -> u64 {
-        self.sent = self.wanted;
-        self.sent
-    }
-
-    /// Makes a new write due, unless another one has already taken the place of the failed one.
-    fn note_failed_write(&mut self, sequence: u64) {
-        let is_latest_write = sequence == self.sent;
-        if is_latest_write {
-            self.sent = self.confirmed;
-        }
-    }
-
-    /// Notes that the coordinator has confirmed all sequence numbers up to this one, and tells their waiters.
-    fn confirm_up_to(&mut self, sequence: u64) {
-        self.confirmed = self.confirmed.max(sequence);
-        // The failure of a later write may have set `sent` back below this number.
-        self.sent = self.sent.max(sequence);
-
-        for waiter in self.waiters.extract_if(.., |waiter| waiter.sequence <= sequence) {
-            let _ = waiter.sender.send(());
-        }
-        self.waiters.shrink_to_fit();
-    }
-
-    fn confirmation(&mut self) -> Confirmation {
-        if self.wanted <= self.confirmed {
-            return Confirmation::Confirmed;
-        }
-
-        let (sender, receiver) = oneshot::channel();
-        // Forget the callers that have stopped waiting.
-        self.waiters.retain(|waiter| !waiter.sender.is_closed());
-        self.waiters.push(ConfirmationWaiter { sequence: self.wanted, sender });
-        Confirmation::Pending(receiver)
     }
 }
 
