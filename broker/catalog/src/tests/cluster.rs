@@ -58,7 +58,7 @@ fn check(cluster: &Cluster, results: &[ClientResults]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_changes_lead_to_equal_images() {
-    let cluster = Cluster::new(4);
+    let cluster = Cluster::with_brokers(4);
     cluster.lead(0).await;
     let clients = (0..12).map(|index| {
         let broker = index % cluster.brokers.len();
@@ -76,7 +76,7 @@ async fn concurrent_changes_lead_to_equal_images() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_changes_survive_changes_of_leader() {
-    let cluster = Cluster::new(4);
+    let cluster = Cluster::with_brokers(4);
     cluster.lead(0).await;
     let clients: Vec<_> = (0..8)
         .map(|index| tokio::spawn(client(cluster.brokers[index % 4].clone(), format!("client-{index}"), 25)))
@@ -100,7 +100,7 @@ async fn acknowledged_changes_survive_changes_of_leader() {
 
 #[tokio::test]
 async fn change_in_progress_is_unknown_when_leader_stops() {
-    let cluster = Cluster::new(1);
+    let cluster = Cluster::with_brokers(1);
     cluster.lead(0).await;
     let changing = tokio::spawn({
         let catalog = cluster.brokers[0].clone();
@@ -115,7 +115,7 @@ async fn change_in_progress_is_unknown_when_leader_stops() {
 
 #[tokio::test(start_paused = true)]
 async fn change_without_controller_waits_and_then_fails() {
-    let cluster = Cluster::new(2);
+    let cluster = Cluster::with_brokers(2);
     let began = Instant::now();
     let failed = set(&cluster.brokers[0], "a").await;
     assert!(matches!(failed, Err(ChangeError::Catalog(CatalogError::NoController(_)))), "{failed:?}");
@@ -140,7 +140,7 @@ async fn change_without_controller_waits_and_then_fails() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_too_far_behind_gets_whole_catalog() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = Cluster::with_brokers(3);
     cluster.lead(0).await;
     set(&cluster.brokers[1], "first").await.expect("changed");
     cluster.wait_until_equal().await;
@@ -161,7 +161,7 @@ async fn follower_too_far_behind_gets_whole_catalog() {
 
 #[tokio::test]
 async fn log_is_read_again_after_append_with_unknown_outcome() {
-    let cluster = Cluster::new(2);
+    let cluster = Cluster::with_brokers(2);
     cluster.lead(0).await;
     set(&cluster.brokers[0], "a").await.expect("changed");
     cluster.log.lose_answer.store(true, Ordering::SeqCst);

@@ -15,7 +15,7 @@ const BUCKET_LATENCY: Duration = Duration::from_millis(50);
 
 /// A cluster whose first broker leads.
 async fn cluster_on_bucket(brokers: usize) -> Cluster {
-    let cluster = Cluster::new(brokers);
+    let cluster = Cluster::with_brokers(brokers);
     *cluster.log.latency.lock() = BUCKET_LATENCY;
     cluster.lead(0).await;
     for broker in &cluster.brokers {

@@ -133,7 +133,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// A cluster without a leader.
-    pub(super) fn new(count: usize) -> Self {
+    pub(super) fn with_brokers(count: usize) -> Self {
         let net = Arc::new(TestNetwork::default());
         let brokers: Vec<_> = (0..count).map(|_| Catalog::for_cluster(net.clone())).collect();
         let feeds = brokers.iter().map(|broker| tokio::spawn(follow(broker.clone(), net.clone()))).collect();

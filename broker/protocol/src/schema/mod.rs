@@ -81,18 +81,16 @@ enum Nullability {
 pub(super) struct Field {
     name: &'static str,
     kind: FieldType,
-    /// The first version that has the field.
-    first: i16,
-    /// The last version that has the field.
-    last: i16,
+    first_version: i16,
+    last_version: i16,
     /// The first and the last version in which the field may be null.
     nullable: Option<(i16, i16)>,
     /// `None` unless it is a tagged field.
     tag: Option<u32>,
 }
 
-pub(super) const fn field(name: &'static str, kind: FieldType, first: i16, last: i16) -> Field {
-    Field { name, kind, first, last, nullable: None, tag: None }
+pub(super) const fn field(name: &'static str, kind: FieldType, first_version: i16, last_version: i16) -> Field {
+    Field { name, kind, first_version, last_version, nullable: None, tag: None }
 }
 
 impl Field {
@@ -107,7 +105,7 @@ impl Field {
     }
 
     fn in_version(&self, version: i16) -> bool {
-        self.first <= version && version <= self.last
+        self.first_version <= version && version <= self.last_version
     }
 
     fn may_be_null(&self, version: i16) -> bool {

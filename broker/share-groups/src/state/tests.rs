@@ -23,7 +23,7 @@ enum Model {
     Available,
     Held(Arc<str>, Instant),
     DelayedUntil(Instant),
-    Dying,
+    AwaitingDeadLetter,
     Finished,
 }
 
@@ -31,7 +31,7 @@ fn end_delivery((state, count): &mut (Model, i16), is_rejected: bool, config: &D
     *state = match (is_rejected || *count >= config.delivery_limit, config.dead_letters) {
         (false, _) if config.backoff.first.is_zero() => Model::Available,
         (false, _) => Model::DelayedUntil(now + Duration::from_secs([3, 6, 7, 7][*count as usize - 1])),
-        (true, true) => Model::Dying,
+        (true, true) => Model::AwaitingDeadLetter,
         (true, false) => Model::Finished,
     };
 }
@@ -117,7 +117,7 @@ fn run(seed: u64) {
             7 => {
                 let due: Vec<_> = partition.dead_letters().flat_map(|range| range.offsets).collect();
                 assert!(
-                    due.iter().copied().eq((0..END).filter(|at| model[*at as usize].0 == Model::Dying)),
+                    due.iter().copied().eq((0..END).filter(|at| model[*at as usize].0 == Model::AwaitingDeadLetter)),
                     "seed {seed}"
                 );
                 partition.archive(0..END);
