@@ -5,11 +5,9 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// A folder whose files become a table of paths and texts.
 struct Table {
     name: &'static str,
     folder: &'static str,
-    /// Whether a file of this name belongs in the table.
     has_file: fn(&str) -> bool,
 }
 
@@ -54,7 +52,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Adds the table's files in and below `folder` to `files`. Leaves out tests, links to other folders, and hidden files.
+/// Leaves out tests, links to other folders, and hidden files.
 fn find_files(folder: &Path, table: &Table, files: &mut Vec<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;

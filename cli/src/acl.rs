@@ -99,10 +99,8 @@ pub struct FilterArgs {
 }
 
 impl ResourceArgs {
-    /// Kafka's name for the cluster as a resource.
     const CLUSTER: &str = "kafka-cluster";
 
-    /// The type and name of the resource that the arguments select, or `None` if they select none.
     fn named(&self) -> Option<(AclResourceType, String)> {
         if let Some(topic) = &self.topic {
             Some((AclResourceType::Topic, topic.clone()))
@@ -121,7 +119,6 @@ impl ResourceArgs {
 }
 
 impl FilterArgs {
-    /// Combines these flags and the resource's flags into one filter.
     fn filter(self, resource: &ResourceArgs) -> AclFilter {
         let (resource_type, resource_name) = resource.named().unzip();
         AclFilter {
@@ -136,7 +133,6 @@ impl FilterArgs {
     }
 }
 
-/// Checks that the text has the form of a principal, and returns it unchanged.
 pub(super) fn principal(text: &str) -> Result<String, String> {
     match text.split_once(':') {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => Ok(text.to_owned()),
@@ -222,7 +218,6 @@ async fn check_deny(acl: &Acl, connection: &ConnectionArgs) -> CliResult {
     }
 }
 
-/// Warns about each star in the ACL that looks like a wildcard, but that Kafka takes literally.
 fn warn_about_literal_stars(acl: &Acl) {
     if let Some(hint) = literal_star_hint(acl) {
         eprintln!("lockgate: {hint}");
@@ -264,13 +259,11 @@ fn literal_star_hint(acl: &Acl) -> Option<String> {
     ))
 }
 
-/// Creates the ACLs and prints those that were created. Then fails if any was refused.
 async fn create(admin: &Admin, acls: Vec<Acl>, output: Output) -> CliResult {
     let mut failures = ItemErrors::default();
     let results = admin.create_acls(&acls).await?;
     let mut created = Vec::new();
     for (acl, result) in acls.into_iter().zip(results) {
-        // `collect` keeps an error for the end, and returns `None` for it.
         let is_created = failures.collect(&format!("ACL {}", describe(&acl)), result).is_some();
         if is_created {
             created.push(acl);
@@ -283,7 +276,7 @@ async fn create(admin: &Admin, acls: Vec<Acl>, output: Output) -> CliResult {
     failures.into_result()
 }
 
-/// Deletes the ACLs that match the filter, after a confirmation, and prints them.
+/// Deletes the ACLs that match the filter, after a confirmation.
 async fn delete(admin: &Admin, filter: AclFilter, yes: bool, output: Output) -> CliResult {
     let matching = admin.list_acls(&filter).await?;
     if matching.is_empty() {
@@ -305,7 +298,6 @@ async fn delete(admin: &Admin, filter: AclFilter, yes: bool, output: Output) -> 
     failures.into_result()
 }
 
-/// The ACL as a phrase, such as `Allow Read on Topic orders to User:alice`.
 pub(super) fn describe(acl: &Acl) -> String {
     let Acl { principal, operation, permission, resource_type, resource_name, .. } = acl;
     format!("{permission} {operation} on {resource_type} {resource_name} to {principal}")

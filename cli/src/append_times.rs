@@ -42,7 +42,6 @@ impl AppendTimes {
         Self { admin, partitions: BTreeMap::new() }
     }
 
-    /// Sets the timestamps of the records that a broker has stamped.
     pub(super) async fn correct(&mut self, records: &mut [ConsumerRecord]) -> CliResult {
         for record in records {
             if record.timestamp_type != TimestampType::LogAppendTime {
@@ -93,7 +92,7 @@ impl PartitionTimes {
     }
 }
 
-/// Reads the headers of these batches, of which the last may be incomplete.
+/// The last batch may be incomplete.
 fn batch_times(batches: &[u8]) -> VecDeque<BatchTime> {
     let mut times = VecDeque::new();
     for (header, _batch) in RecordBatches::new(batches).flatten() {

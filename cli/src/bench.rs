@@ -29,13 +29,10 @@ use super::refused::explain_refusal;
 use super::unacknowledged::DeliveryWatch;
 use super::unreadable::ReadCheck;
 
-/// Largest record (bytes). The default limit of topics is 1 MiB.
+/// The default limit of topics is 1 MiB.
 const RECORD_BYTES: usize = 64 << 20;
-/// The benchmark stops if no record arrives for this time.
 const STALLED: Duration = Duration::from_secs(30);
-/// The sending loop yields to other tasks after this many records.
 const RECORDS_PER_YIELD: u64 = 1024;
-/// The progress bar advances in steps of this many records.
 const PROGRESS_STEP: u64 = 1000;
 const BYTES_PER_MIB: f64 = 1024.0 * 1024.0;
 
@@ -154,13 +151,11 @@ async fn produce(args: &ProduceBenchArgs, connection: &ConnectionArgs, output: O
     Ok(BenchResult { is_interrupted: records < args.count, ..result })
 }
 
-/// A record whose acknowledgement is awaited.
 struct InFlight {
     sent_at: Instant,
     delivery: Delivery,
 }
 
-/// How many records were acknowledged, and how long each took.
 struct Acknowledgements {
     records: u64,
     latencies: Histogram,
@@ -238,7 +233,6 @@ async fn acknowledge(
     Ok(Acknowledgements { records, latencies })
 }
 
-/// What the consumer has read so far, and when.
 struct ReadTotals {
     records: u64,
     bytes: u64,
@@ -316,7 +310,6 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     Ok(BenchResult { is_interrupted, ..totals.result() })
 }
 
-/// The number of offsets between start and end, summed over all partitions.
 fn count_offsets(start_offsets: &Offsets, end_offsets: &Offsets) -> u64 {
     let mut count: i64 = 0;
     for (partition, end_offset) in end_offsets {

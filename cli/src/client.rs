@@ -17,10 +17,9 @@ use super::{CliResult, Output};
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Rows that `--watch` shows. More would push the first ones out of a terminal.
 const WATCHED_ROWS: usize = 20;
-/// A group counts as *unsettled* if brokers have recorded this many rebalances of it within [`UNSETTLED_SECONDS`].
+/// A group is unsettled if brokers have recorded this many rebalances of it within [`UNSETTLED_SECONDS`].
 const UNSETTLED_REBALANCES: usize = 3;
 const UNSETTLED_SECONDS: u64 = 900;
-/// Moves a terminal's cursor to the top, and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// The columns that a terminal shows after the [`leading_columns`], the most useful one first.
 const USEFUL_COLUMNS: [&str; 8] =
@@ -182,7 +181,6 @@ async fn watch(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
             print(clients, args, Counts::Interval(interval_start.elapsed()), output)?;
         }
 
-        // Name the missing brokers, but keep watching.
         _ = super::report(require_all_brokers(&response.missing_brokers));
         previous_response = response;
     }
@@ -191,7 +189,6 @@ async fn watch(admin: &Admin, args: &ListArgs, output: Output) -> CliResult {
 /// Turns the totals of `clients` into their counts since `earlier`, which is sorted by name.
 fn subtract_counts(clients: &mut [ClientStatus], earlier: &[ClientStatus]) {
     for client in clients {
-        // A new client has no earlier totals to subtract.
         let Ok(index) = earlier.binary_search_by(|other| other.name.cmp(&client.name)) else { continue };
         for (name, count) in &mut client.counts {
             *count = count.saturating_sub(earlier[index].count(name));
@@ -199,7 +196,6 @@ fn subtract_counts(clients: &mut [ClientStatus], earlier: &[ClientStatus]) {
     }
 }
 
-/// Filters, merges and sorts the clients as the flags say.
 fn select_rows(mut clients: Vec<ClientStatus>, args: &ListArgs) -> Vec<ClientStatus> {
     clients.retain(|client| args.filter.matches(client));
     if args.merge_ids {
@@ -232,7 +228,6 @@ fn print(clients: Vec<ClientStatus>, args: &ListArgs, counts: Counts, output: Ou
     output.print(&clients, || title + &table.text(layout))
 }
 
-/// Turns the counts of an interval into rates per second, rounded up.
 fn convert_to_rates(clients: &mut [ClientStatus], interval: Duration) {
     for count in clients.iter_mut().flat_map(|client| client.counts.values_mut()) {
         *count = (*count as f64 / interval.as_secs_f64()).ceil() as u64;

@@ -100,7 +100,6 @@ fn prepare_trust(profile: &Profile, ca_file: Option<PathBuf>, format: Format) ->
     })
 }
 
-/// Warns about TLS settings of this command's own connection that the printed config does not get.
 fn warn_of_own_tls_settings(settings: &Settings) {
     let Some(tls) = &settings.tls else { return };
     if tls.has_client_certificate() {

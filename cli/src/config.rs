@@ -80,7 +80,6 @@ impl ResourceArgs {
     }
 }
 
-/// A config as it is shown.
 #[derive(Serialize)]
 pub(super) struct ConfigView {
     pub(super) name: String,
@@ -141,7 +140,6 @@ pub(super) fn show_unit(key: &str, value: &str) {
     }
 }
 
-/// Calls [`show_unit`] for each config that is set.
 pub(super) fn show_units(alteration: &Alteration) {
     for (key, change) in &alteration.changes {
         if let ConfigChange::Set(value) = change {

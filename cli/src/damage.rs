@@ -43,7 +43,6 @@ pub trait BucketAccess {
         task: DamageTask,
         progress: &'a watch::Sender<TransferProgress>,
     ) -> CliFuture<'a, DamageReport>;
-    /// Lists the restore points of the cluster or backup at `url`.
     fn list_points<'a>(&self, url: &'a str) -> CliFuture<'a, Vec<RestorePointStatus>>;
     /// Deletes the restore point `id` in the backup at `url`.
     fn delete_copy<'a>(&self, url: &'a str, id: &'a str) -> CliFuture<'a, ()>;
@@ -153,7 +152,6 @@ pub(super) async fn repair(
     if failures.is_empty() { print_result } else { Err(CliError::Items(failures)) }
 }
 
-/// Asks a broker to run the check or repair. Uses the bucket directly with `--direct`, or if no broker can run it.
 async fn run(
     args: &CheckArgs,
     task: DamageTask,
@@ -172,7 +170,6 @@ async fn run(
     }
 }
 
-/// Connects to a broker, and has it run the task if it can.
 async fn try_broker(
     connection: &ConnectionArgs,
     url: Option<&str>,
@@ -218,7 +215,6 @@ async fn run_on_bucket(url: &str, task: DamageTask, bucket: &dyn BucketAccess) -
     with_notices(&progress, bucket.run(url, task, &progress)).await
 }
 
-/// Runs `work`, and regularly prints its progress meanwhile.
 pub(super) async fn with_notices<T>(progress: &watch::Sender<TransferProgress>, work: impl Future<Output = T>) -> T {
     tokio::select! {
         result = work => result,
@@ -251,7 +247,6 @@ enum BrokerOutcome {
     },
 }
 
-/// Starts the task on a broker, and asks for its result until it is done.
 async fn run_on_broker(
     admin: &Admin,
     task: DamageTask,
@@ -287,7 +282,6 @@ async fn run_on_broker(
     }
 }
 
-/// Falls back to the bucket. `reason` says why no broker can run the task.
 async fn run_without_broker(
     reason: &str,
     url: Option<&str>,
@@ -301,7 +295,6 @@ async fn run_without_broker(
     run_on_bucket(url, task, bucket).await
 }
 
-/// The report for people. `checksums` says whether the check has verified checksums.
 pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
     let mut text = String::new();
     for shard in &report.damaged {
@@ -330,7 +323,6 @@ pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
     text
 }
 
-/// Appends a damaged shard's part of the report: its objects, its lost records, and further consequences.
 fn write_shard(text: &mut String, shard: &DamagedShard) {
     // Only a repair sets objects aside.
     let _ = match &shard.set_aside {
@@ -354,7 +346,6 @@ fn write_shard(text: &mut String, shard: &DamagedShard) {
     }
 }
 
-/// Names the damaged ones among these restore points, with their objects.
 pub(super) fn points_text(points: &[RestorePointStatus]) -> String {
     let mut text = String::new();
     for point in points.iter().filter(|point| point.is_damaged()) {
@@ -390,7 +381,6 @@ fn records(shard: &DamagedShard) -> Table {
     table
 }
 
-/// The damage that running brokers have come across, as `lockgate cluster status` prints it.
 pub(super) fn status_text(noticed: &[NoticedDamage]) -> String {
     let mut table = Table::new(&["SHARD", "DAMAGE", "COUNT", "DETAIL"]);
     for damage in noticed {

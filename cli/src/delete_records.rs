@@ -1,5 +1,4 @@
-//! `lockgate topic delete-records`. Deleting records moves a partition's log start offset forward, so the command plans
-//! and prints one *move* for each partition.
+//! `lockgate topic delete-records`, which moves the log start offsets of partitions forward.
 
 use clap::Args;
 use lockgate_client::Admin;

@@ -64,7 +64,6 @@ pub(super) async fn restore(admin: &Admin, args: RestoreArgs, output: Output) ->
     let mut acls = admin.list_acls(&filter).await?;
     acls.retain(|acl| applies_to(acl, name));
 
-    // These two forms of the names are only for messages.
     let old_name = printable(&deleted_topic.name);
     let new_name = printable(name);
     if !output.is_json() {
@@ -101,7 +100,7 @@ pub(super) async fn purge(admin: &Admin, selection: DeletedTopicArgs, yes: bool,
 }
 
 impl DeletedTopicArgs {
-    /// Picks the topic with the given name or id. Fails unless exactly one matches.
+    /// Fails unless exactly one topic has the given name or id.
     fn choose(&self, mut topics: Vec<DeletedTopicStatus>) -> CliResult<DeletedTopicStatus> {
         topics.retain(|topic| self.id.as_ref() == Some(&topic.id) || self.topic.as_ref() == Some(&topic.name));
         if topics.len() > 1 {

@@ -1,6 +1,5 @@
 //! Backslash escapes in values of flags, since shells pass `'\t'` as two characters.
 
-/// The character of the escape `\name`.
 pub(super) fn unescape_char(name: char) -> Result<char, String> {
     Ok(match name {
         'n' => '\n',
@@ -12,7 +11,6 @@ pub(super) fn unescape_char(name: char) -> Result<char, String> {
     })
 }
 
-/// Replaces every escape in `text`.
 pub(super) fn unescape(text: &str) -> Result<String, String> {
     let mut plain = String::with_capacity(text.len());
     let mut letters = text.chars();

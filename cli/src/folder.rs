@@ -10,7 +10,6 @@ use super::failure::{CliError, CliResult};
 /// How many existing files an error names.
 const LISTED_FILES: usize = 3;
 
-/// A file for the folder.
 pub(super) struct NewFile {
     /// A relative path.
     pub(super) name: String,
@@ -40,24 +39,21 @@ impl NewFile {
 
 pub(super) struct OutputFolder {
     path: PathBuf,
-    /// Whether existing files are overwritten.
     force: bool,
     /// What the user can do instead of naming another folder, for error messages.
     alternative: &'static str,
 }
 
 impl OutputFolder {
-    /// With `force`, existing files are overwritten.
     pub(super) fn new(path: PathBuf, force: bool, alternative: &'static str) -> Self {
         Self { path, force, alternative }
     }
 
-    /// A folder in which an existing file is an error.
     pub(super) fn without_overwriting(path: &Path, alternative: &'static str) -> Self {
         Self { path: path.to_owned(), force: false, alternative }
     }
 
-    /// A folder whose files are always overwritten, so that no error has to suggest an alternative.
+    /// No error has to suggest an alternative then.
     pub(super) fn overwriting(path: &Path) -> Self {
         Self { path: path.to_owned(), force: true, alternative: "" }
     }
@@ -107,7 +103,6 @@ impl OutputFolder {
         }
     }
 
-    /// The error for files that exist already.
     fn exists(&self, files: &str) -> CliError {
         let folder = self.path.display();
         let alternative = self.alternative;

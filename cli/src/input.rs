@@ -12,7 +12,6 @@ use super::failure::{CliError, CliResult};
 
 /// The longest line that is read. It is well above the 1 MiB that brokers accept for a record by default.
 const MAX_LINE_BYTES: u64 = 64 << 20;
-/// Lines that are read in advance.
 const READ_AHEAD_LINES: usize = 1024;
 const READ_BUFFER_BYTES: usize = 256 << 10;
 
@@ -62,12 +61,10 @@ fn spawn_reader(input: Box<dyn Read + Send>) -> io::Result<Lines> {
     Ok(receiver)
 }
 
-/// Sends lines until the input ends or fails, or the receiver is gone.
 fn send_lines(input: Box<dyn Read + Send>, sender: &mpsc::Sender<io::Result<Bytes>>) {
     let mut input = match text::utf8_stream(BufReader::with_capacity(READ_BUFFER_BYTES, input)) {
         Ok(input) => input,
         Err(error) => {
-            // Without a receiver, nobody waits for the error.
             let _ = sender.blocking_send(Err(error));
             return;
         }

@@ -29,7 +29,6 @@ pub(crate) fn interrupted() -> impl Future<Output = ()> + Send + 'static {
     }
 }
 
-/// The exit status of a command that was interrupted.
 pub(crate) fn exit_status() -> u8 {
     if IS_TERMINATED.load(Ordering::SeqCst) { EXIT_TERMINATED } else { EXIT_INTERRUPTED }
 }

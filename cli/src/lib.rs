@@ -162,7 +162,6 @@ pub enum Command {
 }
 
 impl Command {
-    /// Whether the command fails without connection settings.
     pub fn needs_cluster(&self) -> bool {
         match self {
             Self::Fleet(_) | Self::Init(_) | Self::Provider(_) => false,
@@ -180,10 +179,8 @@ const WORKER_THREADS: usize = 2;
 
 /// Why a command takes no connection settings.
 pub const NO_CLUSTER: &str = "this command does not connect to a cluster, so it takes no connection settings";
-/// Why `lockgate fleet` takes no connection settings.
 const IN_FILE: &str = "the fleet file names the cluster and its hosts, so this command takes no connection settings";
 
-/// Runs the command, and returns the exit status.
 pub fn run(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> ExitCode {
     let output = Output::detect(global.json, global.wide);
     match command {
@@ -204,7 +201,6 @@ pub fn run(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> E
 }
 
 impl GlobalArgs {
-    /// Runs a command that takes no connection flags. If there are any, it fails with `reason` instead.
     fn run_without_connection(&self, reason: &str, run_command: impl FnOnce() -> ExitCode) -> ExitCode {
         match self.refuse_connection(reason) {
             Some(usage_status) => usage_status,

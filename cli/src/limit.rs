@@ -129,10 +129,9 @@ fn require_complete(freed: &Freed) -> CliResult {
     require_all_brokers(&freed.errors)
 }
 
-/// One request deletes only a limited number of items: groups, transactional ids and groups' configs.
-///
-/// Repeats the request until nothing is left, or until it has deleted as much as the dry run has counted. Without that
-/// limit, a client that keeps creating groups would keep this command running.
+/// One request deletes only a limited number of items, so this repeats it until nothing is left, or until it has
+/// deleted as much as the dry run has counted. Without that limit, a client that keeps creating groups would keep this
+/// command running.
 async fn free_in_parts(admin: &Admin, request: &FreeRequest, dry_run_counts: &Freed) -> CliResult<Freed> {
     let mut freed = Freed::default();
     loop {

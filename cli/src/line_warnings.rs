@@ -12,7 +12,6 @@ pub(super) struct LineWarnings {
 }
 
 impl LineWarnings {
-    /// Warns once of an implausible timestamp.
     pub(super) fn check_timestamp(&mut self, line: u64, content: &RecordContent) {
         if !self.has_warned_of_timestamp
             && let Some(timestamp) = content.timestamp

@@ -4,9 +4,7 @@ use std::ops::Range;
 
 #[derive(Default)]
 pub(super) struct MissingLines {
-    /// The numbers of the lines that were certainly not written.
     refused: Vec<Range<u64>>,
-    /// The numbers of the lines that failed, but may have been written.
     unknown: Vec<Range<u64>>,
     /// The number of the last line that the producer got. Lines count from 1, so it is 0 before the first.
     pub(super) last_sent: u64,
@@ -15,12 +13,11 @@ pub(super) struct MissingLines {
 }
 
 impl MissingLines {
-    /// Adds a line that is certainly not written. Lines must be added in ascending order, so that neighbours form a range.
+    /// Lines must be added in ascending order, so that neighbours form a range.
     pub(super) fn add_refused(&mut self, line: u64) {
         push(&mut self.refused, line);
     }
 
-    /// Adds a line that may be written.
     pub(super) fn add_unknown(&mut self, line: u64) {
         push(&mut self.unknown, line);
     }

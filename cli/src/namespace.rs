@@ -1,4 +1,4 @@
-//! `lockgate namespace`. A namespace is a prefix of names that belongs to a team, with owners, limits and topic rules.
+//! `lockgate namespace`.
 
 use clap::{Args, Subcommand};
 use lockgate_client::admin::{ConfigRule, Namespace, NamespaceLimits, NamespaceRequest, NamespaceStatus};
@@ -77,7 +77,6 @@ pub struct ChangeArgs {
 }
 
 impl ChangeArgs {
-    /// Returns the namespace with the changes that the flags ask for.
     fn apply(self, mut namespace: Namespace) -> CliResult<Namespace> {
         for owner in &self.remove_owner {
             let was_owner = namespace.owners.remove(owner);
@@ -120,7 +119,7 @@ impl ChangeArgs {
     }
 }
 
-/// Applies `--limit KEY=VALUE`. An empty value removes the limit.
+/// An empty value removes the limit.
 fn set_limit(limits: &mut NamespaceLimits, key: &str, value: &str) -> CliResult {
     let limit = match key.replace('-', "_").as_str() {
         "partitions" => &mut limits.partitions,
@@ -273,7 +272,6 @@ fn limits_text(limits: &NamespaceLimits) -> String {
     parts.join(" ")
 }
 
-/// Formats a rule in the notation of `--rule`.
 fn rule_text(ConfigRule { min, max, one_of }: &ConfigRule) -> String {
     let mut parts = Vec::new();
     if min.is_some() || max.is_some() {

@@ -8,7 +8,6 @@ use serde::Serialize;
 use super::failure::{CliError, CliResult};
 pub(super) use super::table::{Layout, Table};
 
-/// The output format.
 #[derive(Clone, Copy)]
 pub struct Output {
     json: bool,
@@ -92,7 +91,6 @@ pub(super) struct Deleted<'a> {
     pub(super) deleted: &'a str,
 }
 
-/// A text or table that a command prints without `--json`.
 pub(super) trait Printable {
     fn into_text(self, layout: Layout) -> String;
 }
@@ -109,7 +107,6 @@ impl Printable for Table {
     }
 }
 
-/// The value, or `-`.
 pub(super) fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

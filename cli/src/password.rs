@@ -32,7 +32,7 @@ pub(super) fn read_password(user: &str, file: Option<&PathBuf>) -> CliResult<Sec
     Ok(Secret::new(password))
 }
 
-/// Reads a password from a file; `-` is standard input.
+/// `-` is standard input.
 fn read_file(path: &Path) -> CliResult<String> {
     let result = if path.as_os_str() == "-" { text::first_line(io::stdin().lock()) } else { text::read_secret(path) };
     let password = result.map_err(|error| unreadable(path, error))?;
@@ -71,7 +71,6 @@ fn prompt_password(prompt: &str) -> CliResult<String> {
 
 /// Disables the terminal's echo until it is dropped.
 struct EchoGuard {
-    /// The terminal's settings to restore.
     before: Termios,
 }
 

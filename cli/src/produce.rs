@@ -32,9 +32,8 @@ use super::records::{Delivery, Producer, ProducerConfig, Record};
 use super::refused::explain_refusal;
 use super::unacknowledged::DeliveryWatch;
 
-/// Maximum number of unacknowledged records. The producer limits their bytes.
+/// The producer limits their bytes.
 pub(super) const IN_FLIGHT: usize = 100_000;
-/// Longest `--linger`.
 const MAX_LINGER_MILLIS: u64 = 90_000;
 
 #[derive(Debug, Args)]
@@ -123,30 +122,25 @@ struct ProduceResult {
     topic: String,
     records: u64,
     bytes: u64,
-    /// Lines that lack the separator.
     without_separator: u64,
     /// The lines that failed or were never sent, so that the user can send those again.
     #[serde(skip)]
     missing: MissingLines,
 }
 
-/// A line that was sent as a record.
 struct SentLine {
-    /// The line's number, counted from 1.
+    /// Counted from 1.
     line: u64,
-    /// The line's length without its newline.
+    /// Without the newline.
     bytes: u64,
-    /// Whether the line lacks the key separator.
     unseparated: bool,
 }
 
-/// A record that the producer has accepted, and whose acknowledgement is awaited.
 struct PendingRecord {
     delivery: Delivery,
     sent: SentLine,
 }
 
-/// Why the loop that sends lines has ended.
 enum SendEnd {
     EndOfInput,
     DeliveryFailed,
@@ -324,7 +318,6 @@ impl LineSender<'_> {
         Ok(SendEnd::EndOfInput)
     }
 
-    /// Warns, once each, of an implausible timestamp and of a key that may end up in another partition than before.
     fn warn_of_likely_mistakes(&self, warnings: &mut LineWarnings, content: &RecordContent, line_number: u64) {
         warnings.check_timestamp(line_number, content);
 
@@ -386,13 +379,11 @@ impl LineSender<'_> {
         Outcome { produced, result }
     }
 
-    /// Advances the progress bar by a line and its newline.
     fn advance_progress(&self, line_bytes: u64) {
         self.progress.advance(line_bytes + 1);
     }
 }
 
-/// Fails if a line lacks the key for `--require-key`, or a valid partition for `--keep-partitions`.
 fn check_line(args: &ProduceArgs, content: &RecordContent, number: u64, partition_count: i32) -> CliResult {
     if args.require_key && content.key.is_none() {
         return Err(CliError::Text(format!("Line {number} has no key, but --require-key is set.")));

@@ -30,12 +30,10 @@ impl Progress {
         Self(bar)
     }
 
-    /// Adds a number of bytes or records.
     pub(super) fn advance(&self, amount: u64) {
         self.0.inc(amount);
     }
 
-    /// Removes the progress bar.
     pub(super) fn finish(&self) {
         self.0.finish_and_clear();
     }

@@ -1,4 +1,4 @@
-//! `lockgate quota`. A quota's *entity* is the user, client id or address that it applies to, as in Kafka.
+//! `lockgate quota`.
 
 use clap::{Args, Subcommand};
 use lockgate_client::admin::{Quota, QuotaAlteration, QuotaEntity, QuotaName};
@@ -70,7 +70,7 @@ pub struct EntityArgs {
     default_ip: bool,
 }
 
-/// Combines a pair of flags such as `--user` and `--default-user`. `None` if neither is given.
+/// Combines a pair of flags such as `--user` and `--default-user`.
 fn quota_name(name: Option<String>, is_default: bool) -> Option<QuotaName> {
     match name {
         Some(name) => Some(QuotaName::Named(name)),

@@ -1,7 +1,7 @@
 //! `lockgate cluster rebalance`, and the part of `lockgate cluster status` that is about moves.
 //!
-//! A *move* takes a partition to another shard. The controller plans the moves and, except in a dry run, starts them.
-//! This command asks for plans, and waits for their moves.
+//! The controller plans the moves and, except in a dry run, starts them. This command asks for plans, and waits for
+//! their moves.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -112,7 +112,6 @@ fn timed_out(args: &RebalanceArgs, reason: &str) -> CliError {
     CliError::Text(format!("Timed out after {}: {reason}", duration::format(args.timeout)))
 }
 
-/// The reason to keep waiting, or `None` if all moves have finished.
 fn unfinished_moves(status: &ClusterStatus) -> Option<String> {
     let count = status.balancer.as_ref().map_or(0, |balancer| balancer.moves_in_progress + balancer.moves_planned);
     if count == 0 {

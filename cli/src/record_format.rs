@@ -10,7 +10,6 @@ use serde_json::{Map, Value};
 
 use super::escapes::unescape_char;
 
-/// A parsed `--format`.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct RecordFormat(Vec<FormatPiece>);
 
@@ -66,7 +65,6 @@ impl std::str::FromStr for RecordFormat {
     }
 }
 
-/// The piece for the character after a `%`.
 fn piece(name: char) -> Result<FormatPiece, String> {
     Ok(match name {
         't' => FormatPiece::Topic,

@@ -13,7 +13,6 @@ use serde_json::{Map, Value};
 /// A header's key, and its value unless that is null.
 type Header = (String, Option<Bytes>);
 
-/// The parts of a record in a line.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct RecordContent {
     pub(super) key: Option<Bytes>,
@@ -23,11 +22,9 @@ pub(super) struct RecordContent {
     pub(super) timestamp: Option<i64>,
     /// The partition from which `consume` has read the record.
     pub(super) partition: Option<i32>,
-    /// The line lacks the separator.
     pub(super) unseparated: bool,
 }
 
-/// The format of input lines.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum LineFormat {
     Text {
@@ -72,7 +69,6 @@ fn is_blank(line: &[u8]) -> bool {
     json_text(line).is_ok_and(|text| text.trim_ascii().is_empty())
 }
 
-/// Returns a key or value, or `None` if it equals the null marker.
 fn unless_null_marker(bytes: Bytes, null_marker: Option<&str>) -> Option<Bytes> {
     match null_marker {
         Some(marker) if bytes == marker.as_bytes() => None,
@@ -80,7 +76,7 @@ fn unless_null_marker(bytes: Bytes, null_marker: Option<&str>) -> Option<Bytes> 
     }
 }
 
-/// Splits a line into key and value. A line without the separator has no key.
+/// A line without the separator has no key.
 fn split(line: &Bytes, separator: Option<&str>) -> (Option<Bytes>, Bytes) {
     if let Some(separator) = separator
         && let Some(at) = line.windows(separator.len()).position(|window| window == separator.as_bytes())
@@ -215,7 +211,6 @@ fn refuse_unknown_fields(fields: &Map<String, Value>) -> Result<(), String> {
     }
 }
 
-/// A key or value as a JSON line has it.
 enum BytesField {
     Missing,
     Null,

@@ -1,7 +1,6 @@
 //! Converts keys and values between JSON and the formats of their schemas, for `produce` and `consume`.
 //!
-//! A *part* is a record's key or its value. An encoded part names its schema by an id, which is in front of the data or
-//! in a header: see [`framing`].
+//! An encoded key or value names its schema by an id, which is in front of the data or in a header: see [`framing`].
 //!
 //! In front of the data, that is a zero byte and four bytes of id. A binary number can look the same: the `long` with the
 //! bytes `00 00 00 00 01 00 00 02` seems to be schema 1 with three bytes of data. `consume` warns of such cases.
@@ -54,7 +53,7 @@ struct SchemaWithId {
     schema: Schema,
 }
 
-/// Fetches the schema that a flag names as `SUBJECT[@VERSION]`. `None` if the flag is not set.
+/// Fetches the schema that a flag names as `SUBJECT[@VERSION]`.
 async fn fetch_schema(registry: &Registry, flag: Option<&str>) -> CliResult<Option<SchemaWithId>> {
     let Some(name) = flag else { return Ok(None) };
     let (subject, version) = subject_and_version(name);
@@ -65,9 +64,8 @@ async fn fetch_schema(registry: &Registry, flag: Option<&str>) -> CliResult<Opti
 
 pub(super) struct RecordEncoder<'a> {
     args: &'a EncodingArgs,
-    /// The schema of keys. Without one, they are written as they are.
+    /// Without a schema, keys are written as they are. The same applies to values.
     key: Option<SchemaWithId>,
-    /// The same for values.
     value: Option<SchemaWithId>,
     /// Whether a warning of the encoding was printed. Only the first one is.
     has_warned: Cell<bool>,
@@ -162,7 +160,6 @@ impl NumberType {
     }
 }
 
-/// The key or the value of a record.
 #[derive(Clone, Copy)]
 enum Part {
     Key,
@@ -229,7 +226,7 @@ impl RecordDecoder<'_> {
         Ok(())
     }
 
-    /// Returns the text to print instead of a key or value, or `None` if it stays as it is.
+    /// `None` if the key or value stays as it is.
     async fn decode_part(&mut self, record: &ConsumerRecord, part: Part) -> CliResult<Option<Bytes>> {
         let (data, number_type) = match part {
             Part::Key => (&record.key, self.args.key_as),
@@ -244,7 +241,6 @@ impl RecordDecoder<'_> {
         }
     }
 
-    /// Decodes `data` to JSON. Returns `None` if it has no schema id, has an unknown one, or does not match its schema.
     async fn decode_with_schema(
         &mut self,
         record: &ConsumerRecord,
@@ -290,7 +286,7 @@ impl RecordDecoder<'_> {
         matches!(self.registry.look_up(subject, &registered.definition).await, Ok(Some(_)))
     }
 
-    /// The schema from the cache, or else from the registry. `None` if the registry does not know the id.
+    /// `None` if the registry does not know the id.
     async fn schema(&mut self, id: SchemaId, subject: String) -> CliResult<Option<&Schema>> {
         if self.schemas.len() > MAX_CACHED_IDS {
             self.schemas.clear();
@@ -308,14 +304,11 @@ impl RecordDecoder<'_> {
     }
 }
 
-/// `None` if the registry does not know the id.
 async fn fetch_schema_by_id(registry: &Registry, id: SchemaId, subject: &str) -> CliResult<Option<Schema>> {
-    // `optional` turns the error "not found" into `None`.
     let Some(registered) = optional(registry.by_id(id, subject).await)? else { return Ok(None) };
     Ok(Some(registry.parse(&registered).await?))
 }
 
-/// The number in `data` as text. If it is none, this warns and returns `None`.
 fn decode_as_number(record: &ConsumerRecord, part: Part, data: &[u8], number_type: NumberType) -> Option<Bytes> {
     let number = number_type.decode(data);
     if number.is_none() {

@@ -52,7 +52,7 @@ pub(super) fn name_missing_acl(admin: &Admin, error: Error, operation: &str, nam
     BrokerError { code, message: Some(message) }.into()
 }
 
-/// Explains MESSAGE_TOO_LARGE. `allowed` is the topic's `max.message.bytes`, or `None` if that could not be read.
+/// `allowed` is the topic's `max.message.bytes`, or `None` if that could not be read.
 fn too_large(topic: &str, record: &str, bytes: u64, allowed: Option<u64>) -> String {
     let needed = bytes + OVERHEAD_BYTES;
     let raise = format!("`lockgate config set --topic {topic} max.message.bytes={needed}`");

@@ -21,7 +21,6 @@ struct ObservedCluster {
 
 impl Observed for ObservedCluster {
     async fn status(&mut self) -> Result<ClusterStatus> {
-        // The connection is taken out, and only put back if the request succeeds.
         let admin = match self.admin.take() {
             Some(admin) => admin,
             None => Admin::new(Profile::from_settings(self.settings.clone()).await?),

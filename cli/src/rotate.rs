@@ -1,7 +1,4 @@
 //! `lockgate cluster rotate-ca` and `lockgate cluster rotate-password`.
-//!
-//! A rotation of the certificate authority has three steps: *begin* trusts a new authority beside the old one, *switch*
-//! signs with the new one, and *finish* stops trusting the old one.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -63,7 +60,6 @@ struct RotatedPassword {
     user: String,
 }
 
-/// Runs a subcommand of `rotate-ca`.
 pub(super) async fn rotate_authority(
     command: RotateCaCommand,
     connection: &ConnectionArgs,
@@ -111,7 +107,6 @@ fn read_certificates(file: &Path) -> CliResult<Vec<CertificateDer<'static>>> {
         .map_err(|error| CliError::Text(format!("The certificate file {} cannot be used: {error}.", file.display())))
 }
 
-/// The message after `begin --certificate`.
 fn describe_signed(progress: AuthorityProgress) -> &'static str {
     match progress.stage {
         AuthorityStage::Begun => {

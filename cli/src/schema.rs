@@ -139,8 +139,7 @@ impl SchemaArgs {
         Ok(SchemaDefinition { schema_type, schema, references: self.references.clone() })
     }
 
-    /// Checks the schema against its subject, and prints the warnings. A schema that is registered already is
-    /// compatible.
+    /// Prints the warnings. A schema that is registered already is compatible.
     async fn check(&self, registry: &Registry, schema: &SchemaDefinition) -> CliResult<Findings> {
         let Some(existing_schema) = registry.look_up(&self.subject, schema).await? else {
             let problems = registry.incompatibilities(&self.subject, schema, self.compatibility).await?;
@@ -207,7 +206,6 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
 /// Soft-deletes one version or all. It is no error if they are missing or deleted already.
 async fn soft_delete(registry: &Registry, subject: &str, version: Option<i32>) -> CliResult {
     let result = registry.delete(subject, version, false).await;
-    // `optional` accepts "not found", and returns all other errors.
     optional(result)?;
     Ok(())
 }

@@ -19,7 +19,6 @@ use lockgate_common::display::is_unprintable;
 use tabwriter::TabWriter;
 use unicode_width::UnicodeWidthChar;
 
-/// Spaces between two columns.
 const GAP: usize = 2;
 /// Columns do not shrink below this many characters: narrower text is harder to read than a line that is too long.
 const MIN_WIDTH: usize = 12;
@@ -37,12 +36,11 @@ pub(super) enum Layout {
     Fit(usize),
 }
 
-/// The width of a text on a terminal. Some characters have a width of two, such as Chinese ones.
+/// Some characters have a width of two on a terminal, such as Chinese ones.
 fn width_of(text: &str) -> usize {
     text.chars().map(cells).sum()
 }
 
-/// The width of a character on a terminal.
 fn cells(character: char) -> usize {
     character.width().unwrap_or(0)
 }
@@ -71,7 +69,6 @@ pub(super) struct Table {
     shortened: Vec<usize>,
 }
 
-/// A column as it is printed.
 struct Column {
     /// The position of the column's cell in each row.
     index: usize,
@@ -92,7 +89,6 @@ impl Column {
         self.width > self.min_width
     }
 
-    /// Whether this is a shortened column that is still wider than [`SHORT_NAME_WIDTH`].
     fn has_spare_width(&self) -> bool {
         self.width > self.wanted_width()
     }
@@ -150,7 +146,6 @@ impl Table {
         }
     }
 
-    /// All columns, each as wide as its widest cell.
     fn columns(&self) -> Vec<Column> {
         let column_count = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let mut columns = Vec::new();
@@ -171,14 +166,12 @@ impl Table {
 
     /// Removes and narrows columns until a line fits into `width`, as far as that is possible.
     fn fit(&self, columns: &mut Vec<Column>, width: usize) {
-        // Leave out optional columns while the table is too wide, the least useful one first.
         for index in self.optional.iter().rev() {
             if line_width(columns.iter().map(Column::wanted_width)) > width {
                 columns.retain(|column| column.index != *index);
             }
         }
 
-        // Narrow the table by one character at a time.
         let excess = line_width(columns.iter().map(|column| column.width)).saturating_sub(width);
         for _ in 0..excess {
             let Some(column) = column_to_narrow(columns) else { break };
@@ -193,7 +186,7 @@ impl Display for Table {
     }
 }
 
-/// Chooses the widest column that can still shrink, or `None` if none can. Columns with spare width go first.
+/// Chooses the widest column that can still shrink. Columns with spare width go first.
 fn column_to_narrow(columns: &mut [Column]) -> Option<&mut Column> {
     let mut candidates: Vec<&mut Column> = columns.iter_mut().filter(|column| column.can_shrink()).collect();
     if candidates.iter().any(|column| column.has_spare_width()) {
@@ -202,12 +195,10 @@ fn column_to_narrow(columns: &mut [Column]) -> Option<&mut Column> {
     candidates.into_iter().max_by_key(|column| column.width)
 }
 
-/// The width of a line with these columns. A gap follows each column but the last.
 fn line_width(widths: impl Iterator<Item = usize>) -> usize {
     widths.map(|width| width + GAP).sum::<usize>().saturating_sub(GAP)
 }
 
-/// The lines that a cell takes in its column.
 fn cell_lines(cell: &str, column: &Column) -> Vec<String> {
     if width_of(cell) <= column.width {
         vec![cell.to_owned()]
@@ -226,7 +217,6 @@ fn write_row(text: &mut String, row: &[String], columns: &[Column]) {
         lines_by_column.push(cell_lines(cell, column));
     }
 
-    // The row takes as many lines as its tallest cell.
     let line_count = lines_by_column.iter().map(Vec::len).max().unwrap_or(0);
     for index in 0..line_count {
         let parts: Vec<&str> =
@@ -236,7 +226,6 @@ fn write_row(text: &mut String, row: &[String], columns: &[Column]) {
     }
 }
 
-/// Replaces the tabs by as many spaces as align the columns.
 fn align(tabbed_lines: &str) -> String {
     let mut writer = TabWriter::new(Vec::new()).minwidth(0).padding(GAP);
     writer.write_all(tabbed_lines.as_bytes()).expect("writing to memory cannot fail");

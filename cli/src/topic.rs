@@ -19,8 +19,7 @@ use super::failure::{CliResult, ItemErrors};
 use super::input::confirm;
 use super::output::{Output, Table, join_list, or_dash};
 
-/// How long `describe` waits for the *figures* of partitions, which are their offsets and sizes, in case a leader
-/// hangs.
+/// How long `describe` waits for the offsets and sizes of partitions, in case a leader hangs.
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Subcommand)]
@@ -282,8 +281,8 @@ async fn add_figures(admin: &Admin, views: &mut [TopicView]) {
     }
 }
 
-/// Returns the figures that a response has, without the partitions that failed. Prints a warning with `figure_name` for
-/// the first error that is not a denied access.
+/// Leaves out the partitions that failed. Prints a warning with `figure_name` for the first error that is not a denied
+/// access.
 fn known(
     figure_name: &str,
     response: lockgate_client::Result<BTreeMap<TopicPartition, lockgate_client::Result<i64>>>,

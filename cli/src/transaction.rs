@@ -263,7 +263,6 @@ async fn require_hanging(admin: &Admin, partition: &TopicPartition, producer_id:
 }
 
 impl WhichArgs {
-    /// Whether the flags select this producer's open transaction.
     fn names(&self, producer: &PartitionProducer) -> bool {
         let Some(start) = producer.transaction_start else { return false };
         self.start_offset == Some(start) || self.producer_id == Some(producer.producer_id)

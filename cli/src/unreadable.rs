@@ -1,5 +1,5 @@
-//! Finds out why no records arrive. The share consumer of krafka, the Kafka client library, retries after every error and
-//! does not return it. So while polls are empty, [`ReadCheck`] asks the brokers whether the partitions can be read.
+//! Finds out why no records arrive. The share consumer of krafka retries after every error and does not return it. So
+//! while polls are empty, [`ReadCheck`] asks the brokers whether the partitions can be read.
 //!
 //! A transient error is printed once. Any other error is a *refusal*, which ends the command.
 
@@ -12,16 +12,13 @@ use lockgate_client::{Admin, Error};
 use super::failure::{CliError, CliResult};
 use super::refused::name_missing_acl;
 
-/// Interval between checks while no records arrive.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct ReadCheck {
     partitions: Vec<TopicPartition>,
     /// The value of [`Admin::password_rotations`] when the consumer started.
     password_rotations: usize,
-    /// When the next check is due.
     next: Instant,
-    /// Whether the last check found a refusal.
     has_failed: bool,
     /// Partitions whose transient error was printed.
     reported: BTreeSet<TopicPartition>,
@@ -54,7 +51,7 @@ impl ReadCheck {
         if has_failed_before { result } else { Ok(()) }
     }
 
-    /// Checks all partitions, and schedules the next check. Prints transient errors, and fails with the first refusal.
+    /// Prints transient errors, and fails with the first refusal.
     async fn ask_brokers(&mut self, admin: &Admin) -> CliResult {
         let answer = admin.check_readable(&self.partitions).await;
         self.next = Instant::now() + INTERVAL;

@@ -1,4 +1,4 @@
-//! `lockgate user`. The *first users* are those that a Lockgate cluster creates for its administration.
+//! `lockgate user`.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, stdin};
@@ -100,7 +100,6 @@ enum Comparison {
     Changed,
 }
 
-/// What setting a password is going to do.
 struct PasswordPreview {
     comparison: Comparison,
     /// The passwords that are no longer valid afterwards.
@@ -145,7 +144,6 @@ async fn stored_or_meant_user<'a>(admin: &Admin, name: &'a str) -> CliResult<&'a
     Ok(name)
 }
 
-/// Warns if this command's own login is among the users to delete.
 fn warn_of_own_user(admin: &Admin, users: &[String]) {
     if let Some(own_user) = admin.profile().username()
         && users.iter().any(|user| user == own_user)
@@ -369,7 +367,6 @@ async fn delete(admin: &Admin, args: &DeleteArgs, output: Output) -> CliResult {
     failures.into_result()
 }
 
-/// Names the clients whose sessions a deletion ends.
 async fn warn_of_sessions(admin: &Admin, users: &[String], args: &DeleteArgs) {
     let is_deleted = |credential: &str, age: PasswordAge| {
         let is_selected = args.mechanism.is_none_or(|mechanism| mechanism.name() == credential);

@@ -7,7 +7,7 @@ use crate::debian;
 use crate::package::PackageFormat;
 use crate::payload::{self, Payload, PayloadKind};
 
-/// The oldest glibc (major, minor) of the *stock images*, the machine images that the Terraform modules start: Ubuntu 24.04.
+/// The oldest glibc of the machine images that the Terraform modules start: Ubuntu 24.04.
 const IMAGE_GLIBC: (u32, u32) = (2, 39);
 /// Oldest glibc of the hosts that Lockgate supports: EL 9.
 const HOST_GLIBC: (u32, u32) = (2, 34);
@@ -18,14 +18,12 @@ const IMAGE_LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-
 pub struct BrokerPackage {
     pub content: Arc<[u8]>,
     pub version: String,
-    /// Whether it is for ARM.
     pub is_arm: bool,
-    /// The major and minor version of glibc that the program needs. Only [`Self::of_program`] determines it.
+    /// Only [`Self::of_program`] determines it.
     glibc: Option<(u32, u32)>,
 }
 
 impl BrokerPackage {
-    /// Reads a `.deb` file.
     pub fn read(path: &Path) -> Result<Self, String> {
         let package = Payload::package(path)?;
         if !matches!(package.kind, PayloadKind::Package { format: PackageFormat::Deb, .. }) {

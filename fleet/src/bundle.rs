@@ -9,9 +9,7 @@ use toml::{Table, Value};
 use crate::error::FleetError;
 use crate::run::{Member, Run};
 
-/// The folder in the archive that has all files.
 const FOLDER: &str = "lockgate-support";
-/// The text that stands in for a secret.
 const REPLACED: &str = "(secret)";
 /// Words in names of settings whose values are secret, unless they name a file.
 const SECRET_NAMES: [&str; 5] = ["password", "passphrase", "secret", "token", "credential"];
@@ -82,7 +80,6 @@ fn without_environment(unit: &str) -> String {
     redacted
 }
 
-/// Whether a line of a unit ends with a backslash, which continues its value on the next line.
 fn is_continued(line: &str) -> bool {
     line.trim_end().ends_with('\\')
 }
@@ -127,7 +124,6 @@ fn text_before_quoted_variable(line: &str) -> Option<&str> {
     None
 }
 
-/// Redacts the text of `lockgate.toml`.
 fn without_secrets(config: &str) -> String {
     match config.parse::<Table>() {
         Ok(mut table) => {
@@ -140,7 +136,7 @@ fn without_secrets(config: &str) -> String {
     }
 }
 
-/// Redacts the value of the setting `name`, and all values nested in it.
+/// Also redacts all values nested in it.
 fn replace_secrets(name: &str, value: &mut Value) {
     let is_secret = SECRET_NAMES.iter().any(|word| name.contains(word)) && !name.ends_with("_file");
     match value {

@@ -1,7 +1,6 @@
 //! Compares the URLs of clusters.
 
-/// The region prefixes of AWS's special *partitions*, such as China and GovCloud. A partition is a group of regions with
-/// its own bucket names, and has nothing to do with Kafka's partitions.
+/// The region prefixes of AWS's special partitions, such as China and GovCloud. Each has its own bucket names.
 const PARTITIONS: [&str; 4] = ["cn-", "us-gov-", "us-iso", "eusc-"];
 
 /// Whether two URLs lead to the same data. Within one AWS partition, the region only says where to send requests.
@@ -17,12 +16,11 @@ pub fn is_same_cluster(one: &str, other: &str) -> bool {
     }
 }
 
-/// The special partition of a region, or `None` for the standard one.
+/// `None` for the standard partition.
 fn partition(region: &str) -> Option<&'static str> {
     PARTITIONS.into_iter().find(|prefix| region.starts_with(prefix))
 }
 
-/// The URL without its options and without a final slash.
 fn place(url: &str) -> &str {
     url.split_once('?').map_or(url, |(place, _)| place).trim_end_matches('/')
 }

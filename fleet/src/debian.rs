@@ -71,7 +71,7 @@ pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
     Ok(package)
 }
 
-/// Appends a member to an `ar` archive, padded to an even length.
+/// The member is padded to an even length.
 fn append_member(package: &mut Vec<u8>, name: &str, content: &[u8]) -> io::Result<()> {
     // The header consists of text fields of fixed width.
     let time = 0;
@@ -104,7 +104,6 @@ fn control_file(program: &Payload) -> String {
 /// Builds a reproducible `.tar.gz`: the same files always give the same bytes.
 struct Archive {
     tar: Builder<GzEncoder<Vec<u8>>>,
-    /// The folders that already have an entry.
     folders: BTreeSet<String>,
 }
 

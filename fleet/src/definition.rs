@@ -50,7 +50,7 @@ pub struct FleetDefinition {
     pub ssh: SshDefinition,
     /// More settings of the brokers, as in `docs/configuration.md`.
     pub config: toml::Table,
-    /// The hosts, by name.
+    /// By name.
     pub hosts: BTreeMap<String, HostDefinition>,
     #[serde(skip)]
     pub history: FleetHistory,
@@ -187,7 +187,6 @@ impl FleetDefinition {
 }
 
 impl HostDefinition {
-    /// Parses the address for SSH, which defaults to the host's `name` in the fleet.
     pub(crate) fn ssh_address(&self, name: &str) -> Result<SshAddress, String> {
         self.address.as_deref().unwrap_or(name).parse()
     }
@@ -208,7 +207,7 @@ fn line_number(text: &str, position: usize) -> usize {
     before.matches('\n').count() + 1
 }
 
-/// Writes `host:port`, with brackets around an IPv6 address.
+/// Puts brackets around an IPv6 address.
 pub(crate) fn with_port(host: &str, port: u16) -> String {
     if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

@@ -53,7 +53,6 @@ fn find_closing_quote(text: &str, value_start: usize) -> Option<usize> {
     let mut bytes = text.bytes().enumerate().skip(value_start);
     while let Some((position, byte)) = bytes.next() {
         if byte == b'\\' {
-            // Skip the escaped byte.
             bytes.next();
         } else if byte == b'"' {
             return Some(position);
@@ -66,7 +65,6 @@ fn first_line(text: &str) -> &str {
     text.split_inclusive('\n').next().unwrap_or_default()
 }
 
-/// Checks that all names are valid and that no value contains a NUL character.
 pub(crate) fn check(variables: &BTreeMap<String, Secret>) -> Result<(), Vec<String>> {
     let mut problems = Vec::new();
     for (name, value) in variables {
@@ -88,7 +86,6 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// The text between the quotes, if the value starts and ends with `quote`.
 fn between_quotes(value: &str, quote: char) -> Option<&str> {
     value.strip_prefix(quote)?.strip_suffix(quote)
 }

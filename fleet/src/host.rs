@@ -13,7 +13,6 @@ use crate::files::HostFile;
 use crate::inspection::{Inspection, Mark};
 use crate::payload::Payload;
 
-/// Why a step has failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub(crate) enum HostError {
     /// There is no connection.
@@ -44,7 +43,6 @@ pub(crate) enum Readiness {
     Failed(String),
 }
 
-/// Whether a cluster's shards are balanced.
 pub(crate) enum Balance {
     Reached,
     /// The shards are not balanced yet, for this reason.
@@ -84,7 +82,6 @@ pub(crate) enum ProbeResult {
     },
     /// The connection was refused, by a machine on which nothing listens or by a firewall.
     Refused,
-    /// The connection failed for this reason.
     Failed(String),
 }
 
@@ -99,7 +96,6 @@ pub(crate) struct LogLine {
 
 #[async_trait]
 pub(crate) trait Host: Send + Sync {
-    /// Logs in.
     async fn connect(&self) -> HostResult;
 
     async fn inspect(&self) -> HostResult<Inspection>;

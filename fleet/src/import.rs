@@ -35,7 +35,7 @@ pub(crate) fn read_definition(
     Ok(imported)
 }
 
-/// The config of each host, by its name. The error names all hosts that lack a valid one.
+/// The error names all hosts that lack a valid config.
 fn parse_configs<'a>(inspections: &BTreeMap<&'a str, Inspection>) -> Result<BTreeMap<&'a str, HostConfig>, FleetError> {
     let mut configs = BTreeMap::new();
     let mut problems = Vec::new();
@@ -78,7 +78,6 @@ impl HostConfig {
         port(&self.take(section, name)?)
     }
 
-    /// The listener that every broker has.
     fn clients(&mut self) -> Option<&mut Table> {
         let listeners = self.settings.get_mut("listeners")?.as_array_mut()?;
         listeners.iter_mut().filter_map(Value::as_table_mut).find(|listener| files::is_clients(listener))
@@ -129,7 +128,6 @@ impl HostConfig {
         if let Some(clients) = self.clients() {
             let client_port = clients.remove("bind").and_then(|address| port(&address));
             definition.port = client_port.filter(|port| *port != DEFAULT_PORT);
-            // `SASL_SSL` is the fleet's default.
             if clients.get("protocol").and_then(Value::as_str) == Some("SASL_SSL") {
                 clients.remove("protocol");
             }
@@ -155,7 +153,6 @@ fn is_default_listener(item: &Value) -> bool {
     item.as_table().is_some_and(|listener| listener.len() == 1 && files::is_clients(listener))
 }
 
-/// Whether the value is an empty section or list.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Table(section) => section.is_empty(),

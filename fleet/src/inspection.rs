@@ -15,10 +15,10 @@ const TIME_LENGTH: usize = 26;
 pub(crate) struct Inspection {
     /// Seconds since 1970, by the host's clock.
     pub time: i64,
-    /// How far the host's clock is ahead of this machine's (seconds). It is not part of the report: the caller sets it.
+    /// It is not part of the report: the caller sets it.
     pub clock_ahead: i64,
     pub architecture: String,
-    /// The major and minor version of glibc, or `None` if the host has no glibc.
+    /// `None` if the host has no glibc.
     pub glibc: Option<(u32, u32)>,
     pub has_systemd: bool,
     pub package_format: Option<PackageFormat>,
@@ -26,9 +26,9 @@ pub(crate) struct Inspection {
     pub package: Option<String>,
     /// Version that the installed program prints.
     pub version: Option<String>,
-    /// Free space by folder (bytes).
+    /// By folder.
     pub free: BTreeMap<String, u64>,
-    /// The states of the inspected files, by path.
+    /// By path.
     pub files: BTreeMap<String, FileState>,
     pub marks: BTreeSet<Mark>,
     pub service: ServiceState,
@@ -36,7 +36,7 @@ pub(crate) struct Inspection {
     pub has_needed_journal: bool,
     /// The timer of the scheduled copy is installed, but stopped or disabled.
     pub has_stopped_timer: bool,
-    /// The ports on which something listens, except `probe_port`.
+    /// Without `probe_port`.
     pub listening: BTreeSet<u16>,
     /// Port of the temporary listener with which a run tests connections. A killed run leaves it for a while.
     pub probe_port: Option<u16>,
@@ -139,12 +139,11 @@ impl Inspection {
         inspection
     }
 
-    /// Parses the host's config. Returns `None` if there is none, or if it is not valid TOML.
+    /// `None` if there is no config, or if it is not valid TOML.
     pub(crate) fn parsed_config(&self) -> Option<toml::Table> {
         self.config.as_ref()?.parse().ok()
     }
 
-    /// Applies one `name=value` line of the report.
     fn set(&mut self, name: &str, value: &str) {
         if let Some(folder) = name.strip_prefix("free.") {
             self.free.insert(folder.to_owned(), value.parse().unwrap_or_default());
@@ -215,7 +214,6 @@ impl ServiceState {
         self.is_active && matches!(self.status.as_str(), "" | "ready")
     }
 
-    /// Reads one line of `systemctl show`.
     pub(crate) fn set(&mut self, name: &str, value: &str) {
         match name {
             "UnitFileState" => self.is_enabled = value == "enabled",

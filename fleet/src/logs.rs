@@ -1,7 +1,4 @@
 //! Prints the logs of several brokers, merged by time.
-//!
-//! A *cursor* is the position in systemd's journal of the last line that was read from a host. While following the
-//! logs, each poll continues after it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +12,6 @@ use crate::fleet::LogOptions;
 use crate::host::LogLine;
 use crate::run::{Member, Run};
 
-/// How often new lines are fetched while following.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of lines per host and interval while following. Further lines are left out.
 const FOLLOWED_LINES: u32 = 10_000;

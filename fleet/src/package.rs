@@ -28,7 +28,7 @@ pub(crate) struct PackageDescription {
     pub format: PackageFormat,
     pub name: String,
     pub version: String,
-    /// The architecture as `uname -m` prints it. `None` if the package fits all.
+    /// As `uname -m` prints it. `None` if the package fits all.
     pub architecture: Option<&'static str>,
 }
 
@@ -58,7 +58,7 @@ fn deb_program_sha256(members: &[u8]) -> Option<String> {
     Some(sha256(&program))
 }
 
-/// Translates a package's architecture to the name that `uname -m` prints. `None` if the package fits all.
+/// Translates a package's architecture to the name that `uname -m` prints.
 fn architecture(name: &str) -> Result<Option<&'static str>, String> {
     match name {
         "amd64" | "x86_64" => Ok(Some("x86_64")),
@@ -120,7 +120,6 @@ impl<'a> ArMember<'a> {
     }
 }
 
-/// Reads a file from a tar archive. Returns `None` if it is missing.
 fn read_file(archive: impl Read, path: &str) -> io::Result<Option<Vec<u8>>> {
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
@@ -234,7 +233,6 @@ impl<'a> RpmHeader<'a> {
         Some(Self { index, values, size })
     }
 
-    /// Looks up a tag in the index.
     fn list(&self, tag: u32) -> Option<TagValues<'a>> {
         // Positions in an entry of the index.
         const TAG_AT: usize = 0;
@@ -259,7 +257,6 @@ impl<'a> RpmHeader<'a> {
     }
 }
 
-/// Reads the big-endian number at `start`.
 fn number(content: &[u8], start: usize) -> Option<u32> {
     let bytes = content.get(start..)?.first_chunk()?;
     Some(u32::from_be_bytes(*bytes))

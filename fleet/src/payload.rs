@@ -99,7 +99,6 @@ impl Payload {
             .expect("packing does not panic")
     }
 
-    /// Reads a `.deb` or `.rpm`.
     pub(crate) fn package(path: &Path) -> Result<Self, String> {
         let content = read(path)?;
         let description = package::read(&content).map_err(|reason| format!("{}: {reason}", path.display()))?;
@@ -150,7 +149,6 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
     text::read_up_to(path, MAX_BYTES).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// The version that `lockgate --version` prints.
 fn version_of(program: &Path) -> Result<String, String> {
     let failed = |reason: String| format!("{} --version failed: {reason}", program.display());
     let output = command(program).arg("--version").output().map_err(|error| failed(error.to_string()))?;

@@ -6,7 +6,6 @@ use serde::Serialize;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct FleetPlan {
-    /// The plans of the hosts, by name.
     pub hosts: BTreeMap<String, HostPlan>,
     /// Addresses of brokers of the cluster that the definition does not name. They are reported and never touched.
     pub unlisted_brokers: Vec<String>,
@@ -18,9 +17,7 @@ pub struct FleetPlan {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct HostPlan {
     pub state: HostState,
-    /// The host's differences from the definition.
     pub changes: Vec<Change>,
-    /// Whether the running broker has to be restarted.
     pub restart: bool,
 }
 
@@ -47,7 +44,6 @@ pub enum HostState {
     Running,
 }
 
-/// A host's entry in `lockgate fleet status`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct HostStatus {
     pub state: HostState,

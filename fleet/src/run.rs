@@ -44,7 +44,6 @@ pub(crate) struct Run<'a> {
     /// How long a broker may take to become ready, and the shards to become balanced.
     pub ready_limit: Duration,
     pub is_cluster: bool,
-    /// The local user and machine. Other runs see this text when they find a host locked.
     pub holder: &'a str,
 }
 
@@ -218,7 +217,6 @@ impl<'a> Run<'a> {
         .await
     }
 
-    /// Asks a broker for the status of its cluster.
     pub(crate) async fn cluster_status(
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
@@ -244,7 +242,6 @@ impl<'a> Run<'a> {
         Err(last_error)
     }
 
-    /// Plans the work of each inspected host.
     pub(crate) fn plan(
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,

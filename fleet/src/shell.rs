@@ -27,7 +27,6 @@ pub(crate) fn own_output(mut output: Vec<u8>) -> Vec<u8> {
     }
 }
 
-/// A script with its variables.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Script {
     variables: String,
@@ -39,7 +38,6 @@ impl Script {
         Self { variables: String::new(), body }
     }
 
-    /// Sets a shell variable for the script.
     pub(crate) fn set(mut self, name: &str, value: &str) -> Self {
         self.variables.push_str(&format!("{name}={}\n", shell_quoted(value)));
         self
@@ -50,7 +48,6 @@ impl Script {
         format!("sh -c '{AS_ROOT}' lockgate {}", portable_words(&self.text(setup)))
     }
 
-    /// The script itself.
     pub(crate) fn text(&self, setup: &str) -> String {
         format!("{PRELUDE}{setup}\n{}{}", self.variables, self.body)
     }

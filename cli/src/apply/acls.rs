@@ -17,7 +17,6 @@ use crate::acl::{describe, principal};
 use crate::config::warn;
 use crate::failure::{CliError, CliResult, ItemErrors};
 
-/// An ACL in the list, with its fields not yet parsed.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Entry {
@@ -69,8 +68,7 @@ fn has_operation_of_its_resource(acl: &Acl) -> bool {
     applies_to_every_resource || operations.contains(&acl.operation)
 }
 
-/// Why Lockgate would refuse the ACL, or `None` if it is valid. This repeats the broker's checks, because CreateAcls has
-/// no way to only validate.
+/// Repeats the broker's checks, because CreateAcls has no way to only validate.
 fn refusal(acl: &Acl) -> Option<String> {
     let reason = if !has_operation_of_its_resource(acl) {
         "the resource has no such operation"
@@ -84,7 +82,6 @@ fn refusal(acl: &Acl) -> Option<String> {
     Some(format!("{}: {reason}", name(acl)))
 }
 
-/// Parses the list, and refuses an ACL that is listed with both states.
 fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
     let mut wanted = BTreeMap::new();
     for entry in list {
@@ -98,7 +95,6 @@ fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
     Ok(wanted)
 }
 
-/// Works out the changes, checks them all, and then makes them unless this is a dry run.
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
     let wanted_states = wanted_states(list)?;
     let existing_acls = BTreeSet::from_iter(admin.list_acls(&AclFilter::default()).await?);
@@ -121,7 +117,6 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
     let changed_acls = to_create.iter().chain(to_delete.iter().copied()).collect();
     check_rights(admin, changed_acls).await?;
 
-    // In the report, a deleted ACL is present only before, and a created one only after.
     let report = Report {
         before: to_delete.iter().map(|acl| (name(acl), ObjectState::Present)).collect(),
         after: to_create.iter().map(|acl| (name(acl), ObjectState::Present)).collect(),
@@ -149,7 +144,6 @@ async fn check_denies(admin: &Admin, acls: &[Acl]) -> CliResult {
     if refusals.is_empty() { Ok(()) } else { Err(CliError::Items(refusals)) }
 }
 
-/// Warns about each star that looks like a wildcard, but that Kafka takes literally.
 fn warn_about_literal_stars(acls: &[Acl]) {
     warn(acls.iter().flat_map(LiteralStar::in_acl).map(|star| star.to_string()).collect());
 }
@@ -171,11 +165,9 @@ async fn send_changes(admin: &Admin, to_create: &[Acl], to_delete: Vec<&Acl>) ->
 
 struct Deletions<'a> {
     to_delete: Vec<&'a Acl>,
-    /// The [`name`] of each spared ACL, with the reason.
     spared: BTreeMap<String, &'static str>,
 }
 
-/// Decides which of the existing ACLs are to be deleted, and which are spared.
 fn plan_deletions<'a>(
     existing_acls: &'a BTreeSet<Acl>,
     wanted_states: &BTreeMap<Acl, State>,
@@ -200,13 +192,12 @@ fn plan_deletions<'a>(
     Deletions { to_delete, spared }
 }
 
-/// Whether the ACL's resource has the prefix of `--remove-unlisted`. ACLs on the cluster itself are never covered.
+/// ACLs on the cluster itself are never covered.
 fn is_covered_by_remove_unlisted(acl: &Acl, args: &ApplyArgs) -> bool {
     let Some(prefix) = &args.remove_unlisted else { return false };
     acl.resource_name.starts_with(prefix) && acl.resource_type != AclResourceType::Cluster
 }
 
-/// The report's reason for keeping an unlisted ACL, or `None` if the ACL may be deleted.
 fn reason_to_spare(acl: &Acl, caller_principals: &[String]) -> Option<&'static str> {
     if acl.permission == AclPermission::Deny {
         Some("Deny")
@@ -267,7 +258,6 @@ async fn own_prefixes(admin: &Admin) -> CliResult<Vec<String>> {
     Ok(own_prefixes)
 }
 
-/// The text that identifies an ACL in the report and in messages.
 fn name(acl: &Acl) -> String {
     format!("{} ({}, host {})", describe(acl), acl.pattern_type, acl.host)
 }

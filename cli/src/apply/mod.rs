@@ -43,9 +43,7 @@ enum State {
     Absent,
 }
 
-/// An object in a list.
 trait ListEntry: DeserializeOwned {
-    /// Whether the object is to exist, and has a name with this prefix.
     fn is_present_under(&self, prefix: &str) -> bool;
 }
 
@@ -85,7 +83,6 @@ pub(super) async fn run(args: ApplyArgs, connection: &ConnectionArgs, output: Ou
         Kind::Acls => acls::apply(read_list(&args)?, &connection.admin().await?, &args).await?,
     };
 
-    // Without `--json`, the report is one line of JSON with sorted keys.
     let report_with_sorted_keys = serde_json::to_value(&report).map_err(std::io::Error::from)?;
     output.print_line(&report, &report_with_sorted_keys.to_string())
 }

@@ -20,7 +20,6 @@ use crate::failure::{CliError, CliResult, ItemErrors};
 /// Topics per DescribeConfigs request. The response has some megabytes.
 const BATCH_SIZE: usize = 1_000;
 
-/// A topic in the list.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Entry {
@@ -57,38 +56,28 @@ pub(super) struct Existing {
 /// The changes that make the cluster match the list.
 #[derive(Default)]
 struct Plan {
-    /// The topics to create.
     created: Vec<NewTopic>,
-    /// The topics that get more partitions.
     grown: Vec<NewPartitions>,
-    /// The changes to the configs of existing topics.
     altered: Vec<Alteration>,
-    /// The names of the topics to delete.
     deleted: Vec<String>,
     /// A message for each change that is not allowed. If there is one, nothing is sent.
     refusals: Vec<String>,
-    /// The old and new state of each topic that changes, which the command prints.
     report: Report,
 }
 
-/// How the configs of an existing topic differ from its entry.
 #[derive(Default)]
 struct ConfigDiff {
     changes: Vec<(String, ConfigChange)>,
-    /// The value of each changed config before the change, or `None` if it is not set.
     old_values: BTreeMap<String, Option<String>>,
-    /// The value of each changed config after the change, or `None` if it is reset.
     new_values: BTreeMap<String, Option<String>>,
 }
 
-/// What the cluster is to do with a plan.
 #[derive(PartialEq)]
 enum Pass {
     Validate,
     Apply,
 }
 
-/// Plans the changes, validates them all, and then makes them unless this is a dry run.
 pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> CliResult<Report> {
     let names = unique_names(&list)?;
     let existing_topics = describe(admin, &Vec::from_iter(names.iter().copied())).await?;
@@ -104,11 +93,9 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
 
     if let Some(prefix) = &args.remove_unlisted {
         warn_about_names_without_prefix(&list, prefix);
-        // This spares topics that programs create for themselves, and notes them in the report.
         let deletable_topics = unlisted_topics::find(admin, prefix, &names, &mut plan.report).await?;
         plan.deleted.extend(deletable_topics);
     }
-    // The report shows a deletion as a topic that is in `before`, but not in `after`.
     plan.report.before.extend(plan.deleted.iter().map(|name| (name.clone(), ObjectState::Present)));
 
     if !plan.deleted.is_empty() {
@@ -125,7 +112,6 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
     Ok(plan.report)
 }
 
-/// The names of the listed topics. Fails if a topic is listed twice.
 fn unique_names(list: &[Entry]) -> CliResult<BTreeSet<&str>> {
     let mut names = BTreeSet::new();
     for entry in list {
@@ -149,7 +135,6 @@ fn warn_if_some(warning: Option<String>) {
     warn(Vec::from_iter(warning));
 }
 
-/// Prints the warnings about new topics, including one for each that has the name of a restorable deleted topic.
 async fn warn_about_creation(admin: &Admin, new_topics: &[NewTopic]) {
     warn_if_some(admin.creation_warning(new_topics).await);
 
@@ -165,14 +150,13 @@ async fn warn_about_creation(admin: &Admin, new_topics: &[NewTopic]) {
     }
 }
 
-/// Describes the topics with their own configs. Topics that do not exist are left out.
+/// Topics that do not exist are left out.
 pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMap<String, Existing>> {
     let mut descriptions = admin.describe_topics(names).await?;
     descriptions.retain(|_, description| match description {
         Ok(_) => true,
         Err(error) => !error.is_not_found(),
     });
-    // `ItemErrors::all` unwraps the result of each topic, or fails with the errors of all that have one.
     let topics = ItemErrors::all(descriptions)?;
 
     let resources: Vec<_> = topics.keys().cloned().map(ConfigResource::Topic).collect();
@@ -195,7 +179,6 @@ pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMa
     Ok(existing)
 }
 
-/// Warns if the entry asks for another replication factor than the existing topic has.
 fn warn_about_replication_factor(entry: &Entry, topic: &Existing) {
     let name = &entry.name;
     if let Some(wanted) = entry.replication_factor
@@ -208,7 +191,7 @@ fn warn_about_replication_factor(entry: &Entry, topic: &Existing) {
     }
 }
 
-/// The configs that the entry decides about, each with its wanted value, or with `None` if it is to be reset.
+/// `None` resets a config.
 fn wanted_configs(entry: &Entry, topic: &Existing) -> BTreeMap<String, Option<String>> {
     let mut wanted_configs = entry.config.clone();
     if entry.reset_unlisted {
@@ -253,7 +236,6 @@ fn unconfirmed_loss_refusal(loss: &LossToConfirm) -> String {
 }
 
 impl Plan {
-    /// Plans what one entry of the list needs. `existing` is its topic, if the cluster has it.
     fn add_entry(&mut self, entry: &Entry, existing: Option<&Existing>) {
         for problem in entry.confirm_record_loss.keys().filter_map(|key| confirmation_key_problem(key)) {
             self.refusals.push(format!("Topic {}: {problem}", entry.name));
@@ -271,7 +253,6 @@ impl Plan {
         }
     }
 
-    /// Plans the creation of a topic.
     fn create(&mut self, entry: &Entry) {
         let Entry { name, partitions, replication_factor, config, .. } = entry;
         // A new topic has nothing to reset, so configs without a value are left out.
@@ -289,7 +270,6 @@ impl Plan {
         self.report.after.insert(name.clone(), ObjectState::Topic(state));
     }
 
-    /// Plans the changes that make an existing topic match its entry.
     fn alter(&mut self, entry: &Entry, topic: &Existing) {
         let name = &entry.name;
         warn_about_replication_factor(entry, topic);

@@ -8,8 +8,7 @@ use super::Report;
 use super::topics::{Existing, describe};
 use crate::failure::{CliError, CliResult};
 
-/// Returns the topics to delete: those that have the prefix, are not listed and are not spared. Adds the spared ones to
-/// the report.
+/// Returns the topics to delete, and adds the spared ones to the report.
 pub(super) async fn find(
     admin: &Admin,
     prefix: &str,
@@ -40,7 +39,6 @@ pub(super) async fn find(
     Ok(to_delete)
 }
 
-/// The names of the topics of Lockgate's own mirrors.
 async fn mirrored_topics(admin: &Admin) -> CliResult<BTreeSet<String>> {
     if !admin.is_lockgate().await? {
         return Ok(BTreeSet::new());
@@ -60,7 +58,6 @@ fn retried_topic(name: &str) -> Option<&str> {
     if numbers.is_empty() || is_numbered { Some(topic) } else { None }
 }
 
-/// The report's reason for keeping a topic whose name or configs show that a program created it for itself.
 fn reason_to_spare(name: &str, topic: &Existing) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let ends_with = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));

@@ -1,8 +1,7 @@
 //! `lockgate backup`.
 //!
-//! A *restore point*, or *point*, is the state of the whole cluster at one time, kept in the cluster's bucket. A *backup*
-//! is another URL to which points are copied. Brokers create, list and delete a cluster's points. The other commands
-//! work on the buckets directly, through [`BucketAccess`].
+//! Brokers create, list and delete a cluster's restore points. The other commands work on the buckets directly, through
+//! [`BucketAccess`].
 
 mod restore_topic;
 
@@ -30,9 +29,8 @@ use crate::{CliError, CliResult, ConnectionArgs, Output};
 
 /// How long the command waits for a new point, which is longer than a broker tries to create one.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(150);
-/// Interval between the progress lines, or *notices*, of a long transfer.
+/// Interval between the progress lines of a long transfer.
 pub(super) const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
-/// How many topics, users or ACLs the report of a restore lists at most.
 const LISTED: usize = 50;
 /// For a topic with more partitions than this, the report shows only the sum of the end offsets.
 const LISTED_PARTITIONS: usize = 12;
@@ -198,7 +196,6 @@ async fn create(retention_ms: Option<u64>, connection: &ConnectionArgs, output: 
     output.print_line(&point, &format!("Created the restore point {}. It is kept until {until}.", point.id))
 }
 
-/// Deletes a point in the backup at `backup_url`, or else in the cluster.
 async fn delete(
     id: String,
     backup_url: Option<String>,
@@ -291,7 +288,6 @@ fn damaged_restore_error(report: &RestoreReport, to: &str, dry_run: bool) -> Cli
         lines.push("The first broker creates a new CA, which all clients have to get.".to_owned());
     }
 
-    // `check` is the result of checking the restored cluster for damage.
     if let Some(check) = &report.check {
         let repair = format!("lockgate cluster repair --cluster {} --direct", shell_quoted(to));
         for shard in &check.damaged {
@@ -317,7 +313,6 @@ async fn ask_broker(settings: Settings, request: &BackupRequest) -> CliResult<Ve
 }
 
 impl PointArgs {
-    /// Turns the flags into a transfer whose source is `--from`, or else the cluster's URL.
     fn resolve(self, connection: &ConnectionArgs) -> CliResult<Transfer> {
         let from = match self.from {
             Some(url) => Some(url),
@@ -328,7 +323,6 @@ impl PointArgs {
     }
 }
 
-/// Runs `work`, and regularly prints the progress of the transfer meanwhile.
 async fn with_notices<T>(transfer: &Transfer, work: impl Future<Output = T>) -> T {
     tokio::select! {
         result = work => result,
@@ -341,7 +335,6 @@ fn is_listing(progress: &TransferProgress) -> bool {
     progress.total_bytes == 0
 }
 
-/// Never returns: it runs until [`with_notices`] drops it.
 async fn print_notices(transfer: &Transfer) -> ! {
     let mut transfer_started_at = Instant::now();
     loop {

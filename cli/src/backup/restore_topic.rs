@@ -70,7 +70,7 @@ pub(super) async fn run(
     Err(CliError::Items(failures))
 }
 
-/// A line about the progress. The total is 0 until the restore point has been read.
+/// The total is 0 until the restore point has been read.
 fn notice(TransferProgress { done_bytes, total_bytes, .. }: TransferProgress) -> String {
     if total_bytes == 0 {
         return "Reading the restore point.".to_owned();

@@ -23,7 +23,6 @@ use super::logs::line::format_time;
 use super::output::Output;
 use super::{rebalance, rollout, rotate};
 
-/// Interval between checks of the cluster's status.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a waiting command prints why the cluster cannot be reached.
 const NOTICE_DELAY: Duration = Duration::from_secs(3);
@@ -296,7 +295,6 @@ fn timeout_error(timeout: Duration, reason: &str, start_failure: Option<String>)
 struct StartFailureReporter {
     reader: StartFailureReader,
     next_read_at: Instant,
-    /// The message that was printed last. It is not printed twice in a row.
     last_message: Option<String>,
 }
 
@@ -323,7 +321,6 @@ impl StartFailureReporter {
     }
 }
 
-/// Asks for the status of a cluster that may be out of reach for a while.
 struct StatusPoller<'a> {
     connection: &'a ConnectionArgs,
     /// `None` if the next poll has to create a client.

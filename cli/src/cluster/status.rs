@@ -10,7 +10,6 @@ use crate::logs::line::format_time;
 use crate::output::{Layout, Table, dash_if_empty, join_list, or_dash};
 use crate::{damage, rebalance};
 
-/// The whole status: tables of the cluster and its brokers, and then each further section that has content.
 pub(super) fn text(status: &ClusterStatus, layout: Layout) -> String {
     let mut text = summary(status).text(layout);
     let _ = write!(text, "\n{}", brokers(status).text(layout));
@@ -189,8 +188,6 @@ fn differing_settings(status: &ClusterStatus) -> Table {
     table
 }
 
-/// The journal members that shards are waiting for. A journal member is a broker that keeps a shard's newest writes until
-/// the bucket has them.
 fn journal_waits(status: &ClusterStatus) -> Table {
     let mut table = Table::new(&["SHARD", "WAITS FOR JOURNAL MEMBER", "STATE", "WAITED"]);
     for shard in &status.shards {

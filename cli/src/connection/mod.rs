@@ -67,7 +67,6 @@ pub struct ConnectionArgs {
 }
 
 impl ConnectionArgs {
-    /// Whether there is any connection flag.
     pub fn is_given(&self) -> bool {
         *self != Self::default()
     }
@@ -77,7 +76,7 @@ impl ConnectionArgs {
         Self { listener: None, ..self.clone() }.is_given()
     }
 
-    /// Turns the settings into the servers, CA and login to connect with. This may read them under the cluster's URL.
+    /// This may read the servers, CA and login under the cluster's URL.
     pub(super) async fn profile(&self) -> CliResult<Profile> {
         Ok(Profile::from_settings(self.resolved()?).await?)
     }
@@ -133,14 +132,13 @@ impl ConnectionArgs {
         Ok(settings)
     }
 
-    /// The tunnel that the flags describe, or `None` if there is no SSH flag.
     fn ssh(&self) -> Option<SshTunnel> {
         let mut tunnel = SshTunnel { address: self.ssh.clone(), ..SshTunnel::default() };
         tunnel.settings.private_key_file = self.ssh_private_key_file.clone();
         if tunnel == SshTunnel::default() { None } else { Some(tunnel) }
     }
 
-    /// Applies the TLS flags to `tls`, which holds the TLS settings of the properties file, if it has any.
+    /// `tls` holds the TLS settings of the properties file, if it has any.
     fn add_tls(&self, tls: &mut Option<TlsSettings>) {
         let has_tls_settings = self.tls_ca_file.is_some()
             || self.tls_system_ca
@@ -184,7 +182,6 @@ impl ConnectionArgs {
     }
 }
 
-/// Completes the settings of the flags from the environment, and notes if that leaves `LOCKGATE_CLUSTER` unused.
 fn complete_flags(mut flags: Settings, environment: Settings) -> CliResult<Settings> {
     // Some commands resolve their settings twice, but the note is printed once.
     static NOTE: Once = Once::new();
@@ -213,7 +210,6 @@ fn complete_flags(mut flags: Settings, environment: Settings) -> CliResult<Setti
     Ok(settings)
 }
 
-/// Reads a properties file, and notes the keys in it that have no effect.
 fn load_properties(path: &Path) -> CliResult<Settings> {
     // Some commands resolve their settings twice, but the note is printed once.
     static NOTE: Once = Once::new();

@@ -60,8 +60,8 @@ pub(super) struct SaslArgs {
 }
 
 impl SaslArgs {
-    /// Applies the flags to `settings`, which holds the login of the properties file, if it has one. Each flag overrides
-    /// the same setting of that file.
+    /// `settings` holds the login of the properties file, if it has one. Each flag overrides the same setting of that
+    /// file.
     pub(super) fn apply(&self, settings: &mut Option<SaslSettings>) -> CliResult {
         if *self == Self::default() {
             return Ok(());

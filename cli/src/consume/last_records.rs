@@ -20,7 +20,6 @@ use crate::records::{Offsets, Reader};
 
 /// The first window has this many more offsets than records are wanted, so that a few markers need no second window.
 const SPARE_OFFSETS: i64 = 16;
-/// Each window of a search is this many times as long as the one before.
 const WINDOW_GROWTH: i64 = 4;
 
 /// Finds the offset at which the last `count` records of each partition begin. For a partition with fewer records,
@@ -31,7 +30,6 @@ pub(super) async fn find_last_records(
     log_starts: &Offsets,
     end_offsets: Offsets,
 ) -> CliResult<Offsets> {
-    // Each partition starts at its log start offset, unless a search finds a later offset.
     let mut start_offsets = Offsets::new();
     let mut searches = BTreeMap::new();
     for (partition, end_offset) in end_offsets {
@@ -63,7 +61,6 @@ pub(super) async fn find_last_records(
     Ok(start_offsets)
 }
 
-/// Reads the current window of every search.
 async fn read_windows(reader: &mut Reader, searches: &mut BTreeMap<TopicPartition, Search>) -> CliResult {
     for (partition, search) in searches.iter() {
         reader.read(partition.clone(), search.window.clone());
@@ -79,19 +76,14 @@ async fn read_windows(reader: &mut Reader, searches: &mut BTreeMap<TopicPartitio
     Ok(())
 }
 
-/// What a search knows after it has read a window.
 enum WindowOutcome {
-    /// The search is over: the wanted records begin at this offset.
     StartAt(i64),
-    /// The search has to go on before this window.
     TooFewRecords,
 }
 
 /// Goes back through one partition in windows that grow.
 struct Search {
-    /// The log start offset, where the search ends at the latest.
     first: i64,
-    /// The offsets that are being read now.
     window: Range<i64>,
     /// How many records are still needed after the windows that were read so far.
     missing: usize,
@@ -100,14 +92,12 @@ struct Search {
 }
 
 impl Search {
-    /// Starts a search for the last `count` records among the offsets `log`.
     fn new(log: Range<i64>, count: i64) -> Self {
         let window_start = (log.end - count - SPARE_OFFSETS).max(log.start);
         let missing = usize::try_from(count).unwrap_or(usize::MAX);
         Self { first: log.start, window: window_start..log.end, missing, found: VecDeque::new() }
     }
 
-    /// Notes a record of the window. Only the last `missing` records are remembered.
     fn add(&mut self, offset: i64) {
         if self.found.len() == self.missing {
             self.found.pop_front();
@@ -126,7 +116,6 @@ impl Search {
 
         let log_start = self.first;
         if self.window.start == log_start {
-            // The whole log has fewer records than wanted.
             return WindowOutcome::StartAt(log_start);
         }
         WindowOutcome::TooFewRecords

@@ -1,6 +1,5 @@
 //! Reads partitions in order: alone, or as a member of a consumer group.
 //!
-//! The *period* is the time between `--since` and `--until`. An *end* is an end offset: the first offset not to be read.
 //! Reading is finished when all partitions have reached their ends. Two flags give a partition an end:
 //!
 //! | flag | field | known |
@@ -36,7 +35,6 @@ const JOIN_POLL_TIMEOUT: Duration = Duration::from_millis(20);
 pub(super) struct LogReader {
     admin: Admin,
     reader: Reader,
-    /// `None` without a group.
     member: Option<Member>,
     partitions: Vec<TopicPartition>,
     /// `None` for `read_uncommitted`.
@@ -86,17 +84,14 @@ impl LogReader {
         Ok(log_reader)
     }
 
-    /// The start offset of each partition.
     async fn starts(&mut self, args: &ConsumeArgs) -> CliResult<Offsets> {
         match args.offset {
-            // A negative offset asks for the last records of each partition.
             Some(offset) if offset < 0 => self.starts_of_last_records(offset.saturating_neg()).await,
             Some(offset) => self.starts_nearest_to(offset).await,
             None => self.offsets(self.start_spec(args)).await,
         }
     }
 
-    /// Where reading starts without `--offset`.
     fn start_spec(&self, args: &ConsumeArgs) -> OffsetSpec {
         if let Some(since) = self.period.since {
             OffsetSpec::AtTime(since)
@@ -129,7 +124,6 @@ impl LogReader {
         Ok(starts)
     }
 
-    /// Asks the brokers for this kind of offset in all of the reader's partitions.
     async fn offsets(&self, spec: OffsetSpec) -> CliResult<Offsets> {
         offsets(&self.admin, &self.partitions, spec).await
     }
@@ -254,7 +248,7 @@ impl RecordSource for LogReader {
     }
 }
 
-/// Whether the record is before the end of its partition. That is also the case if the partition has no end yet.
+/// That is also the case if the partition has no end yet.
 fn is_before_end(record: &ConsumerRecord, ends: &Offsets) -> bool {
     // This shortcut saves building the key for each record.
     if ends.is_empty() {
@@ -266,7 +260,6 @@ fn is_before_end(record: &ConsumerRecord, ends: &Offsets) -> bool {
     }
 }
 
-/// The offset of the first of these records in each partition.
 fn first_offsets<'a>(records: impl Iterator<Item = &'a ConsumerRecord>) -> Offsets {
     let mut offsets = Offsets::new();
     for record in records {

@@ -1,5 +1,5 @@
-//! The membership in a consumer group. krafka, the Kafka client library, joins the group and commits, and the [`Reader`] fetches.
-//! So krafka's partitions are always paused, and its positions are set after records are printed.
+//! The membership in a consumer group. krafka joins the group and commits, and the [`Reader`] fetches. So krafka's
+//! partitions are always paused, and its positions are set after records are printed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};

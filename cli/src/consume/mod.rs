@@ -37,7 +37,6 @@ use super::record_schema::{DecodingArgs, RecordDecoder};
 use super::refused::name_missing_acl;
 use super::unreadable::ReadCheck;
 
-/// Time that one poll waits for records.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// As much as a pipe holds on Linux.
 const OUTPUT_BUFFER_BYTES: usize = 64 << 10;
@@ -154,7 +153,6 @@ fn result_after_leaving(print_result: CliResult, leave_result: CliResult) -> Cli
     }
 }
 
-/// Checks that the topics can be read, and starts the reader that fits the group.
 async fn prepare(
     args: &ConsumeArgs,
     period: Period,
@@ -218,14 +216,12 @@ trait RecordSource {
     async fn settle(&self, printed: &[ConsumerRecord], unprinted: &[ConsumerRecord]) -> CliResult;
 }
 
-/// Decodes records and prints them to standard output.
 struct Printer<'a> {
     args: &'a ConsumeArgs,
     decoder: RecordDecoder<'a>,
     output: Output,
     /// Only for a share group whose times are printed.
     append_times: Option<AppendTimes>,
-    /// How many records may still be printed.
     left: u64,
 }
 
@@ -285,8 +281,7 @@ fn partition_of(record: &ConsumerRecord) -> TopicPartition {
     TopicPartition::new(&record.topic, record.partition)
 }
 
-/// Whether the reader of the output has closed the pipe (`lockgate consume … | head`). A failed write would show that
-/// too, but nothing is written while no records arrive.
+/// A failed write would show that too, but nothing is written while no records arrive.
 fn is_stdout_closed() -> bool {
     let out = io::stdout();
     // Errors and hang-ups are always reported, so no other events are requested.

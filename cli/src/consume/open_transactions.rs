@@ -8,7 +8,7 @@ use lockgate_client::admin::{OffsetSpec, TopicPartition};
 
 use crate::records::Offsets;
 
-/// A transaction is *stuck* if two checks in a row find it open. Most end well within this time.
+/// A transaction is stuck if two checks in a row find it open. Most end well within this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct OpenTransactions {

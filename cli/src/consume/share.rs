@@ -1,8 +1,5 @@
 //! Reads as a member of a share group, and acknowledges what was printed.
 //!
-//! A share group has a *start offset* in each partition: the group is done with all records before it.
-//! A member *acquires* the records that it fetches: they are locked for it until it acknowledges them or the lock expires.
-//!
 //! Other members may get some of the records, so this one cannot tell by itself when `--exit-at-end` is reached. It
 //! regularly asks the broker for the group's start offsets instead.
 
@@ -50,7 +47,6 @@ pub(super) struct ShareReader {
     acknowledgement: Acknowledgement,
     /// The end offsets when the command started. `None` without `--exit-at-end`.
     ends: Option<Offsets>,
-    /// When to ask the broker again whether the group has reached `ends`.
     next_end_check: Instant,
     /// Since when this member has had partitions and got no record.
     idle_since: Instant,
@@ -143,7 +139,7 @@ impl ShareReader {
         Ok(())
     }
 
-    /// Returns whether `--exit-at-end` ends the command now. Asks the broker at most once per [`END_CHECK_INTERVAL`].
+    /// Returns whether `--exit-at-end` ends the command now.
     async fn check_end_if_due(&mut self) -> CliResult<bool> {
         let Some(ends) = &self.ends else { return Ok(false) };
         if Instant::now() < self.next_end_check {
@@ -236,7 +232,6 @@ async fn follow_leaders(client: AdminClient, consumer: ShareConsumer) {
 async fn start_at_beginning(admin: &Admin, group: &str, partitions: &[TopicPartition]) -> CliResult {
     let group_offsets = match admin.share_group_offsets(group).await {
         Ok(group_offsets) => group_offsets,
-        // A group that does not exist yet has no start offsets.
         Err(error) if error.is_not_found() => Default::default(),
         Err(error) => return Err(error.into()),
     };

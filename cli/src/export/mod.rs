@@ -1,7 +1,4 @@
 //! `lockgate export`: writes a cluster's objects as configuration of another tool.
-//!
-//! A *page* ([`ExportFile`]) is the Terraform file for one kind of object, such as `topics.tf`. Its *attachments* are
-//! further files that it refers to, such as schemas.
 
 mod provider_block;
 
@@ -19,7 +16,6 @@ use super::folder::OutputFolder;
 use super::init::FolderProvider;
 use super::output::Output;
 
-/// The files of every export.
 const FILES: [&str; 6] = [provider_block::FILE, "topics.tf", "acls.tf", "users.tf", "quotas.tf", IMPORTS_FILE];
 
 #[derive(Debug, Subcommand)]
@@ -73,7 +69,6 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
     folder.check(&FILES)?;
 
     let settings = connection.resolved()?;
-    // The Terraform provider that the exported folder will use.
     let provider = FolderProvider::of(folder.path());
     let provider_file = provider_block::provider_file(&settings, provider.source())?;
 
@@ -87,7 +82,6 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
     };
     let pages = export_pages(&admin, &registry, &folder).await?;
 
-    // The name and the text of each file to write.
     let mut files: Vec<(String, String)> = pages.iter().flat_map(|page| page.attachments.clone()).collect();
     files.extend(pages.iter().map(|page| (page.file.to_owned(), page.to_string())));
     files.push((provider_block::FILE.to_owned(), provider_file));
@@ -112,7 +106,7 @@ async fn export_pages(admin: &Admin, registry: &Registry, folder: &OutputFolder)
     ];
     pages.extend(export::export_schemas(registry).await?);
 
-    // These pages are left out when they are empty, unless they have to replace the file of an earlier export.
+    // These files are left out when they are empty, unless they have to replace those of an earlier export.
     let optional_pages = [
         export::export_configs(admin).await?,
         export::export_mirrors(admin).await?,
@@ -127,7 +121,6 @@ async fn export_pages(admin: &Admin, registry: &Registry, folder: &OutputFolder)
     Ok(pages)
 }
 
-/// Whether the file exists and has the heading that exports write.
 fn was_exported_before(folder: &OutputFolder, file: &str) -> bool {
     std::fs::read_to_string(folder.path().join(file)).is_ok_and(|text| text.contains(HEADING))
 }
@@ -171,7 +164,6 @@ fn print_summary(pages: &[ExportFile], folder: OutputFolder, output: Output) -> 
     output.print_line(&summary, &line)
 }
 
-/// The number of Terraform resources on the page for `kind`, such as `topics.tf` for `topics`.
 fn count_resources(pages: &[ExportFile], kind: &str) -> usize {
     pages.iter().find(|page| page.file.starts_with(kind)).map_or(0, |page| page.blocks.len())
 }

@@ -33,7 +33,6 @@ const PEM: &str = "# CA and client certificate come from the environment: LOCKGA
 const SSH_KEY: &str = "# The SSH key comes from the environment: LOCKGATE_SSH_PRIVATE_KEY.\n";
 const SSH_PASSPHRASE: &str = "# The passphrase of the SSH key comes from the environment: LOCKGATE_SSH_PASSPHRASE.\n";
 
-/// The text of `provider.tf`. `source` is the provider's source address.
 pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<String> {
     let mut comments = String::new();
     let mut attributes = Vec::new();
@@ -86,12 +85,10 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
     Ok(format!("{}{comments}{block}", HEAD.replace("SOURCE", source)))
 }
 
-/// Whether a certificate or key is given as PEM text and not as a file.
 fn has_pem_text(tls: &TlsSettings) -> bool {
     tls.ca_pem.is_some() || tls.client_cert_pem.is_some() || tls.client_key_pem.is_some()
 }
 
-/// The `tls` attribute, which names the files of the certificates and the key.
 fn tls_object(tls: &TlsSettings) -> CliResult<HclExpression> {
     let texts = [
         ("ca_file", absolute_if_set(tls.ca_file.as_deref())?),
@@ -107,7 +104,7 @@ fn tls_object(tls: &TlsSettings) -> CliResult<HclExpression> {
     Ok(HclExpression::Object(attributes))
 }
 
-/// The `sasl` attribute. It omits the password, and the token command, which may contain a secret.
+/// Omits the password, and the token command, which may contain a secret.
 fn sasl_object(sasl: &SaslSettings) -> CliResult<HclExpression> {
     // The token command has to come from the environment. The provider looks there if `sasl` has only the mechanism.
     if sasl.token_command.is_some() {
@@ -147,14 +144,13 @@ fn aws_object(aws: &AwsIdentity) -> HclExpression {
     object(without_unset(texts))
 }
 
-/// Leaves out the attributes that have no value.
 fn without_unset<'a>(
     attributes: impl IntoIterator<Item = (&'a str, Option<String>)>,
 ) -> impl Iterator<Item = (&'a str, String)> {
     attributes.into_iter().filter_map(|(name, text)| Some((name, text?)))
 }
 
-/// The `ssh` attribute: the host and the key's file. The key's text and its passphrase are secrets, and are left out.
+/// The key's text and its passphrase are secrets, and are left out.
 fn ssh_object(ssh: &SshTunnel) -> CliResult<HclExpression> {
     let mut attributes = Vec::new();
     if let Some(address) = &ssh.address {

@@ -56,7 +56,6 @@ fn create(path: &Path, content: &[u8]) -> CliResult {
     }
 }
 
-/// The error for a file that exists already.
 fn exists(path: &Path) -> CliError {
     CliError::Text(format!("{} already exists. Choose another file.", path.display()))
 }

@@ -29,7 +29,6 @@ pub(super) async fn print(fleet: &Fleet, options: &LogOptions, output: Output) -
 
     let read_result = tokio::select! {
         read_result = &mut reading => {
-            // Print the lines that are still in the pipe.
             printing.await?;
             read_result
         }

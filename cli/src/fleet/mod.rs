@@ -123,7 +123,6 @@ struct ArchiveResult<'a> {
 }
 
 impl FleetCommand {
-    /// Whether running this command again continues an interrupted run.
     fn is_continued(&self) -> bool {
         matches!(self, Self::Apply { .. } | Self::Upgrade | Self::Restart | Self::Remove { .. } | Self::Stop { .. })
     }
@@ -214,7 +213,6 @@ async fn print_plan(fleet: &Fleet, detailed_exitcode: bool, output: Output) -> C
     Ok(ExitCode::SUCCESS)
 }
 
-/// Loads the fleet's file, and takes the SSH secrets and the jump host from the environment.
 fn open(file: &Path) -> Result<Fleet, FleetError> {
     let jump_host = jump_host_from_environment()?;
     let secrets = FleetSecrets {
@@ -229,7 +227,6 @@ fn open(file: &Path) -> Result<Fleet, FleetError> {
     Fleet::new(FleetDefinition::load(file)?, secrets, program)
 }
 
-/// The jump host that `LOCKGATE_SSH` names, if that variable is set.
 fn jump_host_from_environment() -> Result<Option<DefaultJumpHost>, FleetError> {
     let Some(address_text) = non_empty_variable("LOCKGATE_SSH") else { return Ok(None) };
     let address = address_text
@@ -300,13 +297,11 @@ async fn run_archive(fleet: &Fleet, action: ArchiveAction, archive: &ArchiveArgs
     Ok(())
 }
 
-/// Whether the changes of each host are listed before the summary.
 enum Details {
     Show,
     Omit,
 }
 
-/// Prints the changes that were made, with their warnings and a summary.
 fn print_changed(changes: &FleetPlan, details: Details, output: Output) -> CliResult {
     print_warnings(&changes.warnings);
     if output.is_json() {

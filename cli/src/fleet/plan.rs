@@ -4,7 +4,6 @@ use std::fmt::Write;
 
 use lockgate_fleet::{Change, FleetPlan, HostPlan, HostState};
 
-/// The text of a plan that is not applied yet: the changes of each host, and a summary.
 pub(super) fn text(plan: &FleetPlan) -> String {
     let mut text = changes_text(plan);
     let _ = writeln!(text, "{}", summary(plan));
@@ -16,7 +15,7 @@ pub(super) fn text(plan: &FleetPlan) -> String {
     text
 }
 
-/// Lists the changes, followed by an empty line. Hosts with the same changes share an entry. Empty without changes.
+/// Hosts with the same changes share an entry. An empty line follows the last one.
 pub(super) fn changes_text(plan: &FleetPlan) -> String {
     let mut text = String::new();
     for HostGroup { hosts, changes } in group_hosts(plan) {
@@ -28,7 +27,6 @@ pub(super) fn changes_text(plan: &FleetPlan) -> String {
     text
 }
 
-/// Hosts that have the same changes.
 struct HostGroup<'a> {
     hosts: Vec<&'a str>,
     changes: String,
@@ -105,7 +103,6 @@ fn summary(plan: &FleetPlan) -> String {
     }
 }
 
-/// The summary of a plan that has been applied, in one sentence.
 pub(super) fn summary_after(applied_plan: &FleetPlan) -> String {
     match applied_plan.hosts.values().filter(|host| is_changed(host)).count() {
         0 => unchanged(applied_plan),
@@ -113,7 +110,6 @@ pub(super) fn summary_after(applied_plan: &FleetPlan) -> String {
     }
 }
 
-/// The summary of a plan without changes.
 fn unchanged(plan: &FleetPlan) -> String {
     match plan.hosts.len() {
         1 => "Nothing to change on the host.".to_owned(),

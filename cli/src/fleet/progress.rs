@@ -15,7 +15,6 @@ use super::super::output::Output;
 const FLEET: &str = "fleet";
 const MIB: u64 = 1 << 20;
 
-/// The kind of operation whose progress is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Watched {
     /// An operation that changes nothing. Only a terminal shows its progress, and clears it at the end.
@@ -24,14 +23,12 @@ pub(super) enum Watched {
     Changing,
 }
 
-/// Chooses how to show the progress of an operation.
 pub(super) fn watch(output: Output, watched: Watched) -> Box<dyn Progress> {
     if !output.is_json() && io::stderr().is_terminal() {
         return Box::new(HostBars::new(watched));
     }
 
     match watched {
-        // `()` ignores all events.
         Watched::Reading => Box::new(()),
         Watched::Changing if output.is_json() => Box::new(JsonLines),
         Watched::Changing => Box::new(PlainLines::default()),
@@ -67,10 +64,8 @@ impl Progress for PlainLines {
     }
 }
 
-/// Decides which steps get a line in a log.
 #[derive(Default)]
 struct StepFilter {
-    /// The last line of each host.
     last: BTreeMap<String, String>,
 }
 
@@ -96,7 +91,6 @@ impl StepFilter {
 /// One line for each host, which shows its current step.
 struct HostBars {
     watched: Watched,
-    /// Draws the bars of all hosts together.
     all: MultiProgress,
     hosts: Mutex<BTreeMap<String, HostBar>>,
 }
@@ -113,7 +107,6 @@ impl HostBars {
         Self { watched, all, hosts: Mutex::default() }
     }
 
-    /// Starts to draw a new bar for the host.
     fn add(&self, host: &str) -> HostBar {
         let bar = self.all.add(ProgressBar::new_spinner());
         let style = ProgressStyle::with_template("{spinner} {prefix}: {wide_msg}");

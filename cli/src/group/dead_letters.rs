@@ -1,8 +1,7 @@
 //! `lockgate group resend-dead-letters`, and the waiting dead letters in `describe`.
 //!
-//! When a share group gives up on a record, the broker writes a *dead letter*, or *letter*, to the group's dead letter
-//! topic. Its headers name the record's topic, partition and group, and it may have a copy of the key and the value.
-//! [`Letters`] reads that topic, and [`Resend`] writes the copies back to the original topic.
+//! The headers of a dead letter name its record's topic, partition and group, and the letter may have a copy of the key
+//! and the value. [`Letters`] reads the dead letter topic, and [`Resend`] writes the copies back to the original topic.
 
 use std::time::Duration;
 
@@ -24,7 +23,6 @@ use crate::refused::explain_refusal;
 use crate::unacknowledged::DeliveryWatch;
 use crate::unreadable::ReadCheck;
 
-/// The group config that names the dead letter topic.
 const TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 
 #[derive(Debug, Args)]
@@ -50,7 +48,6 @@ pub struct ResendArgs {
     yes: bool,
 }
 
-/// How many dead letters were resent, and how many were skipped for each [`SkipReason`].
 #[derive(Default, Serialize)]
 struct Counts {
     sent: u64,
@@ -154,7 +151,6 @@ fn print_counts(counts: &Counts, from: &str, topic: &str, output: Output) -> Cli
     Ok(())
 }
 
-/// The dead letter topic in the group's configs.
 async fn configured_topic(admin: &Admin, group: &str) -> CliResult<String> {
     let ask_for_topic = |reason: String| CliError::Text(format!("{reason} Name the dead letter topic with --from."));
     let mut results = admin.describe_config_values(&[ConfigResource::Group(group.to_owned())]).await?;
@@ -205,7 +201,6 @@ impl Letters {
     }
 }
 
-/// Why a letter is not resent.
 enum SkipReason {
     OtherTopic,
     OtherGroup,
@@ -223,17 +218,14 @@ impl Counts {
     }
 }
 
-/// A letter whose record was passed to the producer.
 struct SentLetter<'a> {
     letter: &'a ConsumerRecord,
     delivery: Delivery,
 }
 
-/// Sends the records in dead letters back to their topic, and counts them.
 struct Resend<'a> {
     admin: &'a Admin,
     args: &'a ResendArgs,
-    /// The number of partitions of the topic that gets the records.
     partition_count: i32,
     /// `None` in a dry run.
     producer: Option<Producer>,
@@ -254,7 +246,6 @@ impl Resend<'_> {
         }
     }
 
-    /// Resends these letters, except those that have a [`SkipReason`].
     async fn send(&mut self, letters: &[ConsumerRecord]) -> CliResult {
         let mut deliveries = Vec::new();
         for letter in letters {
@@ -264,7 +255,6 @@ impl Resend<'_> {
                 let delivery = producer.send(record_in(letter, self.partition_count)).await;
                 deliveries.push(SentLetter { letter, delivery });
             } else {
-                // A dry run only counts.
                 self.counts.sent += 1;
             }
         }

@@ -50,7 +50,6 @@ pub enum GroupCommand {
     ResendDeadLetters(ResendArgs),
 }
 
-/// A group as `describe` prints it.
 #[derive(Serialize)]
 struct GroupView {
     #[serde(flatten)]
@@ -162,7 +161,7 @@ fn print_views(views: &[GroupView], output: Output) -> CliResult {
     Ok(())
 }
 
-/// A table with a row for each member. A group without members gets one row, which shows its state.
+/// A group without members gets one row, which shows its state.
 fn members(view: &GroupView) -> Table {
     let mut table = Table::new(&["GROUP", "STATE", "MEMBER", "CLIENT", "HOST", "PARTITIONS"]);
     if view.group.members.is_empty() {
@@ -222,7 +221,6 @@ fn holder_cell(group: &Group, progress: &PartitionProgress) -> String {
     }
 }
 
-/// Whether the partition is assigned to the member.
 fn holds(member: &GroupMember, TopicPartition { topic, partition }: &TopicPartition) -> bool {
     member.assignment.iter().any(|assigned| assigned.topic == *topic && assigned.partitions.contains(partition))
 }

@@ -60,7 +60,6 @@ struct TargetArgs {
 
 impl TargetArgs {
     fn target(&self) -> OffsetTarget {
-        // Clap ensures that exactly one of the flags is given.
         if let Some(offset) = self.to_offset {
             OffsetTarget::Offset(offset)
         } else if let Some(time) = self.to_time {
@@ -96,7 +95,7 @@ fn requested_kind(is_share: bool) -> GroupKind {
     if is_share { GroupKind::Share } else { GroupKind::Consumer }
 }
 
-/// The kind of a group, or `None` if it does not exist. With `is_share` (`--share`), a consumer group is an error.
+/// `None` if the group does not exist. With `is_share` (`--share`), a consumer group is an error.
 pub(crate) async fn group_kind(admin: &Admin, group: &str, is_share: bool) -> CliResult<Option<GroupKind>> {
     let kind = look_up_kind_or_assume(admin, group, requested_kind(is_share)).await;
     if is_share && kind == Some(GroupKind::Consumer) {
@@ -107,15 +106,13 @@ pub(crate) async fn group_kind(admin: &Admin, group: &str, is_share: bool) -> Cl
     Ok(kind)
 }
 
-/// The kind of a group, or `None` if it does not exist.
-///
 /// The lookup fails while the group is being loaded, or if it reads a topic that the user may not see. Later requests
 /// may still work, so `assumed_kind` is returned then. If the assumption is wrong, the broker refuses those requests.
 async fn look_up_kind_or_assume(admin: &Admin, group: &str, assumed_kind: GroupKind) -> Option<GroupKind> {
     admin.group_kind(group).await.unwrap_or(Some(assumed_kind))
 }
 
-/// The group's offsets, of which a missing group has none. Fails if any partition has an error.
+/// A missing group has none. Fails if any partition has an error.
 async fn read_offsets(admin: &Admin, group: &str, kind: GroupKind) -> CliResult<BTreeMap<TopicPartition, i64>> {
     match admin.group_offsets(group, kind).await {
         Ok(offsets) => ItemErrors::all(offsets),
@@ -135,7 +132,6 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
     let chosen_partitions = if args.topics.is_empty() {
         current_offsets.keys().cloned().collect()
     } else {
-        // Without --partition, these are all partitions of the topics.
         partitions(admin, &args.topics, &args.partitions).await?
     };
     if chosen_partitions.is_empty() {
@@ -152,7 +148,7 @@ pub(super) async fn reset(admin: &Admin, args: ResetArgs, output: Output) -> Cli
         eprintln!("lockgate: warning: the group {group} does not exist yet; a reset creates it as a {kind_name} group");
     }
 
-    // A move is a partition's offset before and after the reset. If one cannot be planned, nothing is changed.
+    // If one move cannot be planned, nothing is changed.
     let plan_results = admin.plan_offsets(&chosen_partitions, &current_offsets, target).await?;
     let moves: Vec<_> = ItemErrors::all(plan_results)?.into_values().collect();
     for offset_move in &moves {

@@ -1,6 +1,4 @@
 //! Reads how far whole groups are behind, for `lockgate group list`.
-//!
-//! A *row* is the [`PartitionProgress`] of one group in one partition.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,7 +14,6 @@ const BATCH_GROUPS: usize = 2_000;
 /// After this time, the list is shown with the lags that are known.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The figures of a whole group, as far as they are known.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Summary {
     pub(super) members: Option<usize>,
@@ -54,7 +51,6 @@ struct Findings {
 }
 
 impl Findings {
-    /// Returns the value, or notes the error.
     fn check<T>(&mut self, result: Result<T>) -> Option<T> {
         result.inspect_err(|error| self.last_failure = Some(printable(&error.to_string()))).ok()
     }

@@ -10,7 +10,6 @@ use super::summary::{Summary, read_summaries};
 use super::{GroupView, dead_letters, holder_cell};
 use crate::output::{Layout, Table, dash_if_empty, or_dash};
 
-/// The first four cells of a row of [`summary_table`].
 fn summary_cells(name: &str, summary: Summary) -> Vec<String> {
     vec![
         name.to_owned(),
@@ -68,7 +67,6 @@ fn partition_table(group: &Group, partitions: &[PartitionProgress]) -> Table {
         GroupKind::Consumer => ("COMMITTED", "MEMBER"),
         GroupKind::Share => ("START", "MEMBERS"),
     };
-    // A narrow terminal may leave these columns out.
     let mut optional_columns = vec![offset_heading, "END"];
     if partitions.iter().all(|progress| progress.lost.unwrap_or(0) == 0) {
         optional_columns.push("LOST");

@@ -10,7 +10,6 @@ use crate::failure::{CliError, CliResult};
 use crate::folder::NewFile;
 use crate::output::Output;
 
-/// The file of an Ansible project that has the webhook's URL.
 pub(super) const URL_FILE: &str = "alerts.url";
 /// Slack refuses the body that Alertmanager sends to other webhooks.
 const SLACK: &str = "https://hooks.slack.com/";
@@ -51,7 +50,7 @@ fn ask(kind: Kind, mut input: impl BufRead) -> io::Result<String> {
     }
 }
 
-/// Returns the address. It has only characters that need no escaping in the file that it is written to.
+/// The address has only characters that need no escaping in the file that it is written to.
 pub(super) fn address(args: &InitArgs) -> CliResult<Option<&str>> {
     let Some(address) = args.alerts.as_deref().filter(|address| !address.is_empty()) else { return Ok(None) };
     check(args.kind, address).map_err(|reason| CliError::Usage(format!("--alerts {reason}")))?;

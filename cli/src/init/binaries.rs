@@ -23,7 +23,6 @@ use crate::folder::NewFile;
 
 pub(super) const PACKAGE: &str = "lockgate.deb";
 
-/// Where package and provider can come from.
 pub(super) struct Sources<'a> {
     /// This program, which is also the provider.
     pub(super) program: &'a Path,
@@ -90,7 +89,6 @@ impl Sources<'_> {
             release.programs = Download::read(folder)?.programs();
         }
 
-        // `release.programs` has the checksums of all listed programs; `found_programs` has the contents of those here.
         let mut found_programs = self.find_programs(&release);
         let platform = own_platform();
         if !release.programs.contains_key(&platform) {
@@ -138,7 +136,6 @@ impl Sources<'_> {
         Ok(Binaries { release, package, programs })
     }
 
-    /// Names the files of a release that were not found, and says how to get them.
     fn missing_files_error(
         &self,
         version: &str,
@@ -259,7 +256,6 @@ impl Sources<'_> {
 }
 
 impl Binaries {
-    /// The package and the programs, under their names in the output folder.
     pub(super) fn into_files(self, address: ProviderAddress) -> Vec<NewFile> {
         let mut files = Vec::new();
         if let Some(package) = self.package {

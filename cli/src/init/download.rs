@@ -29,7 +29,6 @@ pub(super) fn package_name(version: &str, architecture: &str) -> String {
 /// files were not downloaded.
 pub(super) struct Download {
     folder: PathBuf,
-    /// The path of the list of checksums.
     list: PathBuf,
     /// The checksums, by file name.
     checksums: BTreeMap<String, String>,

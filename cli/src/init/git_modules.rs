@@ -13,7 +13,6 @@ use crate::folder::NewFile;
 
 const SCHEMES: [&str; 4] = ["https://", "ssh://", "file:///", "git@"];
 
-/// Where the modules of a project come from.
 #[derive(Clone, Copy)]
 pub(super) enum ModuleOrigin<'a> {
     /// The project's folder `modules`.
@@ -66,8 +65,7 @@ pub(super) fn check_url(url: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Points the `source` of each of Lockgate's modules in a `.tf` file at this version in the repository. Fails with a
-/// `source` whose version the user has changed.
+/// Points the `source` of each of Lockgate's modules in a `.tf` file at this version in the repository.
 pub(super) fn with_git_sources(text: &str, cloud: Cloud, old: ModuleOrigin<'_>, url: &str) -> Result<String, String> {
     let new = ModuleOrigin::Git { url, version: VERSION };
     let old_prefix = old.prefix();
@@ -90,7 +88,6 @@ pub(super) fn with_git_sources(text: &str, cloud: Cloud, old: ModuleOrigin<'_>, 
     Ok(new_text)
 }
 
-/// The project's `.tf` files that [`with_git_sources`] changes.
 pub(super) fn updated_files(project: &Path, cloud: Cloud, old: ModuleOrigin<'_>, url: &str) -> CliResult<Vec<NewFile>> {
     let mut files = Vec::new();
     for TerraformFile { name, text } in terraform_files(project)? {

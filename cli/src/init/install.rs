@@ -1,8 +1,5 @@
 //! `lockgate provider install`: puts the provider where Terraform finds it, for one folder or for the user.
 //!
-//! A *mirror* here is Terraform's filesystem mirror: a folder of providers, by address, version and platform.
-//! A [`Lock`] is the provider's block in the folder's lock file: a version, and the hashes that Terraform accepts.
-//!
 //! An installation chooses the lock, finds a program with one of its hashes, writes that program to the mirror, and
 //! updates the lock file.
 //!
@@ -11,9 +8,6 @@
 //! | none, or a folder | `terraform.d/plugins` in that folder | read and updated |
 //! | `--user` and a folder | `~/.terraform.d/plugins` | read and updated |
 //! | `--user` alone | `~/.terraform.d/plugins` | not used |
-//!
-//! A *program* is a build of `lockgate`, which is also the provider. [`Sources`] looks for one in the folder of `--release`,
-//! in the configuration's folder, which it calls `output`, and at the path of the running program.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -89,7 +83,7 @@ pub(super) fn install(args: &InstallArgs) -> CliResult<Installed> {
     }
 }
 
-/// Installs the provider for `--user` without a folder. No lock file is read or written.
+/// For `--user` without a folder. No lock file is read or written.
 fn install_without_configuration(args: &InstallArgs, current_folder: &Path) -> CliResult<Installed> {
     if args.update {
         return Err(CliError::Usage("with --user, --update needs the folder of the lock file".to_owned()));
@@ -109,7 +103,6 @@ fn install_without_configuration(args: &InstallArgs, current_folder: &Path) -> C
     Ok(Installed { version: lock.version, file, lock_changed: false })
 }
 
-/// Installs the provider that the Terraform configuration in `folder` needs, and updates its lock file.
 fn install_for_configuration(args: &InstallArgs, folder: &Path) -> CliResult<Installed> {
     // A configuration that already names the provider keeps its address.
     let address = FolderProvider::of(folder).address;
@@ -141,7 +134,6 @@ fn install_for_configuration(args: &InstallArgs, folder: &Path) -> CliResult<Ins
     Ok(Installed { version: lock.version, file, lock_changed })
 }
 
-/// Makes `lock` the provider's block in the folder's lock file.
 fn write_lock(folder: &Path, address: ProviderAddress, lock: &Lock) -> CliResult {
     let lock_file = address.file_with_lock(folder, lock)?;
     OutputFolder::overwriting(folder).write_file(&lock_file)?;
@@ -161,11 +153,10 @@ fn keep_hashes_of_same_version(lock: &mut Lock, old_lock: &Lock) {
     }
 }
 
-/// The mirror that gets the provider.
+/// One of Terraform's filesystem mirrors: a folder of providers, by address, version and platform.
 enum Mirror {
     /// [`MIRROR`] in the configuration's folder.
     InFolder,
-    /// The mirror at this path in the user's home folder.
     InHome(PathBuf),
 }
 
@@ -222,7 +213,6 @@ fn require_folder(path: &Path) -> CliResult {
     Ok(())
 }
 
-/// Decides which version and hashes to install.
 fn choose_lock(
     sources: &Sources,
     folder_release: Option<&Release>,
@@ -250,7 +240,6 @@ fn lock_of_this_version(sources: &Sources) -> CliResult<Lock> {
     Ok(Lock::of(&sources.release_without_package()?))
 }
 
-/// Reads a program for this platform that has one of the lock's hashes.
 fn find_program(sources: &Sources, lock: &Lock) -> CliResult<Vec<u8>> {
     let platform = own_platform();
     sources.find_program(&lock.version, &platform, |content| lock.has(&sha256(content))).ok_or_else(|| {
@@ -304,7 +293,6 @@ fn write_index(provider_folder: &Path, version: &str) -> CliResult {
     output.write("index.json", &index.to_string())
 }
 
-/// Fails if the program does not start on this machine.
 fn check_start(program: &Path) -> CliResult {
     let reason = match Command::new(program).arg("--version").output() {
         Ok(output) if output.status.success() => return Ok(()),

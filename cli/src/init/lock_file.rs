@@ -1,5 +1,5 @@
-//! A provider's block in Terraform's lock file. The fuzz target includes this file, so it uses only the standard
-//! library.
+//! A provider's block in Terraform's lock file: a version, and the hashes that Terraform accepts. The fuzz target
+//! includes this file, so it uses only the standard library.
 //!
 //! ```text
 //! provider "ADDRESS" {
@@ -59,7 +59,6 @@ impl Lock {
     }
 }
 
-/// The first line of a provider's block.
 fn head(address: &str) -> String {
     format!("provider \"{address}\" {{")
 }

@@ -4,14 +4,6 @@
 //!
 //! A folder *names its release* in [`RELEASE_FILE`], with the checksums of its package and provider. Those two are not
 //! in version control, so `--restore` finds them again after a clone.
-//!
-//! For a cloud, one of three functions collects the [`Changes`], which [`write_changes`] then writes:
-//!
-//! | function | templates and secrets | modules | package and provider |
-//! | --- | --- | --- | --- |
-//! | `create` | new | new | new |
-//! | `update` | kept | replaced, unless the user has changed them | replaced, unless this program belongs to the folder's release |
-//! | `restore` | kept | kept | those that the folder names |
 
 mod alerts;
 mod binaries;
@@ -143,7 +135,6 @@ pub struct InitArgs {
     restore: bool,
 }
 
-/// What to do with the output folder.
 #[derive(Clone, Copy)]
 enum Action {
     Create,
@@ -152,7 +143,6 @@ enum Action {
 }
 
 impl InitArgs {
-    /// The cluster's name in a new project.
     fn cluster_name(&self) -> &str {
         self.name.as_deref().unwrap_or(DEFAULT_NAME)
     }
@@ -200,7 +190,6 @@ pub(super) fn run(mut args: InitArgs, output: Output) -> CliResult {
     let mut warnings = Vec::new();
     let WriteReport { files, summary } = write(&args, &std::env::current_exe()?, &mut warnings)?;
     if matches!(args.kind, Kind::Aws | Kind::Azure | Kind::Gcp) {
-        // Warn if Terraform's CLI configuration makes it ignore the provider in the folder.
         let configs = terraformrc::files(|name| std::env::var_os(name));
         warnings.extend(terraformrc::warning(&configs, &args.output, ProviderAddress::of(&args.output)));
     }
@@ -215,28 +204,24 @@ pub(super) fn run(mut args: InitArgs, output: Output) -> CliResult {
     output.print_line(&InitResult { folder: args.output, files }, &line)
 }
 
-/// The files that the command is about to write.
 struct Changes {
-    /// Files that must not exist yet.
+    /// They must not exist yet.
     files: Vec<NewFile>,
-    /// Files that replace existing ones. They record the release: the lock file, and in an update the release file,
-    /// the modules' checksums, or the files that name the modules' version.
+    /// They record the release: the lock file, and in an update the release file, the modules' checksums, or the files
+    /// that name the modules' version.
     records: Vec<NewFile>,
     /// The message for the user, in which the word FOLDER stands for the output folder.
     summary: &'static str,
 }
 
-/// The files that the command has written.
 #[derive(Debug)]
 struct WriteReport {
-    /// The names of the files.
     files: Vec<String>,
     /// The message for the user, in which the word FOLDER stands for the output folder.
     summary: String,
 }
 
-/// Writes the output folder. The provider and the package are made from `program`, unless `--release` or `--package`
-/// supplies them.
+/// The provider and the package are made from `program`, unless `--release` or `--package` supplies them.
 fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResult<WriteReport> {
     if args.project.is_some() && args.kind != Kind::Gcp {
         return Err(CliError::Usage("--project applies only to gcp".to_owned()));
@@ -285,7 +270,6 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
 fn write_changes(Changes { files, records, summary }: Changes, output: &Path) -> CliResult<WriteReport> {
     let folder = OutputFolder::without_overwriting(output, "update it with --update");
     let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
-    // If one of the files exists, fail before any is written.
     folder.check(&names)?;
     for file in &files {
         folder.write_file(file)?;
@@ -300,7 +284,6 @@ fn write_changes(Changes { files, records, summary }: Changes, output: &Path) ->
     Ok(WriteReport { files: written_names, summary: summary.to_owned() })
 }
 
-/// Collects the files of a new folder.
 fn create(
     cloud: Cloud,
     args: &InitArgs,
@@ -337,7 +320,7 @@ fn create(
     Ok(Changes { files, records, summary })
 }
 
-/// Finds the files of the folder's release. It removes the old files only after all new ones have been read.
+/// The old files are removed only after all new ones have been read.
 fn restore(cloud: Cloud, args: &InitArgs, sources: &Sources) -> CliResult<Changes> {
     let Some(release) = Release::read(sources.output)? else {
         return Err(CliError::Text(format!(
@@ -354,7 +337,7 @@ fn restore(cloud: Cloud, args: &InitArgs, sources: &Sources) -> CliResult<Change
     Ok(Changes { files, records: Vec::new(), summary })
 }
 
-/// Collects the files for `--update`. It removes the old files only after all new ones have been read.
+/// The old files are removed only after all new ones have been read.
 fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Changes> {
     let old_release = Release::read(&args.output)?;
     let old_origin = match &old_release {
@@ -401,7 +384,6 @@ fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
     Ok(Changes { files, records, summary })
 }
 
-/// A warning if the package has another version than the release.
 fn other_version(release: &Release) -> Option<String> {
     let package = release.package.as_ref().filter(|package| package.version != release.version)?;
     Some(format!(
@@ -432,7 +414,6 @@ impl Cloud {
     }
 }
 
-/// The variables that templates can use.
 fn template_variables(cloud: Cloud, args: &InitArgs, is_arm: bool) -> Context {
     let mut context = Context::new();
     context.insert("name", args.cluster_name());
@@ -450,7 +431,6 @@ fn template_variables(cloud: Cloud, args: &InitArgs, is_arm: bool) -> Context {
     context
 }
 
-/// Renders the root module and its README.
 fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Vec<NewFile>> {
     let mut context = template_variables(cloud, args, is_arm);
 

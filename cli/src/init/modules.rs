@@ -17,7 +17,7 @@ const SOURCES: &str = "https://github.com/lockgate/lockgate/blob/main";
 const PRESETS: &str = "presets";
 
 struct ModuleFile {
-    /// The path, relative to the folder of all modules.
+    /// Relative to the folder of all modules.
     path: String,
     text: String,
 }
@@ -52,7 +52,6 @@ fn with_absolute_links(text: &str) -> String {
     text.replace("](../../../", &format!("]({SOURCES}/")).replace("](../../", &format!("]({SOURCES}/terraform/"))
 }
 
-/// Fails unless the folder has the cloud's module.
 pub(super) fn require_in(output: &Path, cloud: Cloud) -> CliResult {
     let cloud_module = output.join("modules").join(cloud.folder());
     if !cloud_module.is_dir() {

@@ -20,10 +20,9 @@ pub(super) const CHECKSUMS_FILE: &str = "lockgate-files.sha256";
 /// The files of the last release, whose projects have no [`CHECKSUMS_FILE`].
 const PREVIOUS_RELEASE: &str = include_str!("previous_release.sha256");
 
-/// Checksums by relative path.
+/// By relative path.
 type Checksums = BTreeMap<String, String>;
 
-/// The record of these files.
 pub(super) fn checksums_file(files: &[NewFile]) -> NewFile {
     let mut text = String::new();
     for (name, checksum) in checksums_of(files) {
@@ -86,7 +85,6 @@ pub(super) fn remove(project: &Path, folders: &[String], new_files: &[NewFile]) 
     Ok(())
 }
 
-/// Removes the record from a project that no longer has such files.
 pub(super) fn remove_checksums(project: &Path) -> CliResult {
     let path = project.join(CHECKSUMS_FILE);
     if path.exists() {
@@ -99,7 +97,6 @@ fn checksums_of(files: &[NewFile]) -> Checksums {
     files.iter().map(|file| (file.name.clone(), sha256(file.content()))).collect()
 }
 
-/// `None` if the project has no record.
 fn read_checksums(project: &Path) -> CliResult<Option<Checksums>> {
     let path = project.join(CHECKSUMS_FILE);
     let content = match text::read(&path) {

@@ -1,7 +1,4 @@
 //! The provider in a folder: its address, its files in `terraform.d/`, and its block in Terraform's lock file.
-//!
-//! That block is a [`Lock`]: a version, and the hashes that Terraform accepts. A *program* is a build of `lockgate`,
-//! which Terraform runs as the provider.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -97,7 +94,7 @@ impl Lock {
     }
 }
 
-/// The text of the folder's lock file, which is empty if there is none.
+/// Empty if there is no lock file.
 fn read_locks(folder: &Path) -> CliResult<String> {
     let path = folder.join(LOCK_FILE);
     match text::read(&path) {
@@ -144,7 +141,6 @@ impl FolderProvider {
             );
         }
 
-        // Warn if Terraform's CLI configuration makes it ignore the provider in the folder.
         let configs = terraformrc::files(|name| std::env::var_os(name));
         if let Some(warning) = terraformrc::warning(&configs, folder, self.address) {
             eprintln!("lockgate: warning: {warning}");

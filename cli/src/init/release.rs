@@ -49,7 +49,6 @@ impl PackageId {
 }
 
 impl Release {
-    /// Reads the folder's release file. `None` if there is none.
     pub(super) fn read(folder: &Path) -> CliResult<Option<Self>> {
         let path = folder.join(RELEASE_FILE);
         let content = match text::read(&path) {

@@ -62,7 +62,6 @@ impl Size {
         }
     }
 
-    /// What the size is meant for.
     fn load_mib_per_second(self) -> u64 {
         match self {
             Self::Small => 3,

@@ -1,6 +1,5 @@
 //! Terraform's CLI configuration. With a `provider_installation` block in it, Terraform ignores a folder's
-//! `terraform.d/`. That directory is a *mirror*: a local store of providers. Such a block *hides* every mirror that it
-//! does not list.
+//! `terraform.d/`. Such a block hides every filesystem mirror that it does not list.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -9,7 +8,7 @@ use lockgate_common::text;
 
 use super::provider::{MIRROR, ProviderAddress};
 
-/// The paths of Terraform's CLI configuration files. `variable` looks up an environment variable.
+/// `variable` looks up an environment variable.
 pub(super) fn files(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf> {
     let path = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     if let Some(file) = path("TF_CLI_CONFIG_FILE").or_else(|| path("TERRAFORM_CONFIG")) {

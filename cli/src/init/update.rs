@@ -1,10 +1,6 @@
 //! Chooses the package and the provider for `--update`, and warns of risky changes.
 //!
-//! A package with another checksum makes the next `terraform apply` replace every broker. A folder *names its release*
-//! if it has [`RELEASE_FILE`], which records the checksums.
-//!
-//! The *package* is the `.deb` that the brokers install. A *program* is a build of `lockgate`, which is also the provider.
-//! Neither is in version control, so a fresh clone of a folder names a release without having its files.
+//! A package with another checksum makes the next `terraform apply` replace every broker.
 
 use lockgate_fleet::{BrokerPackage, is_older};
 
@@ -13,7 +9,7 @@ use super::provider::ProviderAddress;
 use super::release::{PackageId, RELEASE_FILE, Release, VERSION, X86, own_platform};
 use crate::failure::{CliError, CliResult};
 
-/// Chooses the binaries for a folder that names no release.
+/// Chooses the binaries for a folder that has no release file.
 pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Binaries> {
     // With the registry's address, `terraform init` in a clone would ask the public registry for the provider.
     if sources.address != ProviderAddress::Local {
@@ -112,7 +108,6 @@ fn replaces_absent_package(sources: &Sources, old: &Release, new: &Release) -> b
     !has_old_package
 }
 
-/// Warns of a downgrade, of another architecture, and of platforms that lose their provider.
 fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
     if let Some(new_package) = &new.package {
         let package_warnings = match &old.package {
@@ -136,7 +131,6 @@ fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
     }
 }
 
-/// The package that the output folder has now. `None` if it is missing or unreadable.
 fn own_package(sources: &Sources) -> Option<PackageId> {
     BrokerPackage::read(&sources.output.join(PACKAGE)).ok().as_ref().map(PackageId::of)
 }

@@ -8,7 +8,6 @@ use lockgate_extensions::{LogEntry, LogLevel};
 use serde::Serialize;
 use time::OffsetDateTime;
 
-/// Replaces each unprintable character by the text that `escaped` returns for it.
 fn escape(text: &str, escaped: impl Fn(char) -> String) -> String {
     let mut line = String::with_capacity(text.len());
     for character in text.chars() {
@@ -21,7 +20,7 @@ pub(crate) fn printable(text: &str) -> String {
     escape(text, |character| character.escape_default().to_string())
 }
 
-/// Formats a time in UTC, with milliseconds.
+/// In UTC, with milliseconds.
 pub(crate) fn format_time(time_ms: i64) -> String {
     let Ok(time) = OffsetDateTime::from_unix_timestamp(time_ms.div_euclid(1_000)) else { return time_ms.to_string() };
     let (hour, minute, second) = time.to_hms();

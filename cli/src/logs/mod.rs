@@ -108,7 +108,7 @@ async fn run(query: LogQuery, connection: &ConnectionArgs, output: Output) -> Cl
     Ok(())
 }
 
-/// Reads and prints one page at a time. Returns notices for standard error.
+/// Returns notices for standard error.
 async fn print_pages(
     mut query: LogQuery,
     read_page: impl AsyncFn(&LogQuery) -> Result<LogPage, Error>,

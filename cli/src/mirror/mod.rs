@@ -1,8 +1,4 @@
 //! `lockgate mirror`.
-//!
-//! A *mirror* copies topics from another cluster, its *source*, and the copies are read-only meanwhile. There are two
-//! ways to *end* the mirroring and make them writable: a *promotion* first copies everything, and a *failover* does not
-//! wait.
 
 mod options;
 mod recopy;
@@ -285,7 +281,6 @@ fn require_ended(status: &MirrorStatus) -> CliResult {
     )))
 }
 
-/// Sends a promotion as a dry run, and prints the result. Fails if the brokers report problems.
 async fn check_promotion(request: &MirrorRequest, connection: &ConnectionArgs, output: Output) -> CliResult {
     let status = connection.admin().await?.change_mirror(request).await?;
     let verdict = if status.problems.is_empty() { "No problems: a promotion would be accepted.\n" } else { "" };
@@ -339,7 +334,6 @@ fn print_state(status: &MirrorStatus, output: Output) -> CliResult {
 }
 
 impl EndArgs {
-    /// Names the chosen topics in the confirmation question.
     fn subject(&self) -> String {
         if self.topics.is_empty() { format!("all topics of the mirror {}", self.name) } else { self.topics.join(", ") }
     }

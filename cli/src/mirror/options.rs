@@ -101,7 +101,6 @@ fn stop_offset(text: &str) -> Result<(String, i64), &'static str> {
     Err("expected a topic, a partition and an offset, such as orders:0=1500")
 }
 
-/// Replaces `list` by the values of a repeatable flag, if the flag was given at least once.
 pub(super) fn replace_list<T: Clone, L: FromIterator<T>>(list: &mut L, given: &[T]) {
     if !given.is_empty() {
         *list = given.iter().cloned().collect();

@@ -1,7 +1,5 @@
 //! `lockgate mirror recopy`. The brokers stop mirroring the topic, and this command deletes it with the caller's
 //! rights. The mirror then finds the source's topic again, and copies it from the start.
-//!
-//! A local topic has *diverged* if its records differ from the source's. The mirror then copies to a second topic.
 
 use std::time::Duration;
 

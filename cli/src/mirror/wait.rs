@@ -1,8 +1,5 @@
 //! Waits for a mirror to reach a goal, by polling its status. The brokers do the work, even if this command ends.
 //!
-//! A mirror or topic is in a *final* state when it is promoted or failed over: it is writable and no longer copied.
-//! A *promotion* first copies everything, whereas a *failover* does not wait for the source.
-//!
 //! Each status is judged by three questions:
 //!
 //! 1. Is there an [obstacle](Awaited::obstacle), such as a paused mirror? Then the wait fails.
@@ -25,7 +22,6 @@ use crate::logs::line::printable;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The brokers give up on the deletion of a login after half of this time.
 const LOGIN_WAIT: Duration = Duration::from_secs(10);
-/// Time between two lines that say what the command waits for.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 /// The highest lag of a topic that counts as caught up. More means that the source is unreachable, or faster than the
 /// mirror.
@@ -53,10 +49,8 @@ pub enum Goal {
 
 #[derive(Debug, PartialEq)]
 enum Progress {
-    /// The goal is not reached yet, for this reason.
     Waiting(String),
     Reached,
-    /// Waiting cannot reach the goal, for this reason.
     Failed(String),
 }
 
@@ -159,8 +153,7 @@ fn advice_after_timeout(name: &str, goal: Goal) -> String {
     }
 }
 
-/// Compares one status of the mirror with the goal. Adds the partitions that it sees for the first time to
-/// `first_ends`.
+/// Adds the partitions that it sees for the first time to `first_ends`.
 fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_ends: &mut FirstEnds) -> Progress {
     let awaited = Awaited::select(mirror, topic_names);
     if let Some(reason) = awaited.obstacle(goal) {
@@ -199,7 +192,6 @@ fn progress(mirror: &MirrorStatus, topic_names: &[String], goal: Goal, first_end
     }
 }
 
-/// The most specific explanation of why a topic has not reached the goal.
 fn pending_reason(topic: &MirrorTopicStatus) -> String {
     if let Some(reason) = &topic.reason {
         reason.clone()
@@ -210,7 +202,6 @@ fn pending_reason(topic: &MirrorTopicStatus) -> String {
     }
 }
 
-/// The part of one status that has to reach the goal.
 struct Awaited<'a> {
     mirror: &'a MirrorStatus,
     scope: Scope,

@@ -6,10 +6,6 @@
 //! 1. Start a temporary listener on each host where no broker uses that port yet.
 //! 2. Probe each peer from each other host, and retry the failed probes until a deadline.
 //! 3. Stop the temporary listeners.
-//!
-//! A [`Run`] is one operation on the fleet, and its *members* are the hosts. An [`Inspection`] is the state that was read
-//! from a host. `Run::call_each` calls many hosts in parallel, and returns the `results` of those that succeeded and the
-//! `problems` of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +25,6 @@ use crate::run::{HostResults, Run};
 /// How long a failed connection is retried: firewall rules and names that were created a moment ago take effect late.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// A retry limit with which each connection is probed only once.
 const NO_RETRIES: Duration = Duration::ZERO;
 
 /// Where the other brokers reach a host's broker.
@@ -62,11 +57,9 @@ struct Pair<'a> {
     to: &'a str,
 }
 
-/// The result of testing the connections between all hosts.
 #[derive(Default)]
 pub(crate) struct Connections {
     pub problems: Vec<HostProblem>,
-    /// One sentence for each host that lacks the tools to probe.
     pub warnings: Vec<String>,
 }
 
@@ -120,7 +113,6 @@ fn broker_listens_at(bind: &str, inspection: &Inspection) -> bool {
     is_port_open && has_read_config && running_bind(inspection).as_deref() == Some(bind)
 }
 
-/// The connections from each host to each other one.
 fn all_pairs<'a>(peers: &Peers<'a>) -> BTreeSet<Pair<'a>> {
     let mut pairs = BTreeSet::new();
     for from in peers.keys() {
@@ -205,7 +197,7 @@ impl<'a> Run<'a> {
         if problems.is_empty() { Ok(outcome.warnings) } else { Err(FleetError::Refused(problems)) }
     }
 
-    /// Starts a listener on each host where no broker uses the peer's port. A host's result says whether it has started.
+    /// A host's result says whether its listener has started.
     async fn start_temporary_listeners(
         &self,
         peers: &Peers<'a>,
@@ -226,7 +218,6 @@ impl<'a> Run<'a> {
         .await
     }
 
-    /// The peers according to the new configs.
     fn planned_peers(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Peers<'a> {
         let mut peers = Peers::new();
         for (name, inspection) in inspections {
@@ -285,7 +276,6 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Probes each pair once.
     async fn probe(&self, peers: &Peers<'a>, pairs: &BTreeSet<Pair<'a>>) -> ProbeRound<'a> {
         let targets = &targets_by_source(peers, pairs);
         let sources = targets.keys().map(|name| &self.members[*name]);

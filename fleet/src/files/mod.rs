@@ -72,7 +72,6 @@ impl HostFile {
         Self { path: path.into(), permissions: "640 root lockgate", content }
     }
 
-    /// A file that must not exist.
     pub(crate) fn absent(path: impl Into<Cow<'static, str>>) -> Self {
         Self::secret(path, None)
     }
@@ -81,7 +80,7 @@ impl HostFile {
         Self { path: path.into(), permissions: "600 root root", content: environment_text(variables) }
     }
 
-    /// The decoded content, or `None` if the file must not exist.
+    /// The decoded content.
     fn bytes(&self) -> Option<Vec<u8>> {
         let content = self.content.as_ref()?.expose();
         let is_base64 = self.path == KEYTAB || self.path.starts_with(FILES);
@@ -126,7 +125,7 @@ fn file_line(path: &str, mode: &str, group: &str, content: &[u8]) -> String {
 #[derive(Clone, Debug)]
 pub(crate) struct HostFiles {
     pub config: Table,
-    /// The files, with [`CONFIG`] as the first one.
+    /// [`CONFIG`] is the first one.
     pub files: Vec<HostFile>,
     /// Name or address at which clients reach the broker.
     pub advertised: String,
@@ -171,7 +170,6 @@ impl HostFiles {
             let content = format!("[Service]\nReadWritePaths={}\n", definition.data().display());
             files.push(HostFile::public(DATA_DROP_IN, &content));
         }
-        // The files of the scheduled backup.
         files.extend(schedule::files(definition, name, &common.backup_environment));
 
         // If `config` names the keytab but the fleet has none, the operator has installed it: do not remove it.
@@ -307,7 +305,6 @@ fn fleet_settings(definition: &FleetDefinition, host_name: &str, secrets: HostSe
     settings
 }
 
-/// The settings of the listener that every broker has.
 fn clients_listener(definition: &FleetDefinition, host_name: &str, has_keytab: bool) -> Settings {
     let advertised = definition.hosts[host_name].advertised_host(host_name);
     let all_addresses = all_addresses(&advertised);
@@ -354,7 +351,6 @@ pub(crate) fn conflict(definition: &FleetDefinition) -> Option<String> {
     }
 }
 
-/// Whether this is the listener that every broker has.
 pub(crate) fn is_clients(listener: &Table) -> bool {
     listener.get("name").and_then(Value::as_str) == Some(CLIENTS)
 }
@@ -366,7 +362,6 @@ pub(crate) fn advertised_host(config: &Table) -> Option<&str> {
     split_port(advertised).map(|(host, _)| host)
 }
 
-/// A setting whose value is text.
 pub(crate) fn setting<'a>(config: &'a Table, section: &str, name: &str) -> Option<&'a str> {
     config.get(section)?.get(name)?.as_str()
 }

@@ -69,7 +69,7 @@ fn metrics_token(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result
     Ok(Some(token.into()))
 }
 
-/// The contents of the files for the hosts, in base64, by name.
+/// In base64, by name.
 fn named_files(definition: &FleetDefinition, secrets: &FleetSecrets) -> Result<BTreeMap<String, Secret>, Vec<String>> {
     let mut files = BTreeMap::new();
     for (name, file) in &definition.files {

@@ -39,7 +39,7 @@ pub struct Fleet {
     /// What a stored definition may have but brokers refuse, such as settings that no longer exist. Only operations that install refuse it, so that such
     /// a fleet can still be stopped, and its Terraform state read and destroyed.
     outdated: Vec<String>,
-    /// The hosts, by name.
+    /// By name.
     members: BTreeMap<String, Member>,
     /// The local user and machine. Other runs see this text when they find a host locked.
     holder: String,
@@ -50,7 +50,6 @@ pub struct Fleet {
 pub struct FleetSecrets {
     /// Text of the SSH key, instead of a file.
     pub private_key: Option<Secret>,
-    /// The passphrase of the SSH key, if it is encrypted.
     pub passphrase: Option<Secret>,
     /// Environment variables of the brokers. They replace those of `environment_file`.
     pub environment: Option<BTreeMap<String, Secret>>,
@@ -234,13 +233,10 @@ impl Fleet {
         self.members.values().filter_map(|member| Some((member.name.clone(), member.host.host_key()?))).collect()
     }
 
-    /// Creates the context for an operation that reports no progress.
     fn run_silently(&self) -> Run<'_> {
-        // `()` is the `Progress` that ignores all events.
         self.run(&())
     }
 
-    /// Creates the context for one operation.
     fn run<'a>(&'a self, progress: &'a dyn Progress) -> Run<'a> {
         Run {
             members: &self.members,
@@ -330,7 +326,6 @@ fn ssh_settings(
     })
 }
 
-/// Names the user and the machine of this run, for other runs that find a host locked.
 fn holder() -> String {
     let user_name = ["USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok());
     let user = user_name.unwrap_or_else(|| format!("user {}", rustix::process::getuid().as_raw()));

@@ -3,10 +3,6 @@
 //! 1. every running broker is ready, unless it is drained;
 //! 2. in a cluster, each of these brokers appears in the cluster's status;
 //! 3. the cluster's shards are balanced.
-//!
-//! A *shard* is a set of partitions that one broker serves, and a *drained* broker has handed its shards to the others.
-//! A [`Run`] is one operation on the fleet, a [`Member`] is one of its hosts, and an [`Inspection`] is the state that was
-//! read from a host. A call to many hosts returns the `results` of those that succeeded and the `problems` of the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +23,6 @@ const NO_WAIT: Duration = Duration::ZERO;
 
 type Inspections<'a> = BTreeMap<&'a str, Inspection>;
 
-/// The result of one check.
 enum Health {
     Good,
     /// All brokers are ready, but the shards did not become balanced while the check waited.
@@ -62,7 +57,6 @@ impl<'a> Run<'a> {
             }
         }
 
-        // Can the running brokers connect to each other?
         let connections = self.test_running_peers(&inspections.results).await;
         problems.extend(connections.problems);
 

@@ -20,7 +20,6 @@ struct DoubtfulName<'a> {
     is_alias: bool,
 }
 
-/// The result of [`Run::check_names`].
 #[derive(Default)]
 pub(crate) struct NameReport {
     pub problems: Vec<HostProblem>,

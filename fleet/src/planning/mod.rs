@@ -1,7 +1,6 @@
 //! Plans the work on one host, without changing anything.
 //!
-//! [`plan_host`] compares the host's *inspection*, which is its current state, with the wanted files and with the
-//! *payload*, which is the program or package to install. It decides in this order:
+//! [`plan_host`] compares the host's inspection with the wanted files and the payload. It decides in this order:
 //!
 //! 1. whether the payload has to be installed, and whether the host can run it;
 //! 2. which files have to be written or removed;
@@ -22,7 +21,6 @@ use crate::{sandbox, schedule};
 
 pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";
 const MIB: u64 = 1 << 20;
-/// How many digits of its checksum name a build in a plan.
 const BUILD_DIGITS: usize = 8;
 /// The largest accepted difference between clocks (seconds). With a larger one, brokers give up their shards.
 const MAX_CLOCK_DIFFERENCE: u64 = 60;
@@ -42,9 +40,7 @@ pub(crate) enum Scope {
 /// The work to do on one host.
 #[derive(Clone, Debug)]
 pub(crate) struct HostWork {
-    /// The summary that the user sees.
     pub plan: HostPlan,
-    /// Whether the payload has to be installed.
     pub install: bool,
     /// Files that come with the program if there is no package.
     pub service_files: Vec<HostFile>,
@@ -75,7 +71,6 @@ impl HostWork {
         }
     }
 
-    /// Work that changes nothing.
     fn none(state: HostState) -> Self {
         let plan = HostPlan { state, changes: Vec::new(), restart: false };
         Self { plan, install: false, service_files: Vec::new(), files: Vec::new(), start: false }
@@ -133,7 +128,6 @@ pub(crate) fn plan_host(
     if problems.is_empty() { Ok(work) } else { Err(problems) }
 }
 
-/// Adds a start to `work` if the service is stopped or disabled.
 fn add_start(work: &mut HostWork, inspection: &Inspection) {
     if !inspection.service.has_process {
         work.start = true;
@@ -157,7 +151,6 @@ fn needs_restart(work: &HostWork, inspection: &Inspection, scope: Scope) -> bool
     work.install || changes_startup_files || is_outdated
 }
 
-/// Whether files have changed after the broker has read them.
 pub(crate) fn has_unread_files(inspection: &Inspection) -> bool {
     READ_AT_START.iter().any(|path| inspection.is_unread(path))
 }
@@ -200,7 +193,6 @@ fn system_problems(inspection: &Inspection) -> Vec<String> {
     problems
 }
 
-/// Checks the payload against the host's architecture, glibc, package format and free space.
 fn payload_problems(payload: &Payload, inspection: &Inspection) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(architecture) = payload.architecture
@@ -236,7 +228,6 @@ fn payload_problems(payload: &Payload, inspection: &Inspection) -> Vec<String> {
     problems
 }
 
-/// Adds a problem if `folder` has no room for `added_bytes`.
 fn check_space(inspection: &Inspection, folder: &str, added_bytes: u64, problems: &mut Vec<String>) {
     let free_bytes = inspection.free.get(folder).copied().unwrap_or_default();
     let needed_bytes = added_bytes + SPACE_MARGIN;
@@ -327,7 +318,6 @@ pub fn is_older(wanted: &str, installed: &str) -> bool {
     }
 }
 
-/// Adds those of `files` to `work` that are not as they have to be.
 fn add_changed_files(work: &mut HostWork, files: &[HostFile], wanted: &HostFiles, inspection: &Inspection) {
     for file in files {
         let changes = file_changes(file, &wanted.config, inspection);
@@ -337,7 +327,6 @@ fn add_changed_files(work: &mut HostWork, files: &[HostFile], wanted: &HostFiles
     }
 }
 
-/// Adds the files that have to be written or removed to `work`.
 fn add_files(work: &mut HostWork, wanted: &HostFiles, inspection: &Inspection) {
     add_changed_files(work, &wanted.files, wanted, inspection);
 
@@ -404,7 +393,6 @@ fn service_files(inspection: &Inspection) -> Vec<HostFile> {
     wanted.into_iter().map(|(path, content)| HostFile::public(path, content)).collect()
 }
 
-/// One change for each setting that differs between two configurations.
 fn setting_changes(wanted_config: &Table, current_config: &Table) -> Vec<Change> {
     let wanted_settings = single_settings(wanted_config);
     let current_settings = single_settings(current_config);

@@ -1,11 +1,7 @@
-//! Stops brokers permanently, waits for new machines, and reports the status of hosts.
+//! Stops brokers permanently.
 //!
-//! A [`Run`] is one operation on the fleet, and a [`Member`] is one of its hosts. An operation is *refused* if a problem
-//! appears before it has changed anything, and has *failed* otherwise.
-//!
-//! A *shard* is a set of partitions that one broker serves. Other brokers keep its latest writes as *journal records*
-//! until these are in the bucket. A stopped broker may have the only copies of such records, and the machine of a stopped
-//! broker is often deleted next. So an operation that stops one succeeds only if its journal is no longer needed.
+//! A stopped broker may have the only copies of journal records that the bucket lacks, and its machine is often deleted
+//! next. So an operation that stops one succeeds only if its journal is no longer needed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,9 +18,7 @@ use crate::planning;
 use crate::progress::Step;
 use crate::run::{Member, Run};
 
-/// Interval between attempts to reach a new machine.
 const CONNECT_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval between questions whether a cluster still needs a journal.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 const KEEPS_COPIES: &str = "the broker is stopped, but its disk may have acknowledged records that the bucket lacks";
@@ -32,7 +26,7 @@ const KEEPS_COPIES_ADVICE: &str = "A reboot is harmless, but keep the machine an
     start the brokers with `apply`, and try again";
 
 impl<'a> Run<'a> {
-    /// Moves the shards of the member's broker to the other brokers, stops and disables it, and removes its secrets.
+    /// Drains the member's broker, stops and disables it, and removes its secrets.
     pub(crate) async fn remove(&self, member: &'a Member) -> Result<(), FleetError> {
         let _locks = self.lock_for_removal(member).await?;
         let inspection = member.host.inspect().await.map_err(|error| member.refusal(error))?;
@@ -70,7 +64,6 @@ impl<'a> Run<'a> {
         if problems.is_empty() { Ok(warnings) } else { Err(FleetError::Failed(problems)) }
     }
 
-    /// Waits until the cluster no longer needs the journal of the member's stopped broker.
     async fn wait_until_spare(&self, member: &Member, inspection: &Inspection) -> Result<(), HostProblem> {
         let addresses = member.peer_addresses(Some(inspection));
         let deadline = Instant::now() + self.ready_limit;
@@ -151,7 +144,7 @@ impl<'a> Run<'a> {
             .map_err(|error| FleetError::Failed(vec![member.problem(error)]))
     }
 
-    /// Stops and disables all brokers. Returns warnings.
+    /// Returns warnings.
     pub(crate) async fn stop(&self) -> Result<Vec<String>, FleetError> {
         let _locks = self.lock().await.or_refused()?;
         self.stop_locked_hosts().await
@@ -223,7 +216,6 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Connects to a host, and retries temporary errors until the deadline.
     async fn connect_until(&self, member: &Member, deadline: Instant) -> HostResult {
         self.report(member, Step::Connecting);
         loop {
@@ -261,7 +253,7 @@ impl<'a> Run<'a> {
         hosts
     }
 
-    /// Assembles the status of a reachable host. `readiness` is `None` if its broker is not running or could not be asked.
+    /// `readiness` is `None` if the broker is not running or could not be asked.
     fn host_status(
         &self,
         member: &Member,
@@ -293,7 +285,6 @@ fn leaves_cluster(member: &Member, inspection: &Inspection) -> bool {
     inspection.parsed_config().is_some_and(|config| !BrokerHome::of(&config).is_same(&wanted))
 }
 
-/// The status of a host that does not answer.
 fn unknown(problem: HostProblem) -> HostStatus {
     HostStatus {
         state: HostState::Stopped,

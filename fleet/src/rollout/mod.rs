@@ -1,19 +1,13 @@
-//! Applies a plan to the hosts. Brokers that serve clients are restarted one after the other; everything else happens on
-//! many hosts at once. A [`Run`] is one such operation, and a [`Member`] is one of its hosts.
+//! Applies a plan to the hosts. Brokers that serve clients are restarted one after the other; everything else happens
+//! on many hosts at once.
 //!
-//! The steps of [`Run::apply`], in which the *payload* is the program or package to install:
+//! The steps of [`Run::apply`]:
 //!
 //! 1. Lock and inspect the hosts, plan the work (`examine`), and test the connections between them.
 //! 2. Upload the payload, and check the new configs (`prepare`). Up to here, no broker is affected.
 //! 3. Do all work that interrupts no client, in parallel (`bring_up`).
 //! 4. Change and restart the remaining brokers one by one (`replace`).
 //! 5. Wait until the fleet is healthy.
-//!
-//! A run leaves marker files on the hosts, so that the next run can continue after an interruption:
-//!
-//! - [`Mark::Restart`]: this broker is still to be restarted.
-//! - [`Mark::Roll`]: all hosts have received `Restart`, so a host without it is done.
-//! - [`Mark::Drain`]: a run has *drained* this broker, that is, moved its partitions to the others, to restart it.
 
 mod rolling_restart;
 
@@ -36,14 +30,12 @@ use crate::run::{FleetState, HostResults, Member, PARALLEL_INSTALLATIONS, Run};
 /// How often a waiting run reports why it is still waiting.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The work for each host, by its name.
+/// By the name of the host.
 type Work<'a> = BTreeMap<&'a str, HostWork>;
-/// The work for some of the hosts, by their names.
 type SelectedWork<'a, 'w> = BTreeMap<&'a str, &'w HostWork>;
 type MemberResult<T = ()> = Result<T, HostProblem>;
 
 impl<'a> Run<'a> {
-    /// Returns the changes that [`Self::apply`] would make.
     pub(crate) async fn preview(&self, payload: &Payload) -> Result<FleetPlan, FleetError> {
         let inspections = self.inspect(self.members.values()).await;
         let (work, state) = self.examine(inspections.results, inspections.problems, payload, Scope::Everything).await?;
@@ -94,11 +86,9 @@ impl<'a> Run<'a> {
             all_restarts(&state)
         };
 
-        // A restart installs nothing, so there is no payload.
         self.carry_out(None, &work, &state).await
     }
 
-    /// Marks all brokers for a restart.
     async fn mark_restarts(&self) -> Result<(), FleetError> {
         // Each step ends on all hosts before the next one starts, so `Roll` on any host shows that all are marked. The
         // playbook `rolling_restart` does the same.
@@ -128,7 +118,6 @@ impl<'a> Run<'a> {
 
         let warnings = match scope {
             Scope::Everything => {
-                // Do the host names that the brokers advertise resolve?
                 let name_report = self.check_names(&inspections).await;
                 problems.extend(name_report.problems);
                 for (name, inspection) in &inspections {
@@ -150,8 +139,7 @@ impl<'a> Run<'a> {
         Ok((plans.results, FleetState { inspections, status, warnings }))
     }
 
-    /// Returns a problem if the new config would move a broker away from its *home*, the place of its records. This is
-    /// checked locally so that a preview finds it too: a preview runs no config check on the host.
+    /// This is checked locally so that a preview finds it too: a preview runs no config check on the host.
     fn moved_home(&self, member: &Member, inspection: &Inspection) -> Option<HostProblem> {
         let current_home = BrokerHome::of(&inspection.parsed_config()?);
         let new_home = BrokerHome::of(&member.files.config);
@@ -233,7 +221,6 @@ impl<'a> Run<'a> {
         self.broker_of(name, state).is_some_and(|id| !status.shards_of(id).is_empty())
     }
 
-    /// The id of a host's broker in its cluster.
     fn broker_of(&self, name: &str, state: &FleetState<'a>) -> Option<i32> {
         let addresses = self.members[name].peer_addresses(state.inspections.get(name));
         Some(state.status.as_ref()?.find(&addresses)?.id)
@@ -258,12 +245,10 @@ impl<'a> Run<'a> {
 
         let running_members = self.members_running_after(work, state);
         self.bring_up(payload, &parallel_work, state).await?;
-        // The rolling restart.
         self.replace(payload, &rolling_work, state, running_members.len()).await?;
         self.wait_until_healthy(&running_members, &state.inspections).await
     }
 
-    /// The hosts that will have a running broker when the work is done.
     fn members_running_after(&self, work: &Work<'a>, state: &FleetState<'a>) -> Vec<&'a Member> {
         let mut running_members = Vec::new();
         for (name, inspection) in &state.inspections {
@@ -346,7 +331,6 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Installs the payload and writes the files, as far as `work` asks for that.
     async fn put_in_place(&self, member: &Member, payload: Option<&Payload>, work: &HostWork) -> MemberResult {
         if work.install
             && let Some(payload) = payload
@@ -405,7 +389,6 @@ fn remaining_restarts<'a>(state: &FleetState<'a>) -> Work<'a> {
     work
 }
 
-/// Whether the work starts or restarts the broker on this host.
 fn gets_new_process(host: &str, work: &SelectedWork<'_, '_>) -> bool {
     work.get(host).is_some_and(|host_work| host_work.start || host_work.plan.restart)
 }

@@ -1,13 +1,9 @@
 //! Restarts the brokers that serve clients one after the other, and waits for balanced shards in between.
 //!
-//! A *shard* is a set of partitions that one broker serves. *Draining* a broker moves its shards to the others. A broker
-//! is *away* if it takes no shards: it is draining, or its cluster does not know it.
+//! A broker is *away* if it takes no shards: it is draining, or its cluster does not know it.
 //!
 //! Shards also look balanced while a restarted broker has not rejoined yet. So each wait names the number of brokers
 //! that have to take shards, `expected_brokers`.
-//!
-//! A [`Member`] is a host of the fleet. A [`Mark`] is a file on it that tells the next run, if this one is interrupted,
-//! that the broker was drained (`Drain`) or is still to be restarted (`Restart`).
 
 use tokio::time::Instant;
 
@@ -66,7 +62,7 @@ fn failed(problem: HostProblem) -> FleetError {
 }
 
 impl<'a> Run<'a> {
-    /// Restarts brokers that serve clients, one after the other. `running_count` is the number of the fleet's running brokers.
+    /// `running_count` is the number of the fleet's running brokers.
     pub(super) async fn replace(
         &self,
         payload: Option<&Payload>,
@@ -149,7 +145,6 @@ impl<'a> Run<'a> {
     ) -> MemberResult {
         let Restart { member, work, broker } = restart;
         let to_problem = |error: HostError| member.problem(error);
-        // Install the new program or package, and write the new files.
         self.put_in_place(member, payload, work).await?;
 
         if can_drain && let Some(broker) = broker {

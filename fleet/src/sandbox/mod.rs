@@ -71,7 +71,6 @@ fn path_problem(name: &str, text: &str, wanted: &Table, inspection: &Inspection)
     }
 }
 
-/// Returns a problem if `path` is in a folder that systemd hides from the service.
 fn hidden_problem(setting: &str, path: &str, inspection: &Inspection) -> Option<String> {
     let (folder, cause) = HIDDEN.iter().find(|(folder, _)| Path::new(path).starts_with(folder))?;
     if inspection.sandbox.overrides_any(&[cause, "BindPaths", "BindReadOnlyPaths"]) {

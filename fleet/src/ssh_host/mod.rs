@@ -2,9 +2,6 @@
 //!
 //! All scripts of a host share one connection, which is opened on first use. A script gets its arguments as shell
 //! variables (`Script::set`), and the content of files on its standard input, which is `empty()` for most scripts.
-//!
-//! The host's lock is a script too, which keeps running while it receives heartbeats. So the lock is released when the
-//! run ends or loses its connection.
 
 mod output;
 
@@ -39,13 +36,13 @@ use crate::payload::{Payload, PayloadKind};
 use crate::shell::Script;
 use crate::{planning, schedule};
 
-/// The time limit for a script that only reads, and one that writes small files.
+/// For a script that only reads, and one that writes small files.
 const SHORT: Duration = Duration::from_secs(60);
-/// The time limit for a check of the bucket, and of a package whose dependencies have to be looked up.
+/// For a check of the bucket, and of a package whose dependencies have to be looked up.
 const CHECK: Duration = Duration::from_secs(300);
-/// The time limit for a transfer over a slow connection, and for a package manager that waits for another one.
+/// For a transfer over a slow connection, and for a package manager that waits for another one.
 const LONG: Duration = Duration::from_secs(1800);
-/// The time limit for a broker to stop, which its unit allows 180 seconds.
+/// The broker's unit allows 180 seconds.
 const STOP: Duration = Duration::from_secs(240);
 /// The interval of a lock's heartbeats. The host waits for four intervals before it releases the lock.
 const LOCK_INTERVAL: Duration = Duration::from_secs(15);
@@ -53,7 +50,7 @@ const LOCK_INTERVAL: Duration = Duration::from_secs(15);
 const HEARTBEAT_PIPE_BYTES: usize = 1;
 /// Interval of checks in `readiness.sh`.
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
-/// The time limit for one connection to another host, with its greeting.
+/// For one connection to another host, with its greeting.
 const PROBE: Duration = Duration::from_secs(5);
 /// Time after which a temporary listener ends by itself.
 const LISTENER_LIFETIME: Duration = Duration::from_secs(120);
@@ -71,7 +68,6 @@ pub(crate) struct SshHost {
     pub preferred_settings: Option<SshSettings>,
     /// URL with which commands on the host reach its broker.
     pub cluster_url: String,
-    /// The data folder.
     pub data: String,
     /// Shell code before each script. Tests set another root folder there.
     pub setup: String,
@@ -101,7 +97,6 @@ impl Connection {
             #[cfg(test)]
             Self::Shell(shell) => shell.run(&script.text(setup), input).await?,
         };
-        // Keep only the script's own output, without that of the user's shell and the warnings of sudo.
         Ok(script_output(output))
     }
 
@@ -238,7 +233,6 @@ impl SshHost {
         self.execute(script, empty(), SHORT).await
     }
 
-    /// Stops and removes the systemd units of the scheduled backup copy.
     async fn remove_copy(&self) -> HostResult {
         let script = Script::new(include_str!("../../../ansible/roles/broker/files/remove_copy.sh"));
         self.execute(script, empty(), STOP).await
@@ -252,7 +246,6 @@ impl SshHost {
     }
 }
 
-/// The error for a refusal by sudo, with the entry for sudoers that avoids it.
 fn sudo_refusal(reason: &str) -> HostError {
     let (obstacle, sudoers_entry) = if reason.contains("must have a tty") {
         ("terminal", "`Defaults:USER !requiretty`")
@@ -297,7 +290,6 @@ fn clock_ahead(host_time: i64, asked_at: i64, answered_at: i64) -> i64 {
     host_time - host_time.clamp(asked_at.min(answered_at), answered_at)
 }
 
-/// Where an upload is stored.
 fn upload_target(payload: &Payload) -> String {
     match &payload.kind {
         PayloadKind::Program { .. } => STAGED_PROGRAM.to_owned(),
@@ -573,11 +565,11 @@ async fn send_heartbeats(mut pipe: DuplexStream, started: oneshot::Sender<()>) {
     }
 }
 
-/// The task that sends a lock's heartbeats. Dropping this aborts the task, so that the host releases the lock.
+/// Dropping this aborts the task, so that the host releases the lock.
 struct LockHeartbeat(tokio::task::JoinHandle<()>);
 
 impl LockHeartbeat {
-    /// Starts the task. The receiver completes once `lock.sh`, which reads from the pipe, has its SSH session.
+    /// The receiver completes once `lock.sh`, which reads from the pipe, has its SSH session.
     fn start(pipe: DuplexStream) -> (Self, oneshot::Receiver<()>) {
         let (started_sender, started_receiver) = oneshot::channel();
         let task = tokio::spawn(send_heartbeats(pipe, started_sender));

@@ -83,7 +83,6 @@ fn is_ipv6(host: &str) -> bool {
     address.parse::<Ipv6Addr>().is_ok()
 }
 
-/// The first character that is whitespace, a control character or in `forbidden`.
 fn first_refused(text: &str, forbidden: &str) -> Option<char> {
     text.chars().find(|c| c.is_whitespace() || c.is_control() || forbidden.contains(*c))
 }

@@ -13,7 +13,6 @@ use tokio::net::UnixStream;
 use crate::text_file;
 
 pub(crate) struct CertificateFile {
-    /// The file's name in messages.
     name: String,
     pub(crate) certificate: Certificate,
 }
@@ -33,7 +32,6 @@ impl CertificateFile {
         Ok(Some(Self { name, certificate }))
     }
 
-    /// Whether the certificate was issued for `key`.
     pub(crate) fn is_of(&self, key: &PublicKey) -> bool {
         self.certificate.public_key() == key.key_data()
     }

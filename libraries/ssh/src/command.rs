@@ -18,7 +18,6 @@ const PIECE_BYTES: usize = 32 << 10;
 /// The type of extended data that carries the standard error (`SSH_EXTENDED_DATA_STDERR`).
 const STDERR_DATA: u32 = 1;
 
-/// The exit status and output of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandOutput {
     /// Exit status. `None` if a signal ended the command.
@@ -27,7 +26,6 @@ pub struct CommandOutput {
     pub stderr: Vec<u8>,
 }
 
-/// Why a command has no output to return.
 #[derive(Debug)]
 pub(crate) enum CommandProblem {
     Disconnected,
@@ -37,7 +35,6 @@ pub(crate) enum CommandProblem {
     TooMuchOutput,
 }
 
-/// Runs a command on a new channel.
 pub(crate) async fn run(
     channel: Channel<Msg>,
     command: &str,
@@ -78,7 +75,6 @@ async fn send(channel: &ChannelWriteHalf<Msg>, mut input: impl AsyncRead + Unpin
     }
 }
 
-/// Collects the command's output and exit status until the channel closes.
 async fn receive(mut messages: ChannelReadHalf) -> Result<CommandOutput, CommandProblem> {
     let mut output = CommandOutput { status: None, stdout: Vec::new(), stderr: Vec::new() };
     let mut has_exited = false;

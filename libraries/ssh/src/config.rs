@@ -2,7 +2,7 @@
 //!
 //! Only OpenSSH knows all of the format, so `ssh -G` is run to print the options as `keyword value` lines. On a machine
 //! without `ssh`, [`config_file`] produces such lines. [`Lines`] then turns them into a [`HostConfig`], and expands the
-//! *tokens* in their values: placeholders such as `%h` for the host name.
+//! tokens in their values, such as `%h`.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,6 @@ struct QueriedTokens<'a> {
     home_folder: Option<&'a str>,
 }
 
-/// The config of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HostConfig {
     pub(crate) host_name: String,
@@ -163,7 +162,7 @@ struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    /// All values of a keyword, in the order of their lines.
+    /// In the order of their lines.
     fn all(&self, keyword: &'a str) -> impl Iterator<Item = &'a str> {
         let pairs = self.text.lines().filter_map(|line| line.split_once(' '));
         pairs.filter(move |(found, _)| *found == keyword).map(|(_, value)| value.trim())
@@ -174,7 +173,6 @@ impl<'a> Lines<'a> {
         self.all(keyword).next().filter(|value| !value.is_empty() && *value != "none")
     }
 
-    /// Whether a yes/no option is enabled.
     fn yes(&self, keyword: &'a str) -> bool {
         matches!(self.choice(keyword).as_str(), "yes" | "true")
     }

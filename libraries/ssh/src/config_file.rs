@@ -148,7 +148,6 @@ struct ConfigLine<'a> {
 }
 
 impl ConfigLine<'_> {
-    /// Splits the value into words and removes their quotes.
     fn arguments(&self) -> Result<Vec<String>, SshError> {
         words(self.value).ok_or_else(|| self.error("a quote is not closed"))
     }
@@ -169,7 +168,7 @@ fn names_host(patterns: &[String], host: &str) -> bool {
     !is_excluded && patterns.iter().any(|pattern| matches(pattern, host))
 }
 
-/// The name of the local user, which is the default for logins.
+/// The default for logins.
 pub(crate) fn local_user() -> Option<String> {
     ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok().filter(|user| !user.is_empty()))
 }

@@ -8,9 +8,8 @@
 //! A jump host is connected by the same steps, recursively. `jump_chain` lists the jump hosts that this recursion has
 //! entered so far, so that a loop is detected. It is empty for the final host.
 //!
-//! A [`Link`] is the finished, logged-in connection. A [`Connection`] is only its shared state, which exists before the
-//! handshake, and an [`SshSession`] has one or more links. The *settings* come from the caller, the *config* from
-//! `~/.ssh/config`.
+//! A [`Connection`] is only the shared state of a link, which exists before the handshake. The *settings* come from the
+//! caller, the *config* from `~/.ssh/config`.
 
 use std::borrow::Cow;
 use std::io::ErrorKind;
@@ -103,7 +102,6 @@ impl Connection {
     }
 }
 
-/// Receives the events of a connection.
 pub(crate) struct Events(Arc<Connection>);
 
 impl client::Handler for Events {
@@ -138,7 +136,6 @@ fn reason(error: &russh::Error) -> String {
     }
 }
 
-/// Starts a session by opening its first connection.
 pub(crate) async fn connect(
     address: &SshAddress,
     settings: &SshSettings,
@@ -148,7 +145,6 @@ pub(crate) async fn connect(
     Ok(SshSession::new(first_link, address, settings))
 }
 
-/// Opens one connection of a session, and logs in.
 pub(crate) async fn link(
     address: &SshAddress,
     settings: &SshSettings,
@@ -211,7 +207,6 @@ pub(crate) async fn link(
     })
 }
 
-/// Completes an address that has no user with the user of the settings, and checks it.
 fn checked_address(address: &SshAddress, settings: &SshSettings) -> Result<SshAddress, SshError> {
     let mut address = address.clone();
     address.user = address.user.or_else(|| settings.user.clone());
@@ -281,7 +276,6 @@ fn with_home(file: &Path) -> PathBuf {
     }
 }
 
-/// The configuration for russh: algorithms and keep-alive messages.
 fn library_config(config: &HostConfig, check: &HostKeyCheck) -> client::Config {
     let mut exchanges = Preferred::DEFAULT.kex.to_vec();
     let mut ciphers = Preferred::DEFAULT.cipher.to_vec();

@@ -16,7 +16,6 @@ use crate::settings::SshSettings;
 /// The longest chain of jump hosts. A longer one is a mistake.
 const MAX_JUMP_HOSTS: usize = 8;
 
-/// All jump hosts that are in use.
 static JUMP_HOSTS: Mutex<Vec<Weak<JumpHost>>> = Mutex::new(Vec::new());
 
 /// A connection to a jump host, which may still be opening.

@@ -14,7 +14,6 @@ const KEY_TYPES: [&str; 5] =
 /// The length of a hashed name's salt. As in OpenSSH, it is that of a SHA-1 hash.
 const SALT_BYTES: usize = 20;
 
-/// The meaning of a line's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyRole {
     /// The host has this key.
@@ -25,7 +24,6 @@ pub enum KeyRole {
     Revoked,
 }
 
-/// A key that a file lists for a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownKey {
     /// The number of the line, from 1.
@@ -34,7 +32,6 @@ pub struct KnownKey {
     pub key: PublicKey,
 }
 
-/// The entries of one host in a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownKeys {
     pub keys: Vec<KnownKey>,
@@ -76,7 +73,6 @@ pub(crate) fn key_text(key: &PublicKey) -> String {
     key.to_openssh().expect("a parsed key can be encoded")
 }
 
-/// The parts of a line.
 struct Fields<'a> {
     role: KeyRole,
     names: &'a str,
@@ -102,7 +98,6 @@ fn fields(line: &str) -> Option<Fields<'_>> {
     Some(Fields { role, names, key })
 }
 
-/// Returns the first word and the rest of the line.
 fn next_field(line: &str) -> (&str, &str) {
     let line = line.trim_ascii_start();
     line.split_at(line.find(|c: char| c.is_ascii_whitespace()).unwrap_or(line.len()))

@@ -139,7 +139,6 @@ fn protection(block: &Block<'_>) -> Result<Protection, KeyProblem> {
     if block.is_encrypted() { Ok(Protection::Encrypted { public_key: None }) } else { Ok(Protection::Unencrypted) }
 }
 
-/// Whether the key of a [`Block`] needs a passphrase.
 enum Protection {
     Unencrypted,
     Encrypted {
@@ -166,7 +165,6 @@ fn openssh(block: &Block<'_>) -> Result<PrivateKey, KeyProblem> {
     }
 }
 
-/// Decodes a key that is not encrypted.
 fn decode(text: &str) -> Result<PrivateKey, KeyProblem> {
     decode_secret_key(text, None).map_err(|error| match error {
         Error::UnsupportedKeyType { key_type_string, .. } => KeyProblem::Unsupported(key_type_string),
@@ -175,7 +173,6 @@ fn decode(text: &str) -> Result<PrivateKey, KeyProblem> {
     })
 }
 
-/// Decodes an encrypted key.
 fn decrypt(text: &str, passphrase: &str) -> Result<PrivateKey, KeyProblem> {
     let mut result = decode_secret_key(text, Some(passphrase));
 

@@ -43,7 +43,6 @@ for n in 1 2 3 4 5 6 7 8 9 10; do sleep 0.1; kill -s 0 "$1" || exit; done; kill 
 /// Exit statuses of a shell that cannot run or find a program.
 const NOT_STARTED: [i32; 2] = [126, 127];
 
-/// The command of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProxyCommand {
     /// The command line with its tokens replaced. It may contain a password, so no message shows it.
@@ -85,7 +84,6 @@ pub(crate) struct ProxyStream {
     _in_use: oneshot::Sender<()>,
 }
 
-/// A program that has just been started.
 struct ProxyProcess {
     child: Child,
     /// With `ProxyUseFdpass`, the Unix socket over which the program will pass its connection.
@@ -159,7 +157,6 @@ fn supervise(mut child: Child) -> io::Result<(oneshot::Sender<()>, ProxyReport)>
     Ok((stop_on_drop, report))
 }
 
-/// Starts the [`WATCHDOG`] for a program.
 fn spawn_watchdog(program: &Child) -> io::Result<Child> {
     let script_name = "lockgate-proxy-watchdog";
     let process_id = program.id().expect("not awaited yet").to_string();
@@ -235,7 +232,6 @@ async fn receive_socket(from: &UnixStream) -> io::Result<UnixStream> {
     asynchronous(socket.into())
 }
 
-/// Registers a socket with Tokio.
 fn asynchronous(socket: StdUnixStream) -> io::Result<UnixStream> {
     socket.set_nonblocking(true)?;
     UnixStream::from_std(socket)

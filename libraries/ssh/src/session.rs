@@ -1,8 +1,8 @@
 //! A session with one host, which runs commands and opens TCP tunnels.
 //!
-//! A session consists of one or more *links*: SSH connections that are logged in. Each command and each tunnel takes
-//! one SSH channel of a link. Tunnels use the first link, and commands the least busy one. If the server refuses a
-//! command's channel while every link is busy, the session adds a link, or else waits for another command to end.
+//! A session consists of one or more links. Each command and each tunnel takes one SSH channel of a link. Tunnels use
+//! the first link, and commands the least busy one. If the server refuses a command's channel while every link is busy,
+//! the session adds a link, or else waits for another command to end.
 
 use std::fmt;
 use std::pin::Pin;
@@ -48,13 +48,12 @@ type SshFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, SshError>> + Send 
 /// closed as soon as any of its connections has ended.
 pub struct SshSession {
     first: Arc<Link>,
-    /// All links, including the first one.
+    /// Including the first one.
     links: Mutex<Vec<Arc<Link>>>,
     /// Locked while a link is added, so that only one is added at a time.
     adding: tokio::sync::Mutex<AddingLinks>,
     address: SshAddress,
     settings: SshSettings,
-    /// One permit for each command that may run.
     slots: Semaphore,
     command_ended: Notify,
 }
@@ -70,7 +69,7 @@ fn _fields_are_send_and_sync(session: SshSession) -> impl Send + Sync {
     (first, links, adding, address, settings, slots, command_ended)
 }
 
-/// One SSH connection.
+/// One SSH connection that is logged in.
 pub(crate) struct Link {
     pub(crate) handle: Arc<Handle<Events>>,
     pub(crate) connection: Arc<Connection>,
@@ -97,7 +96,6 @@ enum RetryOutcome<'a> {
     LinkAdded,
 }
 
-/// The server's answer to a request for a channel.
 enum ChannelAnswer {
     Opened(Channel<Msg>),
     Refused(ChannelOpenFailure),

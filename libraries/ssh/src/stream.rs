@@ -67,7 +67,6 @@ impl SshStream {
 
         tokio::spawn(async move {
             receive(read_half, &sender).await;
-            // Dropping the sender fires `closed`.
             drop(closed_sender);
             let _ = write_half.close().await;
         });

@@ -22,7 +22,6 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
 /// would keep reading until the other side says something.
 pub(crate) struct WatchedTransport<S> {
     inner: S,
-    /// How long a write may make no progress.
     stall_time: Duration,
     /// The timer of a write that is stalled. `None` while writing makes progress.
     writing: Option<Pin<Box<Sleep>>>,

@@ -2,8 +2,6 @@
 //!
 //! A package's file name contains its version, so the previous package stays for a rollback. The project finds the
 //! current one through a symbolic link (Ansible) or a file of variables (Packer).
-//!
-//! In the summary of a [`WriteReport`], the caller replaces the word FOLDER by the output folder.
 
 mod packer;
 
@@ -39,7 +37,6 @@ impl Tool {
         }
     }
 
-    /// The tool whose project is in the folder.
     fn of(folder: &Path) -> Option<Self> {
         if folder.join(PACKAGE_VARIABLES).exists() {
             return Some(Self::Packer);
@@ -105,7 +102,6 @@ fn ansible_files(name: &str, webhook: Option<&str>) -> Vec<NewFile> {
     files
 }
 
-/// Writes or updates a project.
 pub(super) fn write(
     tool: Tool,
     args: &InitArgs,
@@ -178,7 +174,6 @@ fn update_project(
     Ok(WriteReport { files: names, summary })
 }
 
-/// Writes the files, the package, and the project's reference to the package. Returns the names of all of them.
 fn write_project(
     tool: Tool,
     files: Vec<NewFile>,
@@ -252,7 +247,6 @@ fn read_package(args: &InitArgs, sources: &Sources, warnings: &mut Vec<String>) 
     Ok(package)
 }
 
-/// A package in the output folder.
 struct PackageFile {
     name: String,
     sha256: String,
@@ -285,7 +279,6 @@ fn refer_to_package(tool: Tool, package_file: &PackageFile, output: &Path) -> Cl
     }
 }
 
-/// Treats the removal of something that did not exist as a success.
 fn unless_missing(removal: io::Result<()>) -> io::Result<()> {
     match removal {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

@@ -38,7 +38,6 @@ impl Builder {
     }
 }
 
-/// The builders that a project has now.
 pub(super) fn builders_in(project: &Path) -> Vec<Builder> {
     Builder::value_variants().iter().copied().filter(|builder| project.join(builder.template()).exists()).collect()
 }

@@ -206,7 +206,6 @@ impl SourceFlags {
         Ok(())
     }
 
-    /// Whether a flag is given that only makes sense for a SASL login.
     fn has_login_details(&self) -> bool {
         self.source_sasl_mechanism.is_some()
             || self.source_sasl_password_file.is_some()
@@ -270,7 +269,6 @@ impl SourceFlags {
         }
     }
 
-    /// Each flag that is given replaces its setting. The other settings stay.
     fn apply_oauth_flags(&self, sasl: &mut MirrorSasl) -> CliResult {
         replace_if_given(&mut sasl.token_endpoint, self.source_token_endpoint.clone());
         replace_if_given(&mut sasl.scope, self.source_scope.clone());
@@ -335,8 +333,7 @@ fn read_properties(path: &Path) -> CliResult<Source> {
     Ok((source, secrets))
 }
 
-/// Applies the TLS settings that are set. One file may hold both certificate and key, but the key goes only into
-/// `secrets`.
+/// One file may hold both certificate and key, but the key goes only into `secrets`.
 fn apply_tls(settings: &TlsSettings, tls: &mut MirrorTls, secrets: &mut MirrorSecrets) -> CliResult {
     let ca = read_pem("source's CA", settings.ca_pem.as_deref(), settings.ca_file.as_deref(), pem::certificate_bundle)?;
 
@@ -361,7 +358,7 @@ fn extract_private_key(text: &str) -> Result<String, PemError> {
     Ok(pem::private_key_text(&key))
 }
 
-/// Applies `parse` to the content of `file`, or else to `inline_text`. Returns `None` if neither is given.
+/// Applies `parse` to the content of `file`, or else to `inline_text`.
 fn read_pem(
     description: &str,
     inline_text: Option<&str>,

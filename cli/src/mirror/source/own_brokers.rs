@@ -47,7 +47,6 @@ pub(super) async fn check(
 ) -> CliResult {
     let source_url: ClusterUrl = url.parse().map_err(Error::from)?;
     let target_cluster = target.describe_cluster().await?;
-    // A source with another cluster id is not a copy.
     if discovery::cluster_id(&source_url).await? != target_cluster.cluster_id {
         return Ok(());
     }
@@ -64,7 +63,6 @@ pub(super) async fn check(
     check_by_login(url, servers, &target_cluster.brokers, &source_fingerprint, connection).await
 }
 
-/// The first of the source's servers that is also a bootstrap server or a broker of the target.
 fn first_shared_server<'a>(
     source_servers: &'a [String],
     target: &Admin,
@@ -94,7 +92,6 @@ async fn check_by_login(
     let server_list = servers.join(",");
     let probe = leads_to_original(settings, original_brokers, copy_fingerprint);
     let Ok(Ok(is_original)) = tokio::time::timeout(SOURCE_TIMEOUT, probe).await else {
-        // The login has timed out or failed.
         eprintln!(
             "Warning: {url} is a copy of this cluster, and this command cannot log in at {server_list} as its admin. \
              Make sure that this address leads to the copy's brokers, and not to this cluster's."

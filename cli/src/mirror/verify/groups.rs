@@ -1,4 +1,4 @@
-//! Compares the offsets of groups at the source with their copies in the *local* cluster, which runs the mirror.
+//! Compares the offsets of groups at the source with their copies in the local cluster, which runs the mirror.
 //!
 //! Groups may commit during the comparison. So a copy only has to reach the offset that was first read at the source.
 //!
@@ -23,7 +23,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 type Offsets = BTreeMap<TopicPartition, i64>;
 
-/// A group whose copy has not reached the source's offsets yet.
 struct PendingGroup {
     name: String,
     kind: GroupKind,
@@ -32,7 +31,6 @@ struct PendingGroup {
 }
 
 impl PendingGroup {
-    /// Removes the wanted offsets that the copy has reached.
     fn remove_reached(&mut self, local_offsets: &Offsets) {
         self.wanted.retain(|partition, offset| is_behind(local_offsets, partition, *offset));
     }
@@ -113,7 +111,7 @@ pub(super) async fn compare(
     Ok(group_count)
 }
 
-/// Polls the groups' local offsets. Returns the groups that are still behind after `COPY_TIMEOUT`.
+/// Returns the groups that are still behind after `COPY_TIMEOUT`.
 async fn wait_for_copies(local_cluster: &Admin, mut groups: Vec<PendingGroup>) -> CliResult<Vec<PendingGroup>> {
     let started_at = Instant::now();
     while started_at.elapsed() < COPY_TIMEOUT {
@@ -131,7 +129,6 @@ async fn wait_for_copies(local_cluster: &Admin, mut groups: Vec<PendingGroup>) -
     Ok(groups)
 }
 
-/// Whether the partition has no local offset, or a lower one than `wanted_offset`.
 fn is_behind(local_offsets: &Offsets, partition: &TopicPartition, wanted_offset: i64) -> bool {
     local_offsets.get(partition).is_none_or(|offset| *offset < wanted_offset)
 }

@@ -1,7 +1,4 @@
 //! `lockgate mirror verify`: reads both clusters as a consumer does, and so relies on nothing that the mirror reports.
-//!
-//! The *copy* is the side in the cluster that runs the mirror. [`records`] compares the partitions, and [`groups`] the
-//! groups' offsets. A topic's state is *final* after a promotion or failover: it is writable, and no longer copied.
 
 mod groups;
 mod records;
@@ -24,7 +21,6 @@ use crate::logs::line::printable;
 use crate::offsets::{ALL_PARTITIONS, partitions};
 use crate::output::{Layout, Output, Table};
 
-/// The most differences that the text lists.
 const LISTED: usize = 100;
 /// The partitions that are compared at a time. Each takes up to 24 MiB for records, and a compacted one 40 MB for keys.
 const JOBS: usize = 8;
@@ -42,7 +38,6 @@ pub struct VerifyArgs {
 }
 
 impl VerifyArgs {
-    /// Whether the topic is to be compared. Without `--topic`, all are.
     fn selects(&self, topic: &String) -> bool {
         self.topics.is_empty() || self.topics.contains(topic)
     }
@@ -51,7 +46,6 @@ impl VerifyArgs {
 #[derive(Default, Serialize)]
 struct Report {
     topics: Vec<TopicReport>,
-    /// The number of groups that were compared.
     groups: usize,
     differences: Vec<String>,
 }
@@ -102,7 +96,6 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
     }
 }
 
-/// Fails if `--from` is not the mirror's source, or if `--topic` names a topic that the mirror lacks.
 async fn check_args(args: &VerifyArgs, status: &MirrorStatus, source: &Admin) -> CliResult {
     let actual_id = source.describe_cluster().await?.cluster_id;
     if let Some(expected_id) = &status.source_cluster_id
@@ -134,7 +127,7 @@ fn reported_differences(args: &VerifyArgs, status: &MirrorStatus) -> Vec<String>
     differences
 }
 
-/// Connects to the cluster that `--from` names, unless that is `self`.
+/// `None` for `self`.
 async fn connect_to_source(from: &str) -> CliResult<Option<Admin>> {
     if from == "self" {
         return Ok(None);

@@ -31,7 +31,6 @@ use crate::records::{OnDeleted, Reader};
 /// The most keys of one partition that are kept in memory, with about 100 bytes each.
 const MAX_SUSPECTS: usize = 400_000;
 
-/// One value for each side of the comparison.
 #[derive(Clone, Default)]
 pub(super) struct Pair<T> {
     pub(super) copy: T,
@@ -90,11 +89,9 @@ pub(super) trait Records {
     async fn next(&mut self) -> CliResult<Option<Fingerprint>>;
 }
 
-/// Hashes of a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     offset: i64,
-    /// A hash of the key.
     key: u128,
     /// A hash of timestamp, value and headers.
     content: u64,
@@ -103,7 +100,6 @@ pub(super) struct Fingerprint {
 
 #[derive(Default)]
 pub(super) struct Outcome {
-    /// The number of records that are the same on both sides.
     pub(super) equal: u64,
     pub(super) differences: u64,
     pub(super) first_difference: Option<String>,
@@ -195,7 +191,6 @@ fn compare_next(copy: Option<Fingerprint>, source: Option<Fingerprint>) -> Optio
     }
 }
 
-/// What the first pass has found so far.
 #[derive(Default)]
 struct Tally {
     outcome: Outcome,
@@ -298,7 +293,6 @@ impl<L: Log> Comparison<L> {
                 return Ok(FirstPass::TooManySuspects);
             }
 
-            // Advance each side that had a record at this offset.
             match finding {
                 Finding::OnlyInCopy => copy_record = copy.next().await?,
                 Finding::OnlyAtSource => source_record = source.next().await?,

@@ -78,7 +78,6 @@ pub(crate) struct DeliveryError {
 }
 
 impl DeliveryError {
-    /// Whether the producer has given up because the command was interrupted.
     pub(crate) fn is_interruption(&self) -> bool {
         self.cause == interruption()
     }

@@ -164,7 +164,6 @@ impl Queue {
         Some(OutgoingBatch { sequence: batch.sequence, encoded: batch.encoded.clone() })
     }
 
-    /// Moves the oldest waiting records into a new batch.
     fn pack(&mut self) {
         // The builder takes records of other batches. This header stands for one whose timestamps count from 0.
         let (empty, _no_records) = records::build_batch(&[]);
@@ -212,7 +211,6 @@ impl Queue {
         }
     }
 
-    /// Decides how to go on after the oldest batch has failed.
     fn recover(&mut self, error: Error, now: Instant) {
         for batch in &mut self.batches {
             batch.state = BatchState::Unsent;
@@ -293,7 +291,6 @@ impl Queue {
     }
 }
 
-/// A record for which a Lockgate broker has refused its batch.
 struct BadRecord {
     /// The position in the batch.
     index: usize,

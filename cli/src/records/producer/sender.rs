@@ -45,7 +45,6 @@ struct Broker {
     requests_in_flight: usize,
 }
 
-/// The batches for one request.
 #[derive(Default)]
 struct Request {
     batches: Vec<(i32, Bytes)>,

@@ -38,7 +38,6 @@ const ALGORITHMS: [Algorithm; 6] = [
     Algorithm::Rsa { hash: Some(HashAlg::Sha256) },
 ];
 
-/// The rules and known keys for checking one host's key.
 #[derive(Clone)]
 pub(crate) struct HostKeyCheck {
     /// The host's name in messages.
@@ -97,7 +96,6 @@ struct FileKey {
 }
 
 impl FileKey {
-    /// The entry's file and line, for messages.
     fn place(&self) -> String {
         place(&self.file, self.known.line)
     }
@@ -153,7 +151,6 @@ impl HostKeyCheck {
         Ok(check)
     }
 
-    /// Adds the host's entries from a text in the format of `known_hosts`.
     fn add(&mut self, text: &str, source: &Source) {
         let entries = keys_of(text, &self.name);
         self.unusable.extend(entries.unusable.iter().map(|line| place(source, *line)));
@@ -204,7 +201,6 @@ impl HostKeyCheck {
         [expected_algorithms, other_algorithms].concat()
     }
 
-    /// Whether the host is expected to have a key for this algorithm.
     fn expects_kind(&self, algorithm: &Algorithm) -> bool {
         match &self.rule {
             Rule::Exactly(key) | Rule::KnownOr(key) => same_kind(&key.algorithm(), algorithm),
@@ -371,7 +367,6 @@ impl HostKeyCheck {
         ))
     }
 
-    /// The error for a revoked key.
     fn revoked(&self, place: &str, key: &PublicKey) -> SshError {
         let host = &self.host;
         let actual = fingerprint(key);
@@ -442,7 +437,6 @@ pub(crate) fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
-/// The text of a host's key for [`SshSession::host_key`](crate::SshSession::host_key).
 pub(crate) fn host_key_text(key: &PublicKey) -> String {
     key_text(key)
 }

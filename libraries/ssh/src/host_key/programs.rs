@@ -98,7 +98,6 @@ async fn output_for_input(command: &mut Command, input: &str) -> std::io::Result
     child.wait_with_output().await
 }
 
-/// Describes a failed run by its standard error and exit status.
 fn failure(output: &Output) -> String {
     format!("{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status).trim_start().to_owned()
 }

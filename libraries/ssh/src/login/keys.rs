@@ -22,7 +22,6 @@ use crate::text_file;
 /// OpenSSH looks for the certificate of a key in the file with this suffix.
 const CERTIFICATE_SUFFIX: &str = "-cert.pub";
 
-/// A key that may be tried, read before the connection is made.
 pub(super) struct KeyFile {
     /// The key's name in messages.
     pub(super) name: String,
@@ -31,11 +30,9 @@ pub(super) struct KeyFile {
     public_key: Option<PublicKey>,
 }
 
-/// The keys to try.
 pub(crate) struct Keys {
-    /// The key that the settings name, if any.
     pub(super) set: Option<KeyFile>,
-    /// The user's own keys, from `~/.ssh`.
+    /// From `~/.ssh`.
     pub(super) own: Vec<KeyFile>,
     /// Each certificate is tried with its key, which may be in a file or in the agent.
     pub(super) certificates: Vec<CertificateFile>,
@@ -190,7 +187,6 @@ fn certificate_file_of(file: &Path) -> PathBuf {
     }
 }
 
-/// Appends a suffix to the file's name.
 fn beside(file: &Path, suffix: &str) -> PathBuf {
     let mut path = file.as_os_str().to_owned();
     path.push(suffix);

@@ -1,8 +1,5 @@
-//! Logs in with keys. Servers allow few attempts, so the order matters:
-//!
-//! 1. The key that the settings name, `Keys::set`.
-//! 2. The keys of the SSH agent.
-//! 3. The user's own key files from `~/.ssh`, `Keys::own`.
+//! Logs in with keys. Servers allow few attempts, so the order matters: first the key that the settings name, then the
+//! keys of the SSH agent, and then the user's own key files from `~/.ssh`.
 
 mod keys;
 
@@ -25,7 +22,6 @@ use crate::private_key::KeyProblem;
 /// The time limit for the agent to list its keys, which needs no consent of the user.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Tries one key after the other.
 pub(crate) struct Login<'a, H: Handler> {
     handle: &'a mut Handle<H>,
     user: &'a str,
@@ -51,7 +47,6 @@ struct ConnectedAgent {
     identities: Vec<AgentIdentity>,
 }
 
-/// How an attempt ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Attempt {
     Accepted,
@@ -62,7 +57,6 @@ pub(crate) enum Attempt {
 }
 
 impl Attempt {
-    /// Whether no further key is to be tried.
     fn ends_login(self) -> bool {
         matches!(self, Self::Accepted | Self::Disconnected)
     }
@@ -172,7 +166,6 @@ impl<'a, H: Handler> Login<'a, H> {
         self.outcome(result)
     }
 
-    /// Connects to the agent and asks for its keys.
     async fn connect_agent(&mut self, socket: &Path) -> Result<ConnectedAgent, russh::keys::Error> {
         let binding = self.handle.agent_session_binding().cloned();
         let mut agent = AgentClient::connect_uds(socket).await?;
@@ -267,7 +260,6 @@ impl<'a, H: Handler> Login<'a, H> {
         Some(file.certificate.clone())
     }
 
-    /// Whether a key was not tried yet.
     fn is_new_key(&self, fingerprint: &str) -> bool {
         !self.tried_keys.iter().any(|tried| tried == fingerprint)
     }
@@ -330,12 +322,10 @@ impl<'a, H: Handler> Login<'a, H> {
 
 /// Sorts the agent's keys so that those that the config names come first, since servers allow few attempts.
 fn in_order(mut identities: Vec<AgentIdentity>, keys: &Keys) -> Vec<AgentIdentity> {
-    // A key's rank is the position of its file among the configured ones.
     let rank = |identity: &AgentIdentity| keys.place(&identity.public_key());
     if keys.only_listed {
         identities.retain(|identity| rank(identity).is_some());
     }
-    // Keys without a rank go last.
     identities.sort_by_key(|identity| rank(identity).unwrap_or(usize::MAX));
     identities
 }
