@@ -22,7 +22,7 @@ use super::histogram::{Histogram, Latency};
 use super::interrupt::interrupted;
 use super::offsets::{ALL_PARTITIONS, offsets, partitions_for};
 use super::output::{Output, Table};
-use super::produce::{IN_FLIGHT, ProducerArgs};
+use super::produce::{MAX_IN_FLIGHT_RECORDS, ProducerArgs};
 use super::progress::Progress;
 use super::records::{Delivery, DeliveryError, Offsets, OnDeleted, Producer, Reader, Record};
 use super::refused::explain_refusal;
@@ -30,10 +30,10 @@ use super::unacknowledged::DeliveryWatch;
 use super::unreadable::ReadCheck;
 
 /// The default limit of topics is 1 MiB.
-const RECORD_BYTES: usize = 64 << 20;
-const STALLED: Duration = Duration::from_secs(30);
+const MAX_RECORD_BYTES: usize = 64 << 20;
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const RECORDS_PER_YIELD: u64 = 1024;
-const PROGRESS_STEP: u64 = 1000;
+const RECORDS_PER_PROGRESS_STEP: u64 = 1000;
 const BYTES_PER_MIB: f64 = 1024.0 * 1024.0;
 
 #[derive(Debug, Subcommand)]
@@ -52,7 +52,7 @@ pub struct ProduceBenchArgs {
     count: u64,
     /// Size of a record's value, in bytes
     #[arg(long, short = 's', value_name = "BYTES", default_value_t = 1024,
-        value_parser = clap::value_parser!(u32).range(..=RECORD_BYTES as i64))]
+        value_parser = clap::value_parser!(u32).range(..=MAX_RECORD_BYTES as i64))]
     record_size: u32,
     /// Maximum records per second; by default unlimited
     #[arg(long, value_name = "RATE", value_parser = clap::value_parser!(u64).range(1..))]
@@ -134,7 +134,7 @@ async fn produce(args: &ProduceBenchArgs, connection: &ConnectionArgs, output: O
         Producer::start(&admin, &args.topic, partition_count, args.producer.config(Partitioner::Murmur2)).await?;
 
     let progress = Progress::records(args.count, output.is_json());
-    let (in_flight_sender, in_flight_receiver) = mpsc::channel(IN_FLIGHT);
+    let (in_flight_sender, in_flight_receiver) = mpsc::channel(MAX_IN_FLIGHT_RECORDS);
     let watch = DeliveryWatch::new(&admin, args.producer.linger);
     let start = Instant::now();
     let ((), ack_result) =
@@ -226,8 +226,8 @@ async fn acknowledge(
         }
         latencies.record(sent_at.elapsed());
         records += 1;
-        if records % PROGRESS_STEP == 0 {
-            progress.advance(PROGRESS_STEP);
+        if records % RECORDS_PER_PROGRESS_STEP == 0 {
+            progress.advance(RECORDS_PER_PROGRESS_STEP);
         }
     }
     Ok(Acknowledgements { records, latencies })
@@ -253,7 +253,7 @@ impl ReadTotals {
     }
 
     fn is_stalled(&self) -> bool {
-        self.last_batch_at.elapsed() >= STALLED
+        self.last_batch_at.elapsed() >= STALL_TIMEOUT
     }
 
     /// The time after the last batch does not count.

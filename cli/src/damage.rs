@@ -78,8 +78,8 @@ pub struct CheckArgs {
 }
 
 impl CheckArgs {
-    fn task(&self, repair: bool) -> DamageTask {
-        DamageTask { repair, checksums: self.checksums || !self.quick }
+    fn verifies_checksums(&self) -> bool {
+        self.checksums || !self.quick
     }
 }
 
@@ -98,7 +98,7 @@ pub(super) async fn check(
     bucket: &dyn BucketAccess,
     output: Output,
 ) -> CliResult {
-    let task = args.task(/* repair */ false);
+    let task = DamageTask { repair: false, checksums: args.verifies_checksums() };
     let report = run(&args, task, connection, bucket).await?;
     let print_result = output.print(&report, || text(&report, task.checksums));
 
@@ -138,7 +138,7 @@ pub(super) async fn repair(
     bucket: &dyn BucketAccess,
     output: Output,
 ) -> CliResult {
-    let task = args.check.task(/* repair */ !args.dry_run);
+    let task = DamageTask { repair: !args.dry_run, checksums: args.check.verifies_checksums() };
     let report = run(&args.check, task, connection, bucket).await?;
     let footer = if args.dry_run { "Dry run: nothing was changed.\n" } else { "" };
     let print_result = output.print(&report, || text(&report, task.checksums) + footer);

@@ -70,10 +70,10 @@ impl OutputFolder {
         }
 
         if existing_files.len() <= LISTED_FILES {
-            return Err(self.exists(&existing_files.join(", ")));
+            return Err(self.already_exists_error(&existing_files.join(", ")));
         }
         let (listed_files, other_files) = existing_files.split_at(LISTED_FILES);
-        Err(self.exists(&format!("{} and {} more files", listed_files.join(", "), other_files.len())))
+        Err(self.already_exists_error(&format!("{} and {} more files", listed_files.join(", "), other_files.len())))
     }
 
     /// Writes a text. `file` is a relative path, whose folders are created.
@@ -98,12 +98,12 @@ impl OutputFolder {
         let write_error = |error| CliError::File(format!("The file {} cannot be written", path.display()), error);
         match options.open(&path) {
             Ok(mut open_file) => open_file.write_all(&file.content).map_err(write_error),
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(self.exists(&file.name)),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(self.already_exists_error(&file.name)),
             Err(error) => Err(write_error(error)),
         }
     }
 
-    fn exists(&self, files: &str) -> CliError {
+    fn already_exists_error(&self, files: &str) -> CliError {
         let folder = self.path.display();
         let alternative = self.alternative;
         CliError::Text(format!("{folder} already contains {files}. Choose another folder, or {alternative}."))

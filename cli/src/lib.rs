@@ -179,7 +179,8 @@ const WORKER_THREADS: usize = 2;
 
 /// Why a command takes no connection settings.
 pub const NO_CLUSTER: &str = "this command does not connect to a cluster, so it takes no connection settings";
-const IN_FILE: &str = "the fleet file names the cluster and its hosts, so this command takes no connection settings";
+const CLUSTER_IS_IN_FLEET_FILE: &str =
+    "the fleet file names the cluster and its hosts, so this command takes no connection settings";
 
 pub fn run(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> ExitCode {
     let output = Output::detect(global.json, global.wide);
@@ -188,7 +189,7 @@ pub fn run(global: GlobalArgs, command: Command, bucket: &dyn BucketAccess) -> E
         Command::Provider(command) => {
             global.run_without_connection(NO_CLUSTER, || report(init::install::run(command, output)))
         }
-        Command::Fleet(args) => global.run_without_connection(IN_FILE, || fleet::run(args, output)),
+        Command::Fleet(args) => global.run_without_connection(CLUSTER_IS_IN_FLEET_FILE, || fleet::run(args, output)),
         command => {
             let worker_threads = match &command {
                 Command::Consume(args) if args.needs_one_thread() => 1,

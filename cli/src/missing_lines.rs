@@ -5,7 +5,7 @@ use std::ops::Range;
 #[derive(Default)]
 pub(super) struct MissingLines {
     refused: Vec<Range<u64>>,
-    unknown: Vec<Range<u64>>,
+    with_unknown_outcome: Vec<Range<u64>>,
     /// The number of the last line that the producer got. Lines count from 1, so it is 0 before the first.
     pub(super) last_sent: u64,
     /// Whether sending has stopped before the end of the input.
@@ -19,7 +19,7 @@ impl MissingLines {
     }
 
     pub(super) fn add_unknown(&mut self, line: u64) {
-        push(&mut self.unknown, line);
+        push(&mut self.with_unknown_outcome, line);
     }
 
     pub(super) fn sentences(&self) -> Vec<String> {
@@ -27,9 +27,11 @@ impl MissingLines {
         if !self.refused.is_empty() {
             sentences.push(format!("Lines not written: {}.", list(&self.refused)));
         }
-        if !self.unknown.is_empty() {
-            sentences
-                .push(format!("Lines with unknown outcome: {}. Check the topic before retrying.", list(&self.unknown)));
+        if !self.with_unknown_outcome.is_empty() {
+            sentences.push(format!(
+                "Lines with unknown outcome: {}. Check the topic before retrying.",
+                list(&self.with_unknown_outcome)
+            ));
         }
         if self.has_stopped_early && self.last_sent > 0 {
             sentences.push(format!("Nothing after line {} was sent.", self.last_sent));

@@ -33,7 +33,7 @@ use super::refused::explain_refusal;
 use super::unacknowledged::DeliveryWatch;
 
 /// The producer limits their bytes.
-pub(super) const IN_FLIGHT: usize = 100_000;
+pub(super) const MAX_IN_FLIGHT_RECORDS: usize = 100_000;
 const MAX_LINGER_MILLIS: u64 = 90_000;
 
 #[derive(Debug, Args)]
@@ -133,7 +133,7 @@ struct SentLine {
     line: u64,
     /// Without the newline.
     bytes: u64,
-    unseparated: bool,
+    lacks_separator: bool,
 }
 
 struct PendingRecord {
@@ -254,7 +254,7 @@ struct LineSender<'a> {
 impl LineSender<'_> {
     /// Sends lines until the input ends, a record is refused, or a signal comes. Then waits for all acknowledgements.
     async fn send_all(&self, lines: Lines, producer: Producer) -> Outcome {
-        let (pending_sender, pending_receiver) = mpsc::channel(IN_FLIGHT);
+        let (pending_sender, pending_receiver) = mpsc::channel(MAX_IN_FLIGHT_RECORDS);
         let sending = self.send_lines(lines, producer, pending_sender);
         let counting = self.count_acknowledged(pending_receiver);
         let (send_end, mut outcome) = tokio::join!(sending, counting);
@@ -305,7 +305,8 @@ impl LineSender<'_> {
             check_line(args, &content, line_number, self.partition_count)?;
             self.warn_of_likely_mistakes(&mut warnings, &content, line_number);
 
-            let sent = SentLine { line: line_number, bytes: line.len() as u64, unseparated: content.unseparated };
+            let sent =
+                SentLine { line: line_number, bytes: line.len() as u64, lacks_separator: content.lacks_separator };
             let delivery = tokio::select! {
                 biased;
                 delivery = producer.send(record(args, content)) => delivery,
@@ -371,7 +372,7 @@ impl LineSender<'_> {
 
             produced.records += 1;
             produced.bytes += sent.bytes;
-            if sent.unseparated {
+            if sent.lacks_separator {
                 produced.without_separator += 1;
             }
             self.advance_progress(sent.bytes);

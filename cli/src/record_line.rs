@@ -22,7 +22,7 @@ pub(super) struct RecordContent {
     pub(super) timestamp: Option<i64>,
     /// The partition from which `consume` has read the record.
     pub(super) partition: Option<i32>,
-    pub(super) unseparated: bool,
+    pub(super) lacks_separator: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -56,10 +56,10 @@ impl LineFormat {
             Self::Json => parse_json(line),
             Self::Text { separator, null } => {
                 let (key, value) = split(line, separator.as_deref());
-                let unseparated = separator.is_some() && key.is_none();
+                let lacks_separator = separator.is_some() && key.is_none();
                 let key = key.and_then(|key| unless_null_marker(key, null.as_deref()));
                 let value = unless_null_marker(value, null.as_deref());
-                Ok(RecordContent { key, value, unseparated, ..RecordContent::default() })
+                Ok(RecordContent { key, value, lacks_separator, ..RecordContent::default() })
             }
         }
     }
@@ -150,7 +150,7 @@ fn parse_json(line: &Bytes) -> Result<RecordContent, String> {
     refuse_unknown_fields(&fields)?;
     // Kafka's -1 means that a record has no timestamp.
     let timestamp = timestamp.filter(|time| *time >= 0);
-    Ok(RecordContent { key, value, headers, timestamp, partition, unseparated: false })
+    Ok(RecordContent { key, value, headers, timestamp, partition, lacks_separator: false })
 }
 
 fn parse_header(header: Value) -> Result<Header, String> {
@@ -264,11 +264,11 @@ mod tests {
         assert_eq!(split(&line, Some("|")), (None, line.clone()));
         assert_eq!(split(&line, None), (None, line.clone()));
         assert_eq!(split(&Bytes::from("::v"), Some("::")), (Some(Bytes::new()), "v".into()));
-        let unseparated = |format: LineFormat| format.parse(&line).expect("a record").unseparated;
+        let lacks_separator = |format: LineFormat| format.parse(&line).expect("a record").lacks_separator;
         assert!(
-            unseparated(text(Some("|"), None))
-                && !unseparated(text(Some("::"), None))
-                && !unseparated(text(None, None))
+            lacks_separator(text(Some("|"), None))
+                && !lacks_separator(text(Some("::"), None))
+                && !lacks_separator(text(None, None))
         );
     }
 
@@ -310,7 +310,7 @@ mod tests {
                 headers: record.headers,
                 timestamp: Some(record.timestamp),
                 partition: Some(3),
-                unseparated: false,
+                lacks_separator: false,
             };
             assert_eq!(read, wanted);
         }

@@ -38,10 +38,10 @@ pub(super) enum Layout {
 
 /// Some characters have a width of two on a terminal, such as Chinese ones.
 fn width_of(text: &str) -> usize {
-    text.chars().map(cells).sum()
+    text.chars().map(character_width).sum()
 }
 
-fn cells(character: char) -> usize {
+fn character_width(character: char) -> usize {
     character.width().unwrap_or(0)
 }
 
@@ -50,7 +50,7 @@ fn fitting_bytes(characters: impl Iterator<Item = char>, width: usize) -> usize 
     let mut used_width = 0;
     let mut bytes = 0;
     for character in characters {
-        used_width += cells(character);
+        used_width += character_width(character);
         if used_width > width {
             break;
         }

@@ -267,15 +267,15 @@ async fn add_figures(admin: &Admin, views: &mut [TopicView]) {
         admin.list_offsets(&partitions, OffsetSpec::Earliest),
         admin.list_offsets(&partitions, OffsetSpec::Latest)
     );
-    let starts = known("start offsets", starts);
-    let ends = known("end offsets", ends);
+    let starts = available_figures("start offsets", starts);
+    let ends = available_figures("end offsets", ends);
     for (partition, view) in &mut online_views {
         view.start_offset = starts.get(partition).copied();
         view.end_offset = ends.get(partition).copied();
     }
 
     // The offsets are stored first, so that they are shown even if the caller's timeout ends the request for sizes.
-    let sizes = known("sizes", admin.partition_sizes(&partitions).await);
+    let sizes = available_figures("sizes", admin.partition_sizes(&partitions).await);
     for (partition, view) in &mut online_views {
         view.bytes = sizes.get(partition).copied();
     }
@@ -283,7 +283,7 @@ async fn add_figures(admin: &Admin, views: &mut [TopicView]) {
 
 /// Leaves out the partitions that failed. Prints a warning with `figure_name` for the first error that is not a denied
 /// access.
-fn known(
+fn available_figures(
     figure_name: &str,
     response: lockgate_client::Result<BTreeMap<TopicPartition, lockgate_client::Result<i64>>>,
 ) -> BTreeMap<TopicPartition, i64> {

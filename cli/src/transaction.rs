@@ -203,7 +203,7 @@ fn producers_table(producers: &[PartitionProducer]) -> Table {
 
 async fn abort(admin: &Admin, partition: &TopicPartition, which: &WhichArgs, yes: bool, output: Output) -> CliResult {
     let producers = admin.describe_producers(partition).await?;
-    let Some(producer) = producers.iter().find(|producer| which.names(producer)) else {
+    let Some(producer) = producers.iter().find(|producer| which.selects(producer)) else {
         return Err(CliError::Text(format!(
             "No such transaction is open in {partition}; lockgate transaction producers {} --partition {} --open shows \
              those that are.",
@@ -263,7 +263,7 @@ async fn require_hanging(admin: &Admin, partition: &TopicPartition, producer_id:
 }
 
 impl WhichArgs {
-    fn names(&self, producer: &PartitionProducer) -> bool {
+    fn selects(&self, producer: &PartitionProducer) -> bool {
         let Some(start) = producer.transaction_start else { return false };
         self.start_offset == Some(start) || self.producer_id == Some(producer.producer_id)
     }
@@ -285,8 +285,8 @@ mod tests {
         };
         let by_offset = |offset| WhichArgs { start_offset: Some(offset), producer_id: None };
         let by_producer = |id| WhichArgs { start_offset: None, producer_id: Some(id) };
-        assert!(by_offset(5).names(&producer(Some(5))) && by_producer(7).names(&producer(Some(5))));
-        assert!(!by_offset(6).names(&producer(Some(5))) && !by_producer(8).names(&producer(Some(5))));
-        assert!(!by_producer(7).names(&producer(None)), "nothing is open");
+        assert!(by_offset(5).selects(&producer(Some(5))) && by_producer(7).selects(&producer(Some(5))));
+        assert!(!by_offset(6).selects(&producer(Some(5))) && !by_producer(8).selects(&producer(Some(5))));
+        assert!(!by_producer(7).selects(&producer(None)), "nothing is open");
     }
 }

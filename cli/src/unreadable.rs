@@ -12,14 +12,14 @@ use lockgate_client::{Admin, Error};
 use super::failure::{CliError, CliResult};
 use super::refused::name_missing_acl;
 
-const INTERVAL: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct ReadCheck {
     partitions: Vec<TopicPartition>,
     /// The value of [`Admin::password_rotations`] when the consumer started.
     password_rotations: usize,
-    next: Instant,
-    has_failed: bool,
+    next_check_at: Instant,
+    was_refused: bool,
     /// Partitions whose transient error was printed.
     reported: BTreeSet<TopicPartition>,
 }
@@ -30,8 +30,8 @@ impl ReadCheck {
         let mut check = Self {
             partitions,
             password_rotations: admin.password_rotations(),
-            next: Instant::now(),
-            has_failed: false,
+            next_check_at: Instant::now(),
+            was_refused: false,
             reported: BTreeSet::new(),
         };
         check.ask_brokers(admin).await?;
@@ -41,20 +41,20 @@ impl ReadCheck {
     /// Fails if a topic was deleted or may not be read any more, or if the login has ended. Only the second refusal in a row
     /// counts, since the first may come from a broker that has just started.
     pub(super) async fn check_after_empty_poll(&mut self, admin: &Admin) -> CliResult {
-        if Instant::now() < self.next {
+        if Instant::now() < self.next_check_at {
             return Ok(());
         }
 
         let result = self.ask_brokers(admin).await;
-        let has_failed_before = self.has_failed;
-        self.has_failed = result.is_err();
-        if has_failed_before { result } else { Ok(()) }
+        let was_refused_before = self.was_refused;
+        self.was_refused = result.is_err();
+        if was_refused_before { result } else { Ok(()) }
     }
 
     /// Prints transient errors, and fails with the first refusal.
     async fn ask_brokers(&mut self, admin: &Admin) -> CliResult {
         let answer = admin.check_readable(&self.partitions).await;
-        self.next = Instant::now() + INTERVAL;
+        self.next_check_at = Instant::now() + CHECK_INTERVAL;
 
         let results = match answer {
             Ok(results) => results,

@@ -9,8 +9,8 @@ use toml::{Table, Value};
 use crate::error::FleetError;
 use crate::run::{Member, Run};
 
-const FOLDER: &str = "lockgate-support";
-const REPLACED: &str = "(secret)";
+const TOP_FOLDER: &str = "lockgate-support";
+const REDACTED: &str = "(secret)";
 /// Words in names of settings whose values are secret, unless they name a file.
 const SECRET_NAMES: [&str; 5] = ["password", "passphrase", "secret", "token", "credential"];
 /// Settings of a unit whose values are secret.
@@ -68,7 +68,7 @@ fn without_environment(unit: &str) -> String {
         {
             // Only the first name is kept. A variable has the form `NAME=value`, and a credential `NAME:value`.
             let name = value.split_once(['=', ':']).map_or("", |(name, _)| name.trim_matches(['"', '\'', ' ']));
-            redacted.extend([key, "=", name, "=", REPLACED]);
+            redacted.extend([key, "=", name, "=", REDACTED]);
             if is_continued(line) {
                 skip_continuation_lines(&mut lines);
             }
@@ -101,7 +101,7 @@ fn without_ignored_assignments(log: &str) -> String {
     let mut lines = log.lines().peekable();
     while let Some(line) = lines.next() {
         if let Some(message) = text_before_quoted_variable(line) {
-            redacted.extend([message, " ", REPLACED]);
+            redacted.extend([message, " ", REDACTED]);
             // `journalctl` indents the continuation lines of a message, so an indented line is still part of the secret.
             while lines.peek().is_some_and(|next_line| next_line.starts_with(' ')) {
                 lines.next();
@@ -150,7 +150,7 @@ fn replace_secrets(name: &str, value: &mut Value) {
                 replace_secrets(name, item);
             }
         }
-        Value::String(text) if is_secret || text.contains("PRIVATE KEY-----") => *text = REPLACED.to_owned(),
+        Value::String(text) if is_secret || text.contains("PRIVATE KEY-----") => *text = REDACTED.to_owned(),
         Value::String(text) => *text = without_login(text),
         _ => {}
     }
@@ -161,7 +161,7 @@ fn without_login(text: &str) -> String {
     let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
     let authority_end = rest.find(['/', '?']).unwrap_or(rest.len());
     match rest[..authority_end].rfind('@') {
-        Some(at) => format!("{scheme}://{REPLACED}{}", &rest[at..]),
+        Some(at) => format!("{scheme}://{REDACTED}{}", &rest[at..]),
         None => text.to_owned(),
     }
 }
@@ -173,7 +173,7 @@ fn archive(files: &[(String, Vec<u8>)]) -> io::Result<Vec<u8>> {
         header.set_size(content.len() as u64);
         header.set_mode(0o600);
         header.set_mtime(crate::ssh_host::now().unsigned_abs());
-        archive.append_data(&mut header, format!("{FOLDER}/{name}"), content.as_slice())?;
+        archive.append_data(&mut header, format!("{TOP_FOLDER}/{name}"), content.as_slice())?;
     }
 
     let mut encoder = archive.into_inner()?;

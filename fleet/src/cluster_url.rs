@@ -1,27 +1,27 @@
 //! Compares the URLs of clusters.
 
 /// The region prefixes of AWS's special partitions, such as China and GovCloud. Each has its own bucket names.
-const PARTITIONS: [&str; 4] = ["cn-", "us-gov-", "us-iso", "eusc-"];
+const AWS_PARTITION_PREFIXES: [&str; 4] = ["cn-", "us-gov-", "us-iso", "eusc-"];
 
 /// Whether two URLs lead to the same data. Within one AWS partition, the region only says where to send requests.
 pub fn is_same_cluster(one: &str, other: &str) -> bool {
-    if place(one) != place(other) || option(one, "endpoint=") != option(other, "endpoint=") {
+    if without_options(one) != without_options(other) || option(one, "endpoint=") != option(other, "endpoint=") {
         return false;
     }
 
     match (option(one, "region="), option(other, "region=")) {
-        (Some(one_region), Some(other_region)) => partition(one_region) == partition(other_region),
+        (Some(one_region), Some(other_region)) => aws_partition(one_region) == aws_partition(other_region),
         // A URL without a region matches any region.
         _ => true,
     }
 }
 
 /// `None` for the standard partition.
-fn partition(region: &str) -> Option<&'static str> {
-    PARTITIONS.into_iter().find(|prefix| region.starts_with(prefix))
+fn aws_partition(region: &str) -> Option<&'static str> {
+    AWS_PARTITION_PREFIXES.into_iter().find(|prefix| region.starts_with(prefix))
 }
 
-fn place(url: &str) -> &str {
+fn without_options(url: &str) -> &str {
     url.split_once('?').map_or(url, |(place, _)| place).trim_end_matches('/')
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum HostError {
     Unreachable {
         message: String,
         /// Whether the error may be temporary, as for a machine that is still booting.
-        may_pass: bool,
+        is_transient: bool,
     },
     #[error("{0}")]
     Failed(String),

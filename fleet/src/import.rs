@@ -78,14 +78,14 @@ impl HostConfig {
         port(&self.take(section, name)?)
     }
 
-    fn clients(&mut self) -> Option<&mut Table> {
+    fn clients_listener(&mut self) -> Option<&mut Table> {
         let listeners = self.settings.get_mut("listeners")?.as_array_mut()?;
         listeners.iter_mut().filter_map(Value::as_table_mut).find(|listener| files::is_clients(listener))
     }
 
     /// Removes the advertised address of the listener `clients`, and returns it without the port.
     fn take_advertised(&mut self) -> Option<String> {
-        let advertised = self.clients()?.remove("advertised")?;
+        let advertised = self.clients_listener()?.remove("advertised")?;
         let (host, _) = advertised.as_str()?.rsplit_once(':')?;
         Some(host.trim_matches(['[', ']']).to_owned())
     }
@@ -125,7 +125,7 @@ impl HostConfig {
             _ => None,
         };
 
-        if let Some(clients) = self.clients() {
+        if let Some(clients) = self.clients_listener() {
             let client_port = clients.remove("bind").and_then(|address| port(&address));
             definition.port = client_port.filter(|port| *port != DEFAULT_PORT);
             if clients.get("protocol").and_then(Value::as_str) == Some("SASL_SSL") {

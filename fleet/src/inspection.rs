@@ -16,7 +16,7 @@ pub(crate) struct Inspection {
     /// Seconds since 1970, by the host's clock.
     pub time: i64,
     /// It is not part of the report: the caller sets it.
-    pub clock_ahead: i64,
+    pub clock_ahead_seconds: i64,
     pub architecture: String,
     /// `None` if the host has no glibc.
     pub glibc: Option<(u32, u32)>,
@@ -27,7 +27,7 @@ pub(crate) struct Inspection {
     /// Version that the installed program prints.
     pub version: Option<String>,
     /// By folder.
-    pub free: BTreeMap<String, u64>,
+    pub free_bytes: BTreeMap<String, u64>,
     /// By path.
     pub files: BTreeMap<String, FileState>,
     pub marks: BTreeSet<Mark>,
@@ -37,7 +37,7 @@ pub(crate) struct Inspection {
     /// The timer of the scheduled copy is installed, but stopped or disabled.
     pub has_stopped_timer: bool,
     /// Without `probe_port`.
-    pub listening: BTreeSet<u16>,
+    pub listening_ports: BTreeSet<u16>,
     /// Port of the temporary listener with which a run tests connections. A killed run leaves it for a while.
     pub probe_port: Option<u16>,
     pub sandbox: SandboxState,
@@ -134,7 +134,7 @@ impl Inspection {
         }
 
         if let Some(port) = inspection.probe_port {
-            inspection.listening.remove(&port);
+            inspection.listening_ports.remove(&port);
         }
         inspection
     }
@@ -146,7 +146,7 @@ impl Inspection {
 
     fn set(&mut self, name: &str, value: &str) {
         if let Some(folder) = name.strip_prefix("free.") {
-            self.free.insert(folder.to_owned(), value.parse().unwrap_or_default());
+            self.free_bytes.insert(folder.to_owned(), value.parse().unwrap_or_default());
             return;
         }
 
@@ -166,7 +166,7 @@ impl Inspection {
                     self.marks.insert(mark);
                 }
             }
-            "sockets" => self.listening.extend(value.split(',').filter_map(listening_port)),
+            "sockets" => self.listening_ports.extend(value.split(',').filter_map(listening_port)),
             "probe" => self.probe_port = value.strip_prefix("port=").and_then(|port| port.parse().ok()),
             "needed_journal" => self.has_needed_journal = true,
             "stopped_timer" => self.has_stopped_timer = true,
@@ -288,10 +288,10 @@ data = \"/a\"
         let found = Inspection::parse(REPORT);
         assert_eq!((found.time, found.glibc, found.has_systemd), (1_798_098_586, Some((2, 36)), true));
         assert_eq!((found.package.as_deref(), found.version.as_deref()), (Some("0.1.0"), Some("0.1.0")));
-        assert_eq!(found.free["/usr/bin"], 123_456);
+        assert_eq!(found.free_bytes["/usr/bin"], 123_456);
         assert_eq!(found.files["/etc/lockgate/lockgate.toml"].permissions, "644 root root");
         assert_eq!(found.marks, BTreeSet::from([Mark::Drain]));
-        assert_eq!(found.listening, BTreeSet::from([9093, 9644]));
+        assert_eq!(found.listening_ports, BTreeSet::from([9093, 9644]));
         assert_eq!(found.probe_port, Some(9095));
         assert_eq!(found.config.as_deref(), Some("# first\ndata = \"/a\"\n"));
         let service = &found.service;

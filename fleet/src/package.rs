@@ -210,7 +210,7 @@ struct TagValues<'a> {
 impl TagValues<'_> {
     /// One value of a tag that holds numbers of 32 bits.
     fn nth_number(&self, index: usize) -> Option<u32> {
-        number(self.bytes, index * size_of::<u32>())
+        big_endian_u32(self.bytes, index * size_of::<u32>())
     }
 }
 
@@ -224,8 +224,8 @@ impl<'a> RpmHeader<'a> {
         if !content.starts_with(RPM_HEADER_MAGIC) {
             return None;
         }
-        let entry_count = usize::try_from(number(content, ENTRY_COUNT_AT)?).ok()?;
-        let values_size = usize::try_from(number(content, VALUES_SIZE_AT)?).ok()?;
+        let entry_count = usize::try_from(big_endian_u32(content, ENTRY_COUNT_AT)?).ok()?;
+        let values_size = usize::try_from(big_endian_u32(content, VALUES_SIZE_AT)?).ok()?;
 
         let index_size = entry_count.checked_mul(RPM_INDEX_ENTRY_BYTES)?;
         let size = index_size.checked_add(values_size)?.checked_add(FIXED)?;
@@ -240,9 +240,9 @@ impl<'a> RpmHeader<'a> {
         const COUNT_AT: usize = 12;
 
         let (entries, _) = self.index.as_chunks::<RPM_INDEX_ENTRY_BYTES>();
-        let entry = entries.iter().find(|&entry| number(entry, TAG_AT) == Some(tag))?;
-        let offset = usize::try_from(number(entry, OFFSET_AT)?).ok()?;
-        let count = usize::try_from(number(entry, COUNT_AT)?).ok()?;
+        let entry = entries.iter().find(|&entry| big_endian_u32(entry, TAG_AT) == Some(tag))?;
+        let offset = usize::try_from(big_endian_u32(entry, OFFSET_AT)?).ok()?;
+        let count = usize::try_from(big_endian_u32(entry, COUNT_AT)?).ok()?;
         Some(TagValues { bytes: self.values.get(offset..)?, count })
     }
 
@@ -257,7 +257,7 @@ impl<'a> RpmHeader<'a> {
     }
 }
 
-fn number(content: &[u8], start: usize) -> Option<u32> {
+fn big_endian_u32(content: &[u8], start: usize) -> Option<u32> {
     let bytes = content.get(start..)?.first_chunk()?;
     Some(u32::from_be_bytes(*bytes))
 }

@@ -79,7 +79,7 @@ fn refusal(acl: &Acl) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("{}: {reason}", name(acl)))
+    Some(format!("{}: {reason}", name_in_report(acl)))
 }
 
 fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
@@ -89,7 +89,7 @@ fn wanted_states(list: Vec<Entry>) -> CliResult<BTreeMap<Acl, State>> {
             entry.to_acl().map_err(|reason| CliError::Usage(format!("principal {:?}: {reason}", entry.principal)))?;
         let earlier_state = wanted.insert(acl.clone(), entry.state);
         if earlier_state.is_some_and(|earlier| earlier != entry.state) {
-            return Err(CliError::Usage(format!("{} is listed as present and as absent", name(&acl))));
+            return Err(CliError::Usage(format!("{} is listed as present and as absent", name_in_report(&acl))));
         }
     }
     Ok(wanted)
@@ -118,8 +118,8 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
     check_rights(admin, changed_acls).await?;
 
     let report = Report {
-        before: to_delete.iter().map(|acl| (name(acl), ObjectState::Present)).collect(),
-        after: to_create.iter().map(|acl| (name(acl), ObjectState::Present)).collect(),
+        before: to_delete.iter().map(|acl| (name_in_report(acl), ObjectState::Present)).collect(),
+        after: to_create.iter().map(|acl| (name_in_report(acl), ObjectState::Present)).collect(),
         spared,
     };
     if !args.dry_run {
@@ -138,7 +138,7 @@ async fn check_denies(admin: &Admin, acls: &[Acl]) -> CliResult {
     let mut refusals = Vec::new();
     for acl in acls {
         if let Some(problem) = acl.deny_problem(&super_users) {
-            refusals.push(format!("{}: {problem}", name(acl)));
+            refusals.push(format!("{}: {problem}", name_in_report(acl)));
         }
     }
     if refusals.is_empty() { Ok(()) } else { Err(CliError::Items(refusals)) }
@@ -153,12 +153,12 @@ async fn send_changes(admin: &Admin, to_create: &[Acl], to_delete: Vec<&Acl>) ->
     // Create first, so that an old right is deleted only after its replacements exist.
     if !to_create.is_empty() {
         let results = admin.create_acls(to_create).await?;
-        ItemErrors::all(to_create.iter().map(name).zip(results).collect())?;
+        ItemErrors::all(to_create.iter().map(name_in_report).zip(results).collect())?;
     }
     if !to_delete.is_empty() {
         let filters: Vec<_> = to_delete.iter().copied().map(AclFilter::exactly).collect();
         let results = admin.delete_acls(&filters).await?;
-        ItemErrors::all(to_delete.into_iter().map(name).zip(results).collect())?;
+        ItemErrors::all(to_delete.into_iter().map(name_in_report).zip(results).collect())?;
     }
     Ok(())
 }
@@ -182,7 +182,7 @@ fn plan_deletions<'a>(
             Some(State::Absent) => to_delete.push(acl),
             None if is_covered_by_remove_unlisted(acl, args) => match reason_to_spare(acl, caller_principals) {
                 Some(reason) => {
-                    spared.insert(name(acl), reason);
+                    spared.insert(name_in_report(acl), reason);
                 }
                 None => to_delete.push(acl),
             },
@@ -215,7 +215,7 @@ fn reason_to_spare(acl: &Acl, caller_principals: &[String]) -> Option<&'static s
 fn warn_if_operation_all_is_absent(acl: &Acl, wanted_states: &BTreeMap<Acl, State>) {
     let with_operation_all = Acl { operation: AclOperation::All, ..acl.clone() };
     if wanted_states.get(&with_operation_all) == Some(&State::Absent) {
-        warn(vec![format!("All is an operation of its own, so this stays: {}.", name(acl))]);
+        warn(vec![format!("All is an operation of its own, so this stays: {}.", name_in_report(acl))]);
     }
 }
 
@@ -231,7 +231,7 @@ async fn check_rights(admin: &Admin, changed_acls: Vec<&Acl>) -> CliResult {
     for acl in changed_acls {
         let is_in_own_namespace = own_prefixes.iter().any(|prefix| acl.resource_name.starts_with(prefix));
         if acl.permission == AclPermission::Deny || !is_in_own_namespace {
-            refusals.push(format!("{}: this needs Alter on the cluster", name(acl)));
+            refusals.push(format!("{}: this needs Alter on the cluster", name_in_report(acl)));
         }
     }
     if refusals.is_empty() { Ok(()) } else { Err(CliError::Items(refusals)) }
@@ -258,7 +258,7 @@ async fn own_prefixes(admin: &Admin) -> CliResult<Vec<String>> {
     Ok(own_prefixes)
 }
 
-fn name(acl: &Acl) -> String {
+fn name_in_report(acl: &Acl) -> String {
     format!("{} ({}, host {})", describe(acl), acl.pattern_type, acl.host)
 }
 

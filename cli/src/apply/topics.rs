@@ -46,7 +46,7 @@ impl ListEntry for Entry {
 }
 
 /// A topic as the cluster has it now.
-pub(super) struct Existing {
+pub(super) struct ExistingTopic {
     partitions: i32,
     replication_factor: usize,
     /// The configs that are set on the topic itself.
@@ -56,10 +56,10 @@ pub(super) struct Existing {
 /// The changes that make the cluster match the list.
 #[derive(Default)]
 struct Plan {
-    created: Vec<NewTopic>,
-    grown: Vec<NewPartitions>,
-    altered: Vec<Alteration>,
-    deleted: Vec<String>,
+    to_create: Vec<NewTopic>,
+    to_grow: Vec<NewPartitions>,
+    to_alter: Vec<Alteration>,
+    to_delete: Vec<String>,
     /// A message for each change that is not allowed. If there is one, nothing is sent.
     refusals: Vec<String>,
     report: Report,
@@ -94,15 +94,15 @@ pub(super) async fn apply(list: Vec<Entry>, admin: &Admin, args: &ApplyArgs) -> 
     if let Some(prefix) = &args.remove_unlisted {
         warn_about_names_without_prefix(&list, prefix);
         let deletable_topics = unlisted_topics::find(admin, prefix, &names, &mut plan.report).await?;
-        plan.deleted.extend(deletable_topics);
+        plan.to_delete.extend(deletable_topics);
     }
-    plan.report.before.extend(plan.deleted.iter().map(|name| (name.clone(), ObjectState::Present)));
+    plan.report.before.extend(plan.to_delete.iter().map(|name| (name.clone(), ObjectState::Present)));
 
-    if !plan.deleted.is_empty() {
-        warn(admin.deletion_warnings(&plan.deleted).await);
+    if !plan.to_delete.is_empty() {
+        warn(admin.deletion_warnings(&plan.to_delete).await);
     }
-    if !plan.created.is_empty() {
-        warn_about_creation(admin, &plan.created).await;
+    if !plan.to_create.is_empty() {
+        warn_about_creation(admin, &plan.to_create).await;
     }
 
     plan.send(admin, Pass::Validate).await?;
@@ -151,7 +151,7 @@ async fn warn_about_creation(admin: &Admin, new_topics: &[NewTopic]) {
 }
 
 /// Topics that do not exist are left out.
-pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMap<String, Existing>> {
+pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMap<String, ExistingTopic>> {
     let mut descriptions = admin.describe_topics(names).await?;
     descriptions.retain(|_, description| match description {
         Ok(_) => true,
@@ -174,12 +174,12 @@ pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMa
     for (name, topic) in topics {
         let replication_factor = topic.replication_factor();
         let configs = all_configs.remove(&ConfigResource::Topic(topic.name)).unwrap_or_default();
-        existing.insert(name, Existing { partitions: topic.partitions.len() as i32, replication_factor, configs });
+        existing.insert(name, ExistingTopic { partitions: topic.partitions.len() as i32, replication_factor, configs });
     }
     Ok(existing)
 }
 
-fn warn_about_replication_factor(entry: &Entry, topic: &Existing) {
+fn warn_about_replication_factor(entry: &Entry, topic: &ExistingTopic) {
     let name = &entry.name;
     if let Some(wanted) = entry.replication_factor
         && usize::try_from(wanted).is_ok_and(|wanted| wanted != topic.replication_factor)
@@ -192,7 +192,7 @@ fn warn_about_replication_factor(entry: &Entry, topic: &Existing) {
 }
 
 /// `None` resets a config.
-fn wanted_configs(entry: &Entry, topic: &Existing) -> BTreeMap<String, Option<String>> {
+fn wanted_configs(entry: &Entry, topic: &ExistingTopic) -> BTreeMap<String, Option<String>> {
     let mut wanted_configs = entry.config.clone();
     if entry.reset_unlisted {
         for config in topic.configs.iter().filter(|config| !config.read_only) {
@@ -202,7 +202,7 @@ fn wanted_configs(entry: &Entry, topic: &Existing) -> BTreeMap<String, Option<St
     wanted_configs
 }
 
-fn diff_configs(entry: &Entry, topic: &Existing) -> ConfigDiff {
+fn diff_configs(entry: &Entry, topic: &ExistingTopic) -> ConfigDiff {
     let mut diff = ConfigDiff::default();
     for (key, wanted_value) in wanted_configs(entry, topic) {
         let current_config = topic.configs.iter().find(|config| config.name == key);
@@ -236,7 +236,7 @@ fn unconfirmed_loss_refusal(loss: &LossToConfirm) -> String {
 }
 
 impl Plan {
-    fn add_entry(&mut self, entry: &Entry, existing: Option<&Existing>) {
+    fn add_entry(&mut self, entry: &Entry, existing: Option<&ExistingTopic>) {
         for problem in entry.confirm_record_loss.keys().filter_map(|key| confirmation_key_problem(key)) {
             self.refusals.push(format!("Topic {}: {problem}", entry.name));
         }
@@ -249,7 +249,7 @@ impl Plan {
                 "Topic {} is protected from deletion. To delete it, set deletion_protection to false.",
                 entry.name
             )),
-            (State::Absent, Some(_)) => self.deleted.push(entry.name.clone()),
+            (State::Absent, Some(_)) => self.to_delete.push(entry.name.clone()),
         }
     }
 
@@ -257,7 +257,7 @@ impl Plan {
         let Entry { name, partitions, replication_factor, config, .. } = entry;
         // A new topic has nothing to reset, so configs without a value are left out.
         let configs = config.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
-        self.created.push(NewTopic {
+        self.to_create.push(NewTopic {
             name: name.clone(),
             partitions: *partitions,
             replication_factor: *replication_factor,
@@ -270,7 +270,7 @@ impl Plan {
         self.report.after.insert(name.clone(), ObjectState::Topic(state));
     }
 
-    fn alter(&mut self, entry: &Entry, topic: &Existing) {
+    fn alter(&mut self, entry: &Entry, topic: &ExistingTopic) {
         let name = &entry.name;
         warn_about_replication_factor(entry, topic);
 
@@ -288,7 +288,7 @@ impl Plan {
         self.report.after.insert(name.clone(), ObjectState::Topic(after));
 
         if wanted_partitions > topic.partitions {
-            self.grown.push(NewPartitions { topic: name.clone(), total: wanted_partitions });
+            self.to_grow.push(NewPartitions { topic: name.clone(), total: wanted_partitions });
         } else if alters_partitions {
             let current = topic.partitions;
             self.refusals.push(format!(
@@ -296,14 +296,14 @@ impl Plan {
             ));
         }
         if alters_configs {
-            self.altered.push(Alteration { resource: ConfigResource::Topic(name.clone()), changes });
+            self.to_alter.push(Alteration { resource: ConfigResource::Topic(name.clone()), changes });
         }
     }
 
     /// Warns about the effects of the planned changes on existing topics, and refuses a loss of protected records.
     async fn check_effects(&mut self, admin: &Admin, list: &[Entry]) {
         let mut changes = CombinedChanges::default();
-        for alteration in &self.altered {
+        for alteration in &self.to_alter {
             if let ConfigResource::Topic(name) = &alteration.resource {
                 changes.topics.insert(name.clone(), alteration.changes.clone());
             }
@@ -311,7 +311,7 @@ impl Plan {
 
         // With more partitions, new records of a key may go to another partition than its old ones.
         let mut grown_topics = BTreeMap::new();
-        for NewPartitions { topic, .. } in &self.grown {
+        for NewPartitions { topic, .. } in &self.to_grow {
             grown_topics.insert(topic.clone(), changes.topics.get(topic).cloned().unwrap_or_default());
         }
         warn(admin.moved_keys_warnings(&grown_topics).await);
@@ -330,7 +330,7 @@ impl Plan {
         }
 
         let mut dead_letter_checks = Vec::new();
-        for alteration in &self.altered {
+        for alteration in &self.to_alter {
             dead_letter_checks.push(admin.alteration_warnings(alteration));
         }
         warn(join_all(dead_letter_checks).await.concat());
@@ -342,19 +342,19 @@ impl Plan {
     /// Sends the changes, and stops at the first request that fails. Changes that can lose records come last.
     async fn send(&self, admin: &Admin, pass: Pass) -> CliResult {
         let validate_only = pass == Pass::Validate;
-        if !self.created.is_empty() {
-            ItemErrors::all(admin.create_topics(&self.created, validate_only).await?)?;
+        if !self.to_create.is_empty() {
+            ItemErrors::all(admin.create_topics(&self.to_create, validate_only).await?)?;
         }
-        if !self.grown.is_empty() {
-            ItemErrors::all(admin.create_partitions(&self.grown, validate_only).await?)?;
+        if !self.to_grow.is_empty() {
+            ItemErrors::all(admin.create_partitions(&self.to_grow, validate_only).await?)?;
         }
-        if !self.altered.is_empty() {
-            let results = admin.alter_configs(&self.altered, validate_only).await?;
+        if !self.to_alter.is_empty() {
+            let results = admin.alter_configs(&self.to_alter, validate_only).await?;
             ItemErrors::all(results.into_iter().collect())?;
         }
 
-        if !self.deleted.is_empty() {
-            let names = Vec::from_iter(self.deleted.iter().map(String::as_str));
+        if !self.to_delete.is_empty() {
+            let names = Vec::from_iter(self.to_delete.iter().map(String::as_str));
             match pass {
                 Pass::Validate => check_right_to_delete(admin, &names).await?,
                 Pass::Apply => {

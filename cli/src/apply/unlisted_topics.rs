@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lockgate_client::Admin;
 
 use super::Report;
-use super::topics::{Existing, describe};
+use super::topics::{ExistingTopic, describe};
 use crate::failure::{CliError, CliResult};
 
 /// Returns the topics to delete, and adds the spared ones to the report.
@@ -58,7 +58,7 @@ fn retried_topic(name: &str) -> Option<&str> {
     if numbers.is_empty() || is_numbered { Some(topic) } else { None }
 }
 
-fn reason_to_spare(name: &str, topic: &Existing) -> Option<&'static str> {
+fn reason_to_spare(name: &str, topic: &ExistingTopic) -> Option<&'static str> {
     let name = name.to_ascii_lowercase();
     let ends_with = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));
     let has_config =

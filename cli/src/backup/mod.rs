@@ -31,9 +31,9 @@ use crate::{CliError, CliResult, ConnectionArgs, Output};
 const CREATE_TIMEOUT: Duration = Duration::from_secs(150);
 /// Interval between the progress lines of a long transfer.
 pub(super) const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
-const LISTED: usize = 50;
+const MAX_LISTED_ITEMS: usize = 50;
 /// For a topic with more partitions than this, the report shows only the sum of the end offsets.
-const LISTED_PARTITIONS: usize = 12;
+const MAX_LISTED_PARTITIONS: usize = 12;
 pub(super) const MIB: u64 = 1 << 20;
 
 #[derive(Debug, Subcommand)]
@@ -440,7 +440,7 @@ fn restore_text(report: &RestoreReport, options: RestoreOptions) -> String {
 fn topic_lines(report: &RestoreReport) -> Vec<String> {
     let mut topics = Vec::new();
     for topic in &report.topic_ends {
-        let ends = if topic.end_offsets.len() <= LISTED_PARTITIONS {
+        let ends = if topic.end_offsets.len() <= MAX_LISTED_PARTITIONS {
             join_list(topic.end_offsets.as_slice())
         } else {
             let sum: i128 = topic.end_offsets.iter().copied().map(i128::from).sum();
@@ -458,10 +458,10 @@ fn write_list(text: &mut String, heading: &str, items: &[String]) {
     }
 
     let _ = writeln!(text, "{heading}:");
-    for item in items.iter().take(LISTED) {
+    for item in items.iter().take(MAX_LISTED_ITEMS) {
         let _ = writeln!(text, "  {}", printable(item));
     }
-    if items.len() > LISTED {
-        let _ = writeln!(text, "  and {} more, which --json lists", items.len() - LISTED);
+    if items.len() > MAX_LISTED_ITEMS {
+        let _ = writeln!(text, "  and {} more, which --json lists", items.len() - MAX_LISTED_ITEMS);
     }
 }

@@ -83,7 +83,7 @@ enum WindowOutcome {
 
 /// Goes back through one partition in windows that grow.
 struct Search {
-    first: i64,
+    log_start: i64,
     window: Range<i64>,
     /// How many records are still needed after the windows that were read so far.
     missing: usize,
@@ -95,7 +95,7 @@ impl Search {
     fn new(log: Range<i64>, count: i64) -> Self {
         let window_start = (log.end - count - SPARE_OFFSETS).max(log.start);
         let missing = usize::try_from(count).unwrap_or(usize::MAX);
-        Self { first: log.start, window: window_start..log.end, missing, found: VecDeque::new() }
+        Self { log_start: log.start, window: window_start..log.end, missing, found: VecDeque::new() }
     }
 
     fn add(&mut self, offset: i64) {
@@ -114,9 +114,8 @@ impl Search {
             return WindowOutcome::StartAt(oldest_wanted);
         }
 
-        let log_start = self.first;
-        if self.window.start == log_start {
-            return WindowOutcome::StartAt(log_start);
+        if self.window.start == self.log_start {
+            return WindowOutcome::StartAt(self.log_start);
         }
         WindowOutcome::TooFewRecords
     }
@@ -125,7 +124,7 @@ impl Search {
     fn move_window_back(&mut self) {
         let length = (self.window.end - self.window.start).saturating_mul(WINDOW_GROWTH);
         let new_end = self.window.start;
-        let new_start = (new_end - length).max(self.first);
+        let new_start = (new_end - length).max(self.log_start);
         self.window = new_start..new_end;
         self.found.clear();
     }

@@ -222,13 +222,13 @@ struct Printer<'a> {
     output: Output,
     /// Only for a share group whose times are printed.
     append_times: Option<AppendTimes>,
-    left: u64,
+    remaining_records: u64,
 }
 
 impl<'a> Printer<'a> {
     fn new(args: &'a ConsumeArgs, admin: &Admin, output: Output) -> Self {
         let decoder = args.decoding.decoder(admin.schema_registry());
-        Self { args, decoder, output, append_times: None, left: args.max_messages.unwrap_or(u64::MAX) }
+        Self { args, decoder, output, append_times: None, remaining_records: args.max_messages.unwrap_or(u64::MAX) }
     }
 
     /// Prints records until the source is finished, `--max-messages` is reached, the output is closed, or the command is
@@ -237,7 +237,7 @@ impl<'a> Printer<'a> {
         let interrupt = interrupted();
         tokio::pin!(interrupt);
 
-        while self.left > 0 && !is_stdout_closed() {
+        while self.remaining_records > 0 && !is_stdout_closed() {
             let next_records = tokio::select! {
                 result = reader.next_records() => result?,
                 () = &mut interrupt => return Err(CliError::Interrupted),
@@ -257,12 +257,12 @@ impl<'a> Printer<'a> {
 
     /// Prints as many of the records as `--max-messages` still allows, and returns their number.
     async fn print(&mut self, records: &mut [ConsumerRecord]) -> CliResult<usize> {
-        let count = usize::try_from(self.left).unwrap_or(usize::MAX).min(records.len());
+        let count = usize::try_from(self.remaining_records).unwrap_or(usize::MAX).min(records.len());
         self.decoder.decode(&mut records[..count]).await?;
         if let Some(append_times) = &mut self.append_times {
             append_times.correct(&mut records[..count]).await?;
         }
-        self.left -= count as u64;
+        self.remaining_records -= count as u64;
 
         let mut out = BufWriter::with_capacity(OUTPUT_BUFFER_BYTES, io::stdout().lock());
         for record in &records[..count] {

@@ -16,7 +16,8 @@ use super::folder::OutputFolder;
 use super::init::FolderProvider;
 use super::output::Output;
 
-const FILES: [&str; 6] = [provider_block::FILE, "topics.tf", "acls.tf", "users.tf", "quotas.tf", IMPORTS_FILE];
+const FILES_OF_EVERY_EXPORT: [&str; 6] =
+    [provider_block::FILE, "topics.tf", "acls.tf", "users.tf", "quotas.tf", IMPORTS_FILE];
 
 #[derive(Debug, Subcommand)]
 pub enum ExportCommand {
@@ -66,7 +67,7 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
     let ExportCommand::Terraform(args) = command;
     let folder = OutputFolder::new(args.output, args.force, "overwrite with --force");
     // Fail early if files are in the way, because the export may take long.
-    folder.check(&FILES)?;
+    folder.check(&FILES_OF_EVERY_EXPORT)?;
 
     let settings = connection.resolved()?;
     let provider = FolderProvider::of(folder.path());
@@ -80,12 +81,12 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
         }
         None => admin.schema_registry(),
     };
-    let pages = export_pages(&admin, &registry, &folder).await?;
+    let exports = export_objects(&admin, &registry, &folder).await?;
 
-    let mut files: Vec<(String, String)> = pages.iter().flat_map(|page| page.attachments.clone()).collect();
-    files.extend(pages.iter().map(|page| (page.file.to_owned(), page.to_string())));
+    let mut files: Vec<(String, String)> = exports.iter().flat_map(|exported| exported.attachments.clone()).collect();
+    files.extend(exports.iter().map(|exported| (exported.file.to_owned(), exported.to_string())));
     files.push((provider_block::FILE.to_owned(), provider_file));
-    files.push((IMPORTS_FILE.to_owned(), export::imports(&pages)));
+    files.push((IMPORTS_FILE.to_owned(), export::imports(&exports)));
 
     // Check again now that all names are known, so that a conflict is found before the first file is written.
     let names: Vec<_> = files.iter().map(|(name, _)| name.as_str()).collect();
@@ -94,42 +95,42 @@ pub(super) async fn run(command: ExportCommand, connection: &ConnectionArgs, out
         folder.write(name, text)?;
     }
     provider.install(folder.path(), args.release)?;
-    print_summary(&pages, folder, output)
+    print_summary(&exports, folder, output)
 }
 
-async fn export_pages(admin: &Admin, registry: &Registry, folder: &OutputFolder) -> CliResult<Vec<ExportFile>> {
-    let mut pages = vec![
+async fn export_objects(admin: &Admin, registry: &Registry, folder: &OutputFolder) -> CliResult<Vec<ExportFile>> {
+    let mut exports = vec![
         export::export_topics(admin).await?,
         export::export_acls(admin).await?,
         export::export_users(admin).await?,
         export::export_quotas(admin).await?,
     ];
-    pages.extend(export::export_schemas(registry).await?);
+    exports.extend(export::export_schemas(registry).await?);
 
     // These files are left out when they are empty, unless they have to replace those of an earlier export.
-    let optional_pages = [
+    let optional_exports = [
         export::export_configs(admin).await?,
         export::export_mirrors(admin).await?,
         export::export_namespaces(admin).await?,
     ];
-    for page in optional_pages {
-        let has_content = !page.blocks.is_empty() || !page.left_out.is_empty();
-        if has_content || was_exported_before(folder, page.file) {
-            pages.push(page);
+    for exported in optional_exports {
+        let has_content = !exported.blocks.is_empty() || !exported.left_out.is_empty();
+        if has_content || was_exported_before(folder, exported.file) {
+            exports.push(exported);
         }
     }
-    Ok(pages)
+    Ok(exports)
 }
 
 fn was_exported_before(folder: &OutputFolder, file: &str) -> bool {
     std::fs::read_to_string(folder.path().join(file)).is_ok_and(|text| text.contains(HEADING))
 }
 
-fn print_summary(pages: &[ExportFile], folder: OutputFolder, output: Output) -> CliResult {
+fn print_summary(exports: &[ExportFile], folder: OutputFolder, output: Output) -> CliResult {
     let mut not_exported = Vec::new();
-    for page in pages {
-        for note in &page.left_out {
-            not_exported.push(format!("{}: {}", page.file, one_line(note)));
+    for exported in exports {
+        for note in &exported.left_out {
+            not_exported.push(format!("{}: {}", exported.file, one_line(note)));
         }
     }
     for note in &not_exported {
@@ -138,20 +139,20 @@ fn print_summary(pages: &[ExportFile], folder: OutputFolder, output: Output) -> 
 
     let summary = ExportSummary {
         folder: folder.path().to_owned(),
-        topics: count_resources(pages, "topics"),
-        acls: count_resources(pages, "acls"),
-        users: count_resources(pages, "users"),
-        quotas: count_resources(pages, "quotas"),
-        schemas: count_resources(pages, "schemas"),
-        configs: count_resources(pages, "configs"),
-        mirrors: count_resources(pages, "mirrors"),
-        namespaces: count_resources(pages, "namespaces"),
+        topics: count_resources(exports, "topics"),
+        acls: count_resources(exports, "acls"),
+        users: count_resources(exports, "users"),
+        quotas: count_resources(exports, "quotas"),
+        schemas: count_resources(exports, "schemas"),
+        configs: count_resources(exports, "configs"),
+        mirrors: count_resources(exports, "mirrors"),
+        namespaces: count_resources(exports, "namespaces"),
         not_exported,
     };
 
     let mut optional_counts = String::new();
     for kind in ["schemas", "configs", "mirrors", "namespaces"] {
-        let count = count_resources(pages, kind);
+        let count = count_resources(exports, kind);
         if count > 0 {
             optional_counts += &format!(" {count} {kind},");
         }
@@ -164,6 +165,6 @@ fn print_summary(pages: &[ExportFile], folder: OutputFolder, output: Output) -> 
     output.print_line(&summary, &line)
 }
 
-fn count_resources(pages: &[ExportFile], kind: &str) -> usize {
-    pages.iter().find(|page| page.file.starts_with(kind)).map_or(0, |page| page.blocks.len())
+fn count_resources(exports: &[ExportFile], kind: &str) -> usize {
+    exports.iter().find(|exported| exported.file.starts_with(kind)).map_or(0, |exported| exported.blocks.len())
 }

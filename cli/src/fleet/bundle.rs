@@ -25,7 +25,7 @@ struct SupportBundle<'a> {
 pub(super) async fn write(fleet: &Fleet, archive: Option<PathBuf>, output: Output) -> CliResult {
     let path = archive.unwrap_or_else(|| default_name(SystemClock.now_ms()));
     if path.exists() {
-        return Err(exists(&path));
+        return Err(already_exists_error(&path));
     }
 
     let result = fleet.support_bundle(&*watch(output, Watched::Reading)).await;
@@ -51,12 +51,12 @@ fn create(path: &Path, content: &[u8]) -> CliResult {
     let open_result = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     match open_result.and_then(|mut file| file.write_all(content)) {
         Ok(()) => Ok(()),
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(exists(path)),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(already_exists_error(path)),
         Err(error) => Err(CliError::File(format!("The file {} cannot be written", path.display()), error)),
     }
 }
 
-fn exists(path: &Path) -> CliError {
+fn already_exists_error(path: &Path) -> CliError {
     CliError::Text(format!("{} already exists. Choose another file.", path.display()))
 }
 

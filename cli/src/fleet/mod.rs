@@ -123,7 +123,7 @@ struct ArchiveResult<'a> {
 }
 
 impl FleetCommand {
-    fn is_continued(&self) -> bool {
+    fn continues_interrupted_run(&self) -> bool {
         matches!(self, Self::Apply { .. } | Self::Upgrade | Self::Restart | Self::Remove { .. } | Self::Stop { .. })
     }
 }
@@ -133,7 +133,7 @@ pub(super) fn run(args: FleetArgs, output: Output) -> ExitCode {
 }
 
 async fn run_until_interrupted(args: FleetArgs, output: Output) -> CliResult<ExitCode> {
-    let can_be_continued = args.command.is_continued();
+    let can_be_continued = args.command.continues_interrupted_run();
     tokio::select! {
         outcome = run_command(args, output) => outcome,
         () = crate::interrupt::interrupted() => {

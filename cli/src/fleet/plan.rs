@@ -90,7 +90,7 @@ fn change_text(change: &Change) -> String {
 fn summary(plan: &FleetPlan) -> String {
     let changed_count = plan.hosts.values().filter(|host| is_changed(host)).count();
     if changed_count == 0 {
-        return unchanged(plan);
+        return summary_without_changes(plan);
     }
 
     let all_hosts = count(plan.hosts.len(), "host");
@@ -105,12 +105,12 @@ fn summary(plan: &FleetPlan) -> String {
 
 pub(super) fn summary_after(applied_plan: &FleetPlan) -> String {
     match applied_plan.hosts.values().filter(|host| is_changed(host)).count() {
-        0 => unchanged(applied_plan),
+        0 => summary_without_changes(applied_plan),
         hosts => format!("Done: {} changed.", count(hosts, "host")),
     }
 }
 
-fn unchanged(plan: &FleetPlan) -> String {
+fn summary_without_changes(plan: &FleetPlan) -> String {
     match plan.hosts.len() {
         1 => "Nothing to change on the host.".to_owned(),
         hosts => format!("Nothing to change on {hosts} hosts."),

@@ -66,7 +66,7 @@ impl Progress for PlainLines {
 
 #[derive(Default)]
 struct StepFilter {
-    last: BTreeMap<String, String>,
+    last_line_by_host: BTreeMap<String, String>,
 }
 
 impl StepFilter {
@@ -76,14 +76,14 @@ impl StepFilter {
         let text = match &event.step {
             Step::Connecting | Step::Checking => return None,
             // A host without an earlier line had only routine steps, so its end is not worth a line either.
-            Step::Done if !self.last.contains_key(host) => return None,
+            Step::Done if !self.last_line_by_host.contains_key(host) => return None,
             // Without the byte count, all events of one upload give the same line, which is printed once.
             Step::Uploading { .. } => "uploading".to_owned(),
             step => step_text(step),
         };
 
         let line = format!("{host}: {text}");
-        let previous = self.last.insert(host.to_owned(), line.clone());
+        let previous = self.last_line_by_host.insert(host.to_owned(), line.clone());
         if previous.as_ref() == Some(&line) { None } else { Some(line) }
     }
 }
@@ -98,7 +98,7 @@ struct HostBars {
 struct HostBar {
     bar: ProgressBar,
     /// Whether the host had any step besides connecting and checking.
-    changed: bool,
+    has_changed: bool,
 }
 
 impl HostBars {
@@ -113,7 +113,7 @@ impl HostBars {
         bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
         bar.set_prefix(host.to_owned());
         bar.enable_steady_tick(Duration::from_millis(200));
-        HostBar { bar, changed: false }
+        HostBar { bar, has_changed: false }
     }
 }
 
@@ -124,11 +124,11 @@ impl Progress for HostBars {
         let host = hosts.entry(name).or_insert_with_key(|name| self.add(name));
 
         match &event.step {
-            Step::Done if !host.changed => host.bar.finish_and_clear(),
+            Step::Done if !host.has_changed => host.bar.finish_and_clear(),
             Step::Done | Step::Failed { .. } => host.bar.finish_with_message(step_text(&event.step)),
             Step::Connecting | Step::Checking => host.bar.set_message(step_text(&event.step)),
             step => {
-                host.changed = true;
+                host.has_changed = true;
                 host.bar.set_message(step_text(step));
             }
         }

@@ -23,7 +23,7 @@ use crate::refused::explain_refusal;
 use crate::unacknowledged::DeliveryWatch;
 use crate::unreadable::ReadCheck;
 
-const TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
+const DEAD_LETTER_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 
 #[derive(Debug, Args)]
 pub struct ResendArgs {
@@ -161,10 +161,10 @@ async fn configured_topic(admin: &Admin, group: &str) -> CliResult<String> {
         None => Vec::new(),
     };
 
-    let topic = entries.into_iter().find(|entry| entry.name == TOPIC_CONFIG).and_then(|entry| entry.value);
+    let topic = entries.into_iter().find(|entry| entry.name == DEAD_LETTER_TOPIC_CONFIG).and_then(|entry| entry.value);
     match topic {
         Some(topic) if !topic.is_empty() => Ok(topic),
-        _ => Err(ask_for_topic(format!("The group {group} has no {TOPIC_CONFIG}."))),
+        _ => Err(ask_for_topic(format!("The group {group} has no {DEAD_LETTER_TOPIC_CONFIG}."))),
     }
 }
 

@@ -214,14 +214,14 @@ fn lags(view: &GroupView) -> Table {
 
 /// The id of the member that a partition is assigned to. In a share group, the number of such members.
 fn holder_cell(group: &Group, progress: &PartitionProgress) -> String {
-    let mut assigned_members = group.members.iter().filter(|member| holds(member, &progress.partition));
+    let mut assigned_members = group.members.iter().filter(|member| is_assigned(member, &progress.partition));
     match group.kind() {
         GroupKind::Consumer => or_dash(assigned_members.next().map(|member| &member.member_id)),
         GroupKind::Share => assigned_members.count().to_string(),
     }
 }
 
-fn holds(member: &GroupMember, TopicPartition { topic, partition }: &TopicPartition) -> bool {
+fn is_assigned(member: &GroupMember, TopicPartition { topic, partition }: &TopicPartition) -> bool {
     member.assignment.iter().any(|assigned| assigned.topic == *topic && assigned.partitions.contains(partition))
 }
 

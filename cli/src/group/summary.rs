@@ -51,7 +51,7 @@ struct Findings {
 }
 
 impl Findings {
-    fn check<T>(&mut self, result: Result<T>) -> Option<T> {
+    fn value_or_note_error<T>(&mut self, result: Result<T>) -> Option<T> {
         result.inspect_err(|error| self.last_failure = Some(printable(&error.to_string()))).ok()
     }
 
@@ -63,7 +63,7 @@ impl Findings {
 
         for batch in names.chunks(BATCH_GROUPS) {
             let result = self.read_batch(admin, batch).await;
-            self.check(result);
+            self.value_or_note_error(result);
         }
     }
 
@@ -71,7 +71,7 @@ impl Findings {
     async fn read_batch(&mut self, admin: &Admin, names: &[&str]) -> Result<()> {
         let mut groups = Vec::new();
         for description in admin.describe_groups(names).await?.into_values() {
-            groups.extend(self.check(description));
+            groups.extend(self.value_or_note_error(description));
         }
         let mut progress = admin.progress_of_groups(&groups).await?;
 
@@ -79,7 +79,7 @@ impl Findings {
         admin.add_backlogs(lagging_rows).await?;
 
         for (group, rows) in groups.into_iter().zip(progress) {
-            if let Some(rows) = self.check(rows) {
+            if let Some(rows) = self.value_or_note_error(rows) {
                 self.summaries.insert(group.group, Summary::new(group.members.len(), &rows));
             }
         }

@@ -10,7 +10,7 @@ use crate::failure::{CliError, CliResult};
 use crate::folder::NewFile;
 use crate::output::Output;
 
-pub(super) const URL_FILE: &str = "alerts.url";
+pub(super) const WEBHOOK_URL_FILE: &str = "alerts.url";
 /// Slack refuses the body that Alertmanager sends to other webhooks.
 const SLACK: &str = "https://hooks.slack.com/";
 
@@ -99,7 +99,7 @@ pub(super) fn variables_file(email: &str) -> NewFile {
 
 /// The inventory's line with the receiver. Ansible does not take what a lookup returns for a template.
 pub(super) fn inventory_line(url: Option<&str>) -> String {
-    let lookup = format!("\"{{{{ lookup('ansible.builtin.file', inventory_dir ~ '/{URL_FILE}') }}}}\"");
+    let lookup = format!("\"{{{{ lookup('ansible.builtin.file', inventory_dir ~ '/{WEBHOOK_URL_FILE}') }}}}\"");
     match url {
         Some(url) if url.starts_with(SLACK) => {
             format!("monitoring_receiver: {{slack_configs: [{{api_url: {lookup}}}]}}")

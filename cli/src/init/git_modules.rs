@@ -13,6 +13,10 @@ use crate::folder::NewFile;
 
 const SCHEMES: [&str; 4] = ["https://", "ssh://", "file:///", "git@"];
 
+/// A module's `source` whose version the user has changed.
+#[derive(Debug, PartialEq)]
+pub(super) struct EditedSource(String);
+
 #[derive(Clone, Copy)]
 pub(super) enum ModuleOrigin<'a> {
     /// The project's folder `modules`.
@@ -66,7 +70,12 @@ pub(super) fn check_url(url: &str) -> Result<(), &'static str> {
 }
 
 /// Points the `source` of each of Lockgate's modules in a `.tf` file at this version in the repository.
-pub(super) fn with_git_sources(text: &str, cloud: Cloud, old: ModuleOrigin<'_>, url: &str) -> Result<String, String> {
+pub(super) fn with_git_sources(
+    text: &str,
+    cloud: Cloud,
+    old: ModuleOrigin<'_>,
+    url: &str,
+) -> Result<String, EditedSource> {
     let new = ModuleOrigin::Git { url, version: VERSION };
     let old_prefix = old.prefix();
 
@@ -81,7 +90,7 @@ pub(super) fn with_git_sources(text: &str, cloud: Cloud, old: ModuleOrigin<'_>, 
         // An interrupted update leaves files that have the new version already.
         let new_source = new.source(module);
         if source != old.source(module) && source != new_source {
-            return Err(source.to_owned());
+            return Err(EditedSource(source.to_owned()));
         }
         new_text += &line.replacen(source, &new_source, 1);
     }
@@ -91,7 +100,7 @@ pub(super) fn with_git_sources(text: &str, cloud: Cloud, old: ModuleOrigin<'_>, 
 pub(super) fn updated_files(project: &Path, cloud: Cloud, old: ModuleOrigin<'_>, url: &str) -> CliResult<Vec<NewFile>> {
     let mut files = Vec::new();
     for TerraformFile { name, text } in terraform_files(project)? {
-        let new_text = with_git_sources(&text, cloud, old, url).map_err(|source| {
+        let new_text = with_git_sources(&text, cloud, old, url).map_err(|EditedSource(source)| {
             CliError::Text(format!(
                 "The update would undo your edit of the source {source} in {}, so nothing was changed. Let it end with \
                  {} again, and repeat the command.",
@@ -203,6 +212,6 @@ mod tests {
         }
 
         let pinned = format!("git::{URL}//terraform/modules/aws?ref=my-fix");
-        assert_eq!(with_git_sources(&file(&pinned), Cloud::Aws, old, URL), Err(pinned));
+        assert_eq!(with_git_sources(&file(&pinned), Cloud::Aws, old, URL), Err(EditedSource(pinned)));
     }
 }

@@ -200,7 +200,7 @@ fn warn_of_unlocked_programs(sources: &Sources, lock: &Lock) {
     let Some(release_folder) = sources.release else { return };
     let Ok(download) = Download::read(release_folder) else { return };
 
-    let has_all_programs = download.programs().values().flatten().all(|checksum| lock.has(checksum));
+    let has_all_programs = download.programs().values().flatten().all(|checksum| lock.accepts_program(checksum));
     if !has_all_programs {
         warn(vec![format!("{LOCK_FILE} lacks programs of release {VERSION}; --update adds them.")]);
     }
@@ -242,7 +242,7 @@ fn lock_of_this_version(sources: &Sources) -> CliResult<Lock> {
 
 fn find_program(sources: &Sources, lock: &Lock) -> CliResult<Vec<u8>> {
     let platform = own_platform();
-    sources.find_program(&lock.version, &platform, |content| lock.has(&sha256(content))).ok_or_else(|| {
+    sources.find_program(&lock.version, &platform, |content| lock.accepts_program(&sha256(content))).ok_or_else(|| {
         CliError::Text(format!(
             "No program here has a hash that is in {}. Pass a folder with {} or its static variant as --release, or change \
              the lock file with --update.",

@@ -209,7 +209,7 @@ struct Changes {
     files: Vec<NewFile>,
     /// They record the release: the lock file, and in an update the release file, the modules' checksums, or the files
     /// that name the modules' version.
-    records: Vec<NewFile>,
+    overwritten_files: Vec<NewFile>,
     /// The message for the user, in which the word FOLDER stands for the output folder.
     summary: &'static str,
 }
@@ -267,7 +267,7 @@ fn write(args: &InitArgs, program: &Path, warnings: &mut Vec<String>) -> CliResu
     write_changes(changes, &args.output)
 }
 
-fn write_changes(Changes { files, records, summary }: Changes, output: &Path) -> CliResult<WriteReport> {
+fn write_changes(Changes { files, overwritten_files, summary }: Changes, output: &Path) -> CliResult<WriteReport> {
     let folder = OutputFolder::without_overwriting(output, "update it with --update");
     let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
     folder.check(&names)?;
@@ -276,11 +276,11 @@ fn write_changes(Changes { files, records, summary }: Changes, output: &Path) ->
     }
 
     let overwriting_folder = OutputFolder::overwriting(output);
-    for file in &records {
+    for file in &overwritten_files {
         overwriting_folder.write_file(file)?;
     }
 
-    let written_names = files.into_iter().chain(records).map(|file| file.name).collect();
+    let written_names = files.into_iter().chain(overwritten_files).map(|file| file.name).collect();
     Ok(WriteReport { files: written_names, summary: summary.to_owned() })
 }
 
@@ -301,8 +301,8 @@ fn create(
     let mut files = render_templates(cloud, args, package.is_arm)?;
     let mut binaries = sources.binaries(Some(package))?;
     binaries.release.modules_url.clone_from(&args.modules_url);
-    warnings.extend(other_version(&binaries.release));
-    let records = vec![sources.address.lock_file(&args.output, &binaries.release)?];
+    warnings.extend(version_mismatch_warning(&binaries.release));
+    let overwritten_files = vec![sources.address.lock_file(&args.output, &binaries.release)?];
 
     files.extend(modules);
     files.extend(secrets::files(args.cluster_name())?);
@@ -317,7 +317,7 @@ fn create(
     files.extend(binaries.into_files(sources.address));
 
     let summary = "Wrote a Terraform configuration to FOLDER. See FOLDER/README.md for the next steps.";
-    Ok(Changes { files, records, summary })
+    Ok(Changes { files, overwritten_files, summary })
 }
 
 /// The old files are removed only after all new ones have been read.
@@ -334,7 +334,7 @@ fn restore(cloud: Cloud, args: &InitArgs, sources: &Sources) -> CliResult<Change
     let files = sources.restore(release)?.into_files(sources.address);
     binaries::remove(sources.output, sources.address)?;
     let summary = "Restored the package and the provider in FOLDER; continue with `terraform init`.";
-    Ok(Changes { files, records: Vec::new(), summary })
+    Ok(Changes { files, overwritten_files: Vec::new(), summary })
 }
 
 /// The old files are removed only after all new ones have been read.
@@ -347,28 +347,28 @@ fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
     let modules_url = args.modules_url.clone().or(old_release.as_ref().and_then(|release| release.modules_url.clone()));
 
     let mut files = Vec::new();
-    let mut records = Vec::new();
+    let mut overwritten_files = Vec::new();
     if let Some(url) = &modules_url {
         if args.modules != Path::new(MODULES_FOLDER) {
             return Err(CliError::Usage(format!("--modules has no effect, because the modules come from {url}")));
         }
         git_modules::require_in(&args.output, cloud, [old_origin, ModuleOrigin::Git { url, version: VERSION }])?;
-        records.extend(git_modules::updated_files(&args.output, cloud, old_origin, url)?);
+        overwritten_files.extend(git_modules::updated_files(&args.output, cloud, old_origin, url)?);
     } else {
         modules::require_in(&args.output, cloud)?;
         files = modules::read(&args.modules, cloud)?;
-        records.push(owned_files::checksums_file(&files));
+        overwritten_files.push(owned_files::checksums_file(&files));
     }
     unused_options::refuse_for_cloud(cloud, args)?;
 
     let mut binaries = match old_release.clone() {
-        Some(old_release) => update::of_named(sources, old_release, args.force, warnings)?,
-        None => update::of_unnamed(sources, warnings)?,
+        Some(old_release) => update::with_release_file(sources, old_release, args.force, warnings)?,
+        None => update::without_release_file(sources, warnings)?,
     };
     binaries.release.modules_url.clone_from(&modules_url);
-    warnings.extend(other_version(&binaries.release));
-    records.push(binaries.release.to_file());
-    records.push(sources.address.lock_file(&args.output, &binaries.release)?);
+    warnings.extend(version_mismatch_warning(&binaries.release));
+    overwritten_files.push(binaries.release.to_file());
+    overwritten_files.push(sources.address.lock_file(&args.output, &binaries.release)?);
 
     if matches!(old_origin, ModuleOrigin::Copies) {
         modules::remove(&args.output, cloud, &files)?;
@@ -381,10 +381,10 @@ fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
 
     let summary = "Updated Lockgate's files in FOLDER; `terraform init` and `terraform plan` show what that changes. \
                    Commit the changes; others then need --restore.";
-    Ok(Changes { files, records, summary })
+    Ok(Changes { files, overwritten_files, summary })
 }
 
-fn other_version(release: &Release) -> Option<String> {
+fn version_mismatch_warning(release: &Release) -> Option<String> {
     let package = release.package.as_ref().filter(|package| package.version != release.version)?;
     Some(format!(
         "the package is version {}, but provider and modules are {}. Brokers refuse settings that they do not know: use the \

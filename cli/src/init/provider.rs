@@ -89,7 +89,7 @@ impl Lock {
     }
 
     /// Whether Terraform accepts the program with this SHA-256 checksum.
-    pub(super) fn has(&self, checksum: &str) -> bool {
+    pub(super) fn accepts_program(&self, checksum: &str) -> bool {
         self.hashes.contains(&folder_hash(&self.version, checksum))
     }
 }

@@ -55,14 +55,14 @@ impl Size {
         SizeChoice {
             name: self,
             machine_type,
-            load_mib_per_second: self.load_mib_per_second(),
+            load_mib_per_second: self.intended_load_mib_per_second(),
             journal_mib_per_second: self.journal_mib_per_second(cloud),
             costs,
             total,
         }
     }
 
-    fn load_mib_per_second(self) -> u64 {
+    fn intended_load_mib_per_second(self) -> u64 {
         match self {
             Self::Small => 3,
             Self::Medium => 10,

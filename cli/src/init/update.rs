@@ -10,7 +10,7 @@ use super::release::{PackageId, RELEASE_FILE, Release, VERSION, X86, own_platfor
 use crate::failure::{CliError, CliResult};
 
 /// Chooses the binaries for a folder that has no release file.
-pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Binaries> {
+pub(super) fn without_release_file(sources: &Sources, warnings: &mut Vec<String>) -> CliResult<Binaries> {
     // With the registry's address, `terraform init` in a clone would ask the public registry for the provider.
     if sources.address != ProviderAddress::Local {
         let (old_source, new_source) = (sources.address.as_str(), ProviderAddress::Local.as_str());
@@ -21,14 +21,14 @@ pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliRe
         )));
     }
 
-    let old_package = own_package(sources);
+    let old_package = package_in_folder(sources);
     let architecture = old_package.as_ref().map(|package| package.architecture.as_str());
     let package = sources.package(architecture)?;
     let binaries = sources.binaries(Some(package))?;
 
     let new_package = binaries.release.package.as_ref().expect("it was made with a package");
     match old_package {
-        Some(old_package) => warnings.extend(doubts(&old_package.version, &old_package.architecture, new_package)),
+        Some(old_package) => warnings.extend(package_change_warnings(&old_package.version, &old_package.architecture, new_package)),
         None => warnings.push(format!(
             "the folder has no {PACKAGE} and names no release. The new package is version {} for {}: unless it is the very \
              file that the brokers run, the next apply replaces all of them. To avoid that, copy {PACKAGE} and terraform.d/ \
@@ -46,7 +46,7 @@ pub(super) fn of_unnamed(sources: &Sources, warnings: &mut Vec<String>) -> CliRe
 /// 3. The package would change, but the folder lacks the old one, as a fresh clone does. Without `force` that is an
 ///    error, because the user probably meant `--restore`.
 /// 4. The new release replaces the old one, with warnings about risks.
-pub(super) fn of_named(
+pub(super) fn with_release_file(
     sources: &Sources,
     old_release: Release,
     force: bool,
@@ -104,16 +104,16 @@ fn replaces_absent_package(sources: &Sources, old: &Release, new: &Release) -> b
     if old.package.is_none() || old.package == new.package {
         return false;
     }
-    let has_old_package = own_package(sources) == old.package;
+    let has_old_package = package_in_folder(sources) == old.package;
     !has_old_package
 }
 
 fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
     if let Some(new_package) = &new.package {
         let package_warnings = match &old.package {
-            Some(old_package) => doubts(&old_package.version, &old_package.architecture, new_package),
+            Some(old_package) => package_change_warnings(&old_package.version, &old_package.architecture, new_package),
             // A folder without a package was written with machines for x86-64.
-            None => doubts(&old.version, X86, new_package),
+            None => package_change_warnings(&old.version, X86, new_package),
         };
         warnings.extend(package_warnings);
     }
@@ -131,27 +131,27 @@ fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
     }
 }
 
-fn own_package(sources: &Sources) -> Option<PackageId> {
+fn package_in_folder(sources: &Sources) -> Option<PackageId> {
     BrokerPackage::read(&sources.output.join(PACKAGE)).ok().as_ref().map(PackageId::of)
 }
 
 /// Returns warnings about an older version and about another architecture. They are no errors, because both can be
 /// intended: a rollback, or a change of the machines' type.
-fn doubts(old_version: &str, old_architecture: &str, new: &PackageId) -> Vec<String> {
-    let mut doubts = Vec::new();
+fn package_change_warnings(old_version: &str, old_architecture: &str, new: &PackageId) -> Vec<String> {
+    let mut warnings = Vec::new();
     if is_older(&new.version, old_version) {
-        doubts.push(format!(
+        warnings.push(format!(
             "the new package, version {}, is older than the folder's, {old_version}. Its brokers may refuse the cluster's \
              settings and data. Unless this is a rollback, run --update with {old_version} or later before you apply.",
             new.version
         ));
     }
     if new.architecture != old_architecture {
-        doubts.push(format!(
+        warnings.push(format!(
             "the new package is for {}, but machines that were chosen for {old_architecture} cannot run it. If the folder \
              sets machine_type, change it before you apply. Or run --update again with a package for {old_architecture} as --package.",
             new.architecture
         ));
     }
-    doubts
+    warnings
 }

@@ -21,7 +21,7 @@ use crate::logs::line::printable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The brokers give up on the deletion of a login after half of this time.
-const LOGIN_WAIT: Duration = Duration::from_secs(10);
+const LOGIN_DELETION_TIMEOUT: Duration = Duration::from_secs(10);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 /// The highest lag of a topic that counts as caught up. More means that the source is unreachable, or faster than the
 /// mirror.
@@ -76,9 +76,9 @@ type FirstEnds = BTreeMap<TopicPartition, i64>;
 
 /// Waits until an ended mirror has tried to delete its own login, so that the status names the login only if it is left.
 /// The topics are writable already, so nothing here is an error.
-async fn wait_for_login(admin: &Admin, mut status: MirrorStatus) -> MirrorStatus {
+async fn wait_for_login_deletion(admin: &Admin, mut status: MirrorStatus) -> MirrorStatus {
     let started_at = Instant::now();
-    while status.is_deleting_login && started_at.elapsed() < LOGIN_WAIT {
+    while status.is_deleting_login && started_at.elapsed() < LOGIN_DELETION_TIMEOUT {
         sleep(POLL_INTERVAL).await;
         if let Ok(new_status) = admin.mirror_status(&status.name).await {
             status = new_status;
@@ -103,7 +103,7 @@ pub(super) async fn wait(
 
     loop {
         let reason = match poll(admin, name, topics, goal, &mut first_ends).await? {
-            Poll::Reached(status) => return Ok(wait_for_login(admin, *status).await),
+            Poll::Reached(status) => return Ok(wait_for_login_deletion(admin, *status).await),
             Poll::NotYet(reason) => {
                 obstacles_in_a_row = 0;
                 reason

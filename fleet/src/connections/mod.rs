@@ -107,7 +107,7 @@ impl Peer {
 
 /// Whether the host's running broker is known to accept connections at `bind`.
 fn broker_listens_at(bind: &str, inspection: &Inspection) -> bool {
-    let is_port_open = split_port(bind).is_some_and(|(_, port)| inspection.listening.contains(&port));
+    let is_port_open = split_port(bind).is_some_and(|(_, port)| inspection.listening_ports.contains(&port));
     // After an interrupted run, the config on disk may be newer than the one that the broker has read.
     let has_read_config = !inspection.is_unread(files::CONFIG);
     is_port_open && has_read_config && running_bind(inspection).as_deref() == Some(bind)

@@ -6,7 +6,7 @@ const NONE: [&str; 0] = [];
 #[tokio::test]
 async fn broker_outside_of_its_cluster_fails_apply_and_check_with_the_reason() {
     let cases = [
-        (Fault::StaysOut("a cannot reach b:9094"), "the broker is not ready: a cannot reach b:9094"),
+        (Fault::CannotJoin("a cannot reach b:9094"), "the broker is not ready: a cannot reach b:9094"),
         (Fault::Unregistered, "the cluster has no broker at b:9094"),
     ];
     for (fault, reason) in cases {

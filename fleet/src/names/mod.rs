@@ -12,7 +12,7 @@ use crate::run::{Member, Run};
 const RESOLVING_HOSTS: usize = 3;
 
 /// A host whose advertised name has to be checked.
-struct DoubtfulName<'a> {
+struct NameToCheck<'a> {
     member: &'a Member,
     /// The host's present config does not advertise this name.
     is_new: bool,
@@ -30,18 +30,18 @@ impl<'a> Run<'a> {
     /// Resolves the advertised names on some hosts, and returns problems and warnings. An unusable name is only a warning
     /// if the broker already advertises it, because its clients may have their own way to resolve it.
     pub(crate) async fn check_names(&self, inspections: &BTreeMap<&'a str, Inspection>) -> NameReport {
-        let doubtful_names = self.doubtful_names(inspections).await;
-        if doubtful_names.is_empty() {
+        let names_to_check = self.names_to_check(inspections).await;
+        if names_to_check.is_empty() {
             return NameReport::default();
         }
 
-        let names: Vec<&str> = doubtful_names.iter().map(|name| name.member.files.advertised.as_str()).collect();
+        let names: Vec<&str> = names_to_check.iter().map(|name| name.member.files.advertised.as_str()).collect();
         let resolving_hosts = inspections.keys().take(RESOLVING_HOSTS).map(|name| &self.members[*name]);
         let lookups = self.call_each(resolving_hosts, |member| member.host.resolve(&names)).await;
 
         let mut problems = lookups.problems;
         let mut warnings = Vec::new();
-        for DoubtfulName { member, is_new, is_alias } in doubtful_names {
+        for NameToCheck { member, is_new, is_alias } in names_to_check {
             let name = &member.files.advertised;
             let answers = lookups.results.values().filter_map(|addresses| addresses.get(name)).flatten();
             let addresses: Vec<IpAddr> = answers.copied().filter(|address| !address.is_loopback()).collect();
@@ -55,8 +55,8 @@ impl<'a> Run<'a> {
     }
 
     /// Selects the advertised names that are new or are SSH aliases. IP addresses need no check.
-    async fn doubtful_names(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Vec<DoubtfulName<'a>> {
-        let mut doubtful = Vec::new();
+    async fn names_to_check(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Vec<NameToCheck<'a>> {
+        let mut to_check = Vec::new();
         for (name, inspection) in inspections {
             let member = &self.members[*name];
             let advertised = &member.files.advertised;
@@ -69,10 +69,10 @@ impl<'a> Run<'a> {
                 .is_none_or(|config| files::advertised_host(&config) != Some(advertised.as_str()));
             let is_alias = member.files.advertises_ssh_host && member.host.is_ssh_alias().await;
             if is_new || is_alias {
-                doubtful.push(DoubtfulName { member, is_new, is_alias });
+                to_check.push(NameToCheck { member, is_new, is_alias });
             }
         }
-        doubtful
+        to_check
     }
 }
 

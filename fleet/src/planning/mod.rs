@@ -21,7 +21,7 @@ use crate::{sandbox, schedule};
 
 pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";
 const MIB: u64 = 1 << 20;
-const BUILD_DIGITS: usize = 8;
+const BUILD_CHECKSUM_DIGITS: usize = 8;
 /// The largest accepted difference between clocks (seconds). With a larger one, brokers give up their shards.
 const MAX_CLOCK_DIFFERENCE: u64 = 60;
 /// Free space that must remain (bytes): the system needs some for its own logs.
@@ -53,7 +53,7 @@ pub(crate) struct HostWork {
 impl HostWork {
     /// The work of restarting the broker, or of starting it if it is stopped.
     pub(crate) fn restart(inspection: &Inspection) -> Self {
-        let mut work = Self::none(state(inspection));
+        let mut work = Self::without_changes(state(inspection));
         if inspection.service.has_process {
             work.plan.restart = true;
         } else {
@@ -71,7 +71,7 @@ impl HostWork {
         }
     }
 
-    fn none(state: HostState) -> Self {
+    fn without_changes(state: HostState) -> Self {
         let plan = HostPlan { state, changes: Vec::new(), restart: false };
         Self { plan, install: false, service_files: Vec::new(), files: Vec::new(), start: false }
     }
@@ -88,11 +88,11 @@ pub(crate) fn plan_host(
 ) -> Result<HostWork, Vec<String>> {
     let state = state(inspection);
     if scope == Scope::Version && state == HostState::New {
-        return Ok(HostWork::none(state));
+        return Ok(HostWork::without_changes(state));
     }
 
     let mut problems = system_problems(inspection);
-    let mut work = HostWork::none(state);
+    let mut work = HostWork::without_changes(state);
     match version_change(payload, inspection) {
         Ok(Some(change)) => {
             work.install = true;
@@ -183,9 +183,9 @@ fn system_problems(inspection: &Inspection) -> Vec<String> {
         problems.push("the machine does not run systemd, which starts and supervises the broker".to_owned());
     }
 
-    let difference = inspection.clock_ahead.unsigned_abs();
+    let difference = inspection.clock_ahead_seconds.unsigned_abs();
     if difference > MAX_CLOCK_DIFFERENCE {
-        let direction = if inspection.clock_ahead > 0 { "ahead of" } else { "behind" };
+        let direction = if inspection.clock_ahead_seconds > 0 { "ahead of" } else { "behind" };
         problems.push(format!(
             "the clock is {difference} s {direction} this machine's; enable time synchronisation: timedatectl set-ntp true"
         ));
@@ -229,7 +229,7 @@ fn payload_problems(payload: &Payload, inspection: &Inspection) -> Vec<String> {
 }
 
 fn check_space(inspection: &Inspection, folder: &str, added_bytes: u64, problems: &mut Vec<String>) {
-    let free_bytes = inspection.free.get(folder).copied().unwrap_or_default();
+    let free_bytes = inspection.free_bytes.get(folder).copied().unwrap_or_default();
     let needed_bytes = added_bytes + SPACE_MARGIN;
     if free_bytes < needed_bytes {
         problems.push(format!(
@@ -296,7 +296,7 @@ fn program_to_install(payload: &Payload, inspection: &Inspection) -> Result<Opti
 
 /// The version with the start of the checksum, which tells two builds of one version apart.
 fn version_with_build(payload: &Payload) -> String {
-    format!("{} (build {})", payload.version, &payload.sha256[..BUILD_DIGITS])
+    format!("{} (build {})", payload.version, &payload.sha256[..BUILD_CHECKSUM_DIGITS])
 }
 
 /// Whether the host's program is missing or differs from the payload's. `false` if the payload's checksum is unknown.
@@ -490,7 +490,7 @@ fn port_problems(wanted: &Table, inspection: &Inspection) -> Vec<String> {
 
     let mut problems = Vec::new();
     for (setting, port) in ports(wanted) {
-        if inspection.listening.contains(&port) && !broker_ports.contains(&port) {
+        if inspection.listening_ports.contains(&port) && !broker_ports.contains(&port) {
             problems.push(format!(
                 "port {port} ({setting}) is already in use; find the program with: ss -ltnp sport = :{port}"
             ));

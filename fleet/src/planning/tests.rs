@@ -20,8 +20,8 @@ fn running() -> Inspection {
         has_systemd: true,
         package_format: Some(PackageFormat::Deb),
         version: Some("1.0.0".to_owned()),
-        free: ["/usr/bin", "/var/cache"].map(|folder| (folder.to_owned(), 1 << 40)).into(),
-        listening: [9093, 9644].into(),
+        free_bytes: ["/usr/bin", "/var/cache"].map(|folder| (folder.to_owned(), 1 << 40)).into(),
+        listening_ports: [9093, 9644].into(),
         service: ServiceState {
             is_enabled: true,
             is_active: true,
@@ -66,7 +66,7 @@ fn plan_host_with_reformatted_config_is_empty() {
 fn plan_host_shows_changed_setting_and_restarts() {
     let work = plan("1.0.0", |found| {
         found.config = found.config.as_ref().map(|text| text.replace("127.0.0.1:9644", "127.0.0.1:1"));
-        found.listening = [9093, 1].into();
+        found.listening_ports = [9093, 1].into();
     });
     let work = work.expect("a plan");
     let from = Some("\"127.0.0.1:1\"".to_owned());
@@ -112,8 +112,8 @@ fn plan_host_reports_all_problems_at_once() {
         found.architecture = "aarch64".to_owned();
         found.glibc = Some((2, 31));
         found.has_systemd = false;
-        found.clock_ahead = -61;
-        found.free.clear();
+        found.clock_ahead_seconds = -61;
+        found.free_bytes.clear();
         found.service.has_process = false;
     });
     let problems = problems.expect_err("an unfit host");

@@ -40,13 +40,13 @@ impl<'a> Run<'a> {
             let status = self.status_of_any(member).await.map_err(|error| {
                 member.refusal(format!("the status of the cluster is unknown, so the broker is not removed. {error}"))
             })?;
-            self.hand_over(member, &inspection, &status).await?;
+            self.drain_for_removal(member, &inspection, &status).await?;
         }
 
         let failed = |problem| FleetError::Failed(vec![problem]);
         let keeps_copies = self.stop_broker(member, &inspection).await.map_err(failed)?;
         if keeps_copies {
-            self.wait_until_spare(member, &inspection).await.map_err(failed)?;
+            self.wait_until_journal_is_unneeded(member, &inspection).await.map_err(failed)?;
         }
 
         // This comes last, because a broker whose journal is still needed has to be able to start again.
@@ -64,7 +64,11 @@ impl<'a> Run<'a> {
         if problems.is_empty() { Ok(warnings) } else { Err(FleetError::Failed(problems)) }
     }
 
-    async fn wait_until_spare(&self, member: &Member, inspection: &Inspection) -> Result<(), HostProblem> {
+    async fn wait_until_journal_is_unneeded(
+        &self,
+        member: &Member,
+        inspection: &Inspection,
+    ) -> Result<(), HostProblem> {
         let addresses = member.peer_addresses(Some(inspection));
         let deadline = Instant::now() + self.ready_limit;
         while !self.status_of_any(member).await.is_ok_and(|status| status.serves_without(&addresses)) {
@@ -111,7 +115,7 @@ impl<'a> Run<'a> {
 
     /// Moves the shards of the member's broker to the others. Refuses if it is the last broker, or if a shard is waiting
     /// for its journal records.
-    async fn hand_over(
+    async fn drain_for_removal(
         &self,
         member: &Member,
         inspection: &Inspection,
@@ -152,7 +156,7 @@ impl<'a> Run<'a> {
 
     async fn stop_locked_hosts(&self) -> Result<Vec<String>, FleetError> {
         let inspections = self.inspect(self.members.values()).await.or_refused()?;
-        let spare_hosts = self.stopped_spare_hosts(&inspections).await;
+        let hosts_with_unneeded_journal = self.stopped_hosts_with_unneeded_journal(&inspections).await;
 
         // All brokers are stopped at the same time, so that no broker waits for others to take its shards.
         let stops = self
@@ -165,7 +169,7 @@ impl<'a> Run<'a> {
         let mut warnings = Vec::new();
         for (name, keeps_copies) in stops.results {
             let member = &self.members[name];
-            if keeps_copies && !spare_hosts.contains(&name) {
+            if keeps_copies && !hosts_with_unneeded_journal.contains(&name) {
                 if !leaves_cluster(member, &inspections[name]) {
                     let message = format!("{KEEPS_COPIES}. {KEEPS_COPIES_ADVICE}");
                     self.report(member, Step::Failed { message: message.clone() });
@@ -180,7 +184,7 @@ impl<'a> Run<'a> {
     }
 
     /// The hosts on which a broker has left a marked journal earlier, without which the cluster serves all shards.
-    async fn stopped_spare_hosts(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Vec<&'a str> {
+    async fn stopped_hosts_with_unneeded_journal(&self, inspections: &BTreeMap<&'a str, Inspection>) -> Vec<&'a str> {
         let mut hosts = Vec::new();
         for (name, inspection) in inspections {
             if inspection.has_needed_journal && !inspection.service.has_process {
@@ -221,7 +225,9 @@ impl<'a> Run<'a> {
         loop {
             match member.host.connect().await {
                 Ok(()) => return Ok(()),
-                Err(HostError::Unreachable { may_pass: true, .. }) if Instant::now() + CONNECT_INTERVAL < deadline => {
+                Err(HostError::Unreachable { is_transient: true, .. })
+                    if Instant::now() + CONNECT_INTERVAL < deadline =>
+                {
                     sleep(CONNECT_INTERVAL).await;
                 }
                 Err(error) => return Err(error),
@@ -248,7 +254,7 @@ impl<'a> Run<'a> {
             hosts.insert(name.to_owned(), host);
         }
         for problem in inspections.problems {
-            hosts.insert(problem.host.clone(), unknown(problem));
+            hosts.insert(problem.host.clone(), unreachable_status(problem));
         }
         hosts
     }
@@ -285,7 +291,7 @@ fn leaves_cluster(member: &Member, inspection: &Inspection) -> bool {
     inspection.parsed_config().is_some_and(|config| !BrokerHome::of(&config).is_same(&wanted))
 }
 
-fn unknown(problem: HostProblem) -> HostStatus {
+fn unreachable_status(problem: HostProblem) -> HostStatus {
     HostStatus {
         state: HostState::Stopped,
         version: None,

@@ -3,10 +3,10 @@
 //!
 //! The steps of [`Run::apply`]:
 //!
-//! 1. Lock and inspect the hosts, plan the work (`examine`), and test the connections between them.
-//! 2. Upload the payload, and check the new configs (`prepare`). Up to here, no broker is affected.
-//! 3. Do all work that interrupts no client, in parallel (`bring_up`).
-//! 4. Change and restart the remaining brokers one by one (`replace`).
+//! 1. Lock and inspect the hosts, plan the work (`plan_and_check`), and test the connections between them.
+//! 2. Upload the payload, and check the new configs (`upload_and_check_configs`). Up to here, no broker is affected.
+//! 3. Do all work that interrupts no client, in parallel (`change_in_parallel`).
+//! 4. Change and restart the remaining brokers one by one (`restart_one_by_one`).
 //! 5. Wait until the fleet is healthy.
 
 mod rolling_restart;
@@ -38,7 +38,8 @@ type MemberResult<T = ()> = Result<T, HostProblem>;
 impl<'a> Run<'a> {
     pub(crate) async fn preview(&self, payload: &Payload) -> Result<FleetPlan, FleetError> {
         let inspections = self.inspect(self.members.values()).await;
-        let (work, state) = self.examine(inspections.results, inspections.problems, payload, Scope::Everything).await?;
+        let (work, state) =
+            self.plan_and_check(inspections.results, inspections.problems, payload, Scope::Everything).await?;
         Ok(self.fleet_plan(&work, &state))
     }
 
@@ -47,11 +48,11 @@ impl<'a> Run<'a> {
         let HostResults { results: locks, problems: lock_problems } = self.lock().await;
         let inspections = self.inspect(locks.keys().map(|name| &self.members[*name])).await;
         let problems = [lock_problems, inspections.problems].concat();
-        let (work, mut state) = self.examine(inspections.results, problems, payload, scope).await?;
+        let (work, mut state) = self.plan_and_check(inspections.results, problems, payload, scope).await?;
 
         let connection_warnings = self.require_connections(&state.inspections, scope).await?;
         state.warnings.extend(connection_warnings);
-        let config_warnings = self.prepare(payload, &work, scope).await?;
+        let config_warnings = self.upload_and_check_configs(payload, &work, scope).await?;
         state.warnings.extend(config_warnings);
 
         self.carry_out(Some(payload), &work, &state).await?;
@@ -106,7 +107,7 @@ impl<'a> Run<'a> {
     }
 
     /// Plans the work of all hosts. If any host has a problem, it fails with all of them, including the caller's `problems`.
-    async fn examine(
+    async fn plan_and_check(
         &self,
         inspections: BTreeMap<&'a str, Inspection>,
         mut problems: Vec<HostProblem>,
@@ -121,7 +122,7 @@ impl<'a> Run<'a> {
                 let name_report = self.check_names(&inspections).await;
                 problems.extend(name_report.problems);
                 for (name, inspection) in &inspections {
-                    if let Some(problem) = self.moved_home(&self.members[*name], inspection) {
+                    if let Some(problem) = self.moved_home_problem(&self.members[*name], inspection) {
                         problems.push(problem);
                     }
                 }
@@ -140,7 +141,7 @@ impl<'a> Run<'a> {
     }
 
     /// This is checked locally so that a preview finds it too: a preview runs no config check on the host.
-    fn moved_home(&self, member: &Member, inspection: &Inspection) -> Option<HostProblem> {
+    fn moved_home_problem(&self, member: &Member, inspection: &Inspection) -> Option<HostProblem> {
         let current_home = BrokerHome::of(&inspection.parsed_config()?);
         let new_home = BrokerHome::of(&member.files.config);
         let service = ServiceUse { is_active: inspection.service.is_active, is_enabled: inspection.service.is_enabled };
@@ -151,7 +152,12 @@ impl<'a> Run<'a> {
     }
 
     /// Uploads the payload and checks the new configs, without affecting any broker. Returns warnings.
-    async fn prepare(&self, payload: &Payload, work: &Work<'a>, scope: Scope) -> Result<Vec<String>, FleetError> {
+    async fn upload_and_check_configs(
+        &self,
+        payload: &Payload,
+        work: &Work<'a>,
+        scope: Scope,
+    ) -> Result<Vec<String>, FleetError> {
         let to_install = work.iter().filter(|(_, work)| work.install).map(|(name, _)| &self.members[*name]);
         let uploads = self.on_each(to_install, PARALLEL_INSTALLATIONS, |member| self.upload(member, payload)).await;
 
@@ -244,8 +250,8 @@ impl<'a> Run<'a> {
         }
 
         let running_members = self.members_running_after(work, state);
-        self.bring_up(payload, &parallel_work, state).await?;
-        self.replace(payload, &rolling_work, state, running_members.len()).await?;
+        self.change_in_parallel(payload, &parallel_work, state).await?;
+        self.restart_one_by_one(payload, &rolling_work, state, running_members.len()).await?;
         self.wait_until_healthy(&running_members, &state.inspections).await
     }
 
@@ -260,7 +266,7 @@ impl<'a> Run<'a> {
     }
 
     /// Does the work that interrupts no client. Also waits for brokers that an interrupted run has started.
-    async fn bring_up(
+    async fn change_in_parallel(
         &self,
         payload: Option<&Payload>,
         work: &SelectedWork<'a, '_>,
@@ -269,7 +275,7 @@ impl<'a> Run<'a> {
         let members = work.keys().map(|name| &self.members[*name]);
         let starts = self.on_each(members, PARALLEL_INSTALLATIONS, |member| async move {
             let name = member.name.as_str();
-            self.begin(member, payload, work[name], state).await?;
+            self.change_and_start(member, payload, work[name], state).await?;
             if !must_wait_for(name, work, state) {
                 self.report(member, Step::Done);
             }
@@ -306,7 +312,7 @@ impl<'a> Run<'a> {
     }
 
     /// Changes a host, and restarts, starts or resumes its broker without waiting until it is ready.
-    async fn begin(
+    async fn change_and_start(
         &self,
         member: &Member,
         payload: Option<&Payload>,
@@ -314,7 +320,7 @@ impl<'a> Run<'a> {
         state: &FleetState<'a>,
     ) -> MemberResult {
         let inspection = &state.inspections[member.name.as_str()];
-        self.put_in_place(member, payload, work).await?;
+        self.install_and_configure(member, payload, work).await?;
 
         if work.plan.restart {
             self.report(member, Step::Restarting);
@@ -331,7 +337,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn put_in_place(&self, member: &Member, payload: Option<&Payload>, work: &HostWork) -> MemberResult {
+    async fn install_and_configure(&self, member: &Member, payload: Option<&Payload>, work: &HostWork) -> MemberResult {
         if work.install
             && let Some(payload) = payload
         {

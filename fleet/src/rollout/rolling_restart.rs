@@ -63,7 +63,7 @@ fn failed(problem: HostProblem) -> FleetError {
 
 impl<'a> Run<'a> {
     /// `running_count` is the number of the fleet's running brokers.
-    pub(super) async fn replace(
+    pub(super) async fn restart_one_by_one(
         &self,
         payload: Option<&Payload>,
         work: &SelectedWork<'a, '_>,
@@ -99,7 +99,7 @@ impl<'a> Run<'a> {
                 expected_brokers += 1;
             }
 
-            if let Err(problem) = self.renew(payload, restart, can_drain, expected_brokers).await {
+            if let Err(problem) = self.restart_broker(payload, restart, can_drain, expected_brokers).await {
                 self.report(restart.member, Step::Failed { message: problem.message.clone() });
                 return Err(failed(problem));
             }
@@ -136,7 +136,7 @@ impl<'a> Run<'a> {
 
     /// Changes one host, drains its broker if other brokers can take its shards, restarts it, and waits until the shards
     /// are balanced over `expected_brokers`.
-    async fn renew(
+    async fn restart_broker(
         &self,
         payload: Option<&Payload>,
         restart: &Restart<'a, '_>,
@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
     ) -> MemberResult {
         let Restart { member, work, broker } = restart;
         let to_problem = |error: HostError| member.problem(error);
-        self.put_in_place(member, payload, work).await?;
+        self.install_and_configure(member, payload, work).await?;
 
         if can_drain && let Some(broker) = broker {
             self.report(member, Step::Draining);

@@ -31,7 +31,7 @@ impl SimulatedHost {
             let mut state = self.world.state.lock();
             state.calls += 1;
             if let Some(Fault::Unreachable(message)) = state.machines[&self.name].fault {
-                return Err(HostError::Unreachable { message: message.to_owned(), may_pass: false });
+                return Err(HostError::Unreachable { message: message.to_owned(), is_transient: false });
             }
             match state.killed_at.filter(|point| point.call == state.calls) {
                 None => {
@@ -231,7 +231,7 @@ impl Host for SimulatedHost {
                 _ if lacks_journals => Ok(Readiness::Waiting("shard 0 waits for the journal member".to_owned())),
                 0 if process.is_draining => Ok(Readiness::Waiting("the broker is draining".to_owned())),
                 0 => match fault {
-                    Some(Fault::StaysOut(reason)) => Ok(Readiness::Waiting(reason.to_owned())),
+                    Some(Fault::CannotJoin(reason)) => Ok(Readiness::Waiting(reason.to_owned())),
                     _ => Ok(Readiness::Ready),
                 },
                 1 => {

@@ -37,7 +37,7 @@ pub(crate) enum Fault {
     /// The broker ends when it starts.
     CrashingBroker,
     /// The broker starts, is not admitted to its cluster, and is not ready for this reason.
-    StaysOut(&'static str),
+    CannotJoin(&'static str),
     /// The broker is ready, but the cluster does not have it.
     Unregistered,
     /// The machine can neither listen nor connect for a test.
@@ -262,7 +262,7 @@ impl State {
     fn status(&self) -> ClusterStatus {
         let serving = self.machines.iter().enumerate().filter_map(|(index, (_, machine))| {
             let process = machine.process.as_ref().filter(|process| process.ready_in == 0)?;
-            if matches!(machine.fault, Some(Fault::StaysOut(_) | Fault::Unregistered)) {
+            if matches!(machine.fault, Some(Fault::CannotJoin(_) | Fault::Unregistered)) {
                 return None;
             }
             let id = i32::try_from(index).expect("few machines");
@@ -318,11 +318,15 @@ impl State {
             has_systemd: true,
             package_format: Some(PackageFormat::Deb),
             version: machine.version.clone(),
-            free: ["/usr/bin", "/var/cache"].map(|folder| (folder.to_owned(), free)).into(),
+            free_bytes: ["/usr/bin", "/var/cache"].map(|folder| (folder.to_owned(), free)).into(),
             files,
             marks: machine.marks.clone(),
             has_needed_journal: machine.has_needed_journal,
-            listening: process.and_then(|process| process.address.as_ref()).map(|_| PEER_PORT).into_iter().collect(),
+            listening_ports: process
+                .and_then(|process| process.address.as_ref())
+                .map(|_| PEER_PORT)
+                .into_iter()
+                .collect(),
             probe_port: machine.greeting.as_ref().map(|_| PEER_PORT),
             service: ServiceState {
                 is_enabled: machine.is_enabled,

@@ -37,13 +37,13 @@ use crate::shell::Script;
 use crate::{planning, schedule};
 
 /// For a script that only reads, and one that writes small files.
-const SHORT: Duration = Duration::from_secs(60);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// For a check of the bucket, and of a package whose dependencies have to be looked up.
-const CHECK: Duration = Duration::from_secs(300);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 /// For a transfer over a slow connection, and for a package manager that waits for another one.
-const LONG: Duration = Duration::from_secs(1800);
+const LONG_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The broker's unit allows 180 seconds.
-const STOP: Duration = Duration::from_secs(240);
+const STOP_TIMEOUT: Duration = Duration::from_secs(240);
 /// The interval of a lock's heartbeats. The host waits for four intervals before it releases the lock.
 const LOCK_INTERVAL: Duration = Duration::from_secs(15);
 /// The capacity of the pipe for heartbeats. With one byte, the writer notices when the script's session starts to read.
@@ -51,7 +51,7 @@ const HEARTBEAT_PIPE_BYTES: usize = 1;
 /// Interval of checks in `readiness.sh`.
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 /// For one connection to another host, with its greeting.
-const PROBE: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which a temporary listener ends by itself.
 const LISTENER_LIFETIME: Duration = Duration::from_secs(120);
 /// Where a program is uploaded before it is installed. It is next to the old program, so that it replaces that atomically.
@@ -68,7 +68,7 @@ pub(crate) struct SshHost {
     pub preferred_settings: Option<SshSettings>,
     /// URL with which commands on the host reach its broker.
     pub cluster_url: String,
-    pub data: String,
+    pub data_folder: String,
     /// Shell code before each script. Tests set another root folder there.
     pub setup: String,
     connection: Mutex<Option<Arc<Connection>>>,
@@ -119,13 +119,13 @@ impl Connection {
 }
 
 impl SshHost {
-    pub(crate) fn new(address: SshAddress, settings: SshSettings, cluster_url: String, data: String) -> Self {
+    pub(crate) fn new(address: SshAddress, settings: SshSettings, cluster_url: String, data_folder: String) -> Self {
         Self {
             address,
             settings,
             preferred_settings: None,
             cluster_url,
-            data,
+            data_folder,
             setup: String::new(),
             connection: Mutex::new(None),
             host_key: OnceLock::new(),
@@ -144,7 +144,7 @@ impl SshHost {
             if self.is_locked.load(Ordering::Relaxed) {
                 let message =
                     "the connection was lost, and with it the lock; run the command again to continue".to_owned();
-                return Err(HostError::Unreachable { message, may_pass: true });
+                return Err(HostError::Unreachable { message, is_transient: true });
             }
         }
 
@@ -167,7 +167,7 @@ impl SshHost {
         };
         SshSession::connect(&self.address, &self.settings).await.map_err(|direct_error| HostError::Unreachable {
             message: format!("through the jump host in LOCKGATE_SSH: {jump_error}; without it: {direct_error}"),
-            may_pass: jump_error.may_pass() || direct_error.may_pass(),
+            is_transient: jump_error.may_pass() || direct_error.may_pass(),
         })
     }
 
@@ -230,19 +230,20 @@ impl SshHost {
         let _ = lock_script_started.await;
 
         let script = Script::new(include_str!("../scripts/locked.sh")).set("token", token);
-        self.execute(script, empty(), SHORT).await
+        self.execute(script, empty(), SHORT_TIMEOUT).await
     }
 
-    async fn remove_copy(&self) -> HostResult {
+    async fn remove_scheduled_copy(&self) -> HostResult {
         let script = Script::new(include_str!("../../../ansible/roles/broker/files/remove_copy.sh"));
-        self.execute(script, empty(), STOP).await
+        self.execute(script, empty(), STOP_TIMEOUT).await
     }
 
-    /// Runs a command of the installed `lockgate`. The time limit is [`SHORT`] plus `wait_time`, for which the command
+    /// Runs a command of the installed `lockgate`. The time limit is [`SHORT_TIMEOUT`] plus `wait_time`, for which the command
     /// itself may wait.
     async fn lockgate(&self, arguments: &str, wait_time: Duration) -> HostResult<String> {
         let script = Script::new(include_str!("../scripts/lockgate.sh"));
-        self.run(script.set("url", &self.cluster_url).set("arguments", arguments), empty(), wait_time + SHORT).await
+        self.run(script.set("url", &self.cluster_url).set("arguments", arguments), empty(), wait_time + SHORT_TIMEOUT)
+            .await
     }
 }
 
@@ -273,7 +274,7 @@ fn failure_text(output: &CommandOutput) -> String {
 }
 
 fn unreachable(error: SshError) -> HostError {
-    HostError::Unreachable { message: error.to_string(), may_pass: error.may_pass() }
+    HostError::Unreachable { message: error.to_string(), is_transient: error.may_pass() }
 }
 
 /// Seconds since 1970, by this machine's clock.
@@ -309,14 +310,14 @@ impl Host for SshHost {
             include_str!("../../../ansible/roles/broker/files/journal_folder.sh"),
             include_str!("../scripts/inspect.sh")
         ));
-        let script = script.set("data", &self.data).set("files", &planning::inspected_files().join(" "));
+        let script = script.set("data", &self.data_folder).set("files", &planning::inspected_files().join(" "));
 
         // Connecting first keeps the time of the login out of the comparison of the clocks.
         self.connect().await?;
         let asked_at = now();
-        let report = self.run(script, empty(), SHORT).await?;
+        let report = self.run(script, empty(), SHORT_TIMEOUT).await?;
         let inspection = Inspection::parse(&report);
-        Ok(Inspection { clock_ahead: clock_ahead(inspection.time, asked_at, now()), ..inspection })
+        Ok(Inspection { clock_ahead_seconds: clock_ahead(inspection.time, asked_at, now()), ..inspection })
     }
 
     /// Starts `lock.sh`, which holds the lock as long as heartbeats arrive on its input. Since that script does not return
@@ -359,38 +360,39 @@ impl Host for SshHost {
 
     async fn resolve(&self, names: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>> {
         let script = Script::new(include_str!("../scripts/resolve.sh")).set("names", &names.join(" "));
-        let text = self.run(script, empty(), SHORT).await?;
+        let text = self.run(script, empty(), SHORT_TIMEOUT).await?;
         Ok(text.lines().filter_map(parse_addresses).collect())
     }
 
     async fn listen(&self, bind: &str, greeting: &str) -> HostResult<bool> {
         let script = Script::new(include_str!("../scripts/listen.sh")).set("bind", bind).set("greeting", greeting);
         let script = script.set("seconds", &LISTENER_LIFETIME.as_secs().to_string());
-        Ok(self.run(script, empty(), SHORT).await?.trim() == "yes")
+        Ok(self.run(script, empty(), SHORT_TIMEOUT).await?.trim() == "yes")
     }
 
     async fn stop_listening(&self) -> HostResult {
         // Without an address to bind, the script only stops the listener.
         let script = Script::new(include_str!("../scripts/listen.sh")).set("bind", "");
-        self.execute(script, empty(), SHORT).await
+        self.execute(script, empty(), SHORT_TIMEOUT).await
     }
 
     async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>> {
-        let script = Script::new(include_str!("../scripts/probe.sh")).set("seconds", &PROBE.as_secs().to_string());
+        let script =
+            Script::new(include_str!("../scripts/probe.sh")).set("seconds", &PROBE_TIMEOUT.as_secs().to_string());
         let mut lines = String::new();
         for ProbeTarget { name, host, port, greets } in targets {
             let greets = if *greets { "yes" } else { "no" };
             lines.push_str(&format!("{name} {host} {port} {greets}\n"));
         }
 
-        let text = self.run(script, lines.as_bytes(), SHORT).await?;
+        let text = self.run(script, lines.as_bytes(), SHORT_TIMEOUT).await?;
         Ok(text.lines().filter_map(parse_probe).collect())
     }
 
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
         let target = upload_target(payload);
         let checksum_script = Script::new(include_str!("../scripts/uploaded.sh")).set("target", &target);
-        let checksum_on_host = self.run(checksum_script, empty(), SHORT).await?;
+        let checksum_on_host = self.run(checksum_script, empty(), SHORT_TIMEOUT).await?;
         if checksum_on_host.starts_with(&payload.sha256) {
             // An earlier run has uploaded the same file.
             return Ok(());
@@ -401,7 +403,7 @@ impl Host for SshHost {
         let mode = if payload.is_package() { "644" } else { "755" };
         let script = Script::new(include_str!("../scripts/upload.sh")).set("target", &target).set("packed", packed);
         let input = CountedBytes { content: payload.upload().await, position: 0, sent };
-        self.execute(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG).await
+        self.execute(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG_TIMEOUT).await
     }
 
     async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport> {
@@ -424,7 +426,7 @@ impl Host for SshHost {
         };
 
         let lines: String = check.files.iter().filter_map(|file| file.line_in(CHECK_FOLDER)).collect();
-        let output = self.run(script, lines.as_bytes(), CHECK).await?;
+        let output = self.run(script, lines.as_bytes(), CHECK_TIMEOUT).await?;
 
         let mut report = CheckReport::default();
         for line in output.lines() {
@@ -442,17 +444,17 @@ impl Host for SshHost {
             include_str!("../../../ansible/roles/broker/files/removed_settings.sh"),
             include_str!("../scripts/prepare_install.sh")
         ));
-        self.execute(preparation, empty(), SHORT).await?;
+        self.execute(preparation, empty(), SHORT_TIMEOUT).await?;
 
         let target = upload_target(payload);
         if payload.is_package() {
             let script = Script::new(include_str!("../../../ansible/roles/broker/files/install_package.sh"));
-            return self.execute(script.set("package", &target), empty(), LONG).await;
+            return self.execute(script.set("package", &target), empty(), LONG_TIMEOUT).await;
         }
 
         let script = Script::new(include_str!("../scripts/install_program.sh")).set("staged", &target);
         let lines: String = service_files.iter().map(HostFile::line).collect();
-        self.execute(script, lines.as_bytes(), SHORT).await
+        self.execute(script, lines.as_bytes(), SHORT_TIMEOUT).await
     }
 
     async fn write_files(&self, files: &[HostFile]) -> HostResult {
@@ -460,31 +462,31 @@ impl Host for SshHost {
         // cause a restart of the broker.
         let is_removed_copy_file = |file: &HostFile| file.content.is_none() && schedule::PATHS.contains(&&*file.path);
         if files.iter().any(is_removed_copy_file) {
-            self.remove_copy().await?;
+            self.remove_scheduled_copy().await?;
         }
 
-        let custom_data_folder = if self.data == DEFAULT_DATA { "" } else { &self.data };
+        let custom_data_folder = if self.data_folder == DEFAULT_DATA { "" } else { &self.data_folder };
         let script = Script::new(include_str!("../scripts/write_files.sh")).set("data", custom_data_folder);
         let lines: String = files.iter().filter(|file| !is_removed_copy_file(file)).map(HostFile::line).collect();
-        self.execute(script, lines.as_bytes(), SHORT).await
+        self.execute(script, lines.as_bytes(), SHORT_TIMEOUT).await
     }
 
     async fn start(&self) -> HostResult {
-        self.execute(Script::new(include_str!("../scripts/start.sh")), empty(), SHORT).await
+        self.execute(Script::new(include_str!("../scripts/start.sh")), empty(), SHORT_TIMEOUT).await
     }
 
     async fn restart(&self) -> HostResult {
-        self.execute(Script::new(include_str!("../scripts/restart.sh")), empty(), STOP).await
+        self.execute(Script::new(include_str!("../scripts/restart.sh")), empty(), STOP_TIMEOUT).await
     }
 
     async fn stop(&self) -> HostResult {
-        self.remove_copy().await?;
-        self.execute(Script::new(include_str!("../scripts/stop.sh")), empty(), STOP).await
+        self.remove_scheduled_copy().await?;
+        self.execute(Script::new(include_str!("../scripts/stop.sh")), empty(), STOP_TIMEOUT).await
     }
 
     async fn remove_secrets(&self) -> HostResult {
         let script = Script::new(include_str!("../../../ansible/roles/broker/files/remove_secrets.sh"));
-        self.execute(script, empty(), SHORT).await
+        self.execute(script, empty(), SHORT_TIMEOUT).await
     }
 
     async fn archive(&self, action: ArchiveAction, path: &str, ready_limit: Duration) -> HostResult<String> {
@@ -493,7 +495,7 @@ impl Host for SshHost {
             ArchiveAction::Restore => "restore",
         };
         let script = Script::new(include_str!("../../../ansible/roles/broker/files/archive.sh"));
-        let script = script.set("action", action).set("archive", path).set("data", &self.data);
+        let script = script.set("action", action).set("archive", path).set("data", &self.data_folder);
         // There is no time limit, because the folder can have any size.
         self.run(script.set("seconds", &ready_limit.as_secs().to_string()), empty(), Duration::MAX).await
     }
@@ -501,7 +503,7 @@ impl Host for SshHost {
     async fn readiness(&self, at_most: Duration) -> HostResult<Readiness> {
         let attempts = at_most.as_millis() / READINESS_INTERVAL.as_millis();
         let script = Script::new(include_str!("../scripts/readiness.sh")).set("attempts", &attempts.to_string());
-        Ok(parse_readiness(&self.run(script, empty(), at_most + SHORT).await?))
+        Ok(parse_readiness(&self.run(script, empty(), at_most + SHORT_TIMEOUT).await?))
     }
 
     async fn cluster_status(&self) -> HostResult<ClusterStatus> {
@@ -534,17 +536,17 @@ impl Host for SshHost {
 
     async fn set_mark(&self, mark: Mark, is_set: bool) -> HostResult {
         let script = Script::new(include_str!("../scripts/mark.sh")).set("mark", mark.name());
-        self.execute(script.set("set", if is_set { "yes" } else { "no" }), empty(), SHORT).await
+        self.execute(script.set("set", if is_set { "yes" } else { "no" }), empty(), SHORT_TIMEOUT).await
     }
 
     async fn log(&self, lines: u32, after: Option<&str>) -> HostResult<Vec<LogLine>> {
         let script = Script::new(include_str!("../scripts/log.sh")).set("lines", &lines.to_string());
-        let text = self.run(script.set("cursor", after.unwrap_or_default()), empty(), SHORT).await?;
+        let text = self.run(script.set("cursor", after.unwrap_or_default()), empty(), SHORT_TIMEOUT).await?;
         Ok(text.lines().filter_map(parse_log_line).collect())
     }
 
     async fn report(&self) -> HostResult<Vec<(String, Vec<u8>)>> {
-        let text = self.run(Script::new(include_str!("../scripts/report.sh")), empty(), CHECK).await?;
+        let text = self.run(Script::new(include_str!("../scripts/report.sh")), empty(), CHECK_TIMEOUT).await?;
         Ok(text.lines().filter_map(parse_report_file).collect())
     }
 

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use lockgate_ssh::CommandOutput;
 use serde::Deserialize;
 
-use super::PROBE;
+use super::PROBE_TIMEOUT;
 use crate::host::{LogLine, ProbeResult, Readiness};
 use crate::shell::own_output;
 
@@ -68,7 +68,7 @@ pub(super) fn parse_probe(line: &str) -> Option<(String, ProbeResult)> {
     let reason = text.rsplit(": ").next()?;
     let result = match status {
         "0" => ProbeResult::Connected { greeting: text.to_owned() },
-        TIMED_OUT => ProbeResult::Failed(format!("timed out after {} s", PROBE.as_secs())),
+        TIMED_OUT => ProbeResult::Failed(format!("timed out after {} s", PROBE_TIMEOUT.as_secs())),
         _ if reason == "Connection refused" => ProbeResult::Refused,
         _ => ProbeResult::Failed(reason.to_lowercase()),
     };

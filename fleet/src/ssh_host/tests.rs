@@ -336,7 +336,7 @@ async fn inspect_reports_what_restricts_the_service() {
     for (folder, mode) in [("home", 0o755), ("home/a", 0o750)] {
         std::fs::set_permissions(root.join(folder), std::fs::Permissions::from_mode(mode)).expect("a folder");
     }
-    let host = SshHost { data: "/srv/data".to_owned(), ..system.host() };
+    let host = SshHost { data_folder: "/srv/data".to_owned(), ..system.host() };
     let expected = crate::inspection::SandboxState {
         has_own_unit: false,
         overrides: ["Environment", "ProtectHome"].map(str::to_owned).into(),

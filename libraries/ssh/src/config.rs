@@ -90,7 +90,7 @@ impl HostConfig {
     /// Reads the config that applies to an address. The address must have passed [`SshAddress::check`].
     pub(crate) async fn read(address: &SshAddress, settings: &SshSettings) -> Result<Self, SshError> {
         let file = settings.config_file.as_deref();
-        let overrides = Self::set(address, settings);
+        let overrides = Self::override_lines(address, settings);
         let lines = match openssh(address, &overrides, file).await? {
             Some(lines) => lines,
             // The overrides go in front, because the first line of a keyword applies.
@@ -105,7 +105,7 @@ impl HostConfig {
     }
 
     /// Returns the user, port and proxy choice of the address and the settings as lines that override the config file.
-    fn set(address: &SshAddress, settings: &SshSettings) -> String {
+    fn override_lines(address: &SshAddress, settings: &SshSettings) -> String {
         let mut lines = String::new();
         if let Some(user) = &address.user {
             lines += &format!("user {user}\n");
@@ -173,7 +173,7 @@ impl<'a> Lines<'a> {
         self.all(keyword).next().filter(|value| !value.is_empty() && *value != "none")
     }
 
-    fn yes(&self, keyword: &'a str) -> bool {
+    fn is_enabled(&self, keyword: &'a str) -> bool {
         matches!(self.choice(keyword).as_str(), "yes" | "true")
     }
 
@@ -219,7 +219,7 @@ impl<'a> Lines<'a> {
             bind_address: self.first("bindaddress").map(str::to_owned),
             identity_files,
             certificate_files: self.key_files(self.all("certificatefile"), tokens),
-            identities_only: self.yes("identitiesonly"),
+            identities_only: self.is_enabled("identitiesonly"),
             agent_socket: self.agent_socket(tokens),
             smart_card_library: self.first("pkcs11provider").map(str::to_owned),
             jump_hosts: self.jump_hosts(tokens)?,
@@ -227,14 +227,14 @@ impl<'a> Lines<'a> {
             known_hosts_files: self.known_hosts_files(tokens),
             known_hosts_command: self.known_hosts_command(tokens)?,
             revoked_keys_file: self.first("revokedhostkeys").map(|file| path(file, tokens)),
-            trusts_loopback: self.yes("nohostauthenticationforlocalhost"),
+            trusts_loopback: self.is_enabled("nohostauthenticationforlocalhost"),
             host_key_alias: self.first("hostkeyalias").map(str::to_owned),
             new_host_keys: match self.choice("stricthostkeychecking").as_str() {
                 "accept-new" => NewHostKeys::Add,
                 "no" | "off" | "false" => NewHostKeys::AcceptAll,
                 _ => NewHostKeys::Refuse,
             },
-            hash_known_hosts: self.yes("hashknownhosts"),
+            hash_known_hosts: self.is_enabled("hashknownhosts"),
             connect_timeout: self.seconds("connecttimeout"),
             keep_alive: self.seconds("serveraliveinterval"),
             keep_alive_count: self.first("serveralivecountmax").and_then(|count| count.parse().ok()),
@@ -294,7 +294,7 @@ impl<'a> Lines<'a> {
     fn proxy_command(&self, tokens: &Tokens) -> Result<Option<ProxyCommand>, SshError> {
         let Some(command) = self.proxy("proxycommand") else { return Ok(None) };
         let text = tokens.shell_command(command).map_err(|reason| self.problem(&format!("ProxyCommand: {reason}")))?;
-        Ok(Some(ProxyCommand { text, passes_socket: self.yes("proxyusefdpass") }))
+        Ok(Some(ProxyCommand { text, passes_socket: self.is_enabled("proxyusefdpass") }))
     }
 
     /// The value of `keyword`, which is `proxycommand` or `proxyjump`. If the config has both, only the earlier one

@@ -76,7 +76,7 @@ pub(crate) fn lines_for(host: &str, file: Option<&Path>) -> Result<String, SshEr
     let mut lines = String::new();
     for path in files {
         match text_file::read(&path) {
-            Ok(text) => lines += &applying(&text, &path, host)?,
+            Ok(text) => lines += &lines_of_file_for(&text, &path, host)?,
             Err(error) if error.kind() == ErrorKind::NotFound && file.is_none() => {}
             Err(error) => {
                 return Err(SshError::Settings(format!("the SSH config {} cannot be read: {error}", path.display())));
@@ -109,7 +109,7 @@ fn split_line(line: &str) -> Option<(&str, &str)> {
 }
 
 /// The lines of one file that apply to a host.
-fn applying(text: &str, file: &Path, host: &str) -> Result<String, SshError> {
+fn lines_of_file_for(text: &str, file: &Path, host: &str) -> Result<String, SshError> {
     let mut lines = String::new();
     // Lines before the first `Host` line apply to every host.
     let mut section_applies = true;
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     fn lines(text: &str, host: &str) -> Result<String, String> {
-        applying(text, Path::new("config"), host).map_err(|error| error.to_string())
+        lines_of_file_for(text, Path::new("config"), host).map_err(|error| error.to_string())
     }
 
     #[test]

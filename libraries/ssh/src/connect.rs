@@ -27,11 +27,12 @@ use russh::{Preferred, SshId, cipher, kex};
 use crate::address::SshAddress;
 use crate::config::HostConfig;
 use crate::error::SshError;
-use crate::host_key::{HostKeyCheck, host_key_text};
+use crate::host_key::HostKeyCheck;
 use crate::jump_host::JumpHost;
+use crate::known_hosts::key_text;
 use crate::login::{Attempt, Keys, Login};
-use crate::prompt_socket::PromptSocket;
 use crate::proxy_command::ProxyReport;
+use crate::quick_ack_socket::QuickAckSocket;
 use crate::session::{Link, SshSession};
 use crate::settings::{HostKeyPolicy, SshSettings};
 use crate::tcp;
@@ -178,7 +179,7 @@ pub(crate) async fn link(
     let handshake_result = tokio::time::timeout(step_timeout, handshake).await;
 
     // If the host key was refused, report that rather than the handshake error that it caused.
-    let host_key = connection.accepted_host_key()?.map(host_key_text).unwrap_or_default();
+    let host_key = connection.accepted_host_key()?.map(key_text).unwrap_or_default();
     let mut handle = match handshake_result {
         Ok(Ok(handle)) => handle,
         Ok(Err(error)) => return Err(connection.handshake_failure(error).await),
@@ -241,7 +242,7 @@ async fn open_transport(
         Ok((Box::new(stream), Some(report)))
     } else {
         let stream = tcp::connect(host, config, step_timeout).await?;
-        Ok((Box::new(PromptSocket(stream)), None))
+        Ok((Box::new(QuickAckSocket(stream)), None))
     }
 }
 

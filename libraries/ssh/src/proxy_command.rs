@@ -126,7 +126,7 @@ impl ProxyCommand {
         }
 
         let (our_end, program_end) = StdUnixStream::pair()?;
-        let our_end = asynchronous(our_end)?;
+        let our_end = register_with_tokio(our_end)?;
         let program_end = OwnedFd::from(program_end);
         let child = command.stdin(program_end.try_clone()?).stdout(program_end).spawn()?;
         Ok(ProxyProcess { child, fdpass_socket: Some(our_end) })
@@ -229,10 +229,10 @@ async fn receive_socket(from: &UnixStream) -> io::Result<UnixStream> {
     rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;
     // The socket may be TCP or of any other family. `UnixStream` can read and write all of them.
     let _ = rustix::net::sockopt::set_tcp_nodelay(&socket, true);
-    asynchronous(socket.into())
+    register_with_tokio(socket.into())
 }
 
-fn asynchronous(socket: StdUnixStream) -> io::Result<UnixStream> {
+fn register_with_tokio(socket: StdUnixStream) -> io::Result<UnixStream> {
     socket.set_nonblocking(true)?;
     UnixStream::from_std(socket)
 }

@@ -37,6 +37,7 @@ const IDLE_SLOT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A refused command is retried after this time, or at once when another one ends. If it is still refused after this
 /// time, the session adds a link.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const NO_JUMP_CHAIN: &[SshAddress] = &[];
 
 /// The future of a call. It is boxed, because the body of an `async fn` is compiled again in each crate that awaits it,
 /// here with most of russh.
@@ -123,7 +124,7 @@ impl fmt::Debug for SshSession {
 impl SshSession {
     /// Connects and logs in.
     pub fn connect<'a>(address: &'a SshAddress, settings: &'a SshSettings) -> SshFuture<'a, Self> {
-        Box::pin(connect::connect(address, settings, /* jump_chain */ &[]))
+        Box::pin(connect::connect(address, settings, NO_JUMP_CHAIN))
     }
 
     pub(crate) fn new(first: Link, address: &SshAddress, settings: &SshSettings) -> Self {
@@ -252,7 +253,7 @@ impl SshSession {
         let is_still_needed = self.links.lock().len() == known_count;
         let is_allowed = known_count < CONNECTIONS_PER_HOST && matches!(*adding, AddingLinks::Allowed);
         if is_still_needed && is_allowed {
-            match connect::link(&self.address, &self.settings, /* jump_chain */ &[]).await {
+            match connect::link(&self.address, &self.settings, NO_JUMP_CHAIN).await {
                 Ok(link) if link.host_key == self.first.host_key => self.links.lock().push(Arc::new(link)),
                 Ok(_) => {
                     let error = SshError::HostKey("it reached a machine with another host key".to_owned());

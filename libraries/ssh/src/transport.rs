@@ -22,9 +22,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
 /// would keep reading until the other side says something.
 pub(crate) struct WatchedTransport<S> {
     inner: S,
-    stall_time: Duration,
+    write_timeout: Duration,
     /// The timer of a write that is stalled. `None` while writing makes progress.
-    writing: Option<Pin<Box<Sleep>>>,
+    stall_timer: Option<Pin<Box<Sleep>>>,
     /// `None` once the login's deadline has passed.
     login: Option<LoginWatch>,
 }
@@ -36,21 +36,21 @@ struct LoginWatch {
 
 impl<S: Transport> WatchedTransport<S> {
     /// `is_logged_in` has to be set within `login_time`.
-    pub(crate) fn new(inner: S, stall_time: Duration, login_time: Duration, is_logged_in: Arc<AtomicBool>) -> Self {
+    pub(crate) fn new(inner: S, write_timeout: Duration, login_time: Duration, is_logged_in: Arc<AtomicBool>) -> Self {
         let login = LoginWatch { deadline: Box::pin(tokio::time::sleep(login_time)), is_logged_in };
-        Self { inner, stall_time, writing: None, login: Some(login) }
+        Self { inner, write_timeout, stall_timer: None, login: Some(login) }
     }
 
     /// Passes on the result of a write, or fails if writing has been stalled for too long.
     fn check<T>(&mut self, cx: &mut Context<'_>, progress: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if progress.is_ready() {
-            self.writing = None;
+            self.stall_timer = None;
             return progress;
         }
 
-        let stall_timer = self.writing.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.stall_time)));
+        let stall_timer = self.stall_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(self.write_timeout)));
         ready!(stall_timer.as_mut().poll(cx));
-        let message = format!("write timed out after {} s", self.stall_time.as_secs());
+        let message = format!("write timed out after {} s", self.write_timeout.as_secs());
         Poll::Ready(Err(io::Error::new(ErrorKind::TimedOut, message)))
     }
 }

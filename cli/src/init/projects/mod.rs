@@ -87,7 +87,7 @@ impl Tool {
 fn ansible_files(name: &str, webhook: Option<&str>) -> Vec<NewFile> {
     let inventory =
         include_str!("inventory.yml").replace("@NAME@", name).replace("# @RECEIVER@", &alerts::inventory_line(webhook));
-    let ignored = format!("metrics.token\n{}\nlockgate_*.deb\n__pycache__/\n", alerts::URL_FILE);
+    let ignored = format!("metrics.token\n{}\nlockgate_*.deb\n__pycache__/\n", alerts::WEBHOOK_URL_FILE);
 
     let mut files = vec![
         NewFile::new("README.md", include_str!("ansible.md").replace("@NAME@", name)),
@@ -97,7 +97,7 @@ fn ansible_files(name: &str, webhook: Option<&str>) -> Vec<NewFile> {
         NewFile::new(".gitignore", ignored),
     ];
     if let Some(url) = webhook {
-        files.push(NewFile::secret(alerts::URL_FILE, url));
+        files.push(NewFile::secret(alerts::WEBHOOK_URL_FILE, url));
     }
     files
 }
@@ -266,7 +266,7 @@ fn refer_to_package(tool: Tool, package_file: &PackageFile, output: &Path) -> Cl
     match tool {
         Tool::Ansible => {
             let link = output.join(PACKAGE);
-            unless_missing(std::fs::remove_file(&link)).map_err(|error| cannot_replace(&link, error))?;
+            ignore_not_found(std::fs::remove_file(&link)).map_err(|error| cannot_replace(&link, error))?;
             std::os::unix::fs::symlink(name, &link).map_err(|error| cannot_replace(&link, error))?;
             Ok(PACKAGE)
         }
@@ -279,7 +279,7 @@ fn refer_to_package(tool: Tool, package_file: &PackageFile, output: &Path) -> Cl
     }
 }
 
-fn unless_missing(removal: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(removal: io::Result<()>) -> io::Result<()> {
     match removal {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         other => other,

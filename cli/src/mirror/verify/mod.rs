@@ -21,7 +21,7 @@ use crate::logs::line::printable;
 use crate::offsets::{ALL_PARTITIONS, partitions};
 use crate::output::{Layout, Output, Table};
 
-const LISTED: usize = 100;
+const MAX_LISTED_DIFFERENCES: usize = 100;
 /// The partitions that are compared at a time. Each takes up to 24 MiB for records, and a compacted one 40 MB for keys.
 const JOBS: usize = 8;
 
@@ -190,7 +190,7 @@ impl Clusters<'_> {
             let PartitionReport { outcome, lag, before_start } = reports.next().await.expect("one for each index")?;
             counts.lag += lag;
             counts.before_start += before_start;
-            counts.equal_records += outcome.equal;
+            counts.equal_records += outcome.equal_records;
             counts.differences += outcome.differences;
             if let Some(example) = outcome.first_difference {
                 let partition = TopicPartition::new(&topic.name, *index);
@@ -254,7 +254,8 @@ fn text(report: &Report, layout: Layout) -> String {
     }
 
     let table = table.text(layout);
-    let lines: String = report.differences.iter().take(LISTED).map(|line| printable(line) + "\n").collect();
+    let lines: String =
+        report.differences.iter().take(MAX_LISTED_DIFFERENCES).map(|line| printable(line) + "\n").collect();
     let verdict = if lines.is_empty() { "No differences found.\n" } else { "" };
     format!("{table}Compared the offsets of {} groups.\n{lines}{verdict}", report.groups)
 }

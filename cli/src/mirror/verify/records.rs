@@ -100,7 +100,7 @@ pub(super) struct Fingerprint {
 
 #[derive(Default)]
 pub(super) struct Outcome {
-    pub(super) equal: u64,
+    pub(super) equal_records: u64,
     pub(super) differences: u64,
     pub(super) first_difference: Option<String>,
 }
@@ -115,7 +115,7 @@ impl Outcome {
     }
 
     fn add(&mut self, other: Self) {
-        self.equal += other.equal;
+        self.equal_records += other.equal_records;
         self.differences += other.differences;
         if self.first_difference.is_none() {
             self.first_difference = other.first_difference;
@@ -141,12 +141,12 @@ impl Outcome {
 /// A subset of the keys: those whose hash has `bits` in the low bits that `mask` selects.
 /// For example, `mask` 0b11 with `bits` 0b01 is the quarter of the keys whose hashes end in 01.
 #[derive(Clone, Copy)]
-struct KeyShare {
+struct KeySubset {
     mask: u128,
     bits: u128,
 }
 
-impl KeyShare {
+impl KeySubset {
     const ALL: Self = Self { mask: 0, bits: 0 };
 
     fn contains(self, key: u128) -> bool {
@@ -205,7 +205,7 @@ impl Tally {
 
         match finding {
             Finding::Equal => {
-                outcome.equal += 1;
+                outcome.equal_records += 1;
                 suspects.remove(&key);
             }
             Finding::Different => outcome.differs(|| format!("offset {offset} has another record")),
@@ -261,13 +261,13 @@ impl<L: Log> Comparison<L> {
         }
     }
 
-    /// Runs both passes. It begins with all keys, and starts over with each half of a share that has too many suspects.
+    /// Runs both passes. It begins with all keys, and starts over with each half of a subset that has too many suspects.
     pub(super) async fn run(&self) -> CliResult<Outcome> {
         let mut total = Outcome::default();
-        let mut shares = vec![KeyShare::ALL];
-        while let Some(share) = shares.pop() {
-            match self.compare_offsets(share).await? {
-                FirstPass::TooManySuspects => shares.extend(share.halves()),
+        let mut subsets = vec![KeySubset::ALL];
+        while let Some(subset) = subsets.pop() {
+            match self.compare_offsets(subset).await? {
+                FirstPass::TooManySuspects => subsets.extend(subset.halves()),
                 FirstPass::Finished(Tally { outcome, suspects }) => {
                     total.add(outcome);
                     total.add(self.compare_suspects(suspects).await?);
@@ -277,8 +277,8 @@ impl<L: Log> Comparison<L> {
         Ok(total)
     }
 
-    /// The first pass, which compares the records at each offset, for the keys in `share`.
-    async fn compare_offsets(&self, share: KeyShare) -> CliResult<FirstPass> {
+    /// The first pass, which compares the records at each offset, for the keys in `subset`.
+    async fn compare_offsets(&self, subset: KeySubset) -> CliResult<FirstPass> {
         let source_end = self.end.min(self.logs.source.bounds().end);
         let mut copy = self.logs.copy.read(self.start(&self.logs.copy), Some(self.end)).await?;
         let mut source = self.logs.source.read(self.start(&self.logs.source), Some(source_end)).await?;
@@ -286,7 +286,7 @@ impl<L: Log> Comparison<L> {
 
         let mut tally = Tally::default();
         while let Some((record, finding)) = compare_next(copy_record, source_record) {
-            if share.contains(record.key) {
+            if subset.contains(record.key) {
                 tally.note(record, finding, self.compaction);
             }
             if tally.suspects.len() > self.max_suspects {
@@ -452,11 +452,11 @@ mod tests {
             let [copy, source] = logs;
             let logs = Pair { copy, source };
             let plain = Comparison::new(logs.clone(), Compaction::Never, None).run().await.expect("compared");
-            assert_eq!((plain.equal, plain.differences), (common, one_sided));
+            assert_eq!((plain.equal_records, plain.differences), (common, one_sided));
             let comparison =
                 Comparison { max_suspects: 1 + round % 20, ..Comparison::new(logs, Compaction::Only, None) };
             let outcome = comparison.run().await.expect("compared");
-            assert_eq!((outcome.equal, outcome.differences), (common, expected));
+            assert_eq!((outcome.equal_records, outcome.differences), (common, expected));
         }
     }
 }

@@ -437,10 +437,6 @@ pub(crate) fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
-pub(crate) fn host_key_text(key: &PublicKey) -> String {
-    key_text(key)
-}
-
 fn unreadable(file: &Path, error: &io::Error) -> SshError {
     SshError::Settings(format!("the known hosts in {} cannot be read: {error}", file.display()))
 }

@@ -31,16 +31,16 @@ pub(super) struct KeyFile {
 }
 
 pub(crate) struct Keys {
-    pub(super) set: Option<KeyFile>,
+    pub(super) settings_key: Option<KeyFile>,
     /// From `~/.ssh`.
-    pub(super) own: Vec<KeyFile>,
+    pub(super) own_keys: Vec<KeyFile>,
     /// Each certificate is tried with its key, which may be in a file or in the agent.
     pub(super) certificates: Vec<CertificateFile>,
     /// Describes the certificates and smart card keys that cannot be used, for the error of a failed login.
     pub(super) unusable: Vec<String>,
     /// The agent's socket, if the agent is needed.
     pub(super) agent_socket: Option<PathBuf>,
-    /// Whether to try only those of the agent's keys that have a [`Self::place`].
+    /// Whether to try only those of the agent's keys that have a [`Self::rank`].
     pub(super) only_listed: bool,
 }
 
@@ -52,7 +52,7 @@ impl Keys {
     pub(crate) fn read(settings: &SshSettings, config: &HostConfig, is_jump_host: bool) -> Result<Self, SshError> {
         let settings_key = KeyFile::from_settings(settings, config)?;
         let uses_own_keys = settings_key.is_none() || is_jump_host;
-        let own = if uses_own_keys { KeyFile::all_of(config, settings.passphrase.as_ref()) } else { Vec::new() };
+        let own_keys = if uses_own_keys { KeyFile::all_of(config, settings.passphrase.as_ref()) } else { Vec::new() };
 
         // The key in the settings may be one that only the agent can use, such as an encrypted one.
         let needs_agent = uses_own_keys || settings_key.as_ref().is_some_and(|file| file.key.is_err());
@@ -81,23 +81,23 @@ impl Keys {
         }
 
         let only_listed = config.identities_only || !uses_own_keys;
-        Ok(Self { set: settings_key, own, certificates, unusable, agent_socket, only_listed })
+        Ok(Self { settings_key, own_keys, certificates, unusable, agent_socket, only_listed })
     }
 
     /// The rank of one of the agent's keys in the order of attempts: the position of the matching key file.
     ///
     /// If the settings name no key, a key that only matches a certificate ranks after all key files. Any other key has
     /// no rank.
-    pub(super) fn place(&self, key: &PublicKey) -> Option<usize> {
+    pub(super) fn rank(&self, key: &PublicKey) -> Option<usize> {
         if let Some(position) = self.all().position(|file| file.has_public_key(key)) {
             return Some(position);
         }
-        let is_certified = self.set.is_none() && self.certificates.iter().any(|file| file.is_of(key));
-        if is_certified { Some(self.own.len()) } else { None }
+        let is_certified = self.settings_key.is_none() && self.certificates.iter().any(|file| file.is_of(key));
+        if is_certified { Some(self.own_keys.len()) } else { None }
     }
 
     fn all(&self) -> impl Iterator<Item = &KeyFile> {
-        self.set.iter().chain(&self.own)
+        self.settings_key.iter().chain(&self.own_keys)
     }
 }
 
@@ -158,7 +158,7 @@ impl KeyFile {
 
     /// Reads a private key file. If that does not reveal the public key, the `.pub` file next to it is used.
     fn read(file: &Path, passphrase: Option<&Secret>) -> std::io::Result<Self> {
-        let public_text = text_file::read(&beside(file, ".pub"));
+        let public_text = text_file::read(&with_suffix(file, ".pub"));
         let name = file.display().to_string();
         let mut key = match text_file::read(file) {
             Ok(text) => Self::new(name, &text, passphrase),
@@ -183,11 +183,11 @@ fn certificate_file_of(file: &Path) -> PathBuf {
     if file.to_string_lossy().ends_with(CERTIFICATE_SUFFIX) {
         file.to_owned()
     } else {
-        beside(file, CERTIFICATE_SUFFIX)
+        with_suffix(file, CERTIFICATE_SUFFIX)
     }
 }
 
-fn beside(file: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     let mut path = file.as_os_str().to_owned();
     path.push(suffix);
     path.into()

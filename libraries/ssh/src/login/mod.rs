@@ -36,7 +36,7 @@ pub(crate) struct Login<'a, H: Handler> {
     /// The authentication methods that the server accepts.
     methods: MethodSet,
     /// A key was accepted, but the server requires a second method.
-    more_wanted: bool,
+    needs_second_method: bool,
     /// The hash for RSA signatures, chosen when the first RSA key is tried.
     rsa_hash: Option<HashAlg>,
 }
@@ -72,7 +72,7 @@ impl<'a, H: Handler> Login<'a, H> {
             tried_certificates: Vec::new(),
             unusable: Vec::new(),
             methods: MethodSet::empty(),
-            more_wanted: false,
+            needs_second_method: false,
             rsa_hash: None,
         }
     }
@@ -87,7 +87,7 @@ impl<'a, H: Handler> Login<'a, H> {
             return keyless_attempt;
         }
 
-        if let Some(settings_key) = &keys.set {
+        if let Some(settings_key) = &keys.settings_key {
             let attempt = self.try_file(settings_key, keys).await;
             if attempt.ends_login() {
                 return attempt;
@@ -99,7 +99,7 @@ impl<'a, H: Handler> Login<'a, H> {
             return attempt;
         }
 
-        for file in &keys.own {
+        for file in &keys.own_keys {
             // A file without a private key only selects one of the agent's keys, which have been tried above.
             let is_public_only = matches!(file.key, Err(KeyProblem::PublicKey | KeyProblem::Missing));
             if is_public_only {
@@ -129,7 +129,7 @@ impl<'a, H: Handler> Login<'a, H> {
             Ok(AuthResult::Success) => Attempt::Accepted,
             Ok(AuthResult::Failure { remaining_methods, partial_success }) if !self.handle.is_closed() => {
                 self.methods = remaining_methods;
-                self.more_wanted |= partial_success;
+                self.needs_second_method |= partial_success;
                 Attempt::Refused
             }
             _ => Attempt::Disconnected,
@@ -157,7 +157,7 @@ impl<'a, H: Handler> Login<'a, H> {
             }
         }
 
-        if !self.is_new_key(&fingerprint) {
+        if !self.is_untried(&fingerprint) {
             return Attempt::Refused;
         }
         self.tried_keys.push(fingerprint.clone());
@@ -193,7 +193,7 @@ impl<'a, H: Handler> Login<'a, H> {
             }
         };
 
-        for identity in in_order(identities, keys) {
+        for identity in sorted_by_rank(identities, keys) {
             let attempt = self.try_agent_key(AgentKey { agent: &mut agent, identity: &identity }, keys).await;
             if attempt.ends_login() {
                 return attempt;
@@ -220,7 +220,7 @@ impl<'a, H: Handler> Login<'a, H> {
 
         let result = match identity {
             AgentIdentity::PublicKey { .. } => {
-                if !self.is_new_key(&fingerprint) {
+                if !self.is_untried(&fingerprint) {
                     return Attempt::Refused;
                 }
                 self.tried_keys.push(fingerprint.clone());
@@ -260,7 +260,7 @@ impl<'a, H: Handler> Login<'a, H> {
         Some(file.certificate.clone())
     }
 
-    fn is_new_key(&self, fingerprint: &str) -> bool {
+    fn is_untried(&self, fingerprint: &str) -> bool {
         !self.tried_keys.iter().any(|tried| tried == fingerprint)
     }
 
@@ -287,7 +287,7 @@ impl<'a, H: Handler> Login<'a, H> {
             text += &format!(" The host accepts: {}.", methods.join(", "));
         }
 
-        if self.more_wanted {
+        if self.needs_second_method {
             text += " It accepted a key, but requires a second authentication method, which is not supported.";
         } else if !accepts_keys {
             text += " Only keys are supported here: `PubkeyAuthentication` must be enabled in its sshd_config.";
@@ -321,8 +321,8 @@ impl<'a, H: Handler> Login<'a, H> {
 }
 
 /// Sorts the agent's keys so that those that the config names come first, since servers allow few attempts.
-fn in_order(mut identities: Vec<AgentIdentity>, keys: &Keys) -> Vec<AgentIdentity> {
-    let rank = |identity: &AgentIdentity| keys.place(&identity.public_key());
+fn sorted_by_rank(mut identities: Vec<AgentIdentity>, keys: &Keys) -> Vec<AgentIdentity> {
+    let rank = |identity: &AgentIdentity| keys.rank(&identity.public_key());
     if keys.only_listed {
         identities.retain(|identity| rank(identity).is_some());
     }

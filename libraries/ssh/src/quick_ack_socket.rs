@@ -10,9 +10,9 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-pub(crate) struct PromptSocket(pub(crate) TcpStream);
+pub(crate) struct QuickAckSocket(pub(crate) TcpStream);
 
-impl AsyncRead for PromptSocket {
+impl AsyncRead for QuickAckSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.0).poll_read(cx, buf);
         // Linux resets TCP_QUICKACK by itself, so set it again after every read.
@@ -24,7 +24,7 @@ impl AsyncRead for PromptSocket {
     }
 }
 
-impl AsyncWrite for PromptSocket {
+impl AsyncWrite for QuickAckSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buf)
     }
