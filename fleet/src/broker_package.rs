@@ -4,13 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::debian;
+use crate::glibc::GlibcVersion;
 use crate::package::PackageFormat;
 use crate::payload::{self, Payload, PayloadKind};
 
 /// The oldest glibc of the machine images that the Terraform modules start: Ubuntu 24.04.
-const IMAGE_GLIBC: (u32, u32) = (2, 39);
+const IMAGE_GLIBC: GlibcVersion = GlibcVersion::new(2, 39);
 /// Oldest glibc of the hosts that Lockgate supports: EL 9.
-const HOST_GLIBC: (u32, u32) = (2, 34);
+const HOST_GLIBC: GlibcVersion = GlibcVersion::new(2, 34);
 /// Paths of the dynamic loader in the stock images, for x86-64 and ARM.
 const IMAGE_LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];
 
@@ -20,7 +21,7 @@ pub struct BrokerPackage {
     pub version: String,
     pub is_arm: bool,
     /// Only [`Self::of_program`] determines it.
-    glibc: Option<(u32, u32)>,
+    glibc: Option<GlibcVersion>,
 }
 
 impl BrokerPackage {
@@ -44,12 +45,11 @@ impl BrokerPackage {
         let program = Payload::program(path)?;
         let PayloadKind::Program { glibc } = program.kind else { unreachable!("it was read as a program") };
 
-        if let Some((major, minor)) = glibc
-            && (major, minor) > IMAGE_GLIBC
+        if let Some(needed) = glibc
+            && needed > IMAGE_GLIBC
         {
-            let (image_major, image_minor) = IMAGE_GLIBC;
             return Err(format!(
-                "{} needs glibc {major}.{minor}, but the cloud's stock image has {image_major}.{image_minor}. Use a \
+                "{} needs glibc {needed}, but the cloud's stock image has {IMAGE_GLIBC}. Use a \
                  Lockgate package that was built for that image",
                 path.display()
             ));
@@ -67,9 +67,9 @@ impl BrokerPackage {
 
     /// A warning if some of the supported hosts cannot run the packed program.
     pub fn glibc_warning(&self) -> Option<String> {
-        let (major, minor) = self.glibc.filter(|needed| *needed > HOST_GLIBC)?;
+        let needed = self.glibc.filter(|needed| *needed > HOST_GLIBC)?;
         Some(format!(
-            "this program needs glibc {major}.{minor}, while Ubuntu 22.04 has 2.35 and Debian 12 has 2.36. For hosts with an \
+            "this program needs glibc {needed}, while Ubuntu 22.04 has 2.35 and Debian 12 has 2.36. For hosts with an \
              older one, build a package with `make portable`, and pass it with --package."
         ))
     }

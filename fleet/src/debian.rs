@@ -9,6 +9,7 @@ use flate2::write::GzEncoder;
 use tar::{Builder, EntryType, Header};
 
 use crate::files::{NEEDRESTART, SERVICE_FILES};
+use crate::glibc::GlibcVersion;
 use crate::payload::{Payload, PayloadKind};
 
 /// The path and content of the config that the package installs.
@@ -90,13 +91,13 @@ fn append_member(package: &mut Vec<u8>, name: &str, content: &[u8]) -> io::Resul
 fn control_file(program: &Payload) -> String {
     let PayloadKind::Program { glibc } = program.kind else { panic!("the payload must be a program, not a package") };
     // A program that needs no glibc gets a minimum version that every system satisfies.
-    let (major, minor) = glibc.unwrap_or((2, 0));
+    let needed_glibc = glibc.unwrap_or(GlibcVersion::new(2, 0));
     let architecture = if program.architecture == Some("aarch64") { "arm64" } else { "amd64" };
     let size_kib = program.size.div_ceil(1024);
 
     include_str!("../../packaging/deb/control")
         .replace("@VERSION@", &program.version)
-        .replace("@GLIBC@", &format!("{major}.{minor}"))
+        .replace("@GLIBC@", &needed_glibc.to_string())
         .replace("@SIZE@", &size_kib.to_string())
         .replace("@ARCHITECTURE@", architecture)
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_common::version::ProgramVersion;
 
+use crate::glibc::GlibcVersion;
 use crate::package::PackageFormat;
 
 /// State of a socket that listens, in the kernel's tables.
@@ -19,7 +20,7 @@ pub(crate) struct Inspection {
     pub clock_ahead_seconds: i64,
     pub architecture: String,
     /// `None` if the host has no glibc.
-    pub glibc: Option<(u32, u32)>,
+    pub glibc: Option<GlibcVersion>,
     pub has_systemd: bool,
     pub package_format: Option<PackageFormat>,
     /// Version of the installed package `lockgate`.
@@ -153,7 +154,7 @@ impl Inspection {
         match name {
             "time" => self.time = value.parse().unwrap_or_default(),
             "architecture" => self.architecture = value.to_owned(),
-            "glibc" => self.glibc = value.strip_prefix("glibc ").and_then(two_numbers),
+            "glibc" => self.glibc = value.strip_prefix("glibc ").and_then(GlibcVersion::parse),
             "systemd" => self.has_systemd = true,
             "packages" => {
                 self.package_format = Some(if value == "deb" { PackageFormat::Deb } else { PackageFormat::Rpm });
@@ -242,14 +243,6 @@ fn version_number(output: &str) -> &str {
     }
 }
 
-/// Parses the major and minor number of a version such as `2.34` or `2.34.1`.
-fn two_numbers(text: &str) -> Option<(u32, u32)> {
-    let mut numbers = text.split('.');
-    let major = numbers.next()?.parse().ok()?;
-    let minor = numbers.next()?.parse().ok()?;
-    Some((major, minor))
-}
-
 /// Parses a socket's port and state, both hexadecimal, such as `2385 0A`. Returns the port if the socket listens.
 fn listening_port(socket: &str) -> Option<u16> {
     u16::from_str_radix(socket.strip_suffix(LISTENING)?, 16).ok()
@@ -286,7 +279,7 @@ data = \"/a\"
     #[test]
     fn parse_report_returns_all_values() {
         let found = Inspection::parse(REPORT);
-        assert_eq!((found.time, found.glibc, found.has_systemd), (1_798_098_586, Some((2, 36)), true));
+        assert_eq!((found.time, found.glibc, found.has_systemd), (1_798_098_586, Some(GlibcVersion::new(2, 36)), true));
         assert_eq!((found.package.as_deref(), found.version.as_deref()), (Some("0.1.0"), Some("0.1.0")));
         assert_eq!(found.free_bytes["/usr/bin"], 123_456);
         assert_eq!(found.files["/etc/lockgate/lockgate.toml"].permissions, "644 root root");

@@ -30,6 +30,7 @@ mod environment;
 mod error;
 mod files;
 mod fleet;
+mod glibc;
 mod health;
 mod home;
 mod host;

@@ -10,6 +10,7 @@ use flate2::write::GzEncoder;
 use lockgate_common::text;
 use lockgate_common::version::ProgramVersion;
 
+use crate::glibc::GlibcVersion;
 use crate::package::{self, PackageFormat};
 
 /// The size limit of a payload (bytes), far above that of the program and of its packages.
@@ -37,7 +38,7 @@ pub(crate) struct Payload {
 pub(crate) enum PayloadKind {
     Program {
         /// The newest version of glibc whose symbols the program uses. `None` if it needs none.
-        glibc: Option<(u32, u32)>,
+        glibc: Option<GlibcVersion>,
     },
     Package {
         format: PackageFormat,
@@ -55,7 +56,7 @@ impl Payload {
     #[cfg(test)]
     pub(crate) fn simulated(version: &str) -> Self {
         Self {
-            kind: PayloadKind::Program { glibc: Some((2, 34)) },
+            kind: PayloadKind::Program { glibc: Some(GlibcVersion::new(2, 34)) },
             version: version.to_owned(),
             architecture: Some("x86_64"),
             sha256: sha256(version.as_bytes()),
@@ -196,14 +197,11 @@ pub(crate) fn elf_architecture(program: &[u8]) -> Option<&'static str> {
 
 /// Returns the newest glibc that the program's symbols need. It searches for version names such as `GLIBC_2.34`, which
 /// are NUL-delimited strings in the program's string table.
-fn needed_glibc(program: &[u8]) -> Option<(u32, u32)> {
+fn needed_glibc(program: &[u8]) -> Option<GlibcVersion> {
     const NAME: &[u8] = b"\0GLIBC_";
     let versions = memchr::memmem::find_iter(program, NAME).filter_map(|start| {
         let name = program[start + NAME.len()..].split(|byte| *byte == 0).next()?;
-        let mut numbers = std::str::from_utf8(name).ok()?.split('.');
-        let major = numbers.next()?.parse().ok()?;
-        let minor = numbers.next()?.parse().ok()?;
-        Some((major, minor))
+        GlibcVersion::parse(std::str::from_utf8(name).ok()?)
     });
     versions.max()
 }
@@ -215,7 +213,7 @@ mod tests {
     #[test]
     fn needed_glibc_returns_newest_whole_version_name() {
         let program = b"text GLIBC_2.99 \0GLIBC_2.2.5\0GLIBC_2.34\0GLIBC_2.9\0GLIBC_PRIVATE\0";
-        assert_eq!(needed_glibc(program), Some((2, 34)));
+        assert_eq!(needed_glibc(program), Some(GlibcVersion::new(2, 34)));
         assert_eq!(needed_glibc(b"static"), None);
     }
 

@@ -207,12 +207,11 @@ fn payload_problems(payload: &Payload, inspection: &Inspection) -> Vec<String> {
 
     match &payload.kind {
         PayloadKind::Program { glibc } => {
-            if let Some((major, minor)) = *glibc
-                && inspection.glibc.is_none_or(|host_glibc| host_glibc < (major, minor))
+            if let Some(needed) = *glibc
+                && inspection.glibc.is_none_or(|host_glibc| host_glibc < needed)
             {
-                let host_glibc =
-                    inspection.glibc.map_or("none".to_owned(), |(major, minor)| format!("{major}.{minor}"));
-                problems.push(format!("the program needs glibc {major}.{minor}, but the machine has {host_glibc}"));
+                let host_glibc = inspection.glibc.map_or("none".to_owned(), |version| version.to_string());
+                problems.push(format!("the program needs glibc {needed}, but the machine has {host_glibc}"));
             }
             check_space(inspection, "/usr/bin", payload.size, &mut problems);
         }

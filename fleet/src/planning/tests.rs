@@ -1,5 +1,6 @@
 use super::*;
 use crate::files::CommonFiles;
+use crate::glibc::GlibcVersion;
 use crate::inspection::{FileState, ServiceState};
 
 fn wanted() -> HostFiles {
@@ -16,7 +17,7 @@ fn running() -> Inspection {
     };
     let mut found = Inspection {
         architecture: "x86_64".to_owned(),
-        glibc: Some((2, 36)),
+        glibc: Some(GlibcVersion::new(2, 36)),
         has_systemd: true,
         package_format: Some(PackageFormat::Deb),
         version: Some("1.0.0".to_owned()),
@@ -110,7 +111,7 @@ fn plan_host_restarts_process_that_is_outdated() {
 fn plan_host_reports_all_problems_at_once() {
     let problems = plan("1.1.0", |found| {
         found.architecture = "aarch64".to_owned();
-        found.glibc = Some((2, 31));
+        found.glibc = Some(GlibcVersion::new(2, 31));
         found.has_systemd = false;
         found.clock_ahead_seconds = -61;
         found.free_bytes.clear();

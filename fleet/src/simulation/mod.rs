@@ -14,6 +14,7 @@ use crate::creation::{CREATED, CREATED_TEXT, DROP_IN};
 use crate::definition::{FleetDefinition, HostDefinition};
 use crate::error::FleetError;
 use crate::files::{CommonFiles, HostFiles};
+use crate::glibc::GlibcVersion;
 use crate::host::ProbeResult;
 use crate::inspection::{FileState, Inspection, Mark, ServiceState};
 use crate::package::PackageFormat;
@@ -314,7 +315,7 @@ impl State {
         let free = if machine.fault == Some(Fault::FullDisk) { 0 } else { 1 << 40 };
         Inspection {
             architecture: "x86_64".to_owned(),
-            glibc: Some((2, 36)),
+            glibc: Some(GlibcVersion::new(2, 36)),
             has_systemd: true,
             package_format: Some(PackageFormat::Deb),
             version: machine.version.clone(),
