@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::connection::ConnectionArgs;
 use super::failure::{CliResult, ItemErrors};
 use super::input::confirm;
-use super::output::{Output, Table};
+use super::output::{Output, Table, warn};
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
@@ -145,13 +145,6 @@ pub(super) fn show_units(alteration: &Alteration) {
         if let ConfigChange::Set(value) = change {
             show_unit(key, value);
         }
-    }
-}
-
-/// Prints a broker's warnings, without the control characters that names in them may have.
-pub(super) fn warn(warnings: Vec<String>) {
-    for warning in warnings {
-        eprintln!("lockgate: warning: {}", warning.replace(char::is_control, " "));
     }
 }
 

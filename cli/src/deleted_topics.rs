@@ -10,8 +10,7 @@ use serde::Serialize;
 use super::acl;
 use super::failure::{CliError, CliResult};
 use super::input::confirm;
-use super::logs::line::{format_time, printable};
-use super::output::{Output, Table};
+use super::output::{Output, Table, format_time, printable};
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]

@@ -8,8 +8,7 @@ use tokio::time::Instant;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::input::confirm;
-use super::logs::line::printable;
-use super::output::{Output, Table, or_dash};
+use super::output::{Output, Table, or_dash, printable};
 
 /// How many holders a row of the table shows. The JSON output has more.
 const SHOWN_HOLDERS: usize = 3;

@@ -5,13 +5,12 @@ use lockgate_client::admin::{ConfigRule, Namespace, NamespaceLimits, NamespaceRe
 use lockgate_client::{Admin, typed};
 use lockgate_extensions::{LimitUsage, Usage};
 
-use super::config::{key_value, warn};
+use super::config::key_value;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::input::confirm;
 use super::limit::require_all_brokers;
-use super::logs::line::printable;
-use super::output::{Layout, Output, Table, dash_if_empty, join_list, or_dash};
+use super::output::{Layout, Output, Table, dash_if_empty, join_list, or_dash, printable, warn};
 
 #[derive(Debug, Subcommand)]
 pub enum NamespaceCommand {

@@ -1,9 +1,11 @@
-//! Prints results as tables or JSON.
+//! Prints results as tables or JSON, and formats the values in them.
 
 use std::io::{self, Write};
 
+use lockgate_common::display::is_unprintable;
 use rustix::fs::{FileType, Mode};
 use serde::Serialize;
+use time::OffsetDateTime;
 
 use super::failure::{CliError, CliResult};
 pub(super) use super::table::{Layout, Table};
@@ -118,4 +120,48 @@ pub(super) fn dash_if_empty(text: &str) -> String {
 /// The values, separated by commas.
 pub(super) fn join_list<T: ToString>(values: &[T]) -> String {
     values.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+pub(super) fn escape(text: &str, escaped: impl Fn(char) -> String) -> String {
+    let mut line = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_unprintable(character) { line.push_str(&escaped(character)) } else { line.push(character) }
+    }
+    line
+}
+
+/// Escapes the characters that could control the terminal or forge another line.
+pub(super) fn printable(text: &str) -> String {
+    escape(text, |character| character.escape_default().to_string())
+}
+
+/// In UTC, with milliseconds.
+pub(super) fn format_time(time_ms: i64) -> String {
+    let Ok(time) = OffsetDateTime::from_unix_timestamp(time_ms.div_euclid(1_000)) else { return time_ms.to_string() };
+    let (hour, minute, second) = time.to_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}.{:03}Z", time.date(), time_ms.rem_euclid(1_000))
+}
+
+/// Prints warnings, without the control characters that names in them may have.
+pub(super) fn warn(warnings: Vec<String>) {
+    for warning in warnings {
+        eprintln!("lockgate: warning: {}", warning.replace(char::is_control, " "));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lockgate_client::time_argument::TimeArgument;
+    use rand::RngExt;
+
+    use super::*;
+
+    #[test]
+    fn printed_times_are_accepted() {
+        let mut random = lockgate_seed::rng(10);
+        for _ in 0..1_000 {
+            let time_ms = random.random_range(0..200_000_000_000_000);
+            assert_eq!(format_time(time_ms).parse(), Ok(TimeArgument::At(time_ms)));
+        }
+    }
 }

@@ -5,10 +5,10 @@ use lockgate_client::admin::{Quota, QuotaAlteration, QuotaEntity, QuotaName};
 use lockgate_client::{Admin, typed};
 use serde::Serialize;
 
-use super::config::{key_value, show_unit, warn};
+use super::config::{key_value, show_unit};
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult, ItemErrors};
-use super::output::{Output, Table};
+use super::output::{Output, Table, warn};
 
 /// Makes a listing leave out the entities that have more parts than the given one.
 const EXACT_ENTITY: bool = true;

@@ -10,11 +10,10 @@ use lockgate_schema_formats::framing::SchemaId;
 use lockgate_schema_formats::{CompatibilityLevel, SchemaReference, SchemaType};
 use serde::Serialize;
 
-use super::config::warn;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::input::confirm;
-use super::output::{Output, Table, join_list};
+use super::output::{Output, Table, join_list, warn};
 
 /// The subject for a lookup by id alone.
 const ANY_SUBJECT: &str = "";

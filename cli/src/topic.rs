@@ -11,13 +11,13 @@ use lockgate_client::admin::{
 };
 use serde::Serialize;
 
-use super::config::{ConfigView, config_entry, confirm_losses, show_unit, show_units, warn};
+use super::config::{ConfigView, config_entry, confirm_losses, show_unit, show_units};
 use super::connection::ConnectionArgs;
 use super::delete_records::{self, DeleteRecordsArgs};
 use super::deleted_topics::{self, DeletedTopicArgs, RestoreArgs};
 use super::failure::{CliResult, ItemErrors};
 use super::input::confirm;
-use super::output::{Output, Table, join_list, or_dash};
+use super::output::{Output, Table, join_list, or_dash, warn};
 
 /// How long `describe` waits for the offsets and sizes of partitions, in case a leader hangs.
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(10);

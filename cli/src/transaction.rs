@@ -11,8 +11,7 @@ use serde::Serialize;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult, ItemErrors};
 use super::input::confirm;
-use super::logs::line::{format_time, printable};
-use super::output::{Output, Table, dash_if_empty, join_list, or_dash};
+use super::output::{Output, Table, dash_if_empty, format_time, join_list, or_dash, printable};
 
 /// Only a user who may describe all transactional ids may describe this one.
 const UNUSED_ID: &str = "unused-id-to-check-describe";

@@ -10,11 +10,10 @@ use lockgate_client::{Admin, Error, FIRST_USERS, Secret, typed};
 use lockgate_extensions::PasswordAge;
 use serde::Serialize;
 
-use super::config::warn;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult, ItemErrors};
 use super::input::confirm;
-use super::output::{Output, Table};
+use super::output::{Output, Table, warn};
 use super::password;
 
 #[derive(Debug, Subcommand)]

@@ -2,8 +2,7 @@
 
 use super::connection::ConnectionArgs;
 use super::failure::CliResult;
-use super::logs::line::format_time;
-use super::output::{Output, Table, dash_if_empty, join_list, or_dash};
+use super::output::{Output, Table, dash_if_empty, format_time, join_list, or_dash};
 
 pub(super) async fn run(connection: &ConnectionArgs, output: Output) -> CliResult {
     let mut identity = connection.admin().await?.identity().await?;

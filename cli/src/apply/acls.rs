@@ -14,8 +14,8 @@ use serde::Deserialize;
 
 use super::{ApplyArgs, ListEntry, ObjectState, Report, State};
 use crate::acl::{describe, principal};
-use crate::config::warn;
 use crate::failure::{CliError, CliResult, ItemErrors};
+use crate::output::warn;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

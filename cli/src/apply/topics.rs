@@ -14,8 +14,8 @@ use lockgate_client::admin::{
 use serde::Deserialize;
 
 use super::{ApplyArgs, ListEntry, ObjectState, Report, State, TopicState, unlisted_topics};
-use crate::config::warn;
 use crate::failure::{CliError, CliResult, ItemErrors};
+use crate::output::warn;
 
 /// Topics per DescribeConfigs request. The response has some megabytes.
 const BATCH_SIZE: usize = 1_000;

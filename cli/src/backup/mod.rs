@@ -23,8 +23,7 @@ use tokio::time::Instant;
 use self::restore_topic::RestoreTopicArgs;
 use crate::damage::{self, BucketAccess};
 use crate::input::confirm;
-use crate::logs::line::{format_time, printable};
-use crate::output::{Deleted, Table, join_list, or_dash};
+use crate::output::{Deleted, Table, format_time, join_list, or_dash, printable};
 use crate::{CliError, CliResult, ConnectionArgs, Output};
 
 /// How long the command waits for a new point, which is longer than a broker tries to create one.

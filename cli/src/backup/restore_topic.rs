@@ -9,8 +9,7 @@ use lockgate_common::names::TopicName;
 use lockgate_extensions::TransferProgress;
 
 use super::{NOTICE_INTERVAL, PointArgs};
-use crate::logs::line::{format_time, printable};
-use crate::output::{Table, or_dash};
+use crate::output::{Table, format_time, or_dash, printable};
 use crate::{BucketAccess, CliError, CliResult, ConnectionArgs, Output};
 
 #[derive(Debug, Args)]

@@ -19,8 +19,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::connection::ConnectionArgs;
 use super::damage::{self, BucketAccess};
 use super::failure::{CliError, CliResult};
-use super::logs::line::format_time;
-use super::output::Output;
+use super::output::{Output, format_time};
 use super::{rebalance, rollout, rotate};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);

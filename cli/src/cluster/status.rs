@@ -6,8 +6,7 @@ use lockgate_client::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
 use lockgate_common::duration;
 use lockgate_extensions::BrokerProblem;
 
-use crate::logs::line::format_time;
-use crate::output::{Layout, Table, dash_if_empty, join_list, or_dash};
+use crate::output::{Layout, Table, dash_if_empty, format_time, join_list, or_dash};
 use crate::{damage, rebalance};
 
 pub(super) fn text(status: &ClusterStatus, layout: Layout) -> String {

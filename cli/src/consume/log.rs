@@ -24,9 +24,9 @@ use super::member::Member;
 use super::open_transactions::OpenTransactions;
 use super::period::Period;
 use super::{ConsumeArgs, POLL_TIMEOUT, Printer, RecordSource, partition_of, result_after_leaving};
-use crate::config::warn;
 use crate::failure::{CliError, CliResult};
 use crate::offsets::offsets;
+use crate::output::warn;
 use crate::records::{Offsets, OnDeleted, Reader};
 
 /// Time that one poll takes while a member waits for its partitions.

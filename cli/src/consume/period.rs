@@ -1,7 +1,7 @@
 //! The times between `--since` and `--until`.
 
 use crate::failure::{CliError, CliResult};
-use crate::logs::line::format_time;
+use crate::output::format_time;
 
 /// A period in milliseconds since 1970. The end is not part of it.
 #[derive(Clone, Copy, Debug)]

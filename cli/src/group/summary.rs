@@ -1,13 +1,12 @@
 //! Reads how far whole groups are behind, for `lockgate group list`.
 
+use crate::output::printable;
 use std::collections::HashMap;
 use std::time::Duration;
 
 use lockgate_client::admin::{GroupListing, PartitionProgress};
 use lockgate_client::{Admin, Result};
 use tokio::time::timeout;
-
-use crate::logs::line::printable;
 
 /// This many groups share their requests. If the time runs out, the batches that are done are still shown.
 const BATCH_GROUPS: usize = 2_000;

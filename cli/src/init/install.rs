@@ -24,10 +24,9 @@ use super::lock_file::Lock;
 use super::provider::{FolderProvider, LOCK_FILE, MIRROR, ProviderAddress};
 use super::release::{RELEASE_FILE, Release, VERSION, own_platform};
 use super::terraformrc;
-use crate::config::warn;
 use crate::failure::{CliError, CliResult};
 use crate::folder::{NewFile, OutputFolder};
-use crate::output::Output;
+use crate::output::{Output, warn};
 
 #[derive(Debug, Subcommand)]
 pub enum ProviderCommand {

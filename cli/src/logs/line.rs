@@ -1,31 +1,11 @@
-//! Formats a log entry as one line. Parts of an entry come from clients, so unprintable characters are escaped: they
-//! could control the terminal or forge another line.
+//! Formats a log entry as one line. Parts of an entry come from clients, so unprintable characters are escaped.
 
 use std::fmt::Write;
 
-use lockgate_common::display::is_unprintable;
 use lockgate_extensions::{LogEntry, LogLevel};
 use serde::Serialize;
-use time::OffsetDateTime;
 
-fn escape(text: &str, escaped: impl Fn(char) -> String) -> String {
-    let mut line = String::with_capacity(text.len());
-    for character in text.chars() {
-        if is_unprintable(character) { line.push_str(&escaped(character)) } else { line.push(character) }
-    }
-    line
-}
-
-pub(crate) fn printable(text: &str) -> String {
-    escape(text, |character| character.escape_default().to_string())
-}
-
-/// In UTC, with milliseconds.
-pub(crate) fn format_time(time_ms: i64) -> String {
-    let Ok(time) = OffsetDateTime::from_unix_timestamp(time_ms.div_euclid(1_000)) else { return time_ms.to_string() };
-    let (hour, minute, second) = time.to_hms();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{:03}Z", time.date(), time_ms.rem_euclid(1_000))
-}
+use crate::output::{escape, format_time, or_dash, printable};
 
 pub(super) fn text(entry: &LogEntry) -> String {
     let level = match entry.level {
@@ -35,7 +15,7 @@ pub(super) fn text(entry: &LogEntry) -> String {
         LogLevel::Debug => "DEBUG",
         LogLevel::Trace => "TRACE",
     };
-    let broker = crate::output::or_dash(entry.broker);
+    let broker = or_dash(entry.broker);
     let mut line = format!("{} {level:<5} {}/{broker} {}", format_time(entry.time_ms), entry.host, entry.message);
 
     for (name, value) in &entry.fields {
@@ -65,9 +45,8 @@ pub(super) fn json(entry: &LogEntry) -> String {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_client::time_argument::TimeArgument;
+
     use lockgate_extensions::LogValue;
-    use rand::RngExt;
 
     use super::*;
 
@@ -96,15 +75,6 @@ mod tests {
                 .to_owned()
                 + r#""target":"lockgate::audit","message":"denied","fields":{"id":3,"reason":"a"}}"#
         );
-    }
-
-    #[test]
-    fn printed_times_are_accepted() {
-        let mut random = lockgate_seed::rng(10);
-        for _ in 0..1_000 {
-            let time_ms = random.random_range(0..200_000_000_000_000);
-            assert_eq!(format_time(time_ms).parse(), Ok(TimeArgument::At(time_ms)));
-        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `lockgate logs` and `lockgate audit`.
 
-pub(crate) mod line;
+mod line;
 
 use std::io::{self, BufWriter, Write};
 
@@ -12,7 +12,7 @@ use lockgate_extensions::{LogLevel, LogPage, LogPosition, LogQuery, LogStream};
 
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
-use super::output::Output;
+use super::output::{Output, format_time, printable};
 
 const NOT_ENABLED: &str = "the broker does not write its log to the bucket; set log.bucket = true on all brokers";
 
@@ -89,7 +89,7 @@ impl EntryFilters {
         let from = LogPosition::at(since.time_ms(now_ms));
         let until_ms = self.until.map(|until| until.time_ms(now_ms));
         if until_ms.is_some_and(|until_ms| until_ms <= from.time_ms) {
-            let since = line::format_time(from.time_ms);
+            let since = format_time(from.time_ms);
             return Err(CliError::Usage(format!("--until must be later than --since, which is {since}")));
         }
 
@@ -147,7 +147,7 @@ async fn print_pages(
         notices.push("no entries match; brokers upload theirs every 10 s".to_owned());
     }
     if let Some(url) = first_damaged_url {
-        notices.push(format!("warning: entries are missing: {} is damaged", line::printable(&url)));
+        notices.push(format!("warning: entries are missing: {} is damaged", printable(&url)));
     }
     Ok(notices)
 }

@@ -15,11 +15,10 @@ use self::options::{MirrorOptions, Setting};
 use self::source::SourceArgs;
 use self::wait::{Goal, TimeoutArgs};
 use super::BucketAccess;
-use super::config::warn;
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult};
 use super::input::confirm;
-use super::output::{Deleted, Output};
+use super::output::{Deleted, Output, warn};
 
 /// An empty selection of topics stands for all topics of a mirror.
 const ALL_TOPICS: &[String] = &[];

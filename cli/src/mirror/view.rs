@@ -8,8 +8,7 @@ use lockgate_client::admin::{
 };
 use lockgate_common::duration;
 
-use crate::logs::line::{format_time, printable};
-use crate::output::{Layout, Table, or_dash};
+use crate::output::{Layout, Table, format_time, or_dash, printable};
 
 /// The width of the names in the list of settings: the longest name and two spaces.
 const SETTING_NAME_WIDTH: usize = 21;

@@ -17,7 +17,7 @@ use lockgate_common::duration;
 use tokio::time::{Instant, sleep};
 
 use crate::failure::{CliError, CliResult};
-use crate::logs::line::printable;
+use crate::output::printable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The brokers give up on the deletion of a login after half of this time.

@@ -17,9 +17,8 @@ use tokio::sync::Semaphore;
 use self::records::{Compaction, Comparison, Outcome, Pair, Side};
 use crate::connection::ConnectionArgs;
 use crate::failure::{CliError, CliResult};
-use crate::logs::line::printable;
 use crate::offsets::{ALL_PARTITIONS, partitions};
-use crate::output::{Layout, Output, Table};
+use crate::output::{Layout, Output, Table, printable};
 
 const MAX_LISTED_DIFFERENCES: usize = 100;
 /// The partitions that are compared at a time. Each takes up to 24 MiB for records, and a compacted one 40 MB for keys.
