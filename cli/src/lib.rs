@@ -2,11 +2,11 @@
 //! crates.
 
 mod acl;
-mod append_times;
 mod apply;
 mod backup;
 mod bench;
 mod broker;
+mod bucket_access;
 mod client;
 mod client_config;
 mod cluster;
@@ -14,8 +14,6 @@ mod config;
 mod connection;
 mod consume;
 mod damage;
-mod delete_records;
-mod deleted_topics;
 mod escapes;
 mod export;
 mod failure;
@@ -27,10 +25,8 @@ mod init;
 mod input;
 mod interrupt;
 mod limit;
-mod line_warnings;
 mod logs;
 mod mirror;
-mod missing_lines;
 mod namespace;
 mod offsets;
 mod output;
@@ -38,14 +34,11 @@ mod password;
 mod produce;
 mod progress;
 mod quota;
-mod rebalance;
 mod record_format;
 mod record_line;
 mod record_schema;
 mod records;
 mod refused;
-mod rollout;
-mod rotate;
 mod schema;
 mod table;
 mod topic;
@@ -61,8 +54,8 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 pub use backup::Transfer;
+pub use bucket_access::{BucketAccess, CliFuture};
 pub use connection::ConnectionArgs;
-pub use damage::{BucketAccess, CliFuture};
 pub use failure::{CliError, CliResult};
 pub use output::Output;
 

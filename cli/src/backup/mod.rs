@@ -21,10 +21,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::restore_topic::RestoreTopicArgs;
-use crate::damage::{self, BucketAccess};
+use crate::damage;
 use crate::input::confirm;
 use crate::output::{Deleted, Table, format_time, join_list, or_dash, printable};
-use crate::{CliError, CliResult, ConnectionArgs, Output};
+use crate::{BucketAccess, CliError, CliResult, ConnectionArgs, Output};
 
 /// How long the command waits for a new point, which is longer than a broker tries to create one.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(150);

@@ -6,8 +6,9 @@ use lockgate_client::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
 use lockgate_common::duration;
 use lockgate_extensions::BrokerProblem;
 
+use super::rebalance;
+use crate::damage;
 use crate::output::{Layout, Table, dash_if_empty, format_time, join_list, or_dash};
-use crate::{damage, rebalance};
 
 pub(super) fn text(status: &ClusterStatus, layout: Layout) -> String {
     let mut text = summary(status).text(layout);

@@ -3,6 +3,7 @@
 //! A [`Printer`] takes records from a [`RecordSource`], prints them, and tells the source which ones it has printed. The
 //! source is a [`ShareReader`] for a share group, and otherwise a [`LogReader`].
 
+mod append_times;
 mod last_records;
 mod log;
 mod member;
@@ -21,10 +22,10 @@ use lockgate_client::{Admin, ErrorCode, IsolationLevel};
 use lockgate_common::display::shell_quoted;
 use rustix::event::{PollFd, PollFlags, Timespec};
 
+use self::append_times::AppendTimes;
 use self::log::LogReader;
 use self::period::Period;
 use self::share::{Acknowledgement, ShareReader};
-use super::append_times::AppendTimes;
 use super::connection::ConnectionArgs;
 use super::escapes::unescape;
 use super::failure::{CliError, CliResult};

@@ -1,5 +1,7 @@
 use std::os::unix::fs::PermissionsExt;
 
+use super::binaries::PACKAGE;
+use super::release::{RELEASE_FILE, Release, VERSION};
 use super::*;
 
 mod changed_files;

@@ -7,8 +7,8 @@ use lockgate_client::rollout::{self, Observed, RolloutError, StartFailure, Start
 use lockgate_client::{Admin, Profile, Result, Settings};
 use lockgate_common::duration;
 
-use super::connection::ConnectionArgs;
-use super::failure::{CliError, CliResult};
+use crate::connection::ConnectionArgs;
+use crate::failure::{CliError, CliResult};
 
 /// The cluster as [`rollout::wait`] polls it while its brokers are being replaced.
 struct ObservedCluster {

@@ -7,10 +7,10 @@ use lockgate_common::names::TopicName;
 use lockgate_extensions::DeletedTopicStatus;
 use serde::Serialize;
 
-use super::acl;
-use super::failure::{CliError, CliResult};
-use super::input::confirm;
-use super::output::{Output, Table, format_time, printable};
+use crate::acl;
+use crate::failure::{CliError, CliResult};
+use crate::input::confirm;
+use crate::output::{Output, Table, format_time, printable};
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]

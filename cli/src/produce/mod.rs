@@ -3,6 +3,9 @@
 //! Two loops run at the same time. One passes lines to the producer, and the other waits for their
 //! acknowledgements. The first record that fails stops the sending.
 
+mod line_warnings;
+mod missing_lines;
+
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
@@ -15,14 +18,14 @@ use lockgate_log::codec::Codec;
 use serde::Serialize;
 use tokio::sync::{Notify, mpsc};
 
+use self::line_warnings::LineWarnings;
+use self::missing_lines::MissingLines;
 use super::config::key_value;
 use super::connection::ConnectionArgs;
 use super::escapes::{parse_separator, unescape};
 use super::failure::{CliError, CliResult};
 use super::input::{Lines, read_lines};
 use super::interrupt::interrupted;
-use super::line_warnings::LineWarnings;
-use super::missing_lines::MissingLines;
 use super::offsets::{ALL_PARTITIONS, partitions_for};
 use super::output::Output;
 use super::progress::Progress;

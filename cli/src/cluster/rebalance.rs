@@ -13,10 +13,10 @@ use lockgate_client::time_argument::wait_time;
 use lockgate_common::duration;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{POLL_INTERVAL, wait_for_status};
-use super::connection::ConnectionArgs;
-use super::failure::{CliError, CliResult};
-use super::output::{Layout, Output, Table, dash_if_empty, or_dash};
+use super::wait::{POLL_INTERVAL, wait_for_status};
+use crate::connection::ConnectionArgs;
+use crate::failure::{CliError, CliResult};
+use crate::output::{Layout, Output, Table, dash_if_empty, or_dash};
 
 /// How many moves the status shows as text. Its JSON has all that the controller remembers.
 const SHOWN_MOVES: usize = 10;

@@ -13,7 +13,7 @@ use lockgate_client::admin::{PartitionLeader, TopicPartition};
 use lockgate_client::{Admin, ErrorCode};
 use lockgate_log::header::{NO_TIMESTAMP, RecordBatches};
 
-use super::failure::CliResult;
+use crate::failure::CliResult;
 
 /// As much as a consumer fetches from a partition.
 const FETCH_BYTES: i32 = 1 << 20;

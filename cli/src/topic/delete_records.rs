@@ -5,10 +5,10 @@ use lockgate_client::Admin;
 use lockgate_client::admin::{OffsetMove, OffsetSpec, OffsetTarget};
 use lockgate_client::time_argument::RecordTime;
 
-use super::failure::{CliError, CliResult, ItemErrors};
-use super::input::confirm;
-use super::offsets::{moves_table, new_offsets, offsets, partitions, time_ms};
-use super::output::Output;
+use crate::failure::{CliError, CliResult, ItemErrors};
+use crate::input::confirm;
+use crate::offsets::{moves_table, new_offsets, offsets, partitions, time_ms};
+use crate::output::Output;
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("records").required(true))]

@@ -1,5 +1,8 @@
 //! `lockgate topic`.
 
+mod delete_records;
+mod deleted_topics;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -11,10 +14,10 @@ use lockgate_client::admin::{
 };
 use serde::Serialize;
 
+use self::delete_records::DeleteRecordsArgs;
+use self::deleted_topics::{DeletedTopicArgs, RestoreArgs};
 use super::config::{ConfigView, config_entry, confirm_losses, show_unit, show_units};
 use super::connection::ConnectionArgs;
-use super::delete_records::{self, DeleteRecordsArgs};
-use super::deleted_topics::{self, DeletedTopicArgs, RestoreArgs};
 use super::failure::{CliResult, ItemErrors};
 use super::input::confirm;
 use super::output::{Output, Table, join_list, or_dash, warn};

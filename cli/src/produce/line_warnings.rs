@@ -3,7 +3,7 @@
 use lockgate_client::Partitioner;
 use lockgate_client::time_argument::RecordTime;
 
-use super::record_line::RecordContent;
+use crate::record_line::RecordContent;
 
 #[derive(Default)]
 pub(super) struct LineWarnings {

@@ -3,66 +3,26 @@
 //! Both run a [`DamageTask`] and print its report. A broker runs the task if one can. Otherwise this program runs it
 //! directly on the bucket, through [`BucketAccess`].
 
-use std::fmt::Write;
+mod report;
+
 use std::hash::{BuildHasher, RandomState};
-use std::pin::Pin;
 use std::time::Duration;
 
 use clap::Args;
 use lockgate_client::Admin;
-use lockgate_client::transfer::{TopicRestore, TopicRestoreReport};
-use lockgate_extensions::{
-    CopyOptions, CopyReport, DamageProgress, DamageReport, DamageRequest, DamageTask, DamagedObject, DamagedShard,
-    NoticedDamage, RestoreOptions, RestorePointStatus, RestoreReport, TransferProgress,
-};
+use lockgate_extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, TransferProgress};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub(super) use self::report::{QUICK_NOTE, points_text, status_text, text};
 use crate::backup::{MIB, NOTICE_INTERVAL, time_left};
-use crate::output::{Table, join_list};
-use crate::{CliError, CliResult, ConnectionArgs, Output, Transfer};
+use crate::output::join_list;
+use crate::{BucketAccess, CliError, CliResult, ConnectionArgs, Output};
 
 /// If no broker accepts a login within this time, the command reads the bucket itself.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A task that takes longer than this prints its progress.
 const FIRST_NOTICE_DELAY: Duration = Duration::from_secs(1);
-const PARTITIONS_PER_LINE: usize = 10;
-pub(super) const QUICK_NOTE: &str = "Data objects were not read, so corrupt ones are found only without --quick.\n";
-
-pub type CliFuture<'a, T> = Pin<Box<dyn Future<Output = CliResult<T>> + 'a>>;
-
-/// Operations directly on the bucket at a cluster's URL. They need the broker's storage code, which this crate does not
-/// depend on, so the caller of this crate implements them.
-pub trait BucketAccess {
-    /// A value that distinguishes a cluster's bucket from its copies.
-    fn fingerprint<'a>(&self, url: &'a str) -> CliFuture<'a, String>;
-    /// Runs a check or repair without a broker.
-    fn run<'a>(
-        &self,
-        url: &'a str,
-        task: DamageTask,
-        progress: &'a watch::Sender<TransferProgress>,
-    ) -> CliFuture<'a, DamageReport>;
-    fn list_points<'a>(&self, url: &'a str) -> CliFuture<'a, Vec<RestorePointStatus>>;
-    /// Deletes the restore point `id` in the backup at `url`.
-    fn delete_copy<'a>(&self, url: &'a str, id: &'a str) -> CliFuture<'a, ()>;
-    /// Checks that restore points have all their objects. With `checksums`, it also verifies the objects' content.
-    fn verify_points<'a>(&self, transfer: &'a Transfer, checksums: bool) -> CliFuture<'a, Vec<RestorePointStatus>>;
-    /// Copies a restore point to the backup at the URL `to`.
-    fn copy_point<'a>(&self, transfer: &'a Transfer, to: &'a str, options: CopyOptions) -> CliFuture<'a, CopyReport>;
-    /// Builds a new cluster at the URL `to` from a restore point.
-    fn restore<'a>(&self, transfer: &'a Transfer, to: &'a str, options: RestoreOptions)
-    -> CliFuture<'a, RestoreReport>;
-    /// Writes the records that one topic has in a restore point into a new topic of a running cluster.
-    fn restore_topic<'a>(&self, restore: &'a TopicRestore) -> CliFuture<'a, TopicRestoreReport>;
-    /// Says what to do about each of these damaged points. `cluster` is the URL that a backup may be mended from.
-    fn advise<'a>(
-        &self,
-        url: &'a str,
-        damaged: &'a [RestorePointStatus],
-        cluster: Option<&'a str>,
-    ) -> CliFuture<'a, Vec<String>>;
-}
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
@@ -293,103 +253,4 @@ async fn run_without_broker(
     };
     eprintln!("{reason} Using the bucket directly.");
     run_on_bucket(url, task, bucket).await
-}
-
-pub(super) fn text(report: &DamageReport, checksums: bool) -> String {
-    let mut text = String::new();
-    for shard in &report.damaged {
-        write_shard(&mut text, shard);
-    }
-
-    if report.damaged.is_empty() {
-        let finding = if checksums { "No damage found" } else { "No missing or truncated objects found" };
-        let _ = writeln!(text, "{finding} in {} shards.", report.shards);
-    }
-    if !report.other_objects.is_empty() {
-        let _ = writeln!(text, "No broker can start without these objects.\n\n{}", objects(&report.other_objects));
-    }
-    text += &points_text(&report.damaged_points);
-    if !checksums {
-        text += QUICK_NOTE;
-    }
-    if !report.journal_shards.is_empty() {
-        let _ = writeln!(
-            text,
-            "Only the bucket was checked. The newest acknowledged records of these shards may be only in the journal on \
-             the brokers' disks, so keep those disks: {}.",
-            join_list(&report.journal_shards)
-        );
-    }
-    text
-}
-
-fn write_shard(text: &mut String, shard: &DamagedShard) {
-    // Only a repair sets objects aside.
-    let _ = match &shard.set_aside {
-        Some(folder) => {
-            writeln!(text, "Shard {} was repaired. {folder}/ has this report and the damaged objects.\n", shard.shard)
-        }
-        None => writeln!(text, "Shard {} is damaged.\n", shard.shard),
-    };
-
-    let objects = objects(&shard.objects);
-    let records = if !shard.records.is_empty() {
-        records(shard).to_string()
-    } else if shard.consequences.is_empty() {
-        "No records are lost.\n".to_owned()
-    } else {
-        "No lost records can be named.\n".to_owned()
-    };
-    let _ = writeln!(text, "{objects}\n{records}");
-    for sentence in &shard.consequences {
-        let _ = writeln!(text, "{sentence}\n");
-    }
-}
-
-pub(super) fn points_text(points: &[RestorePointStatus]) -> String {
-    let mut text = String::new();
-    for point in points.iter().filter(|point| point.is_damaged()) {
-        let _ = writeln!(text, "\nThe restore point {} is damaged.\n\n{}", point.id, objects(&point.damaged_objects));
-    }
-    text
-}
-
-fn objects(objects: &[DamagedObject]) -> Table {
-    let mut table = Table::new(&["OBJECT", "STATE"]);
-    for object in objects {
-        table.add_row(vec![object.name.clone(), object.state.clone()]);
-    }
-    table
-}
-
-/// A table of the shard's damaged records. Partitions of a topic with the same offsets and state share a line.
-fn records(shard: &DamagedShard) -> Table {
-    let mut table = Table::new(&["TOPIC", "PARTITION", "OFFSETS", "STATE"]);
-    let equal_runs = shard.records.chunk_by(|a, b| {
-        a.topic == b.topic && a.first_offset == b.first_offset && a.last_offset == b.last_offset && a.state == b.state
-    });
-    for line_entries in equal_runs.flat_map(|run| run.chunks(PARTITIONS_PER_LINE)) {
-        // The entries differ only in their partition, so the first one supplies the other columns.
-        let first = &line_entries[0];
-        let partitions = Vec::from_iter(line_entries.iter().map(|entry| entry.partition));
-        let offsets = match first.last_offset {
-            Some(last) => format!("{}-{last}", first.first_offset),
-            None => format!("from {}", first.first_offset),
-        };
-        table.add_row(vec![first.topic.clone(), join_list(&partitions), offsets, first.state.clone()]);
-    }
-    table
-}
-
-pub(super) fn status_text(noticed: &[NoticedDamage]) -> String {
-    let mut table = Table::new(&["SHARD", "DAMAGE", "COUNT", "DETAIL"]);
-    for damage in noticed {
-        table.add_row(vec![
-            damage.shard.to_string(),
-            damage.kind.clone(),
-            damage.count.to_string(),
-            damage.detail.clone(),
-        ]);
-    }
-    format!("{table}\n`lockgate cluster check` names the records that cannot be read.\n")
 }

@@ -10,9 +10,9 @@ use rustls::pki_types::CertificateDer;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::connection::ConnectionArgs;
-use super::failure::{CliError, CliResult};
-use super::output::Output;
+use crate::connection::ConnectionArgs;
+use crate::failure::{CliError, CliResult};
+use crate::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub enum RotateCaCommand {
