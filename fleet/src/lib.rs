@@ -12,7 +12,7 @@
 //! | `inspection`, `planning` | the current state of a host, and what has to change |
 //! | `home`, `sandbox`, `names`, `connections` | whether brokers will work there, before anything changes |
 //! | `creation` | when brokers may create an empty cluster |
-//! | `health` | whether the running brokers serve clients |
+//! | `health`, `status` | whether the running brokers serve clients |
 //! | `run`, `rollout`, `removal` | the order of the steps on all hosts |
 //! | `schedule`, `archive` | backups of a cluster, and of a single broker |
 //! | `host` | the steps on one host; `ssh_host` does them with the scripts in `scripts` |
@@ -43,6 +43,7 @@ mod payload;
 mod plan;
 mod planning;
 mod progress;
+mod reachability;
 mod removal;
 mod removed_settings;
 mod rollout;
@@ -54,6 +55,7 @@ mod shell;
 #[cfg(test)]
 mod simulation;
 mod ssh_host;
+mod status;
 mod validation;
 
 pub use archive::ArchiveAction;

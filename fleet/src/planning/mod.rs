@@ -6,28 +6,30 @@
 //! 2. which files have to be written or removed;
 //! 3. whether the broker has to be started or restarted.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod installation;
+mod ports;
+mod settings;
 
-use toml::{Table, Value};
+use toml::Table;
 
+pub use self::installation::is_older;
+pub(crate) use self::installation::keeps_other_build;
+use self::installation::{payload_problems, version_change};
+use self::ports::port_problems;
+pub(crate) use self::ports::ports;
+use self::settings::setting_changes;
+pub(crate) use self::settings::single_settings;
 use crate::creation::{self, Creation};
-use crate::definition::{DEFAULT_HTTP_PORT, DEFAULT_PEER_PORT, DEFAULT_PORT, split_port};
 use crate::files::{self, CONFIG, FILES, HostFile, HostFiles, KEYTAB, METRICS_TOKEN, READ_AT_START};
 use crate::inspection::{Inspection, Mark};
 use crate::package::PackageFormat;
-use crate::payload::{Payload, PayloadKind};
+use crate::payload::Payload;
 use crate::plan::{Change, HostPlan, HostState};
 use crate::{sandbox, schedule};
 
 pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";
-const MIB: u64 = 1 << 20;
-const BUILD_CHECKSUM_DIGITS: usize = 8;
 /// The largest accepted difference between clocks (seconds). With a larger one, brokers give up their shards.
 const MAX_CLOCK_DIFFERENCE: u64 = 60;
-/// Free space that must remain (bytes): the system needs some for its own logs.
-const SPACE_MARGIN: u64 = 16 * MIB;
-/// How many times larger a package is when it is installed.
-const UNPACKED_FACTOR: u64 = 4;
 
 /// What an operation is allowed to change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,130 +195,6 @@ fn system_problems(inspection: &Inspection) -> Vec<String> {
     problems
 }
 
-fn payload_problems(payload: &Payload, inspection: &Inspection) -> Vec<String> {
-    let mut problems = Vec::new();
-    if let Some(architecture) = payload.architecture
-        && architecture != inspection.architecture
-    {
-        let remedy = "set `package` to one for its architecture";
-        problems.push(format!(
-            "the machine is {}, but the program is for {architecture}; {remedy}",
-            inspection.architecture
-        ));
-    }
-
-    match &payload.kind {
-        PayloadKind::Program { glibc } => {
-            if let Some(needed) = *glibc
-                && inspection.glibc.is_none_or(|host_glibc| host_glibc < needed)
-            {
-                let host_glibc = inspection.glibc.map_or("none".to_owned(), |version| version.to_string());
-                problems.push(format!("the program needs glibc {needed}, but the machine has {host_glibc}"));
-            }
-            check_space(inspection, "/usr/bin", payload.size, &mut problems);
-        }
-        PayloadKind::Package { format, name } => {
-            if inspection.package_format != Some(*format) {
-                let wanted = if inspection.package_format == Some(PackageFormat::Deb) { "a .deb" } else { "an .rpm" };
-                problems.push(format!("{name} does not match the machine's distribution, which needs {wanted}"));
-            }
-            check_space(inspection, "/var/cache", payload.size, &mut problems);
-            check_space(inspection, "/usr/bin", payload.size * UNPACKED_FACTOR, &mut problems);
-        }
-    }
-    problems
-}
-
-fn check_space(inspection: &Inspection, folder: &str, added_bytes: u64, problems: &mut Vec<String>) {
-    let free_bytes = inspection.free_bytes.get(folder).copied().unwrap_or_default();
-    let needed_bytes = added_bytes + SPACE_MARGIN;
-    if free_bytes < needed_bytes {
-        problems.push(format!(
-            "{folder} has {} MiB of free space, but {} MiB are needed",
-            free_bytes / MIB,
-            needed_bytes / MIB
-        ));
-    }
-}
-
-/// Returns the change if the payload has to be installed, `None` if the host is up to date, and an error if the payload
-/// must not replace the installed version.
-fn version_change(payload: &Payload, inspection: &Inspection) -> Result<Option<Change>, String> {
-    let wanted = &payload.version;
-    let installed = inspection.package.as_ref().or(inspection.version.as_ref());
-    if let Some(installed) = installed
-        && is_older(wanted, installed)
-    {
-        return Err(format!(
-            "version {installed} is installed, but this is {wanted}; downgrades are not supported, so use {installed} or \
-             newer"
-        ));
-    }
-
-    let new_version = if payload.is_package() {
-        package_to_install(payload, inspection)
-    } else {
-        program_to_install(payload, inspection)?
-    };
-    Ok(new_version.map(|to| Change::Version { from: installed.cloned(), to }))
-}
-
-/// Returns the package's version as the plan shows it, or `None` if the host already has this package.
-fn package_to_install(payload: &Payload, inspection: &Inspection) -> Option<String> {
-    let version = &payload.version;
-    match &inspection.package {
-        None => Some(format!("{version} (package)")),
-        Some(installed_version) if installed_version != version => Some(version.clone()),
-        Some(_) if is_other_build(payload, inspection) => Some(version_with_build(payload)),
-        Some(_) => None,
-    }
-}
-
-/// Returns the program's version as the plan shows it, or `None` if there is nothing to install. A program never
-/// replaces a package.
-fn program_to_install(payload: &Payload, inspection: &Inspection) -> Result<Option<String>, String> {
-    let wanted = &payload.version;
-    if let Some(package) = &inspection.package {
-        if package == wanted {
-            return Ok(None);
-        }
-        return Err(format!(
-            "a package installed version {package}; to change it to {wanted}, set `package` to the .deb or .rpm of that version"
-        ));
-    }
-
-    if !is_other_build(payload, inspection) {
-        return Ok(None);
-    }
-    let has_same_version = inspection.version.as_ref() == Some(wanted);
-    let label = if has_same_version { version_with_build(payload) } else { wanted.clone() };
-    Ok(Some(label))
-}
-
-/// The version with the start of the checksum, which tells two builds of one version apart.
-fn version_with_build(payload: &Payload) -> String {
-    format!("{} (build {})", payload.version, &payload.sha256[..BUILD_CHECKSUM_DIGITS])
-}
-
-/// Whether the host's program is missing or differs from the payload's. `false` if the payload's checksum is unknown.
-fn is_other_build(payload: &Payload, inspection: &Inspection) -> bool {
-    let Some(wanted_sha256) = payload.program_sha256() else { return false };
-    inspection.files.get(PROGRAM).is_none_or(|file| file.sha256 != wanted_sha256)
-}
-
-/// Whether the host keeps another program than the payload, because only a package can replace a package.
-pub(crate) fn keeps_other_build(payload: &Payload, inspection: &Inspection) -> bool {
-    !payload.is_package() && inspection.package.is_some() && is_other_build(payload, inspection)
-}
-
-/// Whether `wanted` is an older version. Forms other than Semantic Versioning are left to the package manager.
-pub fn is_older(wanted: &str, installed: &str) -> bool {
-    match (semver::Version::parse(wanted), semver::Version::parse(installed)) {
-        (Ok(wanted), Ok(installed)) => wanted < installed,
-        _ => false,
-    }
-}
-
 fn add_changed_files(work: &mut HostWork, files: &[HostFile], wanted: &HostFiles, inspection: &Inspection) {
     for file in files {
         let changes = file_changes(file, &wanted.config, inspection);
@@ -390,112 +268,6 @@ fn service_files(inspection: &Inspection) -> Vec<HostFile> {
         wanted.push(files::NEEDRESTART);
     }
     wanted.into_iter().map(|(path, content)| HostFile::public(path, content)).collect()
-}
-
-fn setting_changes(wanted_config: &Table, current_config: &Table) -> Vec<Change> {
-    let wanted_settings = single_settings(wanted_config);
-    let current_settings = single_settings(current_config);
-    let names: BTreeSet<_> = wanted_settings.keys().chain(current_settings.keys()).collect();
-
-    let mut changes = Vec::new();
-    for name in names {
-        let from = current_settings.get(name).copied();
-        let to = wanted_settings.get(name).copied();
-        if from != to {
-            changes.push(Change::Setting {
-                name: name.clone(),
-                from: from.map(files::value_text),
-                to: to.map(files::value_text),
-            });
-        }
-    }
-    changes
-}
-
-/// Flattens a config to dotted names. Lists of sections are flattened too, by index: `listeners.0.bind`.
-pub(crate) fn single_settings(config: &Table) -> BTreeMap<String, &Value> {
-    let mut settings = BTreeMap::new();
-    for (name, value) in files::flatten(config) {
-        let Some(sections) = list_of_sections(value) else {
-            settings.insert(name, value);
-            continue;
-        };
-        for (index, section) in sections.into_iter().enumerate() {
-            for (key, value) in files::flatten(section) {
-                settings.insert(format!("{name}.{index}.{key}"), value);
-            }
-        }
-    }
-    settings
-}
-
-/// The items of a list that has only sections, and at least one.
-fn list_of_sections(value: &Value) -> Option<Vec<&Table>> {
-    let items = value.as_array()?;
-    if items.is_empty() {
-        return None;
-    }
-    items.iter().map(Value::as_table).collect()
-}
-
-/// The ports that a broker with this configuration listens on, each with the name of its setting.
-pub(crate) fn ports(config: &Table) -> Vec<(String, u16)> {
-    let mut ports = Vec::new();
-    let http = config.get("http");
-    let is_http_disabled = http.and_then(|http| http.get("enabled")) == Some(&Value::Boolean(false));
-    if !is_http_disabled {
-        ports.push(("http.bind".to_owned(), http.and_then(bound_port).unwrap_or(DEFAULT_HTTP_PORT)));
-    }
-    if let Some(cluster) = config.get("cluster")
-        && cluster.get("url").is_some()
-    {
-        ports.push(("cluster.bind".to_owned(), bound_port(cluster).unwrap_or(DEFAULT_PEER_PORT)));
-    }
-    if let Some(registry) = config.get("schema_registry")
-        && registry.get("enabled") == Some(&Value::Boolean(true))
-        && let Some(port) = bound_port(registry)
-    {
-        ports.push(("schema_registry.bind".to_owned(), port));
-    }
-
-    match config.get("listeners").and_then(Value::as_array) {
-        None => ports.push(("listeners.0.bind".to_owned(), DEFAULT_PORT)),
-        Some(listeners) => {
-            for (index, listener) in listeners.iter().enumerate() {
-                if let Some(port) = bound_port(listener) {
-                    ports.push((format!("listeners.{index}.bind"), port));
-                }
-            }
-        }
-    }
-    ports
-}
-
-/// The port in the setting `bind` of a section.
-fn bound_port(section: &Value) -> Option<u16> {
-    let (_, port) = split_port(section.get("bind")?.as_str()?)?;
-    Some(port)
-}
-
-/// Reports the wanted ports that another program uses. The ports in a running broker's current config are its own, and
-/// are not reported.
-fn port_problems(wanted: &Table, inspection: &Inspection) -> Vec<String> {
-    let mut broker_ports = BTreeSet::new();
-    if inspection.service.has_process
-        && let Some(config) = inspection.parsed_config()
-    {
-        broker_ports.extend(ports(&config).into_iter().map(|(_, port)| port));
-    }
-
-    let mut problems = Vec::new();
-    for (setting, port) in ports(wanted) {
-        if inspection.listening_ports.contains(&port) && !broker_ports.contains(&port) {
-            problems.push(format!(
-                "port {port} ({setting}) is already in use; find the program with: ss -ltnp sport = :{port}"
-            ));
-        }
-    }
-    problems
 }
 
 /// Paths whose state an inspection has to report.

@@ -2,6 +2,7 @@ use super::*;
 use crate::files::CommonFiles;
 use crate::glibc::GlibcVersion;
 use crate::inspection::{FileState, ServiceState};
+use crate::payload::PayloadKind;
 
 fn wanted() -> HostFiles {
     let definition = toml::from_str("hosts.a = {}").expect("a definition");

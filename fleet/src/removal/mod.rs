@@ -11,14 +11,11 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::ClusterStatus;
 use crate::error::{FleetError, HostProblem};
 use crate::home::BrokerHome;
-use crate::host::{HostError, HostLock, HostResult, Readiness};
+use crate::host::{HostError, HostLock, HostResult};
 use crate::inspection::Inspection;
-use crate::plan::{HostState, HostStatus};
-use crate::planning;
 use crate::progress::Step;
 use crate::run::{Member, Run};
 
-const CONNECT_INTERVAL: Duration = Duration::from_secs(2);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 const KEEPS_COPIES: &str = "the broker is stopped, but its disk may have acknowledged records that the bucket lacks";
@@ -213,94 +210,12 @@ impl<'a> Run<'a> {
         let has_failed_to_stop = before.service.has_process && after.service.has_failed;
         Ok(after.has_needed_journal || has_failed_to_stop)
     }
-
-    pub(crate) async fn wait_until_reachable(&self, limit: Duration) -> Result<(), FleetError> {
-        let deadline = Instant::now() + limit;
-        self.call_each(self.members.values(), |member| self.connect_until(member, deadline)).await.or_refused()?;
-        Ok(())
-    }
-
-    async fn connect_until(&self, member: &Member, deadline: Instant) -> HostResult {
-        self.report(member, Step::Connecting);
-        loop {
-            match member.host.connect().await {
-                Ok(()) => return Ok(()),
-                Err(HostError::Unreachable { is_transient: true, .. })
-                    if Instant::now() + CONNECT_INTERVAL < deadline =>
-                {
-                    sleep(CONNECT_INTERVAL).await;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    pub(crate) async fn status(&self) -> BTreeMap<String, HostStatus> {
-        let inspections = self.inspect(self.members.values()).await;
-        // Without an answer from a cluster, the status is empty, and the hosts are shown without broker ids and shards.
-        let status = self.cluster_status(&inspections.results).await.unwrap_or_default();
-
-        let running_members = inspections
-            .results
-            .iter()
-            .filter(|(_, inspection)| inspection.service.has_process)
-            .map(|(name, _)| &self.members[*name]);
-        let mut readiness =
-            self.call_each(running_members, |member| member.host.readiness(Duration::ZERO)).await.results;
-
-        let mut hosts = BTreeMap::new();
-        for (name, inspection) in inspections.results {
-            let host = self.host_status(&self.members[name], &inspection, &status, readiness.remove(name));
-            hosts.insert(name.to_owned(), host);
-        }
-        for problem in inspections.problems {
-            hosts.insert(problem.host.clone(), unreachable_status(problem));
-        }
-        hosts
-    }
-
-    /// `readiness` is `None` if the broker is not running or could not be asked.
-    fn host_status(
-        &self,
-        member: &Member,
-        inspection: &Inspection,
-        status: &ClusterStatus,
-        readiness: Option<Readiness>,
-    ) -> HostStatus {
-        let broker = if self.is_cluster { status.find(&member.peer_addresses(Some(inspection))) } else { None };
-        HostStatus {
-            state: planning::state(inspection),
-            version: inspection.package.clone().or_else(|| inspection.version.clone()),
-            ready: match readiness {
-                Some(Readiness::Ready) => Ok(()),
-                Some(Readiness::Waiting(reason) | Readiness::Failed(reason)) => Err(reason),
-                None if inspection.version.is_none() => Err("no broker is installed".to_owned()),
-                None => Err("the broker is stopped".to_owned()),
-            },
-            broker: broker.map(|broker| broker.id),
-            shards: broker.map(|broker| status.shards_of(broker.id)).unwrap_or_default(),
-            is_controller: broker.is_some_and(|broker| status.controller == Some(broker.id)),
-            problem: None,
-        }
-    }
 }
 
 /// Whether the definition names another cluster than the host has, as for a restore. The operator has then given that one up.
 fn leaves_cluster(member: &Member, inspection: &Inspection) -> bool {
     let wanted = BrokerHome::of(&member.files.config);
     inspection.parsed_config().is_some_and(|config| !BrokerHome::of(&config).is_same(&wanted))
-}
-
-fn unreachable_status(problem: HostProblem) -> HostStatus {
-    HostStatus {
-        state: HostState::Stopped,
-        version: None,
-        ready: Err("the host is unreachable".to_owned()),
-        broker: None,
-        shards: Vec::new(),
-        is_controller: false,
-        problem: Some(problem.message),
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@ use super::*;
 use crate::cluster::JournalMember;
 use crate::definition::FleetDefinition;
 use crate::files::ENVIRONMENT;
+use crate::plan::HostState;
 use crate::planning::Scope;
 use crate::simulation::{Fault, StoredFile, World, payload, run};
 

@@ -3,26 +3,27 @@
 //! All scripts of a host share one connection, which is opened on first use. A script gets its arguments as shell
 //! variables (`Script::set`), and the content of files on its standard input, which is `empty()` for most scripts.
 
+mod lock;
 mod output;
+mod upload;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use lockgate_ssh::{CommandOutput, SshAddress, SshError, SshSession, SshSettings};
-use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf, empty};
+use tokio::io::{AsyncRead, empty};
 use tokio::net::lookup_host;
-use tokio::sync::{Mutex, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use self::output::{
     parse_addresses, parse_log_line, parse_probe, parse_readiness, parse_report_file, script_output, timeout_cause,
 };
+use self::upload::upload_target;
 use crate::archive::ArchiveAction;
 use crate::cluster::ClusterStatus;
 use crate::definition::DEFAULT_DATA;
@@ -32,7 +33,7 @@ use crate::host::{
     Readiness, SentBytes,
 };
 use crate::inspection::{Inspection, Mark};
-use crate::payload::{Payload, PayloadKind};
+use crate::payload::Payload;
 use crate::shell::Script;
 use crate::{planning, schedule};
 
@@ -44,20 +45,12 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 const LONG_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The broker's unit allows 180 seconds.
 const STOP_TIMEOUT: Duration = Duration::from_secs(240);
-/// The interval of a lock's heartbeats. The host waits for four intervals before it releases the lock.
-const LOCK_INTERVAL: Duration = Duration::from_secs(15);
-/// The capacity of the pipe for heartbeats. With one byte, the writer notices when the script's session starts to read.
-const HEARTBEAT_PIPE_BYTES: usize = 1;
 /// Interval of checks in `readiness.sh`.
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 /// For one connection to another host, with its greeting.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which a temporary listener ends by itself.
 const LISTENER_LIFETIME: Duration = Duration::from_secs(120);
-/// Where a program is uploaded before it is installed. It is next to the old program, so that it replaces that atomically.
-const STAGED_PROGRAM: &str = "/usr/bin/.lockgate-new";
-/// The exit status of `lock.sh` if another run has the lock.
-const LOCKED_BY_OTHER: u32 = 75;
 /// Folder for files that are checked before they are written.
 const CHECK_FOLDER: &str = "/run/lockgate-fleet";
 
@@ -73,7 +66,7 @@ pub(crate) struct SshHost {
     pub setup: String,
     connection: Mutex<Option<Arc<Connection>>>,
     host_key: OnceLock<String>,
-    /// Whether this run has taken the host's lock. Dropping the [`SshLock`] resets it.
+    /// Whether this run has taken the host's lock. Dropping the lock resets it.
     is_locked: Arc<AtomicBool>,
 }
 
@@ -213,26 +206,6 @@ impl SshHost {
         HostError::Failed(text.trim_start_matches("lockgate: ").to_owned())
     }
 
-    /// Explains why `lock.sh` has ended instead of holding the lock.
-    fn lock_failure(&self, output: &CommandOutput) -> HostError {
-        if output.status != Some(LOCKED_BY_OTHER) {
-            return self.failure(output);
-        }
-
-        let holder = String::from_utf8_lossy(&output.stdout);
-        let other = if holder.trim().is_empty() { "another run" } else { holder.trim() };
-        HostError::Failed(format!("is in use by {other}; wait until that run has finished"))
-    }
-
-    /// Runs `locked.sh`, which succeeds once the host's lock carries this token.
-    async fn confirm_lock(&self, token: &str, lock_script_started: oneshot::Receiver<()>) -> HostResult {
-        // Wait until `lock.sh` has its session. With `MaxSessions 1`, `locked.sh` could otherwise take the only one.
-        let _ = lock_script_started.await;
-
-        let script = Script::new(include_str!("../scripts/locked.sh")).set("token", token);
-        self.execute(script, empty(), SHORT_TIMEOUT).await
-    }
-
     async fn remove_scheduled_copy(&self) -> HostResult {
         let script = Script::new(include_str!("../../../ansible/roles/broker/files/remove_copy.sh"));
         self.execute(script, empty(), STOP_TIMEOUT).await
@@ -291,13 +264,6 @@ fn clock_ahead(host_time: i64, asked_at: i64, answered_at: i64) -> i64 {
     host_time - host_time.clamp(asked_at.min(answered_at), answered_at)
 }
 
-fn upload_target(payload: &Payload) -> String {
-    match &payload.kind {
-        PayloadKind::Program { .. } => STAGED_PROGRAM.to_owned(),
-        PayloadKind::Package { name, .. } => format!("/var/cache/{name}"),
-    }
-}
-
 #[async_trait]
 impl Host for SshHost {
     async fn connect(&self) -> HostResult {
@@ -320,30 +286,8 @@ impl Host for SshHost {
         Ok(Inspection { clock_ahead_seconds: clock_ahead(inspection.time, asked_at, now()), ..inspection })
     }
 
-    /// Starts `lock.sh`, which holds the lock as long as heartbeats arrive on its input. Since that script does not return
-    /// on success, `locked.sh` confirms that the lock carries this run's token.
     async fn lock(&self, holder: &str) -> HostResult<HostLock> {
-        let connection = self.connection().await?;
-        let token = format!("{:016x}", rand::random::<u64>());
-        let script = Script::new(include_str!("../scripts/lock.sh")).set("holder", holder).set("token", &token);
-        let setup = self.setup.clone();
-        let (heartbeat_writer, script_input) = tokio::io::duplex(HEARTBEAT_PIPE_BYTES);
-        let mut lock_script = tokio::spawn(async move { connection.run(&script, &setup, script_input).await });
-        let (heartbeat, lock_script_started) = LockHeartbeat::start(heartbeat_writer);
-
-        tokio::select! {
-            // `lock.sh` has ended, so it does not hold the lock.
-            ended = &mut lock_script => match ended {
-                Ok(Ok(output)) => Err(self.lock_failure(&output)),
-                Ok(Err(ssh_error)) => Err(unreachable(ssh_error)),
-                Err(task_error) => Err(HostError::Failed(task_error.to_string())),
-            },
-            confirmation = self.confirm_lock(&token, lock_script_started) => {
-                confirmation?;
-                self.is_locked.store(true, Ordering::Relaxed);
-                Ok(Box::new(SshLock { _heartbeat: heartbeat, is_locked: self.is_locked.clone() }))
-            }
-        }
+        self.take_lock(holder).await
     }
 
     async fn is_ssh_alias(&self) -> bool {
@@ -390,20 +334,7 @@ impl Host for SshHost {
     }
 
     async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
-        let target = upload_target(payload);
-        let checksum_script = Script::new(include_str!("../scripts/uploaded.sh")).set("target", &target);
-        let checksum_on_host = self.run(checksum_script, empty(), SHORT_TIMEOUT).await?;
-        if checksum_on_host.starts_with(&payload.sha256) {
-            // An earlier run has uploaded the same file.
-            return Ok(());
-        }
-
-        // A program is sent compressed, and must be executable.
-        let packed = if payload.is_package() { "no" } else { "yes" };
-        let mode = if payload.is_package() { "644" } else { "755" };
-        let script = Script::new(include_str!("../scripts/upload.sh")).set("target", &target).set("packed", packed);
-        let input = CountedBytes { content: payload.upload().await, position: 0, sent };
-        self.execute(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG_TIMEOUT).await
+        self.upload_unless_present(payload, sent).await
     }
 
     async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport> {
@@ -552,71 +483,6 @@ impl Host for SshHost {
 
     fn host_key(&self) -> Option<String> {
         self.host_key.get().cloned()
-    }
-}
-
-/// Writes heartbeats to the input of `lock.sh`, and signals `started` once that script has its SSH session. The host
-/// releases the lock when the heartbeats end.
-async fn send_heartbeats(mut pipe: DuplexStream, started: oneshot::Sender<()>) {
-    // The pipe holds one byte, so writing two completes only when the session reads from it.
-    let _ = pipe.write_all(b"..").await;
-    let _ = started.send(());
-
-    while pipe.write_all(b".").await.is_ok() {
-        sleep(LOCK_INTERVAL).await;
-    }
-}
-
-/// Dropping this aborts the task, so that the host releases the lock.
-struct LockHeartbeat(tokio::task::JoinHandle<()>);
-
-impl LockHeartbeat {
-    /// The receiver completes once `lock.sh`, which reads from the pipe, has its SSH session.
-    fn start(pipe: DuplexStream) -> (Self, oneshot::Receiver<()>) {
-        let (started_sender, started_receiver) = oneshot::channel();
-        let task = tokio::spawn(send_heartbeats(pipe, started_sender));
-        (Self(task), started_receiver)
-    }
-}
-
-impl Drop for LockHeartbeat {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-/// The guard of a host's lock. Dropping it ends the heartbeats, which releases the lock.
-struct SshLock {
-    _heartbeat: LockHeartbeat,
-    is_locked: Arc<AtomicBool>,
-}
-
-impl Drop for SshLock {
-    fn drop(&mut self) {
-        self.is_locked.store(false, Ordering::Relaxed);
-    }
-}
-
-/// A reader of an upload's content that reports its progress to the callback `sent`.
-struct CountedBytes<'a> {
-    content: Arc<[u8]>,
-    position: usize,
-    sent: SentBytes<'a>,
-}
-
-impl AsyncRead for CountedBytes<'_> {
-    fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
-        let end = self.content.len().min(self.position + buffer.remaining());
-        buffer.put_slice(&self.content[self.position..end]);
-
-        // Progress is reported only when it reaches the next percent.
-        let total = self.content.len();
-        let percent = |position: usize| position * 100 / total.max(1);
-        if percent(end) > percent(self.position) {
-            (self.sent)(end as u64, total as u64);
-        }
-        self.position = end;
-        Poll::Ready(Ok(()))
     }
 }
 

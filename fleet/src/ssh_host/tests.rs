@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use tempfile::TempDir;
+use tokio::io::AsyncWriteExt;
 
 use super::*;
 use crate::definition::FleetDefinition;
