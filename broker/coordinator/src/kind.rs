@@ -6,9 +6,7 @@ use crate::{group, txn};
 
 /// The columns of the table. The values are Kafka's.
 struct Row {
-    /// The internal topic that stores the coordinator's state.
     topic: &'static str,
-    /// The number of partitions that the topic is created with.
     partitions: i32,
     /// The topic's `max.message.bytes`.
     max_batch_bytes: usize,

@@ -34,7 +34,6 @@ pub struct Cost {
     pub memory_bytes: usize,
 }
 
-/// The usage and the limit of one resource: steps, or bytes of memory.
 #[derive(Debug)]
 struct Account {
     used: AtomicUsize,
@@ -125,7 +124,6 @@ impl Budget {
         self.spend(0)
     }
 
-    /// Gives back memory that was reserved.
     pub(crate) fn release(&self, bytes: usize) {
         self.memory.used.fetch_sub(bytes, Relaxed);
     }

@@ -16,7 +16,6 @@ pub(crate) struct Decimal {
 }
 
 impl Decimal {
-    /// Parses a number such as `-12.5e3`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let unsigned = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
@@ -165,7 +164,6 @@ impl Decimal {
     }
 }
 
-/// Prints the decimal as a JSON number.
 impl fmt::Display for Decimal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = if self.is_negative { "-" } else { "" };

@@ -55,7 +55,6 @@ impl<'a> Json<'a> {
         Ok(json)
     }
 
-    /// Charges the budget for the work and the memory, and then parses the text.
     pub(crate) fn parse_within(text: &'a str, budget: &Budget) -> Result<Self, SchemaError> {
         // Each value or key but the first follows one of these characters, so this is an upper bound.
         let nodes = 1 + text.bytes().filter(|byte| b"[{,:".contains(byte)).count();
@@ -75,7 +74,6 @@ impl<'a> Json<'a> {
         if let Self::String(text) = self { Some(text) } else { None }
     }
 
-    /// The value of an object's key, if it is a string.
     pub(crate) fn text(&self, key: &str) -> Option<&str> {
         self.get(key)?.as_str()
     }
@@ -131,7 +129,6 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// Converts to a [`Value`]. `number` converts the text of each number.
     pub(crate) fn to_value(&self, number: &mut impl FnMut(&str) -> Value) -> Value {
         match self {
             Self::Null => Value::Null,
@@ -145,7 +142,6 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// The JSON text, without whitespace.
     pub(crate) fn to_text(&self) -> String {
         let mut out = String::new();
         self.write(&mut out, String::push_str);
@@ -270,14 +266,12 @@ struct NumberTokens<'a> {
 }
 
 impl<'a> NumberTokens<'a> {
-    /// Returns the next number, and moves past it.
     fn take(&mut self) -> Json<'a> {
         Json::Number(self.take_text().into())
     }
 
     /// The text of the next number. It is empty after the last one.
     fn take_text(&mut self) -> &'a str {
-        // Skip to the next number that is outside of strings.
         loop {
             let Some(start) = self.rest.find(|letter| matches!(letter, '"' | '-' | '0'..='9')) else { return "" };
             self.rest = &self.rest[start..];

@@ -2,8 +2,8 @@
 //!
 //! Nothing here does I/O. A schema comes with the texts of all schemas that it refers to.
 //!
-//! In a comparison, the *writer* is the schema with which records were written, and the *reader* is the schema that has to read
-//! them. Schemas are untrusted input, so parsing and comparing charge a [`Budget`] of work, counted in *steps*, and of memory.
+//! In a comparison, the *writer* is the schema with which records were written, and the *reader* is the schema that has
+//! to read them. Schemas are untrusted input, so parsing and comparing charge a [`Budget`].
 
 mod avro;
 mod budget;
@@ -125,7 +125,7 @@ pub enum SchemaError {
 }
 
 impl SchemaError {
-    /// An `Invalid` error. The reason is shortened, because libraries quote their input, which may be megabytes.
+    /// The reason is shortened, because libraries quote their input, which may be megabytes.
     fn new(reason: impl fmt::Display) -> Self {
         Self::Invalid(shortened(reason.to_string()))
     }

@@ -88,7 +88,6 @@ impl Schema {
     }
 }
 
-/// Rewrites JSON without whitespace and with sorted keys.
 fn compact_sorted(json: &str) -> Result<String, SchemaError> {
     Ok(Json::parse(json)?.to_text())
 }

@@ -1,14 +1,9 @@
-//! The background work of the group coordinator. The *runtime*, the code that all coordinators share, calls it to load the groups of
-//! a partition of the offsets topic, and to run four loops:
+//! The background work of the group coordinator: loading the groups of a partition, and four loops.
 //!
 //! - The group timers end sessions and rebalance phases whose deadlines have passed.
 //! - The offset expiration periodically removes expired offsets and empty groups.
-//! - The topic watcher follows the *catalog* (the cluster's metadata), and removes or moves the offsets of deleted or restored topics.
-//! - The lease watcher notes the partitions without a *lease*, the controller's time-limited permission to serve them. Heartbeats are
-//!   refused there, so the timers of their groups are postponed.
-//!
-//! The loops change a group through `with_group`. It calls a closure with the locked group and the current time, then
-//! stores the group's metadata if necessary, and schedules its timer.
+//! - The topic watcher removes or moves the offsets of deleted or restored topics.
+//! - The lease watcher notes the partitions without a lease, so that the timers of their groups are postponed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,13 +20,11 @@ use super::lock::GroupLock;
 use super::state::{CurrentTime, Group};
 use crate::runtime::{Coordinator, CoordinatorRuntime, LoadedState, off_worker, off_worker_if};
 
-/// How long the timer task sleeps while no group has a deadline.
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After a lease is back, members have this long to find the coordinator again before sessions end.
 const LEASE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// The fate of a group's entry in memory after its offsets were checked for expiry.
 enum AfterExpiry {
     KeepInMemory,
     RemoveFromMemory,
@@ -47,8 +40,7 @@ impl Coordinator for GroupCoordinator {
     fn read_partition(&self, index: i32) -> BoxFuture<'_, Result<LoadedState<GroupLock>, LogError>> {
         Box::pin(async move {
             let mut loaded = LoadedPartition::read(&*self.runtime.log, index).await?;
-            // A group's holder is the principal that created it. Each group takes its holder out of `holders`, which
-            // leaves the holders of groups that no longer exist.
+            // Each group takes its holder out of `holders`, which leaves the holders of groups that no longer exist.
             let mut holders = std::mem::take(&mut loaded.holders);
             let mut groups = off_worker(|| loaded.into_groups(&self.settings, &self.catalog.image(), self.now()));
 
@@ -136,8 +128,7 @@ impl GroupCoordinator {
     /// Handles the passed deadlines of a group whose timer was set for `due_at`.
     fn handle_due_timer(self: &Arc<Self>, entry: &Arc<GroupEntry>, due_at: Instant) {
         self.with_group(entry, |group, now| {
-            // `timer_at` is the time of the timer that was scheduled last. If that timer is due too, clearing the field
-            // makes `with_group` schedule a new one.
+            // If the timer that was scheduled last is due too, clearing it makes `with_group` schedule a new one.
             if group.timer_at.is_some_and(|timer_at| timer_at <= due_at) {
                 group.timer_at = None;
             }
@@ -155,7 +146,6 @@ impl GroupCoordinator {
         }
     }
 
-    /// Records the partitions without a lease. Heartbeats are refused there, so members cannot extend their sessions.
     fn note_missing_leases(&self) {
         let now = Instant::now();
         let mut without_lease = self.without_lease.lock();
@@ -179,7 +169,6 @@ impl GroupCoordinator {
         }
     }
 
-    /// Removes expired offsets, and groups without members and offsets.
     pub(super) fn remove_expired(self: &Arc<Self>) {
         for partition in self.runtime.partitions.iter() {
             for entry in partition.entries() {
@@ -193,7 +182,6 @@ impl GroupCoordinator {
         }
     }
 
-    /// Expires a group's offsets, and deletes the group if it is left empty.
     fn remove_expired_offsets(self: &Arc<Self>, entry: &Arc<GroupEntry>) -> AfterExpiry {
         self.with_group(entry, |group, now| {
             group.clamp_future_timestamps(now);
@@ -214,7 +202,6 @@ impl GroupCoordinator {
         })
     }
 
-    /// Deletes a group that has no members, no offsets, and no changes *in flight* (appended, but not durable yet).
     fn delete_empty_group(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -235,15 +222,13 @@ impl GroupCoordinator {
         AfterExpiry::KeepInMemory
     }
 
-    /// Appends tombstones for the offsets that the group no longer has to keep.
     fn expire_offsets(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
-        // `place_offsets` moves the offsets of deleted and restored topics, but only once for each catalog version.
-        // Make it run again, because a commit may have been in flight while its topic was restored.
+        // Look for misplaced offsets again, because a commit may have been in flight while its topic was restored.
         group.offsets_placed_at = None;
         self.place_offsets(entry, group, now)?;
 
@@ -289,7 +274,6 @@ impl GroupCoordinator {
         while changes.changed().await.is_ok() {
             let image = self.catalog.image();
 
-            // Equal pointers mean that this part of the catalog has not changed.
             let is_topic_deleted = !Arc::ptr_eq(&live_topics, &image.topic_names)
                 && live_topics.keys().any(|id| !image.topic_names.contains_key(id));
             let have_restorable_topics_changed = !Arc::ptr_eq(&restorable_topics, &image.retained);

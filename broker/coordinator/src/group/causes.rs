@@ -11,23 +11,19 @@ use tokio::time::Instant;
 
 use super::classic::ClassicGroup;
 
-/// The number of causes that a broker keeps, for all its groups together.
 const KEPT_CAUSES: usize = 1_000;
-/// The text of a cause is cut to this length.
 const CAUSE_CHARACTERS: usize = 600;
-/// Limits the log lines for causes. A group is locked until its line is written, and thousands of members can join at
-/// once.
+/// A group is locked until its log line is written, and thousands of members can join at once.
 const LOGGED_PER_SECOND: usize = 100;
 
 #[derive(Default)]
 pub struct RebalanceCauses {
-    /// The most recent causes, newest first.
+    /// Newest first.
     kept: Mutex<VecDeque<Cause>>,
-    /// Limits the rate at which causes are logged.
     logged: Mutex<Logged>,
 }
 
-/// The rate limiter for log lines. It counts the causes in a window of one second, which began at `since`.
+/// Counts the causes in a window of one second.
 #[derive(Default)]
 struct Logged {
     since: Option<Instant>,
@@ -91,7 +87,6 @@ impl Cause {
     }
 }
 
-/// The client program behind a member.
 pub(super) struct MemberClient<'a> {
     pub(super) id: &'a str,
     pub(super) host: &'a str,

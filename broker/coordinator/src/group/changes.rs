@@ -6,16 +6,6 @@
 //!
 //! Consumer, streams and share groups apply their own records at once ([`GroupChange::AppliedRecords`]). Only their responses wait
 //! until the records are durable.
-//!
-//! Three methods start a change, and all of them end in `apply_when_durable`:
-//!
-//! | Method | Batches |
-//! |---|---|
-//! | `write` | as many as the size needs |
-//! | `write_share_records` | the same, but compressed if there are many records |
-//! | `write_batch` | one, so that the change is atomic |
-//!
-//! Their `entry` is the shared handle with the group's lock, and `group` is its content, which the caller has locked.
 
 use std::sync::Arc;
 
@@ -65,12 +55,10 @@ impl GroupCoordinator {
             GroupKind::Classic(_) => Box::new(common),
             GroupKind::Consumer(consumer) => Box::new(common.chain(consumer.encoded_tombstones())),
             GroupKind::Streams(streams) => Box::new(common.chain(streams.encoded_tombstones())),
-            // A share group has neither committed offsets nor classic metadata.
             GroupKind::Share(share) => Box::new(share.tombstones().into_iter().map(|record| record.encode(id))),
         };
 
         let receiver = self.write(entry, group, records, GroupChange::GroupDeleted, now)?;
-        // The holder is the principal that created the group, and towards whose limit it counts.
         self.runtime.forget_holder(entry, group.holder.as_ref(), now.wall_ms);
         group.mark_dead(now);
         Ok(receiver)
@@ -113,7 +101,7 @@ impl GroupCoordinator {
         Ok(Some(receiver))
     }
 
-    /// Calls `change` with the locked group, then stores its metadata if necessary and schedules its timer.
+    /// Calls `change` with the locked group, then stores its metadata if necessary, and schedules its timer.
     pub(super) fn with_group<R>(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -142,7 +130,6 @@ impl GroupCoordinator {
         result
     }
 
-    /// Takes the reasons for rebalances that a classic group has noted during the current request.
     fn record_rebalance_causes(&self, entry: &GroupEntry, group: &mut Group) {
         let GroupKind::Classic(classic) = &mut group.kind else { return };
         for cause in std::mem::take(&mut classic.new_causes) {
@@ -159,8 +146,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Does the two things that have to follow each change, before the group's lock is released: schedules a timer if
-    /// the next deadline is earlier than the current timer, and recounts the group's memory.
+    /// Has to follow each change, before the group's lock is released.
     pub(super) fn schedule_timer(&self, entry: &Arc<GroupEntry>, group: &mut Group) {
         if let Some(next) = group.next_deadline()
             && group.timer_at.is_none_or(|timer_at| next < timer_at)
@@ -299,7 +285,6 @@ impl GroupCoordinator {
             }
         }
 
-        // Without records, there is nothing to wait for.
         Ok(last_append.unwrap_or_else(|| Box::pin(async { Ok(()) })))
     }
 
@@ -320,7 +305,6 @@ impl GroupCoordinator {
             return code;
         }
 
-        // After any other error, the groups of this partition are loaded from the log again.
         self.runtime.schedule_reload(entry);
         ResponseError::NotCoordinator
     }

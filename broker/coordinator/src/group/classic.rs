@@ -7,8 +7,6 @@
 //! 2. `CompletingRebalance`: a new *generation* has begun. The group waits for the SyncGroup in which one member, the
 //!    *leader*, sends the assignments of all.
 //! 3. `Stable`: the assignments are durable, and members get them in response to their SyncGroups.
-//!
-//! A *static* member has an instance id, by which it keeps its place when it restarts.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -42,7 +40,6 @@ pub(super) enum MetadataWrite {
 pub(super) enum JoinTimer {
     /// The first members of an empty group wait for more members. This *initial delay* has one or more periods.
     Initial {
-        /// The end of the current period.
         at: Instant,
         /// The time that is left for further periods.
         remaining: Duration,
@@ -65,7 +62,7 @@ pub(super) struct ClassicGroup {
     /// The protocol that was selected for this generation. For consumers, this is the name of an assignor.
     pub(super) protocol: Option<Arc<str>>,
     pub(super) leader: Option<Arc<str>>,
-    /// The members are in the order in which they have joined.
+    /// In the order in which they have joined.
     pub(super) members: IndexMap<Arc<str>, ClassicMember>,
     /// Member ids by instance id.
     pub(super) static_members: HashMap<Arc<str>, Arc<str>>,
@@ -212,7 +209,6 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// The longest rebalance timeout of all members.
     pub(super) fn rebalance_timeout(&self) -> Duration {
         self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
     }
@@ -273,7 +269,7 @@ impl ClassicGroup {
             .collect()
     }
 
-    /// Returns the response to a member's JoinGroup. `with_members` adds the list of members, which a leader needs.
+    /// Returns the response to a JoinGroup without the list of members, which only a leader gets.
     pub(super) fn join_response(&self, member: &Arc<str>, with_members: bool) -> JoinResponse {
         JoinResponse {
             generation: self.generation,

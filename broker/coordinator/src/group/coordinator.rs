@@ -1,13 +1,11 @@
 //! The group coordinator's requests. Each finds its group, changes it under its lock and, where it stores something,
 //! returns when that is durable.
 //!
-//! Groups are stored in the partitions of the offsets topic. JoinGroup, SyncGroup, Heartbeat and LeaveGroup belong to
-//! the *classic* protocol, but a *consumer* group (KIP-848) accepts them too, from members that have not migrated yet.
+//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup belong to the classic protocol, but a consumer group accepts them
+//! too, from members that have not migrated yet.
 //!
-//! Most requests run inside `with_group_for`. It locks the group, calls a closure with it and the current time, and then
-//! appends changed metadata and schedules the group's timer. `memory.room` tells how much memory a requester may add.
-//!
-//! The changes of one connection must keep their order, so a request may not wait for anything but `in_turn` before its change.
+//! The changes of one connection must keep their order, so a request may not wait for anything but [`in_turn`] before
+//! its change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -41,11 +39,9 @@ pub struct GroupCoordinator {
     pub(super) settings: Arc<GroupCoordinatorSettings>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) runtime: CoordinatorRuntime<GroupLock>,
-    /// The cluster metadata. `image()` returns a snapshot of it.
     pub(super) catalog: Arc<Catalog>,
     /// Tells the availability zones of the partitions, so that members can get partitions in their own zone.
     pub(super) zones: Option<ShardZoneSource>,
-    /// Records why groups rebalance.
     pub causes: RebalanceCauses,
     pub(super) timers: GroupTimers,
     pub(super) memory: GroupMemory,
@@ -53,8 +49,8 @@ pub struct GroupCoordinator {
     pub(super) regexes: WorkQueue,
     /// Runs the heartbeats that make a group much larger.
     pub(super) growing_groups: WorkQueue,
-    /// When this broker last lacked the *lease* (the temporary right to answer) for each partition of the offsets topic.
-    /// Heartbeats are refused without it, so members cannot extend their sessions.
+    /// When this broker last lacked the lease for each partition of the offsets topic. Heartbeats are refused without
+    /// it, so members cannot extend their sessions.
     pub(super) without_lease: Mutex<HashMap<i32, Instant>>,
 }
 
@@ -64,8 +60,10 @@ const COMPARISONS_PER_ITEM: usize = 100;
 /// The answer to a JoinGroup that was not refused at once.
 pub(super) enum JoinAnswer {
     /// The member has joined a consumer group.
-    WhenDurable { response: JoinResponse, durability: DurabilityWait },
-    /// The member waits for the next generation of a classic group.
+    WhenDurable {
+        response: JoinResponse,
+        durability: DurabilityWait,
+    },
     Pending(oneshot::Receiver<JoinResult>),
 }
 
@@ -77,9 +75,7 @@ enum SyncAnswer {
 
 /// The decision about a request to delete offsets.
 struct OffsetDeletion {
-    /// A result for each requested partition.
     results: Vec<Result<(), ResponseError>>,
-    /// The partitions that have an offset which may be deleted.
     deletable_partitions: Vec<TopicPartition>,
 }
 
@@ -159,14 +155,12 @@ impl GroupCoordinator {
         entry: &Arc<GroupEntry>,
         join: JoinRequest,
     ) -> Result<JoinAnswer, JoinError> {
-        // A consumer group answers here. All other kinds of group are handled below.
         if let Some(answer) = self.join_consumer(requester, entry, &join)? {
             return Ok(answer);
         }
 
         let member = Arc::clone(&join.member);
         let receiver = self.with_group_for(Some(requester), entry, |group, now| {
-            // A streams group without members becomes a classic one.
             self.replace_empty_streams_group(entry, group, now)?;
             // Each protocol of the request may be compared with each protocol of each member.
             let comparisons = group.member_count() * join.protocols.len() * join.protocols.len();
@@ -230,7 +224,6 @@ impl GroupCoordinator {
             GroupKind::Consumer(consumer) => {
                 let result = consumer.classic_heartbeat(identity, now);
                 self.schedule_timer(&entry, &mut group);
-                // The group's memory now counts towards this requester's limit.
                 group.note_use(requester);
                 result
             }
@@ -265,7 +258,6 @@ impl GroupCoordinator {
         members: &[(Arc<str>, Option<Arc<str>>)],
         reason: &str,
     ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
-        // A consumer group answers here. All other kinds of group are handled below.
         if let Some(result) = self.leave_consumer(requester, entry, members) {
             return result;
         }
@@ -328,14 +320,11 @@ impl GroupCoordinator {
     ) -> Result<ChangeReceiver, ResponseError> {
         self.with_group_for(Some(requester), entry, |group, now| {
             group.check_commit(identity, &offsets, now)?;
-            // A deleted topic can be restored. Move its offsets to another key, so that a commit for a new topic with
-            // the same name cannot overwrite them.
             self.place_offsets(entry, group, now)?;
             if !group.has_room_for(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }
 
-            // Mark the commits of a group's first hour, by which short-lived groups are recognized.
             for (_, value) in &mut offsets {
                 value.second_of_first_hour = group.offsets.second_of_first_hour(value.commit_timestamp);
             }
@@ -395,8 +384,7 @@ impl GroupCoordinator {
         self.runtime.partitions.find(group)?.ok_or(ResponseError::UnknownMemberId)
     }
 
-    /// Returns a group. If it does not exist, creates an empty classic one. The requester becomes the new group's
-    /// *holder*: the principal towards whose limit it counts.
+    /// Returns a group. If it does not exist, creates an empty classic one, whose holder is the requester.
     pub(super) fn find_or_create(
         &self,
         group: &Arc<str>,
@@ -407,13 +395,11 @@ impl GroupCoordinator {
             return Ok(entry);
         }
 
-        // This checks the limits for the number of groups, and counts the new one.
         let holder = self.runtime.admit(group, requester)?;
         let now = self.now();
         let entry = partition.get_or_insert(group, || {
             let mut new_group = Group::new(Arc::clone(group), Arc::clone(&self.settings), now);
             new_group.holder = Some(holder);
-            // Count the group in the memory of all groups, and of the requester.
             new_group.update_memory_share(&self.memory);
             if let Some(requester) = requester {
                 new_group.note_use(requester);
@@ -421,7 +407,6 @@ impl GroupCoordinator {
             Ok(GroupLock::new(new_group))
         })?;
 
-        // This appends a record that names the holder, if `admit` has decided that the group needs one.
         self.runtime.store_holder(&entry, entry.lock().holder.as_ref(), now.wall_ms);
         Ok(entry)
     }

@@ -15,7 +15,6 @@ impl GroupOffsets {
     /// Returns the mark for a commit at this time, counted from 1, or `None` if the group's first hour is over.
     pub(super) fn second_of_first_hour(&self, commit_ms: i64) -> Option<NonZeroU16> {
         let Some(earlier_commit) = self.iter().next() else {
-            // The group's first commit starts the hour, and gets the mark 1.
             return Some(NonZeroU16::MIN);
         };
 

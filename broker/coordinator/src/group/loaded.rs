@@ -1,8 +1,4 @@
 //! The groups of one partition of the offsets topic, restored from its records.
-//!
-//! [`LoadedPartition::read`] replays the records in order. [`LoadedPartition::into_groups`] then puts the members and
-//! the offsets of each group together. An offset that was committed in a transaction is *pending* until the marker that
-//! commits or aborts the transaction.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,7 +30,6 @@ const ALREADY_DURABLE: u64 = 0;
 /// The latest values of all keys in a partition.
 #[derive(Default)]
 pub(super) struct LoadedPartition {
-    /// The *holder* of a group is the principal that created it. Records of their own name the holders.
     pub(super) holders: StoredHolders,
     classic_groups: HashMap<Arc<str>, GroupMetadataValue>,
     consumer_groups: HashMap<Arc<str>, ConsumerGroup>,
@@ -62,7 +57,6 @@ impl LoadedPartition {
         }
     }
 
-    /// Applies records, and skips those that cannot be decoded. Only records of a transaction have a `producer_id`.
     fn apply_records(&mut self, log: &dyn StateLog, partition: i32, records: Vec<Record>, producer_id: Option<i64>) {
         for record in records {
             let offset = record.offset;
@@ -192,7 +186,6 @@ impl LoadedPartition {
         }
 
         for (id, mut share) in self.share_groups.into_iter().filter(|(_, share)| share.exists()) {
-            // `of` applies the group's own configs, from the cluster metadata in `image`.
             share.start_sessions(settings.share.of(&id, image).session_timeout, now.at);
             let group = find_or_create(&mut groups, id, settings, now);
             group.kind = GroupKind::Share(Box::new(share));

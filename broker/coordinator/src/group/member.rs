@@ -18,7 +18,6 @@ pub struct GroupProtocol {
     pub metadata: Bytes,
 }
 
-/// A JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct JoinRequest {
     pub group: Arc<str>,
@@ -61,7 +60,6 @@ pub struct JoinResponseMember {
     pub metadata: Bytes,
 }
 
-/// A refused JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinError {
     pub code: ResponseError,
@@ -77,7 +75,6 @@ pub struct SyncRequest {
     pub identity: MemberIdentity,
     pub protocol_type: Option<Arc<str>>,
     pub protocol: Option<Arc<str>>,
-    /// Member ids with their encoded assignments.
     pub assignments: Vec<(Arc<str>, Bytes)>,
 }
 
@@ -176,7 +173,6 @@ impl ClassicMember {
         }
     }
 
-    /// Updates the member from another JoinGroup.
     pub(super) fn update(&mut self, join: JoinRequest) {
         self.client_id = join.client_id;
         self.client_host = join.client_host;

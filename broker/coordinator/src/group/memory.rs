@@ -83,12 +83,11 @@ impl GroupMemoryShare {
         self.0.set(bytes as u64);
     }
 
-    /// Charges this memory to a principal.
     pub(super) fn assign(&mut self, principal: &str) {
         self.0.assign(principal);
     }
 
-    /// Returns the principal that this memory is charged to.
+    /// The principal that this memory is charged to.
     pub(super) fn holder(&self) -> Option<&str> {
         self.0.holder()
     }

@@ -1,13 +1,8 @@
-//! Offsets that a mirror copies from its *source*, another cluster. They are stored as ordinary commits with a special
-//! commit time, which distinguishes them from the group's own commits, also after a change of coordinator.
+//! Offsets that a mirror copies from its source. They are stored as ordinary commits with a special commit time, which
+//! distinguishes them from the group's own commits, also after a change of coordinator.
 //!
 //! A group has *moved here* once its consumers have used this cluster since the mirror was created. From then on the
 //! mirror leaves its offsets alone.
-//!
-//! A share group has no committed offsets. Its position in a partition is its start offset, which is stored in the
-//! partition's *delivery state*.
-//!
-//! A change is *in flight* from its append until it is durable. An `image` is a snapshot of the cluster metadata.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -61,7 +56,6 @@ impl GroupCoordinator {
         check_group_id(id)?;
         let offsets = commit_values(&self.catalog.image(), offsets)?;
         let is_new = self.runtime.partitions.find(id)?.is_none();
-        // Mirrors have lower limits than clients, so that a source cannot crowd out local groups.
         if is_new && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
@@ -80,7 +74,6 @@ impl GroupCoordinator {
         }
     }
 
-    /// The part of [`Self::store_mirrored_offsets`] that runs under the group's lock.
     fn append_copied_offsets(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -90,7 +83,6 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<CopyOutcome, ResponseError> {
         group.check_alive()?;
-        // Move the offsets of deleted but restorable topics to other keys, where the copies cannot overwrite them.
         self.place_offsets(entry, group, now)?;
         if matches!(group.kind, GroupKind::Share(_)) || group.has_committed_since(mirror_created_ms) {
             return Ok(CopyOutcome::Refused);
@@ -164,8 +156,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// The part of [`Self::remove_copied_offsets`] that runs under the group's lock. Deletes the whole group if it
-    /// would be left without offsets and members. Returns `None` if nothing was appended.
+    /// Deletes the whole group if it would be left without offsets and members. Returns `None` if nothing was appended.
     fn append_removal_of_copies(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -240,7 +231,6 @@ impl Group {
             .collect()
     }
 
-    /// Whether the group's consumers have used this cluster since the mirror was created.
     fn has_moved(&self, mirror_created_ms: i64) -> bool {
         match &self.kind {
             GroupKind::Share(share) => share.is_used_since(mirror_created_ms),
@@ -282,7 +272,6 @@ impl Group {
             TopicMirrorState::Ended { at_ms, .. } => {
                 now.wall_ms.saturating_sub(*at_ms) < self.settings.offsets_retention_ms
             }
-            // The mirroring has not ended, so the retention time has not begun.
             _ => true,
         }
     }

@@ -1,4 +1,4 @@
-//! The group coordinator. It owns members, assignments and committed offsets of groups.
+//! The group coordinator. It owns the members, assignments and committed offsets of groups.
 //!
 //! Each group ([`state`]) is a state machine with a lock, and is of one kind at a time:
 //!

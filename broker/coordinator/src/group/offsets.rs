@@ -1,10 +1,7 @@
 //! Committed offsets of groups, and their expiry.
 //!
-//! An offset is *in flight* from its append until it is durable, and *pending* while its transaction is open. It
-//! expires after the retention time, unless a member subscribes to its topic. Offsets are stored by topic name, and
-//! carry the topic's id to tell a deleted topic from a new one with the same name.
-//!
-//! The *catalog* is the cluster metadata, and an `image` is this broker's copy of it, which may lag behind.
+//! An offset expires after the retention time, unless a member subscribes to its topic. Offsets are stored by topic
+//! name, and carry the topic's id to tell a deleted topic from a new one with the same name.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -32,9 +29,7 @@ pub type TopicPartition = (Arc<str>, i32);
 #[derive(Debug, Default)]
 pub struct GroupOffsets {
     topics: BTreeMap<Arc<str>, BTreeMap<i32, OffsetCommitValue>>,
-    /// The number of offsets in `topics`.
     len: usize,
-    /// The approximate memory of the offsets in `topics`.
     bytes: usize,
     pub(super) pending: PendingTransactionalOffsets,
 }
@@ -46,9 +41,7 @@ pub struct StoredOffset<'a> {
     pub value: &'a OffsetCommitValue,
 }
 
-/// The offsets and bytes that a commit would add to a group.
 pub(super) struct OffsetGrowth {
-    /// The number of additional offsets.
     count: usize,
     pub(super) bytes: usize,
 }
@@ -132,7 +125,6 @@ impl GroupOffsets {
         }
     }
 
-    /// Returns the partitions for whose topic name and durable offset `matches` returns true.
     pub(super) fn partitions_where(
         &self,
         matches: impl Fn(&Arc<str>, &OffsetCommitValue) -> bool,
@@ -155,8 +147,7 @@ impl OffsetCommitValue {
         let Some(id) = self.topic_id else { return true };
         match image.topic(topic) {
             Some(topic) => topic.id == id,
-            // A topic that this broker has not heard of yet counts as current. The exception is an *alias*: a name
-            // made from a topic's id, under which the offsets of a deleted topic wait for its restore.
+            // A topic that this broker has not heard of yet counts as current, unless the offset is parked.
             None => is_of_later_catalog(image, self) && parse_id_alias(topic).is_none(),
         }
     }
@@ -165,7 +156,6 @@ impl OffsetCommitValue {
     /// topics: this broker's catalog may still have an older topic with the same name.
     pub(super) fn is_orphaned(&self, image: &CatalogImage, topic: &str) -> bool {
         let Some(id) = self.topic_id else { return false };
-        // Only a cluster divides its storage into shards. A single broker has none.
         let is_cluster = image.data_shards > 0;
         if is_cluster {
             return image.deleted_topics.contains(&id);
@@ -221,7 +211,6 @@ impl Group {
     }
 
     /// Whether the limits allow these offsets. Replacing offsets without more metadata is always allowed.
-    /// `room` checks the memory limit that all groups share.
     pub(super) fn has_room_for(&self, offsets: &[(TopicPartition, OffsetCommitValue)], room: MemoryRoom<'_>) -> bool {
         self.is_within_limits(self.offsets.growth(offsets), room)
     }
@@ -243,7 +232,7 @@ impl Group {
         count_fits && bytes_fit && room.fits(bytes)
     }
 
-    /// Checks that the client may commit. In a classic group, this also restarts the member's session.
+    /// In a classic group, this also restarts the member's session.
     pub(super) fn check_commit(
         &mut self,
         identity: &MemberIdentity,
@@ -289,7 +278,6 @@ impl Group {
     pub(super) fn removable_offsets(&self, image: &CatalogImage, now: CurrentTime) -> Vec<TopicPartition> {
         let mut offsets = self.offsets_of_deleted_topics(image);
         let expired = self.expired_offsets(image, now).into_iter();
-        // For a topic that is mirrored from another cluster, the retention time begins only when the mirroring ends.
         offsets.extend(expired.filter(|partition| !self.is_kept_for_mirror(image, partition, now)));
         offsets.sort();
         offsets.dedup();

@@ -12,7 +12,6 @@ use super::memory::GroupSize;
 use super::offsets::GroupOffsets;
 use super::state::{DurabilityWait, GroupKind, GroupState};
 
-/// A classic group for DescribeGroups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
     pub state: GroupState,
@@ -52,7 +51,6 @@ impl GroupType {
     }
 }
 
-/// A group for ListGroups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
     pub group: Arc<str>,
@@ -61,7 +59,6 @@ pub struct GroupListing {
     pub kind: GroupType,
 }
 
-/// Numbers of groups and members, for metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupCounts {
     pub by_state: BTreeMap<GroupState, usize>,
@@ -127,7 +124,6 @@ impl GroupCoordinator {
     /// Returns a wait for the changes of offsets that are not durable yet, or `None` if there are none.
     fn commits_in_flight(self: &Arc<Self>, entry: Arc<GroupEntry>) -> Result<Option<DurabilityWait>, ResponseError> {
         let mut group = entry.lock();
-        // Offsets are stored by topic name, so those of deleted and restored topics have to move before a read.
         self.place_offsets(&entry, &mut group, self.now())?;
         if group.has_offsets_in_flight() { Ok(Some(DurabilityWait::new(&group))) } else { Ok(None) }
     }

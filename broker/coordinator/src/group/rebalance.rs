@@ -1,14 +1,11 @@
 //! The join phase of a classic group's rebalance.
 //!
 //! 1. A member joins, leaves or changes its protocols, and the group enters `PreparingRebalance`.
-//! 2. The group holds back the response to each JoinGroup, in the member's `joining` field.
+//! 2. The group holds back the response to each JoinGroup.
 //! 3. When all members have joined, or at the deadline, a new generation begins and all responses are sent.
 //!
 //! A group that was empty holds the responses back for an *initial delay*, so that members which start together need
-//! only one rebalance. A *static* member has an instance id, and keeps its place when it restarts. Others are *dynamic*.
-//!
-//! `pending_join` has the member ids that were handed out but not used yet, and `pending_sync` the members that still
-//! owe a SyncGroup. The caller appends what is in `metadata_writes`. `note_cause` records why the group rebalances.
+//! only one rebalance.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,21 +24,20 @@ const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 type JoinSender = oneshot::Sender<JoinResult>;
 
-/// The sender of a JoinGroup, as told by the ids in the request.
 enum Joiner {
-    /// A new client, which has no member id yet.
     WithoutId,
     /// A new client that returns with the member id which it was given.
     WithUnusedId,
     /// A client without a member id, whose instance id belongs to the member `old_id`.
-    RestartedStatic { old_id: Arc<str> },
+    RestartedStatic {
+        old_id: Arc<str>,
+    },
     /// A client with any other member id, which has yet to be checked.
     Existing,
 }
 
 impl ClassicGroup {
     /// Handles a JoinGroup. The response is sent when the next generation begins, or at once.
-    /// `room` checks the memory limit that all groups share.
     pub(super) fn join(
         &mut self,
         join: JoinRequest,
@@ -155,7 +151,6 @@ impl ClassicGroup {
         self.join_new(id, join, reply, now);
     }
 
-    /// Handles the JoinGroup of a client that claims to be a member already.
     fn join_existing(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = Arc::clone(&join.member);
         if let Err(code) = self.check_member(&id, join.instance.as_ref()) {
@@ -179,14 +174,13 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers a JoinGroup at once, without a rebalance.
     fn answer_with_current_generation(&self, id: &Arc<str>, reply: JoinSender) {
         let response = self.response_for(id);
         // The client may have disconnected.
         let _ = reply.send(Ok(response));
     }
 
-    /// Returns a member's response for the current generation. Only that of the leader lists the members.
+    /// Only the response for the leader lists the members.
     fn response_for(&self, id: &Arc<str>) -> JoinResponse {
         let with_members = self.is_leader(id);
         self.join_response(id, with_members)
@@ -210,7 +204,6 @@ impl ClassicGroup {
         self.rebalance(now);
     }
 
-    /// Updates an existing member, whose response waits for the next generation.
     fn rejoin(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = Arc::clone(&join.member);
         if let Some(member) = self.members.get_mut(&id) {
@@ -305,7 +298,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins the join phase, and sets its deadline.
     fn prepare_rebalance(&mut self, now: CurrentTime) {
         if self.state == GroupState::CompletingRebalance {
             self.discard_assignments_and_refuse_syncs(ResponseError::RebalanceInProgress, now);
@@ -392,7 +384,6 @@ impl ClassicGroup {
         self.sync_deadline = Some(now.at + self.rebalance_timeout());
     }
 
-    /// Removes dynamic members that have not joined again.
     fn remove_unjoined_members(&mut self) {
         let removed: Vec<_> = self
             .members
@@ -430,7 +421,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes a member and starts a rebalance.
     pub(super) fn remove_and_rebalance(&mut self, id: &str, now: CurrentTime) {
         if let Some(mut member) = self.remove(id) {
             let no_member_id = Arc::default();

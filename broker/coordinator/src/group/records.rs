@@ -9,8 +9,6 @@
 //! | 17, 19 to 23 | of streams groups | see [`super::streams::records`] |
 //!
 //! Other keys belong to features that Lockgate does not have, and are ignored.
-//!
-//! A key begins with its number, and a value with its version. A *flexible* version ends with optional, tagged fields.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -65,7 +63,6 @@ pub(super) struct GroupMetadataValue {
     pub members: Vec<GroupMemberValue>,
 }
 
-/// A member in a [`GroupMetadataValue`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GroupMemberValue {
     pub id: Arc<str>,
@@ -83,8 +80,7 @@ const LEGACY_OFFSET_KEY: i16 = 0;
 const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 
-// The versions in which values are written. Only offsets of version 1 have an expiry time, and only those of version 4
-// have a topic id.
+// Only offsets of version 1 have an expiry time, and only those of version 4 have a topic id.
 const OFFSET_VALUE: i16 = 3;
 const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
 const OFFSET_VALUE_WITH_TOPIC: i16 = 4;

@@ -13,8 +13,7 @@
 //!
 //! A move writes a copy under the new name, and only then a tombstone under the old one, so a crash loses no offset.
 //!
-//! The *catalog* is the cluster metadata, and an `image` is this broker's copy of it. A move that was based on an
-//! outdated copy is undone by the opposite step.
+//! A move that was based on an outdated image is undone by the opposite step.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -125,7 +124,7 @@ impl Group {
         id.is_some_and(|id| image.retained.contains_key(&id))
     }
 
-    /// Whether any offset is misplaced, including those that are appended but not durable yet (*in flight*).
+    /// Offsets in flight count too.
     fn has_misplaced_offsets(&self, image: &CatalogImage) -> bool {
         if self.offsets.iter().any(|offset| is_misplaced(image, offset.topic, offset.value)) {
             return true;
@@ -167,7 +166,6 @@ impl Group {
             let (topic, partition) = source;
             let new_name = match next_step(image, topic, value) {
                 Some(next_move) if next_move.step == step => next_move.new_name,
-                // The offset needs the other step, or none.
                 Some(_) | None => continue,
             };
 
@@ -196,14 +194,14 @@ impl Group {
 /// Whether the offset's topic has not reached this broker yet. In a cluster, a topic may arrive later than its offsets.
 pub(super) fn is_of_later_catalog(image: &CatalogImage, value: &OffsetCommitValue) -> bool {
     let Some(id) = value.topic_id else { return false };
-    // Only a cluster divides its storage into shards. `stored_topic` finds both live and restorable topics.
     let is_cluster = image.data_shards > 0;
     is_cluster && image.stored_topic(id).is_none() && !image.deleted_topics.contains(&id)
 }
 
 impl GroupCoordinator {
     /// Moves offsets to the names or aliases that their topics have in the catalog. Each commit and each read calls
-    /// this first, because a request may see a change of the catalog before the background task does.
+    /// this first, so that a commit for a new topic cannot overwrite the offsets of a deleted one with its name. It
+    /// cannot be left to the background task, because a request may see a change of the catalog before that task does.
     pub(super) fn place_offsets(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,

@@ -23,7 +23,6 @@ const SERIES_PER_GROUP: usize = 2;
 /// The limit of sums is this multiple of the limit of series.
 const SUMS_PER_SERIES: usize = 5;
 
-/// The values for the metrics of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSeries {
     pub group: Arc<str>,
@@ -42,7 +41,6 @@ pub struct GroupSeries {
     pub is_short_lived: bool,
 }
 
-/// The client that a partition is assigned to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionOwner {
     pub client_id: Arc<str>,
@@ -85,7 +83,6 @@ struct SeriesBudget {
     uncommitted_left: usize,
 }
 
-/// How much of a group the metrics show.
 enum Detail {
     Partitions,
     OnlySums,
@@ -207,11 +204,9 @@ fn group_series(group: &Group, image: &CatalogImage) -> GroupSeries {
     }
 }
 
-/// Returns the group's committed offsets in topics that exist.
 fn committed(group: &Group, image: &CatalogImage) -> Vec<CommittedOffset> {
     let mut offsets = Vec::new();
     for StoredOffset { topic: name, partition, value } in group.offsets.iter() {
-        // `is_current` excludes the offset of a deleted topic with the same name. `image` is the cluster metadata.
         if value.is_current(image, name)
             && let Some(topic) = image.topic(name)
         {
@@ -247,7 +242,6 @@ fn uncommitted(
     offsets
 }
 
-/// Returns the member that each partition is assigned to, by topic name and partition index.
 fn owners(group: &Group, image: &CatalogImage) -> BTreeMap<(Arc<str>, i32), PartitionOwner> {
     let mut owners = BTreeMap::new();
     match &group.kind {

@@ -3,9 +3,6 @@
 //! Each member of a new generation sends a SyncGroup. The leader's request has the assignments of all members, and the
 //! responses are held back until those are durable. The group is then `Stable`, and each heartbeat restarts its
 //! member's *session*. A member whose session expires is removed, which starts the next rebalance.
-//!
-//! `pending_join` has the member ids that were handed out but not used yet, and `pending_sync` the members that still
-//! owe a SyncGroup. `note_cause` records why the group rebalances.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,7 +27,6 @@ impl ClassicGroup {
     ) -> oneshot::Receiver<SyncResult> {
         let (reply, receiver) = oneshot::channel();
         if let Err(code) = self.check_sync(&sync) {
-            // The client may have disconnected.
             let _ = reply.send(Err(code));
             return receiver;
         }
@@ -38,7 +34,6 @@ impl ClassicGroup {
         let id = sync.identity.member;
         self.pending_sync.remove(&id);
         let response = self.sync_response(&id);
-        // `check_sync` has verified that the member exists.
         let Some(member) = self.members.get_mut(&id) else { return receiver };
         if self.state == GroupState::Stable {
             member.restart_session(now.at);
@@ -100,14 +95,13 @@ impl ClassicGroup {
 
         let old_bytes: usize = self.members.values().map(|member| member.assignment.len()).sum();
         let new_bytes: usize = assignments.values().map(Bytes::len).sum();
-        // The new assignments replace the old ones. `room` checks the memory limit that all groups share.
+        // The new assignments replace the old ones.
         let fits =
             self.bytes() - old_bytes + new_bytes <= MAX_GROUP_BYTES && room.fits(new_bytes.saturating_sub(old_bytes));
         if !fits {
             return self.fail_assignment(&leader, ResponseError::UnknownServerError, now);
         }
 
-        // The coordinator stores this, and passes the result to `finish_assignment`.
         self.metadata_writes.push(MetadataWrite::Assignment { generation: self.generation, leader, assignments });
     }
 
@@ -144,7 +138,6 @@ impl ClassicGroup {
         self.rebalance(now);
     }
 
-    /// Answers each waiting SyncGroup with its member's assignment, and restarts that member's session.
     fn answer_pending_syncs(&mut self, now: CurrentTime) {
         for member in self.members.values_mut() {
             let response = SyncResponse {
@@ -216,7 +209,6 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Removes a member, and answers its waiting requests with an error and an empty member id.
     fn remove_and_refuse(&mut self, id: &str) {
         if let Some(mut member) = self.remove(id) {
             member.refuse(ResponseError::UnknownMemberId, Arc::default());
@@ -232,7 +224,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Handles all deadlines that have passed.
     pub(super) fn expire_deadlines(&mut self, now: CurrentTime) {
         self.expire_unused_ids(now);
         self.expire_sessions(now);
@@ -284,7 +275,6 @@ impl ClassicGroup {
         self.remove_and_rebalance(id, now);
     }
 
-    /// Removes members that have not sent SyncGroup in time.
     fn remove_unsynced_members(&mut self, now: CurrentTime) {
         self.sync_deadline = None;
         let expects_syncs = matches!(self.state, GroupState::CompletingRebalance | GroupState::Stable);

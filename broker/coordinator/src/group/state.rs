@@ -1,8 +1,5 @@
 //! The state that groups of all kinds have: offsets, changes in flight and a timer. There is no I/O here: the caller
 //! passes the time, appends records and reports when changes are durable.
-//!
-//! A change is *in flight* from its append until it is durable. Changes are numbered from 1, and take effect in that order.
-//! A request can wait for all changes so far with a [`DurabilityWait`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -99,7 +96,7 @@ impl GroupChange {
     }
 }
 
-/// A change that is appended, but not durable yet.
+/// Changes are numbered from 1, and take effect in that order.
 struct InFlightChange {
     number: u64,
     change: GroupChange,
@@ -126,12 +123,11 @@ pub(super) struct Group {
     /// Whether the group is deleted or unloaded. A classic group is then in [`GroupState::Dead`], too.
     is_dead: bool,
     pub(super) offsets: GroupOffsets,
-    /// Offsets move to another topic name when their topic is deleted or restored. This is the version of the cluster
-    /// metadata for which none is left to move.
+    /// The version of the catalog for which no offset is misplaced: see [`super::restore`].
     pub(super) offsets_placed_at: Option<u64>,
-    /// Changes that are not durable yet, in the order of the log.
+    /// In the order of the log.
     in_flight: VecDeque<InFlightChange>,
-    /// The counter that numbers the changes. It holds the number of the last appended change, or 0 before the first one.
+    /// The number of the last appended change, or 0 before the first one.
     next_change: u64,
     /// Number of the last durable change. Replaced when the group is closed, which wakes all waiting requests.
     durable: watch::Sender<u64>,
@@ -148,7 +144,6 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// An empty classic group.
     pub(super) fn new(id: Arc<str>, settings: Arc<GroupCoordinatorSettings>, now: CurrentTime) -> Self {
         Self::from_classic(ClassicGroup::new(id, settings, now))
     }
@@ -220,7 +215,7 @@ impl Group {
         self.mark_dead(now);
     }
 
-    /// Adds a change whose records are appended. Returns its number.
+    /// Returns the number of the change.
     pub(super) fn add_in_flight(&mut self, change: GroupChange) -> u64 {
         self.next_change += 1;
         self.in_flight.push_back(InFlightChange { number: self.next_change, change });
@@ -239,7 +234,6 @@ impl Group {
             }
         }
 
-        // Wake the requests that wait for these changes.
         self.durable.send_if_modified(|last_durable_change| {
             let has_advanced = number > *last_durable_change;
             if has_advanced {
@@ -249,7 +243,6 @@ impl Group {
         });
     }
 
-    /// Removes and returns the oldest change in flight, unless its number is above `last_number`.
     fn take_change_up_to(&mut self, last_number: u64) -> Option<GroupChange> {
         if self.in_flight.front()?.number > last_number {
             return None;
@@ -293,7 +286,6 @@ impl Group {
     }
 
     /// Handles a JoinGroup, after the coordinator has found that this is not a consumer group.
-    /// `room` checks the memory limit that all groups share.
     pub(super) fn join(
         &mut self,
         join: JoinRequest,
@@ -358,7 +350,6 @@ impl Group {
         }
     }
 
-    /// Number of the last appended change.
     pub(super) fn last_change(&self) -> u64 {
         self.next_change
     }
@@ -433,7 +424,6 @@ impl Group {
             GroupKind::Share(share) => share.bytes(),
         };
 
-        // `MEMBER_BYTES` is a member's fixed overhead, besides its metadata.
         self.member_memory_bytes = MEMBER_BYTES * self.member_count() + metadata_bytes;
         let bytes = self.member_memory_bytes + self.offsets.bytes();
         let memory_share = self.memory_share.get_or_insert_with(|| GroupMemoryShare::new(total));
@@ -486,9 +476,7 @@ impl Group {
 
 /// Waits until all changes of a group that were appended so far are durable.
 pub(super) struct DurabilityWait {
-    /// The number of the change to wait for.
     change: u64,
-    /// The number of the group's last durable change.
     durable: watch::Receiver<u64>,
 }
 

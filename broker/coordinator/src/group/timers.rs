@@ -35,7 +35,6 @@ impl GroupTimers {
         }
     }
 
-    /// When the earliest timer is due.
     pub(super) fn next(&self) -> Option<Instant> {
         self.queue.lock().peek().map(|Reverse(first)| first.at)
     }

@@ -1,7 +1,5 @@
 //! Offsets that producers commit in transactions. They are pending until the transaction's marker is in the group's
 //! partition of the offsets topic. Of two commits for one partition, the later one in the log wins.
-//!
-//! A *change* is an append for a group. Changes are numbered, and take effect in that order once they are durable.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -223,7 +221,6 @@ impl GroupCoordinator {
         let TransactionalOffsetCommit { member: identity, producer, guard, offsets } = commit;
         self.with_group_for(Some(requester), entry, |group, now| {
             group.check_transactional_commit(&identity, &offsets)?;
-            // Offsets are stored by topic name, so those of deleted and restored topics have to move first.
             self.place_offsets(entry, group, now)?;
             if !group.has_room_for_transactional(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
@@ -237,7 +234,6 @@ impl GroupCoordinator {
                 .append_transactional(entry.partition, &records, producer, guard)
                 .map_err(|error| self.append_failed(entry, &error))?;
 
-            // Register the append as the group's next numbered change, and keep that number with the pending offsets.
             let outcome_receiver =
                 self.apply_when_durable(entry, group, Ok(durability), GroupChange::TransactionalOffsets, now)?;
             let change_number = group.last_change();

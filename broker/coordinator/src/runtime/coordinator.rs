@@ -1,9 +1,8 @@
-//! The life cycle that all coordinators share: they own partitions of their topic, load them, reload them after a failed
-//! append, and refuse pending requests when a partition is lost.
+//! The life cycle that all coordinators share: they own partitions of their topic, load them, and refuse pending
+//! requests when a partition is lost.
 //!
-//! *Loading* a partition reads its records into *entries*, one for each group or transactional id. *Unloading* drops them.
-//! When the outcome of an append is unknown, the entries may differ from the log, so the partition is unloaded and loaded again.
-//! Each load has a new *load epoch*, so that a failure which is reported late does not unload a newer load.
+//! When the outcome of an append is unknown, the entries in memory may differ from the log, so the partition is
+//! unloaded and loaded again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +25,6 @@ use super::partition::{CoordinatorEntry, CoordinatorPartition, CoordinatorState}
 use super::partitions::{CoordinatorPartitions, PartitionOwnership};
 use super::state_log::StateLog;
 
-/// Partitions that are loaded at the same time.
 const CONCURRENT_LOADS: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -34,7 +32,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub struct CoordinatorRuntime<T> {
     pub log: Arc<dyn StateLog>,
     pub partitions: CoordinatorPartitions<T>,
-    /// The limits and counts that decide whether another entry may be created.
     pub admission: Admission,
     /// Changes that are being stored. They finish even if their client disconnects.
     pub tasks: TaskTracker,
@@ -42,18 +39,15 @@ pub struct CoordinatorRuntime<T> {
     opening: AtomicBool,
     /// The partitions that have to be reloaded.
     failed: Mutex<Vec<FailedPartition>>,
-    /// Wakes the task that reloads them.
     failure: Notify,
 }
 
-/// A partition that waits for [`reload_failed`].
 #[derive(PartialEq, Eq)]
 struct FailedPartition {
     index: i32,
     entries: StaleEntries,
 }
 
-/// What has become of the entries of a failed partition.
 #[derive(PartialEq, Eq)]
 enum StaleEntries {
     StillLoaded { load_epoch: u64 },
@@ -102,7 +96,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Reads the state of a partition from its records.
     fn read_partition(&self, index: i32) -> BoxFuture<'_, Result<LoadedState<Self::State>, LogError>>;
 
-    /// Called for each entry of a partition that has just become *active*: loaded, and open for requests.
+    /// Called for each entry of a partition that has just become active.
     fn on_loaded(self: &Arc<Self>, entry: &Arc<CoordinatorEntry<Self::State>>);
 
     /// Called once, when the partitions that this broker had at its start are loaded.
@@ -236,7 +230,6 @@ async fn load_all<C: Coordinator>(coordinator: &Arc<C>) {
 }
 
 fn spawn_load<C: Coordinator>(coordinator: &Arc<C>, partition: Arc<CoordinatorPartition<C::State>>) {
-    // A panic in an essential task ends the process.
     let load_task = essential("coordinator load", load(Arc::clone(coordinator), partition));
     coordinator.runtime().tasks.spawn(load_task);
 }
@@ -281,7 +274,6 @@ fn report_failed_load<T>(
     }
 }
 
-/// Reloads partitions after a failed append.
 async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
     let runtime = coordinator.runtime();
     loop {

@@ -1,8 +1,8 @@
 //! Who holds the groups or transactional ids of a coordinator, and whether a principal may create another one.
 //!
-//! An *entry* is a group or a transactional id, and its *holder* is the principal that has created it. All principals
-//! share one limit of entries. Beyond that limit there is a *reserve*, which is only for principals that hold few entries:
-//! at most [`SharedLimit::little`]. So one principal that fills the limit does not lock out the others.
+//! An entry's *holder* is the principal that has created it. All principals share one limit of entries. Beyond that
+//! limit there is a *reserve*, which is only for principals that hold few entries: at most [`SharedLimit::little`]. So
+//! one principal that fills the limit does not lock out the others.
 //!
 //! A principal with many entries must not get the reserve after a restart. So its entries get *holder records*, which name
 //! the principal, and which other readers of the topic skip. Most clusters need none: see [`needs_holder_record`].
@@ -13,7 +13,7 @@
 //! | deleted          | `forget_holder`                                                                 |
 //! | loaded           | `loaded_holder`, and after the partition's last entry `remove_unused_holders`   |
 //!
-//! A *namespace* is all ids with a prefix. It can have its own limit, which counts the entries of all brokers.
+//! A namespace can have its own limit, which counts the entries of all brokers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Requester {
     pub principal: Arc<str>,
-    /// The snapshot of the cluster metadata by which the request was authorized. It has the namespaces and their limits.
+    /// The image by which the request was authorized. It has the namespaces and their limits.
     pub image: Arc<CatalogImage>,
 }
 
@@ -58,7 +58,6 @@ impl Requester {
 /// The number of entries in each namespace, by the namespace's prefix.
 pub type NamespaceCounts = BTreeMap<String, u64>;
 
-/// The limits and counts that decide whether a new entry may be created.
 pub struct Admission {
     resource: ResourceType,
     pub limit: SharedLimit,
@@ -80,7 +79,6 @@ struct Counts {
 /// Counts an entry for its holder until it is dropped.
 #[derive(Debug)]
 pub struct EntryHolder {
-    /// This entry's part of its principal's count. Dropping it lowers that count.
     holding: Holding,
     /// Whether the entry gets a holder record in the log.
     is_stored: bool,
@@ -131,7 +129,6 @@ impl Admission {
         Ok(())
     }
 
-    /// Counts a new entry in the namespace that `id` belongs to, if there is one.
     fn add_to_namespace(&self, id: &str, image: &CatalogImage) {
         if let Some(namespace) = image.namespaces.of(self.resource, id) {
             *self.counts.lock().own.entry(namespace.spec.prefix.clone()).or_default() += 1;
@@ -155,7 +152,6 @@ impl Admission {
         });
     }
 
-    /// Calls `write_log`, at most once in each [`REFUSAL_LOG_INTERVAL`].
     fn log_rate_limited(&self, write_log: impl FnOnce()) {
         let mut logged_at = self.logged_at.lock();
         let is_due = logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL);
@@ -188,7 +184,6 @@ impl<T> CoordinatorRuntime<T> {
         }
 
         let is_stored = held_count.is_some_and(|count| needs_holder_record(*limit, count));
-        // This raises the principal's count by one, until the holding is dropped.
         let holding = holdings.take(principal, 1);
         Ok(EntryHolder { holding, is_stored })
     }
@@ -214,7 +209,6 @@ impl<T> CoordinatorRuntime<T> {
     /// Appends a holder record. No request waits for it: if it is lost, the entry merely has no holder after the next load.
     fn append_holder(&self, entry: &CoordinatorEntry<T>, value: HolderValue<'_>, now_ms: i64) {
         let Some(partition) = self.partitions.get(entry.partition) else { return };
-        // The closure runs only if the entry has not been unloaded in the meantime.
         partition.append(entry, || {
             let _ = self.log.append(entry.partition, &[holder_record(&entry.id, value, now_ms)]);
         });
@@ -263,7 +257,6 @@ fn needs_holder_record(limit: SharedLimit, held_count: u64) -> bool {
     held_count >= limit.little() / STORED_FROM_DIVISOR
 }
 
-/// The value of a holder record.
 enum HolderValue<'a> {
     Principal(&'a str),
     Tombstone,

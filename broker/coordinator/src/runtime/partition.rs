@@ -1,7 +1,5 @@
 //! One partition of a coordinator's topic, with the state that its records add up to.
 //!
-//! An *entry* is the state of one group or transactional id. A *load* reads the partition's log and builds new entries.
-//!
 //! A partition can be loaded, lost to another broker and loaded again. The *load epoch* numbers the loads, so that work
 //! which began in an earlier one can be recognized and ignored.
 
@@ -15,7 +13,6 @@ use parking_lot::RwLock;
 /// The state of one group or transactional id.
 pub struct CoordinatorEntry<T> {
     pub id: Arc<str>,
-    /// Index of the partition that stores the entry.
     pub partition: i32,
     /// The load of the partition that the entry belongs to.
     pub load_epoch: u64,
@@ -56,7 +53,6 @@ impl CoordinatorState {
     }
 }
 
-/// The entries of one partition.
 pub struct CoordinatorPartition<T> {
     pub index: i32,
     inner: RwLock<Inner<T>>,
@@ -71,7 +67,6 @@ struct Inner<T> {
 }
 
 impl<T> Inner<T> {
-    /// Ends the current load: raises the load epoch, changes to `state`, and returns the removed entries.
     fn unload(&mut self, state: CoordinatorState) -> Vec<Arc<CoordinatorEntry<T>>> {
         self.load_epoch += 1;
         self.state = state;
@@ -147,7 +142,6 @@ impl<T> CoordinatorPartition<T> {
         }
     }
 
-    /// Removes and returns all entries, and puts the partition into `state`.
     pub(super) fn unload_current(&self, state: CoordinatorState) -> Vec<Arc<CoordinatorEntry<T>>> {
         self.inner.write().unload(state)
     }

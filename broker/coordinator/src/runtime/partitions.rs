@@ -1,6 +1,4 @@
 //! All partitions of a coordinator's topic, and which of them this broker coordinates.
-//!
-//! An *entry* is the state (`T`) of one group or transactional id. To *load* a partition builds its entries from its log.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -44,7 +42,6 @@ impl<T> Default for CoordinatorPartitions<T> {
 }
 
 impl<T> CoordinatorPartitions<T> {
-    /// Creates the partitions of an opened topic.
     pub(super) fn create(&self, count: i32, ownership: PartitionOwnership) {
         let state = match ownership {
             PartitionOwnership::All => CoordinatorState::Loading,
@@ -73,7 +70,6 @@ impl<T> CoordinatorPartitions<T> {
         self.partitions.get()?.get(usize::try_from(index).ok()?)
     }
 
-    /// The partition that stores an id.
     pub fn partition_for(&self, id: &str) -> Result<&Arc<CoordinatorPartition<T>>, ResponseError> {
         let partitions = self.partitions.get().ok_or(ResponseError::CoordinatorLoadInProgress)?;
         let index = partition_for(id, partitions.len() as i32);

@@ -41,7 +41,6 @@ pub(crate) const NOT_FLEXIBLE: bool = false;
 /// The length that stands for a null string, array or byte string.
 const NULL_LENGTH: i64 = -1;
 
-/// Reads the fields of a key or value.
 pub struct RecordReader {
     bytes: Bytes,
     flexible: bool,

@@ -1,22 +1,15 @@
 //! The log of a coordinator: the partitions of its topic. Tests have logs in memory.
 //!
-//! A cluster adds two concerns, which a single broker does not have.
-//!
 //! # Two levels of durability
 //!
-//! Every append ends up in the *bucket* (the object store). It can be acknowledged before that by a *journal*: a copy that
-//! other brokers keep until the bucket has it. A topic can opt out of the journal, which makes this possible:
+//! In a cluster, the journal acknowledges an append before the bucket has it. A topic can opt out of the journal, which
+//! makes this possible:
 //!
 //! 1. The coordinator appends "the transaction includes `payments`", and the journal acknowledges that.
 //! 2. The producer writes to `payments`, which has opted out, so its records are in the bucket.
 //! 3. The journal is lost. The records have *outlived* the state, and no coordinator knows of their transaction.
 //!
 //! So before it answers the producer, a coordinator asks [`StateLog::is_outlived_by`], and if so waits for [`StateLog::persist`].
-//!
-//! # Leases
-//!
-//! A coordinator answers from memory, which is outdated once another broker has taken over. So it needs a *lease*: the
-//! controller's permission, for a limited time, to serve a *shard*. A shard is a database in the bucket with many partitions.
 
 use std::sync::{Arc, OnceLock};
 
@@ -40,9 +33,7 @@ const READ_BYTES: usize = 4 << 20;
 /// Resolves when an append is durable.
 pub type AppendFuture = BoxFuture<'static, Result<(), LogError>>;
 
-/// The log that a coordinator stores its state in.
 pub trait StateLog: Send + Sync + 'static {
-    /// Name of the topic.
     fn topic(&self) -> &'static str;
 
     /// Returns the number of partitions, which never changes. Creates the topic if it does not exist.
@@ -78,7 +69,7 @@ pub trait StateLog: Send + Sync + 'static {
     fn append_marker(&self, partition: i32, marker: EndMarker) -> Result<AppendFuture, LogError>;
 
     /// Whether this broker's lease allows it to answer from the state of a partition. Without it, all requests are
-    /// refused.
+    /// refused, because another broker may have taken over and made that state outdated.
     fn has_lease(&self, _partition: i32) -> bool {
         true
     }
@@ -119,7 +110,7 @@ pub(crate) fn log_skipped_record(log: &dyn StateLog, partition: i32, offset: i64
 /// Returns whether this broker's lease on a shard allows it to answer from data that it has read there.
 pub type LeaseCheck = Arc<dyn Fn(u32) -> bool + Send + Sync>;
 
-/// A state log in a real topic. The *catalog* is the cluster's metadata, and its *image* is the current snapshot.
+/// A state log in a real topic.
 pub struct StateTopicLog {
     topic: StateTopic,
     catalog: Arc<Catalog>,
@@ -135,7 +126,6 @@ pub struct StateTopicLog {
 }
 
 impl StateTopicLog {
-    /// `partitions` is their number if the topic has to be created.
     pub fn new(
         topic: StateTopic,
         catalog: Arc<Catalog>,
@@ -146,7 +136,6 @@ impl StateTopicLog {
         Self { topic, catalog, logs, lease, partitions, is_journaled: false, id: OnceLock::new() }
     }
 
-    /// Sets whether a journal acknowledges this log's appends.
     pub fn with_journal(self, is_journaled: bool) -> Self {
         Self { is_journaled, ..self }
     }
@@ -167,7 +156,6 @@ impl StateTopicLog {
         self.catalog.image().topic(self.topic.name)?.shard(index)
     }
 
-    /// See [`StateLog::open`].
     async fn open_topic(&self) -> Result<i32, LogError> {
         let definition = self.topic;
         let partitions = self.partitions;
@@ -179,7 +167,7 @@ impl StateTopicLog {
         let topic = if in_cluster {
             ensure_topic.await?
         } else {
-            // `run_to_completion` finishes even if the broker stops now: otherwise partitions without a topic would remain.
+            // This finishes even if the broker stops now: otherwise partitions without a topic would remain.
             let Some(result) = self.logs.run_to_completion(ensure_topic).await else {
                 return Err(LogError::NotLeader);
             };
@@ -190,7 +178,6 @@ impl StateTopicLog {
         Ok(topic.partitions)
     }
 
-    /// See [`StateLog::read`].
     async fn read_batches(&self, index: i32, visit: &mut (dyn FnMut(DecodedBatch) + Send)) -> Result<(), LogError> {
         let partition = self.partition(index)?;
         let status = partition.watch();
@@ -211,7 +198,6 @@ impl StateTopicLog {
             }
         }
 
-        // A partition that has failed during the read may have returned batches that its recovery will truncate.
         if status.borrow().failed.is_some() {
             return Err(LogError::NotLeader);
         }
@@ -265,7 +251,6 @@ impl StateLog for StateTopicLog {
 
     fn has_lease(&self, partition: i32) -> bool {
         let Some(has_lease_on_shard) = &self.lease else {
-            // A single broker needs no lease.
             return true;
         };
 

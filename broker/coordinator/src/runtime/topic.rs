@@ -1,7 +1,4 @@
 //! The internal topics of the coordinators: compacted, written only by brokers, and created when a coordinator starts.
-//!
-//! Topics are listed in the *catalog*, the cluster's metadata, of which an *image* is a snapshot. In a cluster, each partition
-//! is stored in a *shard*: a database in the object store that one broker owns.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -18,7 +15,6 @@ use uuid::Uuid;
 /// `offsets.topic.segment.bytes` and `transaction.state.log.segment.bytes`).
 const SEGMENT_BYTES: u64 = 100 << 20;
 
-/// Name and limit of an internal topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateTopic {
     pub name: &'static str,
@@ -79,13 +75,12 @@ impl StateTopic {
             self.create_partitions(logs, &topic).await?;
         }
 
-        // The closure returns the records to add to the catalog, and the topic that is the result of the change.
         let catalog_change = catalog.change(|image| {
             // Another broker may have created the topic in the meantime.
             if let Some(existing) = image.topic(self.name) {
                 return Ok::<_, Infallible>((Vec::new(), Arc::clone(existing)));
             }
-            // The empty list says that the topic has no partitions in any shard yet.
+            // The topic has no partitions in any shard yet.
             let topic = Topic { shards: image.assign_shards(&[], partitions), ..topic.clone() };
             Ok((vec![CatalogRecord::Topic(topic.clone())], Arc::new(topic)))
         });

@@ -1,8 +1,5 @@
 //! Aliases as Avro's Java library applies them: it renames the writer's types and fields before it resolves the schema. So an alias
 //! wins over a name, and the aliases of fields count only for a record with the same full name.
-//!
-//! A [`Budget`] limits the cost: `spend` counts work in *steps*, and `reserve` counts memory, [`ENTRY_BYTES`] for each
-//! entry of a map. An exhausted budget is an `Err`. Aliases that Java cannot apply are no error, but a `failure`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,9 +12,7 @@ use crate::{Budget, Incompatibility, SchemaError};
 
 /// A view of the writer's schema in which types and fields are renamed by the reader's aliases.
 pub(super) struct Renamed<'a> {
-    /// The writer's types with their original names. [`Self::name`] and [`Self::field`] apply the aliases.
     pub(super) types: &'a Types,
-    /// For each alias of a reader's type, the name of that type.
     names: HashMap<&'a Name, &'a Name>,
     /// The fields of the writer's records, by their new names. A record is here only if the reader has aliases for its fields.
     fields: HashMap<TypeId, HashMap<&'a str, &'a Field>>,
@@ -25,7 +20,6 @@ pub(super) struct Renamed<'a> {
     pub(super) failure: Option<Incompatibility>,
 }
 
-/// All aliases of the reader's schema.
 #[derive(Default)]
 struct ReaderAliases<'a> {
     /// For each alias of a type, the name of that type.
@@ -63,7 +57,7 @@ impl<'a> ReaderAliases<'a> {
 }
 
 impl<'a> Renamed<'a> {
-    /// Applies the reader's aliases to the writer's schema. If Java would fail to do that, the result has a `failure`.
+    /// If Java would fail to apply the aliases, the result has a `failure`.
     pub(super) fn new(reader: &'a AvroSchema, writer: &'a AvroSchema, budget: &'a Budget) -> Result<Self, SchemaError> {
         let mut renamed = Self { types: &writer.types, names: HashMap::new(), fields: HashMap::new(), failure: None };
 
@@ -162,9 +156,7 @@ fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: 
         return Ok(false);
     }
 
-    // The budget gets the memory of the parsed JSON back afterwards.
     budget.temporarily(|| {
-        // `resolved` is a schema's text, including the definitions of the types that it refers to.
         let reader_json = Json::parse_within(&reader.resolved, budget);
         let writer_json = Json::parse_within(&writer.resolved, budget);
         match (reader_json, writer_json) {
@@ -201,7 +193,6 @@ fn are_objects_equal(left: &Json<'_>, right: &Json<'_>) -> bool {
     })
 }
 
-/// The entries of an object, without its doc and aliases.
 fn entries<'j>(object: &'j Json<'j>) -> impl Iterator<Item = (&'j str, &'j Json<'j>)> {
     let entries = object.entries().iter().map(|(key, value)| (key.as_ref(), value));
     entries.filter(|(key, _)| !matches!(*key, "doc" | "aliases"))

@@ -13,7 +13,6 @@ const MAX_UNCACHED_NAMES: usize = 2;
 /// The fixed memory of each of the two hash tables in [`Branches`], estimated as a number of entries.
 const TABLE_OVERHEAD_ENTRIES: usize = 2;
 
-/// An index of the branches of one union.
 #[derive(Default)]
 pub(super) struct Branches<'a> {
     /// The branches without a name. A union has at most one of each kind.
@@ -22,7 +21,6 @@ pub(super) struct Branches<'a> {
     pub(super) records: Vec<TypeId>,
     /// The position in the union of each named branch.
     pub(super) positions: HashMap<&'a Name, usize>,
-    /// The named branches, grouped into namesakes.
     namesakes: HashMap<NamesakeKey<'a>, Vec<TypeId>>,
 }
 
@@ -45,7 +43,6 @@ impl<'a> Branches<'a> {
 pub(super) struct Unions<'a>(HashMap<TypeId, Rc<Branches<'a>>>);
 
 impl<'a> Unions<'a> {
-    /// Returns the index of the union's branches, and builds it unless it is cached.
     pub(super) fn get(
         &mut self,
         types: &'a Types,

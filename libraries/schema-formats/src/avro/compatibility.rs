@@ -19,18 +19,14 @@ use crate::{Budget, Incompatibility, SchemaError};
 pub(super) const ENTRY_BYTES: usize = 128;
 /// The path of a finding is not extended beyond this length, because messages are cut anyway.
 const PATH_BYTES: usize = 1_000;
-/// The work of queueing a pair of types.
 const ENQUEUE_STEPS: usize = 2;
-/// Memory for a [`Segment`] (bytes).
 const SEGMENT_BYTES: usize = ENTRY_BYTES / 2;
 
-/// Returns the reasons why the reader cannot read the writer's records. The list is empty if the schemas are compatible.
 pub(crate) fn compare(
     reader: &AvroSchema,
     writer: &AvroSchema,
     budget: &Budget,
 ) -> Result<Vec<Incompatibility>, SchemaError> {
-    // `resolved` is a schema's text with the definitions of all referenced types.
     if reader.resolved == writer.resolved {
         return Ok(Vec::new());
     }
@@ -45,7 +41,7 @@ pub(crate) fn compare(
 
     let mut java = JavaRules::new(reader, writer, budget)?;
     let problems = walk(reader, writer, &mut java, budget)?;
-    // Java may also throw an exception while it resolves the schemas, which its rules note as `failure`.
+    // Java may also throw an exception while it resolves the schemas.
     match java.failure {
         Some(failure) if problems.is_empty() => Ok(vec![failure]),
         _ => Ok(problems),
@@ -117,7 +113,6 @@ enum Step<'a> {
     MapValues,
 }
 
-/// Two types that are still to be compared.
 struct PendingPair {
     reader: TypeId,
     writer: TypeId,
@@ -125,15 +120,11 @@ struct PendingPair {
 }
 
 struct Walk<'w, 'a, R> {
-    /// The types of the reader's schema.
     readers: &'a Types,
-    /// The types of the writer's schema.
     writers: &'a Types,
     rules: &'w mut R,
     budget: &'w Budget,
-    /// The label of the reader's root type, with which every path starts.
     root: String,
-    /// The segments of all paths.
     segments: Vec<Segment<'a>>,
     pending: VecDeque<PendingPair>,
     /// The pairs of named types that have been queued.
@@ -158,7 +149,6 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
         Ok(())
     }
 
-    /// Returns a path that is one segment longer.
     fn extend(&mut self, path: Path, step: Step<'a>) -> Result<Path, SchemaError> {
         self.budget.reserve(SEGMENT_BYTES)?;
         self.segments.push(Segment { parent: path, step });

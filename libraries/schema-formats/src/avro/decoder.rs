@@ -114,7 +114,6 @@ struct Decoder<'a> {
     order: FieldOrder,
     input: Input<'a>,
     out: String,
-    /// The largest allowed length of `out` (bytes).
     limit: usize,
     trial_steps_left: usize,
 }

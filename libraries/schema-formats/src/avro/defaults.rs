@@ -18,7 +18,6 @@ pub(super) enum Purpose {
     Copying,
 }
 
-/// Checks the defaults of one schema for one purpose.
 pub(super) struct Defaults<'a> {
     types: &'a Types,
     purpose: Purpose,
@@ -32,7 +31,6 @@ impl<'a> Defaults<'a> {
         Self { types, purpose, budget, known: HashMap::new() }
     }
 
-    /// Whether the field has a default that Java can use.
     pub(super) fn is_usable(&mut self, field: &Field) -> Result<bool, SchemaError> {
         self.field(field, 0)
     }
@@ -72,7 +70,6 @@ impl<'a> Defaults<'a> {
         Ok(is_usable)
     }
 
-    /// Whether Java accepts this JSON as a value of the type.
     fn value(&mut self, id: TypeId, json: &Json<'_>, depth: usize) -> Result<bool, SchemaError> {
         check_depth(depth)?;
         self.budget.spend(match json {
@@ -125,7 +122,6 @@ impl<'a> Defaults<'a> {
         Ok(true)
     }
 
-    /// Whether a branch of the union accepts `json`.
     fn union(&mut self, branches: &[TypeId], json: &Json<'_>, depth: usize) -> Result<bool, SchemaError> {
         for branch in branches {
             self.budget.spend(1)?;
@@ -143,7 +139,6 @@ impl<'a> Defaults<'a> {
         Ok(false)
     }
 
-    /// Whether Java accepts all these values for the type.
     fn all<'j>(
         &mut self,
         id: TypeId,

@@ -113,10 +113,8 @@ impl fmt::Display for Place<'_> {
     }
 }
 
-/// A way to encode the value of a union.
 #[derive(Clone, Copy)]
 struct Choice<'a> {
-    /// The position of the branch in the union.
     position: usize,
     value: &'a Json<'a>,
     /// Whether the JSON names the branch, as in `{"string": "a"}`. Then `value` is the inner value.
@@ -125,7 +123,6 @@ struct Choice<'a> {
     rival: Option<usize>,
 }
 
-/// A branch that can hold the value of a union.
 #[derive(Clone, Copy)]
 struct Fit<'a> {
     choice: Choice<'a>,
@@ -156,7 +153,6 @@ struct Encoder<'a> {
     choices: HashMap<(TypeId, *const Json<'a>), Result<Choice<'a>, SchemaError>>,
     /// How many more values may be written, including those of attempts that are undone.
     steps_left: usize,
-    /// The largest allowed length of `out` (bytes).
     limit: usize,
 }
 
@@ -370,7 +366,6 @@ impl<'a> Encoder<'a> {
         Some(Choice { position, value, is_named: true, rival: None })
     }
 
-    /// Writes the position of the chosen branch, and then its value.
     fn branch(&mut self, branches: &[TypeId], choice: Choice<'a>, place: &Place<'_>) -> Result<Loss, SchemaError> {
         if let Some(rival) = choice.rival
             && self.ambiguity.is_none()

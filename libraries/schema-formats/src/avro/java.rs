@@ -27,16 +27,11 @@ use super::types::{Field, Kind, Name, TypeId, Types};
 use crate::{Budget, Incompatibility, SchemaError};
 
 pub(super) struct JavaRules<'a> {
-    /// The types of the reader's schema.
     readers: &'a Types,
-    /// The writer's schema, with its types and fields renamed by the reader's aliases.
     writer: Renamed<'a>,
     budget: &'a Budget,
-    /// A cache of the branches of the reader's unions, indexed by name.
     unions: Unions<'a>,
-    /// Finds unions that differ only in namespaces. Java pairs their branches by position.
     layouts: Layouts,
-    /// Says which of the reader's defaults Java can use.
     defaults: Defaults<'a>,
     /// Whether the reader has a default that Java cannot use. If so, all of Java's attempts are repeated here, even those that do not
     /// affect the choice of a branch, because each may run into that default.

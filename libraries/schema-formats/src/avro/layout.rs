@@ -20,7 +20,6 @@ use crate::{Budget, SchemaError};
 /// A type of the reader, and one of the writer.
 type Pair = (TypeId, TypeId);
 
-/// The work of visiting a pair, apart from its fields or symbols.
 const PAIR_STEPS: usize = 2;
 
 /// Caches the result for each pair of types, so that all calls together take linear time.
@@ -36,7 +35,6 @@ struct PendingPair {
     parent: Option<Pair>,
 }
 
-/// What step 1 finds out about one pair.
 enum Visit {
     SamePrimitive,
     KindsDiffer,

@@ -47,7 +47,6 @@ impl AvroSchema {
         Ok(schema)
     }
 
-    /// Returns the schema, and the memory that it takes.
     fn build(text: &str, references: &[ReferencedText], budget: &Budget) -> Result<(Self, usize), SchemaError> {
         let text = without_comments(text);
         let json = Json::parse_within(&text, budget)?;
@@ -88,7 +87,6 @@ fn described(error: SchemaError, describe: impl FnOnce(&str) -> String) -> Schem
     }
 }
 
-/// The steps for hashing or comparing a text.
 fn steps_for(bytes: usize) -> usize {
     1 + bytes / BYTES_PER_HASH_STEP
 }

@@ -9,7 +9,6 @@ use crate::exact_json::Json;
 use crate::{Budget, SchemaError};
 
 pub(super) const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
-/// The kinds of types that have a name.
 pub(super) const NAMED: [&str; 4] = ["record", "error", "enum", "fixed"];
 /// Memory for a name in the tables of this module (bytes).
 const ENTRY_BYTES: usize = 256;
@@ -55,7 +54,6 @@ impl fmt::Display for TypeName<'_> {
     }
 }
 
-/// The type that [`Definitions::find`] has found for a name.
 pub(super) enum FoundType<'a> {
     /// The caller has processed the definition already.
     Defined { name: TypeName<'a> },
@@ -63,7 +61,6 @@ pub(super) enum FoundType<'a> {
     Pending { name: TypeName<'a>, definition: &'a Json<'a> },
 }
 
-/// The JSON of definitions, by the names that they declare.
 type ByName<'a> = HashMap<TypeName<'a>, &'a Json<'a>>;
 
 /// The named types of a schema and of its references.
@@ -112,7 +109,6 @@ impl<'a> Definitions<'a> {
 /// Sibling schemas that [`by_name`] has yet to visit.
 struct Siblings<'a> {
     schemas: &'a [Json<'a>],
-    /// The namespace that encloses them.
     namespace: &'a str,
 }
 

@@ -22,7 +22,6 @@ pub(super) struct Parsed {
     pub(super) root: TypeId,
     /// The error for the first name that Java refuses. It does not stop the parser.
     pub(super) invalid_name: Option<SchemaError>,
-    /// The memory that the types take.
     pub(super) bytes: usize,
 }
 
@@ -85,14 +84,12 @@ impl<'a> Parser<'a> {
         Ok(self.types.len() - 1)
     }
 
-    /// Copies a name, and charges the budget for the copy.
     fn copy(&mut self, name: &str) -> Result<String, SchemaError> {
         self.budget.spend(4 * steps_for(name.len()))?;
         self.reserve(NAME_BYTES + name.len())?;
         Ok(name.to_owned())
     }
 
-    /// Makes an owned [`Name`], and charges the budget for it.
     fn name(&mut self, name: TypeName<'a>) -> Result<Name, SchemaError> {
         self.budget.spend(steps_for(name.len()))?;
         if !self.namespaces.contains_key(name.namespace) {
@@ -104,7 +101,6 @@ impl<'a> Parser<'a> {
 
     fn schema(&mut self, schema: &'a Json<'a>, namespace: &'a str) -> Result<TypeId, SchemaError> {
         self.depth += 1;
-        // Checks the depth, and charges the budget for the type.
         enter(self.depth, namespace, self.budget)?;
         let id = match schema {
             Json::String(name) => self.by_name(name, schema, namespace),
@@ -285,7 +281,6 @@ impl<'a> Parser<'a> {
         let incomplete = || SchemaError::new(format!("a field of {record} lacks \"name\" or \"type\""));
         let name = field.text("name").ok_or_else(incomplete)?;
         let schema = field.get("type").ok_or_else(incomplete)?;
-        // `described` extends the message about an invalid schema, and leaves errors of the budget as they are.
         let kind = self
             .schema(schema, record.namespace)
             .map_err(|error| described(error, |reason| format!("{reason}, in field {name}")))?;
@@ -332,7 +327,6 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The JSON that defines a record, enum or fixed type.
 #[derive(Clone, Copy)]
 struct Definition<'a> {
     object: &'a Json<'a>,
@@ -345,7 +339,6 @@ impl<'a> Definition<'a> {
         SchemaError::new(format!("{kind} {} {reason}", self.name))
     }
 
-    /// Fails at the first name that Java refuses.
     fn check_names(self, names: &[&str]) -> Result<(), SchemaError> {
         match names.iter().find(|name| !is_valid_name(name)) {
             Some(name) => Err(self.error(&format!(

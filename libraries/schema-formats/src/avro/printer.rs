@@ -13,7 +13,6 @@ use crate::{Budget, SchemaError};
 /// Keys of the specification. They are dropped from types on which they have no meaning.
 const RESERVED: [&str; 10] =
     ["type", "name", "namespace", "doc", "fields", "symbols", "size", "aliases", "items", "values"];
-/// Printing costs one step of the budget for this many bytes.
 const PRINTED_BYTES_PER_STEP: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -200,7 +199,6 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// The keys of an object that are not among the `known` ones.
 fn others<'a>(object: &'a Json<'a>, known: &'a [&str]) -> impl Iterator<Item = &'a str> {
     object.entries().iter().map(|(key, _)| key.as_ref()).filter(|key| !known.contains(key))
 }

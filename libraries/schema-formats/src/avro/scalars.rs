@@ -151,7 +151,6 @@ fn exact_number(text: &str) -> Option<Decimal> {
     Decimal::parse(text).map(|number| number.normalized())
 }
 
-/// Converts JSON to the content of a `bytes` or `fixed` value. Also returns how exact that content is.
 fn bytes_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<(Vec<u8>, Written), String> {
     let is_logical = notation == Notation::Logical;
     let bytes = match (scalar.logical, json) {

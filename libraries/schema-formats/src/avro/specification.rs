@@ -9,9 +9,7 @@ use super::types::{Field, Name, TypeId, Types};
 use crate::{Budget, SchemaError};
 
 pub(super) struct SpecificationRules<'a> {
-    /// The types of the reader's schema.
     readers: &'a Types,
-    /// The types of the writer's schema.
     writers: &'a Types,
     budget: &'a Budget,
     unions: Unions<'a>,

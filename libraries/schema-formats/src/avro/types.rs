@@ -8,7 +8,6 @@ use super::names::TypeName;
 use super::steps_for;
 use crate::exact_json::Json;
 
-/// An index into [`Types`].
 pub(super) type TypeId = usize;
 /// All types of a schema. Each named type is here once, in the order of first use.
 pub(super) type Types = Vec<Type>;
@@ -19,7 +18,7 @@ pub(super) struct Type {
     /// The name, which only records, enums and fixed types have.
     pub(super) name: Option<Name>,
     pub(super) aliases: Vec<Name>,
-    /// The work, in steps of a budget, of looking up the type's name and the names of its fields or symbols.
+    /// The work of looking up the type's name and the names of its fields or symbols.
     pub(super) steps: usize,
 }
 
@@ -41,7 +40,6 @@ pub(super) enum Kind {
 }
 
 pub(super) struct Field {
-    /// The field's type.
     pub(super) kind: TypeId,
     pub(super) aliases: Vec<String>,
     /// The default. It may have the wrong type: registries accept that.
@@ -55,7 +53,7 @@ pub(super) struct Name {
 }
 
 impl Name {
-    /// The work, in steps of a budget, of hashing or comparing this name.
+    /// The work of hashing or comparing this name.
     pub(super) fn steps(&self) -> usize {
         steps_for(self.namespace.len() + self.short.len())
     }
@@ -168,7 +166,6 @@ impl Type {
         if let Kind::Union(branches) = &self.kind { branches } else { &[] }
     }
 
-    /// The size in bytes, if this is a fixed type.
     pub(super) fn size(&self) -> Option<usize> {
         if let Kind::Fixed(size) = self.kind { Some(size) } else { None }
     }

@@ -4,12 +4,7 @@
 //! "is a string" and "satisfies A or B". Each constraint of the reader has to follow from one of the writer. If that cannot be
 //! shown, the search in `exhaustive` tries to prove it. What neither proves is refused.
 //!
-//! A method that takes a reader and a writer is named after what it compares. It returns the problems that it finds, so an empty
-//! list means "compatible".
-//!
-//! A [`Node`] is a subschema. Its `keyword` returns a keyword's JSON or null, `child` and `list` return a keyword's subschemas,
-//! `with` makes a node of nested JSON, and `anything` is the schema `true`.
-//! The `Budget` limits a request's memory and its work, which is counted in *steps*. Charging it fails once it is used up.
+//! A comparison returns the problems that it finds, so an empty list means "compatible".
 
 use std::collections::{HashMap, HashSet};
 
@@ -29,11 +24,8 @@ use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError, shorten
 
 /// The cache of failed pairs is limited, because each entry holds the pair's messages.
 const MAX_REMEMBERED_FAILURES: usize = 10_000;
-/// The work of looking at one subschema.
 pub(super) const NODE_STEPS: usize = 15;
-/// The work of comparing the keywords of two subschemas.
 const KEYWORDS_STEPS: usize = 40;
-/// The work of looking up a pair of constraints in the caches.
 const PAIR_STEPS: usize = 5;
 /// Copying paths and messages costs one step for this many bytes. Building messages costs twice as much.
 const COPIED_BYTES_PER_STEP: usize = 64;
@@ -42,7 +34,6 @@ const BUILT_BYTES_PER_STEP: usize = 32;
 const PROBLEM_BYTES: usize = 96;
 /// Memory (bytes) for an entry of the lists and tables of a comparison.
 const ENTRY_BYTES: usize = 256;
-/// The path of the whole schema in messages.
 const ROOT_PATH: &str = "#";
 /// Where the search among the reader's branches starts if none is more likely than the others.
 const FIRST_BRANCH: usize = 0;
@@ -51,8 +42,8 @@ pub(super) type Problems = Vec<Incompatibility>;
 /// The problems that a check has found. An error, such as an exhausted budget, ends the whole comparison.
 pub(super) type Checked = Result<Problems, SchemaError>;
 
-/// A schema without `$schema` does not say which draft (version) of JSON Schema it uses. It has to pass both with the keywords of
-/// all drafts, and as draft 7.
+/// A schema without `$schema` does not say which draft it uses. It has to pass both with the keywords of all drafts,
+/// and as draft 7.
 pub(crate) fn compare(reader: &JsonSchema, writer: &JsonSchema, budget: &Budget) -> Checked {
     let problems = compare_as(Dialect::AllKeywords, reader, writer, budget)?;
     let needs_draft_7_check = problems.is_empty() && (depends_on_draft(reader) || depends_on_draft(writer));
@@ -79,7 +70,6 @@ fn compare_as(default_dialect: Dialect, reader: &JsonSchema, writer: &JsonSchema
     let reader = reader.documents.root(default_dialect);
     let writer = writer.documents.root(default_dialect);
 
-    // `temporarily` gives the comparison's memory back to the budget afterwards.
     let mut comparison = Comparison::new(budget);
     let problems = match budget.temporarily(|| comparison.schemas(reader, writer, ROOT_PATH)) {
         Ok(problems) => problems,
@@ -135,7 +125,6 @@ pub(super) struct Constraint<'a> {
 }
 
 impl<'a> Constraint<'a> {
-    /// The constraint for the schema's own keywords.
     fn of_keywords(node: Node<'a>, closing: Option<Node<'a>>) -> Self {
         Self { node, kind: ConstraintKind::Keywords(Types::of_schema(node)), closing }
     }
@@ -149,7 +138,6 @@ impl<'a> Constraint<'a> {
     }
 }
 
-/// The subschemas that depend on `if`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Consequence {
     Then,
@@ -273,7 +261,6 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Lists the constraints of a schema, regardless of the schemas around it.
     fn own_constraints(&mut self, node: Node<'a>) -> Result<Vec<Constraint<'a>>, SchemaError> {
         self.constraints(node, None)
     }
@@ -339,7 +326,6 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Checks that this constraint of the reader follows from one of the writer's constraints.
     fn constraint_from(
         &mut self,
         reader: Constraint<'a>,
@@ -361,7 +347,6 @@ impl<'a> Comparison<'a> {
             charge_problems_copy(self.budget, problems)?;
             return Ok(problems.clone());
         }
-        // The schema `true` accepts every value.
         if *reader.node.value == true {
             return Ok(Problems::new());
         }
@@ -405,7 +390,6 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Compares two constraints that have no cached result.
     fn new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         match (reader.kind, writer.kind) {
             // The reader has to accept each branch of the writer.
@@ -506,7 +490,6 @@ impl<'a> Comparison<'a> {
         }
         charge_keyword_comparison(self.budget, reader, writer.node)?;
 
-        // `scalars` compares the keywords without subschemas, such as `enum` and `minimum`.
         let mut problems = self.pattern(reader, writer.node, types, path)?;
         problems.extend(scalars::compare(reader, writer.node, types, path));
         for keyword in reader.reference_keywords() {
@@ -684,18 +667,14 @@ fn shallowest_depth(problems: &Problems) -> usize {
     problems.iter().map(|problem| problem.path.matches('/').count()).min().unwrap_or(0)
 }
 
-// Budget accounting.
-
 fn charge_subschema_visit(budget: &Budget, schema: Node<'_>) -> Result<(), SchemaError> {
     budget.spend(NODE_STEPS + schema.type_steps())
 }
 
-/// Both lists are read once. `weight` is the work of reading a whole JSON value.
 pub(super) fn charge_list_comparison(budget: &Budget, first: &Value, second: &Value) -> Result<(), SchemaError> {
     budget.spend(scalars::weight(first) + scalars::weight(second))
 }
 
-/// `scalars::steps` is the work for the keywords that can be large, such as `enum`.
 fn charge_keyword_comparison(budget: &Budget, reader: Node<'_>, writer: Node<'_>) -> Result<(), SchemaError> {
     /// Listed values are compared as exact copies, which take up to this much memory for each step.
     const COPY_BYTES_PER_STEP: usize = 96;

@@ -1,12 +1,4 @@
 //! Checks that a reader's JSON Schema accepts all objects and arrays that a writer's allows.
-//!
-//! Each check returns the problems that it finds, so an empty list means "compatible". `all_of` joins such lists.
-//!
-//! A `Node` is a subschema. The writer often comes as a `Constraint`: `writer.node` is its subschema, and `writer.closing` is the
-//! nearest schema for the same value with `unevaluatedProperties` or `unevaluatedItems`, which may restrict the value further.
-//!
-//! A *member* is a property or an item. Most checks end in `self.member(schema, writer, member, path)`, which checks that `schema`
-//! accepts every value that the writer allows for that member.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -19,7 +11,7 @@ use super::unevaluated::prefix_length;
 use crate::budget::{BYTES_PER_HASH_STEP, BYTES_PER_LOOKUP_STEP};
 use crate::{Budget, SchemaError, shortened};
 
-/// The work for one short pattern, and for one dependency with a short name. A request's `Budget` counts work in *steps*.
+/// The work for one short pattern, and for one dependency with a short name.
 const PATTERN_STEPS: usize = 2;
 const DEPENDENCY_STEPS: usize = 4;
 
@@ -29,7 +21,6 @@ impl<'a> Comparison<'a> {
         problems.extend(self.pattern_properties(reader, writer, path)?);
         problems.extend(self.additional_properties(reader, writer, path)?);
         problems.extend(self.unevaluated_properties(reader, writer, path)?);
-        // `children` compares the two subschemas under a keyword.
         problems.extend(self.children(reader, writer.node, "propertyNames", path)?);
         problems.extend(self.required(reader, writer.node, path)?);
         for keyword in DEPENDENCIES {
@@ -45,7 +36,6 @@ impl<'a> Comparison<'a> {
         let names_in_closing_schema = self.names_around(writer)?;
         let names: BTreeSet<_> = declared_names.chain(names_in_closing_schema).collect();
 
-        // `hold` charges the budget for the list. `scoped` gives back the memory that one property's check has held.
         self.hold(names.len())?;
         all_of(names.into_iter().map(|name| self.scoped(|this| this.property(reader, writer, name, path))))
     }
@@ -66,7 +56,7 @@ impl<'a> Comparison<'a> {
         self.member(reader_schema, writer, Member::Property(name), &format!("{path}/additionalProperties"))
     }
 
-    /// Compares all subschemas that apply to the property with the name `text`. `applying` finds them.
+    /// Compares all subschemas that apply to the property with the name `text`.
     fn property(&mut self, reader: Node<'a>, writer: Constraint<'a>, text: &'a str, path: &str) -> Checked {
         let path = format!("{path}/properties/{text}");
         let name = Name { text: Some(text), ..Name::default() };
@@ -115,7 +105,7 @@ impl<'a> Comparison<'a> {
     ) -> Result<Option<&'static str>, SchemaError> {
         let name = Name { text: Some(text), ..Name::default() };
         let writer_schemas = self.applying(writer.node, Member::Property(name))?;
-        // Each case is a set of subschemas that the writer may apply. It has a `pattern` if it depends on one that may match.
+        // Without a fallback, the case in which no subschema applies is left out.
         let fallback_schema = None;
         let writer_cases = writer_schemas.cases(fallback_schema);
 
@@ -142,7 +132,6 @@ impl<'a> Comparison<'a> {
 
     fn required(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         let mut missing_names = self.missing_names(reader.keyword("required"), writer.keyword("required"))?;
-        // `is_exact` is set where no leniency is allowed, for example while `if` and `not` are compared.
         let accepts_defaults = !self.is_exact;
         if accepts_defaults {
             // As in Confluent's registry, the writer need not require a property for which the reader has a default.
@@ -190,8 +179,7 @@ impl<'a> Comparison<'a> {
             .find(|dependency| !dependency.is_array())
             .map_or(writer.node.anything(), |dependency| writer.node.with(dependency));
 
-        // Such an object satisfies both the writer's dependent schema and the writer itself. `schema_from` checks that the
-        // reader's schema follows from that list.
+        // Such an object satisfies both the writer's dependent schema and the writer itself.
         let mut writer_constraints = self.constraints(writer_schema, writer.closing)?;
         writer_constraints.push(writer);
         self.schema_from(reader_schema, &writer_constraints, path)
@@ -289,7 +277,7 @@ impl<'a> Comparison<'a> {
             return Ok(true);
         }
 
-        // The writer's limit is enough if it counts every item that the reader counts, which `implies` checks.
+        // The writer's limit is enough if it counts every item that the reader counts.
         match writer.child("contains") {
             Some(writer_contains) if writer.number_or("maxContains", f64::MAX) <= max_count => {
                 self.implies(reader_contains, writer_contains)

@@ -3,9 +3,6 @@
 //! A *document* is the whole JSON of the schema or of one reference. A *resource* is a document, or a subschema whose `$id` is a
 //! URL. An *anchor* names a subschema within its resource, so that `"$ref": "#name"` can find it.
 //! A *dynamic anchor* is a target of `$dynamicRef` or `$recursiveRef`, which choose among the anchors of one name while validating.
-//!
-//! A `Node` is a subschema together with its document, its resource and its *dialect* (the draft of JSON Schema that it follows).
-//! A `Budget` limits a request: `spend` counts work in *steps*, and `reserve` counts memory.
 
 use std::collections::HashMap;
 
@@ -38,7 +35,6 @@ pub(super) const APPLICATORS: [&str; 15] = [
 /// Keywords whose value has a schema for each of its keys.
 pub(super) const SCHEMA_MAPS: [&str; 6] =
     ["$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties"];
-/// The index in `Documents::values` of the schema itself.
 const MAIN_DOCUMENT: usize = 0;
 /// The JSON pointer to the root of a document.
 pub(super) const ROOT_POINTER: &str = "";
@@ -55,10 +51,8 @@ const VISIT_STEPS: usize = 4;
 /// Parsing JSON costs one step for this many bytes.
 const BYTES_PER_PARSE_STEP: usize = 2;
 
-/// Where a subschema is.
 #[derive(Clone)]
 pub(super) struct Place {
-    /// An index into `Documents::values`.
     pub(super) document: usize,
     /// The JSON pointer within the document. It is empty for the document's root.
     pub(super) pointer: String,
@@ -119,7 +113,6 @@ impl Documents {
         Ok(Self { numbers, ..Self::indexed(values, names, budget)? })
     }
 
-    /// Builds the index of URLs and anchors for these documents.
     fn indexed(values: Vec<Value>, names: Vec<String>, budget: &Budget) -> Result<Self, SchemaError> {
         // Nodes borrow the documents, so the index is built in a second value, and the two are merged at the end.
         let unindexed = Self { values, names, ..Self::default() };
@@ -169,7 +162,6 @@ impl Documents {
         self.urls.insert(url.to_owned(), place);
     }
 
-    /// The JSON of the schema itself, as opposed to its references.
     pub(super) fn main_document(&self) -> &Value {
         &self.values[MAIN_DOCUMENT]
     }
@@ -194,7 +186,6 @@ impl Documents {
         self.file_names.get(file_name(url))
     }
 
-    /// The JSON of the schema that a URL names.
     pub(super) fn resource(&self, url: &str) -> Option<&Value> {
         let place = self.place_of(url)?;
         self.values[place.document].pointer(&place.pointer)
@@ -238,7 +229,6 @@ fn parse_reference(reference: &ReferencedText, budget: &Budget) -> Result<Value,
     })
 }
 
-/// Charges the budget for parsing JSON, and then parses it.
 pub(super) fn parse(text: &str, budget: &Budget) -> Result<Value, SchemaError> {
     budget.spend(text.len() / BYTES_PER_PARSE_STEP)?;
     budget.reserve(estimated_tree_bytes(text))?;

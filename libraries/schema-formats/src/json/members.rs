@@ -1,20 +1,11 @@
 //! Finds the subschemas that apply to a property or an item, and compares the reader's with the writer's.
 //!
-//! The *reader's* schema has to accept all values that the *writer's* schema allows. A `Node` is a schema or a subschema.
-//! The writer comes as a [`Constraint`], whose `node` is its schema for the object or array.
-//!
 //! A *member* is a property of an object or an item of an array. It is not always known which patterns a property's name matches,
 //! so the writer's subschemas for a member are split into [`Case`]s. The reader has to accept the member in each case.
 //!
 //! For example, a writer allows strings for names that match `^a`, and integers as `additionalProperties`. The property
 //! `age` has one case: it is a string. A property of unknown name has two: it matches `^a` and is a string, or it is an
 //! integer.
-//!
-//! A check returns the problems that it finds at `path`, so an empty list means "compatible". [`all_of`] passes if every
-//! check does, and [`any_of`] if one does.
-//!
-//! A request has a *budget* of memory and of work, which is counted in *steps*. `hold(n)` charges it for `n` entries of a
-//! temporary list, and `scoped` gives their memory back when its closure ends.
 
 use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, any_of};
 use super::node::Node;
@@ -23,14 +14,12 @@ use super::unevaluated::Guard;
 use crate::SchemaError;
 use crate::budget::{BYTES_PER_HASH_STEP, BYTES_PER_LOOKUP_STEP};
 
-/// The work of finding a property's subschemas, apart from the length of its name and from patterns.
 const PROPERTY_LOOKUP_STEPS: usize = 4;
 
 /// One member, or a class of members that the schemas treat alike.
 #[derive(Clone, Copy)]
 pub(super) enum Member<'a, 'm> {
     Property(Name<'a, 'm>),
-    /// The item at this index.
     Item(usize),
 }
 
@@ -100,7 +89,6 @@ pub(super) struct Case<'a> {
 }
 
 impl<'a> Case<'a> {
-    /// The case in which nothing is known but that the member satisfies these subschemas.
     pub(super) fn satisfying(schemas: Vec<Node<'a>>) -> Self {
         Self { schemas, ..Self::default() }
     }
@@ -131,7 +119,6 @@ impl<'a> Applying<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Finds the subschemas that `schema` has for a member.
     pub(super) fn applying(&mut self, schema: Node<'a>, member: Member<'a, '_>) -> Result<Applying<'a>, SchemaError> {
         match member {
             Member::Property(name) => self.applying_to_property(schema, name),
@@ -154,7 +141,6 @@ impl<'a> Comparison<'a> {
         if let Some(text) = name.text
             && let Some(declared) = schema.keyword("properties").get(text)
         {
-            // `with` makes a `Node` of JSON that is nested in the schema.
             certain.push(schema.with(declared));
         }
         let mut possible = Vec::new();
@@ -211,7 +197,6 @@ impl<'a> Comparison<'a> {
 
     /// Checks one case. The member satisfies all of the case's subschemas, so it is enough if one of them fits the reader.
     pub(super) fn case(&mut self, reader_schema: Node<'a>, case: &Case<'a>, path: &str) -> Checked {
-        // `Self::schemas` is the full comparison of a reader's subschema with a writer's.
         let comparisons = case.schemas.iter().map(|writer_schema| self.schemas(reader_schema, *writer_schema, path));
         any_of(comparisons)
     }
@@ -232,8 +217,8 @@ impl<'a> Comparison<'a> {
                 return Ok(problems);
             }
 
-            // `closing` is the writer's nearest schema for the same value with `unevaluatedProperties` or `unevaluatedItems`.
-            // It may forbid the values that have just failed, so check again with only the cases that it allows.
+            // The writer's closing schema may forbid the values that have just failed, so check again with only the
+            // cases that it allows.
             let Some(closing) = writer.closing else { return Ok(problems) };
             let closing_cases = this.cases_within(closing, writer.node, member)?;
             all_of(closing_cases.iter().map(|case| check(this, case)))

@@ -1,6 +1,4 @@
 //! JSON Schema, from draft 4 to 2020-12. Without `$schema` it is draft 7, as in Confluent's registry.
-//!
-//! A `Budget` limits the work and the memory that one request may use.
 
 mod compatibility;
 mod containers;
@@ -31,9 +29,8 @@ use documents::Documents;
 pub(crate) struct JsonSchema {
     /// The schema's text without whitespace. Keys keep their order, from which tools take the order of columns.
     pub(crate) text: String,
-    /// The schema's text with sorted keys.
     pub(crate) normalized: String,
-    /// The parsed JSON of the schema itself (the *main document*), and of the other schemas that it refers to.
+    /// The parsed JSON of the schema itself, and of the other schemas that it refers to.
     documents: Arc<Documents>,
     /// The validator for records, which is built at its first use.
     validator: OnceLock<Result<Validator, SchemaError>>,

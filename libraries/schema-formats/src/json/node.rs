@@ -1,10 +1,4 @@
 //! A subschema of a JSON Schema: its keywords as its draft reads them, and the targets of its references.
-//!
-//! - A *document* is the whole JSON of the schema (the *main* document), or of another schema that it refers to.
-//! - An *anchor* names a subschema, so that `"$ref": "#name"` can find it.
-//! - A `Place` locates a subschema by its document and a JSON pointer.
-//! - A `Dialect` is a draft of JSON Schema, or `AllKeywords`, in which the keywords of all drafts count.
-//! - The `Budget` limits the work of a request, which is counted in *steps*.
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -33,10 +27,8 @@ pub(super) struct Node<'a> {
     pub(super) value: &'a Value,
     /// The *resource*: the nearest enclosing schema that has a URL, or else the document. `#` in a reference means that schema.
     pub(super) resource: &'a Value,
-    /// The index in `Documents::values` of the document that contains this subschema.
     pub(super) document: usize,
     dialect: Dialect,
-    /// The dialect of documents that declare none.
     inherited: Dialect,
     documents: &'a Documents,
 }
@@ -75,7 +67,6 @@ impl<'a> Node<'a> {
         self.get(keyword).unwrap_or(&MISSING)
     }
 
-    /// The exact values of the numbers in this schema.
     pub(super) fn numbers(self) -> &'a Numbers {
         &self.documents.numbers
     }
@@ -85,7 +76,6 @@ impl<'a> Node<'a> {
         self.keyword(keyword).as_f64().unwrap_or(default)
     }
 
-    /// Those of [`REFERENCE_KEYWORDS`] that this schema has.
     pub(super) fn reference_keywords(self) -> impl Iterator<Item = &'static str> {
         REFERENCE_KEYWORDS.into_iter().filter(move |keyword| self.keyword(keyword).is_string())
     }
@@ -246,25 +236,21 @@ impl<'a> Node<'a> {
     }
 }
 
-/// The keywords that decide whether a value is valid. `assertions` restrict the value, and `APPLICATORS` hold subschemas.
 fn validating_keywords() -> impl Iterator<Item = &'static str> {
     scalars::assertions().chain(APPLICATORS).chain(REFERENCE_KEYWORDS).chain(["minContains", "maxContains"])
 }
 
-/// The work of decoding a reference and following it.
 fn reference_steps(reference: &str) -> usize {
     const FIXED_STEPS: usize = 5;
     const BYTES_PER_STEP: usize = 2;
     FIXED_STEPS + reference.len() / BYTES_PER_STEP
 }
 
-/// The work of following a JSON pointer from the root of a document.
 fn pointer_steps(pointer: &str) -> usize {
     const FIXED_STEPS: usize = 2;
     FIXED_STEPS + pointer.len() / BYTES_PER_PATH_STEP
 }
 
-/// The work of resolving a relative URL against `base`.
 fn joining_steps(base: &str) -> usize {
     base.len() / BYTES_PER_PATH_STEP
 }

@@ -1,11 +1,4 @@
 //! Compatibility of JSON Schema's keywords without subschemas: types, listed values (`enum` and `const`) and limits.
-//!
-//! [`compare`] checks that the *reader's* schema accepts all values that the *writer's* schema allows. A reader with
-//! `"maximum": 5` is stricter than a writer with `"maximum": 10`, so it is incompatible. [`accepts`] checks a single value
-//! against one schema.
-//!
-//! A `Node` is a schema or a subschema. For a keyword that it lacks, [`Node::get`] returns `None`, and [`Node::keyword`]
-//! returns JSON's null.
 
 use std::cmp::Ordering;
 use std::collections::HashSet;
@@ -41,7 +34,6 @@ impl Types {
 
     /// The types that the schema's `type` allows and, if it lists its values, that one of those values has.
     pub(super) fn of_schema(schema: Node<'_>) -> Self {
-        // The schema `false` allows no value.
         if *schema.value == false {
             return Self::NONE;
         }
@@ -104,7 +96,6 @@ impl Types {
         }
     }
 
-    /// Whether the sets have a type in common.
     pub(super) fn has(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
@@ -113,7 +104,6 @@ impl Types {
         Self(self.0 & !other.0)
     }
 
-    /// Splits the set into sets of one type each.
     pub(super) fn each(self) -> impl Iterator<Item = Self> {
         (0..TYPE_NAMES.len()).map(|index| Self(1 << index)).filter(move |single_type| self.has(*single_type))
     }
@@ -147,7 +137,6 @@ const SIZES: [SizeKeywords; 3] = [
     SizeKeywords { min: "minProperties", max: "maxProperties", json_type: Types::OBJECT },
 ];
 
-/// The side from which numbers are limited.
 #[derive(Clone, Copy)]
 enum Side {
     Minimum,
@@ -209,7 +198,6 @@ const ASSERTIONS: [&str; 25] = [
     "uniqueItems",
 ];
 
-/// The keywords that restrict values: those of `ASSERTIONS` and of `SIZES`.
 pub(super) fn assertions() -> impl Iterator<Item = &'static str> {
     ASSERTIONS.into_iter().chain(SIZES.into_iter().flat_map(|size| [size.min, size.max]))
 }
@@ -224,8 +212,8 @@ pub(super) fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
     schema.get("const").map(std::slice::from_ref).or(schema.keyword("enum").as_array().map(Vec::as_slice))
 }
 
-/// The work of hashing, comparing or printing a value, in *steps*: the unit in which the work of a request is limited.
-/// Each nested value takes one step, and numbers and long texts take more.
+/// The work of hashing, comparing or printing a value. Each nested value takes one step, and numbers and long texts
+/// take more.
 pub(super) fn weight(value: &Value) -> usize {
     /// The work of converting a number to its decimal digits.
     const NUMBER_STEPS: usize = 3;
@@ -270,7 +258,6 @@ pub(super) fn compare(reader: Node<'_>, writer: Node<'_>, types: Types, path: &s
     problems
 }
 
-/// The problem that the reader's value of this keyword is stricter than the writer's.
 pub(super) fn stricter_keyword(reader: Node<'_>, writer: Node<'_>, keyword: &str, path: &str) -> Incompatibility {
     let reader_value = reader.numbers().text_of(reader.keyword(keyword));
     let writer_value = writer.get(keyword).map_or_else(|| "none".to_owned(), |value| writer.numbers().text_of(value));
@@ -373,7 +360,6 @@ fn number_of(schema: Node<'_>, keyword: &str) -> Option<Decimal> {
     schema.numbers().number(schema.keyword(keyword))
 }
 
-/// A minimum or a maximum.
 struct Bound {
     limit: Decimal,
     is_exclusive: bool,
@@ -414,7 +400,6 @@ fn compare_listed(
     let reader_values = match reader.get(keyword) {
         Some(constant) if keyword == "const" => std::slice::from_ref(constant),
         Some(Value::Array(choices)) => choices.as_slice(),
-        // The reader lists no values under this keyword, so it refuses none.
         _ => return None,
     };
     let problem = |reason: String| Incompatibility::new(&format!("{path}/{keyword}"), reason);

@@ -1,7 +1,7 @@
 //! Compatibility of `unevaluatedProperties` and `unevaluatedItems`.
 //!
-//! These keywords apply to the *members* (properties or items) for which no other keyword has a subschema. This schema
-//! allows the property `a`, and allows `b` only together with `a`:
+//! These keywords apply to the members for which no other keyword has a subschema. This schema allows the property `a`,
+//! and allows `b` only together with `a`:
 //!
 //! ```json
 //! {
@@ -17,15 +17,8 @@
 //! - An evaluator *evaluates* the members for which it has a subschema: `then` evaluates `b`.
 //! - It does so only if its *guards* hold. `then` has the guard that `if` holds, and `allOf` has none.
 //!
-//! The *reader's* schema has to accept all values that the *writer's* schema allows. This is checked member by member. A [`Case`]
-//! is one way in which the writer allows a member. In each case, the member has to satisfy the reader's `unevaluated…`
-//! subschema, unless one of the reader's evaluators is sure to evaluate it. A check returns its problems: none if it passes.
-//!
-//! A `Node` is a subschema, identified by its `address` in memory. The writer comes as a [`Constraint`]: `node` is its schema,
-//! and `closing` the nearest closing schema for the same value.
-//!
-//! A request has a *budget* of memory and of work, which is counted in *steps*. `hold(n)` charges it for `n` entries of a
-//! temporary list, and `scoped` gives their memory back when its closure ends.
+//! In each [`Case`] in which the writer allows a member, the member has to satisfy the reader's `unevaluated…`
+//! subschema, unless one of the reader's evaluators is sure to evaluate it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::rc::Rc;
@@ -58,7 +51,6 @@ pub(super) enum Guard<'a> {
 }
 
 impl<'a> Guard<'a> {
-    /// The schema that the value has to satisfy, if the guard is of that kind.
     fn required_schema(self) -> Option<Node<'a>> {
         match self {
             Self::Holds(schema) | Self::Chosen { branch: schema, .. } => Some(schema),
@@ -82,7 +74,6 @@ impl<'a> Evaluator<'a> {
     fn cases(&self, member: Member<'a, '_>, subschemas: Applying<'a>) -> impl Iterator<Item = Case<'a>> {
         let always_has_subschema = subschemas.is_total();
         let fallback_cases = if always_has_subschema { Vec::new() } else { self.cases_without_subschema(member) };
-        // `None` leaves out the case in which no subschema applies, which `fallback_cases` covers.
         subschemas.cases(None).into_iter().chain(fallback_cases)
     }
 
@@ -111,7 +102,6 @@ impl<'a> Evaluator<'a> {
 
 pub(super) type Evaluators<'a> = Rc<[Evaluator<'a>]>;
 
-/// The state of the walk that collects the evaluators of a schema.
 #[derive(Default)]
 struct EvaluatorWalk<'a> {
     evaluators: Vec<Evaluator<'a>>,
@@ -211,7 +201,6 @@ impl<'a> Comparison<'a> {
         Ok(names)
     }
 
-    /// Adds the keys of the schema's `properties` to `names`.
     fn add_declared_names(&mut self, schema: Node<'a>, names: &mut impl Extend<&'a str>) -> Result<(), SchemaError> {
         self.hold(1 + schema.entries("properties").count())?;
         names.extend(schema.entries("properties").map(|(name, _)| name));
@@ -228,7 +217,6 @@ impl<'a> Comparison<'a> {
         member: Member<'a, '_>,
         path: &str,
     ) -> Checked {
-        // The closure has to pass for each case in which the writer allows the member.
         self.each_case(writer, member, |this, case| {
             // The case may assume that the property's name matches a pattern. The reader's evaluators can rely on that, too.
             let member = match member {
@@ -236,7 +224,6 @@ impl<'a> Comparison<'a> {
                 Member::Item(_) => member,
             };
 
-            // Compare the writer's subschemas in this case with the reader's.
             let problems = this.case(reader_schema, case, path)?;
             if problems.is_empty() {
                 return Ok(problems);
@@ -287,7 +274,6 @@ impl<'a> Comparison<'a> {
         let mut writer_constraints = vec![writer];
         for guard in &case.guards {
             if let Some(schema) = guard.required_schema() {
-                // These include the schema's `allOf` and the targets of its references.
                 writer_constraints.extend(self.constraints(schema, writer.closing)?);
             }
         }
@@ -310,7 +296,6 @@ impl<'a> Comparison<'a> {
         if evaluator.is_nested && node.get(member.unevaluated_keyword()).is_some() {
             return Ok(true);
         }
-        // `applying` finds the subschemas for the member. They are *total* if one applies whichever patterns its name matches.
         let has_subschema = self.applying(node, member)?.is_total();
         if has_subschema {
             return Ok(true);
@@ -334,7 +319,6 @@ impl<'a> Comparison<'a> {
         writer_guards: &[Guard<'a>],
     ) -> Result<bool, SchemaError> {
         if let Some(schema) = reader_guard.required_schema() {
-            // All values that meet the writer's constraints have to satisfy the schema.
             return self.follows(schema, writer_constraints);
         }
 

@@ -1,9 +1,7 @@
 //! Checks that a new JSON Schema is valid, and that each `$ref` in it has a target.
 //!
-//! Each draft of JSON Schema (a `Dialect`) has a *meta-schema*, which describes the valid schemas. The `jsonschema` crate
-//! validates against it. A request's [`Budget`] limits its work, so that crate's work is estimated here, in units called *steps*.
-//!
-//! `visit` calls a closure for the schema and each subschema, with its `Node` (the JSON in its context) and its JSON pointer.
+//! Each draft of JSON Schema has a *meta-schema*, which describes the valid schemas. The `jsonschema` crate validates
+//! against it. That crate cannot charge the [`Budget`], so its work is estimated here.
 
 use jsonschema::meta::MetaValidator;
 use serde_json::{Value, json};
@@ -22,7 +20,6 @@ const PASSES_PER_READING: usize = 8;
 /// The search for the cause of an error looks only at this many items of each list.
 const MAX_SEARCHED_ITEMS: usize = 1_000;
 
-/// The JSON pointer to a whole document.
 const ROOT_POINTER: &str = "";
 
 pub(super) fn check(root: Node<'_>, dialect: Dialect, budget: &Budget) -> Result<(), SchemaError> {
@@ -65,7 +62,6 @@ fn check_reference(node: Node<'_>, pointer: &str, budget: &Budget) -> Result<(),
     Err(SchemaError::new(format!("#{pointer}: $ref {url:?} is neither in the schema nor in its references")))
 }
 
-/// Estimates the validator's work for one subschema.
 fn validation_steps(schema: &Value) -> usize {
     SUBSCHEMA_STEPS + uniqueness_steps(schema) + pattern_steps(schema)
 }
@@ -101,7 +97,6 @@ fn pattern_steps(schema: &Value) -> usize {
 fn list_steps(list: &Value) -> usize {
     let Value::Array(items) = list else { return 0 };
     let further_passes = items.iter().filter(|item| item.is_array() || item.is_object()).count();
-    // `weight` counts one step for each nested value, and more for long texts.
     let steps_per_reading = weight(list);
     steps_per_reading * (1 + further_passes / PASSES_PER_READING)
 }
@@ -112,7 +107,6 @@ fn meta_validator(dialect: Dialect) -> MetaValidator<'static> {
         Dialect::Draft6 => jsonschema::draft6::meta::validator(),
         Dialect::Draft7 => jsonschema::draft7::meta::validator(),
         Dialect::Draft2019 => jsonschema::draft201909::meta::validator(),
-        // `AllKeywords` is no real draft: in it, the keywords of all drafts count.
         Dialect::Draft2020 | Dialect::AllKeywords => jsonschema::draft202012::meta::validator(),
     }
 }
@@ -132,13 +126,10 @@ fn without_subschemas(schema: &Value) -> Value {
     let mut copy = serde_json::Map::new();
     for (keyword, value) in keywords {
         let copied_value: Value = match value {
-            // A keyword with named subschemas, such as `properties`.
             Value::Object(subschemas) if SCHEMA_MAPS.contains(&keyword.as_str()) => {
                 subschemas.iter().map(|(name, subschema)| (name.clone(), placeholder_for(subschema))).collect()
             }
-            // A keyword with one subschema or a list of them, such as `not` or `allOf`.
             _ if APPLICATORS.contains(&keyword.as_str()) => placeholder_for(value),
-            // A keyword with plain data, such as `enum`.
             _ => pruned(value),
         };
         copy.insert(keyword.clone(), copied_value);

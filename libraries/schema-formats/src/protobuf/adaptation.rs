@@ -1,5 +1,5 @@
-//! Changes a parsed file so that the descriptor pool accepts it. The *pool* is `prost_reflect`'s `DescriptorPool`, which resolves
-//! names and options. It refuses some files that `protoc` or another registry accepts.
+//! Changes a parsed file so that the descriptor pool accepts it. The pool refuses some files that `protoc` or another
+//! registry accepts.
 
 use std::collections::{HashMap, HashSet};
 

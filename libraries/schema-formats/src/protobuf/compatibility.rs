@@ -1,11 +1,7 @@
 //! Protobuf's rules for changing messages. Fields are matched by their numbers, messages by their names.
 //!
-//! The *writer* is the schema with which records were written, and the *reader* is the schema that has to read them.
-//!
 //! The comparison works through a queue of pairs of a reader's and a writer's message. It starts with the writer's top-level
 //! messages. Each pair adds its nested messages, and the messages in its fields.
-//!
-//! A descriptor wraps each `optional` field of proto3 in a synthetic oneof. [`declared_oneof`] ignores those.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -21,7 +17,6 @@ const MEMBER_STEPS: usize = 15;
 /// The memory for a pair of messages, apart from their names (bytes).
 const PAIR_BYTES: usize = 256;
 
-/// Two messages that are still to be compared.
 struct PendingPair {
     /// `None` if the reader lacks the message.
     reader_message: Option<MessageDescriptor>,
@@ -36,7 +31,6 @@ impl PendingPair {
     }
 }
 
-/// Lists the places where `reader` cannot read the records of `writer`.
 pub(crate) fn compare(
     reader: &ProtobufSchema,
     writer: &ProtobufSchema,
@@ -87,7 +81,6 @@ pub(crate) fn compare(
     Ok(problems)
 }
 
-/// The number of fields and nested messages that the comparison of a pair looks at.
 fn member_count(reader: &MessageDescriptor, writer: &MessageDescriptor) -> usize {
     reader.fields().len() + writer.fields().len() + writer.child_messages().len()
 }
@@ -180,7 +173,6 @@ fn check_reader_oneofs(reader: &MessageDescriptor, writer: &MessageDescriptor, p
     }
 }
 
-/// Adds a problem, unless the list is full.
 fn report(problems: &mut Vec<Incompatibility>, path: &str, reason: &str) {
     if problems.len() < MAX_INCOMPATIBILITIES {
         problems.push(Incompatibility::new(path, reason));

@@ -1,4 +1,4 @@
-//! Estimates the work, in *steps*, and the memory that `prost_reflect`'s descriptor pool needs to add a file. The pool cannot be
+//! Estimates the work and the memory that `prost_reflect`'s descriptor pool needs to add a file. The pool cannot be
 //! interrupted, so the budget is charged beforehand.
 //!
 //! A *definition* is a named part of a file, such as a message, a field or an enum value. A *use* is a reference to a type by name.
@@ -8,12 +8,7 @@
 //! - It collects all errors, instead of stopping at the first.
 //! - It searches ranges, enum values and extensions linearly.
 //!
-//! Options are measured in `option_tokens`: the number of words, literals and symbols in all options of the file.
-//!
 //! The constants are allowances, not exact counts. The tests compare the estimated memory with the real allocations.
-//!
-//! [`Sizes::charge`] is the entry point. It walks the file to fill a [`Count`], and then charges five estimates: the steps
-//! for reading, for lookups and for searches, the memory that stays in use, and the memory that is needed only meanwhile.
 //!
 //! For example, take the field `Item item = 1;` of the message `shop.Order`. It is one definition, whose full name
 //! `shop.Order.item` has 15 bytes and a depth of 3. It is also one use, of `Item`, which counts as 3 lookups: one per level.
@@ -27,7 +22,6 @@ use crate::{Budget, SchemaError};
 
 /// The work for a message, field, enum value or other definition.
 const DEFINITION_STEPS: usize = 50;
-/// The memory that a definition keeps.
 const DEFINITION_BYTES: usize = 1_000;
 /// The further memory that a definition needs while its file is added.
 const DEFINITION_PEAK_BYTES: usize = 800;
@@ -70,9 +64,7 @@ const OPTION_NAME_COPIES: usize = 2;
 pub(super) struct Sizes {
     /// The length of the longest full name or file name (bytes).
     pub(super) longest_name: usize,
-    /// The longest default of a field (bytes).
     longest_default: usize,
-    /// The number of extension fields.
     extensions: usize,
     /// The largest number of reserved and extension ranges in one message.
     most_ranges: usize,
@@ -85,7 +77,6 @@ pub(super) struct Sizes {
 /// The package or definition that encloses a definition.
 #[derive(Clone, Copy)]
 struct Scope {
-    /// The length of the scope's full name.
     name_bytes: usize,
     /// The number of parts in that name.
     depth: usize,
@@ -136,7 +127,6 @@ impl Sizes {
 }
 
 impl<'a> Count<'a> {
-    /// The counts for a file that has nothing but its package.
     fn of_package(scope: Scope, sizes: &'a mut Sizes, budget: &'a Budget) -> Self {
         Self {
             sizes,
@@ -231,7 +221,6 @@ impl<'a> Count<'a> {
         inner
     }
 
-    /// Records `count` uses of types in this scope.
     fn use_types(&mut self, scope: Scope, count: usize) {
         self.uses += count;
         self.lookups += count * scope.depth;

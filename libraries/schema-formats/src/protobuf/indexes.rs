@@ -34,11 +34,8 @@ impl Numbering {
     }
 }
 
-/// One interpretation of a record.
 struct Reading<'a> {
-    /// The message that the indexes name.
     message: MessageDescriptor,
-    /// The bytes after the indexes.
     payload: &'a [u8],
 }
 
@@ -66,7 +63,6 @@ impl ProtobufSchema {
         bytes
     }
 
-    /// The position of a message among its siblings.
     fn index_of(&self, message: &MessageDescriptor) -> Option<usize> {
         match message.parent_message() {
             Some(parent) => self.numbering.children(&parent).position(|child| child == *message),

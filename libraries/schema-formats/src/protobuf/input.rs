@@ -17,7 +17,6 @@ use crate::exact_json::{Json, nearest_number};
 
 /// The most digits that an integer of 64 bits has.
 const INTEGER_DIGITS: usize = 20;
-/// An integer has no digits after the point.
 const INTEGER_SCALE: usize = 0;
 /// A time of day has this many digits after the seconds.
 const NANO_DIGITS: usize = 9;

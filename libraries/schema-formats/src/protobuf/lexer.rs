@@ -29,11 +29,9 @@ pub(super) enum Token {
     End,
 }
 
-/// Reads a file token by token.
 pub(super) struct Lexer<'a> {
     file_name: &'a str,
     text: &'a str,
-    /// The current token.
     pub(super) token: Token,
     /// The byte offsets of the current token in `text`.
     pub(super) start: usize,
@@ -54,7 +52,6 @@ impl<'a> Lexer<'a> {
         Self { file_name, text, token, start: 0, end: 0, in_text_format: false, count: 0, reserved_bytes: 0, budget }
     }
 
-    /// The current token as it was written.
     pub(super) fn spelling(&self) -> &'a str {
         &self.text[self.start..self.end]
     }

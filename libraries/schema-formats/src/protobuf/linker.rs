@@ -5,9 +5,6 @@
 //!
 //! For example, the pool refuses a file with `option java_package = 5;`. The last attempt drops the option and succeeds.
 //! The schema can then encode and decode records, and the pool's error is kept as its defect.
-//!
-//! The *meta* options are Confluent's custom options, which [`META_FILE`] defines.
-//! A *defect* is a fault for which `protoc` would refuse a file, although the file is usable. Linking records it and goes on.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -38,7 +35,6 @@ pub(super) enum Fidelity {
     Repaired,
 }
 
-/// The main file, with its names and options resolved.
 pub(super) struct LinkedFile {
     pub(super) file: FileDescriptor,
     /// The file's syntax and imports, as they were declared.
@@ -49,9 +45,7 @@ pub(super) struct LinkedFile {
     pub(super) lacks_meta_import: bool,
     /// Whether the text has the entries of maps as messages of their own, as Confluent's Java serializer writes them.
     pub(super) declares_map_entries: bool,
-    /// Why `protoc` would refuse the file.
     pub(super) defect: Option<SchemaError>,
-    /// The length of the longest full name or file name in all files (bytes).
     pub(super) longest_name: usize,
 }
 
@@ -70,7 +64,6 @@ pub(super) fn link(
     loop {
         // Each attempt has a new linker, because a pool that has refused a file is not usable any more.
         let mut linker = Linker::new(&texts, budget);
-        // The budget gives back the memory of a failed attempt.
         let Failure { error, next_attempt } = match budget.attempt(|| linker.link_main(fidelity)) {
             Ok(file) => return Ok(LinkedFile { defect: file.defect.or(reason_for_repair), ..file }),
             Err(failure) => failure,
@@ -87,7 +80,6 @@ pub(super) fn link(
     }
 }
 
-/// Why an attempt to link has failed.
 struct Failure {
     error: SchemaError,
     /// The fidelity to try next. `None` if a lower fidelity would not help.
@@ -144,7 +136,6 @@ impl<'a> Linker<'a> {
         }
     }
 
-    /// Adds the main file and its imports to the pool.
     fn link_main(&mut self, fidelity: Fidelity) -> Result<LinkedFile, Failure> {
         let mut source = SourceFile::parse(MAIN_FILE, self.texts[MAIN_FILE], self.budget).map_err(Failure::fatal)?;
         let header = Header::of(&source.descriptor);
@@ -176,7 +167,6 @@ impl<'a> Linker<'a> {
         Ok(LinkedFile { file, header, is_complete, lacks_meta_import, declares_map_entries, defect, longest_name })
     }
 
-    /// The short names of the extensions in the loaded files and in the main file.
     fn all_extension_names(&self, own_extensions: Vec<FieldDescriptorProto>) -> HashSet<String> {
         let imported_names = self.pool.all_extensions().map(|extension| extension.name().to_owned());
         let own_names = own_extensions.into_iter().filter_map(|extension| extension.name);
@@ -339,7 +329,6 @@ fn keep_first_error(first_error: &mut Option<SchemaError>, new_error: impl FnOnc
     }
 }
 
-/// The extensions that a file declares, at its top level and in its messages.
 fn declared_extensions(file: &mut FileDescriptorProto) -> Vec<FieldDescriptorProto> {
     let mut extensions = file.extension.clone();
     adaptation::each_message(&mut file.message_type, &mut |message| extensions.extend_from_slice(&message.extension));

@@ -41,7 +41,6 @@ pub(crate) struct ProtobufSchema {
     /// The text as it was given, with its comments; for a serialized descriptor the normalized text.
     pub(crate) text: String,
     pub(crate) normalized: String,
-    /// See [`crate::Schema::normalized_without_meta`].
     pub(crate) normalized_without_meta: Option<String>,
     /// Why `protoc` would refuse the schema.
     pub(crate) defect: Option<SchemaError>,
@@ -54,10 +53,8 @@ pub(crate) struct ProtobufSchema {
     longest_name: usize,
 }
 
-/// A serialized descriptor, converted to text.
 struct PrintedDescriptor {
     text: String,
-    /// See [`LinkedFile::lacks_meta_import`].
     lacks_meta_import: bool,
 }
 

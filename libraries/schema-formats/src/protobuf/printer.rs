@@ -66,10 +66,8 @@ struct Printer<'a> {
     /// The text so far. If the budget runs out, its error replaces the text, and nothing more is printed.
     out: Result<String, SchemaError>,
     budget: &'a Budget,
-    /// The level of indentation.
     depth: usize,
     syntax: Syntax,
-    /// The full names of the groups that have been printed.
     groups: HashSet<String>,
 }
 
@@ -165,7 +163,6 @@ impl Printer<'_> {
         });
     }
 
-    /// Prints the body of a message or group.
     fn members(&mut self, message: &MessageDescriptor) {
         self.options(&message.options());
         self.reservations(message);
@@ -300,7 +297,6 @@ fn last_number(end: u32) -> u32 {
     end.saturating_sub(1).min(MAX_FIELD_NUMBER as u32)
 }
 
-/// Whether the field also defines a nested message.
 fn defines_message(field: &FieldDescriptor) -> bool {
     field.is_map() || field.is_group()
 }
@@ -330,7 +326,6 @@ fn method_type(message: &MessageDescriptor, is_stream: bool) -> String {
     format!("({modifier}.{})", message.full_name())
 }
 
-/// The full names of the groups among a message's fields and nested extensions.
 fn groups_declared_in(message: &MessageDescriptor) -> HashSet<String> {
     let field_groups = message.fields().filter(FieldDescriptor::is_group).map(|field| field.kind());
     let extension_groups = message.child_extensions().filter(ExtensionDescriptor::is_group).map(|field| field.kind());
@@ -345,12 +340,10 @@ fn bracketed(options: &[String]) -> String {
     if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) }
 }
 
-/// `name = value` for each option.
 fn assignments(options: &DynamicMessage) -> Vec<String> {
     entries(options, EntrySyntax::Option)
 }
 
-/// How a name and its value are written.
 #[derive(Clone, Copy)]
 enum EntrySyntax {
     /// As an option: `name = value`, or `(extension) = value`.

@@ -1,5 +1,5 @@
-//! Converts Protobuf records from and to JSON, with [`input`] and [`super::output`]. A record begins with indexes that say which message
-//! of the schema it holds, see [`super::indexes`]. The JSON names that message with the key `@type`, unless it is the schema's first.
+//! Converts Protobuf records from and to JSON, with [`input`] and [`super::output`]. The JSON names its message with
+//! the key `@type`, unless that is the first of the schema.
 
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage};
@@ -10,7 +10,6 @@ use crate::exact_json::Json;
 
 /// The depth to which a record may nest messages. The decoder has a limit too, but counts from zero again inside each `Any`.
 const MAX_DEPTH: usize = 64;
-/// The field numbers of `google.protobuf.Any`.
 pub(super) const ANY_TYPE_URL: u32 = 1;
 pub(super) const ANY_VALUE: u32 = 2;
 

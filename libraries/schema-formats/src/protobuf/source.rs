@@ -1,8 +1,6 @@
 //! Reads one Protobuf file from its text, from a serialized descriptor in base64, or from the built-in well-known files.
 //! Nothing is read from the file system.
 //!
-//! The linker then adds the file to a [`DescriptorPool`], the *pool*, which resolves its names and options.
-//!
 //! A serialized file is held in two forms. The typed `FileDescriptorProto` is easy to inspect and change, but decoding into it drops
 //! custom options. The `DynamicMessage` keeps them, so that form goes into the pool.
 
@@ -17,7 +15,7 @@ use super::{known_files, parser};
 use crate::budget::BYTES_PER_HASH_STEP;
 use crate::{Budget, SchemaError};
 
-/// The field number of Confluent's custom options, such as `confluent.field_meta`.
+/// The field number of the *meta* options, Confluent's custom options such as `confluent.field_meta`.
 pub(super) const META_NUMBER: u32 = 1088;
 /// The budget allows for this many copies of a serialized descriptor, besides its decoded form.
 const DESCRIPTOR_COPIES: usize = 4;
@@ -34,9 +32,8 @@ pub(super) struct SourceFile {
     pub(super) serialized: Option<DynamicMessage>,
     /// The number of tokens in all options, from which the cost of resolving them is estimated.
     pub(super) option_tokens: usize,
-    /// Whether the file uses the options of `confluent/meta.proto`.
     pub(super) uses_meta: bool,
-    /// The first fault for which `protoc` would refuse the file, although it is usable.
+    /// The first *defect*: a fault for which `protoc` would refuse the file, although it is usable.
     pub(super) defect: Option<SchemaError>,
     /// The memory that is reserved for this value. The linker releases it when the file is in the pool.
     pub(super) reserved_bytes: usize,
@@ -51,7 +48,6 @@ impl SourceFile {
         }
     }
 
-    /// The built-in file with this name, if there is one.
     pub(super) fn well_known(name: &str, budget: &Budget) -> Result<Option<Self>, SchemaError> {
         if let Some(text) = known_files::text(name) {
             return parser::parse(name, &text, budget).map(Some);
@@ -134,7 +130,6 @@ impl Header {
         })
     }
 
-    /// Replaces the syntax and the imports of `file` by those of this header.
     pub(super) fn write_to(&self, file: &mut DynamicMessage) {
         for name in ["syntax", "dependency", "public_dependency", "weak_dependency"] {
             file.clear_field_by_name(name);
@@ -156,7 +151,6 @@ fn copy_json_names(messages: &[DescriptorProto], parent: &mut DynamicMessage, li
     }
 }
 
-/// The items of the repeated field `list_name` of `parent`.
 fn messages_in<'a>(
     parent: &'a mut DynamicMessage,
     list_name: &str,

@@ -4,9 +4,6 @@
 //! Such a member sees its member epoch as the generation. It can move towards its target assignment only by joining
 //! again, so the group answers `RebalanceInProgress` whenever there is a step to take. The JoinGroup then reports the
 //! partitions that the member owns, and the following SyncGroup returns its new assignment.
-//!
-//! A *static* member has an instance id, by which it keeps its place when it restarts.
-//! An `image` is a snapshot of the cluster's metadata. It translates between topic ids and the classic protocol's topic names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -206,9 +203,7 @@ impl ConsumerGroup {
         }
 
         match member.current.state {
-            // The member has to give up partitions.
             MemberState::UnrevokedPartitions => true,
-            // The member lacks partitions that others had to give up first.
             MemberState::UnreleasedPartitions => !self.waits_for_unreleased(id, member),
             MemberState::Stable | MemberState::Unknown => false,
         }

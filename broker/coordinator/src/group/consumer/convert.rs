@@ -27,8 +27,8 @@ struct UpgradedMember {
 }
 
 impl ConsumerGroup {
-    /// Upgrades a classic group. The new group's records are *pending*: applied in memory, and left for the caller to append. An empty
-    /// group starts at epoch 0.
+    /// Upgrades a classic group, and leaves the new group's pending records for the caller to append. An empty group
+    /// starts at epoch 0.
     pub(super) fn from_classic(group: &ClassicGroup, context: &RequestContext) -> Result<Self, GroupError> {
         let mut consumer = Self::new(Arc::clone(&group.id), Arc::clone(&group.settings));
         if group.members.is_empty() {
@@ -51,7 +51,6 @@ impl ConsumerGroup {
         Ok(consumer)
     }
 
-    /// Returns `partitions` without those that a member of the group owns.
     fn without_owned_partitions(&self, mut partitions: Assignment) -> Assignment {
         let owned: Vec<_> = partitions.partitions().filter(|partition| self.owners.contains_key(partition)).collect();
         for (topic, partition) in owned {

@@ -1,8 +1,7 @@
 //! Requests to consumer groups. Each changes the group under its lock, appends the change as one batch and returns when
 //! that is durable.
 //!
-//! Groups also change their protocol here. A classic group is *upgraded* when the first member with the consumer
-//! protocol joins. A consumer group is *downgraded* when the last such member leaves and classic members remain.
+//! Groups also change their protocol here, with the first and the last member that uses the consumer protocol:
 //!
 //! | Request | The group is | Result |
 //! |---|---|---|
@@ -10,12 +9,6 @@
 //! | ConsumerGroupHeartbeat or LeaveGroup of the last such member | consumer, with classic members | downgraded |
 //! | JoinGroup that takes over the instance id of the last such member | consumer | downgraded |
 //! | JoinGroup | consumer, and empty | replaced by an empty classic group |
-//!
-//! A request first changes the group in memory, which leaves *pending* records. `append_pending` appends them, or rolls
-//! the group back if that fails. `append_change` appends the records that it is given.
-//!
-//! A request ends with `schedule_timer` for the members' new deadlines, and with `note_use`, which makes the group's
-//! memory count for the requester. Its [`DurabilityWait`] waits for all changes that the group has appended so far.
 
 use std::sync::Arc;
 
@@ -103,7 +96,6 @@ impl GroupCoordinator {
 
     fn plan_heartbeat(&self, entry: &GroupEntry, request: &ConsumerHeartbeatRequest) -> HeartbeatPlan {
         let now = self.now();
-        // The *image* is a snapshot of the cluster's metadata.
         let image = self.catalog.image();
         let zones = self.shard_zones();
         let context = RequestContext { image: &image, shard_zones: zones.as_ref(), matches: None };
@@ -125,12 +117,10 @@ impl GroupCoordinator {
         HeartbeatPlan::MayAssign
     }
 
-    /// The zone (Kafka's rack) of each *shard*, a set of partitions that one broker leads. The assignors use it.
     fn shard_zones(&self) -> Option<ShardZones> {
         self.zones.as_ref().and_then(|read_zones| read_zones())
     }
 
-    /// The part of [`Self::consumer_heartbeat`] that runs under the group's lock.
     fn handle_heartbeat(
         self: &Arc<Self>,
         requester: &Requester,
@@ -168,7 +158,6 @@ impl GroupCoordinator {
                 group.note_use(requester);
                 return Ok(PendingResponse { response, durability: DurabilityWait::new(&group) });
             }
-            // The usual case: the group keeps its protocol.
             GroupKind::Consumer(consumer) => {
                 self.apply_heartbeat(requester, consumer, request, context, now).and_then(|response| {
                     self.append_pending::<ConsumerProtocol>(entry, &mut group, now)?;
@@ -220,7 +209,6 @@ impl GroupCoordinator {
 
         consumer.clear_pending();
         consumer.start_sessions(image, now);
-        // A *modern* group is one of any kind but classic.
         group.become_modern_group(GroupKind::Consumer(consumer));
         Ok(())
     }
@@ -373,7 +361,6 @@ impl GroupCoordinator {
         let now = self.now();
         let image = self.catalog.image();
         let mut group = entry.lock();
-        // Each look-up has the id of one requested member, or the error for that member.
         let lookups = match &group.kind {
             GroupKind::Classic(_) | GroupKind::Share(_) | GroupKind::Streams(_) => return None,
             GroupKind::Consumer(consumer) => consumer.classic_leavers(members),

@@ -4,10 +4,8 @@
 //!
 //! 1. The member's metadata, which includes its subscription, is updated.
 //! 2. The group epoch rises if anything has changed that the assignment depends on.
-//! 3. A new group epoch gets a new *target assignment*: the partitions that each member should end up with.
+//! 3. A new group epoch gets a new target assignment.
 //! 4. The member's current assignment moves one step towards its target, and is sent in the response.
-//!
-//! `put` applies a record in memory and queues it for the log. An `image` is a snapshot of the cluster metadata.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -122,7 +120,6 @@ impl ConsumerHeartbeatRequest {
         self.epoch > JOIN_GROUP_EPOCH && self.names.is_none() && self.regex.is_none() && self.assignor.is_none()
     }
 
-    /// Whether the list of owned partitions is present and empty.
     fn reports_no_partitions(&self) -> bool {
         self.owned.as_ref().is_some_and(Vec::is_empty)
     }
@@ -163,7 +160,7 @@ impl ConsumerHeartbeatRequest {
         }
     }
 
-    /// Whether the member sends its whole state, and not just changes. The response then always has its assignment.
+    /// The response to a full request always has the member's assignment.
     fn is_full_request(&self) -> bool {
         let subscribes = self.names.is_some() || self.regex.is_some();
         let has_all_fields = self.rebalance_timeout_ms != TIMEOUT_UNCHANGED && subscribes && self.owned.is_some();
@@ -206,14 +203,13 @@ impl ConsumerGroup {
         let owned_partitions = request.owned.as_ref().map(|owned| owned.iter().copied().collect::<Assignment>());
         let id =
             if request.member.is_empty() { Uuid::new_v4().to_string().into() } else { Arc::clone(&request.member) };
-        // This checks the ids and the epoch. A restarted static member takes over its old place, and a new one is `None`.
+        // A restarted static member takes over its old place here.
         let old_member =
             self.find_or_replace_member(&id, request.instance.as_ref(), request.epoch, owned_partitions.as_ref())?;
 
         let old_assignment = old_member.as_ref().map(|member| member.current.assigned.clone());
         let metadata = request.updated_metadata(&old_member.unwrap_or_default().metadata);
         self.update_member(&id, metadata, context, now)?;
-        // Move the member towards its target, and restart its session.
         let current = self.keep_member(&id, owned_partitions.as_ref(), context.image, now)?;
 
         // A member that waits for its first assignment is told to come back as soon as that can be computed.
@@ -225,7 +221,6 @@ impl ConsumerGroup {
 
         let has_new_assignment = old_assignment.as_ref() != Some(&current.assigned);
         let sends_assignment = request.is_full_request() || has_new_assignment;
-        // `named` groups the partitions by topic id.
         let assignment = if sends_assignment { Some(named(&current.assigned)) } else { None };
         Ok(ConsumerHeartbeatResponse {
             member: id,
@@ -235,7 +230,6 @@ impl ConsumerGroup {
         })
     }
 
-    /// Handles the last heartbeat of a member.
     pub(super) fn leave(
         &mut self,
         request: &ConsumerHeartbeatRequest,
@@ -266,7 +260,7 @@ impl ConsumerGroup {
             context.matches.filter(|matches| !defers_regex && metadata.regex.as_ref() == Some(&matches.regex));
 
         if changes.rack {
-            // A member's rack is its availability zone. `follow_zones` later checks if that is worth a new assignment.
+            // `follow_zones` later checks if this is worth a new assignment.
             self.protocol.zone_changes.note_change(now);
         }
         // The members vote for the group's assignor. The votes are counted only if this member changes its own.
@@ -298,7 +292,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Applies a member's metadata in memory and queues it for the log. Fails if that has made the group too large.
+    /// Fails if the metadata has made the group too large.
     fn put_metadata(&mut self, id: &Arc<str>, metadata: MemberMetadata) -> Result<(), GroupError> {
         self.put(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
         if self.bytes() > MAX_GROUP_BYTES {

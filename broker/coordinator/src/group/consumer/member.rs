@@ -12,14 +12,12 @@ use crate::group::modern::{Member, Metadata};
 
 pub(in crate::group) type ConsumerMember = Member<Uuid, MemberMetadata>;
 
-/// Subscription and settings of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct MemberMetadata {
     pub(in crate::group) instance: Option<Arc<str>>,
     pub(in crate::group) rack: Option<Arc<str>>,
     pub(in crate::group) client_id: Arc<str>,
     pub(in crate::group) client_host: Arc<str>,
-    /// The names of the subscribed topics.
     pub(in crate::group) names: BTreeSet<Arc<str>>,
     /// The subscribed regular expression, which is never empty.
     pub(in crate::group) regex: Option<Arc<str>>,

@@ -47,9 +47,7 @@ pub use zones::{ShardZoneSource, ShardZones};
 
 /// What a request needs to know from outside its group.
 pub(super) struct RequestContext<'a> {
-    /// A snapshot of the cluster metadata.
     pub(super) image: &'a CatalogImage,
-    /// The availability zone of each shard, which is a set of partitions with one leader.
     pub(super) shard_zones: Option<&'a ShardZones>,
     /// The topics of the member's regular expression, if this request has resolved it.
     pub(super) matches: Option<&'a RegexMatches>,
@@ -69,9 +67,9 @@ pub(super) struct ConsumerProtocol {
 }
 
 impl Protocol for ConsumerProtocol {
-    /// Assignments name topics by their ids.
+    /// A topic's id.
     type Key = Uuid;
-    /// What only one member can own at a time: a partition.
+    /// A partition.
     type Claim = (Uuid, i32);
     type Metadata = MemberMetadata;
     type Record = SubscriptionRecord;
@@ -99,7 +97,6 @@ impl Protocol for ConsumerProtocol {
         std::iter::once((topic, partition))
     }
 
-    /// Only streams groups have standbys.
     fn standby_of(_: &Uuid) -> Option<Uuid> {
         None
     }
@@ -108,7 +105,6 @@ impl Protocol for ConsumerProtocol {
         offset.topic_id
     }
 
-    /// Applies a record, and returns the record that reverts it.
     fn apply(&mut self, record: SubscriptionRecord) -> SubscriptionRecord {
         match record {
             // This record of Kafka 4.0 has no effect, so it reverts itself.

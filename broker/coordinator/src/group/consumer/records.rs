@@ -1,5 +1,4 @@
-//! Records of consumer groups, in Kafka's format. The only version of each value is 0. It is *flexible*: each structure
-//! ends with a list of optional, *tagged* fields.
+//! Records of consumer groups, in Kafka's format. The only version of each value is 0, which is flexible.
 //!
 //! | key | record | value |
 //! | --- | --- | --- |
@@ -24,7 +23,6 @@ use crate::group::modern::{
 };
 use crate::runtime::records::{FLEXIBLE, NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
-// The numbers with which the keys begin.
 const GROUP: i16 = 3;
 const PARTITION_METADATA: i16 = 4;
 const MEMBER: i16 = 5;
@@ -58,14 +56,13 @@ pub(in crate::group) enum SubscriptionRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct ResolvedRegex {
     pub(in crate::group) topics: BTreeSet<Arc<str>>,
-    /// The version of the cluster metadata whose topics were matched.
+    /// The version of the catalog whose topics were matched.
     pub(in crate::group) version: i64,
     /// When the expression was matched (ms since 1970).
     pub(in crate::group) at_ms: i64,
 }
 
 impl ConsumerRecord {
-    /// Returns the record's key and value. A tombstone has no value.
     pub(in crate::group) fn encode(&self, group: &str) -> (Bytes, Option<Bytes>) {
         match self {
             Self::GroupEpoch(value) => (encode_key(GROUP, group, None), value.as_ref().map(encode_group_epoch)),

@@ -1,4 +1,4 @@
-//! *Resolves* subscribed regular expressions to the topics that match them.
+//! Resolves subscribed regular expressions to the topics that match them.
 //!
 //! A heartbeat resolves only the expression of its own member, with that member's rights. It does so before it locks the group, and
 //! then stores the matches. Loading a group reads the stored matches, and compiles nothing.
@@ -20,7 +20,6 @@ use crate::pattern::limits::{MAX_REGEX_STEPS, QUICK_REGEX_STEPS};
 use crate::pattern::{NamePattern, PatternError};
 use crate::runtime::Requester;
 
-/// Returns whether the client has access to a topic.
 pub(super) type MayDescribe<'a> = dyn Fn(&str) -> bool + Sync + 'a;
 
 type Topics = BTreeSet<Arc<str>>;
@@ -83,7 +82,6 @@ impl DueRegex {
         Ok(topics.into_iter().collect())
     }
 
-    /// Makes the outcome from the result of [`Self::find_topics`].
     pub(super) fn finish(
         self,
         group: &str,

@@ -1,10 +1,6 @@
-//! Computes the *target assignment*: the partitions that each member should end up with. There are three steps:
-//!
-//! 1. Subscribed regular expressions are *resolved* to the topics that match them: see [`super::regexes`].
-//! 2. A change of subscriptions or of subscribed topics increases the group epoch.
-//! 3. A new group epoch gets a new target assignment. Large groups keep a minimum interval between two of them.
-//!
-//! The *catalog* is the cluster metadata, and an `image` is one version of it.
+//! Computes the target assignment of a consumer group. A change of subscriptions or of subscribed topics increases the
+//! group epoch, and each new group epoch gets a new target assignment. Large groups keep a minimum interval between two
+//! of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +40,6 @@ pub(in crate::group) fn metadata_hash(topics: &[&Topic]) -> i64 {
 }
 
 impl ConsumerGroup {
-    /// Updates the hash of the subscribed topics, and increases the group epoch as `increase` says.
     pub(super) fn update_epoch(&mut self, increase: EpochIncrease, image: &CatalogImage) {
         let force_new_epoch = increase == EpochIncrease::Always;
         let is_hash_current = self.hashed_image_version == Some(image.version);
@@ -53,11 +48,9 @@ impl ConsumerGroup {
         }
         let topics: Vec<_> =
             self.subscribed_topics().into_iter().filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
-        // This also raises the epoch if the hash has changed.
         self.set_metadata_hash(force_new_epoch, metadata_hash(&topics), image);
     }
 
-    /// Whether the minimum interval since the last target assignment is still running.
     pub(super) fn is_too_soon_to_assign(&self, now: CurrentTime) -> bool {
         let has_target_assignment = self.target_assignment_epoch > 0;
         has_target_assignment && self.next_assignment_at.is_some_and(|earliest| now.at < earliest)
@@ -110,7 +103,6 @@ impl ConsumerGroup {
             spec.members.insert(Arc::clone(id), member);
         }
 
-        // With availability zones, the assignor can give members the partitions in their own zone.
         self.add_zones(&mut spec, context);
         spec
     }

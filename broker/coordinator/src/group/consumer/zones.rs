@@ -1,6 +1,5 @@
 //! Reassigns a group when its partitions or members move to other availability zones. A member's zone is its rack. A
-//! partition's zone is that of its *shard*, a set of partitions with one leader. A partition is *local* if it is in the
-//! zone of its member.
+//! partition's zone is that of its shard. A partition is *local* if it is in the zone of its member.
 //!
 //! Failovers and restarts change zones only briefly. So a change is first just noted, as *unchecked*. When the zones
 //! have settled, the *check* computes a trial assignment. The group gets a new epoch only if the trial assignment has
@@ -44,7 +43,6 @@ struct HashedZones {
 
 #[derive(Debug, PartialEq)]
 struct HashInputs {
-    /// The version of the cluster metadata.
     image_version: u64,
     shard_zones: ShardZones,
 }
@@ -101,9 +99,7 @@ impl ConsumerGroup {
         changes.hashed.as_ref().is_some_and(|hashed| hashed.inputs == inputs) && !changes.is_check_due(now)
     }
 
-    /// The check: whether a trial assignment has more local partitions than the current target assignment.
     fn can_have_more_local_partitions(&self, context: &RequestContext) -> bool {
-        // The spec is the input of an assignor: members, topics and their zones.
         let spec = self.spec(context);
         let trial_assignment = super::assignor::assign(self.preferred_assignor(), &spec);
         let before = spec.local_partitions(&self.target_assignments);
@@ -175,7 +171,6 @@ impl ConsumerGroup {
     }
 }
 
-/// Returns the zone of each partition of a topic, or `None` where it has none.
 fn zones_of<'a>(topic: &'a Topic, shard_zones: &'a ShardZones) -> impl Iterator<Item = Option<&'a Arc<str>>> {
     (0..topic.partitions).map(move |index| shard_zones.get(&topic.shard(index)?))
 }

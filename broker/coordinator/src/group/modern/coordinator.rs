@@ -1,9 +1,4 @@
-//! Stores the changes of *modern* (consumer and streams) groups, and *fences* (removes) their expired members.
-//!
-//! A request first changes its group in memory, which leaves *pending* records. These are then appended as one batch.
-//! If either step fails, the group is rolled back.
-//!
-//! `entry` has a group's id and lock, and `group` is what that lock guards.
+//! Appends the pending records of consumer and streams groups as one batch, and removes their expired members.
 
 use std::sync::Arc;
 
@@ -89,7 +84,6 @@ impl GroupCoordinator {
         let records = modern.encoded_pending_records().collect();
         let append_result = self.append_change(entry, group, records, now);
 
-        // The append needed the whole group, so its modern part has to be borrowed again.
         if let Some(modern) = P::group(&mut group.kind) {
             match append_result {
                 Ok(()) => modern.clear_pending(),
@@ -163,7 +157,6 @@ fn fence_expired<P: Protocol>(
     fence: impl FnOnce(&mut Group, &[Arc<str>]) -> Result<(), ResponseError>,
 ) {
     let Some(modern) = P::group(&mut group.kind) else { return };
-    // Drop the revocation deadlines of members that have reached another epoch since.
     modern.remove_void_deadlines(now);
     let expired = modern.expired_members(now);
     if expired.is_empty() {

@@ -1,7 +1,5 @@
-//! The deadlines after which members are *fenced* (removed from the group).
-//!
-//! Each member has to send a heartbeat before its session ends, and to *revoke* (give up) partitions in time when it is
-//! told to. A member with the classic protocol also has deadlines for JoinGroup and SyncGroup.
+//! The deadlines after which members are *fenced* (removed from the group): for sessions, for revoking partitions, and
+//! with the classic protocol for JoinGroup and SyncGroup.
 
 use std::sync::Arc;
 

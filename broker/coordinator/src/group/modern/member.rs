@@ -10,14 +10,12 @@ use tokio::time::Instant;
 use super::Partitions;
 use crate::group::causes::MemberClient;
 
-/// The epoch that a member sends to join the group.
 pub(in crate::group) const JOIN_GROUP_EPOCH: i32 = 0;
-/// The epoch that a member sends to leave the group.
 pub(in crate::group) const LEAVE_GROUP_EPOCH: i32 = -1;
 /// The epoch with which a static member leaves temporarily. It keeps its partitions until its session expires.
 pub(in crate::group) const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
 
-/// How far a member has come towards the assignment that it should have, its *target*. The numbers are Kafka's.
+/// How far a member has come towards its target assignment. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) enum MemberState {
     /// Has its target assignment for its epoch.
@@ -42,7 +40,7 @@ impl MemberState {
     }
 }
 
-/// The partitions and epochs of a member. The key `K` is a topic id, or in a streams group a subtopology and role.
+/// The partitions and epochs of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct CurrentAssignment<K> {
     pub(in crate::group) epoch: i32,
@@ -121,13 +119,11 @@ pub(in crate::group) struct RevocationDeadline {
 }
 
 impl MemberDeadlines {
-    /// Returns the revocation deadline, if there is one for this member epoch.
     pub(super) fn revocation_in_epoch(&self, epoch: i32) -> Option<Instant> {
         let deadline = self.revocation?;
         if deadline.epoch == epoch { Some(deadline.at) } else { None }
     }
 
-    /// Returns the earliest deadline.
     pub(in crate::group) fn next(&self) -> Option<Instant> {
         let revocation = self.revocation.map(|deadline| deadline.at);
         [self.session, revocation, self.join, self.sync].into_iter().flatten().min()

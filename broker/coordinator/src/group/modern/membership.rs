@@ -1,4 +1,4 @@
-//! Members that join, stay in and leave a *modern* (consumer or streams) group, and checks for requests with offsets.
+//! Members that join, stay in and leave a consumer or streams group, and checks for requests with offsets.
 //!
 //! A *dynamic* member is known by its member id alone. A *static* member also has an instance id. It can leave
 //! temporarily, and the next member that joins with that instance id takes over its partitions.
@@ -9,11 +9,8 @@
 //! 2. It joins as member `b`, with epoch 0. [`ModernGroup::replace`] gives it the place and the partitions of `a`.
 //! 3. A late heartbeat of `a` is refused, because `i` now belongs to `b`.
 //!
-//! Each request carries the epoch that the member last received. `owned` is always the set of partitions that the
-//! member reports in its heartbeat, or `None` if the heartbeat omits them.
-//!
-//! Members and assignments change through `put`, which applies a record in memory and queues it for the log. A record
-//! with `None` is a tombstone.
+//! `owned` is always the set of partitions that the member reports in its heartbeat, or `None` if the heartbeat omits
+//! them.
 
 use std::sync::Arc;
 
@@ -53,7 +50,7 @@ impl GroupError {
 
 impl From<ResponseError> for GroupError {
     fn from(code: ResponseError) -> Self {
-        // The coordinator's only policy is the limit of groups in a namespace, which is all ids with a given prefix.
+        // The coordinator's only policy is the limit of groups in a namespace.
         if code == ResponseError::PolicyViolation {
             return Self::new(
                 code,
@@ -172,7 +169,6 @@ impl<P: Protocol> ModernGroup<P> {
         let target = self.target_assignments.get(old).cloned().unwrap_or_default();
         member.current.epoch = JOIN_GROUP_EPOCH;
         member.current.previous_epoch = JOIN_GROUP_EPOCH;
-        // Forget in which epochs the member got its partitions.
         member.current.since.clear();
 
         self.remove(old);
@@ -257,7 +253,6 @@ impl<P: Protocol> ModernGroup<P> {
         for id in members {
             self.remove(id);
         }
-        // This raises the group epoch.
         P::on_members_removed(self, image);
         if self.is_empty() {
             // There is nothing to assign, so the empty target assignment is already that of the new epoch.

@@ -5,8 +5,9 @@
 //! the *target assignment*: the partitions that each member should have in that epoch. A member's *current assignment*
 //! is the partitions that it has now. *Reconciling* moves the current assignment towards the target.
 //!
-//! Stored state changes only through records, so *loading* a group (replaying its log) leads to the same state. A
-//! request applies its records at once. They are rolled back if the request is refused or the append fails.
+//! Stored state changes only through records, so replaying the log leads to the same state. A request applies its
+//! records at once. They are *pending* until they are appended, and are rolled back if the request is refused or the
+//! append fails.
 
 mod assignment;
 mod coordinator;
@@ -56,7 +57,6 @@ pub(super) trait Protocol: Debug + Default + Sized + 'static {
     /// Whether a member that has to revoke partitions twice in a row gets a higher epoch in between.
     const RAISES_EPOCH_AFTER_REVOCATION: bool;
 
-    /// Returns the group inside `kind`, if it has this protocol.
     fn group(kind: &mut GroupKind) -> Option<&mut ModernGroup<Self>>;
 
     fn encode(record: &Record<Self>, group: &str) -> EncodedRecord;
@@ -126,7 +126,7 @@ pub(super) struct ModernGroup<P: Protocol> {
     pub(super) owners: HashMap<P::Claim, Arc<str>>,
     /// The earliest time for the next target assignment, see [`Self::set_target_assignment`]. `None` after a load.
     pub(super) next_assignment_at: Option<Instant>,
-    /// The version of the cluster metadata (`CatalogImage`) at the last check of the metadata hash. `None` after a load.
+    /// The version of the catalog at the last check of the metadata hash. `None` after a load.
     pub(super) hashed_image_version: Option<u64>,
     /// Counts the changes of members' metadata and assignments, so that a cache can tell when it is outdated.
     pub(super) member_changes: u32,
@@ -146,7 +146,6 @@ pub(super) struct ModernGroup<P: Protocol> {
 #[derive(Debug)]
 struct PendingRecord<P: Protocol> {
     record: Record<P>,
-    /// The record that reverts `record`.
     inverse: Record<P>,
 }
 
@@ -236,7 +235,6 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// Applies a record. Returns the record that reverts it.
     pub(super) fn apply(&mut self, record: Record<P>) -> Record<P> {
         match record {
             GroupRecord::GroupEpoch(value) => {
@@ -353,7 +351,6 @@ impl<P: Protocol> ModernGroup<P> {
         self.pending.push(PendingRecord { record, inverse });
     }
 
-    /// The records of the current request, in order.
     pub(super) fn pending_records(&self) -> impl Iterator<Item = &Record<P>> {
         self.pending.iter().map(|pending| &pending.record)
     }
@@ -478,7 +475,6 @@ fn assignment_interval(member_count: usize, partition_count: usize) -> Duration 
     ASSIGNMENT_INTERVAL_PER_ITEM.saturating_mul(items).min(MAX_ASSIGNMENT_INTERVAL)
 }
 
-/// Describes a change of a member's metadata as the cause of a rebalance.
 fn describe_member_change<M: Metadata>(id: &str, before: Option<&M>, after: Option<&M>) -> Option<String> {
     let (metadata, event) = match (before, after) {
         (None, Some(after)) => (after, "joined"),

@@ -1,7 +1,7 @@
 //! Reconciles a member's current assignment with its target, so that no partition ever has two owners. Each heartbeat
 //! moves the member on as far as it can:
 //!
-//! 1. `UnrevokedPartitions`: the member has to *revoke* (give up) the partitions outside its target, and report that.
+//! 1. `UnrevokedPartitions`: the member has to revoke the partitions outside its target, and report that.
 //! 2. `UnreleasedPartitions`: it has the target's epoch, but other members still own some of its new partitions.
 //! 3. `Stable`: it has its whole target.
 //!
@@ -13,10 +13,6 @@
 //! | A reports 0 and 1 | `UnrevokedPartitions` | 4 | 0 | 1 |
 //! | A reports 0 | `Stable` | 5 | 0 | |
 //! | B, again | `Stable` | 5 | 1 | |
-//!
-//! In a streams group the partitions are tasks, and an *active* task can have *standby* copies on other members.
-//! Consumer groups have no standbys. The *key* of a partition is its topic id, and that of a task is its subtopology and
-//! role. `P::standby_of` turns the key of an active task into that of its standby, and returns `None` for all others.
 
 use std::sync::Arc;
 
@@ -27,24 +23,19 @@ use super::{
     Protocol,
 };
 
-/// What [`ModernGroup::reconcile`] has done to a member's current assignment.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::group) enum Reconciled {
     Changed,
     Unchanged,
 }
 
-/// A member's partitions, divided by [`ModernGroup::split_by_target`].
 struct Split<K> {
-    /// The partitions that the member keeps.
     assigned: Partitions<K>,
-    /// The partitions that the member has to give up.
     revoking: Partitions<K>,
 }
 
 impl<P: Protocol> ModernGroup<P> {
-    /// Moves a member one step towards its target. `owned` is the set of partitions that the member reports in its
-    /// request, or `None` if the request omits them.
+    /// Moves a member one step towards its target.
     pub(in crate::group) fn reconcile(
         &mut self,
         id: &Arc<str>,
@@ -72,7 +63,6 @@ impl<P: Protocol> ModernGroup<P> {
         if next == *current {
             return Ok(Reconciled::Unchanged);
         }
-        // `put` applies the record in memory, and queues it for the log.
         self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(next)));
         Ok(Reconciled::Changed)
     }
@@ -185,7 +175,6 @@ impl<P: Protocol> ModernGroup<P> {
         epochs
     }
 
-    /// Splits a member's partitions into those that it keeps and those that it has to revoke.
     fn split_by_target(current: &Partitions<P::Key>, target: &Partitions<P::Key>) -> Split<P::Key> {
         let mut assigned = Partitions::default();
         let mut revoking = Partitions::default();
@@ -210,8 +199,7 @@ impl<P: Protocol> ModernGroup<P> {
         Split { assigned, revoking }
     }
 
-    /// Whether the member can get a partition without taking it from another. It needs the partition's *claims*:
-    /// resources that only one member can own at a time. In a consumer group, the only claim is the partition itself.
+    /// Whether the member can get a partition without taking it from another.
     fn is_free_for(&self, id: &str, metadata: &P::Metadata, key: &P::Key, partition: i32) -> bool {
         for claim in P::claims(metadata, key.clone(), partition) {
             if let Some(owner) = self.owners.get(&claim)

@@ -1,11 +1,5 @@
-//! Heartbeats and timeouts of share groups, and how all their changes are stored.
-//!
-//! Each change begins with a *plan*, which reads the group and returns records. These are checked against the limits,
-//! appended and applied. A *state* is the group's delivery progress in one partition. The *catalog* is the cluster
-//! metadata, and an `image` is one version of it.
-//!
-//! In the functions here, `entry` has a group's id and lock, `group` is what that lock guards, and `share` is the part that only
-//! share groups have. `requester` is the client whose memory limit applies to the change, if there is one.
+//! Heartbeats and timeouts of share groups, and the storing of all their changes: planned records are checked against
+//! the limits, appended and applied.
 
 use std::sync::Arc;
 
@@ -155,7 +149,6 @@ impl GroupCoordinator {
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let assignment_change = self.store_share_heartbeat(requester, entry, group, request, image, now)?;
 
-        // The broker's settings, overridden by the group's own configs.
         let config = self.settings.share.of(&entry.id, image);
         let share = group.as_share()?;
         // Later heartbeats need not look for changed topics while the catalog has this version.
@@ -169,7 +162,6 @@ impl GroupCoordinator {
             member: Arc::clone(&request.member),
             epoch: current.epoch,
             heartbeat_interval: Some(config.heartbeat_interval),
-            // `named` groups the partitions by topic id.
             assignment: sends_assignment.then(|| named(&current.partitions)),
         })
     }
@@ -218,7 +210,6 @@ impl GroupCoordinator {
         Ok(ConsumerHeartbeatResponse { member, epoch: LEAVE_EPOCH, heartbeat_interval: None, assignment: None })
     }
 
-    /// Removes the members of a share group whose sessions have ended.
     pub(in crate::group) fn remove_expired_share_members(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
@@ -262,8 +253,7 @@ impl GroupCoordinator {
             .ok_or_else(|| GroupError::new(ResponseError::GroupIdNotFound, format!("Group {group} not found.")))
     }
 
-    /// Appends and applies the records that `plan` returns. After an error the group is unchanged. With `may_create`,
-    /// a group that has never been used becomes a share group.
+    /// Appends and applies the records that `plan` returns. After an error the group is unchanged.
     pub(super) fn change_share_group(
         self: &Arc<Self>,
         requester: Option<&Requester>,
@@ -281,7 +271,6 @@ impl GroupCoordinator {
         }
     }
 
-    /// Checks, appends and applies planned records. Fails unless the group is a share group already.
     fn change_existing_share_group(
         self: &Arc<Self>,
         requester: Option<&Requester>,
@@ -338,7 +327,6 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Checks that the group may grow by this many states and bytes.
     fn check_share_limits(
         &self,
         requester: Option<&Requester>,
@@ -359,7 +347,7 @@ impl GroupCoordinator {
     /// Changes delivery states with [`Self::change_share_group`], and waits until the change is durable.
     ///
     /// The change has to be as safe as the records of `topics`. A write may count as durable once other brokers have a
-    /// copy. If one of the topics waits for object storage instead (`is_outlived_by`), this does too (`persist`).
+    /// copy. If one of the topics waits for object storage instead, this does too.
     pub(super) async fn change_share_states(
         self: &Arc<Self>,
         requester: Option<&Requester>,

@@ -4,9 +4,6 @@
 //! epoch*, and only writes with that epoch are accepted. So a delayed write, from a former leader or from before a
 //! reset, cannot replace a newer state. A write has the whole state, so the write with the highest sequence number
 //! wins, in whichever order they arrive.
-//!
-//! A *snapshot* has the start offset, and the delivery progress of the records after it. `change_share_states` calls a
-//! closure with the locked group, and stores the records that it returns, as durably as the topics that it is given.
 
 use std::collections::HashMap;
 use std::sync::Arc;

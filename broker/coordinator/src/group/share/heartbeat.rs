@@ -1,12 +1,8 @@
 //! ShareGroupHeartbeat, with which members join, subscribe, receive partitions and leave. The checks and their messages
 //! are Kafka's.
 //!
-//! The functions here only *plan*: they return records, and the caller appends and applies them. A change of subscriptions or
-//! topics raises the group epoch, and each group epoch gets a *target* assignment for all members. A member's next heartbeat
-//! makes its target its *current* assignment. A record with the value `None` is a tombstone.
-//!
-//! A *delivery state* is the group's progress in one partition, and its *snapshot* has the start offset. The *catalog*
-//! is the cluster metadata, and an `image` is one version of it.
+//! A change of subscriptions or topics raises the group epoch, and each group epoch gets a target assignment for all
+//! members. A member's next heartbeat makes its target its current assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +19,6 @@ use crate::group::consumer::metadata_hash;
 use crate::group::limits::{MAX_GROUP_BYTES, MAX_NAME_BYTES, MAX_SHARE_MEMBER_ID_CHARS};
 use crate::group::modern::{Assignment, GroupEpoch, unknown_member};
 
-// The member epochs with which a heartbeat asks to join or to leave the group.
 pub(super) const JOIN_EPOCH: i32 = 0;
 pub(super) const LEAVE_EPOCH: i32 = -1;
 
@@ -66,7 +61,6 @@ impl ShareHeartbeatRequest {
         Err(GroupError::new(ResponseError::InvalidRequest, message))
     }
 
-    /// Returns the member's metadata after this heartbeat. Values that the heartbeat omits stay as they were.
     fn updated_metadata(&self, before: &MemberMetadata) -> MemberMetadata {
         MemberMetadata {
             rack: self.rack.clone().or_else(|| before.rack.clone()),
@@ -80,18 +74,14 @@ impl ShareHeartbeatRequest {
     }
 }
 
-/// A member as the input of the next target assignment.
 struct Subscriber<'a> {
     id: &'a Arc<str>,
-    /// The names of the subscribed topics.
     names: &'a BTreeSet<Arc<str>>,
     /// The member's partitions in the target assignment so far.
     target: &'a Assignment,
 }
 
-/// The target assignment after a heartbeat.
 struct PlannedTarget {
-    /// The records that lead to it.
     records: Vec<ShareRecord>,
     epoch: i32,
     /// The partitions of the heartbeat's sender, if the heartbeat has computed a new assignment.
@@ -146,7 +136,7 @@ impl ShareGroup {
 
     /// Plans the records that bring the group epoch, the delivery states and the target assignment up to date.
     fn plan_target(&self, sender: Subscriber<'_>, subscription_changed: bool, image: &CatalogImage) -> PlannedTarget {
-        // The group does not have the sender's new subscription yet, so it is inserted here, in the order of member ids.
+        // The group does not have the sender's new subscription yet.
         let mut subscribers = self.subscribers(|other| other != sender.id);
         let sender_index = subscribers.partition_point(|other| other.id < sender.id);
         subscribers.insert(sender_index, sender);
@@ -253,7 +243,6 @@ impl ShareGroup {
     }
 }
 
-/// Kafka's error for a heartbeat whose epoch is neither the member's current nor its previous one.
 fn fenced_epoch_error(sent_epoch: i32, current: &MemberAssignment) -> GroupError {
     let MemberAssignment { epoch, previous_epoch, .. } = current;
     let (comparison, remark) = if sent_epoch < *epoch {

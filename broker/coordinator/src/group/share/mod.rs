@@ -1,8 +1,8 @@
 //! Share groups (KIP-932). Members share partitions, so an assignment takes effect without a revocation. For each
 //! partition the group also stores a [`delivery`] *state*: the start offset, and the progress of the records after it.
 //!
-//! A request first *plans* (computes) its records, which changes nothing. They are applied when they are appended, and
-//! the response waits until they are durable. A *load* replays them from the log, so it leads to the same state.
+//! A request first *plans* its records, which changes nothing. They are applied when they are appended, and the
+//! response waits until they are durable. Replaying them from the log leads to the same state.
 
 mod assignor;
 mod coordinator;
@@ -57,13 +57,11 @@ pub(super) struct ShareGroup {
     members: BTreeMap<Arc<str>, ShareMember>,
     /// The delivery state of each partition.
     states: BTreeMap<PartitionKey, StoredState>,
-    /// Approximate size of the members' metadata.
     member_bytes: usize,
     /// The number of pairs of a member and a topic that it subscribes to.
     subscription_count: usize,
-    /// Approximate memory of the states.
     state_bytes: usize,
-    /// The version of the cluster metadata at the last check of the subscribed topics.
+    /// The version of the catalog at the last check of the subscribed topics.
     checked_image_version: Option<u64>,
     /// The earliest of the deadlines that were set since the last call of [`Self::next_deadline`].
     new_deadline: Option<Instant>,
@@ -76,7 +74,6 @@ struct ShareGrowth {
 }
 
 impl ShareGroup {
-    /// A new group, and the records that store it.
     fn create() -> (Self, Vec<ShareRecord>) {
         let epoch = GroupEpoch { epoch: INITIAL_EPOCH, metadata_hash: 0 };
         let records = vec![ShareRecord::GroupEpoch(Some(epoch)), ShareRecord::TargetEpoch(Some(INITIAL_EPOCH))];
@@ -96,7 +93,6 @@ impl ShareGroup {
         !self.states.is_empty()
     }
 
-    /// The number of members.
     pub(super) fn len(&self) -> usize {
         self.members.len()
     }
@@ -147,7 +143,7 @@ impl ShareGroup {
         }
     }
 
-    /// By how many states and bytes these records would increase the group at most.
+    /// By how much these records would increase the group at most.
     fn growth(&self, records: &[ShareRecord]) -> ShareGrowth {
         let mut states = 0;
         let mut bytes = 0;
@@ -194,7 +190,6 @@ impl ShareGroup {
         }
     }
 
-    /// Starts the sessions of all members, after a load.
     pub(super) fn start_sessions(&mut self, timeout: Duration, now: Instant) {
         for member in self.members.values_mut() {
             member.deadline = Some(now + timeout);

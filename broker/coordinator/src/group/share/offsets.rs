@@ -1,14 +1,5 @@
 //! Start offsets of share groups, as administrators, mirrors and metrics see and change them. They do not expire: a
 //! queue that has lost its position would skip records or deliver all of them again.
-//!
-//! A group has a delivery *state* for each partition. The state's *snapshot* has the start offset, and the delivery progress of
-//! the records after it.
-//!
-//! A *mirror* copies topics, and the start offsets of their groups, from another cluster. It stops overwriting a group's
-//! offsets once the group is used in this cluster.
-//!
-//! Requests go through `change_share_states`. Its closure reads the locked group and returns the records to store, in which
-//! `None` deletes a state. They are stored as durably as the topics that the caller names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +18,7 @@ use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{CommittedOffset, GroupError, MirroredOffset};
 use crate::runtime::Requester;
 
-/// A state's `changed_ms` is the time of its last change in this cluster. A mirror's copy has had none, and gets this value.
+/// The `changed_ms` of a mirror's copy, which has not been changed in this cluster.
 const COPIED_MS: i64 = 0;
 
 /// The position of a share group in a partition.
@@ -190,8 +181,7 @@ fn reset_records(offsets: &[StartOffset], now: CurrentTime) -> Vec<ShareRecord> 
 }
 
 fn is_topic_deleted(image: &CatalogImage, topic: Uuid) -> bool {
-    // In a cluster, this broker's metadata (`image`) may lag behind, so a topic that it lacks need not be deleted.
-    // Only a cluster divides its storage into shards. `stored_topic` finds both live and restorable topics.
+    // In a cluster, this broker's image may lag behind, so a topic that it lacks need not be deleted.
     let is_cluster = image.data_shards > 0;
     if is_cluster { image.deleted_topics.contains(&topic) } else { image.stored_topic(topic).is_none() }
 }
@@ -248,7 +238,6 @@ impl GroupCoordinator {
         check_group_id(id)?;
         let entry = self.find_share_group(id)?;
 
-        // The closure sets this, because only it sees the group before the deletion.
         let mut deleted_topics = BTreeSet::new();
         self.change_share_states(requester, &entry, /* may_create */ false, topics, |share, _| {
             share.check_empty()?;
@@ -271,7 +260,6 @@ impl GroupCoordinator {
         offsets: Vec<MirroredOffset>,
     ) -> Result<bool, ResponseError> {
         check_group_id(id)?;
-        // Mirrors have lower limits than clients, so that another cluster cannot crowd out local groups.
         if self.runtime.partitions.find(id)?.is_none()
             && self.runtime.partitions.entry_count() >= MAX_GROUPS_FOR_MIRRORS
         {

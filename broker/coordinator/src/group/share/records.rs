@@ -24,7 +24,6 @@ use crate::group::consumer::records::{
 use crate::group::modern::{Assignment, GroupEpoch};
 use crate::runtime::records::{FLEXIBLE, NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
-// The numbers with which the keys begin.
 const MEMBER: i16 = 10;
 const GROUP: i16 = 11;
 const TARGET_EPOCH: i16 = 12;
@@ -52,7 +51,6 @@ pub(in crate::group) struct MemberMetadata {
     pub(super) rack: Option<Arc<str>>,
     pub(super) client_id: Arc<str>,
     pub(super) client_host: Arc<str>,
-    /// The names of the subscribed topics.
     pub(super) names: BTreeSet<Arc<str>>,
 }
 
@@ -76,8 +74,7 @@ pub(in crate::group) struct StoredState {
     pub(super) changed_ms: i64,
     /// When a leader has first changed the snapshot. `None` if none has, or if an administrator has set it.
     pub(super) first_used_ms: Option<i64>,
-    /// The start offset, and the delivery progress of the records after it. `None` until the leader has applied
-    /// `share.auto.offset.reset`.
+    /// `None` until the leader has applied `share.auto.offset.reset`.
     pub(super) snapshot: Option<Snapshot>,
 }
 
@@ -101,7 +98,6 @@ impl ShareRecord {
         }
     }
 
-    /// Returns the group and its record; `None` if this is not a share group's.
     pub(in crate::group) fn decode(
         key: &Bytes,
         value: Option<&Bytes>,

@@ -1,9 +1,8 @@
 //! Assigns the tasks of a streams group. It balances the active tasks, moves as little state as it can, and puts a
 //! task's standbys into other processes, and if possible other racks.
 //!
-//! A *copy* of a task is the active task or one of its standbys. A *process* is an instance of the application, whose
-//! members share its disk. A member's *load* is its number of copies. Members and processes are identified by indexes.
-//! A *rack* is a process's values of the configured tags, such as `[zone-a, cluster-1]`.
+//! A *copy* of a task is the active task or one of its standbys. A member's *load* is its number of copies. A *rack* is
+//! a process's values of the configured tags, such as `[zone-a, cluster-1]`.
 //!
 //! The steps are:
 //!
@@ -29,9 +28,7 @@ pub(super) const NAME: &str = "sticky";
 /// [`Process::load`] multiplies an average by this, to keep its fraction in an integer.
 const LOAD_SCALE: u64 = 1 << 20;
 
-/// A position in the `members` of [`assign`].
 type MemberIndex = usize;
-/// A position in [`Loads::processes`].
 type ProcessIndex = usize;
 
 pub(super) struct MemberSpec<'a> {
@@ -46,7 +43,6 @@ pub(super) struct MemberSpec<'a> {
 
 pub(super) struct SubtopologySpec {
     pub(super) id: Arc<str>,
-    /// The number of its tasks.
     pub(super) tasks: i32,
     /// The number of standbys that each task should have.
     pub(super) standbys: usize,
@@ -86,7 +82,6 @@ struct StoredCopy {
     member: MemberIndex,
 }
 
-/// Returns the tasks of each member.
 pub(super) fn assign(members: &[MemberSpec], subtopologies: &[SubtopologySpec]) -> Vec<Tasks> {
     let mut assignments = vec![Tasks::default(); members.len()];
     if members.is_empty() {
@@ -136,7 +131,6 @@ fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Ve
     tasks
 }
 
-/// The copies in the previous assignment, by subtopology id and partition.
 fn previous_copies(members: &[MemberSpec]) -> BTreeMap<(Arc<str>, i32), Vec<PreviousCopy>> {
     let mut by_task: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
@@ -148,7 +142,6 @@ fn previous_copies(members: &[MemberSpec]) -> BTreeMap<(Arc<str>, i32), Vec<Prev
     by_task
 }
 
-/// The states on the members' disks, by subtopology id and partition.
 fn stored_copies<'a>(members: &[MemberSpec<'a>]) -> BTreeMap<(&'a str, i32), Vec<StoredCopy>> {
     let mut by_task: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
@@ -238,7 +231,6 @@ fn assign_to_least_loaded(tasks: &mut [Task], loads: &mut Loads) {
     let mut unassigned_tasks: Vec<_> = tasks.iter_mut().filter(|task| task.is_unassigned()).collect();
     unassigned_tasks.sort_by_key(|task| &task.subtopology.id);
 
-    // `Reverse` makes the heap pop its smallest candidate.
     let mut queue = BinaryHeap::new();
     for process in &loads.processes {
         for (turn, &MemberLoad { load, member }) in process.members.iter().enumerate() {
@@ -267,7 +259,6 @@ fn assign_standbys_to_members_with_state(tasks: &mut [Task], loads: &mut Loads) 
 
     for task in tasks {
         let previous_members = task.previous.iter().map(|copy| copy.member);
-        // All members of a process can use the state on its disk, so the least loaded one stands for the process.
         let members_with_state = task.stored.iter().map(|copy| loads.least_loaded_beside(copy.member));
         let candidates: Vec<_> = previous_members.chain(members_with_state).collect();
 
@@ -320,7 +311,6 @@ impl Quota {
         Self { share, remainder: remainder.saturating_sub(members_above_share) }
     }
 
-    /// Whether a member may get one more copy.
     fn has_room(&self, member: MemberIndex, loads: &Loads) -> bool {
         let max_load = if self.remainder > 0 { self.share + 1 } else { self.share };
         loads.of_members[member] < max_load
@@ -335,14 +325,12 @@ impl Quota {
     }
 }
 
-/// A member in a set that is ordered by load.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct MemberLoad {
     load: usize,
     member: MemberIndex,
 }
 
-/// A process in a set that is ordered by [`Process::load`].
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ProcessLoad {
     load: u64,
@@ -371,9 +359,7 @@ impl Process<'_> {
 
 /// The numbers of tasks that members and processes have so far.
 struct Loads<'a> {
-    /// The load of each member.
     of_members: Vec<usize>,
-    /// The process of each member.
     process_of: Vec<ProcessIndex>,
     processes: Vec<Process<'a>>,
     /// The processes of each rack, the least loaded one first.
@@ -403,7 +389,6 @@ impl<'a> Loads<'a> {
         Self { of_members: vec![0; members.len()], process_of, processes, racks }
     }
 
-    /// Gives a member a copy of the task, and updates the loads.
     fn add(&mut self, task: &mut Task, member: MemberIndex) {
         let index = self.process_of[member];
         let load = self.of_members[member];

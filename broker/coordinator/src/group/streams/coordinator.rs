@@ -1,7 +1,4 @@
 //! Requests to streams groups. A group without members moves between the classic protocol and this one, with its offsets.
-//!
-//! `entry` has a group's id and lock, and `with_group_for` runs a closure under that lock. `change_in_memory` applies a
-//! change, and reverts it if it fails or needs too much memory. Its records are *pending* until they are appended.
 
 use std::sync::Arc;
 
@@ -55,7 +52,6 @@ impl GroupCoordinator {
         }
     }
 
-    /// Applies a heartbeat to the locked group, and appends the resulting records.
     fn handle_streams_heartbeat(
         self: &Arc<Self>,
         requester: &Requester,
@@ -65,7 +61,6 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<StreamsHeartbeatResult, GroupError> {
         group.check_alive()?;
-        // The heartbeat needs a snapshot of the cluster metadata, and the check of the requester's memory limit.
         let image = self.catalog.image();
         let room = self.memory.room(Some(requester));
         let may_change_kind = heartbeat.is_joining() && group.is_empty();

@@ -10,9 +10,6 @@
 //!
 //! Three sets of a member's tasks appear here: it *owns* those that it reports, is *assigned* those that it may run now,
 //! and has those that the assignor has chosen as its *target*.
-//!
-//! Stored state changes through `self.put(record)`, which applies the record at once and keeps it for the caller to append
-//! or roll back. `self.protocol` is the state that only streams groups have.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +65,6 @@ pub struct StreamsHeartbeatResult {
     pub missing_topics: Vec<TopicInfo>,
 }
 
-/// What a heartbeat's metadata means for the group's target assignment.
 #[derive(PartialEq, Eq)]
 enum MetadataEffect {
     KeepsAssignment,
@@ -214,7 +210,6 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// The part of [`check`] for a member that joins. Its task lists have to be present and empty.
 fn check_join(request: &StreamsGroupHeartbeatRequest) -> Result<(), &'static str> {
     if request.rebalance_timeout_ms == OMITTED_TIMEOUT {
         return Err("RebalanceTimeoutMs must be provided in first request.");
@@ -252,7 +247,6 @@ impl StreamsGroup {
     }
 
     /// Handles a heartbeat. The caller rolls back after an error.
-    /// `image` is a snapshot of the cluster metadata, and `room` checks the memory limit that all groups share.
     pub(super) fn heartbeat(
         &mut self,
         heartbeat: &StreamsHeartbeat,
@@ -280,7 +274,6 @@ impl StreamsGroup {
         Ok(result)
     }
 
-    /// Handles the heartbeat of a member that stays or joins.
     fn stay(
         &mut self,
         id: &Arc<str>,
@@ -298,7 +291,7 @@ impl StreamsGroup {
         self.check_group_size(id, instance)?;
         self.store_first_epochs_if_new();
 
-        // `old_member` is a copy from before this heartbeat, or `None` for a new member. This call also checks the member's epoch.
+        // A copy from before this heartbeat, or `None` for a new member.
         let old_member = self.find_or_replace_member(id, instance, request.member_epoch, owned_tasks.as_ref())?;
         if let Some(topology) = &heartbeat.topology {
             self.set_topology(topology)?;
@@ -319,7 +312,6 @@ impl StreamsGroup {
             self.update_target_assignment(&config, now);
         }
 
-        // Move the member's tasks towards its target, and renew its session.
         let current = self.keep_member(id, owned_tasks.as_ref(), image, now)?;
 
         let tasks_changed = old_member.is_none_or(|old_member| old_member.current.assigned != current.assigned);
@@ -361,7 +353,6 @@ impl StreamsGroup {
         if now.at < until { Some(until - now.at) } else { None }
     }
 
-    /// Stores the member's metadata if it has changed.
     fn store_metadata(
         &mut self,
         id: &Arc<str>,
@@ -492,8 +483,7 @@ impl StreamsGroup {
         self.set_target_assignment(targets, task_count, now);
     }
 
-    /// Describes the subtopologies for the assignor. Returns none unless the group is *ready*: all its topics exist, with the
-    /// right partition counts.
+    /// Describes the subtopologies for the assignor. Returns none unless the group is ready.
     fn assignable_subtopologies(&self, config: &StreamsConfig) -> Vec<SubtopologySpec> {
         let mut subtopologies = Vec::new();
         if self.is_ready()
@@ -510,7 +500,6 @@ impl StreamsGroup {
         subtopologies
     }
 
-    /// Lists the conditions that the response reports to the member.
     fn statuses(
         &self,
         id: &Arc<str>,

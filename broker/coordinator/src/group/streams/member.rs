@@ -51,14 +51,12 @@ impl Tasks {
     }
 }
 
-/// Copies a text into the string type of Kafka's messages.
 pub(super) fn wire(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct MemberMetadata {
-    /// The instance id of a static member.
     pub(super) instance: Option<Arc<str>>,
     pub(super) rack: Option<Arc<str>>,
     pub(super) client_id: Arc<str>,
@@ -73,7 +71,6 @@ pub(in crate::group) struct MemberMetadata {
 }
 
 impl MemberMetadata {
-    /// Whether the two are equal in all fields whose change needs a new assignment.
     pub(super) fn is_assigned_like(&self, other: &Self) -> bool {
         self.process == other.process
             && self.rack == other.rack

@@ -3,9 +3,6 @@
 //!
 //! A task has one *active* copy, and may have *standby* copies that only keep its state up to date. A *process* is an instance
 //! of the application, and each of its threads is a member.
-//!
-//! `ModernGroup` has the code that is shared with consumer groups. The *catalog* is the cluster metadata, and an `image`
-//! is one version of it.
 
 mod assignor;
 mod coordinator;
@@ -86,7 +83,6 @@ impl Protocol for StreamsProtocol {
     /// The topology, or `None` for its tombstone.
     type Record = Option<Arc<StoredTopology>>;
     const NAME: &str = "streams";
-    /// A member that has to give up tasks twice in a row gets a higher epoch in between.
     const RAISES_EPOCH_AFTER_REVOCATION: bool = true;
 
     fn group(kind: &mut GroupKind) -> Option<&mut StreamsGroup> {
@@ -104,7 +100,6 @@ impl Protocol for StreamsProtocol {
         StreamsConfig::of(&group.id, image).times
     }
 
-    /// Returns the claims that a member needs in order to get a task.
     fn claims(member: &MemberMetadata, key: TaskKey, partition: i32) -> impl Iterator<Item = TaskClaim> {
         let process_claim = TaskClaim::CopyInProcess {
             process: Arc::clone(&member.process),
@@ -131,7 +126,6 @@ impl Protocol for StreamsProtocol {
         Some(TaskKey { role: Role::Active, subtopology: Arc::clone(reading_subtopology) })
     }
 
-    /// Replaces the topology, and returns the previous one.
     fn apply(&mut self, topology: Self::Record) -> Self::Record {
         self.topics = None;
         std::mem::replace(&mut self.topology, topology)
@@ -202,7 +196,6 @@ impl StreamsGroup {
             _ => self.epoch.metadata_hash,
         };
 
-        // This raises the epoch if the members or the hash have changed, and updates `hashed_image_version`.
         self.set_metadata_hash(members_changed, hash, image);
     }
 

@@ -1,7 +1,5 @@
 //! Describes a streams group to tools, and tells its members the endpoints for interactive queries. An *endpoint* is the host
 //! and port at which an instance of the application answers queries about the state of its tasks.
-//!
-//! `self.protocol` is the state that only streams groups have. `wire` copies a text into the string type of messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +19,6 @@ impl StreamsGroup {
         if self.protocol.endpoints == 0 {
             return 0;
         }
-        // The counter starts from the clock, and rises with each change of a member's metadata or tasks.
         let counter = self.protocol.first_endpoint_epoch.wrapping_add(self.member_changes);
         // Map the counter to `1..=i32::MAX`.
         (counter % i32::MAX as u32) as i32 + 1
@@ -53,7 +50,6 @@ impl StreamsGroup {
         let Some(topics) = &self.protocol.topics else { return Vec::new() };
 
         let mut inputs = Vec::new();
-        // For tasks, `topics()` yields each subtopology and role with its partitions.
         for (key, task_partitions) in tasks.topics().filter(|(key, _)| key.role == role) {
             for Input { topic, partition_count } in topics.inputs_of(&key.subtopology) {
                 // A topic may have fewer partitions than its subtopology has tasks. Then so have all later ones.

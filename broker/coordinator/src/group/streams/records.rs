@@ -23,7 +23,6 @@ use crate::group::modern::{AssignmentEpochs, CurrentAssignment, GroupRecord};
 use crate::group::share::records::{put_group_epoch, read_group_epoch};
 use crate::runtime::records::{NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
-// The numbers with which the keys begin.
 const GROUP: i16 = 17;
 const MEMBER: i16 = 19;
 const TARGET_EPOCH: i16 = 20;
@@ -59,7 +58,6 @@ impl StreamsRecord {
         }
     }
 
-    /// Returns the group and its record; `None` if this is not a streams group's.
     pub(in crate::group) fn decode(
         key: &Bytes,
         value: Option<&Bytes>,
@@ -76,7 +74,6 @@ impl StreamsRecord {
             MEMBER => Self::MemberMetadata(key.read_string()?, read_value(value, read_metadata)?),
             TARGET_EPOCH => Self::TargetAssignmentEpoch(read_value(value, RecordReader::read_i32)?),
             TARGET => Self::TargetAssignment(key.read_string()?, read_value(value, read_target)?),
-            // Unlike `read_value`, `decode_value` leaves the tagged fields to its closure.
             CURRENT => Self::CurrentAssignment(
                 key.read_string()?,
                 decode_value(value, |reader| read_current(reader, read_tasks))?,
@@ -160,7 +157,6 @@ fn read_tag(reader: &mut RecordReader) -> Result<(Arc<str>, Arc<str>), RecordErr
 /// `current` supplies the epochs in which the member got the tasks. A target assignment has no such epochs.
 fn put_tasks(value: &mut RecordWriter, tasks: &Tasks, current: Option<&CurrentAssignment<TaskKey>>) {
     for role in [Role::Active, Role::Standby] {
-        // For tasks, `topics()` yields each subtopology and role with its partitions.
         let subtopologies: Vec<_> = tasks.topics().filter(|(key, _)| key.role == role).collect();
         value.put_array_len(subtopologies.len());
         for (key, partitions) in subtopologies {

@@ -53,13 +53,11 @@ pub(super) struct ConfiguredTopics {
     pub(super) partitions: HashMap<String, i32>,
     /// The input topics of each subtopology, those with the most partitions first.
     inputs: HashMap<String, Vec<Input>>,
-    /// The internal topics to create.
     pub(super) missing: Vec<TopicInfo>,
     /// Why no tasks can be assigned.
     pub(super) problem: Option<Status>,
 }
 
-/// A topic that a subtopology reads.
 #[derive(Debug)]
 pub(super) struct Input {
     pub(super) topic: Arc<str>,
@@ -77,8 +75,7 @@ impl ConfiguredTopics {
         }
     }
 
-    /// Derives all partition counts from the topics in `image`, the cluster metadata. Fails if a source topic is missing,
-    /// or if counts conflict.
+    /// Fails if a source topic is missing, or if partition counts conflict.
     fn derive(topology: &StoredTopology, image: &CatalogImage) -> Result<Self, Status> {
         let missing_sources = source_topics(topology).filter(|name| image.topic(name).is_none());
         if let Some(names) = summary(missing_sources) {
@@ -92,7 +89,6 @@ impl ConfiguredTopics {
             }
         }
 
-        // Joined topics need equal counts.
         for subtopology in topology.subtopologies() {
             for group in &subtopology.copartition_groups {
                 copartition(subtopology, group, &mut counts, image)?;
@@ -113,7 +109,6 @@ impl ConfiguredTopics {
         self.partitions.get(topic).copied()
     }
 
-    /// Returns the input topics of a subtopology, those with the most partitions first.
     pub(super) fn inputs_of(&self, subtopology: &str) -> &[Input] {
         self.inputs.get(subtopology).map_or(&[], Vec::as_slice)
     }
@@ -141,7 +136,6 @@ fn source_topics(topology: &StoredTopology) -> impl Iterator<Item = &str> {
     topology.subtopologies().flat_map(|subtopology| &subtopology.source_topics).map(|name| name.as_str())
 }
 
-/// The partition count of a topic, or `None` if the topic does not exist.
 fn existing_count(image: &CatalogImage, name: &str) -> Option<i32> {
     image.topic(name).map(|topic| topic.partitions)
 }
@@ -251,7 +245,6 @@ fn pass_counts_downstream<'a>(
     }
 }
 
-/// The topics of a copartition group.
 struct JoinedTopics<'a> {
     /// Source topics, and repartition topics whose partition count the application has chosen.
     fixed_names: Vec<&'a str>,

@@ -12,7 +12,7 @@ use indexmap::IndexSet;
 
 use crate::{Budget, SchemaError};
 
-/// The fixed work for a round of propagation, in the steps that a `Budget` counts.
+/// The fixed work for a round of propagation.
 const ROUND_STEPS: usize = 2;
 /// A round costs one more step for this many gates and inputs.
 const SIZE_PER_STEP: usize = 4;
@@ -61,9 +61,7 @@ enum Gate {
     All(Vec<Term>),
 }
 
-/// The truth value that the search has given to an atom.
 pub(super) struct AtomValue {
-    /// The number of the atom.
     pub(super) atom: usize,
     pub(super) is_true: bool,
 }
@@ -77,7 +75,6 @@ pub(super) enum Verdict {
     Reject,
 }
 
-/// The outcome of deriving values from others.
 #[derive(PartialEq, Eq)]
 enum Propagation {
     Consistent,
@@ -112,7 +109,6 @@ impl Formulas {
         self.add(Gate::Atom(number))
     }
 
-    /// The AND of the terms.
     pub(super) fn all(&mut self, terms: impl IntoIterator<Item = Term>) -> Term {
         let mut inputs: Vec<_> = terms.into_iter().filter(|term| *term != Term::TRUE).collect();
         if inputs.contains(&Term::FALSE) {
@@ -238,7 +234,6 @@ impl Formulas {
             }
             // All other inputs are true, so only this one can make the gate false.
             (InputState::OneUndecided(input), Some(false)) => input.set(values, false),
-            // Nothing follows yet.
             (InputState::OneUndecided(_) | InputState::SeveralUndecided, _) => {}
         }
         Propagation::Consistent
@@ -249,7 +244,6 @@ fn decided_count(values: &[Option<bool>]) -> usize {
     values.iter().filter(|value| value.is_some()).count()
 }
 
-/// What is known about the inputs of an AND gate.
 enum InputState {
     AllTrue,
     AnyFalse,

@@ -7,9 +7,6 @@
 //! For example, the writer requires the property `a` to be an integer, and the reader says it is a number. The formula is true
 //! only if `a` satisfies `integer` and fails `number`. A nested search finds no such `a`, so the schemas are compatible.
 //! In doubt, a value counts as possible, so the search may miss a proof.
-//!
-//! A *member* is a property or an item, and a *group* is a set of members that all schemas treat alike. *Steps* are the unit in
-//! which a `Budget` limits work.
 
 mod formulas;
 mod translation;
@@ -93,7 +90,6 @@ struct KeywordStatement<'a> {
     is_satisfied: bool,
 }
 
-/// All statements about the members of one group.
 #[derive(PartialEq, Eq, Hash)]
 struct GroupStatements<'l> {
     /// Whether the group is a single property or item.
@@ -128,7 +124,6 @@ impl<'l, 'a> Statements<'l, 'a> {
     }
 }
 
-/// The conditions on a value that is searched for.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct Query {
     /// All these literals have to hold.
@@ -211,12 +206,11 @@ fn prepay_attempt(steps: usize, request_budget: &Budget) -> Result<Budget, Schem
 fn check_memory_for_search(memory_bytes: usize, request_budget: &Budget) -> Result<(), SchemaError> {
     // The search's budget does not count the formulas, which get as much again.
     let bytes_with_formulas = 2 * memory_bytes;
-    // `temporarily` gives the reserved memory back at once, so this only tests the limit.
     request_budget.temporarily(|| request_budget.reserve(bytes_with_formulas))
 }
 
 struct Search<'a> {
-    /// Holds the budget, and tests whether a schema A *implies* B: every value that satisfies A also satisfies B.
+    /// Tests whether one schema implies another.
     comparison: Comparison<'a>,
     /// The schemas that literals refer to: the writer, the reader, and then the subschemas that [`Self::number`] has added.
     schemas: Vec<Node<'a>>,
@@ -316,7 +310,6 @@ impl<'a> Search<'a> {
     /// Solves the query's formula for one type, and rejects the solutions whose statements no real value can meet.
     fn is_possible_as(&mut self, json_type: Types, query: &Query) -> Result<bool, SchemaError> {
         let budget = self.comparison.budget;
-        // `goal` is the formula for "a value of this type fits the query". `translation` says what its atoms (variables) mean.
         let (goal, translation) = Translation::of(self, json_type, query)?;
 
         let mut group_results = HashMap::new();
@@ -355,7 +348,6 @@ impl<'a> Search<'a> {
         Ok(true)
     }
 
-    /// Whether a group can have members as stated.
     fn members_fit(&mut self, group: &GroupStatements<'_>) -> Result<bool, SchemaError> {
         let statements = &group.statements;
         let (lower_bounds, upper_bounds): (Vec<&Statement<'_>>, Vec<_>) =

@@ -1,15 +1,15 @@
 //! Splits a regular expression for property names at its *lookarounds*, such as `(?=a)` and `(?<!a)`, which test the text
 //! ahead or behind without consuming it. The regex engine lacks them, so each is matched on its own. There are two ways:
 //!
-//! - [`without_lookaheads`] returns *parts*, which each apply to the whole property name. `^(?!x-)\w+` has two: the name
-//!   must not match `^x-`, and must match `^\w+`.
+//! - [`without_lookaheads`] returns *parts*, which each apply to the whole property name. `^(?!x-)\w+` has two: the
+//!   name must not match `^x-`, and must match `^\w+`. This works for lookaheads right after `^`. A pattern without
+//!   lookarounds is a single part.
 //! - [`pieces`] returns *pieces*, which are matched one after the other. `a(?!b)\w` has three: the text `a`, a check that
 //!   no `b` follows, and the text `\w`.
 
 use std::iter::Enumerate;
 use std::str::Bytes;
 
-/// The kind of a piece of a pattern.
 #[derive(Clone, Copy)]
 pub(super) enum Piece {
     /// The text between two lookarounds.
@@ -39,7 +39,6 @@ pub(super) struct Part {
 
 /// A unit of a pattern's syntax: a single byte, an escape (`\d`), a class (`[a-z]`) or a whole group (`(a|b)`).
 struct Element {
-    /// The offset of its first byte in the pattern.
     start: usize,
     /// The byte that shows the element's kind: the closing bracket of a group or class, the backslash of an escape, or else
     /// the single byte.
@@ -86,7 +85,6 @@ fn split_lookaheads(pattern: &str) -> Option<Vec<Part>> {
 fn split_first_lookahead(pattern: &str) -> Option<(Part, &str)> {
     let group = outside_groups(pattern).find(Element::is_group)?;
     let closing_offset = group.symbol_offset;
-    // `(?=` and `(?!` have the same length.
     let content = &pattern["(?=".len()..closing_offset];
     let part = Part { text: format!("^(?:{content})"), must_match: pattern.starts_with("(?=") };
     Some((part, &pattern[closing_offset + 1..]))
@@ -158,7 +156,6 @@ fn take_element(bytes: &mut Enumerate<Bytes<'_>>) -> Option<Element> {
         let (offset, byte) = bytes.next()?;
         match byte {
             b'\\' => {
-                // Skip the escaped byte.
                 bytes.next();
             }
             b'[' => in_class = true,

@@ -1,16 +1,8 @@
 //! Regular expressions: which names they match, whether two can match the same name, and whether one includes another.
 //!
 //! Patterns are compiled to *automata*: state machines that read a name byte by byte, and never backtrack. These cannot
-//! express lookarounds such as `(?!a)`, so a pattern is split into several automata, in one of two ways:
-//!
-//! - *Parts* each read the whole name. `^(?!x-)\w` has two: the name must not match `^x-`, and must match `^\w`. This works
-//!   for lookaheads right after `^`. A pattern without lookarounds is a single part.
-//! - *Pieces* take turns. `a(?!b)\w` has three: `a`, no `b` ahead, and `\w`. They can only test one given name.
-//!
-//! Questions about all names are answered by a search through the states of the parts: begin in the `start` states, try every
-//! byte with `next`, and ask `accepts` in each new set of states.
-//!
-//! The `charge_…` methods only count work, in *steps*, against the request's [`Budget`]. They fail once it is used up.
+//! express lookarounds such as `(?!a)`, so [`lookarounds`] splits a pattern into parts or pieces, with one automaton
+//! each. Pieces can only test one given name. Questions about all names need parts, and are answered in [`search`].
 //!
 //! If a pattern can be split in neither way, or if an automaton runs out of memory, the answer is [`Match::Maybe`].
 
@@ -53,7 +45,6 @@ pub(super) enum Match {
     Yes,
 }
 
-/// An index into `Patterns::automata`.
 type AutomatonId = usize;
 /// The automata for the parts of one pattern.
 type Parts = Vec<AutomatonId>;
@@ -66,7 +57,6 @@ struct CompiledPiece {
     automaton: AutomatonId,
 }
 
-/// Whether an automaton is built for a part or for a piece.
 #[derive(Clone, Copy)]
 enum Role {
     /// A part may match anywhere in the name.
@@ -75,9 +65,7 @@ enum Role {
     Piece,
 }
 
-/// A position in a name from which [`Patterns::reachable`] has yet to continue.
 struct Position {
-    /// The state of each automaton.
     states: Vec<LazyStateID>,
     /// The first bytes of a character that is not complete yet. Empty between characters.
     partial_character: Vec<u8>,
@@ -92,7 +80,6 @@ struct SearchKey {
 }
 
 impl SearchKey {
-    /// Positions count as the same if they have the same states, and equally many bytes of a partial character.
     fn of_position(position: &Position) -> Self {
         Self { states: position.states.clone(), length: position.partial_character.len() }
     }
@@ -121,7 +108,6 @@ pub(super) struct Patterns<'a> {
     /// The pieces of the patterns without parts. `None` if those cannot be compiled either.
     pieces: HashMap<&'a str, Option<Vec<CompiledPiece>>>,
     automata: Vec<Automaton>,
-    /// The cached results of [`Self::may_overlap`].
     overlaps: HashMap<[&'a str; 2], bool>,
     budget: &'a Budget,
 }
@@ -211,7 +197,6 @@ impl<'a> Patterns<'a> {
             // An automaton reports a match one byte late, so a match that ends at `end` shows after the byte at `end`.
             state = match name.get(end) {
                 Some(byte) => dfa.next_state(cache, state, *byte).ok()?,
-                // "eoi" is the end of the input.
                 None => dfa.next_eoi_state(cache, state).ok()?,
             };
             if state.is_match() {
@@ -468,7 +453,6 @@ impl<'a> Patterns<'a> {
     }
 }
 
-/// Estimates of work.
 impl Patterns<'_> {
     /// The work of feeding one byte to all these automata.
     fn steps(&self, parts: &[AutomatonId]) -> usize {
@@ -517,7 +501,6 @@ impl Patterns<'_> {
     }
 }
 
-/// The work of feeding one byte to this automaton.
 fn transition_steps(dfa: &DFA) -> usize {
     TRANSITION_STEPS + dfa.get_nfa().states().len() / NFA_STATES_PER_STEP
 }
@@ -542,11 +525,9 @@ fn build_dfa(rust_pattern: &str) -> Option<DFA> {
 fn partial_character_after(partial_character: &[u8], byte: u8) -> Option<Vec<u8>> {
     let bytes = with_byte(partial_character, byte);
     match str::from_utf8(&bytes) {
-        // The character is complete.
         Ok(_) => Some(Vec::new()),
         // No character begins with these bytes.
         Err(error) if error.error_len().is_some() => None,
-        // The character needs more bytes.
         Err(_) => Some(bytes),
     }
 }
@@ -556,7 +537,6 @@ fn char_boundaries(text: &str) -> impl Iterator<Item = usize> {
     (0..=text.len()).filter(|offset| text.is_char_boundary(*offset))
 }
 
-/// A copy of `bytes` with one more byte at the end.
 fn with_byte(bytes: &[u8], byte: u8) -> Vec<u8> {
     [bytes, &[byte]].concat()
 }

@@ -2,18 +2,6 @@
 //!
 //! A map or a group is written as one field, but also defines a message: the map's *entry*, or the group's body. That message is
 //! added beside the field, so the functions for fields also take the list of messages of the enclosing scope.
-//!
-//! The basic steps are in the parent module:
-//!
-//! - `take` consumes a given token if it comes next, and `expect` fails if it does not.
-//! - `declared_name` skips a keyword such as `message`, and returns the name after it.
-//! - `block` parses `{ … }`, and calls its closure for each statement.
-//! - `tolerate` records a fault that `protoc` would refuse, and goes on.
-//! - `append` parses a definition and adds it to a list. Meanwhile it extends `self.path` by one *step*: the list's tag and
-//!   the new index. For example, `[4, 0, 2, 1]` is the second field (tag 2) of the first message (tag 4).
-//!
-//! Paths serve to locate errors: the file is parsed again with the faulty definition's path in `self.sought`, and the
-//! parser stores that definition's offset in `self.found`.
 
 use std::collections::HashSet;
 
@@ -47,10 +35,7 @@ enum Place {
 
 enum FieldKind {
     Plain,
-    Map {
-        /// The fields `key` and `value` of the map's entry.
-        entry_fields: Vec<FieldDescriptorProto>,
-    },
+    Map { entry_fields: Vec<FieldDescriptorProto> },
     Group,
 }
 
@@ -93,7 +78,6 @@ impl Parser<'_> {
         Ok(message)
     }
 
-    /// Parses one statement in the body of a message.
     fn member(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
         let nested_messages = Tagged { tag: tag::NESTED_MESSAGE, list: &mut message.nested_type };
         match self.lexer.spelling() {
@@ -390,7 +374,6 @@ impl Parser<'_> {
     }
 }
 
-/// The end of a range in a message's descriptor.
 fn exclusive_end(range: &NumberRange) -> i32 {
     range.last + 1
 }

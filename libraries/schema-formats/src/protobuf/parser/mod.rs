@@ -66,7 +66,6 @@ pub(super) fn error_at_path(name: &str, text: &str, path: &[i32], reason: &str, 
     })
 }
 
-/// The input or the output of a service's method.
 struct MethodType {
     name: String,
     is_stream: bool,
@@ -111,7 +110,6 @@ impl<'a> Parser<'a> {
     }
 
     fn file(&mut self) -> Parsed<FileDescriptorProto> {
-        // Read the first token.
         self.lexer.advance()?;
         let mut file = FileDescriptorProto { syntax: self.syntax()?, ..Default::default() };
         while self.lexer.token != Token::End {
@@ -291,7 +289,7 @@ impl<'a> Parser<'a> {
         Ok(NumberRange { first, last })
     }
 
-    /// Records a *defect*, a fault that `protoc` refuses but Confluent's registry accepts, and goes on. Only the first one is kept.
+    /// Records a defect that Confluent's registry accepts, and goes on. Only the first one is kept.
     fn tolerate(&mut self, offset: usize, reason: &str) {
         if self.defect.is_none() {
             self.defect = Some(self.lexer.error_at(offset, reason));

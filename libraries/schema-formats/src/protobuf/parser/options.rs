@@ -1,7 +1,4 @@
 //! Parses options into their uninterpreted form: a name and a literal value. The descriptor pool looks up their definitions later.
-//!
-//! The basic steps are in the parent module: `take` consumes a given token if it comes next, and `expect` fails if it does
-//! not. `tolerate` records a fault that `protoc` would refuse, and goes on.
 
 use std::fmt::Write;
 
@@ -176,7 +173,6 @@ impl Parser<'_> {
 
         self.lexer.in_text_format = false;
         self.expect(close)?;
-        // Remove the space after the last token.
         text.pop();
         Ok(text)
     }
@@ -197,7 +193,6 @@ impl InnerBrackets<'_> {
         token == self.close && self.unclosed_count == 0
     }
 
-    /// Takes note of a token that does not end the value.
     fn track(&mut self, token: &str) {
         if token == self.open {
             self.unclosed_count += 1;

@@ -14,7 +14,7 @@ pub(super) const SINK: usize = 1;
 pub(super) struct Cost {
     /// Grows as partitions are spread less evenly among the members.
     pub(super) imbalance: i64,
-    /// The number of partitions outside the availability zone (Kafka's rack) of their member.
+    /// The number of partitions outside the zone of their member.
     pub(super) remote_partitions: i64,
     /// The number of changes from one member to another.
     pub(super) moves: i64,
@@ -60,7 +60,6 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// A network with [`SOURCE`] and [`SINK`].
     pub(super) fn new() -> Self {
         Self { edges: Vec::new(), outgoing: vec![Vec::new(); 2] }
     }

@@ -67,11 +67,8 @@ pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]
     let kinds = Grouping::by(units.iter().map(|unit| (unit.audience, &unit.zones)));
     let placement = Placement { members, units, classes, kinds };
 
-    // Count the units that each link carries now.
     let owned = placement.count_owned(audiences)?;
-    // Decide how many units each link should carry.
     let amounts = placement.amounts(&owned);
-    // Choose the individual units and members.
     let owned_units = placement.owned_units(&owned, &amounts);
     placement.distribute(owned_units, amounts)
 }
@@ -175,9 +172,7 @@ impl Distribution {
 struct Placement<'a> {
     members: &'a [Member],
     units: &'a [Unit],
-    /// The members, grouped into classes.
     classes: Grouping,
-    /// The units, grouped into kinds.
     kinds: Grouping,
 }
 
@@ -257,7 +252,6 @@ impl Placement<'_> {
             link_edges.push((link, edges));
         }
 
-        // This sends as many units as possible to the sink, at the lowest total cost.
         network.fill();
 
         let mut amounts = BTreeMap::new();
@@ -352,7 +346,6 @@ impl Placement<'_> {
         member_of_unit.into_iter().collect()
     }
 
-    /// Returns the quota of each class.
     fn quotas(&self, amounts: &LinkCounts) -> Vec<Quota> {
         let mut totals = vec![0; self.classes.items.len()];
         for (link, amount) in amounts {

@@ -10,13 +10,11 @@ use crate::group::modern::Assignment;
 
 /// The partitions of a topic that are not assigned yet.
 struct UnassignedRange {
-    /// The number of partitions in the whole topic.
     partitions: i32,
     /// The number of partitions that each subscriber gets at least.
     quota: i32,
     /// Number of members that still get one more than the quota.
     extra: i32,
-    /// The first unassigned partition.
     next: i32,
 }
 

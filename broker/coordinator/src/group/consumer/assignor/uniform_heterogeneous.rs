@@ -29,11 +29,8 @@ pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
 /// An assignment under construction. It identifies each member by a number: its position in the order of member ids.
 struct UniformAssignmentBuilder<'a> {
     spec: &'a GroupSpec,
-    /// Numbers of the members that subscribe to a topic.
     subscribers: BTreeMap<Uuid, Vec<usize>>,
-    /// The new assignment of each member.
     assigned: Vec<Assignment>,
-    /// The *load* of each member: the number of partitions in its assignment.
     sizes: Vec<usize>,
     /// The new owner of each partition.
     owners: BTreeMap<Uuid, Vec<Option<usize>>>,
@@ -58,7 +55,6 @@ impl<'a> UniformAssignmentBuilder<'a> {
         Self { spec, subscribers, assigned: vec![Assignment::default(); count], sizes: vec![0; count], owners }
     }
 
-    /// Lets members keep their partitions of the topics that they still subscribe to.
     fn keep_owned(&mut self) {
         for (number, member) in self.spec.members.values().enumerate() {
             for (topic, partition) in member.owned.partitions().filter(|(topic, _)| member.topics.contains(topic)) {
@@ -81,7 +77,6 @@ impl<'a> UniformAssignmentBuilder<'a> {
         self.sizes[member] += 1;
     }
 
-    /// Gives each partition without an owner to the least loaded subscriber of its topic.
     fn assign_free(&mut self) {
         for topic in self.sorted_topics() {
             let mut subscribers = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
@@ -177,7 +172,7 @@ struct Move {
 ///
 /// ```text
 /// | receivers | other members | donors     | exhausted donors |
-/// 0           least_end       most_start   most_end
+/// 0           receivers_end   donors_start donors_end
 /// ```
 ///
 /// In one *pass*, each receiver gets one partition. That raises the receivers' load by one, so the members that already
@@ -186,24 +181,18 @@ struct Move {
 ///
 /// For example, A, B and C begin with the loads 1, 2 and 6:
 ///
-/// | Move | Receivers | `least_count` | Donors | `most_count` | Loads afterwards |
+/// | Move | Receivers | `receiver_load` | Donors | `donor_load` | Loads afterwards |
 /// |---|---|---|---|---|---|
 /// | C to A | A | 1 | C | 6 | 2, 2, 5 |
 /// | C to A | A, B | 2 | C | 5 | 3, 2, 4 |
 /// | C to B | A, B | 2 | C | 4 | 3, 3, 3 |
-///
-/// In names, `least` stands for the receivers, and `most` for the donors.
-///
-/// The `loads` argument of each method has the current load of every member of the group, by member number.
 struct SubscriberLoads {
     members: Vec<usize>,
-    /// The receivers are the members before this index.
     least_end: usize,
     /// The load of each receiver at the start of the current pass.
     least_count: i64,
     /// The index of the next receiver in the current pass.
     next_least: usize,
-    /// The donors are the members in `most_start..most_end`.
     most_start: usize,
     most_end: usize,
     /// The load of each donor at the start of the current pass.
@@ -221,8 +210,8 @@ impl SubscriberLoads {
         let lowest_load = loads[members[0]] as i64;
         let highest_load = loads[members[count - 1]] as i64;
 
-        // There are no receivers or donors yet. Both counts begin one step outside the range of loads, so that the
-        // first passes move them to the lowest and the highest load.
+        // There are no receivers or donors yet. Both loads begin one step outside the members' range, so that the first
+        // passes move them to the lowest and the highest load.
         let least_count = lowest_load - 1;
         let most_count = highest_load + 1;
 

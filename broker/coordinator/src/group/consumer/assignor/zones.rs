@@ -1,13 +1,8 @@
-//! The assignors that consider *zones*, Kafka's racks (KIP-881). They balance as well as the *plain* assignors, which ignore zones.
-//! Among the balanced assignments, they choose one that gives members as many partitions of their own zone as possible.
+//! The assignors that consider availability zones, Kafka's racks (KIP-881). They balance as well as the *plain*
+//! assignors, which ignore zones. Among the balanced assignments, they choose one that gives members as many partitions
+//! of their own zone as possible.
 //!
-//! This file translates a group into the input of [`place`], and the result back into assignments. In that input:
-//!
-//! - A *unit* is a set of partitions that go to one member together.
-//! - A *subscription* is a set of topics that one or more members subscribe to.
-//! - The *audience* of a topic is the set of subscriptions that include it.
-//!
-//! Members, subscriptions and audiences are identified by indexes.
+//! This file translates a group into the input of [`place`], and the result back into assignments.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -102,7 +97,6 @@ pub(super) fn range(spec: &GroupSpec) -> Option<BTreeMap<Arc<str>, Assignment>> 
 struct NumberedGroup<'a> {
     spec: &'a GroupSpec,
     members: Vec<&'a MemberSpec>,
-    /// The members, grouped by their subscriptions.
     subscriptions: Grouping,
     /// The subscriptions in each audience.
     audiences: Vec<Vec<usize>>,

@@ -1,15 +1,5 @@
-//! Translates the keywords for objects and arrays into terms of a formula.
-//!
-//! - A *term* is a formula that is true or false for a value. `self.all` is AND, `self.any` is OR, and `!` is NOT.
-//! - A *member* is a property or an item. The *prefix* is an array's first `self.prefix` items, which have their own subschemas.
-//! - A [`Group`] is a set of members that all schemas treat alike: `One` named property or item of the prefix, or the `Others` that
-//!   match the same patterns. The group `Names` has the names of all properties, as strings.
-//! - A subschema's *guard* is the term that says when it applies. For `then`, that is "the value satisfies `if`".
-//! - A member is *evaluated* if a keyword such as `properties` covers it, which exempts it from `unevaluatedProperties` or
-//!   `unevaluatedItems`. An *evaluator* is a schema whose keywords count for that.
-//!
-//! The basic terms are `self.schema(s)`, "the value satisfies s", and `self.members(group, conditions, n)`, "the group has at least
-//! n members that meet the conditions". `self.only` is the value's type, and `self.result` has the names and patterns of the groups.
+//! Translates the keywords for objects and arrays into terms of a formula. [`crate::json::unevaluated`] explains
+//! evaluators and guards.
 
 use serde_json::Value;
 
@@ -22,7 +12,7 @@ use crate::json::node::Node;
 use crate::json::patterns::Match;
 use crate::json::scalars::Types;
 
-/// The work of finding a group's subschemas. Steps are the unit in which the budget limits work, and `self.spend` charges them.
+/// The work of finding a group's subschemas.
 const SUBSCHEMA_STEPS: usize = 4;
 /// The work of updating one term that counts items.
 const COUNTING_TERM_STEPS: usize = 4;
@@ -60,7 +50,6 @@ struct UnevaluatedCase<'a> {
     harmless: Vec<Term>,
 }
 
-/// Which members an evaluator evaluates.
 enum Coverage {
     AllMembers,
     MembersWithSubschema,
@@ -161,7 +150,6 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "the object or array has at least `count` members".
     fn has_size_at_least(&mut self, count: u64) -> Result<Term, SchemaError> {
-        // Without conditions, every member counts.
         if self.only == Types::ARRAY { self.items(&[], count) } else { self.members(Group::Names, &[], count) }
     }
 

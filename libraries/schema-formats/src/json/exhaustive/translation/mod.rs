@@ -1,7 +1,6 @@
 //! Translates schemas into a formula that is true for exactly the values of one type that they accept.
 //!
-//! The variables of the formula are [`Atom`]s. A *member* is a property or an item. A [`Literal`] says that a value satisfies or
-//! fails one subschema, and a `Query` describes a wanted value by such literals.
+//! The variables of the formula are [`Atom`]s.
 //!
 //! For an object or an array, the members are first divided into [`Group`]s, so that a finite number of atoms covers all possible
 //! names and indexes. Then each schema becomes the AND of the terms for its keywords.
@@ -14,8 +13,6 @@
 //!     AND NOT (a member of the second group fails X)
 //!     AND (the first group has a member)
 //! ```
-//!
-//! A [`Term`] is a part of such a formula. In the code, `all` is AND, `any` is OR, and `!` is NOT.
 
 mod containers;
 
@@ -36,9 +33,8 @@ use crate::json::unevaluated::prefix_length;
 
 /// How deeply schemas for the same value may be nested, through `allOf`, references and the like.
 const MAX_NESTING: usize = 64;
-/// The work for an atom about members, and for each of its literals. Steps are the unit in which the budget limits work.
+/// The work for an atom about members, and for each of its literals.
 const ATOM_STEPS: usize = 5;
-/// The fixed work of a lookup in a table.
 const LOOKUP_STEPS: usize = 2;
 
 /// Members that all schemas treat alike.
@@ -54,8 +50,8 @@ pub(super) enum Group {
 
 #[derive(PartialEq, Eq, Hash)]
 pub(super) enum Atom<'a> {
-    /// The value satisfies those keywords of a schema that have no terms of their own, such as `enum` and `minimum`. The number is
-    /// the schema's index in [`Translation::own`].
+    /// The value satisfies those keywords of a schema that have no terms of their own, such as `enum` and `minimum`.
+    /// The number is the schema's index in [`Translation::keyword_schemas`].
     Keywords(usize),
     /// The group has at least `count` members for which all these literals hold.
     Members { group: Group, literals: Vec<Literal>, count: u64 },
@@ -109,7 +105,7 @@ pub(super) struct Translation<'a> {
 struct Translator<'s, 'a> {
     /// Holds the budget, the regex matcher, and the subschemas that literals refer to by index.
     search: &'s mut Search<'a>,
-    /// The single type of the values that the formula is about.
+    /// The formula is only about values of this one type.
     only: Types,
     result: Translation<'a>,
     /// The number of leading array items that have subschemas of their own, as in `prefixItems`.
@@ -144,14 +140,12 @@ impl<'a> Translation<'a> {
         Ok((goal, translator.result))
     }
 
-    /// The schema that `Atom::Keywords(index)` is about.
     pub(super) fn keyword_schema(&self, index: usize) -> Node<'a> {
         self.own[index]
     }
 }
 
 impl<'a> Translator<'_, 'a> {
-    /// The term for "the value fits the query".
     fn fits_query(&mut self, query: &Query) -> Result<Term, SchemaError> {
         let mut parts = Vec::new();
         if self.only == Types::OBJECT || self.only == Types::ARRAY {
@@ -172,7 +166,6 @@ impl<'a> Translator<'_, 'a> {
         self.search.comparison.budget.spend(steps)
     }
 
-    /// Charges the budget for finding or adding a name or a pattern in a table.
     fn charge_table_lookup(&self, text: &str) -> Result<(), SchemaError> {
         self.spend(LOOKUP_STEPS + text.len() / BYTES_PER_LOOKUP_STEP)
     }
@@ -181,12 +174,10 @@ impl<'a> Translator<'_, 'a> {
         self.spend(ATOM_STEPS * (1 + conditions.len()))
     }
 
-    /// Charges the budget for looking up a schema's term, and for finding out which types the schema allows.
     fn charge_schema_lookup(&self, schema: Node<'a>) -> Result<(), SchemaError> {
         self.spend(LOOKUP_STEPS + schema.type_steps())
     }
 
-    /// Charges the budget for reading a schema's keywords: a fixed amount, and more for large values such as an `enum`.
     fn charge_keywords(&self, schema: Node<'a>) -> Result<(), SchemaError> {
         self.spend(NODE_STEPS + scalars::steps(schema))
     }
@@ -204,7 +195,6 @@ impl<'a> Translator<'_, 'a> {
         self.result.formulas.atom(number)
     }
 
-    /// The term for "all these literals hold".
     fn literals(&mut self, literals: &[Literal]) -> Result<Term, SchemaError> {
         let mut terms = Vec::new();
         for literal in literals {
@@ -228,7 +218,7 @@ impl<'a> Translator<'_, 'a> {
         Ok(parts)
     }
 
-    /// Notes what the query's schemas mention: names and patterns in `result`, and the number of first items in `prefix`.
+    /// Notes the names, the patterns and the first items that the query's schemas mention.
     fn collect_mentioned_members(&mut self, query: &Query) -> Result<(), SchemaError> {
         let literals = query.holding.iter().chain(query.excluded.iter().flatten());
         let mut pending: Vec<_> = literals.map(|literal| self.search.schemas[literal.schema]).collect();
@@ -308,7 +298,6 @@ impl<'a> Translator<'_, 'a> {
         self.members(group, &[], 1)
     }
 
-    /// The term for "a member of the group fails this schema".
     fn has_failing_member(&mut self, group: Group, schema: Node<'a>) -> Result<Term, SchemaError> {
         self.members(group, &[Condition::fails(schema)], 1)
     }
@@ -361,7 +350,6 @@ impl<'a> Translator<'_, 'a> {
     /// The terms that all hold if the value satisfies the schema's keywords.
     fn keyword_terms(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.applicators(schema)?;
-        // `object` and `array` translate the keywords for that type, such as `properties` and `items`.
         match self.only {
             Types::OBJECT => terms.extend(self.object(schema)?),
             Types::ARRAY => terms.extend(self.array(schema)?),
