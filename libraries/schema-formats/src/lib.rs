@@ -261,7 +261,7 @@ impl Schema {
     /// other combination.
     pub fn formatted(&self, format: &str) -> Option<String> {
         match (&self.0, format) {
-            (Format::Avro(schema), "resolved") => Some(schema.resolved.clone()),
+            (Format::Avro(schema), "resolved") => Some(schema.resolved_text.clone()),
             (Format::Protobuf(schema), "serialized") => Some(schema.serialized()),
             _ => None,
         }

@@ -53,7 +53,7 @@ impl Schema {
             Format::Avro(schema) => return schema.encode(&record, text.len(), notation),
             Format::Json(schema) => {
                 schema.check_record(&record.to_value(&mut nearest_number))?;
-                if let Some(probe) = with_fractions(&record) {
+                if let Some(probe) = probe_of(&record) {
                     schema.check_record(&probe)?;
                 }
                 record.to_text().into_bytes()
@@ -99,7 +99,7 @@ fn has_fraction(text: &str) -> bool {
 
 /// Builds the probe of a record, by replacing each number that only looks like an integer after rounding to a double.
 /// Returns `None` if there is no such number, so that no probe is needed.
-fn with_fractions(record: &Json<'_>) -> Option<Value> {
+fn probe_of(record: &Json<'_>) -> Option<Value> {
     let mut replaced_count = 0u32;
     let probe = record.to_value(&mut |text| {
         let rounded_value = nearest_number(text);

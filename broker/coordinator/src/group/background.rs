@@ -229,8 +229,8 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
         // Look for misplaced offsets again, because a commit may have been in flight while its topic was restored.
-        group.offsets_placed_at = None;
-        self.place_offsets(entry, group, now)?;
+        group.offsets_placed_for_version = None;
+        self.move_misplaced_offsets(entry, group, now)?;
 
         let image = self.catalog.image();
         let mut partitions = group.removable_offsets(&image, now);
@@ -252,7 +252,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) {
         self.remove_share_states_of_deleted_topics(entry, group, now);
-        if let Err(code) = self.place_offsets(entry, group, now) {
+        if let Err(code) = self.move_misplaced_offsets(entry, group, now) {
             tracing::warn!(group = %group.id, %code, "offsets of deleted or restored topics cannot be moved yet");
         }
 

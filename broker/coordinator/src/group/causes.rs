@@ -11,38 +11,39 @@ use tokio::time::Instant;
 
 use super::classic::ClassicGroup;
 
-const KEPT_CAUSES: usize = 1_000;
-const CAUSE_CHARACTERS: usize = 600;
+/// For all groups of a broker together.
+const MAX_RECENT_CAUSES: usize = 1_000;
+const MAX_CAUSE_CHARS: usize = 600;
 /// A group is locked until its log line is written, and thousands of members can join at once.
-const LOGGED_PER_SECOND: usize = 100;
+const MAX_LOG_LINES_PER_SECOND: usize = 100;
 
 #[derive(Default)]
 pub struct RebalanceCauses {
     /// Newest first.
-    kept: Mutex<VecDeque<Cause>>,
-    logged: Mutex<Logged>,
+    recent: Mutex<VecDeque<Cause>>,
+    log_limiter: Mutex<LogRateLimiter>,
 }
 
 /// Counts the causes in a window of one second.
 #[derive(Default)]
-struct Logged {
-    since: Option<Instant>,
+struct LogRateLimiter {
+    window_start: Option<Instant>,
     causes: usize,
 }
 
-impl Logged {
+impl LogRateLimiter {
     /// Counts a cause. Returns `None` if its log line exceeds the rate limit. Otherwise returns how many lines were
     /// suppressed since the last one that was logged.
     fn admit(&mut self, now: Instant) -> Option<usize> {
         let mut suppressed_lines = 0;
-        let starts_new_window = self.since.is_none_or(|since| (now - since).as_secs() >= 1);
+        let starts_new_window = self.window_start.is_none_or(|window_start| (now - window_start).as_secs() >= 1);
         if starts_new_window {
-            suppressed_lines = self.causes.saturating_sub(LOGGED_PER_SECOND);
-            *self = Self { since: Some(now), causes: 0 };
+            suppressed_lines = self.causes.saturating_sub(MAX_LOG_LINES_PER_SECOND);
+            *self = Self { window_start: Some(now), causes: 0 };
         }
 
         self.causes += 1;
-        if self.causes <= LOGGED_PER_SECOND { Some(suppressed_lines) } else { None }
+        if self.causes <= MAX_LOG_LINES_PER_SECOND { Some(suppressed_lines) } else { None }
     }
 }
 
@@ -54,27 +55,27 @@ struct Cause {
 
 impl RebalanceCauses {
     pub(super) fn add(&self, group: &Arc<str>, text: &str) {
-        let text = printable(text, CAUSE_CHARACTERS);
+        let text = printable(text, MAX_CAUSE_CHARS);
         let at = Instant::now();
-        let log_permit = self.logged.lock().admit(at);
+        let log_permit = self.log_limiter.lock().admit(at);
         if let Some(suppressed) = log_permit {
             tracing::info!(%group, cause = text, suppressed, "group rebalances");
         }
 
-        let mut causes = self.kept.lock();
+        let mut causes = self.recent.lock();
         causes.push_front(Cause { group: group.clone(), at, text });
-        causes.truncate(KEPT_CAUSES);
+        causes.truncate(MAX_RECENT_CAUSES);
     }
 
     /// Returns the causes of a group's recent rebalances, newest first.
     pub fn of(&self, group: &str) -> Vec<ClientEvent> {
-        self.kept.lock().iter().filter(|cause| *cause.group == *group).map(Cause::event).collect()
+        self.recent.lock().iter().filter(|cause| *cause.group == *group).map(Cause::event).collect()
     }
 
     /// The causes of all groups that have any, by group, each newest first.
     pub fn by_group(&self) -> BTreeMap<String, Vec<ClientEvent>> {
         let mut groups: BTreeMap<String, Vec<ClientEvent>> = BTreeMap::new();
-        for cause in &*self.kept.lock() {
+        for cause in &*self.recent.lock() {
             groups.entry(cause.group.to_string()).or_default().push(cause.event());
         }
         groups
@@ -118,12 +119,12 @@ mod tests {
 
     #[test]
     fn causes_beyond_the_limit_are_counted_in_the_next_line() {
-        let mut logged = Logged::default();
+        let mut log_limiter = LogRateLimiter::default();
         let start = Instant::now();
-        let lines: Vec<_> = (0..130).filter_map(|_| logged.admit(start)).collect();
+        let lines: Vec<_> = (0..130).filter_map(|_| log_limiter.admit(start)).collect();
         assert_eq!(lines, [0; 100]);
         let later = start + Duration::from_secs(1);
-        assert_eq!(logged.admit(later), Some(30));
-        assert_eq!(logged.admit(later), Some(0));
+        assert_eq!(log_limiter.admit(later), Some(30));
+        assert_eq!(log_limiter.admit(later), Some(0));
     }
 }

@@ -123,7 +123,7 @@ impl GroupCoordinator {
 
         self.record_rebalance_causes(entry, &mut group);
         self.write_metadata(entry, &mut group, now);
-        self.schedule_timer(entry, &mut group);
+        self.update_timer_and_memory(entry, &mut group);
         if let Some(requester) = requester {
             group.note_use(requester);
         }
@@ -147,7 +147,7 @@ impl GroupCoordinator {
     }
 
     /// Has to follow each change, before the group's lock is released.
-    pub(super) fn schedule_timer(&self, entry: &Arc<GroupEntry>, group: &mut Group) {
+    pub(super) fn update_timer_and_memory(&self, entry: &Arc<GroupEntry>, group: &mut Group) {
         if let Some(next) = group.next_deadline()
             && group.timer_at.is_none_or(|timer_at| next < timer_at)
         {

@@ -67,11 +67,10 @@ pub(super) struct ClassicGroup {
     /// Member ids by instance id.
     pub(super) static_members: HashMap<Arc<str>, Arc<str>>,
     /// Member ids that were given to new clients, each with the deadline for joining with that id.
-    pub(super) pending_join: HashMap<Arc<str>, Instant>,
-    /// The members that have not sent a SyncGroup in this generation yet.
-    pub(super) pending_sync: HashSet<Arc<str>>,
+    pub(super) unused_member_ids: HashMap<Arc<str>, Instant>,
+    pub(super) unsynced_members: HashSet<Arc<str>>,
     pub(super) join_timer: Option<JoinTimer>,
-    /// The time at which the members in `pending_sync` are removed.
+    /// When the members that have sent no SyncGroup in this generation are removed.
     pub(super) sync_deadline: Option<Instant>,
     /// The writes that the current request needs. The coordinator appends them before it releases the group's lock.
     pub(super) metadata_writes: Vec<MetadataWrite>,
@@ -92,8 +91,8 @@ impl ClassicGroup {
             leader: None,
             members: IndexMap::new(),
             static_members: HashMap::new(),
-            pending_join: HashMap::new(),
-            pending_sync: HashSet::new(),
+            unused_member_ids: HashMap::new(),
+            unsynced_members: HashSet::new(),
             new_causes: Vec::new(),
             join_timer: None,
             sync_deadline: None,
@@ -192,7 +191,7 @@ impl ClassicGroup {
             self.static_members.insert(Arc::clone(instance), Arc::clone(&member.id));
         }
         self.leader.get_or_insert_with(|| Arc::clone(&member.id));
-        self.pending_join.remove(&member.id);
+        self.unused_member_ids.remove(&member.id);
         self.members.insert(Arc::clone(&member.id), member);
     }
 
@@ -205,7 +204,7 @@ impl ClassicGroup {
         if self.is_leader(id) {
             self.leader = self.members.keys().next().cloned();
         }
-        self.pending_sync.remove(id);
+        self.unsynced_members.remove(id);
         Some(member)
     }
 
@@ -220,7 +219,7 @@ impl ClassicGroup {
 
     /// [`Self::bytes`], and the ids that were handed out but not used yet. Those count like members.
     pub(super) fn memory_bytes(&self) -> usize {
-        let unused_id_bytes: usize = self.pending_join.keys().map(|id| MEMBER_BYTES + id.len()).sum();
+        let unused_id_bytes: usize = self.unused_member_ids.keys().map(|id| MEMBER_BYTES + id.len()).sum();
         self.bytes() + unused_id_bytes
     }
 
@@ -299,7 +298,7 @@ impl ClassicGroup {
             JoinTimer::Initial { at, .. } | JoinTimer::Rebalance { at } => at,
         });
         let session_deadlines = self.members.values().filter_map(|member| member.deadline);
-        let unused_id_deadlines = self.pending_join.values().copied();
+        let unused_id_deadlines = self.unused_member_ids.values().copied();
         session_deadlines.chain(unused_id_deadlines).chain(join_deadline).chain(self.sync_deadline).min()
     }
 }

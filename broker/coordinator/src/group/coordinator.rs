@@ -46,7 +46,7 @@ pub struct GroupCoordinator {
     pub(super) timers: GroupTimers,
     pub(super) memory: GroupMemory,
     /// Resolves the regular expressions that are not quick.
-    pub(super) regexes: WorkQueue,
+    pub(super) regex_queue: WorkQueue,
     /// Runs the heartbeats that make a group much larger.
     pub(super) growing_groups: WorkQueue,
     /// When this broker last lacked the lease for each partition of the offsets topic. Heartbeats are refused without
@@ -116,7 +116,7 @@ impl GroupCoordinator {
             causes: RebalanceCauses::default(),
             timers: GroupTimers::default(),
             memory: GroupMemory::default(),
-            regexes: WorkQueue::default(),
+            regex_queue: WorkQueue::default(),
             growing_groups: WorkQueue::default(),
             without_lease: Mutex::default(),
         })
@@ -223,7 +223,7 @@ impl GroupCoordinator {
             GroupKind::Classic(classic) => classic.heartbeat(identity, now),
             GroupKind::Consumer(consumer) => {
                 let result = consumer.classic_heartbeat(identity, now);
-                self.schedule_timer(&entry, &mut group);
+                self.update_timer_and_memory(&entry, &mut group);
                 group.note_use(requester);
                 result
             }
@@ -320,7 +320,7 @@ impl GroupCoordinator {
     ) -> Result<ChangeReceiver, ResponseError> {
         self.with_group_for(Some(requester), entry, |group, now| {
             group.check_commit(identity, &offsets, now)?;
-            self.place_offsets(entry, group, now)?;
+            self.move_misplaced_offsets(entry, group, now)?;
             if !group.has_room_for(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }

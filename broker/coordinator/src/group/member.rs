@@ -109,10 +109,9 @@ pub(super) struct ClassicMember {
     pub(super) assignment: Bytes,
     /// Whether the member waits for its first generation.
     pub(super) is_new: bool,
-    /// The channel for the response to a JoinGroup that is waiting.
-    pub(super) joining: Option<oneshot::Sender<JoinResult>>,
-    /// The channel for the response to a SyncGroup that is waiting.
-    pub(super) syncing: Option<oneshot::Sender<SyncResult>>,
+    /// `None` unless a JoinGroup is waiting. The same holds for `sync_reply` and a SyncGroup.
+    pub(super) join_reply: Option<oneshot::Sender<JoinResult>>,
+    pub(super) sync_reply: Option<oneshot::Sender<SyncResult>>,
     /// The end of the session. It is `None` if the session ran out while a request was waiting. The response to that
     /// request starts a new session.
     pub(super) deadline: Option<Instant>,
@@ -130,8 +129,8 @@ impl ClassicMember {
             protocols: join.protocols,
             assignment: Bytes::new(),
             is_new: true,
-            joining: Some(reply),
-            syncing: None,
+            join_reply: Some(reply),
+            sync_reply: None,
             deadline: None,
         }
     }
@@ -154,8 +153,8 @@ impl ClassicMember {
             protocols,
             assignment: value.assignment,
             is_new: false,
-            joining: None,
-            syncing: None,
+            join_reply: None,
+            sync_reply: None,
             deadline: Some(now + session_timeout),
         }
     }
@@ -196,7 +195,7 @@ impl ClassicMember {
     }
 
     pub(super) fn answer_join(&mut self, result: JoinResult) {
-        if let Some(reply) = self.joining.take() {
+        if let Some(reply) = self.join_reply.take() {
             // The client may have disconnected.
             let _ = reply.send(result);
         }
@@ -204,7 +203,7 @@ impl ClassicMember {
 
     /// Answers a waiting SyncGroup. Returns whether there was one.
     pub(super) fn answer_sync(&mut self, result: SyncResult) -> bool {
-        let Some(reply) = self.syncing.take() else { return false };
+        let Some(reply) = self.sync_reply.take() else { return false };
         let _ = reply.send(result);
         true
     }

@@ -83,7 +83,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<CopyOutcome, ResponseError> {
         group.check_alive()?;
-        self.place_offsets(entry, group, now)?;
+        self.move_misplaced_offsets(entry, group, now)?;
         if matches!(group.kind, GroupKind::Share(_)) || group.has_committed_since(mirror_created_ms) {
             return Ok(CopyOutcome::Refused);
         }

@@ -124,7 +124,7 @@ impl GroupCoordinator {
     /// Returns a wait for the changes of offsets that are not durable yet, or `None` if there are none.
     fn commits_in_flight(self: &Arc<Self>, entry: Arc<GroupEntry>) -> Result<Option<DurabilityWait>, ResponseError> {
         let mut group = entry.lock();
-        self.place_offsets(&entry, &mut group, self.now())?;
+        self.move_misplaced_offsets(&entry, &mut group, self.now())?;
         if group.has_offsets_in_flight() { Ok(Some(DurabilityWait::new(&group))) } else { Ok(None) }
     }
 

@@ -48,7 +48,7 @@ impl ClassicGroup {
         if let Err(code) = self.check_join(&join, room) {
             if code == ResponseError::GroupMaxSizeReached {
                 // An existing member that exceeds a limit loses its place, and the others take over its partitions.
-                self.pending_join.remove(&join.member);
+                self.unused_member_ids.remove(&join.member);
                 self.remove_and_rebalance(&join.member, now);
             }
             refuse(reply, code, &join.member);
@@ -72,7 +72,7 @@ impl ClassicGroup {
                 Some(old_id) => Joiner::RestartedStatic { old_id: Arc::clone(old_id) },
                 None => Joiner::WithoutId,
             }
-        } else if self.pending_join.contains_key(&join.member) {
+        } else if self.unused_member_ids.contains_key(&join.member) {
             Joiner::WithUnusedId
         } else {
             Joiner::Existing
@@ -88,7 +88,7 @@ impl ClassicGroup {
         let has_free_place = self.has_place_for(&join.member);
         let has_memory = self.has_memory_for(join, room);
         // Ids that were handed out but not used yet are limited too. Only a client without an id adds to them.
-        let pending_ids = if join.member.is_empty() { self.pending_join.len() } else { 0 };
+        let pending_ids = if join.member.is_empty() { self.unused_member_ids.len() } else { 0 };
         let is_within_limits = has_free_place && has_memory && pending_ids < self.settings.max_size;
         if !is_within_limits {
             return Err(ResponseError::GroupMaxSizeReached);
@@ -108,8 +108,8 @@ impl ClassicGroup {
             GroupState::Empty => true,
             // During a rebalance, only the members that have joined again count.
             GroupState::PreparingRebalance => {
-                member.is_some_and(|member| member.joining.is_some())
-                    || self.members.values().filter(|member| member.joining.is_some()).count() < max_size
+                member.is_some_and(|member| member.join_reply.is_some())
+                    || self.members.values().filter(|member| member.join_reply.is_some()).count() < max_size
             }
             _ => member.is_some() || self.members.len() < max_size,
         }
@@ -134,7 +134,7 @@ impl ClassicGroup {
     fn join_without_id(&mut self, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         let id = new_member_id(&join);
         if join.instance.is_none() && join.require_known_member_id {
-            self.pending_join.insert(Arc::clone(&id), now.at + join.session_timeout);
+            self.unused_member_ids.insert(Arc::clone(&id), now.at + join.session_timeout);
             refuse(reply, ResponseError::MemberIdRequired, &id);
         } else {
             self.join_new(id, join, reply, now);
@@ -209,7 +209,7 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&id) {
             member.update(join);
             // This drops the channel of an earlier JoinGroup that is still waiting.
-            member.joining = Some(reply);
+            member.join_reply = Some(reply);
         }
         self.rebalance(now);
     }
@@ -241,7 +241,7 @@ impl ClassicGroup {
         }
 
         if let Some(member) = self.members.get_mut(&id) {
-            member.joining = Some(reply);
+            member.join_reply = Some(reply);
         }
         self.note_cause(&id, "restarted", /* reason */ "");
         // Even a rebalance that is completing starts again, because the leader may be assigning to the old member id.
@@ -274,9 +274,9 @@ impl ClassicGroup {
         if self.is_leader(old) {
             self.leader = Some(Arc::clone(new));
         }
-        let was_sync_pending = self.pending_sync.remove(old);
+        let was_sync_pending = self.unsynced_members.remove(old);
         if was_sync_pending {
-            self.pending_sync.insert(Arc::clone(new));
+            self.unsynced_members.insert(Arc::clone(new));
         }
         if let Some(instance) = instance {
             self.static_members.insert(instance, Arc::clone(new));
@@ -325,7 +325,8 @@ impl ClassicGroup {
 
     /// Completes the join phase if all members have joined, but not before the end of the initial delay.
     pub(super) fn complete_if_all_joined(&mut self, now: CurrentTime) {
-        let all_joined = self.pending_join.is_empty() && self.members.values().all(|member| member.joining.is_some());
+        let all_joined =
+            self.unused_member_ids.is_empty() && self.members.values().all(|member| member.join_reply.is_some());
         if self.state == GroupState::PreparingRebalance && all_joined && !self.is_in_initial_delay() {
             self.complete_join(now);
         }
@@ -366,7 +367,7 @@ impl ClassicGroup {
     fn start_generation(&mut self, now: CurrentTime) {
         // After an overflow, the count starts again at 1, because 0 means that the group was never stored.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
-        self.pending_sync.clear();
+        self.unsynced_members.clear();
         self.protocol = self.select_protocol();
         let generation = self.generation;
         let members = self.members.len();
@@ -388,7 +389,7 @@ impl ClassicGroup {
         let removed: Vec<_> = self
             .members
             .values()
-            .filter(|member| member.joining.is_none() && member.instance.is_none())
+            .filter(|member| member.join_reply.is_none() && member.instance.is_none())
             .map(|member| Arc::clone(&member.id))
             .collect();
         for id in removed {
@@ -401,12 +402,12 @@ impl ClassicGroup {
     fn elect_joined_leader(&mut self) -> bool {
         if let Some(id) = &self.leader
             && let Some(leader) = self.members.get(id)
-            && leader.joining.is_some()
+            && leader.join_reply.is_some()
         {
             return true;
         }
 
-        let Some(first) = self.members.values().find(|member| member.joining.is_some()) else { return false };
+        let Some(first) = self.members.values().find(|member| member.join_reply.is_some()) else { return false };
         self.leader = Some(Arc::clone(&first.id));
         true
     }
@@ -417,7 +418,7 @@ impl ClassicGroup {
             member.answer_join(Ok(response));
             member.restart_session(now.at);
             member.is_new = false;
-            self.pending_sync.insert(Arc::clone(&member.id));
+            self.unsynced_members.insert(Arc::clone(&member.id));
         }
     }
 

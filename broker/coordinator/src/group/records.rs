@@ -81,14 +81,14 @@ const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 
 // Only offsets of version 1 have an expiry time, and only those of version 4 have a topic id.
-const OFFSET_VALUE: i16 = 3;
-const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
-const OFFSET_VALUE_WITH_TOPIC: i16 = 4;
-const GROUP_VALUE: i16 = 3;
+const OFFSET_VERSION: i16 = 3;
+const OFFSET_VERSION_WITH_EXPIRY: i16 = 1;
+const OFFSET_VERSION_WITH_TOPIC_ID: i16 = 4;
+const GROUP_VERSION: i16 = 3;
 
 /// The latest version of both offset and group values.
-const LATEST: i16 = 4;
-const FIRST_FLEXIBLE: i16 = 4;
+const LATEST_VERSION: i16 = 4;
+const FIRST_FLEXIBLE_VERSION: i16 = 4;
 
 const TOPIC_ID_TAG: u32 = 0;
 /// Lockgate's own tag, with a number far from Kafka's. Kafka's tools skip it.
@@ -132,12 +132,12 @@ impl OffsetsTopicKey {
 impl OffsetCommitValue {
     pub(super) fn encode(&self) -> Bytes {
         let version = match (self.expire_timestamp, self.topic_id) {
-            (Some(_), _) => OFFSET_VALUE_WITH_EXPIRY,
-            (None, Some(_)) => OFFSET_VALUE_WITH_TOPIC,
-            (None, None) => OFFSET_VALUE,
+            (Some(_), _) => OFFSET_VERSION_WITH_EXPIRY,
+            (None, Some(_)) => OFFSET_VERSION_WITH_TOPIC_ID,
+            (None, None) => OFFSET_VERSION,
         };
 
-        let is_flexible = version >= FIRST_FLEXIBLE;
+        let is_flexible = version >= FIRST_FLEXIBLE_VERSION;
         let mut value = RecordWriter::with_version(version, is_flexible);
         value.put_i64(self.offset);
         if version >= 3 {
@@ -161,7 +161,7 @@ impl OffsetCommitValue {
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, RecordError> {
-        let (mut reader, version) = RecordReader::with_version(bytes, LATEST, FIRST_FLEXIBLE)?;
+        let (mut reader, version) = RecordReader::with_version(bytes, LATEST_VERSION, FIRST_FLEXIBLE_VERSION)?;
         let mut value = Self {
             offset: reader.read_i64()?,
             leader_epoch: if version >= 3 { reader.read_i32()? } else { -1 },
@@ -171,7 +171,7 @@ impl OffsetCommitValue {
             second_of_first_hour: None,
             topic_id: None,
         };
-        if version == OFFSET_VALUE_WITH_EXPIRY {
+        if version == OFFSET_VERSION_WITH_EXPIRY {
             let expire = reader.read_i64()?;
             if expire >= 0 {
                 value.expire_timestamp = Some(expire);
@@ -203,7 +203,7 @@ impl OffsetCommitValue {
 
 impl GroupMetadataValue {
     pub(super) fn encode(&self) -> Bytes {
-        let mut value = RecordWriter::with_version(GROUP_VALUE, NOT_FLEXIBLE);
+        let mut value = RecordWriter::with_version(GROUP_VERSION, NOT_FLEXIBLE);
         value.put_string(&self.protocol_type);
         value.put_i32(self.generation);
         value.put_nullable_string(self.protocol.as_deref());
@@ -225,7 +225,7 @@ impl GroupMetadataValue {
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, RecordError> {
-        let (mut reader, version) = RecordReader::with_version(bytes, LATEST, FIRST_FLEXIBLE)?;
+        let (mut reader, version) = RecordReader::with_version(bytes, LATEST_VERSION, FIRST_FLEXIBLE_VERSION)?;
         let value = Self {
             protocol_type: reader.read_string()?,
             generation: reader.read_i32()?,

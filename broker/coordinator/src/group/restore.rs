@@ -202,22 +202,22 @@ impl GroupCoordinator {
     /// Moves offsets to the names or aliases that their topics have in the catalog. Each commit and each read calls
     /// this first, so that a commit for a new topic cannot overwrite the offsets of a deleted one with its name. It
     /// cannot be left to the background task, because a request may see a change of the catalog before that task does.
-    pub(super) fn place_offsets(
+    pub(super) fn move_misplaced_offsets(
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
         let image = self.catalog.image();
-        let is_already_placed = group.offsets_placed_at == Some(image.version);
+        let is_already_placed = group.offsets_placed_for_version == Some(image.version);
         if is_already_placed || group.is_dead() {
             return Ok(());
         }
 
-        off_worker_if(group.offsets.is_large(), || self.place_offsets_for(&image, entry, group, now))
+        off_worker_if(group.offsets.is_large(), || self.move_misplaced_offsets_for(&image, entry, group, now))
     }
 
-    fn place_offsets_for(
+    fn move_misplaced_offsets_for(
         self: &Arc<Self>,
         image: &CatalogImage,
         entry: &Arc<GroupEntry>,
@@ -235,7 +235,7 @@ impl GroupCoordinator {
         // A misplaced offset of an open transaction can move only after its commit, so the next call has to look again.
         let needs_another_check =
             group.offsets.pending.entries().any(|((topic, _), value)| is_misplaced(image, topic, value));
-        group.offsets_placed_at = if needs_another_check { None } else { Some(image.version) };
+        group.offsets_placed_for_version = if needs_another_check { None } else { Some(image.version) };
         Ok(())
     }
 

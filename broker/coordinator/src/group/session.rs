@@ -32,7 +32,7 @@ impl ClassicGroup {
         }
 
         let id = sync.identity.member;
-        self.pending_sync.remove(&id);
+        self.unsynced_members.remove(&id);
         let response = self.sync_response(&id);
         let Some(member) = self.members.get_mut(&id) else { return receiver };
         if self.state == GroupState::Stable {
@@ -42,7 +42,7 @@ impl ClassicGroup {
         }
 
         // The group is in `CompletingRebalance`, so the response waits for the assignments.
-        member.syncing = Some(reply);
+        member.sync_reply = Some(reply);
         if self.is_leader(&id) {
             self.accept_assignments(id, sync.assignments, room, now);
         }
@@ -190,9 +190,9 @@ impl ClassicGroup {
             return Err(ResponseError::CoordinatorNotAvailable);
         }
 
-        if !member.is_empty() && self.pending_join.contains_key(member) {
+        if !member.is_empty() && self.unused_member_ids.contains_key(member) {
             // The client has received a member id, but has not joined with it yet.
-            self.pending_join.remove(member);
+            self.unused_member_ids.remove(member);
             return Ok(());
         }
 
@@ -235,9 +235,9 @@ impl ClassicGroup {
 
     /// Forgets the member ids that no client has joined with in time. The join phase may have waited only for them.
     fn expire_unused_ids(&mut self, now: CurrentTime) {
-        let pending_count_before = self.pending_join.len();
-        self.pending_join.retain(|_, deadline| *deadline > now.at);
-        if self.pending_join.len() < pending_count_before {
+        let pending_count_before = self.unused_member_ids.len();
+        self.unused_member_ids.retain(|_, deadline| *deadline > now.at);
+        if self.unused_member_ids.len() < pending_count_before {
             self.complete_if_all_joined(now);
         }
     }
@@ -264,7 +264,7 @@ impl ClassicGroup {
 
         // A member with a waiting request sends no heartbeats, so its session is suspended until the response. A new
         // member is the exception, because its deadline is the limit for that very wait.
-        let is_waiting = member.joining.is_some() || member.syncing.is_some();
+        let is_waiting = member.join_reply.is_some() || member.sync_reply.is_some();
         if is_waiting && !member.is_new {
             member.deadline = None;
             return;
@@ -278,11 +278,11 @@ impl ClassicGroup {
     fn remove_unsynced_members(&mut self, now: CurrentTime) {
         self.sync_deadline = None;
         let expects_syncs = matches!(self.state, GroupState::CompletingRebalance | GroupState::Stable);
-        if !expects_syncs || self.pending_sync.is_empty() {
+        if !expects_syncs || self.unsynced_members.is_empty() {
             return;
         }
 
-        for id in std::mem::take(&mut self.pending_sync) {
+        for id in std::mem::take(&mut self.unsynced_members) {
             self.note_cause(&id, "was removed", "no SyncGroup in time");
             self.remove_and_refuse(&id);
         }

@@ -124,11 +124,11 @@ pub(super) struct Group {
     is_dead: bool,
     pub(super) offsets: GroupOffsets,
     /// The version of the catalog for which no offset is misplaced: see [`super::restore`].
-    pub(super) offsets_placed_at: Option<u64>,
+    pub(super) offsets_placed_for_version: Option<u64>,
     /// In the order of the log.
     in_flight: VecDeque<InFlightChange>,
     /// The number of the last appended change, or 0 before the first one.
-    next_change: u64,
+    last_change: u64,
     /// Number of the last durable change. Replaced when the group is closed, which wakes all waiting requests.
     durable: watch::Sender<u64>,
     /// When the group's timer is due. Set by the coordinator.
@@ -165,9 +165,9 @@ impl Group {
             kind: GroupKind::Classic(Box::new(classic)),
             is_dead: false,
             offsets: GroupOffsets::default(),
-            offsets_placed_at: None,
+            offsets_placed_for_version: None,
             in_flight: VecDeque::new(),
-            next_change: 0,
+            last_change: 0,
             durable: watch::Sender::new(0),
             timer_at: None,
             memory_share: None,
@@ -217,9 +217,9 @@ impl Group {
 
     /// Returns the number of the change.
     pub(super) fn add_in_flight(&mut self, change: GroupChange) -> u64 {
-        self.next_change += 1;
-        self.in_flight.push_back(InFlightChange { number: self.next_change, change });
-        self.next_change
+        self.last_change += 1;
+        self.in_flight.push_back(InFlightChange { number: self.last_change, change });
+        self.last_change
     }
 
     /// Applies all changes up to this number, which are durable.
@@ -351,7 +351,7 @@ impl Group {
     }
 
     pub(super) fn last_change(&self) -> u64 {
-        self.next_change
+        self.last_change
     }
 
     pub(super) fn in_flight(&self) -> impl Iterator<Item = &GroupChange> {
@@ -398,7 +398,7 @@ impl Group {
     pub(super) fn is_disposable(&self) -> bool {
         let has_pending_members = match &self.kind {
             // These clients have received a member id, but have not joined with it yet.
-            GroupKind::Classic(classic) => !classic.pending_join.is_empty(),
+            GroupKind::Classic(classic) => !classic.unused_member_ids.is_empty(),
             GroupKind::Consumer(_) | GroupKind::Streams(_) => false,
             // As in Kafka, a share group stays until an administrator deletes it.
             GroupKind::Share(_) => return false,
@@ -482,7 +482,7 @@ pub(super) struct DurabilityWait {
 
 impl DurabilityWait {
     pub(super) fn new(group: &Group) -> Self {
-        Self { change: group.next_change, durable: group.durable.subscribe() }
+        Self { change: group.last_change, durable: group.durable.subscribe() }
     }
 
     pub(super) async fn wait(mut self) -> Result<(), ResponseError> {

@@ -221,7 +221,7 @@ impl GroupCoordinator {
         let TransactionalOffsetCommit { member: identity, producer, guard, offsets } = commit;
         self.with_group_for(Some(requester), entry, |group, now| {
             group.check_transactional_commit(&identity, &offsets)?;
-            self.place_offsets(entry, group, now)?;
+            self.move_misplaced_offsets(entry, group, now)?;
             if !group.has_room_for_transactional(&offsets, self.memory.room(Some(requester))) {
                 return Err(ResponseError::InvalidCommitOffsetSize);
             }

@@ -13,7 +13,7 @@ use crate::{Budget, Incompatibility, SchemaError};
 /// A view of the writer's schema in which types and fields are renamed by the reader's aliases.
 pub(super) struct Renamed<'a> {
     pub(super) types: &'a Types,
-    names: HashMap<&'a Name, &'a Name>,
+    new_type_names: HashMap<&'a Name, &'a Name>,
     /// The fields of the writer's records, by their new names. A record is here only if the reader has aliases for its fields.
     fields: HashMap<TypeId, HashMap<&'a str, &'a Field>>,
     /// The first reason for which Java would fail to apply the aliases.
@@ -59,14 +59,15 @@ impl<'a> ReaderAliases<'a> {
 impl<'a> Renamed<'a> {
     /// If Java would fail to apply the aliases, the result has a `failure`.
     pub(super) fn new(reader: &'a AvroSchema, writer: &'a AvroSchema, budget: &'a Budget) -> Result<Self, SchemaError> {
-        let mut renamed = Self { types: &writer.types, names: HashMap::new(), fields: HashMap::new(), failure: None };
+        let mut renamed =
+            Self { types: &writer.types, new_type_names: HashMap::new(), fields: HashMap::new(), failure: None };
 
         let reader_aliases = ReaderAliases::collect(reader, budget)?;
         if reader_aliases.is_empty() || differ_only_in_annotations(reader, writer, budget)? {
             return Ok(renamed);
         }
 
-        renamed.names = reader_aliases.types;
+        renamed.new_type_names = reader_aliases.types;
         for (id, writer_type) in writer.types.iter().enumerate() {
             budget.spend(writer_type.steps)?;
             if let Some(new_name) = renamed.name(id)
@@ -138,7 +139,7 @@ impl<'a> Renamed<'a> {
     /// The new name of the writer's type. `None` for an unnamed type.
     pub(super) fn name(&self, id: TypeId) -> Option<&'a Name> {
         let old_name = self.types[id].name.as_ref()?;
-        Some(self.names.get(old_name).copied().unwrap_or(old_name))
+        Some(self.new_type_names.get(old_name).copied().unwrap_or(old_name))
     }
 
     /// Finds a field of the writer's record by its new name.
@@ -157,8 +158,8 @@ fn differ_only_in_annotations(reader: &AvroSchema, writer: &AvroSchema, budget: 
     }
 
     budget.temporarily(|| {
-        let reader_json = Json::parse_within(&reader.resolved, budget);
-        let writer_json = Json::parse_within(&writer.resolved, budget);
+        let reader_json = Json::parse_within(&reader.resolved_text, budget);
+        let writer_json = Json::parse_within(&writer.resolved_text, budget);
         match (reader_json, writer_json) {
             (Ok(reader_json), Ok(writer_json)) => Ok(is_equal(&reader_json, &writer_json)),
             // With its references, a schema may have more levels than the parser of JSON allows.

@@ -63,7 +63,7 @@ impl<'a> Unions<'a> {
             // The name is hashed twice: for `positions` and for `namesakes`.
             budget.spend(2 * name.steps())?;
             branches.positions.insert(name, position);
-            let key = NamesakeKey { short_name: &name.short, fixed_size: types[*id].size() };
+            let key = NamesakeKey { short_name: &name.short, fixed_size: types[*id].fixed_size() };
             branches.namesakes.entry(key).or_default().push(*id);
             if matches!(types[*id].kind, Kind::Record(_)) {
                 branches.records.push(*id);

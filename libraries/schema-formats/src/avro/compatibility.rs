@@ -18,7 +18,7 @@ use crate::{Budget, Incompatibility, SchemaError};
 /// Memory for an entry in a table of types or pairs of types (bytes). It allows for a table that is half empty.
 pub(super) const ENTRY_BYTES: usize = 128;
 /// The path of a finding is not extended beyond this length, because messages are cut anyway.
-const PATH_BYTES: usize = 1_000;
+const MAX_PATH_BYTES: usize = 1_000;
 const ENQUEUE_STEPS: usize = 2;
 const SEGMENT_BYTES: usize = ENTRY_BYTES / 2;
 
@@ -27,7 +27,7 @@ pub(crate) fn compare(
     writer: &AvroSchema,
     budget: &Budget,
 ) -> Result<Vec<Incompatibility>, SchemaError> {
-    if reader.resolved == writer.resolved {
+    if reader.resolved_text == writer.resolved_text {
         return Ok(Vec::new());
     }
 
@@ -60,7 +60,7 @@ pub(super) trait Rules<'a> {
     fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError>;
 
     /// The field of the writer's record from which a field of the reader gets its value.
-    fn source(&self, name: &str, field: &Field, writer: TypeId) -> Option<&'a Field>;
+    fn writer_field(&self, name: &str, field: &Field, writer: TypeId) -> Option<&'a Field>;
 
     /// Whether the reader matches the branches of the writer's union by position, so that they need not be compared.
     fn needs_no_resolution(&mut self, reader: TypeId, union: TypeId) -> Result<bool, SchemaError>;
@@ -76,11 +76,11 @@ fn walk<'a>(
     budget: &Budget,
 ) -> Result<Vec<Incompatibility>, SchemaError> {
     let mut walk = Walk {
-        readers: &reader.types,
-        writers: &writer.types,
+        reader_types: &reader.types,
+        writer_types: &writer.types,
         rules,
         budget,
-        root: reader.types[reader.root].label(),
+        root_label: reader.types[reader.root].label(),
         segments: Vec::new(),
         pending: VecDeque::new(),
         seen: HashSet::new(),
@@ -120,11 +120,11 @@ struct PendingPair {
 }
 
 struct Walk<'w, 'a, R> {
-    readers: &'a Types,
-    writers: &'a Types,
+    reader_types: &'a Types,
+    writer_types: &'a Types,
     rules: &'w mut R,
     budget: &'w Budget,
-    root: String,
+    root_label: String,
     segments: Vec<Segment<'a>>,
     pending: VecDeque<PendingPair>,
     /// The pairs of named types that have been queued.
@@ -136,7 +136,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     fn enqueue(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
         self.budget.spend(ENQUEUE_STEPS)?;
         // Only named types can be recursive, so only their pairs are remembered.
-        let are_named = self.readers[reader].name.is_some() && self.writers[writer].name.is_some();
+        let are_named = self.reader_types[reader].name.is_some() && self.writer_types[writer].name.is_some();
         if are_named {
             let is_new = self.seen.insert((reader, writer));
             if !is_new {
@@ -162,9 +162,9 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
 
         // Each segment links to its parent, so the indexes come out from the last segment to the first.
         let indexes: Vec<_> = std::iter::successors(path, |index| self.segments[*index].parent).collect();
-        let mut text = self.root.clone();
+        let mut text = self.root_label.clone();
         for index in indexes.into_iter().rev() {
-            if text.len() >= PATH_BYTES {
+            if text.len() >= MAX_PATH_BYTES {
                 break;
             }
             match self.segments[index].step {
@@ -178,8 +178,8 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
 
     /// Reports a mismatch of the two types, or else queues the pairs of their parts.
     fn compare(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
-        let reader_type = &self.readers[reader];
-        let writer_type = &self.writers[writer];
+        let reader_type = &self.reader_types[reader];
+        let writer_type = &self.writer_types[writer];
         self.budget.spend(writer_type.steps)?;
 
         match (&reader_type.kind, &writer_type.kind) {
@@ -229,16 +229,16 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     fn compare_fields(&mut self, record: &'a Type, writer: TypeId, path: Path) -> Result<(), SchemaError> {
         self.budget.spend(record.steps)?;
         for (name, field) in record.fields() {
-            if let Some(writer_field) = self.rules.source(name, field, writer) {
+            if let Some(writer_field) = self.rules.writer_field(name, field, writer) {
                 let path = self.extend(path, Step::Field(name))?;
-                self.enqueue(field.kind, writer_field.kind, path)?;
+                self.enqueue(field.type_id, writer_field.type_id, path)?;
                 continue;
             }
 
             // The writer lacks the field, so the reader needs a default that it can use.
             let reason = match field.default {
                 Some(_) if self.rules.can_use_default(field)? => continue,
-                Some(_) => unusable_default(&self.readers[field.kind]),
+                Some(_) => unusable_default(&self.reader_types[field.type_id]),
                 None => format!("the reader has no default for it{}", R::NOTE),
             };
 

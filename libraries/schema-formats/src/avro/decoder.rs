@@ -35,14 +35,14 @@ pub(crate) enum FieldOrder {
 
 impl AvroSchema {
     pub(crate) fn decode(&self, bytes: &[u8], notation: Notation, order: FieldOrder) -> Result<String, SchemaError> {
-        let limit = MAX_RECORD_GROWTH_BYTES + MAX_JSON_BYTES_PER_BYTE * bytes.len();
+        let max_output_bytes = MAX_RECORD_GROWTH_BYTES + MAX_JSON_BYTES_PER_BYTE * bytes.len();
         let mut decoder = Decoder {
             types: &self.types,
             notation,
             order,
             input: Input { unread: bytes },
             out: String::new(),
-            limit,
+            max_output_bytes,
             trial_steps_left: TRIAL_STEPS + TRIAL_STEPS_PER_BYTE * bytes.len(),
         };
         decoder.value(self.root, 0)?;
@@ -114,7 +114,7 @@ struct Decoder<'a> {
     order: FieldOrder,
     input: Input<'a>,
     out: String,
-    limit: usize,
+    max_output_bytes: usize,
     trial_steps_left: usize,
 }
 
@@ -123,8 +123,11 @@ impl Decoder<'_> {
         if depth > MAX_RECORD_DEPTH {
             return Err(SchemaError::new(format!("the record has more than {MAX_RECORD_DEPTH} levels")));
         }
-        if self.out.len() > self.limit {
-            return Err(SchemaError::new(format!("the record has more than {} MiB as JSON", self.limit >> 20)));
+        if self.out.len() > self.max_output_bytes {
+            return Err(SchemaError::new(format!(
+                "the record has more than {} MiB as JSON",
+                self.max_output_bytes >> 20
+            )));
         }
 
         match &self.types[id].kind {
@@ -202,7 +205,7 @@ impl Decoder<'_> {
 
     fn record(&mut self, fields: &NamedList<Field>, depth: usize) -> Result<(), SchemaError> {
         let start = self.out.len();
-        let entries = fields.entries.iter().map(|(name, field)| self.entry(name, field.kind, depth));
+        let entries = fields.entries.iter().map(|(name, field)| self.entry(name, field.type_id, depth));
         let entries = entries.collect::<Result<Vec<_>, _>>()?;
 
         match self.order {

@@ -23,12 +23,12 @@ pub(super) struct Defaults<'a> {
     purpose: Purpose,
     budget: &'a Budget,
     /// The cached results: whether each field's default is usable, by the field's address.
-    known: HashMap<*const Field, bool>,
+    is_usable_by_field: HashMap<*const Field, bool>,
 }
 
 impl<'a> Defaults<'a> {
     pub(super) fn new(types: &'a Types, purpose: Purpose, budget: &'a Budget) -> Self {
-        Self { types, purpose, budget, known: HashMap::new() }
+        Self { types, purpose, budget, is_usable_by_field: HashMap::new() }
     }
 
     pub(super) fn is_usable(&mut self, field: &Field) -> Result<bool, SchemaError> {
@@ -53,20 +53,20 @@ impl<'a> Defaults<'a> {
         let Some(default) = &field.default else { return Ok(false) };
 
         // Java converts a string to a float or double if the string is the field's whole default.
-        if let (Kind::Float | Kind::Double, Json::String(text)) = (&self.types[field.kind].kind, default) {
+        if let (Kind::Float | Kind::Double, Json::String(text)) = (&self.types[field.type_id].kind, default) {
             self.budget.spend(steps_for(text.len()))?;
             return Ok(is_java_float(text));
         }
 
-        if let Some(is_usable) = self.known.get(&std::ptr::from_ref(field)) {
+        if let Some(is_usable) = self.is_usable_by_field.get(&std::ptr::from_ref(field)) {
             return Ok(*is_usable);
         }
 
         self.budget.reserve(ENTRY_BYTES / 2)?;
         // The default counts as unusable while it is checked, because one that contains itself would never end.
-        self.known.insert(field, false);
-        let is_usable = self.value(field.kind, default, depth)?;
-        self.known.insert(field, is_usable);
+        self.is_usable_by_field.insert(field, false);
+        let is_usable = self.value(field.type_id, default, depth)?;
+        self.is_usable_by_field.insert(field, is_usable);
         Ok(is_usable)
     }
 
@@ -112,7 +112,7 @@ impl<'a> Defaults<'a> {
         self.budget.spend(record.steps)?;
         for (name, field) in record.fields() {
             let is_usable = match json.get(name) {
-                Some(value) => self.value(field.kind, value, depth + 1)?,
+                Some(value) => self.value(field.type_id, value, depth + 1)?,
                 None => self.field(field, depth + 1)?,
             };
             if !is_usable {

@@ -153,21 +153,30 @@ struct Encoder<'a> {
     choices: HashMap<(TypeId, *const Json<'a>), Result<Choice<'a>, SchemaError>>,
     /// How many more values may be written, including those of attempts that are undone.
     steps_left: usize,
-    limit: usize,
+    max_output_bytes: usize,
 }
 
 impl<'a> Encoder<'a> {
     fn new(types: &'a Types, text_bytes: usize, steps_left: usize) -> Self {
-        let limit = MAX_RECORD_GROWTH_BYTES + ENCODED_BYTES_PER_TEXT_BYTE * text_bytes;
-        Self { types, out: Vec::new(), warning: None, ambiguity: None, choices: HashMap::new(), steps_left, limit }
+        let max_output_bytes = MAX_RECORD_GROWTH_BYTES + ENCODED_BYTES_PER_TEXT_BYTE * text_bytes;
+        Self {
+            types,
+            out: Vec::new(),
+            warning: None,
+            ambiguity: None,
+            choices: HashMap::new(),
+            steps_left,
+            max_output_bytes,
+        }
     }
 
     fn value(&mut self, id: TypeId, json: &'a Json<'a>, place: &Place<'_>) -> Result<Loss, SchemaError> {
         if place.depth > MAX_RECORD_DEPTH {
             return Err(SchemaError::new(format!("the record has more than {MAX_RECORD_DEPTH} levels")));
         }
-        let fixed_size = self.types[id].size();
-        let too_large = self.out.len() > self.limit || fixed_size.is_some_and(|size| size > self.limit);
+        let fixed_size = self.types[id].fixed_size();
+        let too_large =
+            self.out.len() > self.max_output_bytes || fixed_size.is_some_and(|size| size > self.max_output_bytes);
         if self.steps_left == 0 || too_large {
             return Err(SchemaError::new(
                 "the record is too large or too complex; name the branches of its unions, or give more fields",
@@ -240,14 +249,14 @@ impl<'a> Encoder<'a> {
             let place = place.child(Segment::Field(name));
             match (object.get(name), &field.default) {
                 (Some(value), _) => {
-                    let field_loss = self.value(field.kind, value, &place)?;
+                    let field_loss = self.value(field.type_id, value, &place)?;
                     loss = loss.max(field_loss);
                 }
                 // The loss of a default does not count, because the user has not given that value.
                 (None, Some(default)) => {
                     let segment = Segment::Default(name);
                     let place = Place { segment, notation: Notation::Underlying, is_in_default: true, ..place };
-                    self.value(field.kind, default, &place)?;
+                    self.value(field.type_id, default, &place)?;
                 }
                 (None, None) => return Err(place.error("is missing, and has no default")),
             }

@@ -27,7 +27,7 @@ use super::types::{Field, Kind, Name, TypeId, Types};
 use crate::{Budget, Incompatibility, SchemaError};
 
 pub(super) struct JavaRules<'a> {
-    readers: &'a Types,
+    reader_types: &'a Types,
     writer: Renamed<'a>,
     budget: &'a Budget,
     unions: Unions<'a>,
@@ -59,7 +59,7 @@ impl<'a> JavaRules<'a> {
         let mut writer = Renamed::new(reader, writer, budget)?;
         let mut defaults = Defaults::new(&reader.types, Purpose::Reading, budget);
         Ok(Self {
-            readers: &reader.types,
+            reader_types: &reader.types,
             failure: writer.failure.take(),
             writer,
             budget,
@@ -79,7 +79,7 @@ impl<'a> JavaRules<'a> {
             return Ok(*cached_attempt);
         }
 
-        let record = &self.readers[reader];
+        let record = &self.reader_types[reader];
         self.budget.spend(record.steps)?;
         self.budget.reserve(ENTRY_BYTES / 2)?;
 
@@ -89,7 +89,7 @@ impl<'a> JavaRules<'a> {
         for (name, field) in record.fields() {
             match self.writer.field(writer, name) {
                 Some(writer_field) => {
-                    let resolves = self.resolves(field.kind, writer_field.kind)?;
+                    let resolves = self.resolves(field.type_id, writer_field.type_id)?;
                     if !resolves && attempt == Attempt::Fits {
                         attempt = Attempt::FieldDiffers;
                     }
@@ -118,9 +118,9 @@ impl<'a> JavaRules<'a> {
         }
 
         let writer_label = self.writer.types[writer].label();
-        let problem = unusable_default(&self.readers[field.kind]);
+        let problem = unusable_default(&self.reader_types[field.type_id]);
         let reason = format!("Java tries this record for the writer's {writer_label} in a union, and {problem}");
-        let path = format!("{}.{name}", self.readers[reader].label());
+        let path = format!("{}.{name}", self.reader_types[reader].label());
         self.failure = Some(Incompatibility::new(&path, reason));
         Ok(())
     }
@@ -133,7 +133,7 @@ impl<'a> JavaRules<'a> {
         let writer_type = &self.writer.types[writer];
         self.budget.spend(writer_type.name.as_ref().map_or(1, |name| name.steps()))?;
 
-        let resolves = match (&self.readers[reader].kind, &writer_type.kind) {
+        let resolves = match (&self.reader_types[reader].kind, &writer_type.kind) {
             (_, Kind::Union(branches)) => {
                 if self.has_unusable_default && !self.needs_no_resolution(reader, writer)? {
                     for branch in branches {
@@ -172,7 +172,7 @@ impl<'a> JavaRules<'a> {
 
     /// Whether the reader's kind reads the writer's, and their short names are equal. Java ignores the names of records here.
     fn has_kind_and_name(&self, reader: TypeId, writer: TypeId) -> bool {
-        let reader_type = &self.readers[reader];
+        let reader_type = &self.reader_types[reader];
         if !reader_type.kind.reads(&self.writer.types[writer].kind) {
             return false;
         }
@@ -193,7 +193,7 @@ impl<'a> JavaRules<'a> {
     ) -> Result<Option<TypeId>, SchemaError> {
         for record in records {
             self.budget.spend(1)?;
-            if !matches!(self.readers[*record].kind, Kind::Record(_)) {
+            if !matches!(self.reader_types[*record].kind, Kind::Record(_)) {
                 continue;
             }
             let attempt = self.attempt(*record, writer)?;
@@ -207,11 +207,11 @@ impl<'a> JavaRules<'a> {
     /// Chooses the branch for a writer's type without a name. A branch of the same kind wins over one that needs a promotion.
     fn unnamed_branch(&self, branches: &Branches<'a>, writer_kind: &Kind) -> Option<TypeId> {
         for &branch in &branches.unnamed {
-            if self.readers[branch].kind.name() == writer_kind.name() {
+            if self.reader_types[branch].kind.name() == writer_kind.name() {
                 return Some(branch);
             }
         }
-        branches.unnamed.iter().copied().find(|branch| self.readers[*branch].kind.reads(writer_kind))
+        branches.unnamed.iter().copied().find(|branch| self.reader_types[*branch].kind.reads(writer_kind))
     }
 
     /// Chooses the branch for a writer's record. `full_name_match` is the reader's record with the same full `name`, if there is one.
@@ -236,7 +236,7 @@ impl<'a> JavaRules<'a> {
         }
 
         // The last fitting record with the same short name wins, or else the first fitting record of any name.
-        let namesakes = branches.namesakes(name, self.writer.types[writer].size());
+        let namesakes = branches.namesakes(name, self.writer.types[writer].fixed_size());
         match self.first_that_fits(namesakes.iter().rev(), writer)? {
             Some(namesake) => Ok(Some(namesake)),
             None => self.first_that_fits(branches.records.iter(), writer),
@@ -250,7 +250,7 @@ impl<'a> Rules<'a> for JavaRules<'a> {
 
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool {
         // Java would read a decimal with another scale as a different number, so that counts as a mismatch.
-        let has_same_scale = match (self.readers[reader].decimal(), self.writer.types[writer].decimal()) {
+        let has_same_scale = match (self.reader_types[reader].decimal(), self.writer.types[writer].decimal()) {
             (Some((_, reader_scale)), Some((_, writer_scale))) => reader_scale == writer_scale,
             _ => true,
         };
@@ -258,16 +258,16 @@ impl<'a> Rules<'a> for JavaRules<'a> {
     }
 
     fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError> {
-        let readers = self.readers;
+        let reader_types = self.reader_types;
         let writer_kind = &self.writer.types[writer].kind;
-        let branches = self.unions.get(readers, union, self.budget)?;
+        let branches = self.unions.get(reader_types, union, self.budget)?;
         let Some(name) = self.writer.name(writer) else {
             return Ok(self.unnamed_branch(&branches, writer_kind));
         };
 
         let position_of_name = branches.positions.get(name);
-        let branch_with_name = position_of_name.map(|position| readers[union].branches()[*position]);
-        let full_name_match = branch_with_name.filter(|branch| readers[*branch].kind.name() == writer_kind.name());
+        let branch_with_name = position_of_name.map(|position| reader_types[union].branches()[*position]);
+        let full_name_match = branch_with_name.filter(|branch| reader_types[*branch].kind.name() == writer_kind.name());
         if matches!(writer_kind, Kind::Record(_)) {
             self.record_branch(&branches, writer, name, full_name_match)
         } else {
@@ -276,13 +276,13 @@ impl<'a> Rules<'a> for JavaRules<'a> {
     }
 
     /// The writer's field for the reader's field `name`. The reader's aliases have been applied to the writer already.
-    fn source(&self, name: &str, _: &Field, writer: TypeId) -> Option<&'a Field> {
+    fn writer_field(&self, name: &str, _: &Field, writer: TypeId) -> Option<&'a Field> {
         self.writer.field(writer, name)
     }
 
     /// Whether the two types differ at most in namespaces, so that Java pairs their branches by position.
     fn needs_no_resolution(&mut self, reader: TypeId, union: TypeId) -> Result<bool, SchemaError> {
-        self.layouts.are_equal((reader, union), self.readers, &self.writer, self.budget)
+        self.layouts.are_equal((reader, union), self.reader_types, &self.writer, self.budget)
     }
 
     fn can_use_default(&mut self, field: &'a Field) -> Result<bool, SchemaError> {

@@ -46,11 +46,11 @@ enum Visit {
 
 impl Layouts {
     /// Whether the two types of `root` have the same layout.
-    /// `readers` are the reader's types, and `writer` has the writer's, renamed by the reader's aliases.
+    /// `reader_types` are the reader's types, and `writer` has the writer's, renamed by the reader's aliases.
     pub(super) fn are_equal(
         &mut self,
         root: Pair,
-        readers: &Types,
+        reader_types: &Types,
         writer: &Renamed<'_>,
         budget: &Budget,
     ) -> Result<bool, SchemaError> {
@@ -60,7 +60,7 @@ impl Layouts {
         let mut parents = HashMap::<Pair, Vec<Pair>>::new();
 
         while let Some(PendingPair { pair, parent }) = pending.pop() {
-            let visit = self.visit(pair, readers, writer, budget)?;
+            let visit = self.visit(pair, reader_types, writer, budget)?;
             let is_in_cache = matches!(visit, Visit::CachedAsEqual | Visit::CachedAsUnequal | Visit::First(_));
             if is_in_cache && let Some(parent) = parent {
                 parents.entry(pair).or_default().push(parent);
@@ -85,13 +85,13 @@ impl Layouts {
     fn visit(
         &mut self,
         pair: Pair,
-        readers: &Types,
+        reader_types: &Types,
         writer: &Renamed<'_>,
         budget: &Budget,
     ) -> Result<Visit, SchemaError> {
         budget.spend(PAIR_STEPS)?;
         let (reader_id, writer_id) = pair;
-        let reader_type = &readers[reader_id];
+        let reader_type = &reader_types[reader_id];
         let writer_type = &writer.types[writer_id];
         if reader_type.kind.name() != writer_type.kind.name() {
             return Ok(Visit::KindsDiffer);
@@ -107,7 +107,7 @@ impl Layouts {
 
         self.is_equal.insert(pair, true);
         budget.spend(writer_type.steps)?;
-        Ok(Visit::First(parts(pair, readers, writer)))
+        Ok(Visit::First(parts(pair, reader_types, writer)))
     }
 
     /// Caches these pairs as unequal, and also their parents at all levels.
@@ -133,12 +133,12 @@ enum Parts {
 }
 
 /// Pairs up the items, branches or fields of two types of the same kind.
-fn parts(pair: Pair, readers: &Types, writer: &Renamed<'_>) -> Parts {
+fn parts(pair: Pair, reader_types: &Types, writer: &Renamed<'_>) -> Parts {
     let (reader_id, writer_id) = pair;
-    let reader_type = &readers[reader_id];
+    let reader_type = &reader_types[reader_id];
     let writer_type = &writer.types[writer_id];
     let writer_short_name = writer.name(writer_id).map(|name| name.short.as_str());
-    if reader_type.short_name() != writer_short_name || reader_type.size() != writer_type.size() {
+    if reader_type.short_name() != writer_short_name || reader_type.fixed_size() != writer_type.fixed_size() {
         return Parts::TypesDiffer;
     }
 
@@ -160,13 +160,13 @@ fn parts(pair: Pair, readers: &Types, writer: &Renamed<'_>) -> Parts {
             }
         }
         // Records and fixed types are left. A fixed type has no fields, and so no parts.
-        _ => field_pairs(pair, readers, writer),
+        _ => field_pairs(pair, reader_types, writer),
     }
 }
 
 /// Pairs up the types of the fields of two records. The fields have to agree in number, names and order.
-fn field_pairs((reader_id, writer_id): Pair, readers: &Types, writer: &Renamed<'_>) -> Parts {
-    let reader_fields = readers[reader_id].fields();
+fn field_pairs((reader_id, writer_id): Pair, reader_types: &Types, writer: &Renamed<'_>) -> Parts {
+    let reader_fields = reader_types[reader_id].fields();
     let writer_fields = writer.types[writer_id].fields();
     if reader_fields.len() != writer_fields.len() {
         return Parts::TypesDiffer;
@@ -179,7 +179,7 @@ fn field_pairs((reader_id, writer_id): Pair, readers: &Types, writer: &Renamed<'
         if !has_same_position {
             return Parts::TypesDiffer;
         }
-        pairs.push((reader_field.kind, writer_field.kind));
+        pairs.push((reader_field.type_id, writer_field.type_id));
     }
     Parts::Paired(pairs)
 }

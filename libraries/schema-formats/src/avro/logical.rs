@@ -41,7 +41,7 @@ pub(super) enum Temporal {
 impl Logical {
     /// Reads the logical type of a schema. `None` also for an unknown or invalid one, which the specification says to ignore.
     pub(super) fn of(schema: &Json<'_>, kind: &Kind) -> Option<Self> {
-        Some(match (schema.text("logicalType")?, kind) {
+        Some(match (schema.get_str("logicalType")?, kind) {
             ("decimal", Kind::Bytes | Kind::Fixed(_)) => {
                 let precision = schema.get("precision")?.integer()?;
                 let scale = match schema.get("scale") {

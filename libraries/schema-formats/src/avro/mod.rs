@@ -32,7 +32,7 @@ pub(crate) struct AvroSchema {
     /// The normalized text, in which referenced types are only named.
     pub(crate) text: String,
     /// The schema's text with the definitions of referenced types.
-    pub(crate) resolved: String,
+    pub(crate) resolved_text: String,
     types: Types,
     root: TypeId,
     /// The error for the first name that Java refuses. The names of referenced types are not checked.
@@ -56,18 +56,18 @@ impl AvroSchema {
         let mut referenced_schemas = Vec::new();
         for (reference, text) in references.iter().zip(&referenced_texts) {
             let json = Json::parse_within(text, budget)
-                .map_err(|error| described(error, |reason| format!("reference {}: {reason}", reference.name)))?;
+                .map_err(|error| with_reason(error, |reason| format!("reference {}: {reason}", reference.name)))?;
             referenced_schemas.push(json);
         }
 
         let definitions = Definitions::collect(&json, &referenced_schemas, budget)?;
         let parsed = parser::parse(&json, &definitions, budget)?;
         let text = printer::print(&json, &definitions, Style::Stored, budget)?;
-        let resolved = printer::print(&json, &definitions, Style::Resolved, budget)?;
+        let resolved_text = printer::print(&json, &definitions, Style::Resolved, budget)?;
 
-        let memory_bytes = parsed.bytes + text.len() + resolved.len();
+        let memory_bytes = parsed.kept_bytes + text.len() + resolved_text.len();
         let parser::Parsed { types, root, invalid_name, .. } = parsed;
-        Ok((Self { text, resolved, types, root, invalid_name }, memory_bytes))
+        Ok((Self { text, resolved_text, types, root, invalid_name }, memory_bytes))
     }
 
     /// Refuses invalid names in a new schema. Parsing accepts them, because other registries have stored such schemas.
@@ -80,7 +80,7 @@ impl AvroSchema {
 }
 
 /// Rewrites the reason of an invalid schema with `describe`. Errors of the budget stay as they are.
-fn described(error: SchemaError, describe: impl FnOnce(&str) -> String) -> SchemaError {
+fn with_reason(error: SchemaError, describe: impl FnOnce(&str) -> String) -> SchemaError {
     match error {
         SchemaError::Invalid(reason) => SchemaError::new(describe(&reason)),
         other => other,

@@ -9,7 +9,7 @@ use crate::exact_json::Json;
 use crate::{Budget, SchemaError};
 
 pub(super) const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
-pub(super) const NAMED: [&str; 4] = ["record", "error", "enum", "fixed"];
+pub(super) const NAMED_KINDS: [&str; 4] = ["record", "error", "enum", "fixed"];
 /// Memory for a name in the tables of this module (bytes).
 const ENTRY_BYTES: usize = 256;
 /// The namespace outside of all named types.
@@ -30,12 +30,12 @@ impl<'a> TypeName<'a> {
 
     /// The name that the definition of a record, enum or fixed type declares.
     pub(super) fn of(definition: &'a Json<'a>, enclosing: &'a str) -> Result<Self, SchemaError> {
-        let Some(declared_name) = definition.text("name").filter(|name| !name.is_empty() && !name.ends_with('.'))
+        let Some(declared_name) = definition.get_str("name").filter(|name| !name.is_empty() && !name.ends_with('.'))
         else {
             return Err(SchemaError::new("a record, enum or fixed has no \"name\""));
         };
 
-        let name = Self::parse(declared_name, definition.text("namespace").unwrap_or(enclosing));
+        let name = Self::parse(declared_name, definition.get_str("namespace").unwrap_or(enclosing));
         if name.len() > MAX_NAME_BYTES {
             return Err(SchemaError::new(format!("a name has more than {MAX_NAME_BYTES} bytes: {name}")));
         }
@@ -130,7 +130,7 @@ fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, S
     while let Some((schema, enclosing)) = pop_schema(&mut pending) {
         budget.spend(2)?;
 
-        let is_definition = schema.text("type").is_some_and(|kind| NAMED.contains(&kind));
+        let is_definition = schema.get_str("type").is_some_and(|kind| NAMED_KINDS.contains(&kind));
         let declared_name = if is_definition { TypeName::of(schema, enclosing).ok() } else { None };
         if let Some(name) = declared_name {
             budget.spend(steps_for(name.len()))?;
@@ -151,7 +151,7 @@ fn by_name<'a>(schemas: &'a [Json<'a>], budget: &Budget) -> Result<ByName<'a>, S
 }
 
 /// Checks the nesting depth of a type, and charges the budget for visiting it.
-pub(super) fn enter(depth: usize, namespace: &str, budget: &Budget) -> Result<(), SchemaError> {
+pub(super) fn enter_type(depth: usize, namespace: &str, budget: &Budget) -> Result<(), SchemaError> {
     if depth > MAX_DEPTH {
         return Err(SchemaError::new(format!("types are nested deeper than {MAX_DEPTH} levels")));
     }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use super::limits::MAX_NAME_BYTES;
 use super::logical::Logical;
-use super::names::{Definitions, FoundType, NAMED, NO_NAMESPACE, TypeName, enter};
+use super::names::{Definitions, FoundType, NAMED_KINDS, NO_NAMESPACE, TypeName, enter_type};
 use super::types::{Field, Kind, Name, NamedList, Type, TypeId, Types};
-use super::{described, steps_for};
+use super::{steps_for, with_reason};
 use crate::exact_json::Json;
 use crate::{Budget, SchemaError};
 
@@ -22,7 +22,7 @@ pub(super) struct Parsed {
     pub(super) root: TypeId,
     /// The error for the first name that Java refuses. It does not stop the parser.
     pub(super) invalid_name: Option<SchemaError>,
-    pub(super) bytes: usize,
+    pub(super) kept_bytes: usize,
 }
 
 pub(super) fn parse<'a>(
@@ -38,13 +38,13 @@ pub(super) fn parse<'a>(
         namespaces: HashMap::new(),
         primitives: HashMap::new(),
         invalid_name: None,
-        bytes: 0,
+        kept_bytes: 0,
         depth: 0,
     };
 
     let root = parser.schema(schema, NO_NAMESPACE)?;
     parser.types.shrink_to_fit();
-    Ok(Parsed { types: parser.types, root, invalid_name: parser.invalid_name, bytes: parser.bytes })
+    Ok(Parsed { types: parser.types, root, invalid_name: parser.invalid_name, kept_bytes: parser.kept_bytes })
 }
 
 #[derive(Clone, Copy)]
@@ -64,15 +64,14 @@ struct Parser<'a> {
     /// The primitive types without a logical type, which all their uses share.
     primitives: HashMap<&'a str, TypeId>,
     invalid_name: Option<SchemaError>,
-    /// The memory that the finished schema keeps.
-    bytes: usize,
+    kept_bytes: usize,
     depth: usize,
 }
 
 impl<'a> Parser<'a> {
     /// Reserves memory that the finished schema keeps.
     fn reserve(&mut self, bytes: usize) -> Result<(), SchemaError> {
-        self.bytes += bytes;
+        self.kept_bytes += bytes;
         self.budget.reserve(bytes)
     }
 
@@ -84,24 +83,24 @@ impl<'a> Parser<'a> {
         Ok(self.types.len() - 1)
     }
 
-    fn copy(&mut self, name: &str) -> Result<String, SchemaError> {
+    fn copy_name(&mut self, name: &str) -> Result<String, SchemaError> {
         self.budget.spend(4 * steps_for(name.len()))?;
         self.reserve(NAME_BYTES + name.len())?;
         Ok(name.to_owned())
     }
 
-    fn name(&mut self, name: TypeName<'a>) -> Result<Name, SchemaError> {
+    fn owned_name(&mut self, name: TypeName<'a>) -> Result<Name, SchemaError> {
         self.budget.spend(steps_for(name.len()))?;
         if !self.namespaces.contains_key(name.namespace) {
             self.reserve(NAME_BYTES + name.namespace.len())?;
         }
         let namespace = self.namespaces.entry(name.namespace).or_insert_with(|| name.namespace.into()).clone();
-        Ok(Name { namespace, short: self.copy(name.name)? })
+        Ok(Name { namespace, short: self.copy_name(name.name)? })
     }
 
     fn schema(&mut self, schema: &'a Json<'a>, namespace: &'a str) -> Result<TypeId, SchemaError> {
         self.depth += 1;
-        enter(self.depth, namespace, self.budget)?;
+        enter_type(self.depth, namespace, self.budget)?;
         let id = match schema {
             Json::String(name) => self.by_name(name, schema, namespace),
             Json::Array(branches) => self.union(branches, namespace),
@@ -167,7 +166,7 @@ impl<'a> Parser<'a> {
 
     fn object(&mut self, object: &'a Json<'a>, namespace: &'a str) -> Result<TypeId, SchemaError> {
         let type_name =
-            object.text("type").ok_or_else(|| SchemaError::new("an object has no \"type\" that is a name"))?;
+            object.get_str("type").ok_or_else(|| SchemaError::new("an object has no \"type\" that is a name"))?;
         let required = |key| object.get(key).ok_or_else(|| SchemaError::new(format!("type {type_name} needs {key:?}")));
 
         match type_name {
@@ -179,7 +178,7 @@ impl<'a> Parser<'a> {
                 let value_type = self.schema(required("values")?, namespace)?;
                 self.add(Type::unnamed(Kind::Map(value_type)))
             }
-            _ if NAMED.contains(&type_name) => self.named(object, TypeName::of(object, namespace)?),
+            _ if NAMED_KINDS.contains(&type_name) => self.named(object, TypeName::of(object, namespace)?),
             _ => self.by_name(type_name, object, namespace),
         }
     }
@@ -192,7 +191,7 @@ impl<'a> Parser<'a> {
         }
 
         // The type is defined before its fields are parsed, because they may refer to it.
-        let placeholder = Type { name: Some(self.name(name)?), ..Type::unnamed(Kind::Null) };
+        let placeholder = Type { name: Some(self.owned_name(name)?), ..Type::unnamed(Kind::Null) };
         let id = self.add(placeholder)?;
         self.defined.insert(name, DefinedType { id, first_definition: object });
         let contents = self.contents(object, name)?;
@@ -222,7 +221,7 @@ impl<'a> Parser<'a> {
     /// Parses the definition of a record, enum or fixed type. The caller fills in the result's `name`.
     fn contents(&mut self, object: &'a Json<'a>, name: TypeName<'a>) -> Result<Type, SchemaError> {
         let definition = Definition { object, name };
-        let kind = match object.text("type") {
+        let kind = match object.get_str("type") {
             Some("fixed") => {
                 let size = object.get("size").and_then(Json::integer);
                 Kind::Fixed(size.ok_or_else(|| definition.error("needs a \"size\" that is a whole number"))?)
@@ -241,7 +240,7 @@ impl<'a> Parser<'a> {
         let aliases = aliases(object)
             .map(|alias| TypeName::parse(alias, name.namespace))
             .filter(|alias| alias.len() <= MAX_NAME_BYTES)
-            .map(|alias| self.name(alias))
+            .map(|alias| self.owned_name(alias))
             .collect::<Result<_, _>>()?;
         Ok(Type { logical: Logical::of(object, &kind), kind, name: None, aliases, steps })
     }
@@ -251,12 +250,12 @@ impl<'a> Parser<'a> {
         let names = names.ok_or_else(|| definition.error("has a symbol that is not a string"))?;
         let mut entries = Vec::new();
         for name in names {
-            entries.push((self.copy(name)?, ()));
+            entries.push((self.copy_name(name)?, ()));
         }
         let symbols =
             NamedList::new(entries).map_err(|symbol| definition.error(&format!("has the symbol {symbol} twice")))?;
 
-        let default = definition.object.text("default");
+        let default = definition.object.get_str("default");
         if let Some(default) = default
             && symbols.position(default).is_none()
         {
@@ -270,7 +269,7 @@ impl<'a> Parser<'a> {
         let mut entries = Vec::with_capacity(declarations.len());
         for declaration in declarations {
             let (name, field) = self.field(declaration, definition.name)?;
-            entries.push((self.copy(name)?, field));
+            entries.push((self.copy_name(name)?, field));
         }
         let fields =
             NamedList::new(entries).map_err(|field| definition.error(&format!("has the field {field} twice")))?;
@@ -279,15 +278,15 @@ impl<'a> Parser<'a> {
 
     fn field(&mut self, field: &'a Json<'a>, record: TypeName<'a>) -> Result<(&'a str, Field), SchemaError> {
         let incomplete = || SchemaError::new(format!("a field of {record} lacks \"name\" or \"type\""));
-        let name = field.text("name").ok_or_else(incomplete)?;
+        let name = field.get_str("name").ok_or_else(incomplete)?;
         let schema = field.get("type").ok_or_else(incomplete)?;
-        let kind = self
+        let type_id = self
             .schema(schema, record.namespace)
-            .map_err(|error| described(error, |reason| format!("{reason}, in field {name}")))?;
+            .map_err(|error| with_reason(error, |reason| format!("{reason}, in field {name}")))?;
 
-        let aliases = aliases(field).map(|alias| self.copy(alias)).collect::<Result<_, _>>()?;
+        let aliases = aliases(field).map(|alias| self.copy_name(alias)).collect::<Result<_, _>>()?;
         self.reserve(size_of::<Field>() + field.get("default").map_or(0, Json::detached_bytes))?;
-        Ok((name, Field { kind, aliases, default: field.get("default").map(Json::detached) }))
+        Ok((name, Field { type_id, aliases, default: field.get("default").map(Json::detached) }))
     }
 
     /// Whether two definitions of one name, or two parts of them, agree.
@@ -307,7 +306,7 @@ impl<'a> Parser<'a> {
             (Kind::Record(first), Kind::Record(second)) => {
                 first.names().eq(second.names())
                     && first.entries.iter().zip(&second.entries).all(|((_, first), (_, second))| {
-                        self.is_same_part(first.kind, second.kind) && first.default == second.default
+                        self.is_same_part(first.type_id, second.type_id) && first.default == second.default
                     })
             }
             (Kind::Enum { symbols: first, .. }, Kind::Enum { symbols: second, .. }) => first.entries == second.entries,
@@ -335,7 +334,7 @@ struct Definition<'a> {
 
 impl<'a> Definition<'a> {
     fn error(self, reason: &str) -> SchemaError {
-        let kind = self.object.text("type").unwrap_or_default();
+        let kind = self.object.get_str("type").unwrap_or_default();
         SchemaError::new(format!("{kind} {} {reason}", self.name))
     }
 

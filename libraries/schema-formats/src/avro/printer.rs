@@ -4,14 +4,14 @@
 
 use std::collections::HashSet;
 
-use super::names::{Definitions, FoundType, NAMED, NO_NAMESPACE, PRIMITIVES, TypeName, enter};
+use super::names::{Definitions, FoundType, NAMED_KINDS, NO_NAMESPACE, PRIMITIVES, TypeName, enter_type};
 use super::parser::aliases;
 use super::steps_for;
 use crate::exact_json::{Json, push_comma, push_key, push_string};
 use crate::{Budget, SchemaError};
 
 /// Keys of the specification. They are dropped from types on which they have no meaning.
-const RESERVED: [&str; 10] =
+const RESERVED_KEYS: [&str; 10] =
     ["type", "name", "namespace", "doc", "fields", "symbols", "size", "aliases", "items", "values"];
 const PRINTED_BYTES_PER_STEP: usize = 4;
 
@@ -52,7 +52,7 @@ struct Printer<'a> {
 impl<'a> Printer<'a> {
     fn schema(&mut self, schema: &'a Json<'a>, namespace: &'a str) -> Result<(), SchemaError> {
         self.depth += 1;
-        enter(self.depth, namespace, self.budget)?;
+        enter_type(self.depth, namespace, self.budget)?;
         match schema {
             Json::String(name) => self.name(name, namespace)?,
             Json::Array(branches) => self.list(branches, |printer, branch| printer.schema(branch, namespace))?,
@@ -103,13 +103,13 @@ impl<'a> Printer<'a> {
     }
 
     fn object(&mut self, object: &'a Json<'a>, namespace: &'a str) -> Result<(), SchemaError> {
-        let kind = object.text("type").unwrap_or_default();
+        let kind = object.get_str("type").unwrap_or_default();
         match kind {
             "array" => self.container(object, "items", namespace),
             "map" => self.container(object, "values", namespace),
-            _ if NAMED.contains(&kind) => self.named(object, TypeName::of(object, namespace)?, namespace),
+            _ if NAMED_KINDS.contains(&kind) => self.named(object, TypeName::of(object, namespace)?, namespace),
             // A primitive type stays an object only if it has further attributes, such as a logical type.
-            _ if PRIMITIVES.contains(&kind) && others(object, &RESERVED).next().is_some() => {
+            _ if PRIMITIVES.contains(&kind) && other_keys(object, &RESERVED_KEYS).next().is_some() => {
                 self.primitive_with_attributes(object);
                 Ok(())
             }
@@ -119,20 +119,20 @@ impl<'a> Printer<'a> {
 
     fn primitive_with_attributes(&mut self, object: &Json<'_>) {
         self.out.push('{');
-        self.copy(object, ["type"]);
-        self.copy(object, others(object, &RESERVED));
+        self.copy_keys(object, ["type"]);
+        self.copy_keys(object, other_keys(object, &RESERVED_KEYS));
         self.out.push('}');
     }
 
     /// Prints an array or a map. `element_key` is the key that holds the type of its elements.
     fn container(&mut self, object: &'a Json<'a>, element_key: &str, namespace: &'a str) -> Result<(), SchemaError> {
         self.out.push('{');
-        self.copy(object, ["type"]);
+        self.copy_keys(object, ["type"]);
         if let Some(element_type) = object.get(element_key) {
             push_key(&mut self.out, element_key);
             self.schema(element_type, namespace)?;
         }
-        self.copy(object, others(object, &RESERVED));
+        self.copy_keys(object, other_keys(object, &RESERVED_KEYS));
         self.out.push('}');
         Ok(())
     }
@@ -145,22 +145,22 @@ impl<'a> Printer<'a> {
         }
 
         self.out.push('{');
-        self.copy(object, ["type"]);
+        self.copy_keys(object, ["type"]);
         push_key(&mut self.out, "name");
         push_string(&mut self.out, name.name);
         if name.namespace != enclosing {
             push_key(&mut self.out, "namespace");
             push_string(&mut self.out, name.namespace);
         }
-        self.copy(object, ["doc"]);
+        self.copy_keys(object, ["doc"]);
 
-        if matches!(object.text("type"), Some("record" | "error")) {
+        if matches!(object.get_str("type"), Some("record" | "error")) {
             push_key(&mut self.out, "fields");
             let fields = object.get("fields").map(Json::items).unwrap_or_default();
             self.list(fields, |printer, field| printer.field(field, name.namespace))?;
         }
-        self.copy(object, ["symbols", "default", "size"]);
-        self.copy(object, others(object, &RESERVED).filter(|key| *key != "default"));
+        self.copy_keys(object, ["symbols", "default", "size"]);
+        self.copy_keys(object, other_keys(object, &RESERVED_KEYS).filter(|key| *key != "default"));
 
         if aliases(object).next().is_some() {
             push_key(&mut self.out, "aliases");
@@ -173,24 +173,24 @@ impl<'a> Printer<'a> {
 
     fn field(&mut self, field: &'a Json<'a>, namespace: &'a str) -> Result<(), SchemaError> {
         self.out.push('{');
-        self.copy(field, ["name"]);
+        self.copy_keys(field, ["name"]);
         if let Some(kind) = field.get("type") {
             push_key(&mut self.out, "type");
             self.schema(kind, namespace)?;
         }
 
-        self.copy(field, ["doc", "default"]);
-        if field.text("order") != Some("ascending") {
-            self.copy(field, ["order"]);
+        self.copy_keys(field, ["doc", "default"]);
+        if field.get_str("order") != Some("ascending") {
+            self.copy_keys(field, ["order"]);
         }
-        self.copy(field, ["aliases"]);
-        self.copy(field, others(field, &["name", "type", "doc", "default", "order", "aliases"]));
+        self.copy_keys(field, ["aliases"]);
+        self.copy_keys(field, other_keys(field, &["name", "type", "doc", "default", "order", "aliases"]));
         self.out.push('}');
         Ok(())
     }
 
     /// Prints those of the keys that the object has, with their values.
-    fn copy<'k>(&mut self, from: &Json<'_>, keys: impl IntoIterator<Item = &'k str>) {
+    fn copy_keys<'k>(&mut self, from: &Json<'_>, keys: impl IntoIterator<Item = &'k str>) {
         for key in keys {
             let Some(value) = from.get(key) else { continue };
             push_key(&mut self.out, key);
@@ -199,6 +199,6 @@ impl<'a> Printer<'a> {
     }
 }
 
-fn others<'a>(object: &'a Json<'a>, known: &'a [&str]) -> impl Iterator<Item = &'a str> {
+fn other_keys<'a>(object: &'a Json<'a>, known: &'a [&str]) -> impl Iterator<Item = &'a str> {
     object.entries().iter().map(|(key, _)| key.as_ref()).filter(|key| !known.contains(key))
 }

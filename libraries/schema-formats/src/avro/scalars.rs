@@ -78,7 +78,7 @@ fn integer_of(scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<i64,
 fn write_binary(out: &mut Vec<u8>, scalar: &Type, json: &Json<'_>, notation: Notation) -> Result<Written, String> {
     let (bytes, written) = bytes_of(scalar, json, notation)?;
 
-    let fixed_size = scalar.size();
+    let fixed_size = scalar.fixed_size();
     match fixed_size {
         None => write_bytes(out, &bytes),
         Some(size) if scalar.decimal().is_some() => {

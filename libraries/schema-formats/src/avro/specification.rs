@@ -9,8 +9,8 @@ use super::types::{Field, Name, TypeId, Types};
 use crate::{Budget, SchemaError};
 
 pub(super) struct SpecificationRules<'a> {
-    readers: &'a Types,
-    writers: &'a Types,
+    reader_types: &'a Types,
+    writer_types: &'a Types,
     budget: &'a Budget,
     unions: Unions<'a>,
     /// For each alias, the reader's types that have it.
@@ -28,7 +28,13 @@ impl<'a> SpecificationRules<'a> {
                 by_alias.entry(alias).or_default().insert(id);
             }
         }
-        Ok(Self { readers: &reader.types, writers: &writer.types, budget, unions: Unions::default(), by_alias })
+        Ok(Self {
+            reader_types: &reader.types,
+            writer_types: &writer.types,
+            budget,
+            unions: Unions::default(),
+            by_alias,
+        })
     }
 
     /// The first branch that has the short name of the writer's type, in any namespace, and matches that type.
@@ -38,7 +44,7 @@ impl<'a> SpecificationRules<'a> {
         writer: TypeId,
         name: &'a Name,
     ) -> Result<Option<TypeId>, SchemaError> {
-        let namesakes = branches.namesakes(name, self.writers[writer].size());
+        let namesakes = branches.namesakes(name, self.writer_types[writer].fixed_size());
         let match_index = namesakes.iter().position(|branch| self.matches(*branch, writer));
 
         // Each namesake that was passed over has cost a comparison of the name.
@@ -52,8 +58,8 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
     const NOTE: &'static str = "";
 
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool {
-        let reader_type = &self.readers[reader];
-        let writer_type = &self.writers[writer];
+        let reader_type = &self.reader_types[reader];
+        let writer_type = &self.writer_types[writer];
         if !reader_type.kind.reads(&writer_type.kind) {
             return false;
         }
@@ -80,12 +86,14 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
     }
 
     fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError> {
-        let branches = self.unions.get(self.readers, union, self.budget)?;
+        let branches = self.unions.get(self.reader_types, union, self.budget)?;
         let matches = |branch: &TypeId| self.matches(*branch, writer);
-        let Some(name) = &self.writers[writer].name else { return Ok(branches.unnamed.iter().copied().find(matches)) };
+        let Some(name) = &self.writer_types[writer].name else {
+            return Ok(branches.unnamed.iter().copied().find(matches));
+        };
 
         // The full name comes first, because types in different namespaces may have the same short name.
-        let branch_ids = self.readers[union].branches();
+        let branch_ids = self.reader_types[union].branches();
         if let Some(branch) = branches.positions.get(name).map(|position| branch_ids[*position]).filter(matches) {
             return Ok(Some(branch));
         }
@@ -96,7 +104,7 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
         let types_with_alias = self.by_alias.get(name).into_iter().flatten();
         let mut earliest_position: Option<usize> = None;
         for candidate in types_with_alias.chain(&namesake) {
-            let Some(candidate_name) = &self.readers[*candidate].name else { continue };
+            let Some(candidate_name) = &self.reader_types[*candidate].name else { continue };
             self.budget.spend(candidate_name.steps() + name.steps())?;
             if let Some(&position) = branches.positions.get(candidate_name)
                 && matches(candidate)
@@ -108,9 +116,9 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
         Ok(earliest_position.map(|position| branch_ids[position]))
     }
 
-    fn source(&self, name: &str, field: &Field, writer: TypeId) -> Option<&'a Field> {
+    fn writer_field(&self, name: &str, field: &Field, writer: TypeId) -> Option<&'a Field> {
         let mut names = std::iter::once(name).chain(field.aliases.iter().map(String::as_str));
-        names.find_map(|name| self.writers[writer].field(name))
+        names.find_map(|name| self.writer_types[writer].field(name))
     }
 
     fn needs_no_resolution(&mut self, _: TypeId, _: TypeId) -> Result<bool, SchemaError> {

@@ -40,7 +40,7 @@ pub(super) enum Kind {
 }
 
 pub(super) struct Field {
-    pub(super) kind: TypeId,
+    pub(super) type_id: TypeId,
     pub(super) aliases: Vec<String>,
     /// The default. It may have the wrong type: registries accept that.
     pub(super) default: Option<Json<'static>>,
@@ -166,7 +166,7 @@ impl Type {
         if let Kind::Union(branches) = &self.kind { branches } else { &[] }
     }
 
-    pub(super) fn size(&self) -> Option<usize> {
+    pub(super) fn fixed_size(&self) -> Option<usize> {
         if let Kind::Fixed(size) = self.kind { Some(size) } else { None }
     }
 

@@ -71,7 +71,7 @@ fn compare_as(default_dialect: Dialect, reader: &JsonSchema, writer: &JsonSchema
     let writer = writer.documents.root(default_dialect);
 
     let mut comparison = Comparison::new(budget);
-    let problems = match budget.temporarily(|| comparison.schemas(reader, writer, ROOT_PATH)) {
+    let problems = match budget.temporarily(|| comparison.compare_schemas(reader, writer, ROOT_PATH)) {
         Ok(problems) => problems,
         // Schemas that cannot be compared, for example because they are nested too deeply, count as incompatible.
         Err(SchemaError::Invalid(reason)) => return problem(ROOT_PATH, reason),
@@ -102,7 +102,7 @@ fn compare_with_wider_patterns(
     request_budget.temporarily(|| request_budget.reserve(MAX_PATTERN_COMPARISON_BYTES))?;
 
     let mut comparison = Comparison { accepts_wider_patterns: true, ..Comparison::new(&budget) };
-    let problems = comparison.schemas(reader, writer, ROOT_PATH).ok();
+    let problems = comparison.compare_schemas(reader, writer, ROOT_PATH).ok();
     request_budget.spend(budget.cost().steps)?;
     Ok(problems)
 }
@@ -197,8 +197,8 @@ pub(super) struct Comparison<'a> {
     has_met_other_pattern: bool,
     /// How many comparisons of pairs are in progress, one inside the other.
     depth: usize,
-    /// The memory that [`Self::hold`] has reserved, and that [`Self::scoped`] has not released yet.
-    held_bytes: usize,
+    /// The memory that [`Self::reserve_entries`] has reserved, and that [`Self::with_scoped_memory`] has not released yet.
+    scoped_bytes: usize,
 }
 
 impl<'a> Comparison<'a> {
@@ -213,49 +213,49 @@ impl<'a> Comparison<'a> {
             accepts_wider_patterns: false,
             has_met_other_pattern: false,
             depth: 0,
-            held_bytes: 0,
+            scoped_bytes: 0,
         }
     }
 
-    /// Charges the budget for the entries of a temporary list. The enclosing [`Self::scoped`] releases their memory.
-    pub(super) fn hold(&mut self, entries: usize) -> Result<(), SchemaError> {
-        self.held_bytes += entries * ENTRY_BYTES;
+    /// Charges the budget for the entries of a temporary list. The enclosing [`Self::with_scoped_memory`] releases their memory.
+    pub(super) fn reserve_entries(&mut self, entries: usize) -> Result<(), SchemaError> {
+        self.scoped_bytes += entries * ENTRY_BYTES;
         self.budget.spend(entries)?;
         self.budget.reserve(entries * ENTRY_BYTES)
     }
 
-    /// Runs `work`, and then releases the memory that it has reserved with [`Self::hold`].
-    pub(super) fn scoped<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let bytes_before = self.held_bytes;
+    /// Runs `work`, and then releases the memory that it has reserved with [`Self::reserve_entries`].
+    pub(super) fn with_scoped_memory<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let bytes_before = self.scoped_bytes;
         let result = work(self);
-        self.budget.release(self.held_bytes - bytes_before);
-        self.held_bytes = bytes_before;
+        self.budget.release(self.scoped_bytes - bytes_before);
+        self.scoped_bytes = bytes_before;
         result
     }
 
     /// Checks that `reader` accepts all values that `writer` allows. `path` is their place, for messages.
-    pub(super) fn schemas(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
+    pub(super) fn compare_schemas(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         charge_path_copy(self.budget, path)?;
         if *reader.value == true {
             return Ok(Problems::new());
         }
-        self.scoped(|this| {
+        self.with_scoped_memory(|this| {
             let writer_constraints = this.own_constraints(writer)?;
-            this.schema_from(reader, &writer_constraints, &shortened(path.to_owned()))
+            this.compare_with_constraints(reader, &writer_constraints, &shortened(path.to_owned()))
         })
     }
 
     /// Whether all values that meet the `premises` satisfy `conclusion`. Here a default does not excuse a missing property.
     pub(super) fn follows(&mut self, conclusion: Node<'a>, premises: &[Constraint<'a>]) -> Result<bool, SchemaError> {
         let was_exact = std::mem::replace(&mut self.is_exact, true);
-        let problems = self.schema_from(conclusion, premises, ROOT_PATH);
+        let problems = self.compare_with_constraints(conclusion, premises, ROOT_PATH);
         self.is_exact = was_exact;
         Ok(problems?.is_empty())
     }
 
     /// Like `follows`, with a whole schema as the premise.
     pub(super) fn implies(&mut self, premise: Node<'a>, conclusion: Node<'a>) -> Result<bool, SchemaError> {
-        self.scoped(|this| {
+        self.with_scoped_memory(|this| {
             let premises = this.own_constraints(premise)?;
             this.follows(conclusion, &premises)
         })
@@ -282,10 +282,10 @@ impl<'a> Comparison<'a> {
                 continue;
             }
             let part_count = node.items_of("allOf").len();
-            self.hold(1 + part_count)?;
+            self.reserve_entries(1 + part_count)?;
 
             let closing = if unevaluated::is_closing(node) { Some(node) } else { inherited_closing };
-            pending.extend(node.list("allOf").map(|part| (part, closing)));
+            pending.extend(node.children("allOf").map(|part| (part, closing)));
 
             // A reference with exactly one target is followed. Any other is *open*, and is compared like a keyword.
             let mut has_open_reference = false;
@@ -311,32 +311,32 @@ impl<'a> Comparison<'a> {
     }
 
     /// Checks that each constraint of `reader` follows from one of the writer's constraints.
-    pub(super) fn schema_from(
+    pub(super) fn compare_with_constraints(
         &mut self,
         reader: Node<'a>,
         writer_constraints: &[Constraint<'a>],
         path: &str,
     ) -> Checked {
-        self.scoped(|this| {
+        self.with_scoped_memory(|this| {
             let reader_constraints = this.own_constraints(reader)?;
             let checks = reader_constraints
                 .into_iter()
-                .map(|constraint| this.constraint_from(constraint, writer_constraints, path));
+                .map(|constraint| this.compare_constraint(constraint, writer_constraints, path));
             all_of(checks)
         })
     }
 
-    fn constraint_from(
+    fn compare_constraint(
         &mut self,
         reader: Constraint<'a>,
         writer_constraints: &[Constraint<'a>],
         path: &str,
     ) -> Checked {
-        any_of(writer_constraints.iter().map(|writer| self.pair(reader, *writer, path)))
+        any_of(writer_constraints.iter().map(|writer| self.compare_pair(reader, *writer, path)))
     }
 
     /// Compares two constraints, unless their result is already known or assumed.
-    fn pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+    fn compare_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         self.budget.spend(PAIR_STEPS)?;
         if self.depth > MAX_COMPARISON_DEPTH {
             return Err(too_deep());
@@ -359,7 +359,7 @@ impl<'a> Comparison<'a> {
 
         self.budget.reserve(ENTRY_BYTES)?;
         self.depth += 1;
-        let problems = self.scoped(|this| this.new_pair(reader, writer, path))?;
+        let problems = self.with_scoped_memory(|this| this.compare_new_pair(reader, writer, path))?;
         self.depth -= 1;
 
         if !problems.is_empty() {
@@ -390,26 +390,26 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    fn new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+    fn compare_new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         match (reader.kind, writer.kind) {
             // The reader has to accept each branch of the writer.
             (_, ConstraintKind::Choice(keyword)) => {
-                let branches = writer.node.list(keyword).enumerate();
+                let branches = writer.node.children(keyword).enumerate();
                 all_of(branches.map(|(index, branch)| {
                     let branch_constraints = self.constraints(branch, writer.closing)?;
-                    self.writer_branch(reader, &branch_constraints, index, path)
+                    self.compare_writer_branch(reader, &branch_constraints, index, path)
                 }))
             }
             // Each type that the writer allows may be accepted by another branch of the reader.
             (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => {
-                all_of(types.each().map(|json_type| {
+                all_of(types.single_types().map(|json_type| {
                     let writer_of_type = Constraint { kind: ConstraintKind::Keywords(json_type), ..writer };
-                    self.any_branch(reader.node, keyword, FIRST_BRANCH, &[writer_of_type], path)
+                    self.compare_any_branch(reader.node, keyword, FIRST_BRANCH, &[writer_of_type], path)
                 }))
             }
             (ConstraintKind::Keywords(reader_types), ConstraintKind::Keywords(writer_types)) => {
                 match writer_types.without(reader_types) {
-                    Types::NONE => self.keywords(reader.node, writer, writer_types, path),
+                    Types::NONE => self.compare_keywords(reader.node, writer, writer_types, path),
                     extra_types => problem(path, format!("the writer allows {extra_types}, and the reader does not")),
                 }
             }
@@ -417,7 +417,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Checks that the reader accepts the branch at `index` of the writer's `anyOf` or `oneOf`.
-    fn writer_branch(
+    fn compare_writer_branch(
         &mut self,
         reader: Constraint<'a>,
         branch_constraints: &[Constraint<'a>],
@@ -426,15 +426,15 @@ impl<'a> Comparison<'a> {
     ) -> Checked {
         // Usually the reader's matching branch has the same index.
         if let ConstraintKind::Choice(keyword) = reader.kind
-            && self.any_branch(reader.node, keyword, index, branch_constraints, path)?.is_empty()
+            && self.compare_any_branch(reader.node, keyword, index, branch_constraints, path)?.is_empty()
         {
             return Ok(Problems::new());
         }
-        self.constraint_from(reader, branch_constraints, path)
+        self.compare_constraint(reader, branch_constraints, path)
     }
 
     /// Checks that a branch of the reader's `anyOf` or `oneOf` accepts the writer. It starts at `first_index`, and wraps around.
-    fn any_branch(
+    fn compare_any_branch(
         &mut self,
         reader: Node<'a>,
         keyword: &str,
@@ -449,11 +449,11 @@ impl<'a> Comparison<'a> {
 
         any_of((0..branches.len()).map(|attempt| {
             let index = (first_index + attempt) % branches.len();
-            let branch = reader.with(&branches[index]);
+            let branch = reader.nested(&branches[index]);
             let branch_path = shortened(format!("{path}/{keyword}/{index}"));
-            let problems = self.schema_from(branch, writer_constraints, &branch_path)?;
+            let problems = self.compare_with_constraints(branch, writer_constraints, &branch_path)?;
             if problems.is_empty() && keyword == "oneOf" && self.accepts_wider_patterns {
-                return self.exclusive_branch(reader, branch, writer_constraints, &branch_path);
+                return self.compare_exclusive_branch(reader, branch, writer_constraints, &branch_path);
             }
             Ok(problems)
         }))
@@ -461,7 +461,7 @@ impl<'a> Comparison<'a> {
 
     /// Checks a branch of the reader's `oneOf` that has passed with wider patterns. With those, a value may satisfy a second branch,
     /// and so fail the `oneOf`. They count only in a branch that has no value in common with another.
-    fn exclusive_branch(
+    fn compare_exclusive_branch(
         &mut self,
         reader: Node<'a>,
         branch: Node<'a>,
@@ -469,13 +469,13 @@ impl<'a> Comparison<'a> {
         path: &str,
     ) -> Checked {
         self.accepts_wider_patterns = false;
-        let problems = self.schema_from(branch, writer_constraints, path)?;
+        let problems = self.compare_with_constraints(branch, writer_constraints, path)?;
         self.accepts_wider_patterns = true;
         if problems.is_empty() {
             return Ok(problems);
         }
 
-        for other in reader.list("oneOf") {
+        for other in reader.children("oneOf") {
             if address(other.value) != address(branch.value) && !exhaustive::are_disjoint(branch, other, self.budget)? {
                 return Ok(problems);
             }
@@ -484,32 +484,32 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares the schemas' own keywords, for values of the `types` that the writer allows.
-    fn keywords(&mut self, reader: Node<'a>, writer: Constraint<'a>, types: Types, path: &str) -> Checked {
+    fn compare_keywords(&mut self, reader: Node<'a>, writer: Constraint<'a>, types: Types, path: &str) -> Checked {
         if types == Types::NONE {
             return Ok(Problems::new());
         }
         charge_keyword_comparison(self.budget, reader, writer.node)?;
 
-        let mut problems = self.pattern(reader, writer.node, types, path)?;
+        let mut problems = self.compare_pattern(reader, writer.node, types, path)?;
         problems.extend(scalars::compare(reader, writer.node, types, path));
         for keyword in reader.reference_keywords() {
-            problems.extend(self.open_reference(reader, writer.node, keyword, &format!("{path}/{keyword}"))?);
+            problems.extend(self.compare_open_reference(reader, writer.node, keyword, &format!("{path}/{keyword}"))?);
         }
-        if types.has(Types::OBJECT) {
-            problems.extend(self.objects(reader, writer, path)?);
+        if types.overlaps(Types::OBJECT) {
+            problems.extend(self.compare_objects(reader, writer, path)?);
         }
-        if types.has(Types::ARRAY) {
-            problems.extend(self.arrays(reader, writer, path)?);
+        if types.overlaps(Types::ARRAY) {
+            problems.extend(self.compare_arrays(reader, writer, path)?);
         }
-        problems.extend(self.negation(reader, writer.node, path)?);
-        problems.extend(self.then_and_else(reader, writer, path)?);
+        problems.extend(self.compare_negation(reader, writer.node, path)?);
+        problems.extend(self.compare_then_and_else(reader, writer, path)?);
 
         problems.dedup();
         problems.truncate(MAX_INCOMPATIBILITIES);
         Ok(problems)
     }
 
-    fn pattern(&mut self, reader: Node<'a>, writer: Node<'a>, types: Types, path: &str) -> Checked {
+    fn compare_pattern(&mut self, reader: Node<'a>, writer: Node<'a>, types: Types, path: &str) -> Checked {
         if !scalars::has_other_pattern(reader, writer, types) {
             return Ok(Problems::new());
         }
@@ -526,7 +526,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// The writer's `not` has to exclude every value that the reader's `not` excludes.
-    fn negation(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
+    fn compare_negation(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         let Some(reader_negation) = reader.child("not") else { return Ok(Problems::new()) };
         if let Some(writer_negation) = writer.child("not")
             && self.implies(reader_negation, writer_negation)?
@@ -537,7 +537,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// A reference with no known target, or with several, has to be the same on both sides.
-    fn open_reference(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str, path: &str) -> Checked {
+    fn compare_open_reference(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str, path: &str) -> Checked {
         let reader_targets = reader.targets(keyword, self.budget)?;
         // `constraints` has already followed a reference with a single target.
         if reader_targets.len() == 1 {
@@ -552,14 +552,16 @@ impl<'a> Comparison<'a> {
             );
         }
 
-        self.hold(reader_targets.len())?;
+        self.reserve_entries(reader_targets.len())?;
         let target_pairs = reader_targets.into_iter().zip(writer_targets);
-        all_of(target_pairs.map(|(reader_target, writer_target)| self.schemas(reader_target, writer_target, path)))
+        all_of(
+            target_pairs.map(|(reader_target, writer_target)| self.compare_schemas(reader_target, writer_target, path)),
+        )
     }
 
-    fn then_and_else(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+    fn compare_then_and_else(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let consequences = [Consequence::Then, Consequence::Else];
-        all_of(consequences.into_iter().map(|consequence| self.consequence(reader, writer, consequence, path)))
+        all_of(consequences.into_iter().map(|consequence| self.compare_consequence(reader, writer, consequence, path)))
     }
 
     /// Whether the writer's `then` (or `else`) applies to every value to which the reader's does.
@@ -581,7 +583,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares `then` or `else`. The writer's subschema can be relied on only if it applies whenever the reader's does.
-    fn consequence(
+    fn compare_consequence(
         &mut self,
         reader: Node<'a>,
         writer: Constraint<'a>,
@@ -605,7 +607,8 @@ impl<'a> Comparison<'a> {
             premises.extend(self.own_constraints(reader_condition)?);
         }
 
-        let problems = self.schema_from(reader_consequence, &premises, &shortened(format!("{path}/{keyword}")))?;
+        let problems =
+            self.compare_with_constraints(reader_consequence, &premises, &shortened(format!("{path}/{keyword}")))?;
         if problems.is_empty() || writer_applies_too {
             Ok(problems)
         } else {
@@ -614,9 +617,19 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares the subschemas of a keyword that allows anything if it is missing.
-    pub(super) fn children(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str, path: &str) -> Checked {
+    pub(super) fn compare_children(
+        &mut self,
+        reader: Node<'a>,
+        writer: Node<'a>,
+        keyword: &str,
+        path: &str,
+    ) -> Checked {
         let Some(reader_child) = reader.child(keyword) else { return Ok(Problems::new()) };
-        self.schemas(reader_child, writer.child(keyword).unwrap_or(writer.anything()), &format!("{path}/{keyword}"))
+        self.compare_schemas(
+            reader_child,
+            writer.child(keyword).unwrap_or(writer.anything()),
+            &format!("{path}/{keyword}"),
+        )
     }
 }
 
@@ -672,14 +685,14 @@ fn charge_subschema_visit(budget: &Budget, schema: Node<'_>) -> Result<(), Schem
 }
 
 pub(super) fn charge_list_comparison(budget: &Budget, first: &Value, second: &Value) -> Result<(), SchemaError> {
-    budget.spend(scalars::weight(first) + scalars::weight(second))
+    budget.spend(scalars::value_steps(first) + scalars::value_steps(second))
 }
 
 fn charge_keyword_comparison(budget: &Budget, reader: Node<'_>, writer: Node<'_>) -> Result<(), SchemaError> {
     /// Listed values are compared as exact copies, which take up to this much memory for each step.
     const COPY_BYTES_PER_STEP: usize = 96;
 
-    let steps = scalars::steps(reader) + scalars::steps(writer);
+    let steps = scalars::keyword_steps(reader) + scalars::keyword_steps(writer);
     budget.spend(KEYWORDS_STEPS + steps)?;
     budget.temporarily(|| budget.reserve(steps * COPY_BYTES_PER_STEP))
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use serde_json::Value;
 
 use super::compatibility::{Checked, Comparison, Constraint, Problems, all_of, charge_list_comparison, problem};
-use super::members::{Applying, Member, Name, item_schema};
+use super::members::{Member, Name, Subschemas, item_schema};
 use super::node::{DEPENDENCIES, Node};
 use super::unevaluated::prefix_length;
 use crate::budget::{BYTES_PER_HASH_STEP, BYTES_PER_LOOKUP_STEP};
@@ -16,51 +16,59 @@ const PATTERN_STEPS: usize = 2;
 const DEPENDENCY_STEPS: usize = 4;
 
 impl<'a> Comparison<'a> {
-    pub(super) fn objects(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
-        let mut problems = self.named_properties(reader, writer, path)?;
-        problems.extend(self.pattern_properties(reader, writer, path)?);
-        problems.extend(self.additional_properties(reader, writer, path)?);
-        problems.extend(self.unevaluated_properties(reader, writer, path)?);
-        problems.extend(self.children(reader, writer.node, "propertyNames", path)?);
-        problems.extend(self.required(reader, writer.node, path)?);
+    pub(super) fn compare_objects(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+        let mut problems = self.compare_named_properties(reader, writer, path)?;
+        problems.extend(self.compare_pattern_properties(reader, writer, path)?);
+        problems.extend(self.compare_additional_properties(reader, writer, path)?);
+        problems.extend(self.compare_unevaluated_properties(reader, writer, path)?);
+        problems.extend(self.compare_children(reader, writer.node, "propertyNames", path)?);
+        problems.extend(self.compare_required(reader, writer.node, path)?);
         for keyword in DEPENDENCIES {
-            problems.extend(self.dependencies(reader, writer, keyword, path)?);
+            problems.extend(self.compare_dependencies(reader, writer, keyword, path)?);
         }
         Ok(problems)
     }
 
     /// Compares each property that is declared by the reader, by the writer, or within the writer's [`Constraint::closing`] schema.
-    fn named_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+    fn compare_named_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let declared_names =
             reader.entries("properties").chain(writer.node.entries("properties")).map(|(name, _)| name);
-        let names_in_closing_schema = self.names_around(writer)?;
+        let names_in_closing_schema = self.names_in_closing_schema(writer)?;
         let names: BTreeSet<_> = declared_names.chain(names_in_closing_schema).collect();
 
-        self.hold(names.len())?;
-        all_of(names.into_iter().map(|name| self.scoped(|this| this.property(reader, writer, name, path))))
+        self.reserve_entries(names.len())?;
+        all_of(
+            names
+                .into_iter()
+                .map(|name| self.with_scoped_memory(|this| this.compare_property(reader, writer, name, path))),
+        )
     }
 
-    fn pattern_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+    fn compare_pattern_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         all_of(reader.entries("patternProperties").map(|(pattern, reader_schema)| {
             charge_pattern(self.budget, pattern)?;
             // This `Name` stands for all undeclared names that match the pattern.
             let name = Name { matches: Some(pattern), ..Name::default() };
-            self.member(reader_schema, writer, Member::Property(name), &format!("{path}/patternProperties/{pattern}"))
+            self.compare_member(
+                reader_schema,
+                writer,
+                Member::Property(name),
+                &format!("{path}/patternProperties/{pattern}"),
+            )
         }))
     }
 
-    fn additional_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+    fn compare_additional_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let Some(reader_schema) = reader.child("additionalProperties") else { return Ok(Problems::new()) };
         // The keyword applies to the undeclared names that match none of the reader's patterns.
         let name = Name { misses: &[reader], ..Name::default() };
-        self.member(reader_schema, writer, Member::Property(name), &format!("{path}/additionalProperties"))
+        self.compare_member(reader_schema, writer, Member::Property(name), &format!("{path}/additionalProperties"))
     }
 
-    /// Compares all subschemas that apply to the property with the name `text`.
-    fn property(&mut self, reader: Node<'a>, writer: Constraint<'a>, text: &'a str, path: &str) -> Checked {
+    fn compare_property(&mut self, reader: Node<'a>, writer: Constraint<'a>, text: &'a str, path: &str) -> Checked {
         let path = format!("{path}/properties/{text}");
         let name = Name { text: Some(text), ..Name::default() };
-        let reader_schemas = self.applying(reader, Member::Property(name))?;
+        let reader_schemas = self.subschemas_for(reader, Member::Property(name))?;
 
         let problems = self.check_each_reader_schema(reader, &reader_schemas, writer, name, &path)?;
         if problems.is_empty() {
@@ -79,7 +87,7 @@ impl<'a> Comparison<'a> {
     fn check_each_reader_schema(
         &mut self,
         reader: Node<'a>,
-        reader_schemas: &Applying<'a>,
+        reader_schemas: &Subschemas<'a>,
         writer: Constraint<'a>,
         name: Name<'a, '_>,
         path: &str,
@@ -93,18 +101,18 @@ impl<'a> Comparison<'a> {
         let additional_case = reader_schemas.additional.map(|schema| (schema, Name { misses: &misses, ..name }));
 
         let cases = certain_cases.chain(pattern_cases).chain(additional_case);
-        all_of(cases.map(|(schema, name)| self.member(schema, writer, Member::Property(name), path)))
+        all_of(cases.map(|(schema, name)| self.compare_member(schema, writer, Member::Property(name), path)))
     }
 
     /// A clearer message for the incompatible property with the name `text`, if its cause is a common one.
     fn common_cause(
         &mut self,
-        reader_schemas: &Applying<'a>,
+        reader_schemas: &Subschemas<'a>,
         writer: Constraint<'a>,
         text: &'a str,
     ) -> Result<Option<&'static str>, SchemaError> {
         let name = Name { text: Some(text), ..Name::default() };
-        let writer_schemas = self.applying(writer.node, Member::Property(name))?;
+        let writer_schemas = self.subschemas_for(writer.node, Member::Property(name))?;
         // Without a fallback, the case in which no subschema applies is left out.
         let fallback_schema = None;
         let writer_cases = writer_schemas.cases(fallback_schema);
@@ -130,7 +138,7 @@ impl<'a> Comparison<'a> {
         Ok(Some(reason))
     }
 
-    fn required(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
+    fn compare_required(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         let mut missing_names = self.missing_names(reader.keyword("required"), writer.keyword("required"))?;
         let accepts_defaults = !self.is_exact;
         if accepts_defaults {
@@ -143,20 +151,20 @@ impl<'a> Comparison<'a> {
         }))
     }
 
-    fn dependencies(&mut self, reader: Node<'a>, writer: Constraint<'a>, keyword: &str, path: &str) -> Checked {
+    fn compare_dependencies(&mut self, reader: Node<'a>, writer: Constraint<'a>, keyword: &str, path: &str) -> Checked {
         all_of(reader.entries(keyword).map(|(name, reader_dependency)| {
             charge_dependency(self.budget, name)?;
             let path = shortened(format!("{path}/{keyword}/{name}"));
             if reader_dependency.value.is_array() {
-                self.dependent_names(reader_dependency, writer.node, name, &path)
+                self.compare_dependent_names(reader_dependency, writer.node, name, &path)
             } else {
-                self.dependent_schema(reader_dependency, writer, name, &path)
+                self.compare_dependent_schema(reader_dependency, writer, name, &path)
             }
         }))
     }
 
     /// Compares the lists of other properties that an object must have if it has the property `name`.
-    fn dependent_names(&self, reader_list: Node<'a>, writer: Node<'a>, name: &str, path: &str) -> Checked {
+    fn compare_dependent_names(&self, reader_list: Node<'a>, writer: Node<'a>, name: &str, path: &str) -> Checked {
         let writer_list = ["dependencies", "dependentRequired"]
             .into_iter()
             .filter_map(|keyword| writer.keyword(keyword).get(name))
@@ -172,17 +180,23 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares the schemas that an object must satisfy if it has the property `name`.
-    fn dependent_schema(&mut self, reader_schema: Node<'a>, writer: Constraint<'a>, name: &str, path: &str) -> Checked {
+    fn compare_dependent_schema(
+        &mut self,
+        reader_schema: Node<'a>,
+        writer: Constraint<'a>,
+        name: &str,
+        path: &str,
+    ) -> Checked {
         let writer_schema = ["dependencies", "dependentSchemas"]
             .into_iter()
             .filter_map(|keyword| writer.node.keyword(keyword).get(name))
             .find(|dependency| !dependency.is_array())
-            .map_or(writer.node.anything(), |dependency| writer.node.with(dependency));
+            .map_or(writer.node.anything(), |dependency| writer.node.nested(dependency));
 
         // Such an object satisfies both the writer's dependent schema and the writer itself.
         let mut writer_constraints = self.constraints(writer_schema, writer.closing)?;
         writer_constraints.push(writer);
-        self.schema_from(reader_schema, &writer_constraints, path)
+        self.compare_with_constraints(reader_schema, &writer_constraints, path)
     }
 
     /// The names in the reader's list that the writer's list lacks.
@@ -192,26 +206,26 @@ impl<'a> Comparison<'a> {
         Ok(reader_names.as_array().into_iter().flatten().filter(|name| !writer_names.contains(name)).collect())
     }
 
-    pub(super) fn arrays(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+    pub(super) fn compare_arrays(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         // The *prefix* is the first items, which have subschemas of their own. With prefixes of 1 and 2 items, the indexes 0 and 1
         // are compared singly, and index 2 stands for all the rest.
-        let writer_prefix_length = self.written_prefix(writer)?;
+        let writer_prefix_length = self.writer_prefix_length(writer)?;
         let rest_index = prefix_length(reader).max(writer_prefix_length);
         self.budget.spend(rest_index)?;
 
         let mut problems = all_of((0..=rest_index).map(|index| {
             let Some(reader_schema) = item_schema(reader, index) else { return Ok(Problems::new()) };
             let path = if index < rest_index { format!("{path}/items/{index}") } else { format!("{path}/items") };
-            self.member(reader_schema, writer, Member::Item(index), &path)
+            self.compare_member(reader_schema, writer, Member::Item(index), &path)
         }))?;
 
-        problems.extend(self.unevaluated_items(reader, writer, path)?);
-        problems.extend(self.contained(reader, writer, rest_index, path)?);
+        problems.extend(self.compare_unevaluated_items(reader, writer, path)?);
+        problems.extend(self.compare_contains(reader, writer, rest_index, path)?);
         Ok(problems)
     }
 
     /// Compares `contains` with its limits. The writer treats all items from `rest_index` on alike.
-    fn contained(&mut self, reader: Node<'a>, writer: Constraint<'a>, rest_index: usize, path: &str) -> Checked {
+    fn compare_contains(&mut self, reader: Node<'a>, writer: Constraint<'a>, rest_index: usize, path: &str) -> Checked {
         let Some(reader_contains) = reader.child("contains") else { return Ok(Problems::new()) };
         let path = format!("{path}/contains");
 
@@ -251,7 +265,7 @@ impl<'a> Comparison<'a> {
         let writer_min_count = if writer_contains.is_some() { writer.node.number_or("minContains", 1.0) } else { 0.0 };
         if let Some(writer_contains) = writer_contains
             && writer_min_count >= min_count
-            && self.schemas(reader_contains, writer_contains, path)?.is_empty()
+            && self.compare_schemas(reader_contains, writer_contains, path)?.is_empty()
         {
             return Ok(true);
         }
@@ -261,8 +275,9 @@ impl<'a> Comparison<'a> {
         if writer_min_length < min_count {
             return Ok(false);
         }
-        let problems =
-            all_of((0..=rest_index).map(|index| self.member(reader_contains, writer, Member::Item(index), path)))?;
+        let problems = all_of(
+            (0..=rest_index).map(|index| self.compare_member(reader_contains, writer, Member::Item(index), path)),
+        )?;
         Ok(problems.is_empty())
     }
 

@@ -284,10 +284,10 @@ pub(super) fn visit<'a>(
     for (keyword, value) in keywords {
         if APPLICATORS.contains(&keyword.as_str()) {
             // The value is one schema or a list of schemas. For a list, this first call visits nothing.
-            visit(node.with(value), &format!("{pointer}/{keyword}"), budget, visitor)?;
+            visit(node.nested(value), &format!("{pointer}/{keyword}"), budget, visitor)?;
             if let Value::Array(items) = value {
                 for (index, item) in items.iter().enumerate() {
-                    visit(node.with(item), &format!("{pointer}/{keyword}/{index}"), budget, visitor)?;
+                    visit(node.nested(item), &format!("{pointer}/{keyword}/{index}"), budget, visitor)?;
                 }
             }
         } else if SCHEMA_MAPS.contains(&keyword.as_str())
@@ -295,7 +295,7 @@ pub(super) fn visit<'a>(
         {
             for (key, entry) in entries {
                 let key = escape_for_pointer(key);
-                visit(node.with(entry), &format!("{pointer}/{keyword}/{key}"), budget, visitor)?;
+                visit(node.nested(entry), &format!("{pointer}/{keyword}/{key}"), budget, visitor)?;
             }
         }
     }

@@ -68,7 +68,7 @@ impl Member<'_, '_> {
 
 /// The subschemas of one schema for a member.
 #[derive(Default)]
-pub(super) struct Applying<'a> {
+pub(super) struct Subschemas<'a> {
     /// The subschemas that are sure to apply.
     pub(super) certain: Vec<Node<'a>>,
     /// The entries of `patternProperties` whose pattern may or may not match the name.
@@ -94,7 +94,7 @@ impl<'a> Case<'a> {
     }
 }
 
-impl<'a> Applying<'a> {
+impl<'a> Subschemas<'a> {
     /// Whether at least one subschema applies, whichever patterns match.
     pub(super) fn is_total(&self) -> bool {
         !self.certain.is_empty() || self.additional.is_some()
@@ -119,29 +119,33 @@ impl<'a> Applying<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn applying(&mut self, schema: Node<'a>, member: Member<'a, '_>) -> Result<Applying<'a>, SchemaError> {
+    pub(super) fn subschemas_for(
+        &mut self,
+        schema: Node<'a>,
+        member: Member<'a, '_>,
+    ) -> Result<Subschemas<'a>, SchemaError> {
         match member {
-            Member::Property(name) => self.applying_to_property(schema, name),
-            Member::Item(index) => self.applying_to_item(schema, index),
+            Member::Property(name) => self.subschemas_for_property(schema, name),
+            Member::Item(index) => self.subschemas_for_item(schema, index),
         }
     }
 
-    fn applying_to_item(&mut self, schema: Node<'a>, index: usize) -> Result<Applying<'a>, SchemaError> {
-        self.hold(1)?;
+    fn subschemas_for_item(&mut self, schema: Node<'a>, index: usize) -> Result<Subschemas<'a>, SchemaError> {
+        self.reserve_entries(1)?;
         match item_schema(schema, index) {
-            Some(subschema) => Ok(Applying { certain: vec![subschema], ..Applying::default() }),
-            None => Ok(Applying::default()),
+            Some(subschema) => Ok(Subschemas { certain: vec![subschema], ..Subschemas::default() }),
+            None => Ok(Subschemas::default()),
         }
     }
 
-    fn applying_to_property(&mut self, schema: Node<'a>, name: Name<'a, '_>) -> Result<Applying<'a>, SchemaError> {
+    fn subschemas_for_property(&mut self, schema: Node<'a>, name: Name<'a, '_>) -> Result<Subschemas<'a>, SchemaError> {
         self.budget.spend(name.lookup_steps())?;
 
         let mut certain = Vec::new();
         if let Some(text) = name.text
             && let Some(declared) = schema.keyword("properties").get(text)
         {
-            certain.push(schema.with(declared));
+            certain.push(schema.nested(declared));
         }
         let mut possible = Vec::new();
         for (pattern, subschema) in schema.entries("patternProperties") {
@@ -151,10 +155,10 @@ impl<'a> Comparison<'a> {
                 Match::No => {}
             }
         }
-        self.hold(certain.len() + possible.len())?;
+        self.reserve_entries(certain.len() + possible.len())?;
 
         let additional = if certain.is_empty() { schema.child("additionalProperties") } else { None };
-        Ok(Applying { certain, possible, additional })
+        Ok(Subschemas { certain, possible, additional })
     }
 
     /// Whether a name matches a pattern. The assumptions about the name decide first, and then its text.
@@ -181,7 +185,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Checks that every value that the writer allows for a member satisfies `reader_schema`.
-    pub(super) fn member(
+    pub(super) fn compare_member(
         &mut self,
         reader_schema: Node<'a>,
         writer: Constraint<'a>,
@@ -192,12 +196,13 @@ impl<'a> Comparison<'a> {
         if reader_accepts_anything {
             return Ok(Problems::new());
         }
-        self.each_case(writer, member, |this, case| this.case(reader_schema, case, path))
+        self.each_case(writer, member, |this, case| this.compare_case(reader_schema, case, path))
     }
 
     /// Checks one case. The member satisfies all of the case's subschemas, so it is enough if one of them fits the reader.
-    pub(super) fn case(&mut self, reader_schema: Node<'a>, case: &Case<'a>, path: &str) -> Checked {
-        let comparisons = case.schemas.iter().map(|writer_schema| self.schemas(reader_schema, *writer_schema, path));
+    pub(super) fn compare_case(&mut self, reader_schema: Node<'a>, case: &Case<'a>, path: &str) -> Checked {
+        let comparisons =
+            case.schemas.iter().map(|writer_schema| self.compare_schemas(reader_schema, *writer_schema, path));
         any_of(comparisons)
     }
 
@@ -208,10 +213,10 @@ impl<'a> Comparison<'a> {
         member: Member<'a, '_>,
         mut check: impl FnMut(&mut Self, &Case<'a>) -> Checked,
     ) -> Checked {
-        self.scoped(|this| {
+        self.with_scoped_memory(|this| {
             // The writer allows any value for a member for which it has no subschema.
             let any_value = writer.node.anything();
-            let own_cases = this.applying(writer.node, member)?.cases(Some(any_value));
+            let own_cases = this.subschemas_for(writer.node, member)?.cases(Some(any_value));
             let problems = all_of(own_cases.iter().map(|case| check(this, case)))?;
             if problems.is_empty() {
                 return Ok(problems);
@@ -230,7 +235,7 @@ impl<'a> Comparison<'a> {
 pub(super) fn item_schema(array: Node<'_>, index: usize) -> Option<Node<'_>> {
     let (prefix_keyword, rest_keyword) = item_keywords(array);
     match array.items_of(prefix_keyword).get(index) {
-        Some(subschema) => Some(array.with(subschema)),
+        Some(subschema) => Some(array.nested(subschema)),
         None => array.child(rest_keyword),
     }
 }

@@ -29,19 +29,19 @@ pub(super) struct Node<'a> {
     pub(super) resource: &'a Value,
     pub(super) document: usize,
     dialect: Dialect,
-    inherited: Dialect,
+    default_dialect: Dialect,
     documents: &'a Documents,
 }
 
 impl<'a> Node<'a> {
-    pub(super) fn of_document(documents: &'a Documents, document: usize, inherited: Dialect) -> Self {
+    pub(super) fn of_document(documents: &'a Documents, document: usize, default_dialect: Dialect) -> Self {
         let value = &documents.values[document];
-        let dialect = Dialect::declared_by(value).unwrap_or(inherited);
-        Self { value, resource: value, document, dialect, inherited, documents }
+        let dialect = Dialect::declared_by(value).unwrap_or(default_dialect);
+        Self { value, resource: value, document, dialect, default_dialect, documents }
     }
 
     /// The node for a value inside this schema. An `$id` that is not an anchor begins a new resource.
-    pub(super) fn with(self, value: &'a Value) -> Self {
+    pub(super) fn nested(self, value: &'a Value) -> Self {
         let begins_resource = value["$id"].as_str().is_some_and(|id| !id.starts_with('#'));
         if begins_resource {
             let dialect = Dialect::declared_by(value).unwrap_or(self.dialect);
@@ -53,7 +53,7 @@ impl<'a> Node<'a> {
 
     /// The schema `true`, which accepts every value.
     pub(super) fn anything(self) -> Self {
-        self.with(&ANYTHING)
+        self.nested(&ANYTHING)
     }
 
     /// The value of a keyword. `None` if it is missing, or if the schema's draft ignores it.
@@ -82,7 +82,7 @@ impl<'a> Node<'a> {
 
     /// The subschema of a keyword whose value is one schema, such as `not`.
     pub(super) fn child(self, keyword: &str) -> Option<Self> {
-        self.get(keyword).map(|value| self.with(value))
+        self.get(keyword).map(|value| self.nested(value))
     }
 
     /// The items of a keyword whose value is an array. Empty if there is no such array.
@@ -96,8 +96,8 @@ impl<'a> Node<'a> {
     }
 
     /// The subschemas of a keyword whose value is an array, such as `allOf`.
-    pub(super) fn list(self, keyword: &str) -> impl Iterator<Item = Self> + use<'a> {
-        self.items_of(keyword).iter().map(move |value| self.with(value))
+    pub(super) fn children(self, keyword: &str) -> impl Iterator<Item = Self> + use<'a> {
+        self.items_of(keyword).iter().map(move |value| self.nested(value))
     }
 
     /// The keys and subschemas of a keyword whose value is an object, such as `properties`.
@@ -106,7 +106,7 @@ impl<'a> Node<'a> {
             .as_object()
             .into_iter()
             .flatten()
-            .map(move |(key, value)| (key.as_str(), self.with(value)))
+            .map(move |(key, value)| (key.as_str(), self.nested(value)))
     }
 
     /// The entries of all [`DEPENDENCIES`]: a property's name, and the schema or list of names that its presence requires.
@@ -189,7 +189,7 @@ impl<'a> Node<'a> {
     /// The schema that the part of a reference before `#` names. An empty URL means this node's own resource.
     fn resource_named(self, url: &str, budget: &Budget) -> Result<Option<Self>, SchemaError> {
         if url.is_empty() {
-            return Ok(Some(self.with(self.resource)));
+            return Ok(Some(self.nested(self.resource)));
         }
         match self.place_of(url, budget)? {
             Some(place) => self.at(place, budget),
@@ -211,7 +211,7 @@ impl<'a> Node<'a> {
     }
 
     fn root_of(self, document: usize) -> Self {
-        Self::of_document(self.documents, document, self.inherited)
+        Self::of_document(self.documents, document, self.default_dialect)
     }
 
     /// The node at a place in any of the documents.
@@ -230,7 +230,7 @@ impl<'a> Node<'a> {
                 other if segment.contains('~') => other.get(segment.replace("~1", "/").replace("~0", "~")),
                 other => other.get(segment),
             };
-            node = node.with(value?);
+            node = node.nested(value?);
         }
         Some(node)
     }

@@ -96,7 +96,7 @@ impl Types {
         }
     }
 
-    pub(super) fn has(self, other: Self) -> bool {
+    pub(super) fn overlaps(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 
@@ -104,8 +104,8 @@ impl Types {
         Self(self.0 & !other.0)
     }
 
-    pub(super) fn each(self) -> impl Iterator<Item = Self> {
-        (0..TYPE_NAMES.len()).map(|index| Self(1 << index)).filter(move |single_type| self.has(*single_type))
+    pub(super) fn single_types(self) -> impl Iterator<Item = Self> {
+        (0..TYPE_NAMES.len()).map(|index| Self(1 << index)).filter(move |single_type| self.overlaps(*single_type))
     }
 }
 
@@ -116,7 +116,7 @@ impl fmt::Display for Types {
         }
         let mut names = Vec::new();
         for (bit, name) in TYPE_NAMES.into_iter().enumerate() {
-            if self.has(Self(1 << bit)) {
+            if self.overlaps(Self(1 << bit)) {
                 names.push(name);
             }
         }
@@ -214,25 +214,25 @@ pub(super) fn listed_values(schema: Node<'_>) -> Option<&[Value]> {
 
 /// The work of hashing, comparing or printing a value. Each nested value takes one step, and numbers and long texts
 /// take more.
-pub(super) fn weight(value: &Value) -> usize {
+pub(super) fn value_steps(value: &Value) -> usize {
     /// The work of converting a number to its decimal digits.
     const NUMBER_STEPS: usize = 3;
 
     1 + match value {
         Value::Number(_) => NUMBER_STEPS,
         Value::String(text) => text.len() / BYTES_PER_HASH_STEP,
-        Value::Array(items) => items.iter().map(weight).sum(),
+        Value::Array(items) => items.iter().map(value_steps).sum(),
         Value::Object(entries) => {
-            entries.iter().map(|(key, entry)| key.len() / BYTES_PER_HASH_STEP + weight(entry)).sum()
+            entries.iter().map(|(key, entry)| key.len() / BYTES_PER_HASH_STEP + value_steps(entry)).sum()
         }
         Value::Null | Value::Bool(_) => 0,
     }
 }
 
 /// The work of [`compare`] for those keywords of one schema whose values can be large.
-pub(super) fn steps(schema: Node<'_>) -> usize {
+pub(super) fn keyword_steps(schema: Node<'_>) -> usize {
     let keywords = ["const", "enum", "pattern", "uniqueItems"];
-    let values: usize = keywords.into_iter().map(|keyword| weight(schema.keyword(keyword))).sum();
+    let values: usize = keywords.into_iter().map(|keyword| value_steps(schema.keyword(keyword))).sum();
     values * (1 + schema.numbers().extra_steps())
 }
 
@@ -269,20 +269,21 @@ pub(super) fn stricter_keyword(reader: Node<'_>, writer: Node<'_>, keyword: &str
 
 /// Whether the reader has a `pattern` for values of these types, and the writer has none or one with another text.
 pub(super) fn has_other_pattern(reader: Node<'_>, writer: Node<'_>, types: Types) -> bool {
-    types.has(Types::STRING) && reader.get("pattern").is_some_and(|pattern| pattern != writer.keyword("pattern"))
+    types.overlaps(Types::STRING) && reader.get("pattern").is_some_and(|pattern| pattern != writer.keyword("pattern"))
 }
 
 /// The keywords with which the reader restricts values of these types more than the writer does.
 fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'static str> {
     let mut keywords = Vec::new();
-    if types.has(Types::ARRAY) && *reader.keyword("uniqueItems") == true && *writer.keyword("uniqueItems") != true {
+    if types.overlaps(Types::ARRAY) && *reader.keyword("uniqueItems") == true && *writer.keyword("uniqueItems") != true
+    {
         keywords.push("uniqueItems");
     }
-    if types.has(Types::NUMBER) && !has_only_multiples(reader, writer) {
+    if types.overlaps(Types::NUMBER) && !has_only_multiples(reader, writer) {
         keywords.push("multipleOf");
     }
 
-    for SizeKeywords { min, max, .. } in SIZES.into_iter().filter(|size| types.has(size.json_type)) {
+    for SizeKeywords { min, max, .. } in SIZES.into_iter().filter(|size| types.overlaps(size.json_type)) {
         if reader.number_or(min, 0.0) > writer.number_or(min, 0.0) {
             keywords.push(min);
         }
@@ -291,7 +292,7 @@ fn stricter_keywords(reader: Node<'_>, writer: Node<'_>, types: Types) -> Vec<&'
         }
     }
 
-    if types.has(Types::NUMBER) {
+    if types.overlaps(Types::NUMBER) {
         keywords.extend(BOUNDS.into_iter().filter_map(|side| stricter_bound_keyword(reader, writer, side)));
     }
     keywords
@@ -409,7 +410,7 @@ fn compare_listed(
 
     let reader_values: HashSet<_> = reader_values.iter().map(|value| reader.numbers().exact(value)).collect();
     let numbers = writer.numbers();
-    for value in writer_values.iter().filter(|value| types.has(Types::of_value(value, numbers))) {
+    for value in writer_values.iter().filter(|value| types.overlaps(Types::of_value(value, numbers))) {
         let exact_value = numbers.exact(value);
         if !reader_values.contains(&exact_value) && allows_listed_value(writer, &exact_value) {
             return Some(problem(format!("the reader lacks the writer's value {}", numbers.text_of(value))));

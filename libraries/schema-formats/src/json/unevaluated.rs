@@ -25,7 +25,7 @@ use std::rc::Rc;
 
 use super::compatibility::{Checked, Comparison, Constraint, NODE_STEPS, Problems, all_of, too_deep};
 use super::documents::address;
-use super::members::{Applying, Case, Member, Name, item_keywords};
+use super::members::{Case, Member, Name, Subschemas, item_keywords};
 use super::node::Node;
 use crate::limits::MAX_COMPARISON_DEPTH;
 use crate::{Budget, SchemaError};
@@ -71,7 +71,7 @@ pub(super) struct Evaluator<'a> {
 
 impl<'a> Evaluator<'a> {
     /// The ways in which this evaluator may evaluate a member, for which it has these `subschemas`. The cases lack their guards.
-    fn cases(&self, member: Member<'a, '_>, subschemas: Applying<'a>) -> impl Iterator<Item = Case<'a>> {
+    fn cases(&self, member: Member<'a, '_>, subschemas: Subschemas<'a>) -> impl Iterator<Item = Case<'a>> {
         let always_has_subschema = subschemas.is_total();
         let fallback_cases = if always_has_subschema { Vec::new() } else { self.cases_without_subschema(member) };
         subschemas.cases(None).into_iter().chain(fallback_cases)
@@ -133,7 +133,7 @@ struct NestedSchemas<'a> {
 
 impl<'a> NestedSchemas<'a> {
     fn of(node: Node<'a>, budget: &Budget) -> Result<Self, SchemaError> {
-        let mut unguarded: Vec<_> = node.list("allOf").collect();
+        let mut unguarded: Vec<_> = node.children("allOf").collect();
         let mut has_unknown_reference = false;
         for keyword in node.reference_keywords() {
             match node.targets(keyword, budget)?.as_slice() {
@@ -151,7 +151,12 @@ pub(super) fn is_closing(schema: Node<'_>) -> bool {
 
 impl<'a> Comparison<'a> {
     /// Checks the reader's `unevaluatedProperties`: for each name that either side declares, and once for all undeclared names.
-    pub(super) fn unevaluated_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+    pub(super) fn compare_unevaluated_properties(
+        &mut self,
+        reader: Node<'a>,
+        writer: Constraint<'a>,
+        path: &str,
+    ) -> Checked {
         let Some(reader_schema) = reader.child("unevaluatedProperties") else { return Ok(Problems::new()) };
         let reader_evaluators = self.evaluators(reader)?;
         let writer_evaluators = self.evaluators(writer.closing.unwrap_or(writer.node))?;
@@ -168,31 +173,36 @@ impl<'a> Comparison<'a> {
                 Some(text) => format!("{path}/properties/{text}"),
                 None => format!("{path}/unevaluatedProperties"),
             };
-            self.unevaluated(reader_schema, &reader_evaluators, writer, Member::Property(name), &path)
+            self.compare_unevaluated(reader_schema, &reader_evaluators, writer, Member::Property(name), &path)
         }))
     }
 
     /// Checks the reader's `unevaluatedItems`, index by index.
-    pub(super) fn unevaluated_items(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
+    pub(super) fn compare_unevaluated_items(
+        &mut self,
+        reader: Node<'a>,
+        writer: Constraint<'a>,
+        path: &str,
+    ) -> Checked {
         let Some(reader_schema) = reader.child("unevaluatedItems") else { return Ok(Problems::new()) };
         let reader_evaluators = self.evaluators(reader)?;
         let path = format!("{path}/unevaluatedItems");
 
         // From this index on, both sides treat all items alike. So checking it covers all later items.
-        let rest_index = longest_prefix(&reader_evaluators).max(self.written_prefix(writer)?);
+        let rest_index = longest_prefix(&reader_evaluators).max(self.writer_prefix_length(writer)?);
         let items = (0..=rest_index).map(Member::Item);
-        all_of(items.map(|item| self.unevaluated(reader_schema, &reader_evaluators, writer, item, &path)))
+        all_of(items.map(|item| self.compare_unevaluated(reader_schema, &reader_evaluators, writer, item, &path)))
     }
 
     /// The length of the writer's *prefix*: the leading items that each have a subschema of their own.
-    pub(super) fn written_prefix(&mut self, writer: Constraint<'a>) -> Result<usize, SchemaError> {
+    pub(super) fn writer_prefix_length(&mut self, writer: Constraint<'a>) -> Result<usize, SchemaError> {
         let own_length = prefix_length(writer.node);
         let Some(closing) = writer.closing else { return Ok(own_length) };
         Ok(own_length.max(longest_prefix(&self.evaluators(closing)?)))
     }
 
     /// The property names that the evaluators of the writer's closing schema declare.
-    pub(super) fn names_around(&mut self, writer: Constraint<'a>) -> Result<Vec<&'a str>, SchemaError> {
+    pub(super) fn names_in_closing_schema(&mut self, writer: Constraint<'a>) -> Result<Vec<&'a str>, SchemaError> {
         let mut names = Vec::new();
         let Some(closing) = writer.closing else { return Ok(names) };
         for evaluator in self.evaluators(closing)?.iter() {
@@ -202,14 +212,14 @@ impl<'a> Comparison<'a> {
     }
 
     fn add_declared_names(&mut self, schema: Node<'a>, names: &mut impl Extend<&'a str>) -> Result<(), SchemaError> {
-        self.hold(1 + schema.entries("properties").count())?;
+        self.reserve_entries(1 + schema.entries("properties").count())?;
         names.extend(schema.entries("properties").map(|(name, _)| name));
         Ok(())
     }
 
     /// Checks one member against `reader_schema`, which is the subschema of the reader's `unevaluated…` keyword. A mismatch does not
     /// count in a case in which one of the reader's `evaluators` evaluates the member, because the keyword then does not apply.
-    fn unevaluated(
+    fn compare_unevaluated(
         &mut self,
         reader_schema: Node<'a>,
         evaluators: &[Evaluator<'a>],
@@ -224,14 +234,14 @@ impl<'a> Comparison<'a> {
                 Member::Item(_) => member,
             };
 
-            let problems = this.case(reader_schema, case, path)?;
+            let problems = this.compare_case(reader_schema, case, path)?;
             if problems.is_empty() {
                 return Ok(problems);
             }
 
             // The writer allows values that `reader_schema` refuses, so the member has to be exempt from it.
             for evaluator in evaluators {
-                let is_evaluated = this.scoped(|this| this.evaluates(evaluator, writer, member, case))?;
+                let is_evaluated = this.with_scoped_memory(|this| this.evaluates(evaluator, writer, member, case))?;
                 if is_evaluated {
                     return Ok(Problems::new());
                 }
@@ -296,7 +306,7 @@ impl<'a> Comparison<'a> {
         if evaluator.is_nested && node.get(member.unevaluated_keyword()).is_some() {
             return Ok(true);
         }
-        let has_subschema = self.applying(node, member)?.is_total();
+        let has_subschema = self.subschemas_for(node, member)?.is_total();
         if has_subschema {
             return Ok(true);
         }
@@ -305,7 +315,7 @@ impl<'a> Comparison<'a> {
         if matches!(member, Member::Item(_))
             && let Some(contains_schema) = node.evaluating_contains()
         {
-            let problems = self.case(contains_schema, case, UNREPORTED_PATH)?;
+            let problems = self.compare_case(contains_schema, case, UNREPORTED_PATH)?;
             return Ok(problems.is_empty());
         }
         Ok(false)
@@ -364,7 +374,7 @@ impl<'a> Comparison<'a> {
                 continue;
             }
 
-            let subschemas = self.applying(*node, member)?;
+            let subschemas = self.subschemas_for(*node, member)?;
             // An evaluator without guards counts in every case.
             let always_evaluates = guards.is_empty() && subschemas.is_total();
             if always_evaluates {
@@ -373,7 +383,7 @@ impl<'a> Comparison<'a> {
             }
 
             for case in evaluator.cases(member, subschemas) {
-                self.hold(1 + guards.len())?;
+                self.reserve_entries(1 + guards.len())?;
                 cases.push(Case { guards: guards.clone(), ..case });
             }
         }
@@ -468,10 +478,10 @@ fn guards_of<'a, 'e>(schema: Node<'a>, evaluators: &'e [Evaluator<'a>]) -> &'e [
 /// The subschemas for the same value that count only under a condition, each with that condition.
 fn guarded_subschemas(node: Node<'_>) -> Vec<(Node<'_>, Guard<'_>)> {
     let mut guarded = Vec::new();
-    for branch in node.list("anyOf") {
+    for branch in node.children("anyOf") {
         guarded.push((branch, Guard::Holds(branch)));
     }
-    for branch in node.list("oneOf") {
+    for branch in node.children("oneOf") {
         guarded.push((branch, Guard::Chosen { branch, parent_address: address(node.value) }));
     }
     if let Some(condition) = node.child("if") {

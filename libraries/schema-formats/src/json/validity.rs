@@ -10,7 +10,7 @@ use super::dialect::Dialect;
 use super::documents::{APPLICATORS, SCHEMA_MAPS, visit};
 use super::node::Node;
 use super::patterns::translation_steps;
-use super::scalars::weight;
+use super::scalars::value_steps;
 use crate::{Budget, SchemaError};
 
 /// Work of the meta-schema's validator for one subschema (steps).
@@ -97,7 +97,7 @@ fn pattern_steps(schema: &Value) -> usize {
 fn list_steps(list: &Value) -> usize {
     let Value::Array(items) = list else { return 0 };
     let further_passes = items.iter().filter(|item| item.is_array() || item.is_object()).count();
-    let steps_per_reading = weight(list);
+    let steps_per_reading = value_steps(list);
     steps_per_reading * (1 + further_passes / PASSES_PER_READING)
 }
 

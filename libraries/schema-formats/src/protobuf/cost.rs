@@ -67,11 +67,9 @@ pub(super) struct Sizes {
     longest_default: usize,
     extensions: usize,
     /// The largest number of reserved and extension ranges in one message.
-    most_ranges: usize,
-    /// The largest number of values in one enum.
-    most_values: usize,
-    /// The largest number of fields in the oneofs of one message.
-    most_oneof_fields: usize,
+    max_ranges_per_message: usize,
+    max_values_per_enum: usize,
+    max_oneof_fields_per_message: usize,
 }
 
 /// The package or definition that encloses a definition.
@@ -99,8 +97,7 @@ struct Count<'a> {
     extensions: usize,
     /// The errors that the pool will collect: one for each reserved range that contains the number of a field or enum value.
     errors: usize,
-    /// The depth of the most deeply nested definition.
-    deepest: usize,
+    max_depth: usize,
 }
 
 impl Sizes {
@@ -139,7 +136,7 @@ impl<'a> Count<'a> {
             defaults: 0,
             extensions: 0,
             errors: 0,
-            deepest: scope.depth,
+            max_depth: scope.depth,
         }
     }
 
@@ -164,7 +161,7 @@ impl<'a> Count<'a> {
 
     /// The work of looking up the names of types and options.
     fn lookup_steps(&self, option_tokens: usize) -> usize {
-        let option_lookups = option_tokens * self.deepest / OPTION_TOKENS_PER_NAME;
+        let option_lookups = option_tokens * self.max_depth / OPTION_TOKENS_PER_NAME;
         let steps_per_lookup = 1 + self.sizes.longest_name / TEXT_BYTES_PER_UNIT;
         (self.lookups + option_lookups) * steps_per_lookup
     }
@@ -172,10 +169,10 @@ impl<'a> Count<'a> {
     /// The work of the linear searches. Each one is assumed to go through the longest list of its kind.
     fn search_steps(&self, option_tokens: usize) -> usize {
         let sizes = &self.sizes;
-        let default_searches = self.defaults * sizes.most_values;
-        let range_searches = self.extensions * sizes.most_ranges;
+        let default_searches = self.defaults * sizes.max_values_per_enum;
+        let range_searches = self.extensions * sizes.max_ranges_per_message;
         let searches_per_token =
-            sizes.extensions + sizes.most_oneof_fields + sizes.longest_default / TEXT_BYTES_PER_UNIT;
+            sizes.extensions + sizes.max_oneof_fields_per_message + sizes.longest_default / TEXT_BYTES_PER_UNIT;
         let option_searches = option_tokens * searches_per_token;
         (default_searches + range_searches + option_searches) / SEARCHES_PER_STEP
     }
@@ -196,7 +193,7 @@ impl<'a> Count<'a> {
     /// The further memory that is needed only while the file is added.
     fn temporary_bytes(&self, source: &SourceFile, file_bytes: usize) -> usize {
         let file_name_bytes = source.descriptor.name().len();
-        let path_bytes = PATH_BYTES_PER_LEVEL * self.deepest;
+        let path_bytes = PATH_BYTES_PER_LEVEL * self.max_depth;
 
         let definition_bytes = self.definitions * (DEFINITION_PEAK_BYTES + TEMPORARY_NAME_COPIES * file_name_bytes);
         let copy_bytes = TEMPORARY_NAME_COPIES * self.name_bytes
@@ -204,7 +201,7 @@ impl<'a> Count<'a> {
             + TEMPORARY_TYPE_NAME_COPIES * self.type_name_bytes();
 
         // The messages that extensions extend are not resolved yet, so each extension is assumed to collide with every range.
-        let possible_errors = self.errors + self.extensions * self.sizes.most_ranges;
+        let possible_errors = self.errors + self.extensions * self.sizes.max_ranges_per_message;
         let bytes_per_error = ERROR_BYTES + ERROR_LOCATION_COPIES * (file_name_bytes + path_bytes);
         let bytes_per_token = OPTION_TOKEN_BYTES + OPTION_NAME_COPIES * self.sizes.longest_name + path_bytes;
 
@@ -216,7 +213,7 @@ impl<'a> Count<'a> {
         let inner = Scope { name_bytes: scope.name_bytes + ".".len() + name.len(), depth: scope.depth + 1 };
         self.definitions += 1;
         self.name_bytes += inner.name_bytes + PATH_BYTES_PER_LEVEL * inner.depth;
-        self.deepest = self.deepest.max(inner.depth);
+        self.max_depth = self.max_depth.max(inner.depth);
         self.sizes.longest_name = self.sizes.longest_name.max(inner.name_bytes);
         inner
     }
@@ -260,7 +257,7 @@ impl<'a> Count<'a> {
         }
 
         let oneof_fields = message.field.iter().filter(|field| field.oneof_index.is_some() && !field.proto3_optional());
-        self.sizes.most_oneof_fields = self.sizes.most_oneof_fields.max(oneof_fields.count());
+        self.sizes.max_oneof_fields_per_message = self.sizes.max_oneof_fields_per_message.max(oneof_fields.count());
 
         self.reservations(scope, message)?;
         self.members(scope, &message.nested_type, &message.enum_type, &message.extension)
@@ -269,7 +266,7 @@ impl<'a> Count<'a> {
     /// Counts a message's ranges and reserved names, and the errors for fields whose numbers are reserved.
     fn reservations(&mut self, scope: Scope, message: &DescriptorProto) -> Result<(), SchemaError> {
         let range_count = message.reserved_range.len() + message.extension_range.len();
-        self.sizes.most_ranges = self.sizes.most_ranges.max(range_count);
+        self.sizes.max_ranges_per_message = self.sizes.max_ranges_per_message.max(range_count);
         self.small_parts(scope, range_count + message.reserved_name.len());
 
         // Each field is compared with each range. That is charged now, because the loop below makes such comparisons too.
@@ -302,7 +299,7 @@ impl<'a> Count<'a> {
         self.define(scope, enumeration.name());
         let value_count = enumeration.value.len();
         let ranges = &enumeration.reserved_range;
-        self.sizes.most_values = self.sizes.most_values.max(value_count);
+        self.sizes.max_values_per_enum = self.sizes.max_values_per_enum.max(value_count);
         self.small_parts(scope, ranges.len() + enumeration.reserved_name.len());
 
         // The pool keeps the values in a sorted list. Inserting a value that is out of order may move all others.

@@ -155,7 +155,7 @@ fn scalar(kind: &Kind, json: &Json<'_>) -> Result<Value, SchemaError> {
 fn any(descriptor: &MessageDescriptor, object: &Json<'_>) -> Result<DynamicMessage, SchemaError> {
     let url;
     let bytes;
-    if let Some(named_url) = object.text(TYPE_KEY) {
+    if let Some(named_url) = object.get_str(TYPE_KEY) {
         url = named_url;
         bytes = packed_message(descriptor, url, object)?.encode_to_vec();
     } else {
@@ -164,8 +164,8 @@ fn any(descriptor: &MessageDescriptor, object: &Json<'_>) -> Result<DynamicMessa
         if !is_raw {
             return Err(SchemaError::new(format!("an Any needs the key {TYPE_KEY}")));
         }
-        url = object.text("type_url").unwrap_or_default();
-        bytes = BASE64_STANDARD.decode(object.text("value").unwrap_or_default()).map_err(SchemaError::new)?;
+        url = object.get_str("type_url").unwrap_or_default();
+        bytes = BASE64_STANDARD.decode(object.get_str("value").unwrap_or_default()).map_err(SchemaError::new)?;
     }
 
     let mut any = DynamicMessage::new(descriptor.clone());

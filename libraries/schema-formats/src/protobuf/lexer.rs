@@ -38,8 +38,7 @@ pub(super) struct Lexer<'a> {
     end: usize,
     /// Set while the parser is in the bracketed value of an option. That is in Protobuf's text format, where `#` starts a comment.
     pub(super) in_text_format: bool,
-    /// The number of tokens that were charged so far.
-    pub(super) count: usize,
+    pub(super) charged_tokens: usize,
     /// The memory that was reserved for those tokens.
     pub(super) reserved_bytes: usize,
     budget: &'a Budget,
@@ -49,7 +48,17 @@ impl<'a> Lexer<'a> {
     /// The first call of [`Self::advance`] reads the first token.
     pub(super) fn new(file_name: &'a str, text: &'a str, budget: &'a Budget) -> Self {
         let token = Token::End;
-        Self { file_name, text, token, start: 0, end: 0, in_text_format: false, count: 0, reserved_bytes: 0, budget }
+        Self {
+            file_name,
+            text,
+            token,
+            start: 0,
+            end: 0,
+            in_text_format: false,
+            charged_tokens: 0,
+            reserved_bytes: 0,
+            budget,
+        }
     }
 
     pub(super) fn spelling(&self) -> &'a str {
@@ -73,7 +82,7 @@ impl<'a> Lexer<'a> {
     /// Charges the budget for tokens, or for copies of them. `bytes` is their total length.
     pub(super) fn charge(&mut self, tokens: usize, bytes: usize) -> Result<(), SchemaError> {
         let memory = tokens * TOKEN_BYTES + TEXT_COPIES * bytes;
-        self.count += tokens;
+        self.charged_tokens += tokens;
         self.reserved_bytes += memory;
         self.budget.spend(tokens * TOKEN_STEPS + bytes / BYTES_PER_HASH_STEP)?;
         self.budget.reserve(memory)
@@ -91,7 +100,7 @@ impl<'a> Lexer<'a> {
             [first, ..] if is_in_word(*first) => {
                 (Token::Word, rest.iter().take_while(|byte| is_in_word(**byte)).count())
             }
-            [b'"' | b'\'', ..] => unquoted(rest).map_err(|reason| self.error(reason))?,
+            [b'"' | b'\'', ..] => read_quoted(rest).map_err(|reason| self.error(reason))?,
             [first, ..] if b".-+(){}[]<>,=:;/".contains(first) => (Token::Symbol, 1),
             _ => {
                 let character = self.text[self.start..].chars().next().unwrap_or_default();
@@ -146,7 +155,7 @@ fn number_length(text: &[u8]) -> usize {
 }
 
 /// Reads the quoted string at the start of `text`. Returns its token, and its length in `text` including the quotes.
-fn unquoted(text: &[u8]) -> Result<(Token, usize), &'static str> {
+fn read_quoted(text: &[u8]) -> Result<(Token, usize), &'static str> {
     let quote = text[0];
     let mut rest = &text[1..];
     let mut value = Vec::new();

@@ -28,7 +28,7 @@ const MEMORY_PER_TEXT_BYTE: usize = 3;
 pub(super) fn print(linked: &LinkedFile, budget: &Budget) -> Result<String, SchemaError> {
     let Header(header) = &linked.header;
     let syntax = if header.syntax() == "proto3" { Syntax::Proto3 } else { Syntax::Proto2 };
-    let mut printer = Printer { out: Ok(String::new()), depth: 0, syntax, groups: HashSet::new(), budget };
+    let mut printer = Printer { out: Ok(String::new()), depth: 0, syntax, printed_groups: HashSet::new(), budget };
     printer.file(&linked.file, header);
     printer.out
 }
@@ -68,7 +68,7 @@ struct Printer<'a> {
     budget: &'a Budget,
     depth: usize,
     syntax: Syntax,
-    groups: HashSet<String>,
+    printed_groups: HashSet<String>,
 }
 
 impl Printer<'_> {
@@ -94,7 +94,7 @@ impl Printer<'_> {
     }
 
     fn options(&mut self, options: &DynamicMessage) {
-        for option in assignments(options) {
+        for option in option_assignments(options) {
             self.line(format!("option {option};"));
         }
     }
@@ -238,7 +238,7 @@ impl Printer<'_> {
             && self.depth < MAX_PROTOBUF_DEPTH
         {
             // A group is printed only once: in a forged descriptor, a group may contain itself.
-            let is_first_use = self.groups.insert(group.full_name().to_owned());
+            let is_first_use = self.printed_groups.insert(group.full_name().to_owned());
             if is_first_use {
                 let head = format!("{label}group {} {suffix}", group.name());
                 self.block(head, |printer| printer.members(group));
@@ -268,7 +268,7 @@ impl Printer<'_> {
             // The values keep their declared order: the first value is the default.
             for declaration in &enumeration.enum_descriptor_proto().value {
                 let Some(value) = enumeration.get_value_by_name(declaration.name()) else { continue };
-                let options = bracketed(&assignments(&value.options()));
+                let options = bracketed(&option_assignments(&value.options()));
                 printer.line(format!("{} = {}{options};", value.name(), value.number()));
             }
         });
@@ -303,7 +303,7 @@ fn defines_message(field: &FieldDescriptor) -> bool {
 
 /// The items in the brackets after a field: its options, its default, and its JSON name unless that is the default name.
 fn field_options(field: &FieldDescriptorProto, kind: &Kind, options: &DynamicMessage) -> Vec<String> {
-    let mut options = assignments(options);
+    let mut options = option_assignments(options);
     if let Some(default) = &field.default_value {
         options.push(match kind {
             Kind::String => format!("default = {}", quoted(default)),
@@ -340,7 +340,7 @@ fn bracketed(options: &[String]) -> String {
     if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) }
 }
 
-fn assignments(options: &DynamicMessage) -> Vec<String> {
+fn option_assignments(options: &DynamicMessage) -> Vec<String> {
     entries(options, EntrySyntax::Option)
 }
 

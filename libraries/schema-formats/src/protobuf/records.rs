@@ -28,7 +28,7 @@ pub(super) fn has_own_mapping(full_name: &str) -> bool {
 impl ProtobufSchema {
     /// Encodes `record` as the message that it or `name` names.
     pub(crate) fn encode(&self, record: &Json<'_>, name: Option<&str>) -> Result<Vec<u8>, SchemaError> {
-        let own_name = record.text(TYPE_KEY);
+        let own_name = record.get_str(TYPE_KEY);
         let descriptor = self.message(name.or(own_name))?;
         let message = if own_name.is_none() {
             input::message(&descriptor, record)?

@@ -60,7 +60,7 @@ impl ConsumerGroup {
             rack: subscription.rack,
             client_id: Arc::clone(&join.client_id),
             client_host: Arc::clone(&join.client_host),
-            names: subscription.topics,
+            topic_names: subscription.topics,
             regex: None,
             rebalance_timeout_ms: duration_to_ms(join.rebalance_timeout),
             assignor: None,

@@ -46,8 +46,11 @@ impl ConsumerGroup {
         }
 
         // The heartbeat that causes the upgrade goes on to compute the hash of the subscribed topics.
-        consumer.put(ConsumerRecord::GroupEpoch(Some(GroupEpoch { epoch: group.generation, metadata_hash: 0 })));
-        consumer.put(ConsumerRecord::TargetAssignmentEpoch(Some(group.generation)));
+        consumer.apply_and_queue(ConsumerRecord::GroupEpoch(Some(GroupEpoch {
+            epoch: group.generation,
+            metadata_hash: 0,
+        })));
+        consumer.apply_and_queue(ConsumerRecord::TargetAssignmentEpoch(Some(group.generation)));
         Ok(consumer)
     }
 
@@ -69,9 +72,9 @@ impl ConsumerGroup {
             ..Default::default()
         };
 
-        self.put(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
-        self.put(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(assigned)));
-        self.put(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(current)));
+        self.apply_and_queue(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
+        self.apply_and_queue(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(assigned)));
+        self.apply_and_queue(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(current)));
     }
 
     fn check_upgrade(&self, group: &ClassicGroup) -> Result<(), GroupError> {
@@ -167,7 +170,7 @@ fn upgrade_member(member: &ClassicMember, protocol: Option<&str>) -> Result<Upgr
         rack: subscription.rack,
         client_id: Arc::clone(&member.client_id),
         client_host: Arc::clone(&member.client_host),
-        names: subscription.topics,
+        topic_names: subscription.topics,
         regex: None,
         rebalance_timeout_ms: duration_to_ms(member.rebalance_timeout),
         assignor: None,

@@ -110,7 +110,10 @@ impl GroupCoordinator {
             && request.keeps_subscription()
             && consumer.is_settled_for(&request.member, &image)
             && consumer.are_zones_followed(&context, now)
-            && consumer.members.get(&request.member).is_none_or(|member| member.metadata.names.len() <= MAX_QUICK_ITEMS)
+            && consumer
+                .members
+                .get(&request.member)
+                .is_none_or(|member| member.metadata.topic_names.len() <= MAX_QUICK_ITEMS)
         {
             return HeartbeatPlan::Quick;
         }
@@ -167,7 +170,7 @@ impl GroupCoordinator {
         };
 
         // Even a refused heartbeat may have set deadlines, so its error is returned only after these steps.
-        self.schedule_timer(entry, &mut group);
+        self.update_timer_and_memory(entry, &mut group);
         group.note_use(requester);
         let response = result?;
         Ok(PendingResponse { response, durability: DurabilityWait::new(&group) })
@@ -235,7 +238,7 @@ impl GroupCoordinator {
         classic.rebalance(now);
         group.become_classic_group(classic, now);
         self.write_metadata(entry, group, now);
-        self.schedule_timer(entry, group);
+        self.update_timer_and_memory(entry, group);
         Ok(())
     }
 
@@ -298,7 +301,7 @@ impl GroupCoordinator {
         self.append_pending::<ConsumerProtocol>(entry, group, now).map_err(refused)?;
 
         self.downgrade_after_join(entry, group, join, &image, now);
-        self.schedule_timer(entry, group);
+        self.update_timer_and_memory(entry, group);
         group.note_use(requester);
         Ok(Some(JoinAnswer::WhenDurable { response, durability: DurabilityWait::new(group) }))
     }
@@ -375,7 +378,7 @@ impl GroupCoordinator {
             off_worker_if(entry.size().is_large(), || self.fence_consumers(entry, &mut group, &ids, &image, now))
         };
 
-        self.schedule_timer(entry, &mut group);
+        self.update_timer_and_memory(entry, &mut group);
         group.note_use(requester);
 
         if let Err(code) = result {

@@ -19,7 +19,7 @@ use super::member::{ConsumerMember, MemberMetadata};
 use super::records::ConsumerRecord;
 use super::regexes::invalid_regex;
 use super::target::EpochIncrease;
-use super::{Assignor, ConsumerGroup, ConsumerProtocol, RequestContext, named};
+use super::{Assignor, ConsumerGroup, ConsumerProtocol, RequestContext, partitions_by_topic};
 use crate::group::ConsumerGroupSettings;
 use crate::group::limits::{MAX_ASSIGNOR_NAME_CHARS, MAX_GROUP_BYTES, MAX_NAME_BYTES, MIN_HEARTBEAT_INTERVAL};
 use crate::group::modern::{
@@ -146,9 +146,9 @@ impl ConsumerHeartbeatRequest {
             rack: latest(&self.rack, &before.rack),
             client_id: Arc::clone(&self.client_id),
             client_host: Arc::clone(&self.client_host),
-            names: match &self.names {
+            topic_names: match &self.names {
                 Some(names) => names.iter().cloned().collect(),
-                None => before.names.clone(),
+                None => before.topic_names.clone(),
             },
             regex: latest(&self.regex, &before.regex).filter(|regex| !regex.is_empty()),
             rebalance_timeout_ms: match self.rebalance_timeout_ms {
@@ -180,7 +180,7 @@ impl MetadataChanges {
     fn between(old: Option<&MemberMetadata>, new: &MemberMetadata) -> Self {
         match old {
             Some(old) => Self {
-                topic_names: old.names != new.names,
+                topic_names: old.topic_names != new.topic_names,
                 regex: old.regex != new.regex,
                 rack: old.rack != new.rack,
                 assignor: old.assignor != new.assignor,
@@ -210,7 +210,7 @@ impl ConsumerGroup {
         let old_assignment = old_member.as_ref().map(|member| member.current.assigned.clone());
         let metadata = request.updated_metadata(&old_member.unwrap_or_default().metadata);
         self.update_member(&id, metadata, context, now)?;
-        let current = self.keep_member(&id, owned_partitions.as_ref(), context.image, now)?;
+        let current = self.reconcile_and_renew_session(&id, owned_partitions.as_ref(), context.image, now)?;
 
         // A member that waits for its first assignment is told to come back as soon as that can be computed.
         let times = ConsumerProtocol::times(self, context.image);
@@ -221,7 +221,7 @@ impl ConsumerGroup {
 
         let has_new_assignment = old_assignment.as_ref() != Some(&current.assigned);
         let sends_assignment = request.is_full_request() || has_new_assignment;
-        let assignment = if sends_assignment { Some(named(&current.assigned)) } else { None };
+        let assignment = if sends_assignment { Some(partitions_by_topic(&current.assigned)) } else { None };
         Ok(ConsumerHeartbeatResponse {
             member: id,
             epoch: current.epoch,
@@ -255,7 +255,7 @@ impl ConsumerGroup {
 
         // As in Kafka, a member that subscribes both by name and by regular expression gets the named topics at once.
         // Matching its expression is deferred until the next heartbeat.
-        let defers_regex = changes.regex && !metadata.names.is_empty();
+        let defers_regex = changes.regex && !metadata.topic_names.is_empty();
         let matches =
             context.matches.filter(|matches| !defers_regex && metadata.regex.as_ref() == Some(&matches.regex));
 
@@ -294,7 +294,7 @@ impl ConsumerGroup {
 
     /// Fails if the metadata has made the group too large.
     fn put_metadata(&mut self, id: &Arc<str>, metadata: MemberMetadata) -> Result<(), GroupError> {
-        self.put(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
+        self.apply_and_queue(ConsumerRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
         if self.bytes() > MAX_GROUP_BYTES {
             return Err(ResponseError::GroupMaxSizeReached.into());
         }
@@ -346,7 +346,7 @@ impl ConsumerGroup {
             current.state = MemberState::UnrevokedPartitions;
         }
 
-        self.put(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(new_target)));
-        self.put(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(current)));
+        self.apply_and_queue(ConsumerRecord::TargetAssignment(Arc::clone(id), Some(new_target)));
+        self.apply_and_queue(ConsumerRecord::CurrentAssignment(Arc::clone(id), Some(current)));
     }
 }

@@ -18,7 +18,7 @@ pub(in crate::group) struct MemberMetadata {
     pub(in crate::group) rack: Option<Arc<str>>,
     pub(in crate::group) client_id: Arc<str>,
     pub(in crate::group) client_host: Arc<str>,
-    pub(in crate::group) names: BTreeSet<Arc<str>>,
+    pub(in crate::group) topic_names: BTreeSet<Arc<str>>,
     /// The subscribed regular expression, which is never empty.
     pub(in crate::group) regex: Option<Arc<str>>,
     /// The timeout is -1 if the member has not sent one.
@@ -55,7 +55,7 @@ impl Metadata for MemberMetadata {
         let optional_fields = [&self.instance, &self.rack, &self.regex, &self.assignor];
         let optional_bytes: usize = optional_fields.into_iter().flatten().map(|text| text.len()).sum();
         let classic_bytes = self.classic.as_ref().map_or(0, |classic| protocol_bytes(&classic.protocols));
-        let name_bytes: usize = self.names.iter().map(|name| name.len()).sum();
+        let name_bytes: usize = self.topic_names.iter().map(|name| name.len()).sum();
         self.client_id.len() + self.client_host.len() + optional_bytes + name_bytes + classic_bytes
     }
 }

@@ -35,7 +35,7 @@ pub use assignor::Assignor;
 pub(super) use embedded::decode_assignment;
 pub use heartbeat::{ConsumerHeartbeatRequest, ConsumerHeartbeatResponse};
 use member::MemberMetadata;
-pub(super) use queries::named;
+pub(super) use queries::partitions_by_topic;
 pub use queries::{ConsumerGroupDescription, ConsumerGroupMemberDescription, TopicIdPartitions};
 use records::{ConsumerRecord, ResolvedRegex, SubscriptionRecord};
 use regexes::RegexMatches;
@@ -163,7 +163,7 @@ impl ConsumerGroup {
         } else {
             btree_set::Iter::default()
         };
-        metadata.names.iter().chain(matches)
+        metadata.topic_names.iter().chain(matches)
     }
 
     /// The topics that any member subscribes to.

@@ -60,17 +60,16 @@ impl ConsumerGroup {
             epoch: member.current.epoch,
             client_id: Arc::clone(&member.metadata.client_id),
             client_host: Arc::clone(&member.metadata.client_host),
-            names: member.metadata.names.iter().cloned().collect(),
+            names: member.metadata.topic_names.iter().cloned().collect(),
             regex: member.metadata.regex.clone(),
-            assignment: named(&member.current.owned().collect()),
-            target: self.target_assignments.get(id).map(named).unwrap_or_default(),
+            assignment: partitions_by_topic(&member.current.owned().collect()),
+            target: self.target_assignments.get(id).map(partitions_by_topic).unwrap_or_default(),
             is_classic: member.is_classic(),
         }
     }
 }
 
-/// Converts an assignment to the form that responses have.
-pub(in crate::group) fn named(assignment: &Assignment) -> TopicIdPartitions {
+pub(in crate::group) fn partitions_by_topic(assignment: &Assignment) -> TopicIdPartitions {
     assignment.topics().map(|(topic, partitions)| (topic, partitions.iter().copied().collect())).collect()
 }
 

@@ -23,13 +23,13 @@ use crate::group::modern::{
 };
 use crate::runtime::records::{FLEXIBLE, NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
-const GROUP: i16 = 3;
-const PARTITION_METADATA: i16 = 4;
-const MEMBER: i16 = 5;
-const TARGET_EPOCH: i16 = 6;
-const TARGET: i16 = 7;
-const CURRENT: i16 = 8;
-const REGEX: i16 = 16;
+const GROUP_KEY: i16 = 3;
+const PARTITION_METADATA_KEY: i16 = 4;
+const MEMBER_KEY: i16 = 5;
+const TARGET_EPOCH_KEY: i16 = 6;
+const TARGET_KEY: i16 = 7;
+const CURRENT_KEY: i16 = 8;
+const REGEX_KEY: i16 = 16;
 
 pub(in crate::group) const VALUE_VERSION: i16 = 0;
 const FIRST_FLEXIBLE_VERSION: i16 = 0;
@@ -65,24 +65,24 @@ pub(in crate::group) struct ResolvedRegex {
 impl ConsumerRecord {
     pub(in crate::group) fn encode(&self, group: &str) -> (Bytes, Option<Bytes>) {
         match self {
-            Self::GroupEpoch(value) => (encode_key(GROUP, group, None), value.as_ref().map(encode_group_epoch)),
+            Self::GroupEpoch(value) => (encode_key(GROUP_KEY, group, None), value.as_ref().map(encode_group_epoch)),
             Self::Protocol(SubscriptionRecord::PartitionMetadata) => {
-                (encode_key(PARTITION_METADATA, group, None), None)
+                (encode_key(PARTITION_METADATA_KEY, group, None), None)
             }
             Self::MemberMetadata(id, value) => {
-                (encode_key(MEMBER, group, Some(id)), value.as_ref().map(encode_member_metadata))
+                (encode_key(MEMBER_KEY, group, Some(id)), value.as_ref().map(encode_member_metadata))
             }
             Self::TargetAssignmentEpoch(value) => {
-                (encode_key(TARGET_EPOCH, group, None), encode_value(value, |writer, epoch| writer.put_i32(*epoch)))
+                (encode_key(TARGET_EPOCH_KEY, group, None), encode_value(value, |writer, epoch| writer.put_i32(*epoch)))
             }
             Self::TargetAssignment(id, value) => {
-                (encode_key(TARGET, group, Some(id)), encode_value(value, put_assignment))
+                (encode_key(TARGET_KEY, group, Some(id)), encode_value(value, put_assignment))
             }
             Self::CurrentAssignment(id, value) => {
-                (encode_key(CURRENT, group, Some(id)), encode_value(value, put_current_assignment))
+                (encode_key(CURRENT_KEY, group, Some(id)), encode_value(value, put_current_assignment))
             }
             Self::Protocol(SubscriptionRecord::Regex(regex, value)) => {
-                (encode_key(REGEX, group, Some(regex)), encode_value(value, put_resolved_regex))
+                (encode_key(REGEX_KEY, group, Some(regex)), encode_value(value, put_resolved_regex))
             }
         }
     }
@@ -94,22 +94,24 @@ impl ConsumerRecord {
     ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
         let mut reader = RecordReader::new(key.clone(), NOT_FLEXIBLE);
         let number = reader.read_i16()?;
-        if !matches!(number, GROUP..=CURRENT | REGEX) {
+        if !matches!(number, GROUP_KEY..=CURRENT_KEY | REGEX_KEY) {
             return Ok(None);
         }
 
         let group = reader.read_string()?;
         let record = match number {
-            GROUP => Self::GroupEpoch(decode_value(value, read_group_epoch)?),
-            PARTITION_METADATA => Self::Protocol(SubscriptionRecord::PartitionMetadata),
-            MEMBER => Self::MemberMetadata(reader.read_string()?, decode_value(value, read_member_metadata)?),
-            TARGET_EPOCH => Self::TargetAssignmentEpoch(read_value(value, RecordReader::read_i32)?),
-            TARGET => Self::TargetAssignment(reader.read_string()?, read_value(value, read_assignment)?),
-            CURRENT => Self::CurrentAssignment(reader.read_string()?, decode_value(value, read_current_assignment)?),
-            // After the check above, only `REGEX` is left.
+            GROUP_KEY => Self::GroupEpoch(decode_value(value, read_group_epoch)?),
+            PARTITION_METADATA_KEY => Self::Protocol(SubscriptionRecord::PartitionMetadata),
+            MEMBER_KEY => Self::MemberMetadata(reader.read_string()?, decode_value(value, read_member_metadata)?),
+            TARGET_EPOCH_KEY => Self::TargetAssignmentEpoch(decode_untagged_value(value, RecordReader::read_i32)?),
+            TARGET_KEY => Self::TargetAssignment(reader.read_string()?, decode_untagged_value(value, read_assignment)?),
+            CURRENT_KEY => {
+                Self::CurrentAssignment(reader.read_string()?, decode_value(value, read_current_assignment)?)
+            }
+            // After the check above, only `REGEX_KEY` is left.
             _ => Self::Protocol(SubscriptionRecord::Regex(
                 reader.read_string()?,
-                read_value(value, read_resolved_regex)?,
+                decode_untagged_value(value, read_resolved_regex)?,
             )),
         };
 
@@ -173,7 +175,7 @@ fn encode_member_metadata(metadata: &MemberMetadata) -> Bytes {
     value.put_nullable_string(metadata.rack.as_deref());
     value.put_string(&metadata.client_id);
     value.put_string(&metadata.client_host);
-    put_strings(&mut value, &metadata.names);
+    put_strings(&mut value, &metadata.topic_names);
     value.put_nullable_string(metadata.regex.as_deref());
     value.put_i32(metadata.rebalance_timeout_ms);
     value.put_nullable_string(metadata.assignor.as_deref());
@@ -257,7 +259,7 @@ pub(in crate::group) fn decode_value<T>(
 }
 
 /// Like [`decode_value`], but `read` reads only the untagged fields. The tagged ones are skipped.
-pub(in crate::group) fn read_value<T>(
+pub(in crate::group) fn decode_untagged_value<T>(
     value: Option<&Bytes>,
     read: impl FnOnce(&mut RecordReader) -> Result<T, RecordError>,
 ) -> Result<Option<T>, RecordError> {
@@ -285,7 +287,7 @@ fn read_member_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, Rec
         rack: reader.read_nullable_string()?,
         client_id: reader.read_string()?,
         client_host: reader.read_string()?,
-        names: read_strings(reader)?,
+        topic_names: read_strings(reader)?,
         regex: reader.read_nullable_string()?.filter(|regex| !regex.is_empty()),
         rebalance_timeout_ms: reader.read_i32()?,
         assignor: reader.read_nullable_string()?,
@@ -366,7 +368,7 @@ pub(in crate::group) fn read_current<K: Ord>(
 
     // In memory, only the partitions from earlier epochs have an entry.
     assignment_epochs.retain(|_, assigned_epoch| *assigned_epoch < epoch);
-    Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking, since: assignment_epochs })
+    Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking, assignment_epochs })
 }
 
 fn read_current_assignment(reader: &mut RecordReader) -> Result<CurrentAssignment<Uuid>, RecordError> {
@@ -380,8 +382,9 @@ fn read_resolved_regex(reader: &mut RecordReader) -> Result<ResolvedRegex, Recor
 /// Entry point for `fuzz/`: passes bytes to all decoders of consumer groups.
 #[cfg(fuzzing)]
 pub(in crate::group) fn fuzz(bytes: &Bytes) {
-    for number in [GROUP, PARTITION_METADATA, MEMBER, TARGET_EPOCH, TARGET, CURRENT, REGEX] {
-        let id = matches!(number, MEMBER | TARGET | CURRENT | REGEX).then_some("m");
+    for number in [GROUP_KEY, PARTITION_METADATA_KEY, MEMBER_KEY, TARGET_EPOCH_KEY, TARGET_KEY, CURRENT_KEY, REGEX_KEY]
+    {
+        let id = matches!(number, MEMBER_KEY | TARGET_KEY | CURRENT_KEY | REGEX_KEY).then_some("m");
         if let Ok(Some((group, record))) = ConsumerRecord::decode(&encode_key(number, "g", id), Some(bytes)) {
             let (key, value) = record.encode(&group);
             assert_eq!(ConsumerRecord::decode(&key, value.as_ref()), Ok(Some((group, record))));
@@ -402,7 +405,7 @@ mod tests {
             rack: None,
             client_id: "c".into(),
             client_host: "/::1".into(),
-            names: ["a".into(), "b".into()].into(),
+            topic_names: ["a".into(), "b".into()].into(),
             regex: Some("t.*".into()),
             rebalance_timeout_ms: 300_000,
             assignor: Some("range".into()),
@@ -416,7 +419,7 @@ mod tests {
             state: MemberState::UnrevokedPartitions,
             assigned: assigned.clone(),
             revoking: [(topic, 2)].into_iter().collect(),
-            since: [((topic, 300), 2), ((topic, 2), 4)].into(),
+            assignment_epochs: [((topic, 300), 2), ((topic, 2), 4)].into(),
         };
         vec![
             ConsumerRecord::GroupEpoch(Some(GroupEpoch { epoch: 3, metadata_hash: -8 })),

@@ -146,9 +146,9 @@ impl GroupCoordinator {
             turn.hold().await;
             let search = || due.find_topics(&image, may_describe, MAX_REGEX_STEPS);
             found = if due.is_new {
-                self.regexes.run(&requester.principal, search).await
+                self.regex_queue.run(&requester.principal, search).await
             } else {
-                let Some(found) = self.regexes.try_run(search) else { return Ok(None) };
+                let Some(found) = self.regex_queue.try_run(search) else { return Ok(None) };
                 found
             };
         }
@@ -177,7 +177,10 @@ impl ConsumerGroup {
 
     fn put_matches(&mut self, matches: &RegexMatches, topics: Topics, now: CurrentTime) {
         let resolved = ResolvedRegex { topics, version: matches.image_version, at_ms: now.wall_ms };
-        self.put(ConsumerRecord::Protocol(SubscriptionRecord::Regex(Arc::clone(&matches.regex), Some(resolved))));
+        self.apply_and_queue(ConsumerRecord::Protocol(SubscriptionRecord::Regex(
+            Arc::clone(&matches.regex),
+            Some(resolved),
+        )));
     }
 
     /// The number of pairs of a member and a topic that it subscribes to.
@@ -210,7 +213,7 @@ impl ConsumerGroup {
             .cloned()
             .collect();
         for regex in unused {
-            self.put(ConsumerRecord::Protocol(SubscriptionRecord::Regex(regex, None)));
+            self.apply_and_queue(ConsumerRecord::Protocol(SubscriptionRecord::Regex(regex, None)));
         }
     }
 

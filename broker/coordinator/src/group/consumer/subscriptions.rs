@@ -13,8 +13,7 @@ pub(super) struct SubscriptionCounts {
     regexes: BTreeMap<Arc<str>, usize>,
     /// The sum of the numbers in `names`.
     name_count: usize,
-    /// The number of members that have a rack.
-    racks: usize,
+    members_with_rack: usize,
 }
 
 impl SubscriptionCounts {
@@ -29,33 +28,33 @@ impl SubscriptionCounts {
     }
 
     fn add_member(&mut self, member: &MemberMetadata) {
-        self.name_count += member.names.len();
-        for name in &member.names {
+        self.name_count += member.topic_names.len();
+        for name in &member.topic_names {
             add(&mut self.names, name);
         }
         if let Some(regex) = &member.regex {
             add(&mut self.regexes, regex);
         }
         if member.rack.is_some() {
-            self.racks += 1;
+            self.members_with_rack += 1;
         }
     }
 
     fn remove_member(&mut self, member: &MemberMetadata) {
-        self.name_count -= member.names.len();
-        for name in &member.names {
+        self.name_count -= member.topic_names.len();
+        for name in &member.topic_names {
             remove(&mut self.names, name);
         }
         if let Some(regex) = &member.regex {
             remove(&mut self.regexes, regex);
         }
         if member.rack.is_some() {
-            self.racks -= 1;
+            self.members_with_rack -= 1;
         }
     }
 
     pub(super) fn has_racks(&self) -> bool {
-        self.racks > 0
+        self.members_with_rack > 0
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {

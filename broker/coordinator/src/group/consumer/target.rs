@@ -84,7 +84,7 @@ impl ConsumerGroup {
         // Members with the same subscription share its topics, of which a regular expression may have thousands.
         let mut topics_by_subscription = BTreeMap::new();
         for (id, member) in &self.members {
-            let subscription = (&member.metadata.regex, &member.metadata.names);
+            let subscription = (&member.metadata.regex, &member.metadata.topic_names);
             let topics = topics_by_subscription.entry(subscription).or_insert_with(|| {
                 let mut ids = BTreeSet::new();
                 for topic in self.topics_of(&member.metadata).filter_map(|name| context.image.topic(name)) {

@@ -157,7 +157,7 @@ fn fence_expired<P: Protocol>(
     fence: impl FnOnce(&mut Group, &[Arc<str>]) -> Result<(), ResponseError>,
 ) {
     let Some(modern) = P::group(&mut group.kind) else { return };
-    modern.remove_void_deadlines(now);
+    modern.remove_obsolete_revocation_deadlines(now);
     let expired = modern.expired_members(now);
     if expired.is_empty() {
         return;

@@ -57,7 +57,7 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Removes the revocation deadlines that have passed but no longer apply, because the member has another epoch by
     /// now. Such a deadline would otherwise make the group's timer fire again and again.
-    pub(in crate::group) fn remove_void_deadlines(&mut self, now: CurrentTime) {
+    pub(in crate::group) fn remove_obsolete_revocation_deadlines(&mut self, now: CurrentTime) {
         for (id, deadlines) in &mut self.deadlines {
             let Some(RevocationDeadline { epoch, at }) = deadlines.revocation else { continue };
             let is_current = self.members.get(id).is_some_and(|member| member.current.epoch == epoch);

@@ -51,7 +51,7 @@ pub(in crate::group) struct CurrentAssignment<K> {
     /// The member has to give these up. It owns them until it no longer reports them.
     pub(in crate::group) revoking: Partitions<K>,
     /// The epochs in which the member got its partitions (KIP-1251), if they are earlier than `epoch`.
-    pub(in crate::group) since: AssignmentEpochs<K>,
+    pub(in crate::group) assignment_epochs: AssignmentEpochs<K>,
 }
 
 /// The epoch in which a member got each partition, by key and partition index.
@@ -65,7 +65,7 @@ impl<K: Clone + Ord> CurrentAssignment<K> {
 
     /// Returns the epoch since which the member has had a partition, or its current epoch if it does not have it.
     pub(in crate::group) fn epoch_of(&self, key: K, partition: i32) -> i32 {
-        self.since.get(&(key, partition)).copied().unwrap_or(self.epoch)
+        self.assignment_epochs.get(&(key, partition)).copied().unwrap_or(self.epoch)
     }
 }
 

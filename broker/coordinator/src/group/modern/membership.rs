@@ -169,19 +169,19 @@ impl<P: Protocol> ModernGroup<P> {
         let target = self.target_assignments.get(old).cloned().unwrap_or_default();
         member.current.epoch = JOIN_GROUP_EPOCH;
         member.current.previous_epoch = JOIN_GROUP_EPOCH;
-        member.current.since.clear();
+        member.current.assignment_epochs.clear();
 
         self.remove(old);
-        self.put(GroupRecord::MemberMetadata(Arc::clone(new), Some(member.metadata.clone())));
-        self.put(GroupRecord::TargetAssignment(Arc::clone(new), Some(target)));
-        self.put(GroupRecord::CurrentAssignment(Arc::clone(new), Some(member.current.clone())));
+        self.apply_and_queue(GroupRecord::MemberMetadata(Arc::clone(new), Some(member.metadata.clone())));
+        self.apply_and_queue(GroupRecord::TargetAssignment(Arc::clone(new), Some(target)));
+        self.apply_and_queue(GroupRecord::CurrentAssignment(Arc::clone(new), Some(member.current.clone())));
         tracing::info!(group = %self.id, ?old, ?new, "static group member replaced");
         Some(member)
     }
 
     /// Takes the last steps of a heartbeat: moves the member towards its target assignment, and updates its deadlines.
     /// Returns its new current assignment.
-    pub(in crate::group) fn keep_member(
+    pub(in crate::group) fn reconcile_and_renew_session(
         &mut self,
         id: &Arc<str>,
         owned: Option<&Partitions<P::Key>>,
@@ -235,10 +235,10 @@ impl<P: Protocol> ModernGroup<P> {
             let kept_assignment = CurrentAssignment {
                 epoch,
                 revoking: Default::default(),
-                since: Default::default(),
+                assignment_epochs: Default::default(),
                 ..member.current.clone()
             };
-            self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(kept_assignment)));
+            self.apply_and_queue(GroupRecord::CurrentAssignment(Arc::clone(id), Some(kept_assignment)));
             self.deadlines_of(id).revocation = None;
         } else {
             self.fence(std::slice::from_ref(id), image);
@@ -256,15 +256,15 @@ impl<P: Protocol> ModernGroup<P> {
         P::on_members_removed(self, image);
         if self.is_empty() {
             // There is nothing to assign, so the empty target assignment is already that of the new epoch.
-            self.put(GroupRecord::TargetAssignmentEpoch(Some(self.epoch.epoch)));
+            self.apply_and_queue(GroupRecord::TargetAssignmentEpoch(Some(self.epoch.epoch)));
         }
     }
 
     /// Deletes the three records of a member. Unlike [`Self::fence`], it causes no new assignment.
     fn remove(&mut self, id: &Arc<str>) {
-        self.put(GroupRecord::CurrentAssignment(Arc::clone(id), None));
-        self.put(GroupRecord::TargetAssignment(Arc::clone(id), None));
-        self.put(GroupRecord::MemberMetadata(Arc::clone(id), None));
+        self.apply_and_queue(GroupRecord::CurrentAssignment(Arc::clone(id), None));
+        self.apply_and_queue(GroupRecord::TargetAssignment(Arc::clone(id), None));
+        self.apply_and_queue(GroupRecord::MemberMetadata(Arc::clone(id), None));
     }
 
     /// Checks that the client may commit offsets. `identity.generation` is its member epoch.

@@ -346,7 +346,7 @@ impl<P: Protocol> ModernGroup<P> {
     }
 
     /// Applies a record, and adds it to the pending records of the current request.
-    pub(super) fn put(&mut self, record: Record<P>) {
+    pub(super) fn apply_and_queue(&mut self, record: Record<P>) {
         let inverse = self.apply(record.clone());
         self.pending.push(PendingRecord { record, inverse });
     }
@@ -427,7 +427,10 @@ impl<P: Protocol> ModernGroup<P> {
     pub(super) fn set_metadata_hash(&mut self, force_new_epoch: bool, metadata_hash: i64, image: &CatalogImage) {
         self.hashed_image_version = Some(image.version);
         if force_new_epoch || metadata_hash != self.epoch.metadata_hash {
-            self.put(GroupRecord::GroupEpoch(Some(GroupEpoch { epoch: self.epoch.epoch + 1, metadata_hash })));
+            self.apply_and_queue(GroupRecord::GroupEpoch(Some(GroupEpoch {
+                epoch: self.epoch.epoch + 1,
+                metadata_hash,
+            })));
         }
     }
 
@@ -442,10 +445,10 @@ impl<P: Protocol> ModernGroup<P> {
 
         for (id, target) in targets {
             if self.target_assignments.get(&id) != Some(&target) {
-                self.put(GroupRecord::TargetAssignment(id, Some(target)));
+                self.apply_and_queue(GroupRecord::TargetAssignment(id, Some(target)));
             }
         }
-        self.put(GroupRecord::TargetAssignmentEpoch(Some(self.epoch.epoch)));
+        self.apply_and_queue(GroupRecord::TargetAssignmentEpoch(Some(self.epoch.epoch)));
 
         let epoch = self.epoch.epoch;
         let members = self.members.len();

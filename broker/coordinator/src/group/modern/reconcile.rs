@@ -63,7 +63,7 @@ impl<P: Protocol> ModernGroup<P> {
         if next == *current {
             return Ok(Reconciled::Unchanged);
         }
-        self.put(GroupRecord::CurrentAssignment(Arc::clone(id), Some(next)));
+        self.apply_and_queue(GroupRecord::CurrentAssignment(Arc::clone(id), Some(next)));
         Ok(Reconciled::Changed)
     }
 
@@ -106,7 +106,7 @@ impl<P: Protocol> ModernGroup<P> {
             next.state = if withheld_count == 0 { MemberState::Stable } else { MemberState::UnreleasedPartitions };
         }
 
-        next.since = Self::epochs_of_kept_partitions(current, &next);
+        next.assignment_epochs = Self::epochs_of_kept_partitions(current, &next);
         next
     }
 

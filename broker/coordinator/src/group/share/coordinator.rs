@@ -7,13 +7,13 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 use uuid::Uuid;
 
-use super::heartbeat::{JOIN_EPOCH, LEAVE_EPOCH, ShareHeartbeatRequest};
+use super::heartbeat::ShareHeartbeatRequest;
 use super::records::ShareRecord;
 use super::{ShareGroup, ShareGrowth};
-use crate::group::consumer::named;
+use crate::group::consumer::partitions_by_topic;
 use crate::group::coordinator::{GroupCoordinator, GroupEntry};
 use crate::group::limits::{FENCE_RETRY, MAX_OFFSETS_PER_GROUP, MAX_QUICK_ITEMS};
-use crate::group::modern::unknown_member;
+use crate::group::modern::{JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, unknown_member};
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{ConsumerHeartbeatResponse, GroupError};
 use crate::runtime::{Requester, detach_if_waiting, off_worker_if};
@@ -81,8 +81,8 @@ impl GroupCoordinator {
         request: &ShareHeartbeatRequest,
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         let entry = match request.epoch {
-            JOIN_EPOCH => self.find_or_create(&request.group, Some(requester))?,
-            LEAVE_EPOCH => self.find_share_group(&request.group)?,
+            JOIN_GROUP_EPOCH => self.find_or_create(&request.group, Some(requester))?,
+            LEAVE_GROUP_EPOCH => self.find_share_group(&request.group)?,
             _ => self.runtime.partitions.find(&request.group)?.ok_or_else(|| {
                 GroupError::new(ResponseError::GroupIdNotFound, format!("Share group {} not found.", request.group))
             })?,
@@ -108,7 +108,7 @@ impl GroupCoordinator {
 
     /// Whether a heartbeat computes no assignment, and its member has few topics and partitions.
     fn is_quick_share_heartbeat(&self, entry: &GroupEntry, request: &ShareHeartbeatRequest) -> bool {
-        if request.epoch <= JOIN_EPOCH || request.names.is_some() {
+        if request.epoch <= JOIN_GROUP_EPOCH || request.names.is_some() {
             return false;
         }
 
@@ -117,7 +117,7 @@ impl GroupCoordinator {
         let Some(member) = share.members.get(&request.member) else { return true };
         let is_target_current = share.checked_image_version == Some(self.catalog.image().version)
             && share.epoch.epoch <= share.target_epoch;
-        is_target_current && member.metadata.names.len() + member.target.item_count() <= MAX_QUICK_ITEMS
+        is_target_current && member.metadata.topic_names.len() + member.target.item_count() <= MAX_QUICK_ITEMS
     }
 
     /// Applies a heartbeat under the group's lock. Its response has to wait until the records are durable.
@@ -131,7 +131,7 @@ impl GroupCoordinator {
             // Read the catalog under the lock, so that no heartbeat uses an older version than the one before it.
             let image = self.catalog.image();
             let response = match request.epoch {
-                LEAVE_EPOCH => self.leave_share_group(entry, group, request, &image, now),
+                LEAVE_GROUP_EPOCH => self.leave_share_group(entry, group, request, &image, now),
                 _ => self.stay_in_share_group(requester, entry, group, request, &image, now),
             };
             response.map(|response| (response, DurabilityWait::new(group)))
@@ -162,7 +162,7 @@ impl GroupCoordinator {
             member: Arc::clone(&request.member),
             epoch: current.epoch,
             heartbeat_interval: Some(config.heartbeat_interval),
-            assignment: sends_assignment.then(|| named(&current.partitions)),
+            assignment: sends_assignment.then(|| partitions_by_topic(&current.partitions)),
         })
     }
 
@@ -205,9 +205,9 @@ impl GroupCoordinator {
             return Err(unknown_member(&member, &entry.id));
         }
 
-        let records = share.plan_removal(std::slice::from_ref(&member), image);
+        let records = share.plan_member_removal(std::slice::from_ref(&member), image);
         self.change_existing_share_group(/* requester */ None, entry, group, now, records)?;
-        Ok(ConsumerHeartbeatResponse { member, epoch: LEAVE_EPOCH, heartbeat_interval: None, assignment: None })
+        Ok(ConsumerHeartbeatResponse { member, epoch: LEAVE_GROUP_EPOCH, heartbeat_interval: None, assignment: None })
     }
 
     pub(in crate::group) fn remove_expired_share_members(
@@ -233,7 +233,7 @@ impl GroupCoordinator {
         }
 
         let image = self.catalog.image();
-        let records = share.plan_removal(&expired, &image);
+        let records = share.plan_member_removal(&expired, &image);
         match self.change_existing_share_group(/* requester */ None, entry, group, now, records) {
             Ok(()) => {
                 for member in &expired {

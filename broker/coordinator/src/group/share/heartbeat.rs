@@ -17,10 +17,7 @@ use super::{ShareGroup, ShareMember};
 use crate::group::GroupError;
 use crate::group::consumer::metadata_hash;
 use crate::group::limits::{MAX_GROUP_BYTES, MAX_NAME_BYTES, MAX_SHARE_MEMBER_ID_CHARS};
-use crate::group::modern::{Assignment, GroupEpoch, unknown_member};
-
-pub(super) const JOIN_EPOCH: i32 = 0;
-pub(super) const LEAVE_EPOCH: i32 = -1;
+use crate::group::modern::{Assignment, GroupEpoch, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, unknown_member};
 
 /// A member's heartbeat. `None` means that a value has not changed.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +34,7 @@ pub struct ShareHeartbeatRequest {
 
 impl ShareHeartbeatRequest {
     pub fn is_joining(&self) -> bool {
-        self.epoch == JOIN_EPOCH
+        self.epoch == JOIN_GROUP_EPOCH
     }
 
     /// Makes the checks that do not depend on the group's state.
@@ -51,7 +48,7 @@ impl ShareHeartbeatRequest {
             "RackId can't be empty."
         } else if self.is_joining() && self.names.as_ref().is_none_or(Vec::is_empty) {
             "SubscribedTopicNames must be set in first request."
-        } else if self.epoch < LEAVE_EPOCH {
+        } else if self.epoch < LEAVE_GROUP_EPOCH {
             "MemberEpoch is invalid."
         } else if identifiers.any(|identifier| identifier.len() > MAX_NAME_BYTES) {
             "A name is too long."
@@ -66,9 +63,9 @@ impl ShareHeartbeatRequest {
             rack: self.rack.clone().or_else(|| before.rack.clone()),
             client_id: Arc::clone(&self.client_id),
             client_host: Arc::clone(&self.client_host),
-            names: match &self.names {
+            topic_names: match &self.names {
                 Some(names) => names.iter().cloned().collect(),
-                None => before.names.clone(),
+                None => before.topic_names.clone(),
             },
         }
     }
@@ -76,7 +73,7 @@ impl ShareHeartbeatRequest {
 
 struct Subscriber<'a> {
     id: &'a Arc<str>,
-    names: &'a BTreeSet<Arc<str>>,
+    topic_names: &'a BTreeSet<Arc<str>>,
     /// The member's partitions in the target assignment so far.
     target: &'a Assignment,
 }
@@ -108,14 +105,14 @@ impl ShareGroup {
             return Err(GroupError::new(ResponseError::GroupMaxSizeReached, message));
         }
 
-        let subscription_changed = metadata.names != member.metadata.names;
+        let subscription_changed = metadata.topic_names != member.metadata.topic_names;
         let catalog_changed = self.checked_image_version != Some(image.version);
         let GroupEpoch { epoch: group_epoch, .. } = self.epoch;
         let target_is_behind = self.target_epoch < group_epoch;
         let target_may_be_outdated = subscription_changed || catalog_changed || target_is_behind;
 
         let PlannedTarget { mut records, epoch, new_partitions } = if target_may_be_outdated {
-            let sender = Subscriber { id, names: &metadata.names, target: &member.target };
+            let sender = Subscriber { id, topic_names: &metadata.topic_names, target: &member.target };
             self.plan_target(sender, subscription_changed, image)
         } else {
             PlannedTarget { records: Vec::new(), epoch: self.target_epoch, new_partitions: None }
@@ -192,7 +189,7 @@ impl ShareGroup {
         };
 
         // The previous epoch is accepted too, because the last response may have been lost.
-        let accepted_epochs = [JOIN_EPOCH, member.current.epoch, member.current.previous_epoch];
+        let accepted_epochs = [JOIN_GROUP_EPOCH, member.current.epoch, member.current.previous_epoch];
         if !accepted_epochs.contains(&request.epoch) {
             return Err(fenced_epoch_error(request.epoch, &member.current));
         }
@@ -200,7 +197,7 @@ impl ShareGroup {
     }
 
     /// The records that remove members. The next heartbeat assigns their partitions.
-    pub(super) fn plan_removal(&self, leaving: &[Arc<str>], image: &CatalogImage) -> Vec<ShareRecord> {
+    pub(super) fn plan_member_removal(&self, leaving: &[Arc<str>], image: &CatalogImage) -> Vec<ShareRecord> {
         let staying = self.subscribers(|id| !leaving.contains(id));
         let epoch = self.epoch.epoch + 1;
         let metadata_hash = metadata_hash(&existing_topics(&staying, image));
@@ -223,7 +220,7 @@ impl ShareGroup {
         self.members
             .iter()
             .filter(|(id, _)| keep(id))
-            .map(|(id, member)| Subscriber { id, names: &member.metadata.names, target: &member.target })
+            .map(|(id, member)| Subscriber { id, topic_names: &member.metadata.topic_names, target: &member.target })
             .collect()
     }
 
@@ -260,7 +257,7 @@ fn fenced_epoch_error(sent_epoch: i32, current: &MemberAssignment) -> GroupError
 
 /// The subscribed topics that exist, in the order of their names.
 fn existing_topics<'a>(subscribers: &[Subscriber], image: &'a CatalogImage) -> Vec<&'a Topic> {
-    let names: BTreeSet<_> = subscribers.iter().flat_map(|subscriber| subscriber.names).collect();
+    let names: BTreeSet<_> = subscribers.iter().flat_map(|subscriber| subscriber.topic_names).collect();
     names.into_iter().filter_map(|name| image.topic(name).map(Arc::as_ref)).collect()
 }
 
@@ -270,7 +267,7 @@ fn assign(subscribers: &[Subscriber], topics: &[&Topic]) -> Vec<Assignment> {
     let members: Vec<_> = subscribers
         .iter()
         .map(|subscriber| MemberSpec {
-            topics: subscriber.names.iter().filter_map(|name| ids.get(&**name).copied()).collect(),
+            topics: subscriber.topic_names.iter().filter_map(|name| ids.get(&**name).copied()).collect(),
             previous: subscriber.target,
         })
         .collect();

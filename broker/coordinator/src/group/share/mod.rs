@@ -115,14 +115,14 @@ impl ShareGroup {
                 let member = self.members.entry(id).or_default();
                 self.member_bytes += metadata.bytes();
                 self.member_bytes -= member.metadata.bytes();
-                self.subscription_count += metadata.names.len();
-                self.subscription_count -= member.metadata.names.len();
+                self.subscription_count += metadata.topic_names.len();
+                self.subscription_count -= member.metadata.topic_names.len();
                 member.metadata = metadata;
             }
             ShareRecord::Member(id, None) => {
                 if let Some(member) = self.members.remove(&id) {
                     self.member_bytes -= member.metadata.bytes();
-                    self.subscription_count -= member.metadata.names.len();
+                    self.subscription_count -= member.metadata.topic_names.len();
                 }
             }
             ShareRecord::Target(id, Some(target)) => self.members.entry(id).or_default().target = target,
@@ -178,7 +178,7 @@ impl ShareGroup {
     }
 
     pub(super) fn subscribed_topics(&self) -> BTreeSet<&Arc<str>> {
-        self.members.values().flat_map(|member| &member.metadata.names).collect()
+        self.members.values().flat_map(|member| &member.metadata.topic_names).collect()
     }
 
     fn set_deadline(&mut self, id: &str, at: Instant) {
@@ -207,13 +207,13 @@ impl ShareGroup {
 
 impl MemberMetadata {
     fn bytes(&self) -> usize {
-        let name_bytes: usize = self.names.iter().map(|name| name.len() + size_of::<Arc<str>>()).sum();
+        let name_bytes: usize = self.topic_names.iter().map(|name| name.len() + size_of::<Arc<str>>()).sum();
         let rack_bytes = self.rack.as_deref().map_or(0, str::len);
         rack_bytes + self.client_id.len() + self.client_host.len() + name_bytes
     }
 
     fn memory_bytes(&self) -> usize {
-        self.bytes() + self.names.len() * SUBSCRIPTION_BYTES
+        self.bytes() + self.topic_names.len() * SUBSCRIPTION_BYTES
     }
 }
 

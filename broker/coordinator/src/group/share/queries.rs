@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{ShareMember, assignor};
-use crate::group::consumer::named;
+use crate::group::consumer::partitions_by_topic;
 use crate::group::coordinator::{GroupCoordinator, check_group_id};
 use crate::group::{GroupError, GroupState, TopicIdPartitions};
 
@@ -52,7 +52,7 @@ fn describe_member(id: &Arc<str>, member: &ShareMember) -> ShareGroupMemberDescr
         epoch: member.current.epoch,
         client_id: Arc::clone(&member.metadata.client_id),
         client_host: Arc::clone(&member.metadata.client_host),
-        names: member.metadata.names.iter().cloned().collect(),
-        assignment: named(&member.current.partitions),
+        names: member.metadata.topic_names.iter().cloned().collect(),
+        assignment: partitions_by_topic(&member.current.partitions),
     }
 }

@@ -18,21 +18,21 @@ use lockgate_share_groups::state::Snapshot;
 use super::PartitionKey;
 use crate::group::changes::EncodedRecord;
 use crate::group::consumer::records::{
-    VALUE_VERSION, decode_value, encode_key, encode_value, put_assignment, put_strings, read_assignment, read_strings,
-    read_value,
+    VALUE_VERSION, decode_untagged_value, decode_value, encode_key, encode_value, put_assignment, put_strings,
+    read_assignment, read_strings,
 };
 use crate::group::modern::{Assignment, GroupEpoch};
 use crate::runtime::records::{FLEXIBLE, NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
-const MEMBER: i16 = 10;
-const GROUP: i16 = 11;
-const TARGET_EPOCH: i16 = 12;
-const TARGET: i16 = 13;
-const CURRENT: i16 = 14;
+const MEMBER_KEY: i16 = 10;
+const GROUP_KEY: i16 = 11;
+const TARGET_EPOCH_KEY: i16 = 12;
+const TARGET_KEY: i16 = 13;
+const CURRENT_KEY: i16 = 14;
 /// Lockgate's own key, with a number far from Kafka's. Kafka's tools skip keys that they do not know.
-const STATE: i16 = 10_000;
+const STATE_KEY: i16 = 10_000;
 /// Kafka's number for the member state "stable". The members of share groups have no other state.
-const STABLE: i8 = 0;
+const STABLE_MEMBER_STATE: i8 = 0;
 const FIRST_USED_TAG: u32 = 0;
 
 /// A record of a share group. The strings are member ids, and a value of `None` is a tombstone.
@@ -51,7 +51,7 @@ pub(in crate::group) struct MemberMetadata {
     pub(super) rack: Option<Arc<str>>,
     pub(super) client_id: Arc<str>,
     pub(super) client_host: Arc<str>,
-    pub(super) names: BTreeSet<Arc<str>>,
+    pub(super) topic_names: BTreeSet<Arc<str>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,15 +81,19 @@ pub(in crate::group) struct StoredState {
 impl ShareRecord {
     pub(in crate::group) fn encode(&self, group: &str) -> EncodedRecord {
         match self {
-            Self::Member(id, metadata) => (encode_key(MEMBER, group, Some(id)), encode_value(metadata, put_metadata)),
-            Self::GroupEpoch(epoch) => (encode_key(GROUP, group, None), encode_value(epoch, put_group_epoch)),
-            Self::TargetEpoch(epoch) => {
-                (encode_key(TARGET_EPOCH, group, None), encode_value(epoch, |writer, epoch| writer.put_i32(*epoch)))
+            Self::Member(id, metadata) => {
+                (encode_key(MEMBER_KEY, group, Some(id)), encode_value(metadata, put_metadata))
             }
-            Self::Target(id, target) => (encode_key(TARGET, group, Some(id)), encode_value(target, put_assignment)),
-            Self::Current(id, current) => (encode_key(CURRENT, group, Some(id)), encode_value(current, put_current)),
+            Self::GroupEpoch(epoch) => (encode_key(GROUP_KEY, group, None), encode_value(epoch, put_group_epoch)),
+            Self::TargetEpoch(epoch) => {
+                (encode_key(TARGET_EPOCH_KEY, group, None), encode_value(epoch, |writer, epoch| writer.put_i32(*epoch)))
+            }
+            Self::Target(id, target) => (encode_key(TARGET_KEY, group, Some(id)), encode_value(target, put_assignment)),
+            Self::Current(id, current) => {
+                (encode_key(CURRENT_KEY, group, Some(id)), encode_value(current, put_current))
+            }
             Self::State((topic, partition), state) => {
-                let mut key = RecordWriter::with_version(STATE, NOT_FLEXIBLE);
+                let mut key = RecordWriter::with_version(STATE_KEY, NOT_FLEXIBLE);
                 key.put_string(group);
                 key.put_uuid(*topic);
                 key.put_i32(*partition);
@@ -104,18 +108,18 @@ impl ShareRecord {
     ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
         let mut key = RecordReader::new(key.clone(), NOT_FLEXIBLE);
         let number = key.read_i16()?;
-        if !matches!(number, MEMBER..=CURRENT | STATE) {
+        if !matches!(number, MEMBER_KEY..=CURRENT_KEY | STATE_KEY) {
             return Ok(None);
         }
 
         let group = key.read_string()?;
         let record = match number {
-            MEMBER => Self::Member(key.read_string()?, read_value(value, read_metadata)?),
-            GROUP => Self::GroupEpoch(read_value(value, read_group_epoch)?),
-            TARGET_EPOCH => Self::TargetEpoch(read_value(value, RecordReader::read_i32)?),
-            TARGET => Self::Target(key.read_string()?, read_value(value, read_assignment)?),
-            CURRENT => Self::Current(key.read_string()?, read_value(value, read_current)?),
-            // After the check above, only `STATE` is left.
+            MEMBER_KEY => Self::Member(key.read_string()?, decode_untagged_value(value, read_metadata)?),
+            GROUP_KEY => Self::GroupEpoch(decode_untagged_value(value, read_group_epoch)?),
+            TARGET_EPOCH_KEY => Self::TargetEpoch(decode_untagged_value(value, RecordReader::read_i32)?),
+            TARGET_KEY => Self::Target(key.read_string()?, decode_untagged_value(value, read_assignment)?),
+            CURRENT_KEY => Self::Current(key.read_string()?, decode_untagged_value(value, read_current)?),
+            // After the check above, only `STATE_KEY` is left.
             _ => Self::State((key.read_uuid()?, key.read_i32()?), decode_value(value, read_state)?),
         };
 
@@ -128,7 +132,7 @@ fn put_metadata(writer: &mut RecordWriter, metadata: &MemberMetadata) {
     writer.put_nullable_string(metadata.rack.as_deref());
     writer.put_string(&metadata.client_id);
     writer.put_string(&metadata.client_host);
-    put_strings(writer, &metadata.names);
+    put_strings(writer, &metadata.topic_names);
 }
 
 pub(in crate::group) fn put_group_epoch(writer: &mut RecordWriter, group: &GroupEpoch) {
@@ -139,7 +143,7 @@ pub(in crate::group) fn put_group_epoch(writer: &mut RecordWriter, group: &Group
 fn put_current(writer: &mut RecordWriter, current: &MemberAssignment) {
     writer.put_i32(current.epoch);
     writer.put_i32(current.previous_epoch);
-    writer.put_i8(STABLE);
+    writer.put_i8(STABLE_MEMBER_STATE);
     put_assignment(writer, &current.partitions);
 }
 
@@ -166,7 +170,7 @@ fn read_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, RecordErro
         rack: reader.read_nullable_string()?,
         client_id: reader.read_string()?,
         client_host: reader.read_string()?,
-        names: read_strings(reader)?,
+        topic_names: read_strings(reader)?,
     })
 }
 
@@ -245,7 +249,7 @@ mod tests {
             rack: random.random_bool(0.5).then(|| "rack".into()),
             client_id: "client".into(),
             client_host: "/::1".into(),
-            names: (0..random.random_range(0..3)).map(|index| format!("t{index}").into()).collect(),
+            topic_names: (0..random.random_range(0..3)).map(|index| format!("t{index}").into()).collect(),
         };
         let state = StoredState {
             state_epoch: random.random(),

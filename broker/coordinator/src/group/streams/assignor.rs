@@ -43,9 +43,8 @@ pub(super) struct MemberSpec<'a> {
 
 pub(super) struct SubtopologySpec {
     pub(super) id: Arc<str>,
-    pub(super) tasks: i32,
-    /// The number of standbys that each task should have.
-    pub(super) standbys: usize,
+    pub(super) task_count: i32,
+    pub(super) standbys_per_task: usize,
 }
 
 struct Task<'a> {
@@ -66,7 +65,7 @@ impl Task<'_> {
 
     /// The number of copies that the task should have: the active one and the standbys, but at most one in each process.
     fn wanted_copies(&self, process_count: usize) -> usize {
-        process_count.min(1 + self.subtopology.standbys)
+        process_count.min(1 + self.subtopology.standbys_per_task)
     }
 }
 
@@ -106,7 +105,7 @@ pub(super) fn assign(members: &[MemberSpec], subtopologies: &[SubtopologySpec]) 
 fn can_compare_racks(members: &[MemberSpec], tasks: &[Task]) -> bool {
     let racks: BTreeSet<_> = members.iter().map(|member| &member.rack).collect();
     let tag_count: usize = racks.iter().map(|rack| rack.len()).sum();
-    let standby_count: usize = tasks.iter().map(|task| task.subtopology.standbys).sum();
+    let standby_count: usize = tasks.iter().map(|task| task.subtopology.standbys_per_task).sum();
     tag_count.saturating_mul(standby_count) <= MAX_RACK_COMPARISONS
 }
 
@@ -118,7 +117,7 @@ fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Ve
 
     let mut tasks = Vec::new();
     for subtopology in subtopologies {
-        for partition in 0..subtopology.tasks {
+        for partition in 0..subtopology.task_count {
             let mut previous = previous_by_task.remove(&(Arc::clone(&subtopology.id), partition)).unwrap_or_default();
             previous.sort_by_key(|copy| (copy.role, copy.member));
             let mut stored = stored_by_task.remove(&(&*subtopology.id, partition)).unwrap_or_default();
@@ -341,15 +340,14 @@ struct ProcessLoad {
 struct Process<'a> {
     /// Its members, the least loaded one first.
     members: BTreeSet<MemberLoad>,
-    /// The sum of its members' loads.
-    tasks: usize,
+    total_load: usize,
     rack: &'a [Option<&'a str>],
 }
 
 impl Process<'_> {
     /// The average load of its members, times [`LOAD_SCALE`]. A float could not be the key of a sorted set.
     fn load(&self) -> u64 {
-        self.tasks as u64 * LOAD_SCALE / self.members.len() as u64
+        self.total_load as u64 * LOAD_SCALE / self.members.len() as u64
     }
 
     fn least_loaded_member(&self) -> Option<MemberIndex> {
@@ -399,7 +397,7 @@ impl<'a> Loads<'a> {
         rack.remove(&ProcessLoad { load: process.load(), process: index });
         process.members.remove(&MemberLoad { load, member });
         process.members.insert(MemberLoad { load: load + 1, member });
-        process.tasks += 1;
+        process.total_load += 1;
         rack.insert(ProcessLoad { load: process.load(), process: index });
 
         self.of_members[member] += 1;

@@ -41,8 +41,7 @@ use crate::group::state::CurrentTime;
 /// The epoch of a new group and of its empty assignment. Members have this epoch while they wait for their first tasks. It is
 /// not 0, because a heartbeat with epoch 0 asks to join.
 const FIRST_EPOCH: i32 = 1;
-/// The first request version whose clients know [`StreamsStatus::MissingClientTags`].
-const MISSING_TAGS: i16 = 1;
+const FIRST_VERSION_WITH_MISSING_TAGS: i16 = 1;
 /// The `rebalance_timeout_ms` of a heartbeat that omits the timeout.
 const OMITTED_TIMEOUT: i32 = -1;
 
@@ -236,7 +235,7 @@ impl StreamsGroup {
         let request = heartbeat.request;
         let Some(member) = self.members.get(request.member_id.as_str()) else { return false };
         let may_get_endpoints = request.endpoint_information_epoch != self.endpoint_epoch()
-            || (self.protocol.endpoints > 0 && !member.is_reconciled_to(self.target_assignment_epoch));
+            || (self.protocol.members_with_endpoint > 0 && !member.is_reconciled_to(self.target_assignment_epoch));
 
         request.member_epoch > JOIN_GROUP_EPOCH
             && !may_get_endpoints
@@ -312,7 +311,7 @@ impl StreamsGroup {
             self.update_target_assignment(&config, now);
         }
 
-        let current = self.keep_member(id, owned_tasks.as_ref(), image, now)?;
+        let current = self.reconcile_and_renew_session(id, owned_tasks.as_ref(), image, now)?;
 
         let tasks_changed = old_member.is_none_or(|old_member| old_member.current.assigned != current.assigned);
         let may_have_missed_response = request.member_epoch != current.epoch
@@ -334,8 +333,8 @@ impl StreamsGroup {
     fn store_first_epochs_if_new(&mut self) {
         let is_new_group = self.epoch.epoch == 0;
         if is_new_group {
-            self.put(StreamsRecord::GroupEpoch(Some(GroupEpoch { epoch: FIRST_EPOCH, metadata_hash: 0 })));
-            self.put(StreamsRecord::TargetAssignmentEpoch(Some(FIRST_EPOCH)));
+            self.apply_and_queue(StreamsRecord::GroupEpoch(Some(GroupEpoch { epoch: FIRST_EPOCH, metadata_hash: 0 })));
+            self.apply_and_queue(StreamsRecord::TargetAssignmentEpoch(Some(FIRST_EPOCH)));
         }
     }
 
@@ -373,7 +372,7 @@ impl StreamsGroup {
             MetadataEffect::NeedsRebalance
         };
 
-        self.put(StreamsRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
+        self.apply_and_queue(StreamsRecord::MemberMetadata(Arc::clone(id), Some(metadata)));
         // Task offsets do not count here, because they are not stored and have a limit of their own.
         if self.bytes() - self.protocol.task_offset_bytes() > MAX_GROUP_BYTES {
             return Err(ResponseError::GroupMaxSizeReached.into());
@@ -462,7 +461,7 @@ impl StreamsGroup {
         }
 
         let topology_record = StreamsRecord::Protocol(Some(Arc::clone(topology)));
-        self.put(topology_record);
+        self.apply_and_queue(topology_record);
         Ok(())
     }
 
@@ -492,9 +491,13 @@ impl StreamsGroup {
         {
             subtopologies.extend(topology.subtopologies().map(|subtopology| SubtopologySpec {
                 id: subtopology.subtopology_id.as_str().into(),
-                tasks: topics.tasks_of(subtopology),
+                task_count: topics.tasks_of(subtopology),
                 // A subtopology without changelogs has no state that a standby could keep.
-                standbys: if subtopology.state_changelog_topics.is_empty() { 0 } else { config.standby_replicas },
+                standbys_per_task: if subtopology.state_changelog_topics.is_empty() {
+                    0
+                } else {
+                    config.standby_replicas
+                },
             }));
         }
         subtopologies
@@ -526,7 +529,7 @@ impl StreamsGroup {
             )));
         }
 
-        if heartbeat.version >= MISSING_TAGS
+        if heartbeat.version >= FIRST_VERSION_WITH_MISSING_TAGS
             && let Some(member) = self.members.get(id)
         {
             let missing: Vec<_> = config.rack_tags().filter(|tag| !member.metadata.tags.contains_key(*tag)).collect();

@@ -47,11 +47,11 @@ impl Tasks {
     pub(super) fn by_subtopology(&self, role: Role) -> impl Iterator<Item = (StrBytes, Vec<i32>)> {
         self.topics()
             .filter(move |(key, _)| key.role == role)
-            .map(|(key, partitions)| (wire(&key.subtopology), partitions.iter().copied().collect()))
+            .map(|(key, partitions)| (to_str_bytes(&key.subtopology), partitions.iter().copied().collect()))
     }
 }
 
-pub(super) fn wire(text: &str) -> StrBytes {
+pub(super) fn to_str_bytes(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 

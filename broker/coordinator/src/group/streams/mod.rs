@@ -50,8 +50,7 @@ pub(super) struct StreamsProtocol {
     delayed_until: Option<Instant>,
     /// The member that has asked all others to shut down.
     shutdown_by: Option<Arc<str>>,
-    /// Number of members with an endpoint for interactive queries.
-    endpoints: usize,
+    members_with_endpoint: usize,
     /// Members are sent the endpoints whenever the *endpoint epoch* changes. This is its first value. It is taken from the
     /// clock, so that they are sent again after the group is loaded from the log.
     first_endpoint_epoch: u32,
@@ -147,10 +146,10 @@ impl Protocol for StreamsProtocol {
 
     fn on_metadata_changed(&mut self, before: Option<&MemberMetadata>, after: Option<&MemberMetadata>) {
         if after.is_some_and(|member| member.endpoint.is_some()) {
-            self.endpoints += 1;
+            self.members_with_endpoint += 1;
         }
         if before.is_some_and(|member| member.endpoint.is_some()) {
-            self.endpoints -= 1;
+            self.members_with_endpoint -= 1;
         }
     }
 

@@ -8,7 +8,7 @@ use kafka_protocol::messages::streams_group_describe_response::{self as describe
 use kafka_protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskOffset, TopicInfo};
 use kafka_protocol::messages::streams_group_heartbeat_response::{Endpoint, EndpointToPartitions, TopicPartition};
 
-use super::member::{MemberMetadata, Role, TaskKey, Tasks, wire};
+use super::member::{MemberMetadata, Role, TaskKey, Tasks, to_str_bytes};
 use super::topics::Input;
 use super::{StreamsGroup, assignor};
 use crate::group::modern::Member;
@@ -16,7 +16,7 @@ use crate::group::modern::Member;
 impl StreamsGroup {
     /// A positive number that changes whenever [`Self::partitions_by_endpoint`] may have changed, or 0 without endpoints.
     pub(super) fn endpoint_epoch(&self) -> i32 {
-        if self.protocol.endpoints == 0 {
+        if self.protocol.members_with_endpoint == 0 {
             return 0;
         }
         let counter = self.protocol.first_endpoint_epoch.wrapping_add(self.member_changes);
@@ -38,7 +38,7 @@ impl StreamsGroup {
             .into_iter()
             .map(|((host, port), tasks)| {
                 EndpointToPartitions::default()
-                    .with_user_endpoint(Endpoint::default().with_host(wire(host)).with_port(*port))
+                    .with_user_endpoint(Endpoint::default().with_host(to_str_bytes(host)).with_port(*port))
                     .with_active_partitions(topic_partitions(self.input_partitions(&tasks, Role::Active)))
                     .with_standby_partitions(topic_partitions(self.input_partitions(&tasks, Role::Standby)))
             })
@@ -71,7 +71,7 @@ impl StreamsGroup {
         });
 
         DescribedGroup::default()
-            .with_group_id(wire(&self.id).into())
+            .with_group_id(to_str_bytes(&self.id).into())
             .with_group_state(self.streams_state().name().into())
             .with_group_epoch(self.epoch.epoch)
             .with_assignment_epoch(self.target_assignment_epoch)
@@ -85,14 +85,14 @@ impl StreamsGroup {
         let client_tags = metadata.tags.iter().map(|(key, value)| key_value(key, value)).collect();
 
         described::Member::default()
-            .with_member_id(wire(id))
+            .with_member_id(to_str_bytes(id))
             .with_member_epoch(member.current.epoch)
-            .with_instance_id(metadata.instance.as_deref().map(wire))
-            .with_rack_id(metadata.rack.as_deref().map(wire))
-            .with_client_id(wire(&metadata.client_id))
-            .with_client_host(wire(&metadata.client_host))
+            .with_instance_id(metadata.instance.as_deref().map(to_str_bytes))
+            .with_rack_id(metadata.rack.as_deref().map(to_str_bytes))
+            .with_client_id(to_str_bytes(&metadata.client_id))
+            .with_client_host(to_str_bytes(&metadata.client_host))
             .with_topology_epoch(metadata.topology_epoch)
-            .with_process_id(wire(&metadata.process))
+            .with_process_id(to_str_bytes(&metadata.process))
             .with_user_endpoint(metadata.endpoint.as_ref().map(endpoint))
             .with_client_tags(client_tags)
             .with_task_offsets(self.protocol.task_offsets.of(id).iter().map(task_offset).collect())
@@ -130,12 +130,14 @@ impl StreamsGroup {
 fn topic_partitions(inputs: Vec<(&Arc<str>, Vec<i32>)>) -> Vec<TopicPartition> {
     inputs
         .into_iter()
-        .map(|(topic, partitions)| TopicPartition::default().with_topic(wire(topic).into()).with_partitions(partitions))
+        .map(|(topic, partitions)| {
+            TopicPartition::default().with_topic(to_str_bytes(topic).into()).with_partitions(partitions)
+        })
         .collect()
 }
 
 fn endpoint((host, port): &(Arc<str>, u16)) -> described::Endpoint {
-    described::Endpoint::default().with_host(wire(host)).with_port(*port)
+    described::Endpoint::default().with_host(to_str_bytes(host)).with_port(*port)
 }
 
 fn assignment(tasks: &Tasks) -> described::Assignment {
@@ -159,5 +161,5 @@ fn task_offset(task: &TaskOffset) -> described::TaskOffset {
 }
 
 fn key_value(key: &str, value: &str) -> described::KeyValue {
-    described::KeyValue::default().with_key(wire(key)).with_value(wire(value))
+    described::KeyValue::default().with_key(to_str_bytes(key)).with_value(to_str_bytes(value))
 }

@@ -17,25 +17,24 @@ use super::member::{MemberMetadata, Role, TaskKey, Tasks};
 use super::topology::StoredTopology;
 use crate::group::changes::EncodedRecord;
 use crate::group::consumer::records::{
-    decode_value, encode_key, encode_value, put_partitions, read_current, read_partitions, read_value,
+    decode_untagged_value, decode_value, encode_key, encode_value, put_partitions, read_current, read_partitions,
 };
 use crate::group::modern::{AssignmentEpochs, CurrentAssignment, GroupRecord};
 use crate::group::share::records::{put_group_epoch, read_group_epoch};
 use crate::runtime::records::{NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
-const GROUP: i16 = 17;
-const MEMBER: i16 = 19;
-const TARGET_EPOCH: i16 = 20;
-const TARGET: i16 = 21;
-const CURRENT: i16 = 22;
-const TOPOLOGY: i16 = 23;
+const GROUP_KEY: i16 = 17;
+const MEMBER_KEY: i16 = 19;
+const TARGET_EPOCH_KEY: i16 = 20;
+const TARGET_KEY: i16 = 21;
+const CURRENT_KEY: i16 = 22;
+const TOPOLOGY_KEY: i16 = 23;
 
-/// Version 0 as an encoded `i16`, with which the value of a topology begins.
-const VALUE_VERSION: [u8; 2] = [0, 0];
+const ENCODED_VALUE_VERSION: [u8; 2] = [0, 0];
 
 // The first byte of a nullable structure.
-const PRESENT: i8 = 1;
-const ABSENT: i8 = -1;
+const STRUCTURE_PRESENT: i8 = 1;
+const STRUCTURE_ABSENT: i8 = -1;
 
 /// A record of a streams group. Its variant `Protocol` has the topology. A value of `None` is a tombstone.
 pub(in crate::group) type StreamsRecord = GroupRecord<TaskKey, MemberMetadata, Option<Arc<StoredTopology>>>;
@@ -43,18 +42,22 @@ pub(in crate::group) type StreamsRecord = GroupRecord<TaskKey, MemberMetadata, O
 impl StreamsRecord {
     pub(in crate::group) fn encode(&self, group: &str) -> EncodedRecord {
         match self {
-            Self::GroupEpoch(epoch) => (encode_key(GROUP, group, None), encode_value(epoch, put_group_epoch)),
+            Self::GroupEpoch(epoch) => (encode_key(GROUP_KEY, group, None), encode_value(epoch, put_group_epoch)),
             Self::MemberMetadata(id, metadata) => {
-                (encode_key(MEMBER, group, Some(id)), encode_value(metadata, put_metadata))
+                (encode_key(MEMBER_KEY, group, Some(id)), encode_value(metadata, put_metadata))
             }
             Self::TargetAssignmentEpoch(epoch) => {
-                (encode_key(TARGET_EPOCH, group, None), encode_value(epoch, |writer, epoch| writer.put_i32(*epoch)))
+                (encode_key(TARGET_EPOCH_KEY, group, None), encode_value(epoch, |writer, epoch| writer.put_i32(*epoch)))
             }
-            Self::TargetAssignment(id, tasks) => (encode_key(TARGET, group, Some(id)), encode_value(tasks, put_target)),
+            Self::TargetAssignment(id, tasks) => {
+                (encode_key(TARGET_KEY, group, Some(id)), encode_value(tasks, put_target))
+            }
             Self::CurrentAssignment(id, current) => {
-                (encode_key(CURRENT, group, Some(id)), encode_value(current, put_current))
+                (encode_key(CURRENT_KEY, group, Some(id)), encode_value(current, put_current))
             }
-            Self::Protocol(topology) => (encode_key(TOPOLOGY, group, None), topology.as_deref().map(encode_topology)),
+            Self::Protocol(topology) => {
+                (encode_key(TOPOLOGY_KEY, group, None), topology.as_deref().map(encode_topology))
+            }
         }
     }
 
@@ -64,21 +67,21 @@ impl StreamsRecord {
     ) -> Result<Option<(Arc<str>, Self)>, RecordError> {
         let mut key = RecordReader::new(key.clone(), NOT_FLEXIBLE);
         let number = key.read_i16()?;
-        if !matches!(number, GROUP | MEMBER..=TOPOLOGY) {
+        if !matches!(number, GROUP_KEY | MEMBER_KEY..=TOPOLOGY_KEY) {
             return Ok(None);
         }
 
         let group = key.read_string()?;
         let record = match number {
-            GROUP => Self::GroupEpoch(read_value(value, read_group_epoch)?),
-            MEMBER => Self::MemberMetadata(key.read_string()?, read_value(value, read_metadata)?),
-            TARGET_EPOCH => Self::TargetAssignmentEpoch(read_value(value, RecordReader::read_i32)?),
-            TARGET => Self::TargetAssignment(key.read_string()?, read_value(value, read_target)?),
-            CURRENT => Self::CurrentAssignment(
+            GROUP_KEY => Self::GroupEpoch(decode_untagged_value(value, read_group_epoch)?),
+            MEMBER_KEY => Self::MemberMetadata(key.read_string()?, decode_untagged_value(value, read_metadata)?),
+            TARGET_EPOCH_KEY => Self::TargetAssignmentEpoch(decode_untagged_value(value, RecordReader::read_i32)?),
+            TARGET_KEY => Self::TargetAssignment(key.read_string()?, decode_untagged_value(value, read_target)?),
+            CURRENT_KEY => Self::CurrentAssignment(
                 key.read_string()?,
                 decode_value(value, |reader| read_current(reader, read_tasks))?,
             ),
-            // After the check above, only `TOPOLOGY` is left.
+            // After the check above, only `TOPOLOGY_KEY` is left.
             _ => Self::Protocol(value.map(|value| decode_topology(value)).transpose()?),
         };
 
@@ -88,12 +91,12 @@ impl StreamsRecord {
 }
 
 fn encode_topology(topology: &StoredTopology) -> Bytes {
-    [&VALUE_VERSION[..], &topology.encoded].concat().into()
+    [&ENCODED_VALUE_VERSION[..], &topology.encoded].concat().into()
 }
 
 /// Decodes a copy of the bytes, so that the topology does not keep its whole batch in memory.
 fn decode_topology(value: &[u8]) -> Result<Arc<StoredTopology>, RecordError> {
-    let encoded = value.strip_prefix(&VALUE_VERSION).ok_or(RecordError::InvalidTopology)?;
+    let encoded = value.strip_prefix(&ENCODED_VALUE_VERSION).ok_or(RecordError::InvalidTopology)?;
     StoredTopology::decode(Bytes::copy_from_slice(encoded)).map(Arc::new)
 }
 
@@ -106,7 +109,7 @@ fn put_metadata(value: &mut RecordWriter, metadata: &MemberMetadata) {
     value.put_i32(metadata.topology_epoch);
     value.put_string(&metadata.process);
 
-    value.put_i8(if metadata.endpoint.is_some() { PRESENT } else { ABSENT });
+    value.put_i8(if metadata.endpoint.is_some() { STRUCTURE_PRESENT } else { STRUCTURE_ABSENT });
     if let Some((host, port)) = &metadata.endpoint {
         value.put_string(host);
         value.put_i16(port.cast_signed());
@@ -199,8 +202,8 @@ fn put_current(value: &mut RecordWriter, current: &CurrentAssignment<TaskKey>) {
 /// Entry point for `fuzz/`: passes bytes to all decoders of streams groups.
 #[cfg(any(fuzzing, test))]
 pub(in crate::group) fn fuzz(bytes: &Bytes) {
-    for number in [GROUP, MEMBER, TARGET_EPOCH, TARGET, CURRENT, TOPOLOGY] {
-        let id = matches!(number, MEMBER | TARGET | CURRENT).then_some("m");
+    for number in [GROUP_KEY, MEMBER_KEY, TARGET_EPOCH_KEY, TARGET_KEY, CURRENT_KEY, TOPOLOGY_KEY] {
+        let id = matches!(number, MEMBER_KEY | TARGET_KEY | CURRENT_KEY).then_some("m");
         if let Ok(Some((group, record))) = StreamsRecord::decode(&encode_key(number, "g", id), Some(bytes)) {
             let (key, value) = record.encode(&group);
             assert_eq!(StreamsRecord::decode(&key, value.as_ref()), Ok(Some((group, record))));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::streams_group_heartbeat_request::TaskOffset;
 
-use super::member::wire;
+use super::member::to_str_bytes;
 use crate::group::limits::{MAX_GROUP_BYTES, TOPOLOGY_ITEM_BYTES};
 use crate::group::memory::MemoryRoom;
 
@@ -38,7 +38,7 @@ impl TaskOffsets {
         // The ids are copied, because a clone would keep the whole request in memory.
         let copies = offsets.iter().map(|task| {
             TaskOffset::default()
-                .with_subtopology_id(wire(&task.subtopology_id))
+                .with_subtopology_id(to_str_bytes(&task.subtopology_id))
                 .with_partition(task.partition)
                 .with_offset(task.offset)
         });

@@ -26,8 +26,7 @@ use super::topology::{StoredTopology, internal_topics};
 
 /// The partition count of an internal topic for which the application has not chosen one.
 const UNSPECIFIED_COUNT: i32 = 0;
-/// A status names at most this many topics, and counts the others.
-const NAMED_TOPICS: usize = 3;
+const MAX_TOPICS_IN_STATUS: usize = 3;
 
 /// A condition that a heartbeat response reports to a member. The numbers are Kafka's status codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -322,10 +321,10 @@ fn summary<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
     if names.is_empty() {
         return None;
     }
-    if names.len() <= NAMED_TOPICS {
+    if names.len() <= MAX_TOPICS_IN_STATUS {
         return Some(names.join(", "));
     }
 
-    let (named, rest) = names.split_at(NAMED_TOPICS);
+    let (named, rest) = names.split_at(MAX_TOPICS_IN_STATUS);
     Some(format!("{} and {} additional topics", named.join(", "), rest.len()))
 }

@@ -17,8 +17,7 @@ use crate::group::limits::{MAX_GROUP_BYTES, MAX_SUBTOPOLOGY_ID_BYTES, TOPOLOGY_I
 use crate::group::modern::GroupError;
 use crate::runtime::records::RecordError;
 
-/// The version of the message in which topologies are stored.
-const VERSION: i16 = 0;
+const STORED_MESSAGE_VERSION: i16 = 0;
 
 #[derive(Debug, PartialEq)]
 pub(in crate::group) struct StoredTopology {
@@ -51,7 +50,7 @@ impl StoredTopology {
         }
 
         let mut encoded = Vec::new();
-        sorted.encode(&mut encoded, VERSION).map_err(|error| invalid(error.to_string()))?;
+        sorted.encode(&mut encoded, STORED_MESSAGE_VERSION).map_err(|error| invalid(error.to_string()))?;
         let stored = Self::decode(encoded.into()).map_err(|error| invalid(error.to_string()))?;
         if stored.bytes > MAX_GROUP_BYTES {
             return Err(invalid(format!("The topology needs {} bytes; the limit is {MAX_GROUP_BYTES}.", stored.bytes)));
@@ -61,7 +60,7 @@ impl StoredTopology {
 
     pub(super) fn decode(encoded: Bytes) -> Result<Self, RecordError> {
         let mut rest = encoded.clone();
-        let topology = Topology::decode(&mut rest, VERSION).map_err(|_| RecordError::InvalidTopology)?;
+        let topology = Topology::decode(&mut rest, STORED_MESSAGE_VERSION).map_err(|_| RecordError::InvalidTopology)?;
         if !rest.is_empty() {
             return Err(RecordError::InvalidTopology);
         }

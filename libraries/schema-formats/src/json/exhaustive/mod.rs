@@ -212,42 +212,47 @@ fn check_memory_for_search(memory_bytes: usize, request_budget: &Budget) -> Resu
 struct Search<'a> {
     /// Tests whether one schema implies another.
     comparison: Comparison<'a>,
-    /// The schemas that literals refer to: the writer, the reader, and then the subschemas that [`Self::number`] has added.
+    /// The schemas that literals refer to: the writer, the reader, and then the subschemas that [`Self::index_of`] has added.
     schemas: Vec<Node<'a>>,
-    /// The index in `schemas` of each subschema, by the memory address of its JSON.
-    numbers: HashMap<usize, usize>,
+    index_by_address: HashMap<usize, usize>,
     /// The index in `schemas` of the first subschema with this JSON.
-    by_text: HashMap<&'a Value, usize>,
+    index_by_json: HashMap<&'a Value, usize>,
     /// The queries in progress, from the whole document down to the current member.
-    open: Vec<Query>,
+    queries_in_progress: Vec<Query>,
 }
 
 impl<'a> Search<'a> {
     fn new(reader: Node<'a>, writer: Node<'a>, budget: &'a Budget) -> Self {
         let comparison = Comparison::new(budget);
         let schemas = vec![writer, reader];
-        Self { comparison, schemas, numbers: HashMap::new(), by_text: HashMap::new(), open: Vec::new() }
+        Self {
+            comparison,
+            schemas,
+            index_by_address: HashMap::new(),
+            index_by_json: HashMap::new(),
+            queries_in_progress: Vec::new(),
+        }
     }
 
     /// Returns the index of a subschema in `schemas`, and adds it if it is new. Equivalent subschemas of reader and writer share
     /// an index, so that they yield the same literals.
-    fn number(&mut self, schema: Node<'a>) -> Result<usize, SchemaError> {
-        if let Some(index) = self.numbers.get(&address(schema.value)) {
+    fn index_of(&mut self, schema: Node<'a>) -> Result<usize, SchemaError> {
+        if let Some(index) = self.index_by_address.get(&address(schema.value)) {
             return Ok(*index);
         }
 
         self.comparison.budget.spend(numbering_steps(schema))?;
-        let index = match self.by_text.get(&schema.value).copied() {
+        let index = match self.index_by_json.get(&schema.value).copied() {
             // Equal JSON is not enough, because its references may have different targets.
             Some(lookalike) if self.are_equivalent(schema, self.schemas[lookalike])? => lookalike,
             Some(_) => self.push_schema(schema),
             None => {
                 let index = self.push_schema(schema);
-                self.by_text.insert(schema.value, index);
+                self.index_by_json.insert(schema.value, index);
                 index
             }
         };
-        self.numbers.insert(address(schema.value), index);
+        self.index_by_address.insert(address(schema.value), index);
         Ok(index)
     }
 
@@ -266,26 +271,26 @@ impl<'a> Search<'a> {
         query.normalize(self.comparison.budget)?;
         // With recursive schemas, a query can recur for a member. Answering "no" there loses nothing: if any value fits the
         // query, a smallest one does, and nothing inside the smallest one fits the query again.
-        if self.open.contains(&query) {
+        if self.queries_in_progress.contains(&query) {
             return Ok(false);
         }
-        let is_member = !self.open.is_empty();
+        let is_member = !self.queries_in_progress.is_empty();
         if is_member && self.has_implied_failure(&query)? {
             return Ok(false);
         }
         // Deeper levels are not searched, and in doubt a value counts as possible.
-        if self.open.len() == MAX_LEVELS {
+        if self.queries_in_progress.len() == MAX_LEVELS {
             return Ok(true);
         }
 
-        self.open.push(query.clone());
+        self.queries_in_progress.push(query.clone());
         let is_possible = self.is_possible_as_any_type(&query)?;
-        self.open.pop();
+        self.queries_in_progress.pop();
         Ok(is_possible)
     }
 
     fn is_possible_as_any_type(&mut self, query: &Query) -> Result<bool, SchemaError> {
-        for json_type in Types::ALL.each() {
+        for json_type in Types::ALL.single_types() {
             if self.is_possible_as(json_type, query)? {
                 return Ok(true);
             }
@@ -410,7 +415,7 @@ fn keywords_fit(statements: &[KeywordStatement<'_>], json_type: Types, budget: &
     };
     if let Some((values, numbers)) = only_values {
         budget.spend(cost.of_checking(values))?;
-        let mut candidates = values.iter().filter(|value| json_type.has(Types::of_value(value, numbers)));
+        let mut candidates = values.iter().filter(|value| json_type.overlaps(Types::of_value(value, numbers)));
         if !candidates.any(|value| may_meet_all(&numbers.exact(value), statements)) {
             return Ok(false);
         }
@@ -438,9 +443,9 @@ fn may_meet_all(value: &ExactValue<'_>, statements: &[KeywordStatement<'_>]) -> 
     })
 }
 
-/// The work of `Search::number` for a new subschema, whose JSON is hashed for a lookup and again for an insertion.
+/// The work of `Search::index_of` for a new subschema, whose JSON is hashed for a lookup and again for an insertion.
 fn numbering_steps(schema: Node<'_>) -> usize {
-    let hashing_steps = scalars::weight(schema.value);
+    let hashing_steps = scalars::value_steps(schema.value);
     NUMBERING_STEPS + 2 * hashing_steps
 }
 
@@ -451,7 +456,7 @@ struct KeywordCost {
 
 impl KeywordCost {
     fn of(statements: &[KeywordStatement<'_>]) -> Self {
-        let steps = statements.iter().map(|statement| STATEMENT_STEPS + scalars::steps(statement.schema));
+        let steps = statements.iter().map(|statement| STATEMENT_STEPS + scalars::keyword_steps(statement.schema));
         Self { steps_per_pass: steps.sum() }
     }
 

@@ -83,7 +83,7 @@ fn split_lookaheads(pattern: &str) -> Option<Vec<Part>> {
 
 /// Splits a pattern that begins with a lookahead into the part for that lookahead, and the text after it.
 fn split_first_lookahead(pattern: &str) -> Option<(Part, &str)> {
-    let group = outside_groups(pattern).find(Element::is_group)?;
+    let group = top_level_elements(pattern).find(Element::is_group)?;
     let closing_offset = group.symbol_offset;
     let content = &pattern["(?=".len()..closing_offset];
     let part = Part { text: format!("^(?:{content})"), must_match: pattern.starts_with("(?=") };
@@ -91,7 +91,7 @@ fn split_first_lookahead(pattern: &str) -> Option<(Part, &str)> {
 }
 
 fn has_top_level_alternative(pattern: &str) -> bool {
-    outside_groups(pattern).any(|element| element.separates_alternatives())
+    top_level_elements(pattern).any(|element| element.separates_alternatives())
 }
 
 /// Splits a pattern at the lookarounds that are in no group, and returns the kind and the text of each piece. `None` if there is no
@@ -100,7 +100,7 @@ pub(super) fn pieces(pattern: &str) -> Option<Vec<(Piece, &str)>> {
     let mut pieces = Vec::new();
     // Where the text after the last lookaround begins.
     let mut plain_start = 0;
-    for element in outside_groups(pattern) {
+    for element in top_level_elements(pattern) {
         // In `a(?!b)|c`, the pieces would not be matched one after the other.
         if element.separates_alternatives() {
             return None;
@@ -142,7 +142,7 @@ fn sets_flags(group: &str) -> bool {
 }
 
 /// The elements at the top level of a pattern. Those of `a(b|c)\d` are `a`, `(b|c)` and `\d`.
-fn outside_groups(pattern: &str) -> impl Iterator<Item = Element> {
+fn top_level_elements(pattern: &str) -> impl Iterator<Item = Element> {
     let mut bytes = pattern.bytes().enumerate();
     std::iter::from_fn(move || take_element(&mut bytes))
 }

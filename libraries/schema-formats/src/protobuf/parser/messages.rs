@@ -109,12 +109,12 @@ impl Parser<'_> {
         self.expect("extensions")?;
         let ranges = self.separated(|parser| parser.range(MIN_FIELD_NUMBER, MAX_MESSAGE_SET_NUMBER))?;
 
-        let tokens_before = self.lexer.count;
+        let tokens_before = self.lexer.charged_tokens;
         let start = self.lexer.start;
         let uninterpreted_option = self.option_list()?;
         let options =
             if uninterpreted_option.is_empty() { None } else { Some(ExtensionRangeOptions { uninterpreted_option }) };
-        let option_tokens = self.lexer.count - tokens_before;
+        let option_tokens = self.lexer.charged_tokens - tokens_before;
         let option_bytes = self.lexer.start - start;
 
         // Each range gets a copy of the options, and is charged for it.
@@ -154,7 +154,7 @@ impl Parser<'_> {
         if oneof_has_fields {
             message.oneof_decl.push(oneof)
         } else {
-            self.tolerate(start, "a oneof needs at least one field")
+            self.note_defect(start, "a oneof needs at least one field")
         }
         Ok(())
     }
@@ -248,7 +248,7 @@ impl Parser<'_> {
 
     /// Records that the oneof's field at `start` has a label. Returns the label that the field keeps.
     fn tolerate_label_in_oneof(&mut self, label: Label, start: usize) -> Option<Label> {
-        self.tolerate(start, "a field in a oneof cannot be optional, required or repeated");
+        self.note_defect(start, "a field in a oneof cannot be optional, required or repeated");
         // Only `repeated` is kept, because it changes how records are read.
         if label == Label::Repeated { Some(label) } else { None }
     }
@@ -295,10 +295,10 @@ impl Parser<'_> {
     /// parser is locating an error in the entry, it reports `start`, where the map field begins.
     fn append_map_entry(&mut self, entry: DescriptorProto, start: usize, messages: Tagged<'_, DescriptorProto>) {
         let entry_step = [messages.tag, messages.list.len() as i32];
-        let sought_in_scope = self.sought.strip_prefix(self.scope_path());
+        let sought_in_scope = self.sought_path.strip_prefix(self.scope_path());
         let is_on_sought_path = sought_in_scope.is_some_and(|path| path.starts_with(&entry_step));
         if is_on_sought_path {
-            self.found = Some(start);
+            self.found_offset = Some(start);
         }
         messages.list.push(entry);
     }

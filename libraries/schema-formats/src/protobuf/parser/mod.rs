@@ -54,12 +54,12 @@ pub(super) fn parse(name: &str, text: &str, budget: &Budget) -> Parsed<SourceFil
 
 /// An error with the line and column of the definition that has this path in the file's descriptor.
 pub(super) fn error_at_path(name: &str, text: &str, path: &[i32], reason: &str, budget: &Budget) -> SchemaError {
-    let mut parser = Parser { sought: path, ..Parser::new(name, text, budget) };
+    let mut parser = Parser { sought_path: path, ..Parser::new(name, text, budget) };
     budget.temporarily(|| {
         if let Err(error) = parser.file() {
             return error;
         }
-        match parser.found {
+        match parser.found_offset {
             Some(offset) => parser.lexer.error_at(offset, reason),
             None => SchemaError::new(reason),
         }
@@ -83,9 +83,9 @@ struct Parser<'a> {
     /// The path of the current definition.
     path: Vec<i32>,
     /// The path whose position [`error_at_path`] looks for. In an ordinary parse it is empty, and matches no definition.
-    sought: &'a [i32],
-    /// The byte offset of the innermost definition so far that lies on the path `sought`.
-    found: Option<usize>,
+    sought_path: &'a [i32],
+    /// The byte offset of the innermost definition so far that lies on the path `sought_path`.
+    found_offset: Option<usize>,
     /// The number of open blocks.
     depth: usize,
     // The remaining fields are collected for the `SourceFile`, and are described there.
@@ -100,8 +100,8 @@ impl<'a> Parser<'a> {
             lexer: Lexer::new(name, text, budget),
             is_proto3: false,
             path: Vec::new(),
-            sought: &[],
-            found: None,
+            sought_path: &[],
+            found_offset: None,
             depth: 0,
             option_tokens: 0,
             uses_meta: false,
@@ -273,7 +273,7 @@ impl<'a> Parser<'a> {
 
         let has_names = names.len() > names_before;
         if has_names && !ranges.is_empty() {
-            self.tolerate(start, "reserved names and numbers need separate statements");
+            self.note_defect(start, "reserved names and numbers need separate statements");
         }
         self.expect(";")?;
         Ok(ranges)
@@ -290,18 +290,18 @@ impl<'a> Parser<'a> {
     }
 
     /// Records a defect that Confluent's registry accepts, and goes on. Only the first one is kept.
-    fn tolerate(&mut self, offset: usize, reason: &str) {
+    fn note_defect(&mut self, offset: usize, reason: &str) {
         if self.defect.is_none() {
             self.defect = Some(self.lexer.error_at(offset, reason));
         }
     }
 
     /// Parses a definition and appends it to `list`, which is the field `tag` of its descriptor. Meanwhile, `path` leads to the new
-    /// definition. If the sought path leads to it or into it, its position is noted in `found`.
+    /// definition. If the sought path leads to it or into it, its position is noted in `found_offset`.
     fn append<T>(&mut self, tag: i32, list: &mut Vec<T>, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<()> {
         self.path.extend([tag, list.len() as i32]);
-        if self.sought.starts_with(&self.path) {
-            self.found = Some(self.lexer.start);
+        if self.sought_path.starts_with(&self.path) {
+            self.found_offset = Some(self.lexer.start);
         }
         list.push(parse(self)?);
         self.path.truncate(self.path.len() - PATH_STEP_LENGTH);

@@ -81,7 +81,7 @@ impl Parser<'_> {
 
     /// Parses `name = value`, and adds its tokens to `option_tokens`, from which the cost of linking is estimated.
     fn option(&mut self) -> Parsed<UninterpretedOption> {
-        let tokens_before = self.lexer.count;
+        let tokens_before = self.lexer.charged_tokens;
         let mut name = vec![self.option_name_part()?];
         while self.take(".")? {
             self.check_depth(name.len())?;
@@ -90,7 +90,7 @@ impl Parser<'_> {
 
         self.expect("=")?;
         let option = UninterpretedOption { name, ..self.option_value()? };
-        self.option_tokens += self.lexer.count - tokens_before;
+        self.option_tokens += self.lexer.charged_tokens - tokens_before;
         Ok(option)
     }
 
@@ -114,7 +114,7 @@ impl Parser<'_> {
             (Token::Quoted(_), _) => value.string_value = Some(self.bytes()?),
             (_, "{") => value.aggregate_value = Some(self.text_format("{", "}")?),
             (_, "[") => {
-                self.tolerate(self.lexer.start, "an option cannot be a list; repeat the option for each value");
+                self.note_defect(self.lexer.start, "an option cannot be a list; repeat the option for each value");
                 value.aggregate_value = Some(format!("[{}]", self.text_format("[", "]")?));
             }
             (Token::Word, word) => {

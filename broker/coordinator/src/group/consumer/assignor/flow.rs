@@ -42,8 +42,7 @@ impl Neg for Cost {
 
 struct Edge {
     to: usize,
-    /// The capacity that is left.
-    room: usize,
+    capacity_left: usize,
     cost: Cost,
 }
 
@@ -72,7 +71,8 @@ impl Network {
     /// Adds an edge and its reverse, and returns the number of the edge. `cost` is the cost of one unit of flow.
     pub(super) fn add_edge(&mut self, from: usize, to: usize, capacity: usize, cost: Cost) -> usize {
         let edge = self.edges.len();
-        self.edges.extend([Edge { to, room: capacity, cost }, Edge { to: from, room: 0, cost: -cost }]);
+        self.edges
+            .extend([Edge { to, capacity_left: capacity, cost }, Edge { to: from, capacity_left: 0, cost: -cost }]);
         self.outgoing[from].push(edge);
         self.outgoing[to].push(reverse(edge));
         edge
@@ -80,16 +80,17 @@ impl Network {
 
     /// Returns the flow through an edge. Its reverse edge began without room, and has gained exactly that amount.
     pub(super) fn flow(&self, edge: usize) -> usize {
-        self.edges[reverse(edge)].room
+        self.edges[reverse(edge)].capacity_left
     }
 
     /// Sends as much as possible from the source to the sink, at the lowest cost.
     pub(super) fn fill(&mut self) {
         while let Some(path) = self.cheapest_path() {
-            let amount = path.iter().map(|edge| self.edges[*edge].room).min().expect("the sink is not the source");
+            let amount =
+                path.iter().map(|edge| self.edges[*edge].capacity_left).min().expect("the sink is not the source");
             for edge in path {
-                self.edges[edge].room -= amount;
-                self.edges[reverse(edge)].room += amount;
+                self.edges[edge].capacity_left -= amount;
+                self.edges[reverse(edge)].capacity_left += amount;
             }
         }
     }
@@ -109,8 +110,8 @@ impl Network {
             is_queued[node] = false;
             let path_cost = costs[node].expect("queued nodes have been reached");
             for &edge in &self.outgoing[node] {
-                let Edge { to, room, cost } = self.edges[edge];
-                if room > 0 && costs[to].is_none_or(|best_cost| path_cost + cost < best_cost) {
+                let Edge { to, capacity_left, cost } = self.edges[edge];
+                if capacity_left > 0 && costs[to].is_none_or(|best_cost| path_cost + cost < best_cost) {
                     costs[to] = Some(path_cost + cost);
                     last_edges[to] = edge;
                     if to != SINK && !is_queued[to] {

@@ -10,12 +10,12 @@ use crate::group::modern::Assignment;
 
 /// The partitions of a topic that are not assigned yet.
 struct UnassignedRange {
-    partitions: i32,
+    partition_count: i32,
     /// The number of partitions that each subscriber gets at least.
     quota: i32,
     /// Number of members that still get one more than the quota.
     extra: i32,
-    next: i32,
+    first_unassigned: i32,
 }
 
 impl UnassignedRange {
@@ -27,9 +27,9 @@ impl UnassignedRange {
             self.extra -= 1;
         }
 
-        let start = self.next;
-        self.next = (start + quota).min(self.partitions);
-        start..self.next
+        let start = self.first_unassigned;
+        self.first_unassigned = (start + quota).min(self.partition_count);
+        start..self.first_unassigned
     }
 }
 
@@ -41,10 +41,10 @@ pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
 
     let mut unassigned_ranges = BTreeMap::new();
     for (topic, subscriber_count) in subscriber_counts {
-        let partitions = spec.partitions(topic);
-        let quota = partitions / subscriber_count;
-        let extra = partitions % subscriber_count;
-        unassigned_ranges.insert(topic, UnassignedRange { partitions, quota, extra, next: 0 });
+        let partition_count = spec.partitions(topic);
+        let quota = partition_count / subscriber_count;
+        let extra = partition_count % subscriber_count;
+        unassigned_ranges.insert(topic, UnassignedRange { partition_count, quota, extra, first_unassigned: 0 });
     }
 
     let mut assignments = BTreeMap::new();

@@ -31,7 +31,7 @@ struct UniformAssignmentBuilder<'a> {
     spec: &'a GroupSpec,
     subscribers: BTreeMap<Uuid, Vec<usize>>,
     assigned: Vec<Assignment>,
-    sizes: Vec<usize>,
+    loads: Vec<usize>,
     /// The new owner of each partition.
     owners: BTreeMap<Uuid, Vec<Option<usize>>>,
 }
@@ -52,7 +52,7 @@ impl<'a> UniformAssignmentBuilder<'a> {
         }
 
         let count = spec.members.len();
-        Self { spec, subscribers, assigned: vec![Assignment::default(); count], sizes: vec![0; count], owners }
+        Self { spec, subscribers, assigned: vec![Assignment::default(); count], loads: vec![0; count], owners }
     }
 
     fn keep_owned(&mut self) {
@@ -71,17 +71,17 @@ impl<'a> UniformAssignmentBuilder<'a> {
         let previous_owner = owner.replace(member);
         if let Some(previous_owner) = previous_owner {
             self.assigned[previous_owner].remove(topic, partition);
-            self.sizes[previous_owner] -= 1;
+            self.loads[previous_owner] -= 1;
         }
         self.assigned[member].insert(topic, partition);
-        self.sizes[member] += 1;
+        self.loads[member] += 1;
     }
 
     fn assign_free(&mut self) {
         for topic in self.sorted_topics() {
-            let mut subscribers = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
+            let mut subscribers = SubscriberLoads::new(&self.subscribers[&topic], &self.loads);
             for partition in self.free_partitions(topic) {
-                let member = subscribers.next_least(&self.sizes);
+                let member = subscribers.next_receiver(&self.loads);
                 self.assign_partition(topic, partition, member);
             }
         }
@@ -143,15 +143,15 @@ impl<'a> UniformAssignmentBuilder<'a> {
 
     /// Moves partitions from the most to the least loaded subscribers of a topic. Returns whether any moved.
     fn balance_topic(&mut self, topic: Uuid) -> bool {
-        let mut subscribers = SubscriberLoads::new(&self.subscribers[&topic], &self.sizes);
-        if subscribers.imbalance(&self.sizes) <= 1 {
+        let mut subscribers = SubscriberLoads::new(&self.subscribers[&topic], &self.loads);
+        if subscribers.imbalance(&self.loads) <= 1 {
             return false;
         }
 
         // This is a working copy. Taking a partition from it changes nothing until `assign_partition`.
         let mut partitions_by_owner = self.partitions_by_owner(topic);
         let mut has_moved_partitions = false;
-        while let Some(Move { partition, receiver }) = subscribers.next_move(&self.sizes, &mut partitions_by_owner) {
+        while let Some(Move { partition, receiver }) = subscribers.next_move(&self.loads, &mut partitions_by_owner) {
             self.assign_partition(topic, partition, receiver);
             has_moved_partitions = true;
         }
@@ -171,8 +171,8 @@ struct Move {
 /// are the *donors*. A donor that has no partition of this topic left is *exhausted*.
 ///
 /// ```text
-/// | receivers | other members | donors     | exhausted donors |
-/// 0           receivers_end   donors_start donors_end
+/// | receivers    | other members | donors        | exhausted donors |
+/// 0              receivers_end   donors_start    donors_end
 /// ```
 ///
 /// In one *pass*, each receiver gets one partition. That raises the receivers' load by one, so the members that already
@@ -188,17 +188,17 @@ struct Move {
 /// | C to B | A, B | 2 | C | 4 | 3, 3, 3 |
 struct SubscriberLoads {
     members: Vec<usize>,
-    least_end: usize,
+    receivers_end: usize,
     /// The load of each receiver at the start of the current pass.
-    least_count: i64,
+    receiver_load: i64,
     /// The index of the next receiver in the current pass.
-    next_least: usize,
-    most_start: usize,
-    most_end: usize,
+    next_receiver: usize,
+    donors_start: usize,
+    donors_end: usize,
     /// The load of each donor at the start of the current pass.
-    most_count: i64,
+    donor_load: i64,
     /// The index of the donor that was chosen last. The next donor is the one before it.
-    next_most: usize,
+    last_donor: usize,
 }
 
 impl SubscriberLoads {
@@ -212,18 +212,18 @@ impl SubscriberLoads {
 
         // There are no receivers or donors yet. Both loads begin one step outside the members' range, so that the first
         // passes move them to the lowest and the highest load.
-        let least_count = lowest_load - 1;
-        let most_count = highest_load + 1;
+        let receiver_load = lowest_load - 1;
+        let donor_load = highest_load + 1;
 
         Self {
             members,
-            least_end: 0,
-            least_count,
-            next_least: 0,
-            most_start: count,
-            most_end: count,
-            most_count,
-            next_most: count,
+            receivers_end: 0,
+            receiver_load,
+            next_receiver: 0,
+            donors_start: count,
+            donors_end: count,
+            donor_load,
+            last_donor: count,
         }
     }
 
@@ -242,7 +242,7 @@ impl SubscriberLoads {
 
     /// Whether the donors have at most one partition more than the receivers, so that a move cannot help.
     fn is_balanced(&self) -> bool {
-        self.most_count - self.least_count <= 1
+        self.donor_load - self.receiver_load <= 1
     }
 
     /// Chooses a partition of a most loaded subscriber for a least loaded one. Returns `None` if no move can help.
@@ -251,69 +251,69 @@ impl SubscriberLoads {
             return None;
         }
 
-        let partition = self.take_from_most(loads, partitions_by_owner)?;
-        let receiver = self.next_least(loads);
+        let partition = self.take_from_donor(loads, partitions_by_owner)?;
+        let receiver = self.next_receiver(loads);
         // Either call may have started a new pass, in which the loads of donors and receivers are closer together.
         if self.is_balanced() { None } else { Some(Move { partition, receiver }) }
     }
 
     /// Advances to the next receiver, and returns its member number.
-    fn next_least(&mut self, loads: &[usize]) -> usize {
-        let is_pass_over = self.next_least >= self.least_end;
+    fn next_receiver(&mut self, loads: &[usize]) -> usize {
+        let is_pass_over = self.next_receiver >= self.receivers_end;
         if is_pass_over {
             self.start_receiver_pass(loads);
         }
 
-        let member = self.members[self.next_least];
-        self.next_least += 1;
+        let member = self.members[self.next_receiver];
+        self.next_receiver += 1;
         member
     }
 
     /// Raises the receivers' load by one, and adds the members with that load to the receivers.
     fn start_receiver_pass(&mut self, loads: &[usize]) {
-        self.least_count += 1;
-        while self.least_end < self.members.len() && self.load_at(self.least_end, loads) == self.least_count {
-            self.least_end += 1;
+        self.receiver_load += 1;
+        while self.receivers_end < self.members.len() && self.load_at(self.receivers_end, loads) == self.receiver_load {
+            self.receivers_end += 1;
         }
-        self.next_least = 0;
+        self.next_receiver = 0;
     }
 
     /// Advances to the next donor, and returns its member number. Returns `None` if all members are exhausted.
-    fn next_most(&mut self, loads: &[usize]) -> Option<usize> {
-        let is_pass_over = self.next_most <= self.most_start;
+    fn next_donor(&mut self, loads: &[usize]) -> Option<usize> {
+        let is_pass_over = self.last_donor <= self.donors_start;
         if is_pass_over {
             self.start_donor_pass(loads);
         }
 
-        let are_all_exhausted = self.next_most == 0;
+        let are_all_exhausted = self.last_donor == 0;
         if are_all_exhausted {
             return None;
         }
-        self.next_most -= 1;
-        Some(self.members[self.next_most])
+        self.last_donor -= 1;
+        Some(self.members[self.last_donor])
     }
 
     /// Lowers the donors' load, and adds the members with that load to the donors.
     fn start_donor_pass(&mut self, loads: &[usize]) {
-        let has_no_donors = self.most_end <= self.most_start;
-        let has_other_members = self.most_start > 0;
+        let has_no_donors = self.donors_end <= self.donors_start;
+        let has_other_members = self.donors_start > 0;
         if has_no_donors && has_other_members {
             // Skip to the highest load among the other members.
-            self.most_count = self.load_at(self.most_start - 1, loads);
+            self.donor_load = self.load_at(self.donors_start - 1, loads);
         } else {
-            self.most_count -= 1;
+            self.donor_load -= 1;
         }
 
-        while self.most_start > 0 && self.load_at(self.most_start - 1, loads) == self.most_count {
-            self.most_start -= 1;
+        while self.donors_start > 0 && self.load_at(self.donors_start - 1, loads) == self.donor_load {
+            self.donors_start -= 1;
         }
-        self.next_most = self.most_end;
+        self.last_donor = self.donors_end;
     }
 
     /// Takes a partition of the next donor out of `partitions_by_owner`. Returns `None` if no donor is left.
-    fn take_from_most(&mut self, loads: &[usize], partitions_by_owner: &mut BTreeMap<usize, Vec<i32>>) -> Option<i32> {
+    fn take_from_donor(&mut self, loads: &[usize], partitions_by_owner: &mut BTreeMap<usize, Vec<i32>>) -> Option<i32> {
         loop {
-            let donor = self.next_most(loads)?;
+            let donor = self.next_donor(loads)?;
             if let Some(partition) = partitions_by_owner.get_mut(&donor).and_then(Vec::pop) {
                 return Some(partition);
             }
@@ -324,7 +324,7 @@ impl SubscriberLoads {
     /// Moves the donor that was chosen last to the exhausted ones. The rightmost donor, which has had its turn in this
     /// pass, takes its place.
     fn exhaust_current_donor(&mut self) {
-        self.members.swap(self.next_most, self.most_end - 1);
-        self.most_end -= 1;
+        self.members.swap(self.last_donor, self.donors_end - 1);
+        self.donors_end -= 1;
     }
 }

@@ -127,7 +127,7 @@ impl ConsumerGroupFixture {
     pub(super) fn advance(&mut self, by: Duration) {
         self.now.at += by;
         self.now.wall_ms += by.as_millis() as i64;
-        self.group.remove_void_deadlines(self.now);
+        self.group.remove_obsolete_revocation_deadlines(self.now);
         let expired = self.group.expired_members(self.now);
         if expired.is_empty() {
             return;

@@ -27,8 +27,8 @@ fn active(tasks: &Tasks) -> Tasks {
     tasks.partitions().filter(|(key, _)| key.role == Role::Active).collect()
 }
 
-fn spec(id: &str, tasks: i32, standbys: usize) -> SubtopologySpec {
-    SubtopologySpec { id: id.into(), tasks, standbys }
+fn spec(id: &str, task_count: i32, standbys_per_task: usize) -> SubtopologySpec {
+    SubtopologySpec { id: id.into(), task_count, standbys_per_task }
 }
 
 #[test]
@@ -63,10 +63,11 @@ fn random_groups_are_complete_balanced_sticky_and_spread() {
             let distinct = |values: &mut dyn Iterator<Item = usize>| BTreeSet::from_iter(values).len();
             let processes = distinct(&mut members.iter().map(|it| it.0));
             let zones = distinct(&mut members.iter().map(|it| it.0 / 2));
-            for (subtopology, index) in subtopologies.iter().flat_map(|it| (0..it.tasks).map(move |index| (it, index)))
+            for (subtopology, index) in
+                subtopologies.iter().flat_map(|it| (0..it.task_count).map(move |index| (it, index)))
             {
                 let copies = &copies[&(subtopology.id.clone(), index)];
-                let wanted = processes.min(1 + subtopology.standbys);
+                let wanted = processes.min(1 + subtopology.standbys_per_task);
                 assert_eq!(copies.iter().filter(|(role, _)| *role == Role::Active).count(), 1, "seed {seed}");
                 assert_eq!(
                     (copies.len(), distinct(&mut copies.iter().map(|it| it.1))),

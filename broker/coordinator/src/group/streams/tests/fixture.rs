@@ -16,12 +16,12 @@ use crate::group::changes::EncodedRecord;
 use crate::group::memory::MemoryRoom;
 use crate::group::modern::GroupError;
 use crate::group::state::CurrentTime;
-use crate::group::streams::member::{Role, Tasks, wire};
+use crate::group::streams::member::{Role, Tasks, to_str_bytes};
 use crate::group::streams::records::StreamsRecord;
 use crate::group::streams::{StreamsGroup, StreamsHeartbeat};
 
 pub(super) fn internal(name: &str, partitions: i32) -> TopicInfo {
-    TopicInfo::default().with_name(wire(name).into()).with_partitions(partitions)
+    TopicInfo::default().with_name(to_str_bytes(name).into()).with_partitions(partitions)
 }
 
 /// Names that begin with `r` are repartition topics, and those with `c` changelogs.
@@ -30,8 +30,10 @@ pub(super) fn subtopology(id: &str, reads: &[&str], writes: &[&str]) -> Subtopol
         Vec::from_iter(names.iter().filter(|it| it.starts_with(letter)).map(|it| internal(it, 0)))
     };
     Subtopology::default()
-        .with_subtopology_id(wire(id))
-        .with_source_topics(reads.iter().filter(|name| !name.starts_with('r')).map(|name| wire(name).into()).collect())
+        .with_subtopology_id(to_str_bytes(id))
+        .with_source_topics(
+            reads.iter().filter(|name| !name.starts_with('r')).map(|name| to_str_bytes(name).into()).collect(),
+        )
         .with_repartition_source_topics(with(reads, 'r'))
         .with_repartition_sink_topics(with(writes, 'r').into_iter().map(|topic| topic.name).collect())
         .with_state_changelog_topics(with(writes, 'c'))
@@ -85,8 +87,8 @@ impl Client {
     pub(super) fn request(&self) -> StreamsGroupHeartbeatRequest {
         let joins = self.epoch == 0;
         StreamsGroupHeartbeatRequest::default()
-            .with_group_id(wire("g").into())
-            .with_member_id(wire(&self.id))
+            .with_group_id(to_str_bytes("g").into())
+            .with_member_id(to_str_bytes(&self.id))
             .with_member_epoch(self.epoch)
             .with_rebalance_timeout_ms(if joins { 300_000 } else { -1 })
             .with_topology(joins.then(|| self.topology.clone()))

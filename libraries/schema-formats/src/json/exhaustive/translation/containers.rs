@@ -38,16 +38,16 @@ const ITEMS_AFTER_PREFIX: Group = Group::Others(0);
 /// Usually there is one case, which demands that no member fails the keyword's schema U. An evaluator with the guard G and
 /// `contains` C exempts the items that satisfy C, but only if G holds. That makes two cases:
 ///
-/// | `failed` | `harmless` | Demand                          |
-/// |----------|------------|---------------------------------|
-/// | U        | G          | unless G holds, no item fails U |
-/// | U, C     |            | no item fails both U and C      |
+/// | `failed` | `exemptions` | Demand                          |
+/// |----------|--------------|---------------------------------|
+/// | U        | G            | unless G holds, no item fails U |
+/// | U, C     |              | no item fails both U and C      |
 #[derive(Clone)]
 struct UnevaluatedCase<'a> {
     /// The schemas that the member fails.
     failed: Vec<Condition<'a>>,
     /// If one of these terms is true, the member counts as evaluated, so its failure does not matter.
-    harmless: Vec<Term>,
+    exemptions: Vec<Term>,
 }
 
 enum Coverage {
@@ -57,9 +57,9 @@ enum Coverage {
 
 impl<'a> Translator<'_, 'a> {
     /// The subschemas of `schema` for a group, and when each applies.
-    fn applying(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
+    fn subschemas_for(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
         self.spend(SUBSCHEMA_STEPS)?;
-        if self.only == Types::ARRAY {
+        if self.json_type == Types::ARRAY {
             Ok(item_schema(schema, group).into_iter().map(GuardedSchema::always).collect())
         } else {
             self.property_schemas(schema, group)
@@ -75,7 +75,7 @@ impl<'a> Translator<'_, 'a> {
         if let Some(name) = name
             && let Some(declared) = schema.keyword("properties").get(name)
         {
-            subschemas.push(GuardedSchema::always(schema.with(declared)));
+            subschemas.push(GuardedSchema::always(schema.nested(declared)));
         }
         for (pattern, subschema) in schema.entries("patternProperties") {
             subschemas.push(GuardedSchema { guard: self.matches(pattern, group)?, schema: subschema });
@@ -118,7 +118,7 @@ impl<'a> Translator<'_, 'a> {
     }
 
     /// The terms that all hold if an object satisfies the schema's keywords for objects.
-    pub(super) fn object(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
+    pub(super) fn object_terms(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.each_member(schema, "unevaluatedProperties")?;
         for name in required_names(schema) {
             terms.push(self.has_property(name)?);
@@ -126,38 +126,44 @@ impl<'a> Translator<'_, 'a> {
         for (name, subschema) in schema.dependencies() {
             let is_present = self.has_property(name)?;
             // If the dependency is a list of names, it is translated like a schema that requires them.
-            let is_satisfied = self.schema(subschema)?;
+            let is_satisfied = self.satisfies(subschema)?;
             terms.push(self.implication(is_present, is_satisfied));
         }
 
         if let Some(subschema) = schema.child("propertyNames") {
             terms.push(!self.has_failing_member(Group::Names, subschema)?);
         }
-        terms.push(self.within(schema, PROPERTY_LIMITS, Self::has_size_at_least)?);
+        terms.push(self.is_within_limits(schema, PROPERTY_LIMITS, Self::has_size_at_least)?);
         Ok(terms)
     }
 
     /// The terms that all hold if an array satisfies the schema's keywords for arrays.
-    pub(super) fn array(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
+    pub(super) fn array_terms(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.each_member(schema, "unevaluatedItems")?;
-        terms.push(self.within(schema, ITEM_LIMITS, Self::has_size_at_least)?);
+        terms.push(self.is_within_limits(schema, ITEM_LIMITS, Self::has_size_at_least)?);
         if let Some(contained) = schema.child("contains") {
             let conditions = [Condition::satisfies(contained)];
-            terms.push(self.within(schema, CONTAINS_LIMITS, |this, count| this.items(&conditions, count))?);
+            terms.push(
+                self.is_within_limits(schema, CONTAINS_LIMITS, |this, count| this.has_items(&conditions, count))?,
+            );
         }
         Ok(terms)
     }
 
     /// The term for "the object or array has at least `count` members".
     fn has_size_at_least(&mut self, count: u64) -> Result<Term, SchemaError> {
-        if self.only == Types::ARRAY { self.items(&[], count) } else { self.members(Group::Names, &[], count) }
+        if self.json_type == Types::ARRAY {
+            self.has_items(&[], count)
+        } else {
+            self.has_members(Group::Names, &[], count)
+        }
     }
 
     /// The term for "the object or array is as large as one of these values".
-    pub(super) fn size_of_one(&mut self, values: &[Value]) -> Result<Term, SchemaError> {
+    pub(super) fn has_size_of_one_of(&mut self, values: &[Value]) -> Result<Term, SchemaError> {
         let mut sizes = Vec::new();
         for value in values {
-            let size = match (value, self.only) {
+            let size = match (value, self.json_type) {
                 (Value::Array(items), Types::ARRAY) => items.len() as u64,
                 (Value::Object(entries), Types::OBJECT) => entries.len() as u64,
                 _ => continue,
@@ -171,7 +177,7 @@ impl<'a> Translator<'_, 'a> {
     }
 
     /// The term for "a count is within the schema's limits". `at_least` builds the term for "the count is at least n".
-    fn within(
+    fn is_within_limits(
         &mut self,
         schema: Node<'a>,
         keywords: LimitKeywords,
@@ -190,19 +196,19 @@ impl<'a> Translator<'_, 'a> {
     ///
     /// The items are spread over several groups, so the term is built from the back of the array. With a prefix of one item, "at
     /// least 2 qualify" becomes: "at least 2 of the rest qualify, or item 0 and at least 1 of the rest do".
-    fn items(&mut self, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
+    fn has_items(&mut self, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
         // An item *qualifies* if it meets the conditions. The *tail* is the items handled so far: at first, those after the prefix.
         // `enough[n]` is the term for "at least `count - n` items of the tail qualify", which is enough if `n` earlier items do.
         let mut enough = Vec::new();
-        for earlier_count in 0..=count.min(self.prefix as u64) {
-            enough.push(self.members(ITEMS_AFTER_PREFIX, conditions, count - earlier_count)?);
+        for earlier_count in 0..=count.min(self.prefix_length as u64) {
+            enough.push(self.has_members(ITEMS_AFTER_PREFIX, conditions, count - earlier_count)?);
         }
 
         // Each round extends the tail by the item before it. The longer tail has enough if the old tail had, or if the new item
         // qualifies and the old tail lacked only one.
-        for index in (0..self.prefix).rev() {
+        for index in (0..self.prefix_length).rev() {
             self.spend(COUNTING_TERM_STEPS * enough.len())?;
-            let item_qualifies = self.members(Group::One(index), conditions, 1)?;
+            let item_qualifies = self.has_members(Group::One(index), conditions, 1)?;
             for earlier_count in 0..enough.len() - 1 {
                 let enough_with_item = self.all([item_qualifies, enough[earlier_count + 1]]);
                 enough[earlier_count] = self.any([enough[earlier_count], enough_with_item]);
@@ -220,7 +226,7 @@ impl<'a> Translator<'_, 'a> {
         let evaluators = if unevaluated_schema.is_some() { self.evaluators(schema)? } else { Vec::new() };
 
         for group in self.groups.clone() {
-            for subschema in self.applying(schema, group)? {
+            for subschema in self.subschemas_for(schema, group)? {
                 let fails = self.has_failing_member(group, subschema.schema)?;
                 terms.push(!self.all([subschema.guard, fails]));
             }
@@ -242,7 +248,7 @@ impl<'a> Translator<'_, 'a> {
     ) -> Result<(), SchemaError> {
         let mut ways_to_evaluate = Vec::new();
         let mut cases =
-            vec![UnevaluatedCase { failed: vec![Condition::fails(unevaluated_schema)], harmless: Vec::new() }];
+            vec![UnevaluatedCase { failed: vec![Condition::fails(unevaluated_schema)], exemptions: Vec::new() }];
         for (index, evaluator) in evaluators.iter().enumerate() {
             // The first evaluator is the schema itself. A nested one with the same keyword evaluates every member.
             let is_nested = index > 0;
@@ -254,7 +260,7 @@ impl<'a> Translator<'_, 'a> {
             ways_to_evaluate.push(self.evaluates_group(*evaluator, group, coverage)?);
 
             // Since draft 2020-12, `contains` evaluates the items that satisfy it, which may be only a part of the group.
-            if self.only == Types::ARRAY
+            if self.json_type == Types::ARRAY
                 && let Some(contained) = evaluator.schema.evaluating_contains()
             {
                 self.charge_case_copies(&cases, index)?;
@@ -264,9 +270,9 @@ impl<'a> Translator<'_, 'a> {
 
         // In each case, the failure is harmless, or the whole group is evaluated, or no member fails in that way.
         let is_evaluated = self.any(ways_to_evaluate);
-        for UnevaluatedCase { failed, harmless } in cases {
-            let fails = self.members(group, &failed, 1)?;
-            terms.push(self.any(harmless.into_iter().chain([is_evaluated, !fails])));
+        for UnevaluatedCase { failed, exemptions } in cases {
+            let fails = self.has_members(group, &failed, 1)?;
+            terms.push(self.any(exemptions.into_iter().chain([is_evaluated, !fails])));
         }
         Ok(())
     }
@@ -278,7 +284,8 @@ impl<'a> Translator<'_, 'a> {
         group: Group,
         coverage: Coverage,
     ) -> Result<Term, SchemaError> {
-        let subschema_guards = self.applying(evaluator.schema, group)?.into_iter().map(|subschema| subschema.guard);
+        let subschema_guards =
+            self.subschemas_for(evaluator.schema, group)?.into_iter().map(|subschema| subschema.guard);
         let covers_group = match coverage {
             Coverage::AllMembers => Term::TRUE,
             Coverage::MembersWithSubschema => self.any(subschema_guards),
@@ -307,10 +314,10 @@ impl<'a> Translator<'_, 'a> {
         children.extend(self.parts(schema)?.into_iter().map(GuardedSchema::always));
 
         // A branch or a condition evaluates members only if the value satisfies it.
-        for branch in schema.list("anyOf").chain(schema.list("oneOf")).chain(schema.child("if")) {
-            children.push(GuardedSchema { guard: self.schema(branch)?, schema: branch });
+        for branch in schema.children("anyOf").chain(schema.children("oneOf")).chain(schema.child("if")) {
+            children.push(GuardedSchema { guard: self.satisfies(branch)?, schema: branch });
         }
-        if self.only == Types::OBJECT {
+        if self.json_type == Types::OBJECT {
             for (name, dependent) in schema.entries("dependentSchemas") {
                 children.push(GuardedSchema { guard: self.has_property(name)?, schema: dependent });
             }
@@ -332,7 +339,7 @@ impl<'a> Translator<'_, 'a> {
 fn item_schema(schema: Node<'_>, group: Group) -> Option<Node<'_>> {
     let (prefix_keyword, rest_keyword) = item_keywords(schema);
     let prefix_schema = match group {
-        Group::One(index) => schema.items_of(prefix_keyword).get(index).map(|value| schema.with(value)),
+        Group::One(index) => schema.items_of(prefix_keyword).get(index).map(|value| schema.nested(value)),
         Group::Others(_) | Group::Names => None,
     };
     prefix_schema.or(schema.child(rest_keyword))
@@ -345,7 +352,7 @@ fn split_by_contains<'a>(cases: &mut Vec<UnevaluatedCase<'a>>, contained: Node<'
         case.failed.push(Condition::fails(contained));
     }
     for case in cases.iter_mut() {
-        case.harmless.push(guard);
+        case.exemptions.push(guard);
     }
     cases.extend(failing_contains);
 }

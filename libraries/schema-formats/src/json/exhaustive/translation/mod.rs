@@ -94,7 +94,7 @@ pub(super) struct Translation<'a> {
     pub(super) formulas: Formulas,
     pub(super) atoms: IndexSet<Atom<'a>>,
     /// The schemas that [`Atom::Keywords`] refers to.
-    pub(super) own: Vec<Node<'a>>,
+    pub(super) keyword_schemas: Vec<Node<'a>>,
     /// All property names and patterns that the schemas mention.
     pub(super) names: IndexSet<&'a str>,
     pub(super) patterns: IndexSet<&'a str>,
@@ -106,10 +106,10 @@ struct Translator<'s, 'a> {
     /// Holds the budget, the regex matcher, and the subschemas that literals refer to by index.
     search: &'s mut Search<'a>,
     /// The formula is only about values of this one type.
-    only: Types,
+    json_type: Types,
     result: Translation<'a>,
     /// The number of leading array items that have subschemas of their own, as in `prefixItems`.
-    prefix: usize,
+    prefix_length: usize,
     /// The groups of an object's or array's members, without [`Group::Names`]. Empty for other types.
     groups: Vec<Group>,
     /// The terms of the schemas that are translated already, by the memory address of the schema's JSON.
@@ -119,19 +119,19 @@ struct Translator<'s, 'a> {
 
 impl<'a> Translation<'a> {
     /// Returns the term for "a value of this type fits the query", and the tables that the term refers to.
-    pub(super) fn of(search: &mut Search<'a>, only: Types, query: &Query) -> Result<(Term, Self), SchemaError> {
+    pub(super) fn of(search: &mut Search<'a>, json_type: Types, query: &Query) -> Result<(Term, Self), SchemaError> {
         let mut translator = Translator {
             search,
-            only,
+            json_type,
             result: Self {
                 formulas: Formulas::new(),
                 atoms: IndexSet::new(),
-                own: Vec::new(),
+                keyword_schemas: Vec::new(),
                 names: IndexSet::new(),
                 patterns: IndexSet::new(),
                 combinations: Vec::new(),
             },
-            prefix: 0,
+            prefix_length: 0,
             groups: Vec::new(),
             terms: HashMap::new(),
             nesting: 0,
@@ -141,14 +141,14 @@ impl<'a> Translation<'a> {
     }
 
     pub(super) fn keyword_schema(&self, index: usize) -> Node<'a> {
-        self.own[index]
+        self.keyword_schemas[index]
     }
 }
 
 impl<'a> Translator<'_, 'a> {
     fn fits_query(&mut self, query: &Query) -> Result<Term, SchemaError> {
         let mut parts = Vec::new();
-        if self.only == Types::OBJECT || self.only == Types::ARRAY {
+        if self.json_type == Types::OBJECT || self.json_type == Types::ARRAY {
             self.collect_mentioned_members(query)?;
             self.groups = self.find_groups()?;
             parts.push(self.rules_of_groups()?);
@@ -156,9 +156,9 @@ impl<'a> Translator<'_, 'a> {
 
         // The query demands that no list in `excluded` is true as a whole, and that all literals in `holding` are true.
         for literals in &query.excluded {
-            parts.push(!self.literals(literals)?);
+            parts.push(!self.all_hold(literals)?);
         }
-        parts.push(self.literals(&query.holding)?);
+        parts.push(self.all_hold(&query.holding)?);
         Ok(self.all(parts))
     }
 
@@ -179,7 +179,7 @@ impl<'a> Translator<'_, 'a> {
     }
 
     fn charge_keywords(&self, schema: Node<'a>) -> Result<(), SchemaError> {
-        self.spend(NODE_STEPS + scalars::steps(schema))
+        self.spend(NODE_STEPS + scalars::keyword_steps(schema))
     }
 
     fn all(&mut self, terms: impl IntoIterator<Item = Term>) -> Term {
@@ -195,10 +195,10 @@ impl<'a> Translator<'_, 'a> {
         self.result.formulas.atom(number)
     }
 
-    fn literals(&mut self, literals: &[Literal]) -> Result<Term, SchemaError> {
+    fn all_hold(&mut self, literals: &[Literal]) -> Result<Term, SchemaError> {
         let mut terms = Vec::new();
         for literal in literals {
-            let term = self.schema(self.search.schemas[literal.schema])?;
+            let term = self.satisfies(self.search.schemas[literal.schema])?;
             terms.push(if literal.is_satisfied { term } else { !term });
         }
         Ok(self.all(terms))
@@ -206,7 +206,7 @@ impl<'a> Translator<'_, 'a> {
 
     /// The parts of `allOf`, and the targets of references. Fails, and so gives up the search, unless each reference has one target.
     fn parts(&self, schema: Node<'a>) -> Result<Vec<Node<'a>>, SchemaError> {
-        let mut parts: Vec<_> = schema.list("allOf").collect();
+        let mut parts: Vec<_> = schema.children("allOf").collect();
         self.spend(NODE_STEPS + parts.len())?;
         for keyword in schema.reference_keywords() {
             match schema.targets(keyword, self.search.comparison.budget)?.as_slice() {
@@ -230,10 +230,12 @@ impl<'a> Translator<'_, 'a> {
                 continue;
             }
 
-            pending.extend(self.parts(schema)?.into_iter().chain(schema.list("anyOf")).chain(schema.list("oneOf")));
+            pending.extend(
+                self.parts(schema)?.into_iter().chain(schema.children("anyOf")).chain(schema.children("oneOf")),
+            );
             pending.extend(["not", "if", "then", "else"].into_iter().filter_map(|keyword| schema.child(keyword)));
-            if self.only == Types::ARRAY {
-                self.prefix = self.prefix.max(prefix_length(schema));
+            if self.json_type == Types::ARRAY {
+                self.prefix_length = self.prefix_length.max(prefix_length(schema));
             } else {
                 pending.extend(schema.dependencies().map(|(_, dependency)| dependency));
                 self.collect_names_and_patterns(schema)?;
@@ -244,12 +246,13 @@ impl<'a> Translator<'_, 'a> {
 
     /// Divides the members into groups, by the collected names, patterns and first items. Also fills in `result.combinations`.
     fn find_groups(&mut self) -> Result<Vec<Group>, SchemaError> {
-        self.spend(self.prefix)?;
+        self.spend(self.prefix_length)?;
         let patterns: Vec<_> = self.result.patterns.iter().copied().collect();
         self.result.combinations = self.search.comparison.patterns.combinations(&patterns)?;
 
         // An array has no patterns. Their only combination is the empty one, so its other items form one group.
-        let single_member_count = if self.only == Types::ARRAY { self.prefix } else { self.result.names.len() };
+        let single_member_count =
+            if self.json_type == Types::ARRAY { self.prefix_length } else { self.result.names.len() };
         let single_members = (0..single_member_count).map(Group::One);
         let other_members = (0..self.result.combinations.len()).map(Group::Others);
         Ok(single_members.chain(other_members).collect())
@@ -276,7 +279,7 @@ impl<'a> Translator<'_, 'a> {
         }
 
         let mut rules = Vec::new();
-        if self.only == Types::ARRAY {
+        if self.json_type == Types::ARRAY {
             for (has_item, has_next_item) in group_has_member.iter().zip(group_has_member.iter().skip(1)) {
                 rules.push(self.implication(*has_next_item, *has_item));
             }
@@ -295,15 +298,15 @@ impl<'a> Translator<'_, 'a> {
 
     /// The term for "the group is not empty".
     fn has_member(&mut self, group: Group) -> Result<Term, SchemaError> {
-        self.members(group, &[], 1)
+        self.has_members(group, &[], 1)
     }
 
     fn has_failing_member(&mut self, group: Group, schema: Node<'a>) -> Result<Term, SchemaError> {
-        self.members(group, &[Condition::fails(schema)], 1)
+        self.has_members(group, &[Condition::fails(schema)], 1)
     }
 
     /// The term for "the group has at least `count` members that meet all these conditions".
-    fn members(&mut self, group: Group, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
+    fn has_members(&mut self, group: Group, conditions: &[Condition<'a>], count: u64) -> Result<Term, SchemaError> {
         self.charge_members_atom(conditions)?;
         if count == 0 {
             return Ok(Term::TRUE);
@@ -317,7 +320,7 @@ impl<'a> Translator<'_, 'a> {
                 // No member fails `true` or satisfies `false`.
                 Some(_) => return Ok(Term::FALSE),
                 None => {
-                    let schema_index = self.search.number(schema)?;
+                    let schema_index = self.search.index_of(schema)?;
                     literals.push(Literal { schema: schema_index, is_satisfied });
                 }
             }
@@ -326,12 +329,12 @@ impl<'a> Translator<'_, 'a> {
     }
 
     /// The term for "the value satisfies this schema".
-    fn schema(&mut self, schema: Node<'a>) -> Result<Term, SchemaError> {
+    fn satisfies(&mut self, schema: Node<'a>) -> Result<Term, SchemaError> {
         self.charge_schema_lookup(schema)?;
         if let Some(term) = self.terms.get(&address(schema.value)) {
             return Ok(*term);
         }
-        if !Types::of_schema(schema).has(self.only) {
+        if !Types::of_schema(schema).overlaps(self.json_type) {
             return Ok(Term::FALSE);
         }
         if self.nesting == MAX_NESTING {
@@ -350,9 +353,9 @@ impl<'a> Translator<'_, 'a> {
     /// The terms that all hold if the value satisfies the schema's keywords.
     fn keyword_terms(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.applicators(schema)?;
-        match self.only {
-            Types::OBJECT => terms.extend(self.object(schema)?),
-            Types::ARRAY => terms.extend(self.array(schema)?),
+        match self.json_type {
+            Types::OBJECT => terms.extend(self.object_terms(schema)?),
+            Types::ARRAY => terms.extend(self.array_terms(schema)?),
             _ => {}
         }
 
@@ -360,11 +363,11 @@ impl<'a> Translator<'_, 'a> {
         // An object or an array that has to equal a value of `enum` or `const` also has that value's size.
         let is_container = !self.groups.is_empty();
         if is_container && let Some(values) = scalars::listed_values(schema) {
-            let has_size_of_a_value = self.size_of_one(values)?;
+            let has_size_of_a_value = self.has_size_of_one_of(values)?;
             terms.push(has_size_of_a_value);
         }
 
-        if has_untranslated_keywords(schema, self.only) {
+        if has_untranslated_keywords(schema, self.json_type) {
             terms.push(self.keywords_atom(schema));
         }
         Ok(terms)
@@ -372,32 +375,32 @@ impl<'a> Translator<'_, 'a> {
 
     /// Adds the one atom that stands for all keywords of the schema that get no terms of their own.
     fn keywords_atom(&mut self, schema: Node<'a>) -> Term {
-        let index = self.result.own.len();
-        self.result.own.push(schema);
+        let index = self.result.keyword_schemas.len();
+        self.result.keyword_schemas.push(schema);
         self.atom(Atom::Keywords(index))
     }
 
     fn schemas(&mut self, schemas: impl IntoIterator<Item = Node<'a>>) -> Result<Vec<Term>, SchemaError> {
-        schemas.into_iter().map(|schema| self.schema(schema)).collect()
+        schemas.into_iter().map(|schema| self.satisfies(schema)).collect()
     }
 
     /// Translates the keywords whose subschemas apply to the value itself: references, `allOf`, `anyOf`, `oneOf`, `not` and `if`.
     fn applicators(&mut self, schema: Node<'a>) -> Result<Vec<Term>, SchemaError> {
         let mut terms = self.schemas(self.parts(schema)?)?;
         if schema.keyword("anyOf").is_array() {
-            let branches = self.schemas(schema.list("anyOf"))?;
+            let branches = self.schemas(schema.children("anyOf"))?;
             terms.push(self.at_least_one(branches));
         }
         if schema.keyword("oneOf").is_array() {
-            let branches = self.schemas(schema.list("oneOf"))?;
+            let branches = self.schemas(schema.children("oneOf"))?;
             self.require_exactly_one(branches, &mut terms);
         }
 
         if let Some(excluded) = schema.child("not") {
-            terms.push(!self.schema(excluded)?);
+            terms.push(!self.satisfies(excluded)?);
         }
         for consequence in self.consequences(schema)? {
-            let is_satisfied = self.schema(consequence.schema)?;
+            let is_satisfied = self.satisfies(consequence.schema)?;
             terms.push(self.implication(consequence.guard, is_satisfied));
         }
         Ok(terms)
@@ -426,7 +429,7 @@ impl<'a> Translator<'_, 'a> {
     /// `then` and `else`, and when each applies.
     fn consequences(&mut self, schema: Node<'a>) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
         let Some(condition) = schema.child("if") else { return Ok(Vec::new()) };
-        let holds = self.schema(condition)?;
+        let holds = self.satisfies(condition)?;
         let mut consequences = Vec::new();
         for (guard, keyword) in [(holds, "then"), (!holds, "else")] {
             if let Some(consequence) = schema.child(keyword) {
