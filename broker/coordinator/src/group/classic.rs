@@ -133,16 +133,15 @@ impl ClassicGroup {
         group
     }
 
-    /// Returns the group's record. If `assignments` are given, they are stored in place of the members' current ones.
-    pub(super) fn to_record(&self, assignments: Option<&HashMap<Arc<str>, Bytes>>) -> GroupMetadataValue {
+    pub(super) fn to_record(&self) -> GroupMetadataValue {
+        self.to_record_with(|member| member.assignment.clone())
+    }
+
+    pub(super) fn to_record_with(&self, assignment_of: impl Fn(&ClassicMember) -> Bytes) -> GroupMetadataValue {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let mut members = Vec::with_capacity(self.members.len());
         for member in self.members.values() {
-            let assignment = match assignments {
-                Some(assignments) => assignments.get(&member.id).cloned().unwrap_or_default(),
-                None => member.assignment.clone(),
-            };
-            members.push(member.to_record(protocol, assignment));
+            members.push(member.to_record(protocol, assignment_of(member)));
         }
 
         GroupMetadataValue {
@@ -269,7 +268,7 @@ impl ClassicGroup {
     }
 
     /// Returns the response to a JoinGroup without the list of members, which only a leader gets.
-    pub(super) fn join_response(&self, member: &Arc<str>, with_members: bool) -> JoinResponse {
+    pub(super) fn join_response(&self, member: &Arc<str>) -> JoinResponse {
         JoinResponse {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
@@ -277,7 +276,7 @@ impl ClassicGroup {
             leader: self.leader.clone().unwrap_or_default(),
             member: Arc::clone(member),
             skip_assignment: false,
-            members: if with_members { self.response_members() } else { Vec::new() },
+            members: Vec::new(),
         }
     }
 

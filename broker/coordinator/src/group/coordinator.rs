@@ -57,6 +57,9 @@ pub struct GroupCoordinator {
 /// This many comparisons of names, or moves of members in their list, take as long as one of [`MAX_QUICK_ITEMS`].
 const COMPARISONS_PER_ITEM: usize = 100;
 
+/// For a change that counts towards no principal's limits, such as that of a timer, a mirror or another broker.
+pub(super) const NO_REQUESTER: Option<&Requester> = None;
+
 /// The answer to a JoinGroup that was not refused at once.
 pub(super) enum JoinAnswer {
     /// The member has joined a consumer group.

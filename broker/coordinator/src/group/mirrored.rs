@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::changes::{ChangeReceiver, wait_until_durable};
-use super::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
+use super::coordinator::{GroupCoordinator, GroupEntry, NO_REQUESTER, check_group_id};
 use super::limits::{MAX_BYTES_FOR_MIRRORS, MAX_GROUPS_FOR_MIRRORS};
 use super::offsets::TopicPartition;
 use super::records::OffsetCommitValue;
@@ -60,7 +60,7 @@ impl GroupCoordinator {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
 
-        let entry = self.find_or_create(id, None)?;
+        let entry = self.find_or_create(id, NO_REQUESTER)?;
         let outcome = self.with_group(&entry, |group, now| {
             self.append_copied_offsets(&entry, group, mirror_created_ms, offsets, now)
         })?;
@@ -98,7 +98,7 @@ impl GroupCoordinator {
 
         let added_bytes = group.offsets.growth(&offsets).bytes;
         let exceeds_mirror_limit = added_bytes > 0 && self.memory.bytes() + added_bytes > MAX_BYTES_FOR_MIRRORS;
-        if !group.has_room_for(&offsets, self.memory.room(None)) || exceeds_mirror_limit {
+        if !group.has_room_for(&offsets, self.memory.room(NO_REQUESTER)) || exceeds_mirror_limit {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
 
@@ -152,7 +152,7 @@ impl GroupCoordinator {
         }
 
         // There were no committed offsets to remove. A share group has delivery states instead.
-        self.delete_share_offsets(None, id, &Vec::from_iter(topics)).await.map_err(|error| error.code)?;
+        self.delete_share_offsets(NO_REQUESTER, id, &Vec::from_iter(topics)).await.map_err(|error| error.code)?;
         Ok(())
     }
 

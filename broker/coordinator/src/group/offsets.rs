@@ -16,7 +16,7 @@ use super::limits::{MAX_OFFSET_BYTES_PER_GROUP, MAX_OFFSETS_PER_GROUP, MAX_QUICK
 use super::member::MemberIdentity;
 use super::memory::MemoryRoom;
 use super::records::{OffsetCommitValue, subscribed_topics};
-use super::restore::is_of_later_catalog;
+use super::restore::{is_cluster, is_of_later_catalog};
 use super::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
 use super::transactional::PendingTransactionalOffsets;
 
@@ -156,8 +156,7 @@ impl OffsetCommitValue {
     /// topics: this broker's catalog may still have an older topic with the same name.
     pub(super) fn is_orphaned(&self, image: &CatalogImage, topic: &str) -> bool {
         let Some(id) = self.topic_id else { return false };
-        let is_cluster = image.data_shards > 0;
-        if is_cluster {
+        if is_cluster(image) {
             return image.deleted_topics.contains(&id);
         }
         let is_live_or_restorable = image.stored_topic(id).is_some();
@@ -292,7 +291,9 @@ impl Group {
 
     /// Returns the retention time of offsets. Brokers may have different settings, and the longest one applies.
     fn longest_retention_ms(&self, image: &CatalogImage) -> i64 {
-        let reported_minutes = image.broker_settings.longest(Retention::Offsets, /* own_value */ 0);
+        // This broker's own setting is in milliseconds, and is compared below.
+        let own_minutes = 0;
+        let reported_minutes = image.broker_settings.longest(Retention::Offsets, own_minutes);
         let reported_ms = reported_minutes.saturating_mul(MS_PER_MINUTE);
         self.settings.offsets_retention_ms.max(i64::try_from(reported_ms).unwrap_or(i64::MAX))
     }

@@ -22,6 +22,8 @@ use super::state::{CurrentTime, GroupState};
 /// How long a new member may wait for its first generation. Until then, this timeout replaces its session timeout.
 const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 
+const NO_CLIENT_REASON: &str = "";
+
 type JoinSender = oneshot::Sender<JoinResult>;
 
 enum Joiner {
@@ -180,10 +182,12 @@ impl ClassicGroup {
         let _ = reply.send(Ok(response));
     }
 
-    /// Only the response for the leader lists the members.
     fn response_for(&self, id: &Arc<str>) -> JoinResponse {
-        let with_members = self.is_leader(id);
-        self.join_response(id, with_members)
+        let mut response = self.join_response(id);
+        if self.is_leader(id) {
+            response.members = self.response_members();
+        }
+        response
     }
 
     /// Adds a member, whose response waits for the next generation.
@@ -243,7 +247,7 @@ impl ClassicGroup {
         if let Some(member) = self.members.get_mut(&id) {
             member.join_reply = Some(reply);
         }
-        self.note_cause(&id, "restarted", /* reason */ "");
+        self.note_cause(&id, "restarted", NO_CLIENT_REASON);
         // Even a rebalance that is completing starts again, because the leader may be assigning to the old member id.
         self.rebalance(now);
     }
@@ -257,7 +261,7 @@ impl ClassicGroup {
     /// Like [`Self::response_that_skips_assignment`], for an older client, which always computes assignments if it is
     /// the leader. The response has the leader's id from before the restart, so the client takes itself for a follower.
     fn response_as_follower(&self, id: &Arc<str>, old_leader: Option<Arc<str>>) -> JoinResponse {
-        let mut response = self.join_response(id, /* with_members */ false);
+        let mut response = self.join_response(id);
         if let Some(leader) = old_leader {
             response.leader = leader;
         }

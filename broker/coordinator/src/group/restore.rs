@@ -191,11 +191,15 @@ impl Group {
     }
 }
 
+/// Only a cluster divides its storage into shards.
+pub(super) fn is_cluster(image: &CatalogImage) -> bool {
+    image.data_shards > 0
+}
+
 /// Whether the offset's topic has not reached this broker yet. In a cluster, a topic may arrive later than its offsets.
 pub(super) fn is_of_later_catalog(image: &CatalogImage, value: &OffsetCommitValue) -> bool {
     let Some(id) = value.topic_id else { return false };
-    let is_cluster = image.data_shards > 0;
-    is_cluster && image.stored_topic(id).is_none() && !image.deleted_topics.contains(&id)
+    is_cluster(image) && image.stored_topic(id).is_none() && !image.deleted_topics.contains(&id)
 }
 
 impl GroupCoordinator {

@@ -279,8 +279,10 @@ impl Group {
 
         let write = classic.metadata_writes.pop()?;
         let value = match &write {
-            MetadataWrite::Assignment { assignments, .. } => classic.to_record(Some(assignments)),
-            MetadataWrite::EmptyGroup | MetadataWrite::StaticMemberReplaced { .. } => classic.to_record(None),
+            MetadataWrite::Assignment { assignments, .. } => {
+                classic.to_record_with(|member| assignments.get(&member.id).cloned().unwrap_or_default())
+            }
+            MetadataWrite::EmptyGroup | MetadataWrite::StaticMemberReplaced { .. } => classic.to_record(),
         };
         Some((write, value))
     }
@@ -519,7 +521,7 @@ mod tests {
     #[test]
     fn classic_write_in_flight_is_answered_after_upgrade() {
         let (mut group, now) = consumer_group();
-        let response = ClassicGroup::new("g".into(), Arc::default(), now).join_response(&"m".into(), false);
+        let response = ClassicGroup::new("g".into(), Arc::default(), now).join_response(&"m".into());
         let (reply, mut receiver) = oneshot::channel();
         let write = MetadataWrite::StaticMemberReplaced { reply, response };
         let number = group.add_in_flight(GroupChange::MetadataWritten(write));

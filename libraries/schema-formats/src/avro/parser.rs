@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::limits::MAX_NAME_BYTES;
 use super::logical::Logical;
 use super::names::{Definitions, FoundType, NAMED_KINDS, NO_NAMESPACE, TypeName, enter_type};
-use super::types::{Field, Kind, Name, NamedList, Type, TypeId, Types};
+use super::types::{DuplicateName, Field, Kind, Name, NamedList, Type, TypeId, Types};
 use super::{steps_for, with_reason};
 use crate::exact_json::Json;
 use crate::{Budget, SchemaError};
@@ -252,8 +252,8 @@ impl<'a> Parser<'a> {
         for name in names {
             entries.push((self.copy_name(name)?, ()));
         }
-        let symbols =
-            NamedList::new(entries).map_err(|symbol| definition.error(&format!("has the symbol {symbol} twice")))?;
+        let symbols = NamedList::new(entries)
+            .map_err(|DuplicateName(symbol)| definition.error(&format!("has the symbol {symbol} twice")))?;
 
         let default = definition.object.get_str("default");
         if let Some(default) = default
@@ -271,8 +271,8 @@ impl<'a> Parser<'a> {
             let (name, field) = self.field(declaration, definition.name)?;
             entries.push((self.copy_name(name)?, field));
         }
-        let fields =
-            NamedList::new(entries).map_err(|field| definition.error(&format!("has the field {field} twice")))?;
+        let fields = NamedList::new(entries)
+            .map_err(|DuplicateName(field)| definition.error(&format!("has the field {field} twice")))?;
         Ok(Kind::Record(fields))
     }
 

@@ -72,9 +72,10 @@ pub(super) struct NamedList<T> {
     pub(super) sorted: Vec<usize>,
 }
 
+pub(super) struct DuplicateName(pub(super) String);
+
 impl<T> NamedList<T> {
-    /// Indexes the entries by name. If a name occurs twice, returns that name as the error.
-    pub(super) fn new(entries: Vec<(String, T)>) -> Result<Self, String> {
+    pub(super) fn new(entries: Vec<(String, T)>) -> Result<Self, DuplicateName> {
         let name_at = |position: usize| {
             let (name, _) = &entries[position];
             name
@@ -83,7 +84,7 @@ impl<T> NamedList<T> {
         sorted.sort_unstable_by_key(|position| name_at(*position));
 
         match sorted.windows(2).find(|neighbors| name_at(neighbors[0]) == name_at(neighbors[1])) {
-            Some(neighbors) => Err(name_at(neighbors[0]).clone()),
+            Some(neighbors) => Err(DuplicateName(name_at(neighbors[0]).clone())),
             None => Ok(Self { entries, sorted }),
         }
     }

@@ -137,7 +137,8 @@ impl ConsumerGroup {
                 assignment: classic_assignment(member, image),
             };
             // A record has room for only one protocol, so the full list is set afterwards.
-            let mut classic_member = ClassicMember::from_record(value, /* protocol */ None, now.at);
+            let protocol = None;
+            let mut classic_member = ClassicMember::from_record(value, protocol, now.at);
             classic_member.protocols = classic.protocols.clone();
             group.add(classic_member, CONSUMER_PROTOCOL_TYPE.into());
         }

@@ -231,7 +231,7 @@ impl GroupCoordinator {
         // One batch deletes the consumer group and stores the classic one.
         let mut records = consumer.encoded_tombstones();
         let key = OffsetsTopicKey::Group { group: Arc::clone(&entry.id) };
-        records.push((key.encode(), Some(classic.to_record(/* assignments */ None).encode())));
+        records.push((key.encode(), Some(classic.to_record().encode())));
         self.append_change(entry, group, records, now)?;
 
         tracing::info!(group = %entry.id, members = classic.members.len(), "group downgraded to classic protocol");

@@ -18,12 +18,12 @@ use uuid::Uuid;
 use super::member::{ConsumerMember, MemberMetadata};
 use super::records::ConsumerRecord;
 use super::regexes::invalid_regex;
-use super::target::EpochIncrease;
 use super::{Assignor, ConsumerGroup, ConsumerProtocol, RequestContext, partitions_by_topic};
 use crate::group::ConsumerGroupSettings;
 use crate::group::limits::{MAX_ASSIGNOR_NAME_CHARS, MAX_GROUP_BYTES, MAX_NAME_BYTES, MIN_HEARTBEAT_INTERVAL};
 use crate::group::modern::{
-    Assignment, GroupError, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState, Protocol,
+    Assignment, EpochIncrease, GroupError, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
+    MemberState, Protocol,
 };
 use crate::group::state::CurrentTime;
 use crate::pattern::NamePattern;

@@ -28,7 +28,7 @@ use uuid::Uuid;
 use super::ConsumerGroupSettings;
 use super::changes::EncodedRecord;
 use super::limits::SUBSCRIBED_TOPIC_BYTES;
-use super::modern::{ModernGroup, Protocol};
+use super::modern::{EpochIncrease, ModernGroup, Protocol};
 use super::records::OffsetCommitValue;
 use super::state::GroupKind;
 pub use assignor::Assignor;
@@ -40,7 +40,6 @@ pub use queries::{ConsumerGroupDescription, ConsumerGroupMemberDescription, Topi
 use records::{ConsumerRecord, ResolvedRegex, SubscriptionRecord};
 use regexes::RegexMatches;
 use subscriptions::SubscriptionCounts;
-use target::EpochIncrease;
 pub(super) use target::metadata_hash;
 use zones::ZoneChanges;
 pub use zones::{ShardZoneSource, ShardZones};

@@ -11,15 +11,8 @@ use sha2::{Digest, Sha256};
 
 use super::assignor::{Assignor, GroupSpec, MemberSpec};
 use super::{ConsumerGroup, RequestContext};
+use crate::group::modern::EpochIncrease;
 use crate::group::state::CurrentTime;
-
-/// When [`ConsumerGroup::update_epoch`] increases the group epoch.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum EpochIncrease {
-    Always,
-    /// Only if the names, ids or partition counts of the subscribed topics have changed.
-    IfTopicsChanged,
-}
 
 /// Hashes the subscribed topics' names, ids and partition counts. Kafka uses a different hash function, so a group that
 /// is moved between Kafka and Lockgate rebalances once.
@@ -41,14 +34,13 @@ pub(in crate::group) fn metadata_hash(topics: &[&Topic]) -> i64 {
 
 impl ConsumerGroup {
     pub(super) fn update_epoch(&mut self, increase: EpochIncrease, image: &CatalogImage) {
-        let force_new_epoch = increase == EpochIncrease::Always;
         let is_hash_current = self.hashed_image_version == Some(image.version);
-        if is_hash_current && !force_new_epoch {
+        if is_hash_current && increase == EpochIncrease::IfTopicsChanged {
             return;
         }
         let topics: Vec<_> =
             self.subscribed_topics().into_iter().filter_map(|name| image.topic(name).map(Arc::as_ref)).collect();
-        self.set_metadata_hash(force_new_epoch, metadata_hash(&topics), image);
+        self.set_metadata_hash(increase, metadata_hash(&topics), image);
     }
 
     pub(super) fn is_too_soon_to_assign(&self, now: CurrentTime) -> bool {

@@ -110,6 +110,14 @@ pub(super) struct GroupEpoch {
     pub(super) metadata_hash: i64,
 }
 
+/// When [`ModernGroup::set_metadata_hash`] increases the group epoch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EpochIncrease {
+    Always,
+    /// Only if the hash of the subscribed topics has changed.
+    IfTopicsChanged,
+}
+
 #[derive(Debug)]
 pub(super) struct ModernGroup<P: Protocol> {
     pub(super) id: Arc<str>,
@@ -423,10 +431,9 @@ impl<P: Protocol> ModernGroup<P> {
         self.tombstones().iter().map(|record| P::encode(record, &self.id)).collect()
     }
 
-    /// Stores the hash of the subscribed topics. Increases the group epoch if the hash differs, or if that is forced.
-    pub(super) fn set_metadata_hash(&mut self, force_new_epoch: bool, metadata_hash: i64, image: &CatalogImage) {
+    pub(super) fn set_metadata_hash(&mut self, increase: EpochIncrease, metadata_hash: i64, image: &CatalogImage) {
         self.hashed_image_version = Some(image.version);
-        if force_new_epoch || metadata_hash != self.epoch.metadata_hash {
+        if increase == EpochIncrease::Always || metadata_hash != self.epoch.metadata_hash {
             self.apply_and_queue(GroupRecord::GroupEpoch(Some(GroupEpoch {
                 epoch: self.epoch.epoch + 1,
                 metadata_hash,

@@ -11,7 +11,7 @@ use super::heartbeat::ShareHeartbeatRequest;
 use super::records::ShareRecord;
 use super::{ShareGroup, ShareGrowth};
 use crate::group::consumer::partitions_by_topic;
-use crate::group::coordinator::{GroupCoordinator, GroupEntry};
+use crate::group::coordinator::{GroupCoordinator, GroupEntry, NO_REQUESTER};
 use crate::group::limits::{FENCE_RETRY, MAX_OFFSETS_PER_GROUP, MAX_QUICK_ITEMS};
 use crate::group::modern::{JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, unknown_member};
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
@@ -27,6 +27,16 @@ const REBUILD_DIVISOR: usize = 4;
 enum AssignmentChange {
     SamePartitions,
     NewPartitions,
+}
+
+/// For a change that need not be as durable as the records of any topic.
+pub(super) const NO_TOPICS: &[Uuid] = &[];
+
+/// What a change does if no request has had any effect on the group yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfUnused {
+    CreateShareGroup,
+    Refuse,
 }
 
 impl Group {
@@ -206,7 +216,7 @@ impl GroupCoordinator {
         }
 
         let records = share.plan_member_removal(std::slice::from_ref(&member), image);
-        self.change_existing_share_group(/* requester */ None, entry, group, now, records)?;
+        self.change_existing_share_group(NO_REQUESTER, entry, group, now, records)?;
         Ok(ConsumerHeartbeatResponse { member, epoch: LEAVE_GROUP_EPOCH, heartbeat_interval: None, assignment: None })
     }
 
@@ -234,7 +244,7 @@ impl GroupCoordinator {
 
         let image = self.catalog.image();
         let records = share.plan_member_removal(&expired, &image);
-        match self.change_existing_share_group(/* requester */ None, entry, group, now, records) {
+        match self.change_existing_share_group(NO_REQUESTER, entry, group, now, records) {
             Ok(()) => {
                 for member in &expired {
                     tracing::info!(group = %entry.id, ?member, why = "session timeout", "group member removed");
@@ -259,11 +269,11 @@ impl GroupCoordinator {
         requester: Option<&Requester>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
-        may_create: bool,
+        if_unused: IfUnused,
         now: CurrentTime,
         plan: impl FnOnce(&ShareGroup) -> Result<Vec<ShareRecord>, GroupError>,
     ) -> Result<(), GroupError> {
-        if may_create && group.is_unused() {
+        if if_unused == IfUnused::CreateShareGroup && group.is_unused() {
             self.create_share_group(requester, entry, group, now, plan)
         } else {
             let records = plan(group.as_share()?)?;
@@ -352,12 +362,12 @@ impl GroupCoordinator {
         self: &Arc<Self>,
         requester: Option<&Requester>,
         entry: &Arc<GroupEntry>,
-        may_create: bool,
+        if_unused: IfUnused,
         topics: &[Uuid],
         plan: impl FnOnce(&ShareGroup, CurrentTime) -> Result<Vec<ShareRecord>, GroupError>,
     ) -> Result<(), GroupError> {
         let durability = self.with_group_for(requester, entry, |group, now| {
-            let result = self.change_share_group(requester, entry, group, may_create, now, |share| plan(share, now));
+            let result = self.change_share_group(requester, entry, group, if_unused, now, |share| plan(share, now));
             result.map(|()| DurabilityWait::new(group))
         })?;
         durability.wait().await?;

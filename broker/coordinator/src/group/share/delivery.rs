@@ -13,9 +13,10 @@ use lockgate_share_groups::leader::{LoadedShareState, ShareStateLoad, ShareState
 use uuid::Uuid;
 
 use super::ShareGroup;
+use super::coordinator::{IfUnused, NO_TOPICS};
 use super::records::{ShareRecord, StoredState};
 use crate::group::GroupError;
-use crate::group::coordinator::GroupCoordinator;
+use crate::group::coordinator::{GroupCoordinator, NO_REQUESTER};
 
 impl GroupCoordinator {
     /// Returns the state of each requested partition to its leader, with a new state epoch.
@@ -29,7 +30,7 @@ impl GroupCoordinator {
 
         let mut results = Vec::with_capacity(loads.len());
         // A load changes no snapshot, so it names no topics whose durability it would have to match.
-        self.change_share_states(None, &entry, false, &[], |share, _| {
+        self.change_share_states(NO_REQUESTER, &entry, IfUnused::Refuse, NO_TOPICS, |share, _| {
             Ok(plan_loads(share, loads, state_epoch, &mut results))
         })
         .await
@@ -49,7 +50,7 @@ impl GroupCoordinator {
         topics.dedup();
 
         let mut results = Vec::with_capacity(writes.len());
-        self.change_share_states(None, &entry, false, &topics, |share, now| {
+        self.change_share_states(NO_REQUESTER, &entry, IfUnused::Refuse, &topics, |share, now| {
             Ok(plan_writes(share, writes, now.wall_ms, &mut results))
         })
         .await

@@ -9,11 +9,13 @@ use lockgate_catalog::CatalogImage;
 use lockgate_share_groups::state::Snapshot;
 use uuid::Uuid;
 
+use super::coordinator::{IfUnused, NO_TOPICS};
 use super::records::{ShareRecord, StoredState};
 use super::{PartitionKey, ShareGroup};
-use crate::group::coordinator::{GroupCoordinator, GroupEntry, check_group_id};
+use crate::group::coordinator::{GroupCoordinator, GroupEntry, NO_REQUESTER, check_group_id};
 use crate::group::first_hour::HOUR_SECONDS;
 use crate::group::limits::{MAX_BYTES_FOR_MIRRORS, MAX_GROUPS_FOR_MIRRORS};
+use crate::group::restore::is_cluster;
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{CommittedOffset, GroupError, MirroredOffset};
 use crate::runtime::Requester;
@@ -182,8 +184,7 @@ fn reset_records(offsets: &[StartOffset], now: CurrentTime) -> Vec<ShareRecord> 
 
 fn is_topic_deleted(image: &CatalogImage, topic: Uuid) -> bool {
     // In a cluster, this broker's image may lag behind, so a topic that it lacks need not be deleted.
-    let is_cluster = image.data_shards > 0;
-    if is_cluster { image.deleted_topics.contains(&topic) } else { image.stored_topic(topic).is_none() }
+    if is_cluster(image) { image.deleted_topics.contains(&topic) } else { image.stored_topic(topic).is_none() }
 }
 
 impl GroupCoordinator {
@@ -220,8 +221,8 @@ impl GroupCoordinator {
 
         let entry = self.find_or_create(id, Some(requester))?;
         let topics: Vec<_> = offsets.iter().map(|start| start.topic).collect();
-        let may_create = !offsets.is_empty();
-        self.change_share_states(Some(requester), &entry, may_create, &topics, |share, now| {
+        let if_unused = if offsets.is_empty() { IfUnused::Refuse } else { IfUnused::CreateShareGroup };
+        self.change_share_states(Some(requester), &entry, if_unused, &topics, |share, now| {
             share.check_empty()?;
             Ok(reset_records(offsets, now))
         })
@@ -239,7 +240,7 @@ impl GroupCoordinator {
         let entry = self.find_share_group(id)?;
 
         let mut deleted_topics = BTreeSet::new();
-        self.change_share_states(requester, &entry, /* may_create */ false, topics, |share, _| {
+        self.change_share_states(requester, &entry, IfUnused::Refuse, topics, |share, _| {
             share.check_empty()?;
             deleted_topics = share.topics_with_states(topics);
             let states = deleted_topics.iter().flat_map(|topic| share.states_of(*topic));
@@ -266,20 +267,14 @@ impl GroupCoordinator {
             return Err(ResponseError::InvalidCommitOffsetSize);
         }
 
-        let entry = self.find_or_create(id, /* requester */ None)?;
+        let entry = self.find_or_create(id, NO_REQUESTER)?;
         let result = self
-            .change_share_states(
-                /* requester */ None,
-                &entry,
-                /* may_create */ true,
-                /* topics */ &[],
-                |share, _| {
-                    if share.is_used_since(mirror_created_ms) {
-                        return Err(ResponseError::NonEmptyGroup.into());
-                    }
-                    self.plan_mirrored_states(share, offsets)
-                },
-            )
+            .change_share_states(NO_REQUESTER, &entry, IfUnused::CreateShareGroup, NO_TOPICS, |share, _| {
+                if share.is_used_since(mirror_created_ms) {
+                    return Err(ResponseError::NonEmptyGroup.into());
+                }
+                self.plan_mirrored_states(share, offsets)
+            })
             .await;
 
         match result.map_err(|error| error.code) {
@@ -331,7 +326,7 @@ impl GroupCoordinator {
         }
 
         let image = self.catalog.image();
-        let result = self.change_share_group(None, entry, group, /* may_create */ false, now, |share| {
+        let result = self.change_share_group(NO_REQUESTER, entry, group, IfUnused::Refuse, now, |share| {
             let deleted_partitions = share.states.keys().filter(|(topic, _)| is_topic_deleted(&image, *topic));
             Ok(deleted_partitions.map(|key| ShareRecord::State(*key, None)).collect())
         });

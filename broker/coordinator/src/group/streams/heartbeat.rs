@@ -34,7 +34,7 @@ use crate::group::limits::{
 use crate::group::member::duration_to_ms;
 use crate::group::memory::MemoryRoom;
 use crate::group::modern::{
-    GroupEpoch, GroupError, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
+    EpochIncrease, GroupEpoch, GroupError, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
 };
 use crate::group::state::CurrentTime;
 
@@ -304,8 +304,11 @@ impl StreamsGroup {
         self.note_task_offsets(id, heartbeat, room);
 
         // The group epoch also rises if topics or the assignor's configs have changed.
-        let members_changed = effect == MetadataEffect::NeedsRebalance;
-        self.update_epoch(members_changed, image);
+        let increase = match effect {
+            MetadataEffect::NeedsRebalance => EpochIncrease::Always,
+            MetadataEffect::KeepsAssignment => EpochIncrease::IfTopicsChanged,
+        };
+        self.update_epoch(increase, image);
 
         if self.is_task_assignment_due(now) {
             self.update_target_assignment(&config, now);

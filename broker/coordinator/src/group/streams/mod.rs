@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use super::changes::EncodedRecord;
 use super::consumer::metadata_hash;
-use super::modern::{ModernGroup, Protocol};
+use super::modern::{EpochIncrease, ModernGroup, Protocol};
 use super::records::OffsetCommitValue;
 use super::series::PartitionOwner;
 use super::state::{CurrentTime, GroupKind, GroupState};
@@ -158,7 +158,7 @@ impl Protocol for StreamsProtocol {
             group.protocol.shutdown_by = None;
         }
         group.forget_task_offsets();
-        group.update_epoch(/* members_changed */ true, image);
+        group.update_epoch(EpochIncrease::Always, image);
     }
 }
 
@@ -184,7 +184,7 @@ impl StreamsGroup {
 
     /// Increases the group epoch if members, topics or the configs of the assignor have changed. Also derives the topology's
     /// topics again if they may be outdated.
-    fn update_epoch(&mut self, members_changed: bool, image: &CatalogImage) {
+    fn update_epoch(&mut self, increase: EpochIncrease, image: &CatalogImage) {
         let catalog_changed = self.hashed_image_version != Some(image.version);
         let topology_changed = self.protocol.topics.is_none();
         let hash = match &self.protocol.topology {
@@ -195,7 +195,7 @@ impl StreamsGroup {
             _ => self.epoch.metadata_hash,
         };
 
-        self.set_metadata_hash(members_changed, hash, image);
+        self.set_metadata_hash(increase, hash, image);
     }
 
     /// Whether all topics of the topology exist with the right partition counts, so that tasks can be assigned.

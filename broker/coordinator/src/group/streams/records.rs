@@ -183,7 +183,8 @@ fn read_tasks(reader: &mut RecordReader, epochs: &mut AssignmentEpochs<TaskKey>)
 }
 
 fn put_target(value: &mut RecordWriter, tasks: &Tasks) {
-    put_tasks(value, tasks, /* current */ None);
+    let current = None;
+    put_tasks(value, tasks, current);
 }
 
 fn read_target(reader: &mut RecordReader) -> Result<Tasks, RecordError> {

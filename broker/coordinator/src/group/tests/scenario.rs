@@ -559,7 +559,7 @@ fn stored_group_starts_new_sessions() {
     resumed.group =
         Group::from_record("g".into(), value.clone(), Arc::new(GroupCoordinatorSettings::default()), resumed.now);
     assert_eq!(resumed.classic().state, GroupState::Stable);
-    assert_eq!(resumed.classic().to_record(None), value);
+    assert_eq!(resumed.classic().to_record(), value);
     assert_eq!(resumed.heartbeat(&first.member, 1), Ok(()));
     let mut sync = resumed.sync(&second, &[]);
     assert_eq!(ready(&mut sync).expect("an answer").expect("assigned").assignment, "share");
@@ -668,7 +668,7 @@ fn offsets_expire_after_commit_if_group_has_no_timestamp() {
     let mut fixture = ClassicGroupFixture::new();
     fixture.group =
         Group::from_record("g".into(), stored.clone(), Arc::new(GroupCoordinatorSettings::default()), fixture.now);
-    assert_eq!(fixture.classic().to_record(None), stored);
+    assert_eq!(fixture.classic().to_record(), stored);
     let now_ms = fixture.now.wall_ms;
     let week = fixture.group.settings.offsets_retention_ms;
     fixture.group.offsets.apply(vec![(("t".into(), 0), committed(now_ms - 10, None))]);
