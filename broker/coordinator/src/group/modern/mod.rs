@@ -15,6 +15,7 @@ mod deadlines;
 mod member;
 mod membership;
 mod reconcile;
+pub(super) mod records;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;

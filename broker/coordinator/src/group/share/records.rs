@@ -17,9 +17,9 @@ use lockgate_share_groups::state::Snapshot;
 
 use super::PartitionKey;
 use crate::group::changes::EncodedRecord;
-use crate::group::consumer::records::{
-    VALUE_VERSION, decode_untagged_value, decode_value, encode_key, encode_value, put_assignment, put_strings,
-    read_assignment, read_strings,
+use crate::group::modern::records::{
+    VALUE_VERSION, decode_untagged_value, decode_value, encode_key, encode_value, put_assignment, put_group_epoch,
+    put_strings, read_assignment, read_group_epoch, read_strings,
 };
 use crate::group::modern::{Assignment, GroupEpoch};
 use crate::runtime::records::{FLEXIBLE, NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
@@ -135,11 +135,6 @@ fn put_metadata(writer: &mut RecordWriter, metadata: &MemberMetadata) {
     put_strings(writer, &metadata.topic_names);
 }
 
-pub(in crate::group) fn put_group_epoch(writer: &mut RecordWriter, group: &GroupEpoch) {
-    writer.put_i32(group.epoch);
-    writer.put_i64(group.metadata_hash);
-}
-
 fn put_current(writer: &mut RecordWriter, current: &MemberAssignment) {
     writer.put_i32(current.epoch);
     writer.put_i32(current.previous_epoch);
@@ -172,10 +167,6 @@ fn read_metadata(reader: &mut RecordReader) -> Result<MemberMetadata, RecordErro
         client_host: reader.read_string()?,
         topic_names: read_strings(reader)?,
     })
-}
-
-pub(in crate::group) fn read_group_epoch(reader: &mut RecordReader) -> Result<GroupEpoch, RecordError> {
-    Ok(GroupEpoch { epoch: reader.read_i32()?, metadata_hash: reader.read_i64()? })
 }
 
 fn read_current(reader: &mut RecordReader) -> Result<MemberAssignment, RecordError> {

@@ -16,11 +16,11 @@ use bytes::Bytes;
 use super::member::{MemberMetadata, Role, TaskKey, Tasks};
 use super::topology::StoredTopology;
 use crate::group::changes::EncodedRecord;
-use crate::group::consumer::records::{
-    decode_untagged_value, decode_value, encode_key, encode_value, put_partitions, read_current, read_partitions,
+use crate::group::modern::records::{
+    decode_untagged_value, decode_value, encode_key, encode_value, put_group_epoch, put_partitions, read_current,
+    read_group_epoch, read_partitions,
 };
 use crate::group::modern::{AssignmentEpochs, CurrentAssignment, GroupRecord};
-use crate::group::share::records::{put_group_epoch, read_group_epoch};
 use crate::runtime::records::{NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
 const GROUP_KEY: i16 = 17;

@@ -6,11 +6,18 @@
 //!
 //! A comparison returns the problems that it finds, so an empty list means "compatible".
 
-use std::collections::{HashMap, HashSet};
+mod conditions;
+mod constraints;
+mod problems;
+
+use std::collections::HashMap;
 
 use indexmap::IndexSet;
 use serde_json::Value;
 
+use self::constraints::ConstraintKind;
+pub(super) use self::constraints::{Constraint, NODE_STEPS};
+pub(super) use self::problems::{Checked, Problems, all_of, any_of, problem};
 use super::JsonSchema;
 use super::dialect::Dialect;
 use super::documents::address;
@@ -18,13 +25,12 @@ use super::exhaustive;
 use super::node::Node;
 use super::patterns::Patterns;
 use super::scalars::{self, Types};
-use super::unevaluated::{self, Evaluators};
+use super::unevaluated::Evaluators;
 use crate::limits::{MAX_COMPARISON_DEPTH, MAX_PATTERN_COMPARISON_BYTES, MAX_PATTERN_COMPARISON_STEPS};
 use crate::{Budget, Incompatibility, MAX_INCOMPATIBILITIES, SchemaError, shortened};
 
 /// The cache of failed pairs is limited, because each entry holds the pair's messages.
 const MAX_REMEMBERED_FAILURES: usize = 10_000;
-pub(super) const NODE_STEPS: usize = 15;
 const KEYWORDS_STEPS: usize = 40;
 const PAIR_STEPS: usize = 5;
 /// Copying paths and messages costs one step for this many bytes. Building messages costs twice as much.
@@ -37,10 +43,6 @@ const ENTRY_BYTES: usize = 256;
 const ROOT_PATH: &str = "#";
 /// Where the search among the reader's branches starts if none is more likely than the others.
 const FIRST_BRANCH: usize = 0;
-
-pub(super) type Problems = Vec<Incompatibility>;
-/// The problems that a check has found. An error, such as an exhausted budget, ends the whole comparison.
-pub(super) type Checked = Result<Problems, SchemaError>;
 
 /// A schema without `$schema` does not say which draft it uses. It has to pass both with the keywords of all drafts,
 /// and as draft 7.
@@ -105,52 +107,6 @@ fn compare_with_wider_patterns(
     let problems = comparison.compare_schemas(reader, writer, ROOT_PATH).ok();
     request_budget.spend(budget.cost().steps)?;
     Ok(problems)
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum ConstraintKind {
-    /// The schema's own keywords, for values of these types.
-    Keywords(Types),
-    /// The branches below this keyword. As in Confluent's registry, branches of `oneOf` are assumed not to overlap.
-    Choice(&'static str),
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct Constraint<'a> {
-    pub(super) node: Node<'a>,
-    kind: ConstraintKind,
-    /// The nearest *closing* schema for the same value: one with `unevaluatedProperties` or `unevaluatedItems`. It is `node` itself
-    /// or includes it, for example by `allOf`, and may forbid properties and items that `node` alone would allow.
-    pub(super) closing: Option<Node<'a>>,
-}
-
-impl<'a> Constraint<'a> {
-    fn of_keywords(node: Node<'a>, closing: Option<Node<'a>>) -> Self {
-        Self { node, kind: ConstraintKind::Keywords(Types::of_schema(node)), closing }
-    }
-
-    /// A constraint for the schema's `anyOf`, and one for its `oneOf`, if it has them.
-    fn of_choices(node: Node<'a>, closing: Option<Node<'a>>) -> impl Iterator<Item = Self> {
-        ["anyOf", "oneOf"]
-            .into_iter()
-            .filter(move |keyword| node.keyword(keyword).is_array())
-            .map(move |keyword| Self { node, kind: ConstraintKind::Choice(keyword), closing })
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Consequence {
-    Then,
-    Else,
-}
-
-impl Consequence {
-    fn keyword(self) -> &'static str {
-        match self {
-            Self::Then => "then",
-            Self::Else => "else",
-        }
-    }
 }
 
 /// A cache key: all that the comparison of two constraints depends on. A schema is identified by its address in memory.
@@ -259,55 +215,6 @@ impl<'a> Comparison<'a> {
             let premises = this.own_constraints(premise)?;
             this.follows(conclusion, &premises)
         })
-    }
-
-    fn own_constraints(&mut self, node: Node<'a>) -> Result<Vec<Constraint<'a>>, SchemaError> {
-        self.constraints(node, None)
-    }
-
-    /// Lists the constraints of a schema, including those of its `allOf` and of its references.
-    /// `outer_closing` is the [`Constraint::closing`] of the schema around it.
-    pub(super) fn constraints(
-        &mut self,
-        schema: Node<'a>,
-        outer_closing: Option<Node<'a>>,
-    ) -> Result<Vec<Constraint<'a>>, SchemaError> {
-        let mut constraints = Vec::new();
-        let mut pending = vec![(schema, outer_closing)];
-        let mut seen = HashSet::new();
-        while let Some((node, inherited_closing)) = pending.pop() {
-            charge_subschema_visit(self.budget, node)?;
-            let is_new = seen.insert(address(node.value));
-            if !is_new {
-                continue;
-            }
-            let part_count = node.items_of("allOf").len();
-            self.reserve_entries(1 + part_count)?;
-
-            let closing = if unevaluated::is_closing(node) { Some(node) } else { inherited_closing };
-            pending.extend(node.children("allOf").map(|part| (part, closing)));
-
-            // A reference with exactly one target is followed. Any other is *open*, and is compared like a keyword.
-            let mut has_open_reference = false;
-            for keyword in node.reference_keywords() {
-                match node.targets(keyword, self.budget)?.as_slice() {
-                    [target] => pending.push((*target, closing)),
-                    _ => has_open_reference = true,
-                }
-            }
-
-            if scalars::has_assertions(node) || has_open_reference {
-                constraints.push(Constraint::of_keywords(node, closing));
-            }
-            constraints.extend(Constraint::of_choices(node, closing));
-        }
-
-        // A schema without constraints allows every value.
-        if constraints.is_empty() {
-            let kind = ConstraintKind::Keywords(Types::ALL);
-            constraints.push(Constraint { node: schema.anything(), kind, closing: outer_closing });
-        }
-        Ok(constraints)
     }
 
     /// Checks that each constraint of `reader` follows from one of the writer's constraints.
@@ -525,17 +432,6 @@ impl<'a> Comparison<'a> {
         Ok(vec![scalars::stricter_keyword(reader, writer, "pattern", path)])
     }
 
-    /// The writer's `not` has to exclude every value that the reader's `not` excludes.
-    fn compare_negation(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
-        let Some(reader_negation) = reader.child("not") else { return Ok(Problems::new()) };
-        if let Some(writer_negation) = writer.child("not")
-            && self.implies(reader_negation, writer_negation)?
-        {
-            return Ok(Problems::new());
-        }
-        problem(&format!("{path}/not"), "the reader excludes more than the writer")
-    }
-
     /// A reference with no known target, or with several, has to be the same on both sides.
     fn compare_open_reference(&mut self, reader: Node<'a>, writer: Node<'a>, keyword: &str, path: &str) -> Checked {
         let reader_targets = reader.targets(keyword, self.budget)?;
@@ -559,63 +455,6 @@ impl<'a> Comparison<'a> {
         )
     }
 
-    fn compare_then_and_else(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
-        let consequences = [Consequence::Then, Consequence::Else];
-        all_of(consequences.into_iter().map(|consequence| self.compare_consequence(reader, writer, consequence, path)))
-    }
-
-    /// Whether the writer's `then` (or `else`) applies to every value to which the reader's does.
-    ///
-    /// For example, the reader's `if` is `minimum: 10`, and the writer's is `minimum: 5`. That is true for `then`. It is false for
-    /// `else`: for 7, only the reader's `else` applies.
-    fn writer_consequence_applies(
-        &mut self,
-        reader_condition: Node<'a>,
-        writer: Node<'a>,
-        consequence: Consequence,
-    ) -> Result<bool, SchemaError> {
-        let Some(writer_condition) = writer.child("if") else { return Ok(false) };
-        match consequence {
-            Consequence::Then => self.implies(reader_condition, writer_condition),
-            // `else` applies if the condition fails, so the implication is reversed.
-            Consequence::Else => self.implies(writer_condition, reader_condition),
-        }
-    }
-
-    /// Compares `then` or `else`. The writer's subschema can be relied on only if it applies whenever the reader's does.
-    fn compare_consequence(
-        &mut self,
-        reader: Node<'a>,
-        writer: Constraint<'a>,
-        consequence: Consequence,
-        path: &str,
-    ) -> Checked {
-        let keyword = consequence.keyword();
-        let Some(reader_condition) = reader.child("if") else { return Ok(Problems::new()) };
-        let Some(reader_consequence) = reader.child(keyword) else { return Ok(Problems::new()) };
-
-        let writer_applies_too = self.writer_consequence_applies(reader_condition, writer.node, consequence)?;
-        let writer_consequence = match writer.node.child(keyword) {
-            Some(subschema) if writer_applies_too => subschema,
-            _ => reader.anything(),
-        };
-
-        // The premises are what is known about a value of the writer to which the reader's subschema applies.
-        let mut premises = self.constraints(writer_consequence, writer.closing)?;
-        premises.push(writer);
-        if consequence == Consequence::Then {
-            premises.extend(self.own_constraints(reader_condition)?);
-        }
-
-        let problems =
-            self.compare_with_constraints(reader_consequence, &premises, &shortened(format!("{path}/{keyword}")))?;
-        if problems.is_empty() || writer_applies_too {
-            Ok(problems)
-        } else {
-            problem(&format!("{path}/if"), "the writer does not have this condition")
-        }
-    }
-
     /// Compares the subschemas of a keyword that allows anything if it is missing.
     pub(super) fn compare_children(
         &mut self,
@@ -635,53 +474,6 @@ impl<'a> Comparison<'a> {
 
 pub(super) fn too_deep() -> SchemaError {
     SchemaError::new("the schemas are too complex to compare; use the compatibility level NONE")
-}
-
-pub(super) fn problem(path: &str, reason: impl Into<String>) -> Checked {
-    Ok(vec![Incompatibility::new(path, reason)])
-}
-
-/// Collects the problems of all checks, and stops at the limit.
-pub(super) fn all_of(checks: impl Iterator<Item = Checked>) -> Checked {
-    let mut problems = Problems::new();
-    for checked in checks {
-        problems.extend(checked?);
-        if problems.len() >= MAX_INCOMPATIBILITIES {
-            problems.truncate(MAX_INCOMPATIBILITIES);
-            break;
-        }
-    }
-    Ok(problems)
-}
-
-/// Passes if one attempt passes. Otherwise it returns the problems of the attempt that came closest. There must be an attempt.
-pub(super) fn any_of(attempts: impl Iterator<Item = Checked>) -> Checked {
-    let mut best: Option<Problems> = None;
-    for attempt in attempts {
-        let problems = attempt?;
-        if problems.is_empty() {
-            return Ok(problems);
-        }
-        if best.as_ref().is_none_or(|best| came_closer(&problems, best)) {
-            best = Some(problems);
-        }
-    }
-    Ok(best.expect("there was an attempt"))
-}
-
-/// An attempt came closer than another if it got deeper into the schema, or equally deep with fewer problems.
-fn came_closer(attempt: &Problems, other: &Problems) -> bool {
-    let depth = shallowest_depth(attempt);
-    let other_depth = shallowest_depth(other);
-    if depth == other_depth { attempt.len() < other.len() } else { depth > other_depth }
-}
-
-fn shallowest_depth(problems: &Problems) -> usize {
-    problems.iter().map(|problem| problem.path.matches('/').count()).min().unwrap_or(0)
-}
-
-fn charge_subschema_visit(budget: &Budget, schema: Node<'_>) -> Result<(), SchemaError> {
-    budget.spend(NODE_STEPS + schema.type_steps())
 }
 
 pub(super) fn charge_list_comparison(budget: &Budget, first: &Value, second: &Value) -> Result<(), SchemaError> {
