@@ -25,12 +25,35 @@ fn broken_paths(reader: &Schema, writer: &Schema) -> String {
     problems(reader, writer).into_iter().map(|problem| problem.path).collect::<Vec<_>>().join(" ")
 }
 
-/// Each case has the old schema, the new one, and the paths that break backward and forward.
-fn check(kind: SchemaType, wrap: impl Fn(&str) -> String, cases: &[[&str; 4]]) {
-    for [old, new, backward, forward] in cases {
-        let schemas = [old, new].map(|text| parse(kind, &wrap(text)));
-        let found = [broken_paths(&schemas[1], &schemas[0]), broken_paths(&schemas[0], &schemas[1])];
-        assert_eq!(found, [*backward, *forward], "from {old} to {new}");
+/// A change of a schema, with the paths at which it is expected to be incompatible.
+struct Change<'a> {
+    old: &'a str,
+    new: &'a str,
+    backward_paths: &'a str,
+    forward_paths: &'a str,
+}
+
+fn change<'a>(old: &'a str, new: &'a str) -> Change<'a> {
+    Change { old, new, backward_paths: "", forward_paths: "" }
+}
+
+impl<'a> Change<'a> {
+    fn breaks_backward_at(self, backward_paths: &'a str) -> Self {
+        Self { backward_paths, ..self }
+    }
+
+    fn breaks_forward_at(self, forward_paths: &'a str) -> Self {
+        Self { forward_paths, ..self }
+    }
+}
+
+fn check_changes(kind: SchemaType, to_schema_text: impl Fn(&str) -> String, changes: &[Change<'_>]) {
+    for &Change { old, new, backward_paths, forward_paths } in changes {
+        let old_schema = parse(kind, &to_schema_text(old));
+        let new_schema = parse(kind, &to_schema_text(new));
+
+        assert_eq!(broken_paths(&new_schema, &old_schema), backward_paths, "backward, from {old} to {new}");
+        assert_eq!(broken_paths(&old_schema, &new_schema), forward_paths, "forward, from {old} to {new}");
     }
 }
 
@@ -45,57 +68,59 @@ fn proto(text: &str) -> String {
 #[test]
 fn avro_changes() {
     let a = r#"{"name":"a","type":"int"}"#;
-    check(
+    check_changes(
         Avro,
         record,
         &[
-            ["", a, "R.a", ""],
-            ["", r#"{"name":"a","type":"string","default":null}"#, "R.a", ""],
-            [a, r#"{"name":"b","type":"int","aliases":["a"]}"#, "", "R.a"],
+            change("", a).breaks_backward_at("R.a"),
+            change("", r#"{"name":"a","type":"string","default":null}"#).breaks_backward_at("R.a"),
+            change(a, r#"{"name":"b","type":"int","aliases":["a"]}"#).breaks_forward_at("R.a"),
         ],
     );
-    check(
+    check_changes(
         Avro,
         |kind| record(&format!(r#"{{"name":"a","type":{kind}}}"#)),
         &[
-            [r#""int""#, r#""double""#, "", "R.a"],
-            [r#""string""#, r#""bytes""#, "", ""],
-            [r#""int""#, r#"["null","long"]"#, "", "R.a R.a"],
-            [r#"["null","R"]"#, r#"["R","null"]"#, "", ""],
-            [r#""long""#, r#"{"type":"long","logicalType":"timestamp-millis"}"#, "", ""],
-            [
+            change(r#""int""#, r#""double""#).breaks_forward_at("R.a"),
+            change(r#""string""#, r#""bytes""#),
+            change(r#""int""#, r#"["null","long"]"#).breaks_forward_at("R.a R.a"),
+            change(r#"["null","R"]"#, r#"["R","null"]"#),
+            change(r#""long""#, r#"{"type":"long","logicalType":"timestamp-millis"}"#),
+            change(
                 r#"{"type":"long","logicalType":"timestamp-millis"}"#,
                 r#"{"type":"long","logicalType":"timestamp-micros"}"#,
-                "R.a",
-                "R.a",
-            ],
-            [r#"{"type":"array","items":"int"}"#, r#"{"type":"array","items":"long"}"#, "", "R.a[]"],
-            [r#"{"type":"map","values":"int"}"#, r#"{"type":"map","values":"string"}"#, "R.a{}", "R.a{}"],
-            [
+            )
+            .breaks_backward_at("R.a")
+            .breaks_forward_at("R.a"),
+            change(r#"{"type":"array","items":"int"}"#, r#"{"type":"array","items":"long"}"#)
+                .breaks_forward_at("R.a[]"),
+            change(r#"{"type":"map","values":"int"}"#, r#"{"type":"map","values":"string"}"#)
+                .breaks_backward_at("R.a{}")
+                .breaks_forward_at("R.a{}"),
+            change(
                 r#"{"type":"enum","name":"E","symbols":["A"]}"#,
                 r#"{"type":"enum","name":"E","symbols":["A","B"]}"#,
-                "",
-                "R.a",
-            ],
-            [
+            )
+            .breaks_forward_at("R.a"),
+            change(
                 r#"{"type":"enum","name":"E","symbols":["A"],"default":"A"}"#,
                 r#"{"type":"enum","name":"E","symbols":["B"]}"#,
-                "R.a",
-                "",
-            ],
-            [
+            )
+            .breaks_backward_at("R.a"),
+            change(
                 r#"{"type":"fixed","name":"F","size":1}"#,
                 r#"{"type":"fixed","name":"G","aliases":["F"],"size":1}"#,
-                "",
-                "R.a",
-            ],
-            [r#"{"type":"fixed","name":"F","size":1}"#, r#"{"type":"fixed","name":"F","size":2}"#, "R.a", "R.a"],
-            [
+            )
+            .breaks_forward_at("R.a"),
+            change(r#"{"type":"fixed","name":"F","size":1}"#, r#"{"type":"fixed","name":"F","size":2}"#)
+                .breaks_backward_at("R.a")
+                .breaks_forward_at("R.a"),
+            change(
                 r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#,
                 r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":3}"#,
-                "R.a",
-                "R.a",
-            ],
+            )
+            .breaks_backward_at("R.a")
+            .breaks_forward_at("R.a"),
         ],
     );
 }
@@ -104,51 +129,60 @@ fn avro_changes() {
 fn json_changes() {
     let open = r#""properties":{"a":{"type":"string"}}"#;
     let closed = r#""additionalProperties":false"#;
-    check(
+    check_changes(
         Json,
         |keywords| format!("{{{keywords}}}"),
         &[
-            [r#""type":"integer""#, r#""type":"number","title":"n""#, "", "#"],
-            [r#""type":["null","string"]"#, r#""oneOf":[{"type":"string"},{"type":"null"}]"#, "", ""],
-            [r#""maxLength":5"#, r#""maxLength":9"#, "", "#/maxLength"],
-            [r#""minimum":5"#, r#""exclusiveMinimum":5"#, "#/exclusiveMinimum", ""],
-            [r#""multipleOf":0.3"#, r#""multipleOf":0.1"#, "", "#/multipleOf"],
-            [r#""enum":[1,2]"#, r#""const":1"#, "#/const", ""],
-            ["", open, "#/properties/a", ""],
-            [closed, &format!("{open},{closed}"), "", "#/properties/a"],
-            [open, &format!(r#"{open},"required":["a"]"#), "#/required", ""],
-            [r#""patternProperties":{"^a":{"type":"string"}}"#, open, "", "#/patternProperties/^a"],
-            ["", r#""dependencies":{"a":["b"]}"#, "#/dependencies/a", ""],
-            [r#""items":[{}],"additionalItems":false"#, r#""items":[{},{}],"additionalItems":false"#, "", "#/items/1"],
-            [r#""not":{"type":"number"}"#, r#""not":{"type":"integer"}"#, "", "#/not"],
-            [r##""items":{"$ref":"#"},"maxItems":2"##, r##""items":{"$ref":"#"}"##, "", "#/maxItems"],
+            change(r#""type":"integer""#, r#""type":"number","title":"n""#).breaks_forward_at("#"),
+            change(r#""type":["null","string"]"#, r#""oneOf":[{"type":"string"},{"type":"null"}]"#),
+            change(r#""maxLength":5"#, r#""maxLength":9"#).breaks_forward_at("#/maxLength"),
+            change(r#""minimum":5"#, r#""exclusiveMinimum":5"#).breaks_backward_at("#/exclusiveMinimum"),
+            change(r#""multipleOf":0.3"#, r#""multipleOf":0.1"#).breaks_forward_at("#/multipleOf"),
+            change(r#""enum":[1,2]"#, r#""const":1"#).breaks_backward_at("#/const"),
+            change("", open).breaks_backward_at("#/properties/a"),
+            change(closed, &format!("{open},{closed}")).breaks_forward_at("#/properties/a"),
+            change(open, &format!(r#"{open},"required":["a"]"#)).breaks_backward_at("#/required"),
+            change(r#""patternProperties":{"^a":{"type":"string"}}"#, open).breaks_forward_at("#/patternProperties/^a"),
+            change("", r#""dependencies":{"a":["b"]}"#).breaks_backward_at("#/dependencies/a"),
+            change(r#""items":[{}],"additionalItems":false"#, r#""items":[{},{}],"additionalItems":false"#)
+                .breaks_forward_at("#/items/1"),
+            change(r#""not":{"type":"number"}"#, r#""not":{"type":"integer"}"#).breaks_forward_at("#/not"),
+            change(r##""items":{"$ref":"#"},"maxItems":2"##, r##""items":{"$ref":"#"}"##)
+                .breaks_forward_at("#/maxItems"),
         ],
     );
 }
 
 #[test]
 fn protobuf_changes() {
-    check(
+    check_changes(
         Protobuf,
         |fields| proto(&format!("message M {{ {fields} }}")),
         &[
-            ["int32 a = 1;", "optional uint64 renamed = 1; string b = 2;", "", ""],
-            ["int32 a = 1;", "sint32 a = 1 [(not.imported) = true];", "p.M.a", "p.M.a"],
-            ["string a = 1;", "repeated bytes a = 1;", "", ""],
-            ["int32 a = 1;", "repeated int32 a = 1;", "p.M.a", "p.M.a"],
-            ["map<string, int32> a = 1;", "map<string, M> a = 1;", "p.M.a", "p.M.a"],
-            ["", "message N {} map<string, N> a = 1;", "", "p.M.N"],
-            ["oneof o { int32 a = 1; }", "oneof o { int32 a = 1; int32 b = 2; }", "", "p.M.b"],
-            ["oneof o { int32 a = 1; int32 b = 2; }", "oneof renamed { int32 a = 1; }", "p.M.b", ""],
-            ["int32 a = 1; int32 b = 2;", "oneof o { int32 a = 1; int32 b = 2; }", "p.M.o", ""],
+            change("int32 a = 1;", "optional uint64 renamed = 1; string b = 2;"),
+            change("int32 a = 1;", "sint32 a = 1 [(not.imported) = true];")
+                .breaks_backward_at("p.M.a")
+                .breaks_forward_at("p.M.a"),
+            change("string a = 1;", "repeated bytes a = 1;"),
+            change("int32 a = 1;", "repeated int32 a = 1;").breaks_backward_at("p.M.a").breaks_forward_at("p.M.a"),
+            change("map<string, int32> a = 1;", "map<string, M> a = 1;")
+                .breaks_backward_at("p.M.a")
+                .breaks_forward_at("p.M.a"),
+            change("", "message N {} map<string, N> a = 1;").breaks_forward_at("p.M.N"),
+            change("oneof o { int32 a = 1; }", "oneof o { int32 a = 1; int32 b = 2; }").breaks_forward_at("p.M.b"),
+            change("oneof o { int32 a = 1; int32 b = 2; }", "oneof renamed { int32 a = 1; }")
+                .breaks_backward_at("p.M.b"),
+            change("int32 a = 1; int32 b = 2;", "oneof o { int32 a = 1; int32 b = 2; }").breaks_backward_at("p.M.o"),
         ],
     );
-    check(
+    check_changes(
         Protobuf,
         str::to_owned,
         &[
-            ["message M {}", "message M { required int32 a = 1; }", "M.a", "M.a"],
-            ["package a;", "package b;", "package", "package"],
+            change("message M {}", "message M { required int32 a = 1; }")
+                .breaks_backward_at("M.a")
+                .breaks_forward_at("M.a"),
+            change("package a;", "package b;").breaks_backward_at("package").breaks_forward_at("package"),
         ],
     );
 }

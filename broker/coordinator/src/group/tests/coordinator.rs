@@ -7,12 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
-use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
+use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use lockgate_common::clock::ManualClock;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::builders::{new_topic, offset_value, tool_identity};
 use super::memory::{AppendOutcome, MemoryLog, catalog};
 use crate::group::limits::{MAX_BYTES, MEMBER_BYTES};
 use crate::group::memory::GroupMemoryShare;
@@ -45,7 +46,6 @@ impl CoordinatorFixture {
         fixture
     }
 
-    /// Waits until all partitions are loaded.
     async fn wait_until_loaded(&self) {
         while self.coordinator.list().1.is_some() {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -59,7 +59,7 @@ impl CoordinatorFixture {
 
     /// Creates a stable group with one member.
     async fn create_group(&self) -> JoinResponse {
-        let joined = self.coordinator.join(Requester::for_tests(), join("")).await.expect("joined");
+        let joined = self.coordinator.join(Requester::for_tests(), first_join()).await.expect("joined");
         self.sync(&joined).await.expect("assigned");
         joined
     }
@@ -85,13 +85,11 @@ impl CoordinatorFixture {
         topic_id: Option<Uuid>,
     ) -> Result<(), ResponseError> {
         let value = OffsetCommitValue {
-            offset,
             leader_epoch: 0,
             metadata: "m".into(),
             commit_timestamp: 1_000_000,
-            expire_timestamp: None,
-            second_of_first_hour: None,
             topic_id,
+            ..offset_value(offset)
         };
         self.coordinator.commit_offsets(Requester::for_tests(), identity, vec![(partition(), value)]).await
     }
@@ -107,7 +105,11 @@ fn partition() -> TopicPartition {
     ("t".into(), 0)
 }
 
-fn join(member: &str) -> JoinRequest {
+fn first_join() -> JoinRequest {
+    join_request("")
+}
+
+fn join_request(member: &str) -> JoinRequest {
     JoinRequest {
         group: "g".into(),
         member: member.into(),
@@ -178,7 +180,7 @@ async fn requests_before_load_are_refused() {
         "sessions start after the load"
     );
     assert_eq!(coordinator.describe("g"), Err(ResponseError::CoordinatorLoadInProgress));
-    let refused = coordinator.join(Requester::for_tests(), join("")).await.expect_err("refused");
+    let refused = coordinator.join(Requester::for_tests(), first_join()).await.expect_err("refused");
     assert_eq!(refused.code, ResponseError::CoordinatorLoadInProgress);
 }
 
@@ -187,8 +189,8 @@ async fn commit_takes_effect_when_durable() {
     let log = MemoryLog::new();
     let fixture = CoordinatorFixture::start(&log).await;
     log.delayed.send_replace(true);
-    let simple = identity("", -1);
-    let mut commit = Box::pin(fixture.commit(&simple, 7));
+    let tool = tool_identity("g");
+    let mut commit = Box::pin(fixture.commit(&tool, 7));
     assert!(tokio::time::timeout(Duration::from_millis(20), &mut commit).await.is_err());
     assert_eq!(fixture.committed(), None);
     // The client disconnects. The commit takes effect anyway.
@@ -206,10 +208,10 @@ async fn commit_takes_effect_when_durable() {
 async fn offset_fetch_waits_for_commit_in_flight() {
     let log = MemoryLog::new();
     let fixture = CoordinatorFixture::start(&log).await;
-    let simple = identity("", -1);
-    fixture.commit(&simple, 7).await.expect("committed");
+    let tool = tool_identity("g");
+    fixture.commit(&tool, 7).await.expect("committed");
     log.delayed.send_replace(true);
-    let commit = fixture.commit(&simple, 8);
+    let commit = fixture.commit(&tool, 8);
     let offset = |offsets: &crate::group::GroupOffsets| offsets.get("t", 0).map(|value| value.offset);
     let (committed, fetched) = tokio::join!(commit, async {
         let mut fetched = Box::pin(fixture.coordinator.read_offsets("g", offset));
@@ -225,22 +227,22 @@ async fn offset_fetch_waits_for_commit_in_flight() {
 async fn failed_append_reloads_groups() {
     let log = MemoryLog::new();
     let fixture = CoordinatorFixture::start(&log).await;
-    let simple = identity("", -1);
-    fixture.commit(&simple, 1).await.expect("committed");
+    let tool = tool_identity("g");
+    fixture.commit(&tool, 1).await.expect("committed");
     // The coordinator cannot know whether the records are stored, so it reads the log.
     *log.outcome.lock() = AppendOutcome::FailedAfterWrite;
-    assert_eq!(fixture.commit(&simple, 2).await, Err(ResponseError::NotCoordinator));
+    assert_eq!(fixture.commit(&tool, 2).await, Err(ResponseError::NotCoordinator));
     *log.outcome.lock() = AppendOutcome::Durable;
     tokio::time::sleep(Duration::from_millis(20)).await;
     fixture.wait_until_loaded().await;
     assert_eq!(fixture.committed(), Some(2));
     *log.outcome.lock() = AppendOutcome::NotLeader;
-    assert_eq!(fixture.commit(&simple, 3).await, Err(ResponseError::NotCoordinator));
+    assert_eq!(fixture.commit(&tool, 3).await, Err(ResponseError::NotCoordinator));
     *log.outcome.lock() = AppendOutcome::Durable;
     tokio::time::sleep(Duration::from_millis(20)).await;
     fixture.wait_until_loaded().await;
     assert_eq!(fixture.committed(), Some(2));
-    assert_eq!(fixture.commit(&simple, 4).await, Ok(()));
+    assert_eq!(fixture.commit(&tool, 4).await, Ok(()));
     fixture.stop().await;
 }
 
@@ -250,7 +252,7 @@ async fn waiting_joins_are_refused_when_broker_stops() {
     let fixture = CoordinatorFixture::start(&log).await;
     let joined = fixture.create_group().await;
     let coordinator = Arc::clone(&fixture.coordinator);
-    let waiting = tokio::spawn(async move { coordinator.join(Requester::for_tests(), join("")).await });
+    let waiting = tokio::spawn(async move { coordinator.join(Requester::for_tests(), first_join()).await });
     while fixture.coordinator.describe("g").expect("described").state == GroupState::Stable {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -264,7 +266,7 @@ async fn waiting_joins_are_refused_when_broker_stops() {
 async fn timer_expires_sessions() {
     let log = MemoryLog::new();
     let fixture = CoordinatorFixture::start(&log).await;
-    let short = JoinRequest { session_timeout: Duration::from_millis(100), ..join("") };
+    let short = JoinRequest { session_timeout: Duration::from_millis(100), ..first_join() };
     let joined = fixture.coordinator.join(Requester::for_tests(), short).await.expect("joined");
     fixture.sync(&joined).await.expect("assigned");
     while fixture.coordinator.describe("g").expect("described").state != GroupState::Empty {
@@ -284,15 +286,15 @@ async fn joins_outside_limits_are_refused() {
     let refused = async |join: JoinRequest| {
         fixture.coordinator.join(Requester::for_tests(), join).await.expect_err("refused").code
     };
-    let session = |ms| JoinRequest { session_timeout: Duration::from_millis(ms), ..join("") };
+    let session = |ms| JoinRequest { session_timeout: Duration::from_millis(ms), ..first_join() };
     assert_eq!(refused(session(99)).await, ResponseError::InvalidSessionTimeout);
     assert_eq!(refused(session(1_800_001)).await, ResponseError::InvalidSessionTimeout);
-    assert_eq!(refused(JoinRequest { group: "".into(), ..join("") }).await, ResponseError::InvalidGroupId);
+    assert_eq!(refused(JoinRequest { group: "".into(), ..first_join() }).await, ResponseError::InvalidGroupId);
     assert_eq!(
-        refused(JoinRequest { instance: Some("x".repeat(1_001).into()), ..join("") }).await,
+        refused(JoinRequest { instance: Some("x".repeat(1_001).into()), ..first_join() }).await,
         ResponseError::InvalidRequest
     );
-    assert_eq!(refused(join("unknown")).await, ResponseError::UnknownMemberId);
+    assert_eq!(refused(join_request("unknown")).await, ResponseError::UnknownMemberId);
     assert_eq!(fixture.coordinator.list().0, Vec::new(), "refused requests create no groups");
     fixture.stop().await;
 }
@@ -315,7 +317,7 @@ async fn deleted_groups_and_offsets_stay_deleted() {
         Ok(vec![Ok(())])
     );
     assert_eq!(fixture.committed(), None);
-    fixture.commit(&identity("", -1), 6).await.expect("committed");
+    fixture.commit(&tool_identity("g"), 6).await.expect("committed");
     assert_eq!(fixture.coordinator.delete_group(Requester::for_tests(), &id).await, Ok(()));
     assert_eq!(fixture.coordinator.describe("g"), Err(ResponseError::GroupIdNotFound));
     assert_eq!(
@@ -334,7 +336,7 @@ async fn deleted_groups_and_offsets_stay_deleted() {
 async fn expired_offsets_and_empty_groups_are_removed() {
     let log = MemoryLog::new();
     let fixture = CoordinatorFixture::start(&log).await;
-    fixture.commit(&identity("", -1), 6).await.expect("committed");
+    fixture.commit(&tool_identity("g"), 6).await.expect("committed");
     fixture.coordinator.remove_expired();
     assert_eq!(fixture.committed(), Some(6));
     fixture.clock.advance(7 * 24 * 3_600 * 1_000);
@@ -363,7 +365,7 @@ async fn deleted_topic_removes_its_offsets() {
     for topic in image.topics.values() {
         change(CatalogRecord::Topic(Topic::clone(topic))).await;
     }
-    fixture.commit_for(&identity("", -1), 6, Some(id("t"))).await.expect("committed");
+    fixture.commit_for(&tool_identity("g"), 6, Some(id("t"))).await.expect("committed");
     change(CatalogRecord::TopicDeleted { id: id("other") }).await;
     assert_eq!(fixture.committed(), Some(6));
     change(CatalogRecord::TopicDeleted { id: id("t") }).await;
@@ -380,9 +382,9 @@ async fn series_have_whole_groups_with_members_first() {
     let image = topics(&["t"]);
     let joined = fixture.create_group().await;
     fixture.commit(&identity(&joined.member, 1), 5).await.expect("committed");
-    let simple = |group: &str| MemberIdentity { group: group.into(), ..identity("", -1) };
-    fixture.commit(&simple("a"), 7).await.expect("committed");
-    fixture.commit(&simple("b"), 8).await.expect("committed");
+
+    fixture.commit(&tool_identity("a"), 7).await.expect("committed");
+    fixture.commit(&tool_identity("b"), 8).await.expect("committed");
     let series = |max_series| {
         let (groups, omitted) = fixture.coordinator.series(&image, max_series);
         let offset = |group: &GroupSeries| (group.group.to_string(), group.members, group.offsets[0].offset);
@@ -428,8 +430,8 @@ async fn memory_of_groups_is_counted() {
 #[tokio::test]
 async fn unused_member_ids_count_as_memory() {
     let fixture = CoordinatorFixture::start(&MemoryLog::new()).await;
-    let first_join = JoinRequest { require_known_member_id: true, ..join("") };
-    let refusal = fixture.coordinator.join(Requester::for_tests(), first_join).await.expect_err("an id");
+    let without_id = JoinRequest { require_known_member_id: true, ..first_join() };
+    let refusal = fixture.coordinator.join(Requester::for_tests(), without_id).await.expect_err("an id");
     assert_eq!(refusal.code, ResponseError::MemberIdRequired);
     assert_eq!(fixture.coordinator.memory_bytes(), MEMBER_BYTES + refusal.member.len());
     fixture.stop().await;
@@ -452,7 +454,7 @@ async fn requests_for_a_busy_group_wait_in_their_order() {
 
     // The first generation of another group needs the timers, which this group must not hold up.
     fixture.coordinator.timers.add(tokio::time::Instant::now(), &entry);
-    let other = JoinRequest { group: "other".into(), ..join("") };
+    let other = JoinRequest { group: "other".into(), ..first_join() };
     fixture.coordinator.join(Requester::for_tests(), other).await.expect("joined");
     assert_eq!(fixture.committed(), None);
 
@@ -476,13 +478,13 @@ async fn memory_limit_refuses_growth_only() {
     others.assign(&Requester::for_tests().principal);
     assert_eq!(fixture.commit(&member, 6).await, Ok(()), "an existing offset");
     assert_eq!(fixture.coordinator.heartbeat(Requester::for_tests(), &member), Ok(()));
-    let other = MemberIdentity { group: "other".into(), ..identity("", -1) };
+    let other = tool_identity("other");
     assert_eq!(fixture.commit(&other, 1).await, Err(ResponseError::InvalidCommitOffsetSize));
-    let refused = fixture.coordinator.join(Requester::for_tests(), join("")).await.expect_err("refused");
+    let refused = fixture.coordinator.join(Requester::for_tests(), first_join()).await.expect_err("refused");
     assert_eq!(refused.code, ResponseError::GroupMaxSizeReached);
     let again = fixture
         .coordinator
-        .join(Requester::for_tests(), JoinRequest { member: Arc::clone(&joined.member), ..join("") })
+        .join(Requester::for_tests(), JoinRequest { member: Arc::clone(&joined.member), ..first_join() })
         .await;
     assert!(again.is_ok(), "an existing member: {again:?}");
     let newcomer = Requester { principal: "User:newcomer".into(), ..Requester::for_tests().clone() };
@@ -491,7 +493,7 @@ async fn memory_limit_refuses_growth_only() {
         .read_offsets(&member.group, |offsets| offsets.iter().next().map(|stored| stored.value.clone()))
         .await;
     let offsets = vec![(partition(), value.expect("read").expect("an offset"))];
-    let small = MemberIdentity { group: "small".into(), ..identity("", -1) };
+    let small = tool_identity("small");
     assert_eq!(fixture.coordinator.commit_offsets(&newcomer, &small, offsets).await, Ok(()), "the reserve");
     drop(others);
     assert_eq!(fixture.commit(&other, 1).await, Ok(()));
@@ -501,17 +503,7 @@ async fn memory_limit_refuses_growth_only() {
 fn topics(names: &[&str]) -> CatalogImage {
     let mut image = CatalogImage::default();
     for name in names {
-        let name = TopicName::parse(name).expect("a name");
-        let topic = Topic {
-            id: Uuid::new_v4(),
-            name,
-            partitions: 1,
-            replication_factor: 1,
-            configs: Default::default(),
-            shards: Vec::new(),
-            holder: None,
-            mirror: None,
-        };
+        let topic = new_topic(Uuid::new_v4(), name, 1);
         image.apply(&CatalogRecord::Topic(topic));
     }
     image
@@ -521,15 +513,7 @@ fn topics(names: &[&str]) -> CatalogImage {
 fn offsets_belong_to_topic_id_of_commit() {
     let id = |image: &CatalogImage| image.topic("t").map(|topic| topic.id);
     let image = topics(&["t"]);
-    let offset = |topic_id| OffsetCommitValue {
-        offset: 1,
-        leader_epoch: -1,
-        metadata: "".into(),
-        commit_timestamp: 0,
-        expire_timestamp: None,
-        second_of_first_hour: None,
-        topic_id,
-    };
+    let offset = |topic_id| OffsetCommitValue { topic_id, ..offset_value(1) };
     assert!(offset(id(&image)).is_current(&image, "t"));
     assert!(offset(None).is_current(&image, "t"), "no topic id");
     assert!(!offset(id(&image)).is_current(&topics(&["t"]), "t"), "another topic with that name");

@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirror, TopicMirrorState};
-use lockgate_catalog::{Catalog, CatalogRecord, Topic, TopicName};
+use lockgate_catalog::{Catalog, CatalogRecord, Topic};
 use lockgate_common::clock::{Clock, ManualClock};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
+use super::builders::{new_topic, offset_value, tool_identity};
 use super::memory::{MemoryLog, catalog};
 use crate::group::limits::MAX_BYTES_FOR_MIRRORS;
 use crate::group::memory::GroupMemoryShare;
-use crate::group::{GroupCoordinator, GroupCoordinatorSettings, MemberIdentity, MirroredOffset, OffsetCommitValue};
+use crate::group::{GroupCoordinator, GroupCoordinatorSettings, MirroredOffset, OffsetCommitValue};
 use crate::runtime::{Coordinator, PartitionOwnership, Requester};
 
 const TOPIC: Uuid = Uuid::from_u128(1);
@@ -52,14 +53,8 @@ impl Fixture {
 
     async fn set_state(&self, state: TopicMirrorState) {
         let topic = Topic {
-            id: TOPIC,
-            name: TopicName::parse("t").expect("a name"),
-            partitions: 2,
-            replication_factor: 1,
-            configs: Default::default(),
-            shards: Vec::new(),
-            holder: None,
             mirror: Some(Box::new(TopicMirror { state, ..TopicMirror::default() })),
+            ..new_topic(TOPIC, "t", 2)
         };
         let changed = self.catalog.change(|_| Ok::<_, Infallible>((vec![CatalogRecord::Topic(topic.clone())], ())));
         changed.await.expect("a topic");
@@ -76,24 +71,16 @@ impl Fixture {
     }
 
     async fn commit(&self, offset: i64, commit_timestamp: i64) {
-        let identity = MemberIdentity { group: "g".into(), generation: -1, member: "".into(), instance: None };
-        let value = OffsetCommitValue {
-            offset,
-            leader_epoch: 3,
-            metadata: "".into(),
-            commit_timestamp,
-            expire_timestamp: None,
-            second_of_first_hour: None,
-            topic_id: Some(TOPIC),
-        };
+        let identity = tool_identity("g");
+        let value =
+            OffsetCommitValue { leader_epoch: 3, commit_timestamp, topic_id: Some(TOPIC), ..offset_value(offset) };
         self.groups
             .commit_offsets(Requester::for_tests(), &identity, vec![(("t".into(), 0), value)])
             .await
             .expect("committed");
     }
 
-    /// Offset and leader epoch.
-    async fn offset(&self, partition: i32) -> Option<(i64, i32)> {
+    async fn offset_and_leader_epoch(&self, partition: i32) -> Option<(i64, i32)> {
         let read = self.groups.read_offsets("g", |offsets| offsets.get("t", partition).cloned());
         read.await.expect("offsets").map(|value| (value.offset, value.leader_epoch))
     }
@@ -108,18 +95,21 @@ async fn mirrored_offsets_are_copied_until_the_first_commit_also_after_restarts(
     let fixture = Fixture::new().await;
     assert_eq!((fixture.copy(0, 5).await, fixture.copy(0, 5).await, fixture.records()), (Ok(true), Ok(true), 1));
     let fixture = fixture.restart().await;
-    assert_eq!((fixture.copy(0, 3).await, fixture.offset(0).await), (Ok(true), Some((3, -1))));
+    assert_eq!((fixture.copy(0, 3).await, fixture.offset_and_leader_epoch(0).await), (Ok(true), Some((3, -1))));
     fixture.commit(4, CREATED_MS).await;
     let fixture = fixture.restart().await;
     assert_eq!((fixture.copy(0, 8).await, fixture.copy(1, 8).await), (Ok(false), Ok(false)));
-    assert_eq!((fixture.offset(0).await, fixture.offset(1).await), (Some((4, 3)), None));
+    assert_eq!(
+        (fixture.offset_and_leader_epoch(0).await, fixture.offset_and_leader_epoch(1).await),
+        (Some((4, 3)), None)
+    );
 }
 
 #[tokio::test]
 async fn mirrored_offsets_replace_commits_from_before_the_mirror() {
     let fixture = Fixture::new().await;
     fixture.commit(4, CREATED_MS - 1).await;
-    assert_eq!((fixture.copy(0, 4).await, fixture.offset(0).await), (Ok(true), Some((4, -1))));
+    assert_eq!((fixture.copy(0, 4).await, fixture.offset_and_leader_epoch(0).await), (Ok(true), Some((4, -1))));
 }
 
 #[tokio::test]
@@ -135,7 +125,7 @@ async fn mirrored_offsets_do_not_overtake_a_commit_in_flight() {
         copied
     };
     assert_eq!(tokio::join!(fixture.commit(4, CREATED_MS), copy).1, Ok(Ok(false)));
-    assert_eq!(fixture.offset(0).await, Some((4, 3)));
+    assert_eq!(fixture.offset_and_leader_epoch(0).await, Some((4, 3)));
 }
 
 #[tokio::test]
@@ -145,7 +135,7 @@ async fn mirrored_offsets_expire_a_retention_time_after_the_promotion() {
     let expire_after = async |ms: i64| {
         fixture.clock.advance(ms);
         fixture.groups.remove_expired();
-        (fixture.offset(0).await.is_some(), fixture.offset(1).await.is_some())
+        (fixture.offset_and_leader_epoch(0).await.is_some(), fixture.offset_and_leader_epoch(1).await.is_some())
     };
     fixture.copy(1, 5).await.expect("copied");
     fixture.commit(4, CREATED_MS).await;
@@ -161,7 +151,7 @@ async fn mirrored_offsets_that_arrive_after_the_promotion_are_dropped() {
     fixture.copy(0, 5).await.expect("copied");
     fixture.promote().await;
     fixture.copy(0, 3).await.expect("dropped");
-    assert_eq!(fixture.offset(0).await, Some((5, -1)));
+    assert_eq!(fixture.offset_and_leader_epoch(0).await, Some((5, -1)));
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Tests of classic groups and of the group coordinator.
 
+pub(super) mod builders;
 mod coordinator;
 mod memory;
 mod mirrored;

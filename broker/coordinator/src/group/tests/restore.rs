@@ -6,16 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lockgate_catalog::retained::TopicDeletion;
-use lockgate_catalog::{Catalog, CatalogRecord, Restored, Topic, TopicName};
+use lockgate_catalog::{Catalog, CatalogRecord, Restored, Topic};
 use lockgate_common::clock::{Clock, ManualClock};
 use rand::RngExt;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::builders::{new_topic, offset_value, tool_identity};
 use super::memory::{MemoryLog, catalog};
-use crate::group::{GroupCoordinator, GroupCoordinatorSettings, MemberIdentity, OffsetCommitValue};
+use crate::group::{GroupCoordinator, GroupCoordinatorSettings, OffsetCommitValue};
 use crate::runtime::{Coordinator, PartitionOwnership, Requester};
+
+const SHARDS_OF_SINGLE_BROKER: u32 = 0;
+const SHARDS_OF_CLUSTER: u32 = 1;
 
 struct Fixture {
     groups: Arc<GroupCoordinator>,
@@ -26,17 +30,7 @@ struct Fixture {
 
 fn topic(id: u128, name: &str) -> Topic {
     let id = Uuid::from_u128(id);
-    let name = TopicName::parse(name).expect("a name");
-    Topic {
-        id,
-        name,
-        partitions: 1,
-        replication_factor: 1,
-        configs: BTreeMap::new(),
-        shards: vec![1],
-        holder: None,
-        mirror: None,
-    }
+    Topic { shards: vec![1], ..new_topic(id, name, 1) }
 }
 
 fn exists(id: u128, name: &str) -> CatalogRecord {
@@ -52,7 +46,6 @@ async fn change(catalog: &Catalog, record: CatalogRecord) {
     catalog.change(|_| Ok::<_, Infallible>((vec![record.clone()], ()))).await.expect("changed");
 }
 
-/// `data_shards` is 0 for a single broker.
 async fn new_catalog(data_shards: u32) -> Arc<Catalog> {
     let catalog = catalog().await;
     change(&catalog, CatalogRecord::Format7).await;
@@ -80,15 +73,11 @@ impl Fixture {
 
     async fn commit(&self, name: &str, offset: i64) {
         let value = OffsetCommitValue {
-            offset,
-            leader_epoch: -1,
-            metadata: "".into(),
             commit_timestamp: self.clock.now_ms(),
-            expire_timestamp: None,
-            second_of_first_hour: None,
             topic_id: self.groups.catalog.image().topic(name).map(|topic| topic.id),
+            ..offset_value(offset)
         };
-        let identity = MemberIdentity { group: "g".into(), generation: -1, member: "".into(), instance: None };
+        let identity = tool_identity("g");
         self.groups
             .commit_offsets(Requester::for_tests(), &identity, vec![((name.into(), 0), value)])
             .await
@@ -150,7 +139,7 @@ async fn offsets_follow_their_topic_through_random_deletions_restores_and_restar
 #[tokio::test(start_paused = true)]
 async fn offsets_do_not_expire_during_the_grace_period_and_end_with_it() {
     let log = MemoryLog::new();
-    let catalog = new_catalog(0).await;
+    let catalog = new_catalog(SHARDS_OF_SINGLE_BROKER).await;
     let fixture = Fixture::start(&log, &catalog).await;
     for (id, name) in [(1, "restored"), (2, "purged")] {
         change(&catalog, exists(id, name)).await;
@@ -172,7 +161,7 @@ async fn offsets_do_not_expire_during_the_grace_period_and_end_with_it() {
 
 #[tokio::test(start_paused = true)]
 async fn retention_of_offsets_counts_from_the_restore_of_the_cluster() {
-    let catalog = new_catalog(0).await;
+    let catalog = new_catalog(SHARDS_OF_SINGLE_BROKER).await;
     let fixture = Fixture::start(&MemoryLog::new(), &catalog).await;
     let retention_ms = GroupCoordinatorSettings::default().offsets_retention_ms;
     change(&catalog, exists(1, "t")).await;
@@ -200,8 +189,8 @@ async fn retention_of_offsets_counts_from_the_restore_of_the_cluster() {
 #[tokio::test(start_paused = true)]
 async fn coordinator_with_an_outdated_catalog_loses_no_offset() {
     let log = MemoryLog::new();
-    let current = new_catalog(1).await;
-    let outdated = new_catalog(1).await;
+    let current = new_catalog(SHARDS_OF_CLUSTER).await;
+    let outdated = new_catalog(SHARDS_OF_CLUSTER).await;
     let fixture = Fixture::start(&log, &current).await;
     change(&outdated, exists(1, "t")).await;
     change(&current, exists(1, "t")).await;

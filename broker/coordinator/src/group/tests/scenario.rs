@@ -9,6 +9,7 @@ use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
+use super::builders::{offset_value, tool_identity};
 use crate::group::classic::ClassicGroup;
 use crate::group::limits::{MAX_GROUP_BYTES, MAX_OFFSET_BYTES_PER_GROUP, MAX_OFFSETS_PER_GROUP, OFFSET_BYTES};
 use crate::group::member::{
@@ -19,8 +20,8 @@ use crate::group::records::{GroupMetadataValue, OffsetCommitValue};
 use crate::group::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
 use crate::group::{CONSUMER_PROTOCOL_TYPE, GroupCoordinatorSettings};
 
-const SESSION: Duration = Duration::from_secs(10);
-const REBALANCE: Duration = Duration::from_secs(60);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A group whose changes are durable at once, with a manual clock.
 struct ClassicGroupFixture {
@@ -64,7 +65,6 @@ impl ClassicGroupFixture {
         self.write();
     }
 
-    /// Advances the time until the join phase is complete.
     fn complete_join_phase(&mut self) {
         while self.classic().state == GroupState::PreparingRebalance {
             self.advance(Duration::from_secs(1));
@@ -113,8 +113,8 @@ impl ClassicGroupFixture {
     }
 
     /// Creates a stable group. The first member is the leader.
-    fn stable(&mut self, count: usize) -> Vec<JoinResponse> {
-        let waiting: Vec<_> = (0..count).map(|_| self.join(member(""))).collect();
+    fn stable_group_of(&mut self, count: usize) -> Vec<JoinResponse> {
+        let waiting: Vec<_> = (0..count).map(|_| self.join(new_member())).collect();
         self.complete_join_phase();
         let joined: Vec<_> = waiting.into_iter().map(answered).collect();
         self.sync_all(&joined);
@@ -130,34 +130,38 @@ impl ClassicGroupFixture {
         let leading = joined.iter().find(|joined| joined.member == leader).expect("the leader has joined");
         waiting.push(self.sync(leading, &assignments));
         for mut receiver in waiting {
-            assert_eq!(ready(&mut receiver).expect("an answer").expect("assigned").assignment, "share");
+            assert_eq!(response_if_ready(&mut receiver).expect("an answer").expect("assigned").assignment, "share");
         }
         assert_eq!(self.classic().state, GroupState::Stable);
     }
 }
 
-fn member(id: &str) -> JoinRequest {
+fn member_with_id(id: &str) -> JoinRequest {
     JoinRequest {
         group: "g".into(),
         member: id.into(),
         instance: None,
         client_id: "client".into(),
         client_host: "/127.0.0.1".into(),
-        session_timeout: SESSION,
-        rebalance_timeout: REBALANCE,
+        session_timeout: SESSION_TIMEOUT,
+        rebalance_timeout: REBALANCE_TIMEOUT,
         protocol_type: CONSUMER_PROTOCOL_TYPE.into(),
-        protocols: vec![offer("range", "meta")],
+        protocols: vec![protocol_with_metadata("range", "meta")],
         require_known_member_id: false,
         may_skip_assignment: false,
         reason: "".into(),
     }
 }
 
-fn static_member(instance: &str) -> JoinRequest {
-    JoinRequest { instance: Some(instance.into()), ..member("") }
+fn new_member() -> JoinRequest {
+    member_with_id("")
 }
 
-fn offer(name: &str, metadata: &'static str) -> GroupProtocol {
+fn static_member(instance: &str) -> JoinRequest {
+    JoinRequest { instance: Some(instance.into()), ..new_member() }
+}
+
+fn protocol_with_metadata(name: &str, metadata: &'static str) -> GroupProtocol {
     GroupProtocol { name: name.into(), metadata: Bytes::from_static(metadata.as_bytes()) }
 }
 
@@ -165,7 +169,7 @@ fn identity(member: &Arc<str>, generation: i32) -> MemberIdentity {
     MemberIdentity { group: "g".into(), generation, member: Arc::clone(member), instance: None }
 }
 
-fn ready<T>(receiver: &mut Receiver<T>) -> Option<T> {
+fn response_if_ready<T>(receiver: &mut Receiver<T>) -> Option<T> {
     match receiver.try_recv() {
         Ok(answer) => Some(answer),
         Err(TryRecvError::Empty) => None,
@@ -174,26 +178,26 @@ fn ready<T>(receiver: &mut Receiver<T>) -> Option<T> {
 }
 
 fn answered(mut receiver: Receiver<JoinResult>) -> JoinResponse {
-    ready(&mut receiver).expect("an answer").expect("joined")
+    response_if_ready(&mut receiver).expect("an answer").expect("joined")
 }
 
 fn refused(mut receiver: Receiver<JoinResult>) -> (ResponseError, Arc<str>) {
-    let refused = ready(&mut receiver).expect("an answer").expect_err("refused");
+    let refused = response_if_ready(&mut receiver).expect("an answer").expect_err("refused");
     (refused.code, refused.member)
 }
 
 #[test]
 fn initial_delay_waits_for_more_members() {
     let mut fixture = ClassicGroupFixture::new();
-    let mut first = fixture.join(member(""));
+    let mut first = fixture.join(new_member());
     fixture.advance(Duration::from_secs(2));
-    let mut second = fixture.join(member(""));
+    let mut second = fixture.join(new_member());
     fixture.advance(Duration::from_secs(2));
     // The second member has extended the delay.
-    assert!(ready(&mut first).is_none());
+    assert!(response_if_ready(&mut first).is_none());
     fixture.advance(Duration::from_secs(3));
-    let first = ready(&mut first).expect("an answer").expect("joined");
-    let second = ready(&mut second).expect("an answer").expect("joined");
+    let first = response_if_ready(&mut first).expect("an answer").expect("joined");
+    let second = response_if_ready(&mut second).expect("an answer").expect("joined");
     assert_eq!((first.generation, second.generation), (1, 1));
     assert_eq!((&first.leader, &second.leader), (&first.member, &first.member));
     assert_eq!((first.members.len(), second.members.len()), (2, 0));
@@ -207,11 +211,11 @@ fn initial_delay_waits_for_more_members() {
 #[test]
 fn initial_delay_is_limited_by_rebalance_timeout() {
     let mut fixture = ClassicGroupFixture::new();
-    let mut first = fixture.join(JoinRequest { rebalance_timeout: Duration::from_secs(7), ..member("") });
+    let mut first = fixture.join(JoinRequest { rebalance_timeout: Duration::from_secs(7), ..new_member() });
     for _ in 0..6 {
         fixture.advance(Duration::from_secs(1));
-        drop(fixture.join(JoinRequest { rebalance_timeout: Duration::from_secs(7), ..member("") }));
-        assert!(ready(&mut first).is_none());
+        drop(fixture.join(JoinRequest { rebalance_timeout: Duration::from_secs(7), ..new_member() }));
+        assert!(response_if_ready(&mut first).is_none());
     }
     // The last member does not extend the delay.
     fixture.advance(Duration::from_secs(1));
@@ -221,37 +225,37 @@ fn initial_delay_is_limited_by_rebalance_timeout() {
 #[test]
 fn new_members_join_again_with_their_id() {
     let mut fixture = ClassicGroupFixture::new();
-    let (code, id) = refused(fixture.join(JoinRequest { require_known_member_id: true, ..member("") }));
+    let (code, id) = refused(fixture.join(JoinRequest { require_known_member_id: true, ..new_member() }));
     assert_eq!(code, ResponseError::MemberIdRequired);
     assert!(id.starts_with("client-"));
     assert_eq!(fixture.classic().state, GroupState::Empty);
-    let waiting = fixture.join(member(&id));
+    let waiting = fixture.join(member_with_id(&id));
     fixture.advance(Duration::from_secs(3));
     assert_eq!(answered(waiting).member, id);
     // An id that the coordinator has not generated.
-    assert_eq!(refused(fixture.join(member("unknown"))).0, ResponseError::UnknownMemberId);
+    assert_eq!(refused(fixture.join(member_with_id("unknown"))).0, ResponseError::UnknownMemberId);
     // An id that is not used in time expires.
-    let (_, late) = refused(fixture.join(JoinRequest { require_known_member_id: true, ..member("") }));
-    fixture.advance(SESSION);
-    assert_eq!(refused(fixture.join(member(&late))).0, ResponseError::UnknownMemberId);
+    let (_, late) = refused(fixture.join(JoinRequest { require_known_member_id: true, ..new_member() }));
+    fixture.advance(SESSION_TIMEOUT);
+    assert_eq!(refused(fixture.join(member_with_id(&late))).0, ResponseError::UnknownMemberId);
 }
 
 #[test]
 fn new_member_rebalances_group() {
     let mut fixture = ClassicGroupFixture::new();
-    let joined = fixture.stable(2);
+    let joined = fixture.stable_group_of(2);
     let leader = &joined[0];
     let follower = &joined[1];
-    let mut third = fixture.join(member(""));
+    let mut third = fixture.join(new_member());
     assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);
     for member in [leader, follower] {
         assert_eq!(fixture.heartbeat(&member.member, 1), Err(ResponseError::RebalanceInProgress));
         let mut sync = fixture.sync(member, &[]);
-        assert_eq!(ready(&mut sync).expect("an answer"), Err(ResponseError::RebalanceInProgress));
+        assert_eq!(response_if_ready(&mut sync).expect("an answer"), Err(ResponseError::RebalanceInProgress));
     }
-    let again = fixture.join(member(&follower.member));
-    assert!(ready(&mut third).is_none());
-    let leading = answered(fixture.join(member(&leader.member)));
+    let again = fixture.join(member_with_id(&follower.member));
+    assert!(response_if_ready(&mut third).is_none());
+    let leading = answered(fixture.join(member_with_id(&leader.member)));
     let again = answered(again);
     let third = answered(third);
     assert_eq!((leading.generation, again.generation, third.generation), (2, 2, 2));
@@ -264,14 +268,14 @@ fn new_member_rebalances_group() {
 #[test]
 fn member_that_does_not_rejoin_is_removed() {
     let mut fixture = ClassicGroupFixture::new();
-    let joined = fixture.stable(2);
-    let third = fixture.join(member(""));
-    let mut again = fixture.join(member(&joined[0].member));
+    let joined = fixture.stable_group_of(2);
+    let third = fixture.join(new_member());
+    let mut again = fixture.join(member_with_id(&joined[0].member));
     // The second member sends heartbeats but does not join.
     for _ in 0..11 {
         fixture.advance(Duration::from_secs(5));
         assert_eq!(fixture.heartbeat(&joined[1].member, 1), Err(ResponseError::RebalanceInProgress));
-        assert!(ready(&mut again).is_none());
+        assert!(response_if_ready(&mut again).is_none());
     }
     fixture.advance(Duration::from_secs(5));
     assert_eq!(answered(again).members.len(), 2);
@@ -282,10 +286,10 @@ fn member_that_does_not_rejoin_is_removed() {
 #[test]
 fn last_member_leaves_empty_group() {
     let mut fixture = ClassicGroupFixture::new();
-    let joined = fixture.stable(2);
+    let joined = fixture.stable_group_of(2);
     assert_eq!(fixture.leave(&joined[0].member, None), Ok(()));
     assert_eq!(fixture.heartbeat(&joined[1].member, 1), Err(ResponseError::RebalanceInProgress));
-    let again = answered(fixture.join(member(&joined[1].member)));
+    let again = answered(fixture.join(member_with_id(&joined[1].member)));
     assert_eq!((again.generation, &again.leader), (2, &joined[1].member));
     assert_eq!(fixture.leave(&joined[1].member, None), Ok(()));
     assert_eq!((fixture.classic().state, fixture.classic().generation), (GroupState::Empty, 3));
@@ -293,7 +297,7 @@ fn last_member_leaves_empty_group() {
     assert_eq!((stored.generation, stored.members.len(), &stored.leader), (3, 0, &None));
     assert_eq!(fixture.leave(&joined[1].member, None), Err(ResponseError::UnknownMemberId));
     // The next generation follows the last one.
-    let next = fixture.join(member(""));
+    let next = fixture.join(new_member());
     fixture.advance(Duration::from_secs(3));
     assert_eq!(answered(next).generation, 4);
 }
@@ -301,20 +305,20 @@ fn last_member_leaves_empty_group() {
 #[test]
 fn session_expires_without_heartbeats() {
     let mut fixture = ClassicGroupFixture::new();
-    let joined = fixture.stable(2);
+    let joined = fixture.stable_group_of(2);
     fixture.advance(Duration::from_secs(6));
     assert_eq!(fixture.heartbeat(&joined[1].member, 1), Ok(()));
     fixture.advance(Duration::from_secs(6));
     assert_eq!(fixture.heartbeat(&joined[0].member, 1), Err(ResponseError::UnknownMemberId));
     assert_eq!(fixture.heartbeat(&joined[1].member, 1), Err(ResponseError::RebalanceInProgress));
-    assert_eq!(answered(fixture.join(member(&joined[1].member))).generation, 2);
+    assert_eq!(answered(fixture.join(member_with_id(&joined[1].member))).generation, 2);
 }
 
 #[test]
 fn client_that_disconnects_while_joining_expires() {
     let mut fixture = ClassicGroupFixture::new();
-    let first = fixture.join(member(""));
-    drop(fixture.join(member("")));
+    let first = fixture.join(new_member());
+    drop(fixture.join(new_member()));
     fixture.advance(Duration::from_secs(3));
     fixture.advance(Duration::from_secs(3));
     let first = answered(first);
@@ -323,20 +327,20 @@ fn client_that_disconnects_while_joining_expires() {
     assert_eq!(fixture.heartbeat(&first.member, 1), Ok(()));
     fixture.advance(Duration::from_secs(2));
     assert_eq!(fixture.classic().members.len(), 1);
-    assert_eq!(answered(fixture.join(member(&first.member))).members.len(), 1);
+    assert_eq!(answered(fixture.join(member_with_id(&first.member))).members.len(), 1);
 }
 
 #[test]
 fn leader_that_fails_before_sync_is_replaced() {
     let mut fixture = ClassicGroupFixture::new();
-    let waiting: Vec<_> = (0..2).map(|_| fixture.join(member(""))).collect();
+    let waiting: Vec<_> = (0..2).map(|_| fixture.join(new_member())).collect();
     fixture.complete_join_phase();
     let joined: Vec<_> = waiting.into_iter().map(answered).collect();
     let mut sync = fixture.sync(&joined[1], &[]);
-    assert!(ready(&mut sync).is_none());
-    fixture.advance(SESSION);
-    assert_eq!(ready(&mut sync).expect("an answer"), Err(ResponseError::RebalanceInProgress));
-    let again = answered(fixture.join(member(&joined[1].member)));
+    assert!(response_if_ready(&mut sync).is_none());
+    fixture.advance(SESSION_TIMEOUT);
+    assert_eq!(response_if_ready(&mut sync).expect("an answer"), Err(ResponseError::RebalanceInProgress));
+    let again = answered(fixture.join(member_with_id(&joined[1].member)));
     assert_eq!((again.generation, &again.leader, again.members.len()), (2, &joined[1].member, 1));
     fixture.sync_all(&[again]);
 }
@@ -344,11 +348,11 @@ fn leader_that_fails_before_sync_is_replaced() {
 #[test]
 fn members_without_sync_are_removed() {
     let mut fixture = ClassicGroupFixture::new();
-    let waiting: Vec<_> = (0..2).map(|_| fixture.join(member(""))).collect();
+    let waiting: Vec<_> = (0..2).map(|_| fixture.join(new_member())).collect();
     fixture.complete_join_phase();
     let joined: Vec<_> = waiting.into_iter().map(answered).collect();
     let mut sync = fixture.sync(&joined[0], &[(&joined[0].member, "all")]);
-    assert!(ready(&mut sync).expect("an answer").is_ok());
+    assert!(response_if_ready(&mut sync).expect("an answer").is_ok());
     for _ in 0..12 {
         fixture.advance(Duration::from_secs(5));
         for member in &joined {
@@ -362,19 +366,22 @@ fn members_without_sync_are_removed() {
 #[test]
 fn rejoin_rebalances_only_for_changes_or_leader() {
     let mut fixture = ClassicGroupFixture::new();
-    let joined = fixture.stable(2);
-    let same = answered(fixture.join(member(&joined[1].member)));
+    let joined = fixture.stable_group_of(2);
+    let same = answered(fixture.join(member_with_id(&joined[1].member)));
     assert_eq!((same.generation, fixture.classic().state), (1, GroupState::Stable));
-    let changed = JoinRequest { protocols: vec![offer("range", "other")], ..member(&joined[1].member) };
+    let changed =
+        JoinRequest { protocols: vec![protocol_with_metadata("range", "other")], ..member_with_id(&joined[1].member) };
     let _waiting = fixture.join(changed);
     assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);
-    let _ = answered(fixture.join(member(&joined[0].member)));
+    let _ = answered(fixture.join(member_with_id(&joined[0].member)));
     assert_eq!(fixture.classic().generation, 2);
     // A retry gets the same response, for the leader with the members.
-    let repeated = answered(fixture.join(member(&joined[0].member)));
+    let repeated = answered(fixture.join(member_with_id(&joined[0].member)));
     assert_eq!((repeated.generation, repeated.members.len()), (2, 2));
-    let _leader_again =
-        fixture.join(JoinRequest { protocols: vec![offer("range", "new")], ..member(&joined[0].member) });
+    let _leader_again = fixture.join(JoinRequest {
+        protocols: vec![protocol_with_metadata("range", "new")],
+        ..member_with_id(&joined[0].member)
+    });
     assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);
 }
 
@@ -385,19 +392,19 @@ fn most_preferred_common_protocol_is_selected() {
     let waiting: Vec<_> = offers
         .into_iter()
         .map(|names| {
-            let protocols = names.into_iter().map(|name| offer(name, "m")).collect();
-            fixture.join(JoinRequest { protocols, ..member("") })
+            let protocols = names.into_iter().map(|name| protocol_with_metadata(name, "m")).collect();
+            fixture.join(JoinRequest { protocols, ..new_member() })
         })
         .collect();
     fixture.complete_join_phase();
     for receiver in waiting {
         assert_eq!(answered(receiver).protocol.as_deref(), Some("b"));
     }
-    let unsupported = JoinRequest { protocols: vec![offer("c", "m")], ..member("") };
+    let unsupported = JoinRequest { protocols: vec![protocol_with_metadata("c", "m")], ..new_member() };
     assert_eq!(refused(fixture.join(unsupported)).0, ResponseError::InconsistentGroupProtocol);
-    let connect = JoinRequest { protocol_type: "connect".into(), ..member("") };
+    let connect = JoinRequest { protocol_type: "connect".into(), ..new_member() };
     assert_eq!(refused(fixture.join(connect)).0, ResponseError::InconsistentGroupProtocol);
-    let nothing = JoinRequest { protocols: Vec::new(), ..member("") };
+    let nothing = JoinRequest { protocols: Vec::new(), ..new_member() };
     assert_eq!(refused(ClassicGroupFixture::new().join(nothing)).0, ResponseError::InconsistentGroupProtocol);
 }
 
@@ -405,22 +412,22 @@ fn most_preferred_common_protocol_is_selected() {
 fn full_group_refuses_members() {
     let mut fixture =
         ClassicGroupFixture::with(GroupCoordinatorSettings { max_size: 2, ..GroupCoordinatorSettings::default() });
-    let joined = fixture.stable(2);
-    assert_eq!(refused(fixture.join(member(""))).0, ResponseError::GroupMaxSizeReached);
+    let joined = fixture.stable_group_of(2);
+    assert_eq!(refused(fixture.join(new_member())).0, ResponseError::GroupMaxSizeReached);
     assert_eq!(fixture.heartbeat(&joined[0].member, 1), Ok(()));
 }
 
 #[test]
 fn others_rebalance_when_a_member_rejoins_with_too_much_metadata() {
     let mut fixture = ClassicGroupFixture::new();
-    let joined = fixture.stable(2);
+    let joined = fixture.stable_group_of(2);
 
-    let mut oversized = member(&joined[1].member);
+    let mut oversized = member_with_id(&joined[1].member);
     oversized.protocols[0].metadata = Bytes::from(vec![0; MAX_GROUP_BYTES]);
     assert_eq!(refused(fixture.join(oversized)).0, ResponseError::GroupMaxSizeReached);
 
     assert_eq!(fixture.heartbeat(&joined[0].member, 1), Err(ResponseError::RebalanceInProgress));
-    let rejoined = answered(fixture.join(member(&joined[0].member)));
+    let rejoined = answered(fixture.join(member_with_id(&joined[0].member)));
     assert_eq!((rejoined.generation, rejoined.members.len()), (2, 1));
 }
 
@@ -446,12 +453,12 @@ fn restarted_static_member_does_not_rebalance() {
     let stored = fixture.stored.last().expect("stored");
     assert!(stored.members.iter().any(|member| member.id == back.member && member.assignment == "share"));
     let mut sync = fixture.sync(&back, &[]);
-    assert_eq!(ready(&mut sync).expect("an answer").expect("assigned").assignment, "share");
+    assert_eq!(response_if_ready(&mut sync).expect("an answer").expect("assigned").assignment, "share");
     // The previous member id is fenced.
     let old = MemberIdentity { instance: Some("two".into()), ..identity(&second.member, 1) };
     let now = fixture.now;
     assert_eq!(fixture.classic_mut().heartbeat(&old, now), Err(ResponseError::FencedInstanceId));
-    let old_join = JoinRequest { instance: Some("two".into()), ..member(&second.member) };
+    let old_join = JoinRequest { instance: Some("two".into()), ..member_with_id(&second.member) };
     assert_eq!(refused(fixture.join(old_join)).0, ResponseError::FencedInstanceId);
 }
 
@@ -493,7 +500,7 @@ fn static_member_that_rejoins_fences_waiting_join() {
 #[test]
 fn failed_assignment_write_rebalances() {
     let mut fixture = ClassicGroupFixture::new();
-    let waiting = fixture.join(member(""));
+    let waiting = fixture.join(new_member());
     fixture.complete_join_phase();
     let joined = answered(waiting);
     let sync = SyncRequest {
@@ -505,17 +512,17 @@ fn failed_assignment_write_rebalances() {
     let mut receiver = fixture.sync_without_write(sync);
     let write = fixture.classic_mut().metadata_writes.pop().expect("a pending metadata write");
     GroupChange::MetadataWritten(write).fail(&mut fixture.group, ResponseError::CoordinatorNotAvailable, fixture.now);
-    assert_eq!(ready(&mut receiver).expect("an answer"), Err(ResponseError::CoordinatorNotAvailable));
+    assert_eq!(response_if_ready(&mut receiver).expect("an answer"), Err(ResponseError::CoordinatorNotAvailable));
     assert_eq!(fixture.classic().state, GroupState::PreparingRebalance);
 }
 
 #[test]
 fn sync_with_wrong_generation_or_protocol_is_refused() {
     let mut fixture = ClassicGroupFixture::new();
-    let joined = fixture.stable(1).remove(0);
+    let joined = fixture.stable_group_of(1).remove(0);
     let mut wrong = |sync: SyncRequest| {
         let mut receiver = fixture.sync_without_write(sync);
-        ready(&mut receiver).expect("an answer").expect_err("refused")
+        response_if_ready(&mut receiver).expect("an answer").expect_err("refused")
     };
     let sync = |generation, protocol: &str| SyncRequest {
         identity: identity(&joined.member, generation),
@@ -532,18 +539,18 @@ fn sync_with_wrong_generation_or_protocol_is_refused() {
 #[test]
 fn commits_require_current_generation_or_empty_group() {
     let mut fixture = ClassicGroupFixture::new();
-    let simple = identity(&"".into(), -1);
-    assert_eq!(fixture.group.check_commit(&simple, &[], fixture.now), Ok(()));
-    let joined = fixture.stable(1).remove(0);
+    let tool = tool_identity("g");
+    assert_eq!(fixture.group.check_commit(&tool, &[], fixture.now), Ok(()));
+    let joined = fixture.stable_group_of(1).remove(0);
     let now = fixture.now;
-    assert_eq!(fixture.group.check_commit(&simple, &[], now), Err(ResponseError::UnknownMemberId));
+    assert_eq!(fixture.group.check_commit(&tool, &[], now), Err(ResponseError::UnknownMemberId));
     assert_eq!(fixture.group.check_commit(&identity(&joined.member, 1), &[], now), Ok(()));
     assert_eq!(
         fixture.group.check_commit(&identity(&joined.member, 0), &[], now),
         Err(ResponseError::IllegalGeneration)
     );
     assert_eq!(fixture.group.check_commit(&identity(&"x".into(), 1), &[], now), Err(ResponseError::UnknownMemberId));
-    let again = fixture.join(member(&joined.member));
+    let again = fixture.join(member_with_id(&joined.member));
     assert_eq!(answered(again).generation, 2);
     assert_eq!(
         fixture.group.check_commit(&identity(&joined.member, 2), &[], now),
@@ -562,26 +569,23 @@ fn stored_group_starts_new_sessions() {
     assert_eq!(resumed.classic().to_record(), value);
     assert_eq!(resumed.heartbeat(&first.member, 1), Ok(()));
     let mut sync = resumed.sync(&second, &[]);
-    assert_eq!(ready(&mut sync).expect("an answer").expect("assigned").assignment, "share");
-    resumed.advance(SESSION);
+    assert_eq!(response_if_ready(&mut sync).expect("an answer").expect("assigned").assignment, "share");
+    resumed.advance(SESSION_TIMEOUT);
     assert!(resumed.classic().members.is_empty());
     assert_eq!((resumed.classic().state, resumed.classic().generation), (GroupState::Empty, 2));
 }
 
-fn committed(commit_timestamp: i64, expire_timestamp: Option<i64>) -> OffsetCommitValue {
-    OffsetCommitValue {
-        offset: 5,
-        leader_epoch: -1,
-        metadata: "".into(),
-        commit_timestamp,
-        expire_timestamp,
-        second_of_first_hour: None,
-        topic_id: None,
+fn committed_at(commit_timestamp: i64) -> OffsetCommitValue {
+    OffsetCommitValue { commit_timestamp, ..offset_value(5) }
+}
+
+impl OffsetCommitValue {
+    fn expiring_at(self, expire_timestamp: i64) -> Self {
+        Self { expire_timestamp: Some(expire_timestamp), ..self }
     }
 }
 
-/// Topics with offsets that expire within `ms` milliseconds.
-fn expired(fixture: &ClassicGroupFixture, ms: i64) -> Vec<String> {
+fn topics_expired_after(fixture: &ClassicGroupFixture, ms: i64) -> Vec<String> {
     let now = CurrentTime { at: fixture.now.at, wall_ms: fixture.now.wall_ms + ms };
     fixture.group.expired_offsets(&Default::default(), now).into_iter().map(|(topic, _)| topic.to_string()).collect()
 }
@@ -591,21 +595,21 @@ const SUBSCRIBED_TO_T: &str = "\0\0\0\0\0\x01\0\x01t\0\0\0\0";
 #[test]
 fn offsets_expire_after_group_is_empty() {
     let mut fixture = ClassicGroupFixture::new();
-    let joined = fixture.stable(1).remove(0);
+    let joined = fixture.stable_group_of(1).remove(0);
     let now_ms = fixture.now.wall_ms;
-    let offsets = [("t", committed(now_ms, None)), ("own", committed(now_ms, Some(now_ms + 1)))];
+    let offsets = [("t", committed_at(now_ms)), ("own", committed_at(now_ms).expiring_at(now_ms + 1))];
     fixture.group.offsets.apply(offsets.map(|(topic, value)| ((topic.into(), 0), value)).into());
     let week = fixture.group.settings.offsets_retention_ms;
-    assert!(expired(&fixture, 2 * week).is_empty(), "the subscription cannot be decoded");
+    assert!(topics_expired_after(&fixture, 2 * week).is_empty(), "the subscription cannot be decoded");
     fixture.advance(Duration::from_secs(1));
     assert_eq!(fixture.leave(&joined.member, None), Ok(()));
-    assert_eq!(expired(&fixture, 0), ["own"]);
-    assert_eq!(expired(&fixture, week - 1), ["own"]);
-    assert_eq!(expired(&fixture, week), ["own", "t"]);
+    assert_eq!(topics_expired_after(&fixture, 0), ["own"]);
+    assert_eq!(topics_expired_after(&fixture, week - 1), ["own"]);
+    assert_eq!(topics_expired_after(&fixture, week), ["own", "t"]);
     // As in Kafka, the retention time starts when the group becomes empty, also for later commits of tools.
-    let later = committed(fixture.now.wall_ms + week / 2, None);
+    let later = committed_at(fixture.now.wall_ms + week / 2);
     fixture.group.offsets.apply(vec![(("later".into(), 0), later)]);
-    assert_eq!(expired(&fixture, week), ["later", "own", "t"]);
+    assert_eq!(topics_expired_after(&fixture, week), ["later", "own", "t"]);
 }
 
 #[test]
@@ -614,15 +618,15 @@ fn offsets_without_group_expire_after_commit() {
     let now_ms = fixture.now.wall_ms;
     let week = fixture.group.settings.offsets_retention_ms;
     let offsets =
-        [("a", committed(now_ms - 10, None)), ("b", committed(now_ms, None)), ("c", committed(0, Some(now_ms + 5)))];
+        [("a", committed_at(now_ms - 10)), ("b", committed_at(now_ms)), ("c", committed_at(0).expiring_at(now_ms + 5))];
     fixture.group.offsets.apply(offsets.map(|(topic, value)| ((topic.into(), 0), value)).into());
-    assert!(expired(&fixture, 4).is_empty());
-    assert_eq!(expired(&fixture, 5), ["c"]);
-    assert_eq!(expired(&fixture, week - 10), ["a", "c"]);
-    assert_eq!(expired(&fixture, week), ["a", "b", "c"]);
+    assert!(topics_expired_after(&fixture, 4).is_empty());
+    assert_eq!(topics_expired_after(&fixture, 5), ["c"]);
+    assert_eq!(topics_expired_after(&fixture, week - 10), ["a", "c"]);
+    assert_eq!(topics_expired_after(&fixture, week), ["a", "b", "c"]);
     // A partition with a commit in flight does not expire.
-    fixture.group.add_in_flight(GroupChange::OffsetsCommitted(vec![(("a".into(), 0), committed(now_ms + week, None))]));
-    assert_eq!(expired(&fixture, week), ["b", "c"]);
+    fixture.group.add_in_flight(GroupChange::OffsetsCommitted(vec![(("a".into(), 0), committed_at(now_ms + week))]));
+    assert_eq!(topics_expired_after(&fixture, week), ["b", "c"]);
 }
 
 #[test]
@@ -631,28 +635,28 @@ fn offsets_expire_after_clock_is_set_back() {
     let year = 365 * 86_400_000;
     let week = fixture.group.settings.offsets_retention_ms;
     fixture.classic_mut().state_since_ms += year;
-    fixture.group.offsets.apply(vec![(("t".into(), 0), committed(fixture.now.wall_ms + year, None))]);
+    fixture.group.offsets.apply(vec![(("t".into(), 0), committed_at(fixture.now.wall_ms + year))]);
     fixture.group.clamp_future_timestamps(fixture.now);
-    assert!(expired(&fixture, week - 1).is_empty());
-    assert_eq!(expired(&fixture, week), ["t"]);
+    assert!(topics_expired_after(&fixture, week - 1).is_empty());
+    assert_eq!(topics_expired_after(&fixture, week), ["t"]);
 }
 
 #[test]
 fn offsets_of_stable_group_expire_without_subscription() {
     let mut fixture = ClassicGroupFixture::new();
-    let subscribed = JoinRequest { protocols: vec![offer("range", SUBSCRIBED_TO_T)], ..member("") };
+    let subscribed = JoinRequest { protocols: vec![protocol_with_metadata("range", SUBSCRIBED_TO_T)], ..new_member() };
     let waiting = fixture.join(subscribed);
     fixture.complete_join_phase();
     let joined = answered(waiting);
     let now_ms = fixture.now.wall_ms;
     let week = fixture.group.settings.offsets_retention_ms;
     let offsets =
-        [("t", committed(now_ms, None)), ("old", committed(now_ms, None)), ("own", committed(now_ms, Some(now_ms)))];
+        [("t", committed_at(now_ms)), ("old", committed_at(now_ms)), ("own", committed_at(now_ms).expiring_at(now_ms))];
     fixture.group.offsets.apply(offsets.map(|(topic, value)| ((topic.into(), 0), value)).into());
-    assert!(expired(&fixture, 2 * week).is_empty(), "nothing expires during a rebalance");
+    assert!(topics_expired_after(&fixture, 2 * week).is_empty(), "nothing expires during a rebalance");
     fixture.sync_all(&[joined]);
-    assert_eq!(expired(&fixture, week - 1), ["own"]);
-    assert_eq!(expired(&fixture, week), ["old", "own"]);
+    assert_eq!(topics_expired_after(&fixture, week - 1), ["own"]);
+    assert_eq!(topics_expired_after(&fixture, week), ["old", "own"]);
 }
 
 #[test]
@@ -671,28 +675,29 @@ fn offsets_expire_after_commit_if_group_has_no_timestamp() {
     assert_eq!(fixture.classic().to_record(), stored);
     let now_ms = fixture.now.wall_ms;
     let week = fixture.group.settings.offsets_retention_ms;
-    fixture.group.offsets.apply(vec![(("t".into(), 0), committed(now_ms - 10, None))]);
-    assert!(expired(&fixture, week - 11).is_empty());
-    assert_eq!(expired(&fixture, week - 10), ["t"]);
+    fixture.group.offsets.apply(vec![(("t".into(), 0), committed_at(now_ms - 10))]);
+    assert!(topics_expired_after(&fixture, week - 11).is_empty());
+    assert_eq!(topics_expired_after(&fixture, week - 10), ["t"]);
 }
 
 #[test]
 fn subscribed_topics_of_unreadable_subscription_are_unknown() {
     let mut fixture = ClassicGroupFixture::new();
     assert!(!fixture.group.subscribed().contains("t"));
-    let waiting = fixture.join(JoinRequest { protocols: vec![offer("range", SUBSCRIBED_TO_T)], ..member("") });
+    let waiting =
+        fixture.join(JoinRequest { protocols: vec![protocol_with_metadata("range", SUBSCRIBED_TO_T)], ..new_member() });
     fixture.complete_join_phase();
     fixture.sync_all(&[answered(waiting)]);
     assert!(fixture.group.subscribed().contains("t") && !fixture.group.subscribed().contains("other"));
-    let _unreadable = fixture.join(member(""));
+    let _unreadable = fixture.join(new_member());
     assert!(fixture.group.subscribed().contains("other"));
 }
 
 #[test]
 fn offsets_of_group_are_limited_in_number_and_bytes() {
     let fixture = ClassicGroupFixture::new();
-    let many = |count: usize, note: usize| -> Vec<_> {
-        let value = OffsetCommitValue { metadata: "x".repeat(note).into(), ..committed(0, None) };
+    let many = |count: usize, metadata_bytes: usize| -> Vec<_> {
+        let value = OffsetCommitValue { metadata: "x".repeat(metadata_bytes).into(), ..committed_at(0) };
         (0..count as i32).map(|index| (("t".into(), index), value.clone())).collect()
     };
     assert!(fixture.group.has_room_for(&many(MAX_OFFSETS_PER_GROUP, 0), MemoryRoom::UNLIMITED));

@@ -6,17 +6,19 @@ use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::mirrors::TopicMirror;
-use lockgate_catalog::{Catalog, CatalogRecord, Topic, TopicName};
+use lockgate_catalog::{Catalog, CatalogRecord, Topic};
 use lockgate_common::clock::ManualClock;
 use lockgate_share_groups::state::Snapshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
+use super::builders::{new_topic, tool_identity};
 use super::memory::{AppendOutcome, MemoryLog, catalog};
 use crate::group::limits::{MAX_GROUP_BYTES, MAX_OFFSETS_PER_GROUP};
+use crate::group::modern::{JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH};
 use crate::group::{
-    ConsumerHeartbeatResponse, GroupCoordinator, GroupState, GroupType, LoadedShareState, MemberIdentity,
-    MirroredOffset, ShareHeartbeatRequest, ShareStateLoad, ShareStateWrite, StartOffset,
+    ConsumerHeartbeatResponse, GroupCoordinator, GroupState, GroupType, LoadedShareState, MirroredOffset,
+    ShareHeartbeatRequest, ShareStateLoad, ShareStateWrite, StartOffset,
 };
 use crate::runtime::{Coordinator, PartitionOwnership, Requester};
 
@@ -32,17 +34,7 @@ struct Fixture {
 }
 
 fn topic(partitions: i32) -> Topic {
-    let name = TopicName::parse("t").expect("a name");
-    Topic {
-        id: TOPIC,
-        name,
-        partitions,
-        replication_factor: 1,
-        configs: [].into(),
-        shards: Vec::new(),
-        holder: None,
-        mirror: None,
-    }
+    new_topic(TOPIC, "t", partitions)
 }
 
 impl Fixture {
@@ -72,7 +64,7 @@ impl Fixture {
     }
 
     async fn heartbeat(&self, member: &str, epoch: i32) -> Result<ConsumerHeartbeatResponse, ResponseError> {
-        let names = (epoch == 0).then(|| vec!["t".into()]);
+        let names = (epoch == JOIN_GROUP_EPOCH).then(|| vec!["t".into()]);
         let request =
             ShareHeartbeatRequest { group: "g".into(), member: member.into(), epoch, names, ..Default::default() };
         self.groups.share_heartbeat(Requester::for_tests(), &request).await.map_err(|error| error.code)
@@ -99,7 +91,7 @@ impl Fixture {
 async fn members_share_partitions_and_survive_restart_until_their_sessions_end() {
     let fixture = Fixture::new().await;
     for (member, epoch) in [("a", 2), ("b", 3)] {
-        let joined = fixture.heartbeat(member, 0).await.expect("joined");
+        let joined = fixture.heartbeat(member, JOIN_GROUP_EPOCH).await.expect("joined");
         assert_eq!((joined.epoch, joined.assignment), (epoch, Some(vec![(TOPIC, vec![0])])));
     }
     assert_eq!(fixture.heartbeat("a", 9).await, Err(ResponseError::FencedMemberEpoch));
@@ -143,7 +135,7 @@ async fn partition_that_is_added_without_members_has_lag() {
 async fn share_group_is_short_lived_until_its_use_spans_an_hour() {
     let is_short_lived = |fixture: &Fixture| fixture.groups.series(&fixture.catalog.image(), 9).0[0].is_short_lived;
     let fixture = Fixture::new().await;
-    fixture.heartbeat("a", 0).await.expect("joined");
+    fixture.heartbeat("a", JOIN_GROUP_EPOCH).await.expect("joined");
     let epoch = fixture.load(1).await.expect("loaded").state_epoch;
     fixture.write(epoch, 1, 10).await.expect("stored");
 
@@ -161,7 +153,7 @@ async fn share_group_is_short_lived_until_its_use_spans_an_hour() {
 async fn late_writes_are_fenced_also_after_restart() {
     let fixture = Fixture::new().await;
     assert_eq!(fixture.load(1).await, Err(ResponseError::GroupIdNotFound));
-    fixture.heartbeat("a", 0).await.expect("joined");
+    fixture.heartbeat("a", JOIN_GROUP_EPOCH).await.expect("joined");
     let first = fixture.load(1).await.expect("loaded");
     assert_eq!(first.snapshot, None);
     fixture.write(first.state_epoch, 2, 20).await.expect("stored");
@@ -188,7 +180,7 @@ async fn late_writes_are_fenced_also_after_restart() {
             .map_err(|error| error.code)
     };
     assert_eq!(reset().await, Err(ResponseError::NonEmptyGroup));
-    fixture.heartbeat("a", -1).await.expect("left");
+    fixture.heartbeat("a", LEAVE_GROUP_EPOCH).await.expect("left");
     assert_eq!(reset().await, Ok(()));
     assert_eq!(fixture.write(second.state_epoch, 1, 40).await, Err(ResponseError::FencedStateEpoch));
     assert_eq!(fixture.groups.series(&fixture.catalog.image(), 9).0[0].offsets[0].lag(&(0..12)), 7);
@@ -199,7 +191,7 @@ async fn late_writes_are_fenced_also_after_restart() {
 #[tokio::test(start_paused = true)]
 async fn write_is_confirmed_only_when_durable() {
     let fixture = Fixture::new().await;
-    fixture.heartbeat("a", 0).await.expect("joined");
+    fixture.heartbeat("a", JOIN_GROUP_EPOCH).await.expect("joined");
     let epoch = fixture.load(1).await.expect("loaded").state_epoch;
     fixture.log.delayed.send_replace(true);
     for attempt in ["first", "repeated"] {
@@ -214,18 +206,18 @@ async fn write_is_confirmed_only_when_durable() {
 #[tokio::test]
 async fn share_group_keeps_its_kind_until_it_is_deleted() {
     let fixture = Fixture::new().await;
-    fixture.heartbeat("a", 0).await.expect("joined");
+    fixture.heartbeat("a", JOIN_GROUP_EPOCH).await.expect("joined");
     assert_eq!(
         fixture.groups.delete_group(Requester::for_tests(), &"g".into()).await,
         Err(ResponseError::NonEmptyGroup)
     );
-    fixture.heartbeat("a", -1).await.expect("left");
+    fixture.heartbeat("a", LEAVE_GROUP_EPOCH).await.expect("left");
     fixture.change(CatalogRecord::TopicDeleted { id: TOPIC }).await;
     fixture.groups.remove_expired();
     assert_eq!(fixture.start_offsets().await, []);
     let listed = fixture.groups.list().0.remove(0);
     assert_eq!((listed.kind, listed.state, &*listed.protocol_type), (GroupType::Share, GroupState::Empty, "share"));
-    let tool = MemberIdentity { group: "g".into(), generation: -1, member: "".into(), instance: None };
+    let tool = tool_identity("g");
     assert_eq!(
         fixture.groups.commit_offsets(Requester::for_tests(), &tool, Vec::new()).await,
         Err(ResponseError::GroupIdNotFound)

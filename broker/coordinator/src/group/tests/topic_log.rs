@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
-use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogRecord, PartitionCatalogLog, Topic, TopicName};
+use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogRecord, PartitionCatalogLog};
 use lockgate_common::clock::{Clock, ManualClock};
 use lockgate_log::store::PartitionId;
 use lockgate_log::{LogConfig, LogManager};
@@ -15,8 +15,9 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::builders::{new_topic, offset_value, tool_identity};
 use crate::CoordinatorKind;
-use crate::group::{GroupCoordinator, GroupCoordinatorSettings, MemberIdentity, OffsetCommitValue};
+use crate::group::{GroupCoordinator, GroupCoordinatorSettings, OffsetCommitValue};
 use crate::runtime::{Coordinator, PartitionOwnership, Requester, StateLog, StateTopic, StateTopicLog};
 
 const OFFSETS_TOPIC: StateTopic = CoordinatorKind::Group.topic();
@@ -71,32 +72,18 @@ impl Broker {
     /// Replaces a topic with a new one of the same name. The coordinator sees both changes at once.
     async fn replace_topic(&self, name: &str) {
         let id = self.catalog.image().topic(name).map(|topic| topic.id);
-        let name = TopicName::parse(name).expect("a name");
-        let topic = Topic {
-            id: Uuid::new_v4(),
-            name,
-            partitions: 3,
-            replication_factor: 1,
-            configs: Default::default(),
-            shards: Vec::new(),
-            holder: None,
-            mirror: None,
-        };
+        let topic = new_topic(Uuid::new_v4(), name, 3);
         let deleted = id.map(|id| CatalogRecord::TopicDeleted { id });
         let records: Vec<_> = deleted.into_iter().chain([CatalogRecord::Topic(topic)]).collect();
         self.catalog.change(|_| Ok::<_, Infallible>((records.clone(), ()))).await.expect("changed");
     }
 
     async fn commit(&self, group: &str, offset: i64) -> Result<(), ResponseError> {
-        let identity = MemberIdentity { group: group.into(), generation: -1, member: "".into(), instance: None };
+        let identity = tool_identity(group);
         let value = OffsetCommitValue {
-            offset,
-            leader_epoch: -1,
-            metadata: "".into(),
             commit_timestamp: 1_000_000,
-            expire_timestamp: None,
-            second_of_first_hour: None,
             topic_id: self.catalog.image().topic("t").map(|topic| topic.id),
+            ..offset_value(offset)
         };
         let partitions = (0..3).map(|index| (("t".into(), index), value.clone()));
         self.coordinator.commit_offsets(Requester::for_tests(), &identity, partitions.collect()).await

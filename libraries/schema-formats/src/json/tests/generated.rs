@@ -7,7 +7,7 @@ use rand::prelude::*;
 use serde_json::{Value, json};
 
 use super::search::counterexample;
-use super::{DRAFT_7, DRAFT_2019, DRAFT_2020, in_draft, parse, problems};
+use super::{DRAFT_7, DRAFT_2019, DRAFT_2020, NO_DRAFT, in_draft, parse, problems};
 
 const NAMES: [&str; 3] = ["a", "b", "ab"];
 const TYPES: [&str; 6] = ["null", "integer", "number", "string", "object", "array"];
@@ -149,7 +149,7 @@ fn documents(for_arrays: bool) -> Vec<Value> {
 /// Two schemas that differ in one decision, and whether they are for arrays.
 fn pair(seed: u64) -> ([Value; 2], bool) {
     let mut random = StdRng::seed_from_u64(seed);
-    let draft = *["", DRAFT_7, DRAFT_2019, DRAFT_2020, DRAFT_2020].choose(&mut random).expect("not empty");
+    let draft = *[NO_DRAFT, DRAFT_7, DRAFT_2019, DRAFT_2020, DRAFT_2020].choose(&mut random).expect("not empty");
     let for_arrays = random.random_ratio(1, 3);
     let mut generator = Generator { seed: random.random(), changed: 0, decisions: 0, draft, for_arrays };
     let first = generator.root();
@@ -184,18 +184,23 @@ fn refused_document(texts: &[Value; 2], writer: usize, documents: &[Value]) -> O
 fn validator_accepts_the_writers_documents_if_the_reader_is_compatible() {
     let pairs = pairs();
     let documents = [documents(false), documents(true)];
-    let mut verdicts = [0, 0];
+    let mut compatible_count = 0;
+    let mut incompatible_count = 0;
     for (texts, for_arrays) in seeds(pairs).map(pair).filter(|([first, second], _)| first != second) {
         let schemas = texts.each_ref().map(|text| parse(text, &[]));
         for (reader, writer) in [(0, 1), (1, 0)] {
             assert_eq!(problems(&schemas[reader], &schemas[reader]), [], "{}", texts[reader]);
             let is_compatible = problems(&schemas[reader], &schemas[writer]).is_empty();
-            verdicts[usize::from(is_compatible)] += 1;
-            if is_compatible {
-                let refused = refused_document(&texts, writer, &documents[usize::from(for_arrays)]);
-                assert_eq!(refused, None, "reader {}, writer {}", texts[reader], texts[writer]);
+            if !is_compatible {
+                incompatible_count += 1;
+                continue;
             }
+
+            compatible_count += 1;
+            let refused = refused_document(&texts, writer, &documents[usize::from(for_arrays)]);
+            assert_eq!(refused, None, "reader {}, writer {}", texts[reader], texts[writer]);
         }
     }
-    assert!(verdicts.iter().all(|count| *count > pairs / 4), "incompatible and compatible: {verdicts:?}");
+    assert!(compatible_count > pairs / 4, "only {compatible_count} compatible pairs");
+    assert!(incompatible_count > pairs / 4, "only {incompatible_count} incompatible pairs");
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{DRAFT_7, DRAFT_2020, breaks, in_draft, of_type, parse, passes};
+use super::{DRAFT_7, DRAFT_2020, assert_compatible, assert_incompatible, in_draft, of_type, parse};
 use crate::{Budget, CompatibilityLevel};
 
 #[test]
@@ -11,16 +11,16 @@ fn patterns_overlap_only_if_a_name_matches_both() {
     let number = of_type("integer");
     let closed = |patterns: Value| json!({"patternProperties": patterns, "additionalProperties": false});
     let writer = closed(json!({"ab$": text}));
-    passes(DRAFT_7, writer.clone(), closed(json!({"ab$": text, "^b$": number})));
+    assert_compatible(DRAFT_7, writer.clone(), closed(json!({"ab$": text, "^b$": number})));
     let reader = closed(json!({"ab$": text, "^b": number}));
-    breaks(DRAFT_7, writer, reader, json!({"bab": ""}), "#/patternProperties/^b");
+    assert_incompatible(DRAFT_7, writer, reader, json!({"bab": ""}), "#/patternProperties/^b");
 }
 
 #[test]
 fn condition_that_refers_to_the_whole_schema_changes_with_it() {
     let tree = |limit: u32, then: Value| json!({"if": {"properties": {"next": {"$ref": "#"}}, "required": ["next"]}, "then": then, "maxLength": limit});
     let named = json!({"required": ["name"]});
-    breaks(DRAFT_7, tree(1, named.clone()), tree(2, named), json!({"next": "ab"}), "#/if");
+    assert_incompatible(DRAFT_7, tree(1, named.clone()), tree(2, named), json!({"next": "ab"}), "#/if");
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn counterexample_may_need_one_member_for_the_condition_and_another_for_its_cons
                "definitions": {"shared": {"$ref": "#/$defs/shared"}}, "$defs": {"shared": {"title": "shared"}}})
     };
     let [writer, reader] = [json!({"type": ["integer", "string"]}), json!({"const": {"a": 1}})].map(conditional);
-    breaks(DRAFT_7, writer, reader, json!({"ab": "a", "bc": {"a": 1}}), "#/anyOf/1/if");
+    assert_incompatible(DRAFT_7, writer, reader, json!({"ab": "a", "bc": {"a": 1}}), "#/anyOf/1/if");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn counterexample_may_need_many_members_at_once() {
     let mut document: Value = (0..12).map(|number| (format!("flag{number}"), number)).collect();
     document["kind"] = 2.into();
     let path = format!("#{}/if", "/then".repeat(12));
-    breaks(DRAFT_7, guarded(json!([1])), guarded(json!([1, 2])), document, &path);
+    assert_incompatible(DRAFT_7, guarded(json!([1])), guarded(json!([1, 2])), document, &path);
 }
 
 /// Orders within orders. Each level has many required properties, and the last one a choice.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::patterns::{Match, Patterns};
 use crate::{Budget, Incompatibility, ReferencedText, Schema, SchemaType};
 
+const NO_DRAFT: &str = "";
 const DRAFT_7: &str = "http://json-schema.org/draft-07/schema#";
 const DRAFT_2019: &str = "https://json-schema.org/draft/2019-09/schema";
 const DRAFT_2020: &str = "https://json-schema.org/draft/2020-12/schema";
@@ -26,7 +27,7 @@ fn problems(reader: &Schema, writer: &Schema) -> Vec<Incompatibility> {
 }
 
 fn in_draft(draft: &str, mut schema: Value) -> Value {
-    if !draft.is_empty() {
+    if draft != NO_DRAFT {
         schema["$schema"] = draft.into();
     }
     schema
@@ -34,7 +35,7 @@ fn in_draft(draft: &str, mut schema: Value) -> Value {
 
 /// The document shows that the reader is incompatible, at this path. Each of the two can read itself.
 #[track_caller]
-fn breaks(draft: &str, writer: Value, reader: Value, document: Value, path: &str) {
+fn assert_incompatible(draft: &str, writer: Value, reader: Value, document: Value, path: &str) {
     let [writer, reader] = [writer, reader].map(|schema| parse(&in_draft(draft, schema), &[]));
     assert_eq!([&writer, &reader].map(|schema| schema.encode(&document, None).is_ok()), [true, false]);
     assert_eq!(problems(&reader, &writer).first().map(|problem| problem.path.as_str()), Some(path));
@@ -42,7 +43,7 @@ fn breaks(draft: &str, writer: Value, reader: Value, document: Value, path: &str
 }
 
 #[track_caller]
-fn passes(draft: &str, writer: Value, reader: Value) {
+fn assert_compatible(draft: &str, writer: Value, reader: Value) {
     let [writer, reader] = [writer, reader].map(|schema| parse(&in_draft(draft, schema), &[]));
     assert_eq!(problems(&reader, &writer), []);
 }
@@ -59,16 +60,22 @@ fn unevaluated_properties_see_through_references() {
     };
     let text = json!({"id": of_type("string")});
     let number = json!({"id": of_type("integer")});
-    for draft in ["", DRAFT_2019, DRAFT_2020] {
-        breaks(draft, closed(text.clone()), closed(number.clone()), json!({"id": "a"}), "#/properties/id");
-        breaks(draft, closed(number.clone()), closed(text.clone()), json!({"id": 1}), "#/properties/id");
-        passes(draft, closed(number.clone()), closed(json!({"id": of_type("number")})));
+    for draft in [NO_DRAFT, DRAFT_2019, DRAFT_2020] {
+        assert_incompatible(draft, closed(text.clone()), closed(number.clone()), json!({"id": "a"}), "#/properties/id");
+        assert_incompatible(draft, closed(number.clone()), closed(text.clone()), json!({"id": 1}), "#/properties/id");
+        assert_compatible(draft, closed(number.clone()), closed(json!({"id": of_type("number")})));
     }
     let more = json!({"id": of_type("string"), "note": of_type("string")});
-    passes(DRAFT_2020, closed(text.clone()), closed(more.clone()));
-    breaks(DRAFT_2020, closed(more.clone()), closed(text.clone()), json!({"note": "a"}), "#/properties/note");
+    assert_compatible(DRAFT_2020, closed(text.clone()), closed(more.clone()));
+    assert_incompatible(
+        DRAFT_2020,
+        closed(more.clone()),
+        closed(text.clone()),
+        json!({"note": "a"}),
+        "#/properties/note",
+    );
     // Draft 7 ignores the keyword.
-    breaks("", closed(text), closed(more), json!({"note": 1}), "#/properties/note");
+    assert_incompatible(NO_DRAFT, closed(text), closed(more), json!({"note": 1}), "#/properties/note");
 }
 
 #[test]
@@ -77,11 +84,17 @@ fn unevaluated_properties_follow_the_branch() {
     let closed = |branches: &[&Value]| json!({"type": "object", "oneOf": branches, "unevaluatedProperties": false});
     let first = branch("a", "x");
     let second = branch("b", "y");
-    passes(DRAFT_2020, closed(&[&first]), closed(&[&first, &second]));
+    assert_compatible(DRAFT_2020, closed(&[&first]), closed(&[&first, &second]));
     let swapped = closed(&[&branch("a", "y"), &branch("b", "x")]);
-    breaks(DRAFT_2020, closed(&[&first, &second]), swapped, json!({"kind": "a", "x": ""}), "#/properties/x");
+    assert_incompatible(
+        DRAFT_2020,
+        closed(&[&first, &second]),
+        swapped,
+        json!({"kind": "a", "x": ""}),
+        "#/properties/x",
+    );
     let conditional = |field: &str| json!({"if": {"required": ["k"]}, "else": {"properties": {field: {}}}, "unevaluatedProperties": false});
-    breaks(DRAFT_2020, conditional("x"), conditional("y"), json!({"x": 1}), "#/properties/x");
+    assert_incompatible(DRAFT_2020, conditional("x"), conditional("y"), json!({"x": 1}), "#/properties/x");
 }
 
 #[test]
@@ -89,9 +102,15 @@ fn unevaluated_items_see_through_references() {
     let closed = |items: Value| json!({"allOf": [{"prefixItems": items}], "unevaluatedItems": false});
     let text = of_type("string");
     let number = of_type("integer");
-    breaks(DRAFT_2020, closed(json!([text])), closed(json!([number])), json!(["a"]), "#/items/0");
-    breaks(DRAFT_2020, closed(json!([text, text])), closed(json!([text])), json!(["a", "b"]), "#/unevaluatedItems");
-    passes(DRAFT_2020, closed(json!([text])), closed(json!([text, number])));
+    assert_incompatible(DRAFT_2020, closed(json!([text])), closed(json!([number])), json!(["a"]), "#/items/0");
+    assert_incompatible(
+        DRAFT_2020,
+        closed(json!([text, text])),
+        closed(json!([text])),
+        json!(["a", "b"]),
+        "#/unevaluatedItems",
+    );
+    assert_compatible(DRAFT_2020, closed(json!([text])), closed(json!([text, number])));
 }
 
 #[test]
@@ -101,25 +120,31 @@ fn patterns_of_properties_are_evaluated_or_assumed_to_match() {
     let number = of_type("integer");
     for pattern in ["^(?!x-)", "(?<!-)id$", r"^(i)\1*d"] {
         let writer = closed(json!({}), json!({pattern: text}));
-        breaks(
-            "",
+        assert_incompatible(
+            NO_DRAFT,
             writer.clone(),
             closed(json!({"id": number}), json!({pattern: text})),
             json!({"id": "a"}),
             "#/properties/id",
         );
-        passes("", writer, closed(json!({"id": text}), json!({pattern: text})));
+        assert_compatible(NO_DRAFT, writer, closed(json!({"id": text}), json!({pattern: text})));
         let reader = closed(json!({"id": text}), json!({pattern: number}));
-        breaks("", closed(json!({"id": text}), json!({})), reader, json!({"id": "a"}), "#/properties/id");
+        assert_incompatible(
+            NO_DRAFT,
+            closed(json!({"id": text}), json!({})),
+            reader,
+            json!({"id": "a"}),
+            "#/properties/id",
+        );
     }
     let private = json!({"(?<!_)id$": text});
-    passes("", closed(json!({}), private.clone()), closed(json!({"_id": number}), private));
+    assert_compatible(NO_DRAFT, closed(json!({}), private.clone()), closed(json!({"_id": number}), private));
     let extensions = json!({"^(?!x-)": text});
-    passes("", closed(json!({}), extensions.clone()), closed(json!({"x-id": number}), extensions));
+    assert_compatible(NO_DRAFT, closed(json!({}), extensions.clone()), closed(json!({"x-id": number}), extensions));
     let writer = closed(json!({}), json!({"^a": text}));
-    passes("", writer.clone(), closed(json!({}), json!({"^a": text, "^[0-9]+$": number})));
+    assert_compatible(NO_DRAFT, writer.clone(), closed(json!({}), json!({"^a": text, "^[0-9]+$": number})));
     let reader = closed(json!({}), json!({"^a": text, "b$": number}));
-    breaks("", writer, reader, json!({"ab": ""}), "#/patternProperties/b$");
+    assert_incompatible(NO_DRAFT, writer, reader, json!({"ab": ""}), "#/patternProperties/b$");
 }
 
 #[test]
@@ -160,47 +185,59 @@ fn conditions_are_compared_by_their_meaning() {
         json!({"if": {"$ref": "#/definitions/paid"}, "then": {"required": ["price"]},
                "definitions": {"paid": {"properties": {"kind": {"enum": kinds}}}}})
     };
-    breaks("", conditional(json!(["a"])), conditional(json!(["a", "b"])), json!({"kind": "b"}), "#/if");
-    passes("", conditional(json!(["a", "b"])), conditional(json!(["a"])));
+    assert_incompatible(
+        NO_DRAFT,
+        conditional(json!(["a"])),
+        conditional(json!(["a", "b"])),
+        json!({"kind": "b"}),
+        "#/if",
+    );
+    assert_compatible(NO_DRAFT, conditional(json!(["a", "b"])), conditional(json!(["a"])));
     let excluding = |schema: Value| json!({"not": schema});
     let with_default = json!({"properties": {"a": {"default": 1}}, "required": ["a"]});
-    breaks("", excluding(with_default), excluding(of_type("object")), json!({}), "#/not");
+    assert_incompatible(NO_DRAFT, excluding(with_default), excluding(of_type("object")), json!({}), "#/not");
 }
 
 #[test]
 fn dynamic_references_are_followed() {
     let list = |item: &str| json!({"items": {"$dynamicRef": "#item"}, "$defs": {"item": {"$dynamicAnchor": "item", "type": item}}});
-    breaks(DRAFT_2020, list("string"), list("integer"), json!(["a"]), "#/items");
-    passes(DRAFT_2020, list("integer"), list("number"));
+    assert_incompatible(DRAFT_2020, list("string"), list("integer"), json!(["a"]), "#/items");
+    assert_compatible(DRAFT_2020, list("integer"), list("number"));
     let generic = json!({"$id": "https://e.example/list", "items": {"$dynamicRef": "#item"}, "$defs": {"any": {"$dynamicAnchor": "item"}}});
     let outermost = |item: &str| json!({"$id": "https://e.example/root", "$ref": "list", "$defs": {"list": generic, "item": {"$dynamicAnchor": "item", "type": item}}});
-    breaks(DRAFT_2020, outermost("string"), outermost("integer"), json!(["a"]), "#/items");
+    assert_incompatible(DRAFT_2020, outermost("string"), outermost("integer"), json!(["a"]), "#/items");
     let inner = |item: &str| {
         let typed = json!({"$id": "https://e.example/typed", "$ref": "list", "$defs": {"item": {"$dynamicAnchor": "item", "type": item}}});
         json!({"$ref": "https://e.example/typed", "$defs": {"list": generic, "typed": typed}})
     };
-    breaks(DRAFT_2020, inner("string"), inner("integer"), json!(["a"]), "#/items/$dynamicRef");
+    assert_incompatible(DRAFT_2020, inner("string"), inner("integer"), json!(["a"]), "#/items/$dynamicRef");
 }
 
 #[test]
 fn keywords_count_only_where_their_draft_has_them() {
     let beside = json!({"$ref": "#/definitions/text", "maxLength": 1, "definitions": {"text": of_type("string")}});
     let inline = json!({"type": "string", "maxLength": 1});
-    breaks(DRAFT_7, beside.clone(), inline, json!("ab"), "#/maxLength");
+    assert_incompatible(DRAFT_7, beside.clone(), inline, json!("ab"), "#/maxLength");
     let optional = |item: Value| json!({"contains": item, "minContains": 0});
-    breaks("", optional(json!({})), optional(of_type("integer")), json!([null]), "#/contains");
+    assert_incompatible(NO_DRAFT, optional(json!({})), optional(of_type("integer")), json!([null]), "#/contains");
     let dynamic = json!({"$dynamicRef": "#/definitions/text", "definitions": {"text": of_type("string")}});
-    breaks("", dynamic, of_type("string"), json!(1), "#");
-    passes(DRAFT_2020, beside, json!({"maxLength": 1}));
-    breaks("http://json-schema.org/draft-04/schema#", json!({"const": 1}), json!({"enum": [1]}), json!(2), "#");
+    assert_incompatible(NO_DRAFT, dynamic, of_type("string"), json!(1), "#");
+    assert_compatible(DRAFT_2020, beside, json!({"maxLength": 1}));
+    assert_incompatible(
+        "http://json-schema.org/draft-04/schema#",
+        json!({"const": 1}),
+        json!({"enum": [1]}),
+        json!(2),
+        "#",
+    );
 }
 
 #[test]
 fn contained_items_are_counted() {
-    breaks("", json!({}), json!({"contains": {}}), json!([]), "#/contains");
+    assert_incompatible(NO_DRAFT, json!({}), json!({"contains": {}}), json!([]), "#/contains");
     let at_most_one = |kind: &str| json!({"contains": of_type(kind), "maxContains": 1});
-    breaks(DRAFT_2020, at_most_one("integer"), at_most_one("number"), json!([1, 0.5]), "#/contains");
-    passes("", json!({"contains": of_type("integer")}), json!({"contains": of_type("number")}));
+    assert_incompatible(DRAFT_2020, at_most_one("integer"), at_most_one("number"), json!([1, 0.5]), "#/contains");
+    assert_compatible(NO_DRAFT, json!({"contains": of_type("integer")}), json!({"contains": of_type("number")}));
 }
 
 #[test]

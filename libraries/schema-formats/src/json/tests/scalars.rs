@@ -4,7 +4,7 @@ use rand::prelude::*;
 use serde_json::{Value, json};
 
 use super::generated::validator;
-use super::{DRAFT_7, DRAFT_2020, breaks, of_type, parse, passes, problems};
+use super::{DRAFT_7, DRAFT_2020, NO_DRAFT, assert_compatible, assert_incompatible, of_type, parse, problems};
 use crate::{Budget, ReferencedText, Schema, SchemaError, SchemaType};
 
 /// 2^64 and its successor, which round to the same double.
@@ -93,10 +93,16 @@ fn listed_numbers_are_checked_exactly() {
 #[test]
 fn limits_of_numbers_are_exact() {
     let large = i64::MAX;
-    breaks("", json!({"maximum": large}), json!({"maximum": large - 1}), json!(large), "#/maximum");
+    assert_incompatible(NO_DRAFT, json!({"maximum": large}), json!({"maximum": large - 1}), json!(large), "#/maximum");
     let step = 10_000_000_000_i64;
-    breaks("", json!({"multipleOf": step + 1}), json!({"multipleOf": step}), json!(step + 1), "#/multipleOf");
-    passes("", json!({"multipleOf": 100}), json!({"multipleOf": 0.04}));
+    assert_incompatible(
+        NO_DRAFT,
+        json!({"multipleOf": step + 1}),
+        json!({"multipleOf": step}),
+        json!(step + 1),
+        "#/multipleOf",
+    );
+    assert_compatible(NO_DRAFT, json!({"multipleOf": 100}), json!({"multipleOf": 0.04}));
 }
 
 #[test]
@@ -125,14 +131,14 @@ fn only_a_stored_schema_may_have_an_exponent_beyond_32_bits() {
 fn pattern_may_become_wider() {
     let closed = |pattern: &str| json!({"allOf": [{"properties": {"id": {"pattern": pattern}}}], "unevaluatedProperties": false});
     let [narrow, wide] = [r"^\w+\.\w+$", r"^[\w-]+(\.[\w-]+)+$"].map(closed);
-    passes(DRAFT_2020, narrow.clone(), wide.clone());
-    breaks(DRAFT_2020, wide, narrow, json!({"id": "a.b.c"}), "#/properties/id/pattern");
+    assert_compatible(DRAFT_2020, narrow.clone(), wide.clone());
+    assert_incompatible(DRAFT_2020, wide, narrow, json!({"id": "a.b.c"}), "#/properties/id/pattern");
 }
 
 #[test]
 fn wider_pattern_must_not_reach_another_branch_of_one_of() {
     let choice = |pattern: &str, other: Value| json!({"oneOf": [{"type": "string", "pattern": pattern}, other]});
-    passes(DRAFT_7, choice("^a", of_type("array")), choice("^[ab]", of_type("array")));
+    assert_compatible(DRAFT_7, choice("^a", of_type("array")), choice("^[ab]", of_type("array")));
 
     let other = json!({"type": "string", "pattern": "^b"});
     let [writer, reader] = ["^a", "^[ab]"].map(|pattern| parse(&choice(pattern, other.clone()), &[]));
@@ -184,7 +190,8 @@ fn validator_accepts_the_writers_numbers_and_texts_if_the_reader_is_compatible()
     }
 
     let mut random = lockgate_seed::rng(1);
-    let mut verdicts = [0, 0];
+    let mut compatible_count = 0;
+    let mut incompatible_count = 0;
     for _ in 0..150 {
         let shared = random_keyword(&mut random);
         let form = random.random_range(0..5);
@@ -197,13 +204,17 @@ fn validator_accepts_the_writers_numbers_and_texts_if_the_reader_is_compatible()
 
         for [writer, reader] in [[&texts[0], &texts[1]], [&texts[1], &texts[0]]] {
             let is_compatible = problems(&parse(reader, &[]), &parse(writer, &[])).is_empty();
-            verdicts[usize::from(is_compatible)] += 1;
-            if is_compatible {
-                let [writes, reads] = [writer, reader].map(validator);
-                let refused = documents.iter().find(|document| writes.is_valid(document) && !reads.is_valid(document));
-                assert_eq!(refused, None, "reader {reader}, writer {writer}");
+            if !is_compatible {
+                incompatible_count += 1;
+                continue;
             }
+
+            compatible_count += 1;
+            let [writes, reads] = [writer, reader].map(validator);
+            let refused = documents.iter().find(|document| writes.is_valid(document) && !reads.is_valid(document));
+            assert_eq!(refused, None, "reader {reader}, writer {writer}");
         }
     }
-    assert!(verdicts.iter().all(|count| *count > 10), "incompatible and compatible: {verdicts:?}");
+    assert!(compatible_count > 10, "only {compatible_count} compatible pairs");
+    assert!(incompatible_count > 10, "only {incompatible_count} incompatible pairs");
 }

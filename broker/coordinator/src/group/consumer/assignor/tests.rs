@@ -2,39 +2,51 @@
 
 use super::*;
 
-/// Topic by number.
-fn topic(number: u128) -> Uuid {
-    Uuid::from_u128(number)
+const TOPIC_1: Uuid = Uuid::from_u128(1);
+const TOPIC_2: Uuid = Uuid::from_u128(2);
+const TOPIC_3: Uuid = Uuid::from_u128(3);
+
+type PartitionsByTopic<'a> = &'a [(Uuid, &'a [i32])];
+type AssignmentsByMember<'a> = &'a [(&'a str, PartitionsByTopic<'a>)];
+
+fn partitions(topics: PartitionsByTopic<'_>) -> Assignment {
+    topics.iter().flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index))).collect()
 }
 
-fn partitions(topics: &[(u128, &[i32])]) -> Assignment {
-    topics.iter().flat_map(|(number, indexes)| indexes.iter().map(|index| (topic(*number), *index))).collect()
+#[derive(Default)]
+struct Member {
+    id: Arc<str>,
+    instance: Option<Arc<str>>,
+    topics: Arc<BTreeSet<Uuid>>,
+    owned: Assignment,
 }
 
-type Member<'a> = (&'a str, Option<&'a str>, &'a [u128], &'a [(u128, &'a [i32])]);
+fn member(id: &str, subscribed_topics: &[Uuid]) -> Member {
+    Member { id: id.into(), topics: Arc::new(subscribed_topics.iter().copied().collect()), ..Member::default() }
+}
 
-fn spec(topics: &[(u128, i32)], members: &[Member]) -> GroupSpec {
-    let member = |(id, instance, topics, owned): &Member| {
-        let spec = MemberSpec {
-            instance: instance.map(Arc::from),
-            zone: None,
-            topics: Arc::new(topics.iter().map(|number| topic(*number)).collect()),
-            owned: partitions(owned),
-        };
-        (Arc::from(*id), spec)
-    };
-    GroupSpec {
-        members: members.iter().map(member).collect(),
-        topics: topics.iter().map(|(number, count)| (topic(*number), *count)).collect(),
-        zones: BTreeMap::new(),
+impl Member {
+    fn with_instance(self, instance: &str) -> Self {
+        Self { instance: Some(instance.into()), ..self }
+    }
+
+    fn owning(self, owned: PartitionsByTopic<'_>) -> Self {
+        Self { owned: partitions(owned), ..self }
     }
 }
 
-/// Member → topic (as a number) → partitions.
-type Expected<'a> = &'a [(&'a str, &'a [(u128, &'a [i32])])];
+fn spec(partition_counts: &[(Uuid, i32)], members: &[Member]) -> GroupSpec {
+    let mut spec = GroupSpec { topics: partition_counts.iter().copied().collect(), ..GroupSpec::default() };
+    for Member { id, instance, topics, owned } in members {
+        let member =
+            MemberSpec { instance: instance.clone(), zone: None, topics: topics.clone(), owned: owned.clone() };
+        spec.members.insert(id.clone(), member);
+    }
+    spec
+}
 
 #[track_caller]
-fn check(assignor: Assignor, spec: &GroupSpec, expected: Expected<'_>) {
+fn assert_assigns(assignor: Assignor, spec: &GroupSpec, expected: AssignmentsByMember<'_>) {
     let expected: BTreeMap<Arc<str>, Assignment> =
         expected.iter().map(|(id, owned)| (Arc::from(*id), partitions(owned))).collect();
     assert_eq!(super::assign(assignor, spec), expected);
@@ -51,120 +63,153 @@ fn names_round_trip() {
 #[test]
 fn members_without_topics_get_empty_assignment() {
     for assignor in Assignor::ALL {
-        check(assignor, &GroupSpec::default(), &[]);
-        let idle = spec(&[], &[("A", None, &[], &[])]);
-        check(assignor, &idle, &[("A", &[])]);
+        assert_assigns(assignor, &GroupSpec::default(), &[]);
+        let idle = spec(&[], &[member("A", &[])]);
+        assert_assigns(assignor, &idle, &[("A", &[])]);
     }
 }
 
 #[test]
 fn range_assigns_ranges_of_each_topic() {
-    let both = spec(&[(1, 3), (3, 2)], &[("A", None, &[1, 3], &[]), ("B", None, &[1, 3], &[])]);
-    check(Assignor::Range, &both, &[("A", &[(1, &[0, 1]), (3, &[0])]), ("B", &[(1, &[2]), (3, &[1])])]);
+    let both =
+        spec(&[(TOPIC_1, 3), (TOPIC_3, 2)], &[member("A", &[TOPIC_1, TOPIC_3]), member("B", &[TOPIC_1, TOPIC_3])]);
+    assert_assigns(
+        Assignor::Range,
+        &both,
+        &[("A", &[(TOPIC_1, &[0, 1]), (TOPIC_3, &[0])]), ("B", &[(TOPIC_1, &[2]), (TOPIC_3, &[1])])],
+    );
 }
 
 #[test]
 fn range_with_different_subscriptions() {
-    let members: &[Member] = &[("A", None, &[1, 2], &[]), ("B", None, &[3], &[]), ("C", None, &[2, 3], &[])];
-    let expected: Expected<'_> =
-        &[("A", &[(1, &[0, 1, 2]), (2, &[0, 1])]), ("B", &[(3, &[0])]), ("C", &[(2, &[2]), (3, &[1])])];
-    check(Assignor::Range, &spec(&[(1, 3), (2, 3), (3, 2)], members), expected);
+    let members: &[Member] =
+        &[member("A", &[TOPIC_1, TOPIC_2]), member("B", &[TOPIC_3]), member("C", &[TOPIC_2, TOPIC_3])];
+    let expected: AssignmentsByMember<'_> = &[
+        ("A", &[(TOPIC_1, &[0, 1, 2]), (TOPIC_2, &[0, 1])]),
+        ("B", &[(TOPIC_3, &[0])]),
+        ("C", &[(TOPIC_2, &[2]), (TOPIC_3, &[1])]),
+    ];
+    assert_assigns(Assignor::Range, &spec(&[(TOPIC_1, 3), (TOPIC_2, 3), (TOPIC_3, 2)], members), expected);
 }
 
 #[test]
 fn range_with_more_members_than_partitions() {
-    let members: &[Member] = &[("A", None, &[1, 3], &[]), ("B", None, &[1, 3], &[]), ("C", None, &[1, 3], &[])];
-    let expected: Expected<'_> = &[("A", &[(1, &[0]), (3, &[0])]), ("B", &[(1, &[1]), (3, &[1])]), ("C", &[(1, &[2])])];
-    check(Assignor::Range, &spec(&[(1, 3), (3, 2)], members), expected);
+    let members: &[Member] =
+        &[member("A", &[TOPIC_1, TOPIC_3]), member("B", &[TOPIC_1, TOPIC_3]), member("C", &[TOPIC_1, TOPIC_3])];
+    let expected: AssignmentsByMember<'_> = &[
+        ("A", &[(TOPIC_1, &[0]), (TOPIC_3, &[0])]),
+        ("B", &[(TOPIC_1, &[1]), (TOPIC_3, &[1])]),
+        ("C", &[(TOPIC_1, &[2])]),
+    ];
+    assert_assigns(Assignor::Range, &spec(&[(TOPIC_1, 3), (TOPIC_3, 2)], members), expected);
 }
 
 #[test]
 fn range_keeps_ranges_of_static_members() {
-    let before: &[Member] = &[("A", Some("i1"), &[1], &[]), ("B", None, &[1], &[]), ("C", Some("i0"), &[1], &[])];
-    check(
+    let before: &[Member] = &[
+        member("A", &[TOPIC_1]).with_instance("i1"),
+        member("B", &[TOPIC_1]),
+        member("C", &[TOPIC_1]).with_instance("i0"),
+    ];
+    assert_assigns(
         Assignor::Range,
-        &spec(&[(1, 5)], before),
-        &[("A", &[(1, &[2, 3])]), ("B", &[(1, &[4])]), ("C", &[(1, &[0, 1])])],
+        &spec(&[(TOPIC_1, 5)], before),
+        &[("A", &[(TOPIC_1, &[2, 3])]), ("B", &[(TOPIC_1, &[4])]), ("C", &[(TOPIC_1, &[0, 1])])],
     );
-    let after: &[Member] = &[("Z", Some("i1"), &[1], &[]), ("B", None, &[1], &[]), ("C", Some("i0"), &[1], &[])];
-    check(
+    let after: &[Member] = &[
+        member("Z", &[TOPIC_1]).with_instance("i1"),
+        member("B", &[TOPIC_1]),
+        member("C", &[TOPIC_1]).with_instance("i0"),
+    ];
+    assert_assigns(
         Assignor::Range,
-        &spec(&[(1, 5)], after),
-        &[("Z", &[(1, &[2, 3])]), ("B", &[(1, &[4])]), ("C", &[(1, &[0, 1])])],
+        &spec(&[(TOPIC_1, 5)], after),
+        &[("Z", &[(TOPIC_1, &[2, 3])]), ("B", &[(TOPIC_1, &[4])]), ("C", &[(TOPIC_1, &[0, 1])])],
     );
 }
 
 #[test]
 fn uniform_fills_one_member_after_another() {
-    let both = spec(&[(1, 3), (3, 2)], &[("A", None, &[1, 3], &[]), ("B", None, &[1, 3], &[])]);
-    check(Assignor::Uniform, &both, &[("A", &[(1, &[0, 1, 2])]), ("B", &[(3, &[0, 1])])]);
-    let scarce = spec(&[(3, 2)], &[("A", None, &[3], &[]), ("B", None, &[3], &[]), ("C", None, &[3], &[])]);
-    check(Assignor::Uniform, &scarce, &[("A", &[(3, &[0])]), ("B", &[(3, &[1])]), ("C", &[])]);
+    let both =
+        spec(&[(TOPIC_1, 3), (TOPIC_3, 2)], &[member("A", &[TOPIC_1, TOPIC_3]), member("B", &[TOPIC_1, TOPIC_3])]);
+    assert_assigns(Assignor::Uniform, &both, &[("A", &[(TOPIC_1, &[0, 1, 2])]), ("B", &[(TOPIC_3, &[0, 1])])]);
+    let scarce = spec(&[(TOPIC_3, 2)], &[member("A", &[TOPIC_3]), member("B", &[TOPIC_3]), member("C", &[TOPIC_3])]);
+    assert_assigns(Assignor::Uniform, &scarce, &[("A", &[(TOPIC_3, &[0])]), ("B", &[(TOPIC_3, &[1])]), ("C", &[])]);
 }
 
 #[test]
 fn uniform_moves_as_few_partitions_as_possible() {
     // A third member joins.
     let owned: &[Member] = &[
-        ("A", None, &[1, 2], &[(1, &[0, 1]), (2, &[0])]),
-        ("B", None, &[1, 2], &[(1, &[2]), (2, &[1, 2])]),
-        ("C", None, &[1, 2], &[]),
+        member("A", &[TOPIC_1, TOPIC_2]).owning(&[(TOPIC_1, &[0, 1]), (TOPIC_2, &[0])]),
+        member("B", &[TOPIC_1, TOPIC_2]).owning(&[(TOPIC_1, &[2]), (TOPIC_2, &[1, 2])]),
+        member("C", &[TOPIC_1, TOPIC_2]),
     ];
-    check(
+    assert_assigns(
         Assignor::Uniform,
-        &spec(&[(1, 3), (2, 3)], owned),
-        &[("A", &[(1, &[0, 1])]), ("B", &[(1, &[2]), (2, &[1])]), ("C", &[(2, &[0, 2])])],
+        &spec(&[(TOPIC_1, 3), (TOPIC_2, 3)], owned),
+        &[("A", &[(TOPIC_1, &[0, 1])]), ("B", &[(TOPIC_1, &[2]), (TOPIC_2, &[1])]), ("C", &[(TOPIC_2, &[0, 2])])],
     );
     // A member has left.
-    let left: &[Member] =
-        &[("A", None, &[1, 2], &[(1, &[0]), (2, &[0])]), ("B", None, &[1, 2], &[(1, &[1]), (2, &[1])])];
-    check(
+    let left: &[Member] = &[
+        member("A", &[TOPIC_1, TOPIC_2]).owning(&[(TOPIC_1, &[0]), (TOPIC_2, &[0])]),
+        member("B", &[TOPIC_1, TOPIC_2]).owning(&[(TOPIC_1, &[1]), (TOPIC_2, &[1])]),
+    ];
+    assert_assigns(
         Assignor::Uniform,
-        &spec(&[(1, 3), (2, 3)], left),
-        &[("A", &[(1, &[0, 2]), (2, &[0])]), ("B", &[(1, &[1]), (2, &[1, 2])])],
+        &spec(&[(TOPIC_1, 3), (TOPIC_2, 3)], left),
+        &[("A", &[(TOPIC_1, &[0, 2]), (TOPIC_2, &[0])]), ("B", &[(TOPIC_1, &[1]), (TOPIC_2, &[1, 2])])],
     );
 }
 
 /// The order of member ids must not move a partition.
 #[test]
 fn uniform_leaves_extra_partition_with_its_owner() {
-    let alone = spec(&[(1, 1)], &[("A", None, &[1], &[]), ("B", None, &[1], &[(1, &[0])])]);
-    check(Assignor::Uniform, &alone, &[("A", &[]), ("B", &[(1, &[0])])]);
-    let three = spec(&[(1, 3)], &[("A", None, &[1], &[]), ("B", None, &[1], &[(1, &[0, 1, 2])])]);
-    check(Assignor::Uniform, &three, &[("A", &[(1, &[2])]), ("B", &[(1, &[0, 1])])]);
+    let alone = spec(&[(TOPIC_1, 1)], &[member("A", &[TOPIC_1]), member("B", &[TOPIC_1]).owning(&[(TOPIC_1, &[0])])]);
+    assert_assigns(Assignor::Uniform, &alone, &[("A", &[]), ("B", &[(TOPIC_1, &[0])])]);
+    let three =
+        spec(&[(TOPIC_1, 3)], &[member("A", &[TOPIC_1]), member("B", &[TOPIC_1]).owning(&[(TOPIC_1, &[0, 1, 2])])]);
+    assert_assigns(Assignor::Uniform, &three, &[("A", &[(TOPIC_1, &[2])]), ("B", &[(TOPIC_1, &[0, 1])])]);
 }
 
 #[test]
 fn uniform_revokes_topics_without_subscription() {
-    let members: &[Member] =
-        &[("A", None, &[2], &[(1, &[0, 2]), (2, &[0])]), ("B", None, &[2], &[(1, &[1]), (2, &[1])])];
-    let expected: Expected<'_> = &[("A", &[(2, &[0])]), ("B", &[(2, &[1])])];
-    check(Assignor::Uniform, &spec(&[(2, 2)], members), expected);
+    let members: &[Member] = &[
+        member("A", &[TOPIC_2]).owning(&[(TOPIC_1, &[0, 2]), (TOPIC_2, &[0])]),
+        member("B", &[TOPIC_2]).owning(&[(TOPIC_1, &[1]), (TOPIC_2, &[1])]),
+    ];
+    let expected: AssignmentsByMember<'_> = &[("A", &[(TOPIC_2, &[0])]), ("B", &[(TOPIC_2, &[1])])];
+    assert_assigns(Assignor::Uniform, &spec(&[(TOPIC_2, 2)], members), expected);
 }
 
 #[test]
 fn uniform_with_different_subscriptions() {
-    let members: &[Member] = &[("A", None, &[1, 3], &[]), ("B", None, &[3], &[])];
-    let expected: Expected<'_> = &[("A", &[(1, &[0, 1, 2]), (3, &[4])]), ("B", &[(3, &[0, 1, 2, 3, 5])])];
-    check(Assignor::Uniform, &spec(&[(1, 3), (3, 6)], members), expected);
-    let members: &[Member] = &[("A", None, &[3], &[]), ("B", None, &[3], &[]), ("C", None, &[1], &[])];
-    let expected: Expected<'_> = &[("A", &[(3, &[0])]), ("B", &[]), ("C", &[(1, &[0, 1])])];
-    check(Assignor::Uniform, &spec(&[(3, 1), (1, 2)], members), expected);
+    let members: &[Member] = &[member("A", &[TOPIC_1, TOPIC_3]), member("B", &[TOPIC_3])];
+    let expected: AssignmentsByMember<'_> =
+        &[("A", &[(TOPIC_1, &[0, 1, 2]), (TOPIC_3, &[4])]), ("B", &[(TOPIC_3, &[0, 1, 2, 3, 5])])];
+    assert_assigns(Assignor::Uniform, &spec(&[(TOPIC_1, 3), (TOPIC_3, 6)], members), expected);
+    let members: &[Member] = &[member("A", &[TOPIC_3]), member("B", &[TOPIC_3]), member("C", &[TOPIC_1])];
+    let expected: AssignmentsByMember<'_> = &[("A", &[(TOPIC_3, &[0])]), ("B", &[]), ("C", &[(TOPIC_1, &[0, 1])])];
+    assert_assigns(Assignor::Uniform, &spec(&[(TOPIC_3, 1), (TOPIC_1, 2)], members), expected);
 }
 
 #[test]
 fn uniform_balances_unbalanced_assignment() {
     let members: &[Member] = &[
-        ("A", None, &[1], &[(1, &[0, 1, 2])]),
-        ("B", None, &[1, 2], &[(1, &[3]), (2, &[0])]),
-        ("C", None, &[1, 2, 3], &[(1, &[4, 5]), (2, &[1, 2, 3]), (3, &[0, 1, 2, 3])]),
+        member("A", &[TOPIC_1]).owning(&[(TOPIC_1, &[0, 1, 2])]),
+        member("B", &[TOPIC_1, TOPIC_2]).owning(&[(TOPIC_1, &[3]), (TOPIC_2, &[0])]),
+        member("C", &[TOPIC_1, TOPIC_2, TOPIC_3]).owning(&[
+            (TOPIC_1, &[4, 5]),
+            (TOPIC_2, &[1, 2, 3]),
+            (TOPIC_3, &[0, 1, 2, 3]),
+        ]),
     ];
-    let expected: Expected<'_> = &[
-        ("A", &[(1, &[0, 1, 2, 5])]),
-        ("B", &[(1, &[3]), (2, &[0, 1, 2, 3])]),
-        ("C", &[(1, &[4]), (3, &[0, 1, 2, 3])]),
+    let expected: AssignmentsByMember<'_> = &[
+        ("A", &[(TOPIC_1, &[0, 1, 2, 5])]),
+        ("B", &[(TOPIC_1, &[3]), (TOPIC_2, &[0, 1, 2, 3])]),
+        ("C", &[(TOPIC_1, &[4]), (TOPIC_3, &[0, 1, 2, 3])]),
     ];
-    check(Assignor::Uniform, &spec(&[(1, 6), (2, 4), (3, 4)], members), expected);
+    assert_assigns(Assignor::Uniform, &spec(&[(TOPIC_1, 6), (TOPIC_2, 4), (TOPIC_3, 4)], members), expected);
 }
 
 /// Each partition of a subscribed topic has exactly one owner, which subscribes to it.
@@ -174,7 +219,7 @@ fn random_assignments_are_complete() {
     for seed in 0..300 {
         let mut random = lockgate_seed::rng(seed);
         let topics: BTreeMap<Uuid, i32> =
-            (0..random.random_range(1..6)).map(|number| (topic(number), random.random_range(1..9))).collect();
+            (0..random.random_range(1..6)).map(|number| (Uuid::from_u128(number), random.random_range(1..9))).collect();
         let mut free: Vec<_> = topics.iter().flat_map(|(id, count)| (0..*count).map(|index| (*id, index))).collect();
         let mut members = BTreeMap::new();
         for number in 0..random.random_range(1..7) {

@@ -23,17 +23,16 @@ fn spec(topics: Vec<Vec<Option<Zone>>>, members: impl IntoIterator<Item = (Optio
     GroupSpec { members: members.into_iter().enumerate().map(member).collect(), topics, zones }
 }
 
-/// Three zones in turn.
-fn spread(count: usize) -> Vec<Option<Zone>> {
+fn in_three_zones(count: usize) -> Vec<Option<Zone>> {
     (0..count).map(|index| Some(index % 3)).collect()
 }
 
-/// Up to four members, and up to three topics of up to `most` partitions with random owners.
-fn random_spec(seed: u64, most: usize) -> GroupSpec {
+/// Up to four members, and up to three topics of up to `max_partitions` partitions with random owners.
+fn random_spec(seed: u64, max_partitions: usize) -> GroupSpec {
     let mut random = lockgate_seed::rng(seed);
     let zone = |random: &mut StdRng| Some(random.random_range(0..4)).filter(|zone: &Zone| *zone < 3);
     let topics: Vec<Vec<_>> = (0..random.random_range(1..=3))
-        .map(|_| (0..random.random_range(1..=most)).map(|_| zone(&mut random)).collect())
+        .map(|_| (0..random.random_range(1..=max_partitions)).map(|_| zone(&mut random)).collect())
         .collect();
     let share = if seed.is_multiple_of(2) { 1.0 } else { 0.7 };
     let members: Vec<_> = (0..random.random_range(1..=4))
@@ -78,7 +77,7 @@ fn without_zones(assignor: Assignor, spec: &mut GroupSpec) -> Assignments {
 }
 
 /// The lower, the more balanced.
-fn squares(sizes: impl Iterator<Item = usize>) -> usize {
+fn sum_of_squares(sizes: impl Iterator<Item = usize>) -> usize {
     sizes.map(|size| size * size).sum()
 }
 
@@ -96,7 +95,7 @@ fn optimum(spec: &GroupSpec) -> (usize, usize) {
             sizes[number] += 1;
             local += usize::from(member.zone.is_some() && member.zone == spec.zone(*topic, *index));
         }
-        Some((squares(sizes.into_iter()), std::cmp::Reverse(local)))
+        Some((sum_of_squares(sizes.into_iter()), std::cmp::Reverse(local)))
     };
     let best = (0..members.len().pow(partitions.len() as u32)).filter_map(evaluate).min();
     best.map(|(squares, local)| (squares, local.0)).expect("each topic has a subscriber")
@@ -107,7 +106,7 @@ fn uniform_has_the_most_local_partitions_of_all_balanced_assignments() {
     for seed in 0..400 {
         let mut spec = random_spec(seed, 2 + usize::from(seed % 16 < 2));
         let assigned = assign_and_own(Assignor::Uniform, &mut spec);
-        let found = (squares(assigned.values().map(Assignment::len)), spec.local_partitions(&assigned));
+        let found = (sum_of_squares(assigned.values().map(Assignment::len)), spec.local_partitions(&assigned));
         assert_eq!(found, optimum(&spec), "seed {seed}");
     }
 }
@@ -118,7 +117,8 @@ fn uniform_is_as_balanced_as_without_zones() {
         let mut spec = random_spec(seed, 20);
         let plain = without_zones(Assignor::Uniform, &mut spec);
         let assigned = assign_and_own(Assignor::Uniform, &mut spec);
-        let [plain, assigned] = [plain, assigned].map(|assigned| squares(assigned.values().map(Assignment::len)));
+        let [plain, assigned] =
+            [plain, assigned].map(|assigned| sum_of_squares(assigned.values().map(Assignment::len)));
         assert!(assigned <= plain, "seed {seed}");
     }
 }
@@ -148,8 +148,11 @@ fn range_balances_each_topic_and_keeps_topics_co_partitioned() {
 
 #[test]
 fn range_follows_the_majority_of_co_partitioned_topics() {
-    let shifted = spread(7)[1..].to_vec();
-    let mut spec = spec(vec![shifted, spread(6), spread(6)], spread(3).into_iter().map(|zone| (zone, vec![0, 1, 2])));
+    let shifted = in_three_zones(7)[1..].to_vec();
+    let mut spec = spec(
+        vec![shifted, in_three_zones(6), in_three_zones(6)],
+        in_three_zones(3).into_iter().map(|zone| (zone, vec![0, 1, 2])),
+    );
     let assigned = assign_and_own(Assignor::Range, &mut spec);
     assert_eq!(spec.local_partitions(&assigned), 12);
 }
@@ -157,7 +160,7 @@ fn range_follows_the_majority_of_co_partitioned_topics() {
 #[test]
 fn member_that_leaves_or_joins_moves_few_partitions() {
     for assignor in Assignor::ALL {
-        let mut spec = spec(vec![spread(72)], spread(9).into_iter().map(|zone| (zone, vec![0])));
+        let mut spec = spec(vec![in_three_zones(72)], in_three_zones(9).into_iter().map(|zone| (zone, vec![0])));
         let mut assigned = assign_and_own(assignor, &mut spec);
         let mut moves = |spec: &mut GroupSpec| {
             let before = std::mem::replace(&mut assigned, assign_and_own(assignor, spec));
@@ -175,7 +178,8 @@ fn member_that_leaves_or_joins_moves_few_partitions() {
 #[test]
 fn large_group_is_local_with_any_number_of_members() {
     for assignor in Assignor::ALL {
-        let mut spec = spec(vec![spread(9_000); 2], spread(3_000).into_iter().map(|zone| (zone, vec![0, 1])));
+        let mut spec =
+            spec(vec![in_three_zones(9_000); 2], in_three_zones(3_000).into_iter().map(|zone| (zone, vec![0, 1])));
         let assigned = assign_and_own(assignor, &mut spec);
         assert_eq!(spec.local_partitions(&assigned), 18_000);
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
+use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -20,6 +20,7 @@ use crate::group::consumer::{
 use crate::group::member::{JoinError, JoinRequest, JoinResponse};
 use crate::group::modern::{Assignment, GroupEpoch, GroupError};
 use crate::group::state::CurrentTime;
+use crate::group::tests::builders::new_topic;
 use crate::pattern::limits::MAX_REGEX_STEPS;
 
 pub(super) struct ConsumerGroupFixture {
@@ -31,10 +32,9 @@ pub(super) struct ConsumerGroupFixture {
     pub(super) log: Vec<ConsumerRecord>,
     /// The length of the log at the last replay, and its result. Replays take most of the time of random tests.
     replayed: RefCell<Option<(usize, StoredState)>>,
-    /// While set, appends fail.
     pub(super) fails_appends: bool,
     /// Topics that members may not describe.
-    pub(super) hidden: Vec<String>,
+    pub(super) hidden_topics: Vec<String>,
     /// The budget for resolving a regular expression.
     pub(super) regex_steps: usize,
 }
@@ -79,7 +79,7 @@ impl ConsumerGroupFixture {
             log: Vec::new(),
             replayed: RefCell::default(),
             fails_appends: false,
-            hidden: Vec::new(),
+            hidden_topics: Vec::new(),
             regex_steps: MAX_REGEX_STEPS,
         };
         for (name, partitions) in topics {
@@ -91,18 +91,8 @@ impl ConsumerGroupFixture {
     /// Creates a topic, or changes its number of partitions. They are in the shards 1, 2 and 3 in turn.
     pub(super) fn set_topic(&mut self, name: &str, partitions: i32) {
         let id = self.image.topic(name).map_or_else(Uuid::new_v4, |topic| topic.id);
-        let name = TopicName::parse(name).expect("a name");
         let shards = (1..=3).cycle().take(partitions as usize).collect();
-        let topic = Topic {
-            id,
-            name,
-            partitions,
-            replication_factor: 1,
-            configs: BTreeMap::new(),
-            shards,
-            holder: None,
-            mirror: None,
-        };
+        let topic = Topic { shards, ..new_topic(id, name, partitions) };
         self.image.apply(&CatalogRecord::Topic(topic));
         self.image.version += 1;
     }
@@ -148,8 +138,8 @@ impl ConsumerGroupFixture {
     ) -> Result<ConsumerHeartbeatResponse, GroupError> {
         request.check(&self.group.settings.consumer)?;
         let image = self.image.clone();
-        let hidden = self.hidden.clone();
-        let may_describe = &|topic: &str| !hidden.iter().any(|name| name == topic);
+        let hidden_topics = self.hidden_topics.clone();
+        let may_describe = &|topic: &str| !hidden_topics.iter().any(|name| name == topic);
         let matches = match DueRegex::of(request, Some(&self.group), &image, self.now) {
             Some(due) => {
                 let found = due.find_topics(&image, may_describe, self.regex_steps);
@@ -280,7 +270,6 @@ impl Client {
         ConsumerHeartbeatRequest { epoch, names: None, owned: None, ..self.request() }
     }
 
-    /// Applies a response.
     pub(super) fn apply(&mut self, response: &ConsumerHeartbeatResponse) {
         self.epoch = response.epoch;
         if let Some(assignment) = &response.assignment {

@@ -13,17 +13,18 @@ use crate::group::consumer::records::ConsumerRecord;
 use crate::group::consumer::{RequestContext, embedded};
 use crate::group::limits::{ASSIGNED_ITEM_BYTES, MAX_SUBSCRIPTIONS, SUBSCRIBED_TOPIC_BYTES};
 use crate::group::member::{GroupProtocol, JoinRequest, MemberIdentity, SyncRequest};
-use crate::group::modern::MemberState;
+use crate::group::modern::{LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState};
+use crate::group::tests::builders::{offset_value, tool_identity};
 use crate::group::{
     CONSUMER_PROTOCOL_TYPE, ConsumerGroupSettings, GroupCoordinatorSettings, GroupMigrationPolicy, GroupState,
     OffsetCommitValue, TopicPartition,
 };
 
-fn sizes(clients: &[Client]) -> Vec<usize> {
+fn owned_counts(clients: &[Client]) -> Vec<usize> {
     clients.iter().map(|client| client.owned.len()).collect()
 }
 
-fn code(fixture: &mut ConsumerGroupFixture, request: &ConsumerHeartbeatRequest) -> ResponseError {
+fn refusal_code(fixture: &mut ConsumerGroupFixture, request: &ConsumerHeartbeatRequest) -> ResponseError {
     fixture.heartbeat(request).expect_err("refused").code
 }
 
@@ -31,7 +32,7 @@ fn settings(consumer: ConsumerGroupSettings) -> GroupCoordinatorSettings {
     GroupCoordinatorSettings { consumer, ..GroupCoordinatorSettings::default() }
 }
 
-fn classic(id: &str, topics: &[&str]) -> JoinRequest {
+fn classic_join_request(id: &str, topics: &[&str]) -> JoinRequest {
     let mut metadata = vec![0, 0];
     metadata.extend((topics.len() as i32).to_be_bytes());
     for topic in topics {
@@ -60,15 +61,7 @@ fn identity(id: &str, generation: i32) -> MemberIdentity {
 }
 
 fn offset_of(fixture: &ConsumerGroupFixture, partition: i32) -> [(TopicPartition, OffsetCommitValue); 1] {
-    let value = OffsetCommitValue {
-        offset: 1,
-        leader_epoch: 0,
-        metadata: "".into(),
-        commit_timestamp: 0,
-        expire_timestamp: None,
-        second_of_first_hour: None,
-        topic_id: Some(fixture.id("t")),
-    };
+    let value = OffsetCommitValue { leader_epoch: 0, topic_id: Some(fixture.id("t")), ..offset_value(1) };
     [(("t".into(), partition), value)]
 }
 
@@ -95,7 +88,7 @@ fn assignments_of_many_joining_members_are_combined() {
     let context = RequestContext { image: &image, shard_zones: None, matches: None };
     let mut assignments = 0;
     let mut round = 0;
-    while sizes(&clients) != [2; MEMBERS] {
+    while owned_counts(&clients) != [2; MEMBERS] {
         round += 1;
         assert!(round < 10, "{round} rounds of heartbeats");
         for client in &mut clients {
@@ -152,7 +145,7 @@ fn member_that_does_not_revoke_is_removed() {
         b.heartbeat(&mut fixture).expect("alive");
         fixture.advance(Duration::from_secs(25));
     }
-    assert_eq!(code(&mut fixture, &unchanged), ResponseError::UnknownMemberId);
+    assert_eq!(refusal_code(&mut fixture, &unchanged), ResponseError::UnknownMemberId);
     b.heartbeat(&mut fixture).expect("alive");
     assert_eq!(b.owned.len(), 4);
 }
@@ -166,13 +159,13 @@ fn heartbeats_extend_sessions() {
     fixture.advance(Duration::from_secs(40));
     a.heartbeat(&mut fixture).expect("alive");
     fixture.advance(Duration::from_secs(10));
-    assert_eq!(code(&mut fixture, &b.request()), ResponseError::UnknownMemberId);
+    assert_eq!(refusal_code(&mut fixture, &b.request()), ResponseError::UnknownMemberId);
     assert_eq!(fixture.group.state(), GroupState::Assigning);
     a.heartbeat(&mut fixture).expect("alive");
     assert_eq!(a.owned.len(), 4);
     b.reset();
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [2, 2]);
+    assert_eq!(owned_counts(&clients), [2, 2]);
 }
 
 #[test]
@@ -185,7 +178,7 @@ fn wrong_epochs_are_fenced_except_after_lost_response() {
     a.heartbeat(&mut fixture).expect("joined again");
     b.heartbeat(&mut fixture).expect("joined");
     assert_eq!(
-        code(&mut fixture, &ConsumerHeartbeatRequest { epoch: 7, ..a.request() }),
+        refusal_code(&mut fixture, &ConsumerHeartbeatRequest { epoch: 7, ..a.request() }),
         ResponseError::FencedMemberEpoch
     );
     a.heartbeat(&mut fixture).expect("has to revoke");
@@ -196,9 +189,9 @@ fn wrong_epochs_are_fenced_except_after_lost_response() {
     fixture.heartbeat(&before.request()).expect("not fenced");
     let mut more = before.request();
     more.owned = Some((0..4).map(|index| (fixture.id("t"), index)).collect());
-    assert_eq!(code(&mut fixture, &more), ResponseError::FencedMemberEpoch);
+    assert_eq!(refusal_code(&mut fixture, &more), ResponseError::FencedMemberEpoch);
     more.owned = None;
-    assert_eq!(code(&mut fixture, &more), ResponseError::FencedMemberEpoch);
+    assert_eq!(refusal_code(&mut fixture, &more), ResponseError::FencedMemberEpoch);
     // A member can join again with its id.
     a.reset();
     a.heartbeat(&mut fixture).expect("joined");
@@ -222,20 +215,20 @@ fn invalid_requests_are_refused() {
         ConsumerHeartbeatRequest { client_id: "x".repeat(1_001).into(), ..good.clone() },
     ];
     for request in invalid {
-        assert_eq!(code(&mut fixture, &request), ResponseError::InvalidRequest, "{request:?}");
+        assert_eq!(refusal_code(&mut fixture, &request), ResponseError::InvalidRequest, "{request:?}");
     }
     let sticky = ConsumerHeartbeatRequest { assignor: Some("sticky".into()), ..good.clone() };
-    assert_eq!(code(&mut fixture, &sticky), ResponseError::UnsupportedAssignor);
+    assert_eq!(refusal_code(&mut fixture, &sticky), ResponseError::UnsupportedAssignor);
     for regex in ["(", "a)(b", "x{1000}{1000}{1000}"] {
         let request = ConsumerHeartbeatRequest { regex: Some(regex.into()), ..good.clone() };
-        assert_eq!(code(&mut fixture, &request), ResponseError::InvalidRegularExpression, "{regex}");
+        assert_eq!(refusal_code(&mut fixture, &request), ResponseError::InvalidRegularExpression, "{regex}");
     }
     assert_eq!(
-        code(&mut fixture, &ConsumerHeartbeatRequest { epoch: 3, ..good.clone() }),
+        refusal_code(&mut fixture, &ConsumerHeartbeatRequest { epoch: 3, ..good.clone() }),
         ResponseError::UnknownMemberId
     );
     assert_eq!(
-        code(&mut fixture, &ConsumerHeartbeatRequest { epoch: -1, ..good.clone() }),
+        refusal_code(&mut fixture, &ConsumerHeartbeatRequest { epoch: -1, ..good.clone() }),
         ResponseError::UnknownMemberId
     );
     assert!(fixture.log.is_empty());
@@ -250,8 +243,11 @@ fn full_group_refuses_members() {
         ConsumerGroupFixture::with(settings(ConsumerGroupSettings { max_size: 1, ..Default::default() }), &[("t", 1)]);
     let mut a = Client::new("a", &["t"]);
     a.heartbeat(&mut fixture).expect("joined");
-    assert_eq!(code(&mut fixture, &Client::new("b", &["t"]).request()), ResponseError::GroupMaxSizeReached);
-    assert_eq!(fixture.classic_join(&classic("", &["t"])).expect_err("full").code, ResponseError::GroupMaxSizeReached);
+    assert_eq!(refusal_code(&mut fixture, &Client::new("b", &["t"]).request()), ResponseError::GroupMaxSizeReached);
+    assert_eq!(
+        fixture.classic_join(&classic_join_request("", &["t"])).expect_err("full").code,
+        ResponseError::GroupMaxSizeReached
+    );
     a.heartbeat(&mut fixture).expect("alive");
 }
 
@@ -260,41 +256,41 @@ fn leaving_member_releases_partitions() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
     let mut clients = [Client::new("a", &["t"]), Client::new("b", &["t"])];
     settle(&mut fixture, &mut clients);
-    let response = fixture.heartbeat(&clients[1].leaving(-1)).expect("left");
+    let response = fixture.heartbeat(&clients[1].leaving(LEAVE_GROUP_EPOCH)).expect("left");
     assert_eq!((response.epoch, response.assignment), (-1, None));
     clients[0].heartbeat(&mut fixture).expect("alive");
     assert_eq!(clients[0].owned.len(), 4);
-    fixture.heartbeat(&clients[0].leaving(-1)).expect("left");
+    fixture.heartbeat(&clients[0].leaving(LEAVE_GROUP_EPOCH)).expect("left");
     assert_eq!(fixture.group.state(), GroupState::Empty);
 }
 
 #[test]
 fn static_member_keeps_partitions_until_session_expires() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
-    let fixed = |id: &str| Client { instance: Some("i".into()), ..Client::new(id, &["t"]) };
-    let mut clients = [fixed("a"), Client::new("b", &["t"])];
+    let static_member = |id: &str| Client { instance: Some("i".into()), ..Client::new(id, &["t"]) };
+    let mut clients = [static_member("a"), Client::new("b", &["t"])];
     settle(&mut fixture, &mut clients);
     let had = clients[0].owned.clone();
     // The instance id is in use.
-    assert_eq!(code(&mut fixture, &fixed("c").request()), ResponseError::UnreleasedInstanceId);
+    assert_eq!(refusal_code(&mut fixture, &static_member("c").request()), ResponseError::UnreleasedInstanceId);
     let epoch = fixture.group.epoch.epoch;
-    assert_eq!(fixture.heartbeat(&clients[0].leaving(-2)).expect("left").epoch, -2);
+    assert_eq!(fixture.heartbeat(&clients[0].leaving(LEAVE_GROUP_STATIC_MEMBER_EPOCH)).expect("left").epoch, -2);
     clients[1].heartbeat(&mut fixture).expect("alive");
     assert_eq!(clients[1].owned.len(), 2);
-    let mut back = fixed("c");
+    let mut back = static_member("c");
     back.heartbeat(&mut fixture).expect("joined");
     assert_eq!((&back.owned, back.epoch), (&had, epoch));
     assert_eq!(fixture.group.epoch.epoch, epoch, "no rebalance");
     let fenced = ConsumerHeartbeatRequest { epoch: 1, ..clients[0].request() };
-    assert_eq!(code(&mut fixture, &fenced), ResponseError::FencedInstanceId);
+    assert_eq!(refusal_code(&mut fixture, &fenced), ResponseError::FencedInstanceId);
     // A static member that does not return expires.
-    fixture.heartbeat(&back.leaving(-2)).expect("left");
+    fixture.heartbeat(&back.leaving(LEAVE_GROUP_STATIC_MEMBER_EPOCH)).expect("left");
     for _ in 0..2 {
         fixture.advance(Duration::from_secs(25));
         clients[1].heartbeat(&mut fixture).expect("alive");
     }
     assert_eq!(clients[1].owned.len(), 4);
-    assert_eq!(code(&mut fixture, &back.leaving(-1)), ResponseError::UnknownMemberId);
+    assert_eq!(refusal_code(&mut fixture, &back.leaving(LEAVE_GROUP_EPOCH)), ResponseError::UnknownMemberId);
 }
 
 #[test]
@@ -302,10 +298,10 @@ fn session_of_static_member_survives_refused_return() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
     let mut clients = [Client { instance: Some("i".into()), ..Client::new("a", &["t"]) }];
     settle(&mut fixture, &mut clients);
-    fixture.heartbeat(&clients[0].leaving(-2)).expect("left");
+    fixture.heartbeat(&clients[0].leaving(LEAVE_GROUP_STATIC_MEMBER_EPOCH)).expect("left");
     fixture.fails_appends = true;
     let back = Client { instance: Some("i".into()), ..Client::new("a", &["t"]) };
-    assert_eq!(code(&mut fixture, &back.request()), ResponseError::CoordinatorNotAvailable);
+    assert_eq!(refusal_code(&mut fixture, &back.request()), ResponseError::CoordinatorNotAvailable);
     fixture.fails_appends = false;
     fixture.advance(Duration::from_secs(50));
     assert_eq!(fixture.group.state(), GroupState::Empty, "its session expired");
@@ -329,16 +325,16 @@ fn changed_topics_are_reassigned() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 2)]);
     let mut clients = [Client::new("a", &["t", "later"]), Client::new("b", &["t", "later"])];
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [1, 1]);
+    assert_eq!(owned_counts(&clients), [1, 1]);
     fixture.set_topic("t", 6);
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [3, 3]);
+    assert_eq!(owned_counts(&clients), [3, 3]);
     fixture.set_topic("later", 2);
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [4, 4]);
+    assert_eq!(owned_counts(&clients), [4, 4]);
     fixture.delete_topic("t");
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [1, 1]);
+    assert_eq!(owned_counts(&clients), [1, 1]);
     // Topics without a subscription do not matter.
     let written = fixture.log.len();
     fixture.set_topic("other", 1);
@@ -350,31 +346,31 @@ fn changed_topics_are_reassigned() {
 fn regex_matches_whole_names_of_visible_topics() {
     let mut fixture =
         ConsumerGroupFixture::new(&[("orders", 1), ("orders-2", 2), ("my-orders", 4), ("orders-secret", 8)]);
-    fixture.hidden = vec!["orders-secret".to_owned()];
+    fixture.hidden_topics = vec!["orders-secret".to_owned()];
     let mut clients = [Client { regex: Some("orders.*".into()), ..Client::new("a", &[]) }];
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [3]);
+    assert_eq!(owned_counts(&clients), [3]);
     // A new topic is found after the refresh interval.
     fixture.set_topic("orders-3", 1);
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [3]);
+    assert_eq!(owned_counts(&clients), [3]);
     fixture.advance(Duration::from_secs(10));
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [4]);
+    assert_eq!(owned_counts(&clients), [4]);
     // ACLs are checked again at the longer interval.
-    fixture.hidden.clear();
+    fixture.hidden_topics.clear();
     for _ in 0..20 {
         fixture.advance(Duration::from_secs(30));
         settle(&mut fixture, &mut clients);
     }
-    assert_eq!(sizes(&clients), [12]);
+    assert_eq!(owned_counts(&clients), [12]);
     // Names are added to the matches. An empty regular expression removes it.
     clients[0].names = vec!["my-orders".into()];
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [16]);
+    assert_eq!(owned_counts(&clients), [16]);
     clients[0].regex = Some("".into());
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [4]);
+    assert_eq!(owned_counts(&clients), [4]);
     assert!(fixture.group.protocol.regexes.is_empty());
 }
 
@@ -386,7 +382,7 @@ fn regex_finds_new_topics_after_clock_is_set_back() {
     fixture.now.wall_ms -= 3_600_000;
     fixture.set_topic("orders-2", 1);
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [2]);
+    assert_eq!(owned_counts(&clients), [2]);
 }
 
 #[test]
@@ -400,10 +396,10 @@ fn stored_regex_that_exceeds_the_budget_keeps_its_topics() {
     fixture.set_topic("orders-2", 1);
     fixture.advance(Duration::from_secs(10));
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [1]);
+    assert_eq!(owned_counts(&clients), [1]);
 
     let other = Client { regex: Some("other.*".into()), ..Client::new("b", &[]) };
-    assert_eq!(code(&mut fixture, &other.request()), ResponseError::InvalidRegularExpression);
+    assert_eq!(refusal_code(&mut fixture, &other.request()), ResponseError::InvalidRegularExpression);
 }
 
 #[test]
@@ -438,7 +434,7 @@ fn pairs_of_members_and_topics_are_limited() {
         fixture.group.apply(record.clone());
         fixture.log.push(record);
     }
-    assert_eq!(code(&mut fixture, &subscriber("last").request()), ResponseError::GroupMaxSizeReached);
+    assert_eq!(refusal_code(&mut fixture, &subscriber("last").request()), ResponseError::GroupMaxSizeReached);
 
     fixture.set_topic("too-many", 1);
     fixture.advance(Duration::from_secs(10));
@@ -466,7 +462,7 @@ fn assignments_and_matches_count_as_memory() {
     let derived_bytes = fixture.group.memory_bytes() - fixture.group.bytes();
     assert_eq!(derived_bytes, 1_001 * ASSIGNED_ITEM_BYTES + SUBSCRIBED_TOPIC_BYTES + "orders".len());
 
-    fixture.heartbeat(&client.leaving(-1)).expect("left");
+    fixture.heartbeat(&client.leaving(LEAVE_GROUP_EPOCH)).expect("left");
     assert_eq!(fixture.group.memory_bytes(), 0);
 }
 
@@ -475,9 +471,9 @@ fn named_topics_do_not_wait_for_regex() {
     let mut fixture = ConsumerGroupFixture::new(&[("orders", 1), ("orders-2", 2), ("named", 4)]);
     let mut clients = [Client { regex: Some("orders.*".into()), ..Client::new("a", &["named"]) }];
     clients[0].heartbeat(&mut fixture).expect("a heartbeat");
-    assert_eq!(sizes(&clients), [4]);
+    assert_eq!(owned_counts(&clients), [4]);
     clients[0].heartbeat(&mut fixture).expect("a heartbeat");
-    assert_eq!(sizes(&clients), [7]);
+    assert_eq!(owned_counts(&clients), [7]);
 }
 
 #[test]
@@ -500,8 +496,11 @@ fn failed_appends_change_nothing() {
     settle(&mut fixture, &mut clients);
     let before = stored_state(&fixture.group);
     fixture.fails_appends = true;
-    assert_eq!(code(&mut fixture, &Client::new("b", &["t"]).request()), ResponseError::CoordinatorNotAvailable);
-    assert_eq!(code(&mut fixture, &clients[0].leaving(-1)), ResponseError::CoordinatorNotAvailable);
+    assert_eq!(refusal_code(&mut fixture, &Client::new("b", &["t"]).request()), ResponseError::CoordinatorNotAvailable);
+    assert_eq!(
+        refusal_code(&mut fixture, &clients[0].leaving(LEAVE_GROUP_EPOCH)),
+        ResponseError::CoordinatorNotAvailable
+    );
     assert_eq!(stored_state(&fixture.group), before);
     clients[0].heartbeat(&mut fixture).expect("a heartbeat writes nothing");
     fixture.advance(Duration::from_secs(50));
@@ -516,10 +515,10 @@ fn failed_appends_change_nothing() {
 fn offset_requests_require_member_epoch() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 1)]);
     let offset = offset_of(&fixture, 0);
-    assert_eq!(fixture.group.check_commit(&identity("", -1), &offset), Ok(()), "tools, in an empty group");
+    assert_eq!(fixture.group.check_commit(&tool_identity("g"), &offset), Ok(()), "tools, in an empty group");
     let mut a = Client::new("a", &["t"]);
     a.heartbeat(&mut fixture).expect("joined");
-    assert_eq!(fixture.group.check_commit(&identity("", -1), &offset), Err(ResponseError::UnknownMemberId));
+    assert_eq!(fixture.group.check_commit(&tool_identity("g"), &offset), Err(ResponseError::UnknownMemberId));
     assert_eq!(fixture.group.check_commit(&identity("a", 1), &offset), Ok(()));
     assert_eq!(fixture.group.check_commit(&identity("a", 0), &offset), Err(ResponseError::StaleMemberEpoch));
     assert_eq!(fixture.group.check_fetch(None, -1), Ok(()));
@@ -535,7 +534,7 @@ fn earlier_epoch_commits_kept_partitions_also_after_a_restart() {
     let mut clients = [Client::new("a", &["t"]), Client::new("b", &["t"])];
     settle(&mut fixture, &mut clients);
     let kept = Vec::from_iter(clients[0].owned.partitions().map(|(_, partition)| partition));
-    fixture.heartbeat(&clients[1].leaving(-1)).expect("left");
+    fixture.heartbeat(&clients[1].leaving(LEAVE_GROUP_EPOCH)).expect("left");
     settle(&mut fixture, &mut clients[..1]);
     fixture.restart();
     let allowed = |epoch| {
@@ -562,12 +561,12 @@ fn topic_that_a_member_has_left_is_revoked_while_the_assignment_is_delayed() {
 fn disabled_migration_refuses_only_new_classic_members() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
     Client::new("a", &["t"]).heartbeat(&mut fixture).expect("joined");
-    fixture.classic_join(&classic("old", &["t"])).expect("joined");
+    fixture.classic_join(&classic_join_request("old", &["t"])).expect("joined");
     let disabled = ConsumerGroupSettings { migration: GroupMigrationPolicy::Disabled, ..Default::default() };
     fixture.group.settings = Arc::new(settings(disabled));
-    let refused = fixture.classic_join(&classic("new", &["t"])).expect_err("refused");
+    let refused = fixture.classic_join(&classic_join_request("new", &["t"])).expect_err("refused");
     assert_eq!(refused.code, ResponseError::InconsistentGroupProtocol);
-    fixture.classic_join(&classic("old", &["t"])).expect("joined again");
+    fixture.classic_join(&classic_join_request("old", &["t"])).expect("joined again");
 }
 
 #[test]
@@ -576,10 +575,10 @@ fn classic_members_join_consumer_group() {
     let mut clients = [Client::new("a", &["t"])];
     settle(&mut fixture, &mut clients);
     let refused = fixture
-        .classic_join(&JoinRequest { require_known_member_id: true, ..classic("", &["t"]) })
+        .classic_join(&JoinRequest { require_known_member_id: true, ..classic_join_request("", &["t"]) })
         .expect_err("a member id first");
     assert_eq!(refused.code, ResponseError::MemberIdRequired);
-    let join = classic(&refused.member, &["t"]);
+    let join = classic_join_request(&refused.member, &["t"]);
     let joined = fixture.classic_join(&join).expect("joined");
     assert_eq!((joined.generation, &*joined.leader, joined.members.len()), (2, "", 0));
     let id = joined.member.clone();
@@ -590,25 +589,25 @@ fn classic_members_join_consumer_group() {
         protocol: Some("range".into()),
         assignments: Vec::new(),
     };
-    let has = |bytes: &Bytes| embedded::decode_assignment(bytes).expect("an assignment").len();
+    let partition_count = |bytes: &Bytes| embedded::decode_assignment(bytes).expect("an assignment").len();
     let synced = fixture.group.classic_sync(&sync(2), &image, fixture.now).expect("synced");
-    assert_eq!(has(&synced.assignment), 0);
+    assert_eq!(partition_count(&synced.assignment), 0);
     assert_eq!(fixture.group.classic_heartbeat(&identity(&id, 2), fixture.now), Ok(()), "waits for revoked partitions");
     settle(&mut fixture, &mut clients);
-    assert_eq!(sizes(&clients), [2]);
+    assert_eq!(owned_counts(&clients), [2]);
     // The partitions are free, so the member has to join again.
     let rejoin = Err(ResponseError::RebalanceInProgress);
     assert_eq!(fixture.group.classic_heartbeat(&identity(&id, 2), fixture.now), rejoin);
     assert_eq!(fixture.classic_join(&join).expect("joined").generation, 2);
     let synced = fixture.group.classic_sync(&sync(2), &image, fixture.now).expect("synced");
-    assert_eq!(has(&synced.assignment), 2);
+    assert_eq!(partition_count(&synced.assignment), 2);
     assert_eq!(fixture.group.classic_heartbeat(&identity(&id, 2), fixture.now), Ok(()));
     assert_eq!(fixture.group.classic_heartbeat(&identity(&id, 1), fixture.now), Err(ResponseError::IllegalGeneration));
     assert_eq!(fixture.group.classic_heartbeat(&identity("a", 2), fixture.now), Err(ResponseError::UnknownMemberId));
     let odd = SyncRequest { protocol: Some("other".into()), ..sync(2) };
     let inconsistent = Err(ResponseError::InconsistentGroupProtocol);
     assert_eq!(fixture.group.classic_sync(&odd, &image, fixture.now), inconsistent);
-    let connect = JoinRequest { protocol_type: "connect".into(), ..classic("", &["t"]) };
+    let connect = JoinRequest { protocol_type: "connect".into(), ..classic_join_request("", &["t"]) };
     assert_eq!(fixture.classic_join(&connect).expect_err("refused").code, ResponseError::InconsistentGroupProtocol);
     // A rebalance starts. The member is removed if it does not join again.
     let mut third = Client::new("c", &["t"]);
@@ -627,7 +626,7 @@ fn group_without_consumer_protocol_members_is_downgraded() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
     let mut clients = [Client::new("a", &["t"])];
     settle(&mut fixture, &mut clients);
-    fixture.classic_join(&classic("old", &["t"])).expect("joined");
+    fixture.classic_join(&classic_join_request("old", &["t"])).expect("joined");
     let a: Arc<str> = "a".into();
     assert!(fixture.group.should_downgrade_without(std::slice::from_ref(&a)));
     assert!(!fixture.group.should_downgrade_without(&["old".into()]));
@@ -647,7 +646,7 @@ fn compacted_log_restores_same_group() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 8)]);
     let mut clients = [Client::new("a", &["t"]), Client::new("b", &["t"]), Client::new("c", &["t"])];
     settle(&mut fixture, &mut clients);
-    fixture.heartbeat(&clients[0].leaving(-1)).expect("left");
+    fixture.heartbeat(&clients[0].leaving(LEAVE_GROUP_EPOCH)).expect("left");
     settle(&mut fixture, &mut clients[1..]);
     assert_eq!(stored_state(&fixture.compacted()), stored_state(&fixture.group));
     let gone = fixture.group.tombstones();

@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 
 use super::fixture::{Client, ConsumerGroupFixture, settle, stored_state};
 use crate::group::GroupState;
+use crate::group::modern::LEAVE_GROUP_EPOCH;
 
 const TOPICS: [&str; 3] = ["t", "u", "v"];
 const ZONES: [&str; 3] = ["a", "b", "c"];
@@ -106,7 +107,7 @@ impl RandomSchedule {
         let client = self.clients.swap_remove(self.random.random_range(0..self.clients.len()));
         if self.random.random_bool(0.7) {
             // The client leaves even if the request fails.
-            let _ = self.fixture.heartbeat(&client.leaving(-1));
+            let _ = self.fixture.heartbeat(&client.leaving(LEAVE_GROUP_EPOCH));
         }
     }
 

@@ -9,17 +9,49 @@ use crate::group::streams::member::{Role, TaskKey, Tasks};
 
 const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
-/// Members are processes and their tasks. Two processes in a row share a zone.
-fn reassign(members: &mut [(usize, Tasks)], subtopologies: &[SubtopologySpec], has_zones: bool) {
-    let specs = members.iter().map(|(process, previous)| MemberSpec {
-        process: NAMES[*process],
-        rack: Vec::from_iter(has_zones.then_some(Some(NAMES[process / 2]))),
-        previous,
+#[derive(Clone)]
+struct Member {
+    process: usize,
+    tasks: Tasks,
+}
+
+impl Member {
+    fn in_process(process: usize) -> Self {
+        Self { process, tasks: Tasks::default() }
+    }
+
+    /// Two processes in a row share a zone.
+    fn zone(&self) -> usize {
+        self.process / 2
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Racks {
+    None,
+    ByZone,
+}
+
+struct TaskCopy {
+    role: Role,
+    process: usize,
+    zone: usize,
+}
+
+fn reassign(members: &mut [Member], subtopologies: &[SubtopologySpec], racks: Racks) {
+    let specs = members.iter().map(|member| MemberSpec {
+        process: NAMES[member.process],
+        rack: match racks {
+            Racks::None => Vec::new(),
+            Racks::ByZone => vec![Some(NAMES[member.zone()])],
+        },
+        previous: &member.tasks,
         offsets: &[],
     });
     let assigned = assign(&Vec::from_iter(specs), subtopologies);
+
     for (member, tasks) in members.iter_mut().zip(assigned) {
-        member.1 = tasks;
+        member.tasks = tasks;
     }
 }
 
@@ -35,47 +67,48 @@ fn spec(id: &str, task_count: i32, standbys_per_task: usize) -> SubtopologySpec 
 fn random_groups_are_complete_balanced_sticky_and_spread() {
     for seed in 0..200 {
         let mut random = lockgate_seed::rng(seed);
-        let has_zones = seed % 2 == 0;
+        let racks = if seed % 2 == 0 { Racks::ByZone } else { Racks::None };
         let subtopologies = ["0", "1", "2"].map(|id| spec(id, random.random_range(1..12), random.random_range(0..3)));
         let mut members = Vec::new();
         for _ in 0..12 {
             let joins = members.len() < 2 || random.random_bool(0.6);
             if joins {
-                members.push((random.random_range(0..NAMES.len()), Tasks::default()));
+                members.push(Member::in_process(random.random_range(0..NAMES.len())));
             } else {
                 members.remove(random.random_range(0..members.len()));
             }
             let before = members.clone();
-            reassign(&mut members, &subtopologies, has_zones);
-            let loads: BTreeSet<_> = members.iter().map(|(_, tasks)| active(tasks).len()).collect();
+            reassign(&mut members, &subtopologies, racks);
+            let loads: BTreeSet<_> = members.iter().map(|member| active(&member.tasks).len()).collect();
             assert!(loads.last().zip(loads.first()).is_some_and(|(max, min)| max - min <= 1), "seed {seed}");
-            for ((_, before), (_, after)) in before.iter().zip(&members) {
+            for (Member { tasks: before, .. }, Member { tasks: after, .. }) in before.iter().zip(&members) {
                 let before = active(before);
                 let after = active(after);
                 assert!(before.is_subset(&after) || after.is_subset(&before), "seed {seed}");
             }
             let mut copies: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for (process, tasks) in &members {
-                for (key, index) in tasks.partitions() {
-                    copies.entry((key.subtopology, index)).or_default().push((key.role, *process));
+            for member in &members {
+                for (key, index) in member.tasks.partitions() {
+                    let copy = TaskCopy { role: key.role, process: member.process, zone: member.zone() };
+                    copies.entry((key.subtopology, index)).or_default().push(copy);
                 }
             }
             let distinct = |values: &mut dyn Iterator<Item = usize>| BTreeSet::from_iter(values).len();
-            let processes = distinct(&mut members.iter().map(|it| it.0));
-            let zones = distinct(&mut members.iter().map(|it| it.0 / 2));
+            let processes = distinct(&mut members.iter().map(|member| member.process));
+            let zones = distinct(&mut members.iter().map(Member::zone));
             for (subtopology, index) in
                 subtopologies.iter().flat_map(|it| (0..it.task_count).map(move |index| (it, index)))
             {
                 let copies = &copies[&(subtopology.id.clone(), index)];
                 let wanted = processes.min(1 + subtopology.standbys_per_task);
-                assert_eq!(copies.iter().filter(|(role, _)| *role == Role::Active).count(), 1, "seed {seed}");
+                assert_eq!(copies.iter().filter(|copy| copy.role == Role::Active).count(), 1, "seed {seed}");
                 assert_eq!(
-                    (copies.len(), distinct(&mut copies.iter().map(|it| it.1))),
+                    (copies.len(), distinct(&mut copies.iter().map(|copy| copy.process))),
                     (wanted, wanted),
                     "seed {seed}"
                 );
                 assert!(
-                    !has_zones || distinct(&mut copies.iter().map(|it| it.1 / 2)) == wanted.min(zones),
+                    racks == Racks::None || distinct(&mut copies.iter().map(|copy| copy.zone)) == wanted.min(zones),
                     "seed {seed}"
                 );
             }
@@ -86,12 +119,12 @@ fn random_groups_are_complete_balanced_sticky_and_spread() {
 #[test]
 fn tasks_of_a_lost_member_go_to_their_standbys() {
     let subtopologies = [spec("0", 12, 1)];
-    let mut members = Vec::from_iter((0..3).map(|it| (it, Tasks::default())));
-    reassign(&mut members, &subtopologies, false);
+    let mut members = Vec::from_iter((0..3).map(Member::in_process));
+    reassign(&mut members, &subtopologies, Racks::None);
     members.pop();
     let before = members.clone();
-    reassign(&mut members, &subtopologies, false);
-    for ((_, before), (_, after)) in before.iter().zip(&members) {
+    reassign(&mut members, &subtopologies, Racks::None);
+    for (Member { tasks: before, .. }, Member { tasks: after, .. }) in before.iter().zip(&members) {
         let had_state = |(key, index): (TaskKey, i32)| {
             before.contains(key.clone(), index) || before.contains(TaskKey { role: Role::Standby, ..key }, index)
         };
@@ -134,9 +167,11 @@ fn each_subtopology_is_spread_over_the_members() {
     let subtopologies = [spec("0", 6, 0), spec("1", 6, 0)];
     let mut members = Vec::new();
     for count in 1..=2 {
-        members.push((count, Tasks::default()));
-        reassign(&mut members, &subtopologies, false);
-        assert!(members.iter().all(|(_, tasks)| tasks.topics().all(|(_, partitions)| partitions.len() == 6 / count)));
+        members.push(Member::in_process(count));
+        reassign(&mut members, &subtopologies, Racks::None);
+        assert!(
+            members.iter().all(|member| member.tasks.topics().all(|(_, partitions)| partitions.len() == 6 / count))
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, streams_group_heartbeat_response,
 };
 use kafka_protocol::protocol::StrBytes;
-use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
+use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -19,15 +19,16 @@ use crate::group::state::CurrentTime;
 use crate::group::streams::member::{Role, Tasks, to_str_bytes};
 use crate::group::streams::records::StreamsRecord;
 use crate::group::streams::{StreamsGroup, StreamsHeartbeat};
+use crate::group::tests::builders::new_topic;
 
-pub(super) fn internal(name: &str, partitions: i32) -> TopicInfo {
+pub(super) fn internal_topic(name: &str, partitions: i32) -> TopicInfo {
     TopicInfo::default().with_name(to_str_bytes(name).into()).with_partitions(partitions)
 }
 
 /// Names that begin with `r` are repartition topics, and those with `c` changelogs.
 pub(super) fn subtopology(id: &str, reads: &[&str], writes: &[&str]) -> Subtopology {
     let with = |names: &[&str], letter| {
-        Vec::from_iter(names.iter().filter(|it| it.starts_with(letter)).map(|it| internal(it, 0)))
+        Vec::from_iter(names.iter().filter(|it| it.starts_with(letter)).map(|it| internal_topic(it, 0)))
     };
     Subtopology::default()
         .with_subtopology_id(to_str_bytes(id))
@@ -45,18 +46,8 @@ pub(super) fn topology(subtopologies: Vec<Subtopology>) -> Topology {
 
 pub(super) fn set_topic(image: &mut CatalogImage, name: &str, partitions: i32) {
     let id = image.topic(name).map_or_else(Uuid::new_v4, |topic| topic.id);
-    let name = TopicName::parse(name).expect("a name");
     let shards = std::iter::repeat_n(1, partitions as usize).collect();
-    let topic = Topic {
-        id,
-        name,
-        partitions,
-        replication_factor: 1,
-        configs: Default::default(),
-        shards,
-        holder: None,
-        mirror: None,
-    };
+    let topic = Topic { shards, ..new_topic(id, name, partitions) };
     image.apply(&CatalogRecord::Topic(topic));
     image.version += 1;
 }
@@ -153,7 +144,7 @@ impl StreamsGroupFixture {
         Ok(result.response)
     }
 
-    pub(super) fn beat(&mut self, client: &mut Client) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
+    pub(super) fn heartbeat(&mut self, client: &mut Client) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         let response = self.send(&client.request())?;
         client.epoch = response.member_epoch;
         if let Some((active, standby)) = response.active_tasks.as_ref().zip(response.standby_tasks.as_ref()) {
@@ -165,7 +156,7 @@ impl StreamsGroupFixture {
     pub(super) fn settle(&mut self, clients: &mut [Client]) {
         for _ in 0..5 {
             for client in clients.iter_mut() {
-                self.beat(client).expect("a response");
+                self.heartbeat(client).expect("a response");
             }
         }
     }

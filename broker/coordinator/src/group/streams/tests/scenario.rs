@@ -9,11 +9,13 @@ use rand::RngExt;
 
 use super::fixture::{Client, StreamsGroupFixture, set_topic, subtopology};
 use crate::group::member::MemberIdentity;
+use crate::group::modern::LEAVE_GROUP_EPOCH;
 use crate::group::records::OffsetCommitValue;
 use crate::group::state::GroupState;
 use crate::group::streams::StreamsStatus;
 use crate::group::streams::member::{Role, Tasks};
 use crate::group::streams::records::fuzz;
+use crate::group::tests::builders::offset_value;
 
 fn has_status(response: &StreamsGroupHeartbeatResponse, status: StreamsStatus) -> bool {
     response.status.iter().flatten().any(|found| found.status_code == status as i8)
@@ -33,14 +35,14 @@ fn first_member_waits_for_internal_topics_and_the_initial_delay() {
     let mut fixture = StreamsGroupFixture::new();
     let mut client = Client::new("m", 1);
     fixture.configure("streams.initial.rebalance.delay.ms", "3000");
-    let response = fixture.beat(&mut client).expect("joined");
+    let response = fixture.heartbeat(&mut client).expect("joined");
     assert!(has_status(&response, StreamsStatus::MissingInternalTopics));
     assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (1, 3_000));
     assert_eq!(fixture.group.streams_state(), GroupState::NotReady);
-    assert!(has_status(&fixture.beat(&mut client).expect("a response"), StreamsStatus::AssignmentDelayed));
+    assert!(has_status(&fixture.heartbeat(&mut client).expect("a response"), StreamsStatus::AssignmentDelayed));
     assert!(client.tasks.is_empty());
     fixture.advance(Duration::from_secs(3));
-    assert_eq!(fixture.beat(&mut client).expect("a response").status, Some(Vec::new()));
+    assert_eq!(fixture.heartbeat(&mut client).expect("a response").status, Some(Vec::new()));
     assert_eq!((client.count(Role::Active), client.count(Role::Standby)), (8, 0));
 }
 
@@ -48,7 +50,7 @@ fn first_member_waits_for_internal_topics_and_the_initial_delay() {
 fn tasks_are_revoked_while_topics_do_not_fit() {
     let (mut fixture, mut clients) = settled(&[1]);
     set_topic(&mut fixture.image, "in", 6);
-    let response = fixture.beat(&mut clients[0]).expect("a response");
+    let response = fixture.heartbeat(&mut clients[0]).expect("a response");
     assert!(has_status(&response, StreamsStatus::IncorrectlyPartitionedTopics) && clients[0].tasks.is_empty());
     for name in ["r", "c"] {
         set_topic(&mut fixture.image, name, 6);
@@ -76,7 +78,7 @@ fn topology_changes_only_in_a_group_without_members() {
     fixture.settle(&mut reordered);
     let mut changed = [Client::new("changed", 3)];
     changed[0].topology.subtopologies = vec![subtopology("0", &["in"], &[])];
-    assert_eq!(fixture.beat(&mut changed[0]).expect_err("refused").code, ResponseError::InvalidRequest);
+    assert_eq!(fixture.heartbeat(&mut changed[0]).expect_err("refused").code, ResponseError::InvalidRequest);
     fixture.advance(Duration::from_secs(46));
     fixture.settle(&mut changed);
     assert_eq!(changed[0].count(Role::Active), 4);
@@ -86,12 +88,12 @@ fn topology_changes_only_in_a_group_without_members() {
 #[test]
 fn shutdown_reaches_all_members_until_the_group_is_empty() {
     let (mut fixture, mut clients) = settled(&[1, 2]);
-    let leave = |client: &Client| client.request().with_member_epoch(-1).with_shutdown_application(true);
+    let leave = |client: &Client| client.request().with_member_epoch(LEAVE_GROUP_EPOCH).with_shutdown_application(true);
     fixture.send(&leave(&clients[0])).expect("left");
-    assert!(has_status(&fixture.beat(&mut clients[1]).expect("a response"), StreamsStatus::ShutdownApplication));
+    assert!(has_status(&fixture.heartbeat(&mut clients[1]).expect("a response"), StreamsStatus::ShutdownApplication));
     fixture.send(&leave(&clients[1])).expect("left");
     assert!(!has_status(
-        &fixture.beat(&mut Client::new("new", 1)).expect("joined"),
+        &fixture.heartbeat(&mut Client::new("new", 1)).expect("joined"),
         StreamsStatus::ShutdownApplication
     ));
 }
@@ -107,7 +109,7 @@ fn endpoints_have_the_partitions_of_all_threads_and_are_sent_once() {
     let endpoint_information_epoch = response.endpoint_information_epoch;
     let informed = clients[0].request().with_endpoint_information_epoch(endpoint_information_epoch);
     assert_eq!(fixture.send(&informed).expect("a response").partitions_by_user_endpoint, None);
-    fixture.send(&clients[3].request().with_member_epoch(-1)).expect("left");
+    fixture.send(&clients[3].request().with_member_epoch(LEAVE_GROUP_EPOCH)).expect("left");
     assert!(fixture.send(&informed).expect("a response").partitions_by_user_endpoint.is_some());
 }
 
@@ -119,15 +121,7 @@ fn earlier_epoch_commits_only_tasks_that_the_member_has_kept() {
     fixture.settle(&mut clients);
     let allowed = |fixture: &StreamsGroupFixture, generation| {
         let identity = MemberIdentity { group: "g".into(), member: "m0".into(), instance: None, generation };
-        let value = OffsetCommitValue {
-            offset: 1,
-            leader_epoch: 0,
-            metadata: "".into(),
-            commit_timestamp: 0,
-            expire_timestamp: None,
-            second_of_first_hour: None,
-            topic_id: None,
-        };
+        let value = OffsetCommitValue { leader_epoch: 0, ..offset_value(1) };
         let commit = |partition| fixture.group.check_commit(&identity, &[(("in".into(), partition), value.clone())]);
         Vec::from_iter((0..4).filter(|partition| commit(*partition).is_ok()))
     };
@@ -135,7 +129,7 @@ fn earlier_epoch_commits_only_tasks_that_the_member_has_kept() {
     assert_eq!(allowed(&fixture, earlier), [0, 1]);
     assert!(allowed(&fixture, clients[0].epoch + 1).is_empty());
     // The other member may have processed the tasks that come back.
-    fixture.send(&clients[1].request().with_member_epoch(-1)).expect("left");
+    fixture.send(&clients[1].request().with_member_epoch(LEAVE_GROUP_EPOCH)).expect("left");
     fixture.settle(&mut clients[..1]);
     assert_eq!(allowed(&fixture, earlier), [0, 1]);
     assert_eq!(allowed(&fixture, clients[0].epoch), [0, 1, 2, 3]);
@@ -147,14 +141,14 @@ fn tasks_change_their_role_in_one_response() {
     let stateful = |client: &Client| client.tasks.partitions().filter(|(key, _)| &*key.subtopology == "1").count();
     clients.push(Client::new("other", 2));
     for index in [1, 0, 0, 1, 1] {
-        fixture.beat(&mut clients[index]).expect("a response");
+        fixture.heartbeat(&mut clients[index]).expect("a response");
         assert_eq!(stateful(&clients[0]), 4);
     }
     assert_eq!((clients[1].count(Role::Active), clients[1].count(Role::Standby)), (4, 2));
-    fixture.send(&clients[0].request().with_member_epoch(-1)).expect("left");
+    fixture.send(&clients[0].request().with_member_epoch(LEAVE_GROUP_EPOCH)).expect("left");
     // The first response is lost.
     fixture.send(&clients[1].request()).expect("a response");
-    fixture.beat(&mut clients[1]).expect("not fenced");
+    fixture.heartbeat(&mut clients[1]).expect("not fenced");
     assert_eq!((clients[1].count(Role::Active), clients[1].count(Role::Standby)), (8, 0));
 }
 
@@ -167,7 +161,7 @@ fn task_offsets_are_limited_and_leave_with_their_member() {
         fixture.group.describe().members[0].task_offsets.len()
     };
     assert_eq!([report(3), report(70_000), report(2)], [3, 0, 2]);
-    fixture.send(&clients[0].request().with_member_epoch(-1)).expect("left");
+    fixture.send(&clients[0].request().with_member_epoch(LEAVE_GROUP_EPOCH)).expect("left");
     assert_eq!(fixture.group.protocol.task_offset_bytes(), 0);
 }
 
@@ -182,13 +176,13 @@ fn random_schedules_keep_one_active_copy_and_one_copy_per_process() {
             match random.random_range(0..20) {
                 _ if clients.is_empty() => clients.push(Client::new(&format!("m{step}"), 1)),
                 0 | 1 => clients.push(Client::new(&format!("m{step}"), random.random_range(1..4))),
-                2 => drop(fixture.send(&clients.remove(at).request().with_member_epoch(-1))),
+                2 => drop(fixture.send(&clients.remove(at).request().with_member_epoch(LEAVE_GROUP_EPOCH))),
                 // A crash.
                 3 => drop(clients.remove(at)),
                 4 => fixture.restart(),
                 // The response is lost.
                 5 => drop(fixture.send(&clients[at].request())),
-                _ if fixture.beat(&mut clients[at]).is_err() => {
+                _ if fixture.heartbeat(&mut clients[at]).is_err() => {
                     clients[at].epoch = 0;
                     clients[at].tasks = Tasks::default();
                 }

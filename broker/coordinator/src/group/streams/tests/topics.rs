@@ -2,7 +2,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::streams_group_heartbeat_request::{CopartitionGroup, Subtopology};
 use lockgate_catalog::CatalogImage;
 
-use super::fixture::{internal, set_topic, subtopology, topology};
+use super::fixture::{internal_topic, set_topic, subtopology, topology};
 use crate::group::streams::topics::ConfiguredTopics;
 use crate::group::streams::topology::StoredTopology;
 
@@ -34,7 +34,7 @@ fn internal_topics_follow_their_largest_input() {
     let large = subtopology("1", &["b"], &["r1"]);
     let in_a_loop = [subtopology("2", &["r1", "r3"], &["r2"]), subtopology("3", &["r2"], &["r3", "c3"])];
     assert_eq!(configured([[small, large], in_a_loop].concat()), "c0=2 c3=6 r1=6 r2=6 r3=6");
-    let fixed = subtopology("1", &[], &["r2"]).with_repartition_source_topics(vec![internal("r1", 9)]);
+    let fixed = subtopology("1", &[], &["r2"]).with_repartition_source_topics(vec![internal_topic("r1", 9)]);
     assert_eq!(configured(vec![subtopology("0", &["a"], &["r1"]), fixed, subtopology("2", &["r2"], &[])]), "r1=9 r2=9");
 }
 
@@ -70,8 +70,8 @@ fn invalid_topologies_are_refused() {
         (vec![subtopology("0", &["a b"], &[])], "invalid topic name"),
         (vec![subtopology("0", &["__consumer_offsets"], &[])], "prohibited"),
         (vec![subtopology(&"0".repeat(256), &["a"], &[])], "the limit is 255"),
-        (vec![good().with_state_changelog_topics(vec![internal("c", 1)])], "undefined partition count"),
-        (vec![good().with_repartition_source_topics(vec![internal("r", -1)])], "cannot have -1"),
+        (vec![good().with_state_changelog_topics(vec![internal_topic("c", 1)])], "undefined partition count"),
+        (vec![good().with_repartition_source_topics(vec![internal_topic("r", -1)])], "cannot have -1"),
         (vec![good().with_copartition_groups(beyond)], "out of range"),
     ] {
         let error = StoredTopology::new(&topology(subtopologies)).expect_err(message);
