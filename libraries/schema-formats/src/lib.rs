@@ -89,7 +89,6 @@ pub struct SchemaReference {
     pub version: i32,
 }
 
-/// The text of a referenced schema.
 #[derive(Clone, Debug)]
 pub struct ReferencedText {
     /// See [`SchemaReference::name`].

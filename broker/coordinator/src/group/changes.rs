@@ -25,7 +25,6 @@ use crate::runtime::{AppendFuture, Requester, append_error_code, off_worker_if};
 /// A share group's change is compressed from this many records on. With fewer, it is not worth the time.
 const MIN_COMPRESSED_RECORDS: usize = 16;
 
-/// Receives the result of a change when it is durable.
 pub(super) type ChangeReceiver = oneshot::Receiver<Result<(), ResponseError>>;
 
 /// Key and value of a record. A record without a value is a tombstone.

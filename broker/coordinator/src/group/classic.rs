@@ -35,7 +35,6 @@ pub(super) enum MetadataWrite {
     StaticMemberReplaced { reply: oneshot::Sender<JoinResult>, response: JoinResponse },
 }
 
-/// Deadline of the join phase.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JoinTimer {
     /// The first members of an empty group wait for more members. This *initial delay* has one or more periods.

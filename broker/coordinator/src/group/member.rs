@@ -223,7 +223,6 @@ impl ClassicMember {
     }
 }
 
-/// Approximate memory of protocols (bytes).
 pub(super) fn protocol_bytes(protocols: &[GroupProtocol]) -> usize {
     protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
 }

@@ -26,7 +26,6 @@ impl GroupSize {
     }
 }
 
-/// Memory of all groups (bytes).
 #[derive(Debug, Default)]
 pub(super) struct GroupMemory(pub(super) Arc<Holdings>);
 

@@ -22,7 +22,6 @@ use super::transactional::PendingTransactionalOffsets;
 
 const MS_PER_MINUTE: u64 = 60_000;
 
-/// Topic and partition index.
 pub type TopicPartition = (Arc<str>, i32);
 
 /// Durable offsets by topic and partition, and pending ones of open transactions.
@@ -34,7 +33,6 @@ pub struct GroupOffsets {
     pub(super) pending: PendingTransactionalOffsets,
 }
 
-/// A committed offset with its partition.
 pub struct StoredOffset<'a> {
     pub topic: &'a Arc<str>,
     pub partition: i32,
@@ -77,7 +75,6 @@ impl GroupOffsets {
         self.len + self.pending.len() > MAX_QUICK_ITEMS
     }
 
-    /// Approximate memory (bytes).
     pub(super) fn bytes(&self) -> usize {
         self.bytes + self.pending.bytes()
     }
@@ -137,7 +134,6 @@ impl GroupOffsets {
 }
 
 impl OffsetCommitValue {
-    /// Approximate memory (bytes).
     pub(super) fn bytes(&self) -> usize {
         OFFSET_BYTES + self.metadata.len()
     }
@@ -180,7 +176,6 @@ impl OffsetCommitValue {
     }
 }
 
-/// The topics that a group subscribes to.
 #[derive(Debug)]
 pub(super) enum SubscribedTopics {
     Topics(HashSet<Arc<str>>),

@@ -184,7 +184,6 @@ impl GroupCoordinator {
         counts
     }
 
-    /// Approximate memory of all groups (bytes).
     pub fn memory_bytes(&self) -> usize {
         self.memory.bytes()
     }

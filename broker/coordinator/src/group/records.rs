@@ -33,7 +33,6 @@ pub(super) enum OffsetsTopicKey {
     Other(i16),
 }
 
-/// A committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommitValue {
     pub offset: i64,

@@ -215,7 +215,6 @@ impl ClassicGroup {
         }
     }
 
-    /// Rebalances after [`Self::leave`].
     pub(super) fn rebalance_remaining(&mut self, now: CurrentTime) {
         match self.state {
             GroupState::CompletingRebalance | GroupState::Stable => self.rebalance(now),

@@ -376,7 +376,6 @@ impl Group {
         count
     }
 
-    /// Whether a commit or deletion of offsets is in flight.
     pub(super) fn has_offsets_in_flight(&self) -> bool {
         self.in_flight()
             .any(|change| matches!(change, GroupChange::OffsetsCommitted(_) | GroupChange::OffsetsRemoved(_)))

@@ -55,7 +55,6 @@ impl PendingTransactionalOffsets {
         self.len
     }
 
-    /// Approximate memory (bytes).
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -93,7 +93,6 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
 
     fn runtime(&self) -> &CoordinatorRuntime<Self::State>;
 
-    /// Reads the state of a partition from its records.
     fn read_partition(&self, index: i32) -> BoxFuture<'_, Result<LoadedState<Self::State>, LogError>>;
 
     /// Called for each entry of a partition that has just become active.

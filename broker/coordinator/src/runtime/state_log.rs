@@ -110,7 +110,6 @@ pub(crate) fn log_skipped_record(log: &dyn StateLog, partition: i32, offset: i64
 /// Returns whether this broker's lease on a shard allows it to answer from data that it has read there.
 pub type LeaseCheck = Arc<dyn Fn(u32) -> bool + Send + Sync>;
 
-/// A state log in a real topic.
 pub struct StateTopicLog {
     topic: StateTopic,
     catalog: Arc<Catalog>,

@@ -56,7 +56,6 @@ pub(super) trait Rules<'a> {
     /// Whether two types that are not unions match, apart from their parts.
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool;
 
-    /// The branch of the reader's union that reads the writer's type.
     fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError>;
 
     /// The field of the writer's record from which a field of the reader gets its value.
@@ -65,7 +64,6 @@ pub(super) trait Rules<'a> {
     /// Whether the reader matches the branches of the writer's union by position, so that they need not be compared.
     fn needs_no_resolution(&mut self, reader: TypeId, union: TypeId) -> Result<bool, SchemaError>;
 
-    /// Whether the reader can use the default of its field.
     fn can_use_default(&mut self, field: &'a Field) -> Result<bool, SchemaError>;
 }
 

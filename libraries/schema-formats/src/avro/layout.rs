@@ -46,7 +46,6 @@ enum Visit {
 
 impl Layouts {
     /// Whether the two types of `root` have the same layout.
-    /// `reader_types` are the reader's types, and `writer` has the writer's, renamed by the reader's aliases.
     pub(super) fn are_equal(
         &mut self,
         root: Pair,

@@ -87,7 +87,6 @@ impl Temporal {
         format!("{kind}-{unit}")
     }
 
-    /// The unit in which this type counts, in nanoseconds.
     fn unit_nanos(self) -> i128 {
         match self {
             Self::Date => DAY_NANOS,

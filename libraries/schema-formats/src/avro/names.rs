@@ -12,7 +12,6 @@ pub(super) const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "flo
 pub(super) const NAMED_KINDS: [&str; 4] = ["record", "error", "enum", "fixed"];
 /// Memory for a name in the tables of this module (bytes).
 const ENTRY_BYTES: usize = 256;
-/// The namespace outside of all named types.
 pub(super) const NO_NAMESPACE: &str = "";
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

@@ -36,7 +36,6 @@ pub(super) const APPLICATORS: [&str; 15] = [
 pub(super) const SCHEMA_MAPS: [&str; 6] =
     ["$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties"];
 const MAIN_DOCUMENT: usize = 0;
-/// The JSON pointer to the root of a document.
 pub(super) const ROOT_POINTER: &str = "";
 /// Longest path to a subschema (bytes). Each subschema with an id stores its path.
 const MAX_POINTER_BYTES: usize = 4_096;

@@ -70,7 +70,6 @@ impl ProtobufSchema {
         }
     }
 
-    /// Decodes a record as the message that its indexes name.
     pub(super) fn decode_message(&self, record: &[u8]) -> Result<DynamicMessage, SchemaError> {
         let own_reading = self.named_message(record, self.numbering);
         let other_reading = self.named_message(record, self.numbering.other());

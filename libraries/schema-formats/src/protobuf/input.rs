@@ -15,7 +15,6 @@ use crate::SchemaError;
 use crate::decimal::{Decimal, MAX_DECIMAL_DIGITS};
 use crate::exact_json::{Json, nearest_number};
 
-/// The most digits that an integer of 64 bits has.
 const INTEGER_DIGITS: usize = 20;
 const INTEGER_SCALE: usize = 0;
 /// A time of day has this many digits after the seconds.

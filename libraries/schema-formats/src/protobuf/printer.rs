@@ -383,7 +383,6 @@ fn literals(value: &Value, kind: &Kind) -> Vec<String> {
     }
 }
 
-/// `{ key: …, value: … }` for each entry of a map, sorted.
 fn map_literals(map: &HashMap<MapKey, Value>, value_kind: &Kind) -> Vec<String> {
     let mut sorted_entries = BTreeSet::new();
     for (key, value) in map {

@@ -165,7 +165,6 @@ impl ConsumerGroup {
         metadata.topic_names.iter().chain(matches)
     }
 
-    /// The topics that any member subscribes to.
     pub(super) fn subscribed_topics(&self) -> BTreeSet<&Arc<str>> {
         let resolved = self.protocol.subscriptions.regexes().filter_map(|regex| self.protocol.regexes.get(regex));
         self.protocol.subscriptions.names().chain(resolved.flat_map(|resolved| &resolved.topics)).collect()

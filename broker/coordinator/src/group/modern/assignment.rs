@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
-/// Partitions by topic id.
 pub(in crate::group) type Assignment = Partitions<Uuid>;
 
 /// Partition indexes by key: a topic id, or in a streams group a subtopology and role. No key has an empty set.
@@ -49,7 +48,6 @@ impl<K: Clone + Ord> Partitions<K> {
         self.0.iter().map(|(topic, partitions)| (topic.clone(), partitions))
     }
 
-    /// The partitions of one topic.
     pub(in crate::group) fn of_topic(&self, topic: &K) -> impl Iterator<Item = i32> {
         self.0.get(topic).into_iter().flatten().copied()
     }

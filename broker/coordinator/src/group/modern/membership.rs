@@ -30,7 +30,6 @@ use crate::group::state::CurrentTime;
 
 type MemberOf<P> = Member<<P as Protocol>::Key, <P as Protocol>::Metadata>;
 
-/// An error with a message for the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupError {
     pub code: ResponseError,

@@ -101,7 +101,6 @@ struct Seating {
     /// The pool's topics, in ascending order.
     topics: Vec<Uuid>,
     positions: HashMap<PartitionKey, Position>,
-    /// The number of free seats of each partition.
     free_seats: Vec<usize>,
     /// For each member, the partitions in which it has a seat.
     taken: Vec<Vec<Position>>,

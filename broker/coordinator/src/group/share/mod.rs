@@ -55,7 +55,6 @@ pub(super) struct ShareGroup {
     /// The group epoch of the target assignment.
     target_epoch: i32,
     members: BTreeMap<Arc<str>, ShareMember>,
-    /// The delivery state of each partition.
     states: BTreeMap<PartitionKey, StoredState>,
     member_bytes: usize,
     /// The number of pairs of a member and a topic that it subscribes to.

@@ -132,7 +132,6 @@ impl Protocol for StreamsProtocol {
         std::mem::replace(&mut self.topology, topology)
     }
 
-    /// Returns the topology's tombstone.
     fn tombstones(&self) -> Vec<Self::Record> {
         vec![None]
     }

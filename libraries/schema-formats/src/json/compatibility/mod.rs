@@ -140,7 +140,7 @@ pub(super) struct Comparison<'a> {
     assumed: IndexSet<Pair>,
     /// Pairs that are incompatible, with their problems.
     failed: HashMap<Pair, Problems>,
-    /// A cache for `unevaluated.rs`. For each closing schema's address: the subschemas that can exempt properties or items from it.
+    /// The cached evaluators of each closing schema, by its address.
     pub(super) evaluators: HashMap<usize, Evaluators<'a>>,
     pub(super) patterns: Patterns<'a>,
     pub(super) budget: &'a Budget,
@@ -153,7 +153,8 @@ pub(super) struct Comparison<'a> {
     has_met_other_pattern: bool,
     /// How many comparisons of pairs are in progress, one inside the other.
     depth: usize,
-    /// The memory that [`Self::reserve_entries`] has reserved, and that [`Self::with_scoped_memory`] has not released yet.
+    /// The memory that [`Self::reserve_entries`] has reserved, and that [`Self::with_scoped_memory`] has not released
+    /// yet.
     scoped_bytes: usize,
 }
 
@@ -173,7 +174,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Charges the budget for the entries of a temporary list. The enclosing [`Self::with_scoped_memory`] releases their memory.
+    /// Charges the budget for the entries of a temporary list. The enclosing [`Self::with_scoped_memory`] releases
+    /// their memory.
     pub(super) fn reserve_entries(&mut self, entries: usize) -> Result<(), SchemaError> {
         self.scoped_bytes += entries * ENTRY_BYTES;
         self.budget.spend(entries)?;

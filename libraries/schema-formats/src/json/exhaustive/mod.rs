@@ -212,7 +212,8 @@ fn check_memory_for_search(memory_bytes: usize, request_budget: &Budget) -> Resu
 struct Search<'a> {
     /// Tests whether one schema implies another.
     comparison: Comparison<'a>,
-    /// The schemas that literals refer to: the writer, the reader, and then the subschemas that [`Self::index_of`] has added.
+    /// The schemas that literals refer to: the writer, the reader, and then the subschemas that [`Self::index_of`] has
+    /// added.
     schemas: Vec<Node<'a>>,
     index_by_address: HashMap<usize, usize>,
     /// The index in `schemas` of the first subschema with this JSON.

@@ -43,7 +43,6 @@ pub(super) enum Match {
 }
 
 type AutomatonId = usize;
-/// The automata for the parts of one pattern.
 type Parts = Vec<AutomatonId>;
 
 #[derive(Clone, Copy)]

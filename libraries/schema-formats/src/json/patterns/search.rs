@@ -8,7 +8,6 @@ use regex_automata::hybrid::LazyStateID;
 use super::{AutomatonId, Match, Parts, Patterns};
 use crate::SchemaError;
 
-/// The memory for one entry of `Patterns::overlaps`.
 const OVERLAP_ENTRY_BYTES: usize = 128;
 
 /// A search through the states of automata gives up when it has reached more than this many.

@@ -398,7 +398,6 @@ fn entry_field(field: FieldDescriptorProto, name: &str, number: i32) -> FieldDes
     }
 }
 
-/// The message for the entries of the map field `map_name`.
 fn entry_message(map_name: &str, fields: Vec<FieldDescriptorProto>) -> DescriptorProto {
     DescriptorProto {
         // The underscore makes the first letter a capital: `my_map` gets `MyMapEntry`.

@@ -84,7 +84,7 @@ struct Parser<'a> {
     path: Vec<i32>,
     /// The path whose position [`error_at_path`] looks for. In an ordinary parse it is empty, and matches no definition.
     sought_path: &'a [i32],
-    /// The byte offset of the innermost definition so far that lies on the path `sought_path`.
+    /// The byte offset of the innermost definition so far that lies on `sought_path`.
     found_offset: Option<usize>,
     /// The number of open blocks.
     depth: usize,

@@ -19,7 +19,6 @@ use uuid::Uuid;
 
 use crate::group::modern::Assignment;
 
-/// Returns an assignment for each member.
 pub(super) fn assign(assignor: Assignor, spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
     let plain_assignment = match assignor {
         Assignor::Range => range::assign(spec),

@@ -77,9 +77,7 @@ pub(super) fn place(members: &[Member], units: &[Unit], audiences: &[Vec<usize>]
 ///
 /// The keys `x, y, x` give the `items` `[[0, 2], [1]]`, and `group_of` is `[0, 1, 0]`.
 pub(super) struct Grouping {
-    /// The items of each group, in order.
     pub(super) items: Vec<Vec<usize>>,
-    /// The group of each item.
     pub(super) group_of: Vec<usize>,
 }
 
@@ -99,7 +97,6 @@ impl Grouping {
     }
 }
 
-/// A unit that has an owner.
 struct OwnedUnit {
     unit: usize,
     owner: usize,
@@ -135,7 +132,6 @@ struct LinkEdges {
 struct Distribution {
     /// How many more units each link has to carry.
     amounts_left: LinkCounts,
-    /// The quota of each class.
     quotas: Vec<Quota>,
     /// The new member of each unit, once the unit is placed.
     member_of_unit: Vec<Option<usize>>,
@@ -222,7 +218,6 @@ impl Placement<'_> {
         Some(owned)
     }
 
-    /// Returns a unit with its owner, if it has one.
     fn owner_of(&self, unit: usize) -> Option<OwnedUnit> {
         let owner = self.units[unit].owner?;
         let link = Link { kind: self.kinds.group_of[unit], class: self.classes.group_of[owner] };

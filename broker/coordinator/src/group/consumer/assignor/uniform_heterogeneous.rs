@@ -227,7 +227,6 @@ impl SubscriberLoads {
         }
     }
 
-    /// Returns the load of the member at an index of `members`.
     fn load_at(&self, index: usize, loads: &[usize]) -> i64 {
         loads[self.members[index]] as i64
     }

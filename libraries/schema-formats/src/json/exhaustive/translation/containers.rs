@@ -56,7 +56,6 @@ enum Coverage {
 }
 
 impl<'a> Translator<'_, 'a> {
-    /// The subschemas of `schema` for a group, and when each applies.
     fn subschemas_for(&mut self, schema: Node<'a>, group: Group) -> Result<Vec<GuardedSchema<'a>>, SchemaError> {
         self.spend(SUBSCHEMA_STEPS)?;
         if self.json_type == Types::ARRAY {

@@ -296,7 +296,6 @@ impl<'a> Translator<'_, 'a> {
         self.any([!premise, conclusion])
     }
 
-    /// The term for "the group is not empty".
     fn has_member(&mut self, group: Group) -> Result<Term, SchemaError> {
         self.has_members(group, &[], 1)
     }
@@ -328,7 +327,6 @@ impl<'a> Translator<'_, 'a> {
         Ok(self.atom(Atom::Members { group, literals, count }))
     }
 
-    /// The term for "the value satisfies this schema".
     fn satisfies(&mut self, schema: Node<'a>) -> Result<Term, SchemaError> {
         self.charge_schema_lookup(schema)?;
         if let Some(term) = self.terms.get(&address(schema.value)) {
