@@ -36,7 +36,6 @@ impl StoreCopier {
     /// Asks the store for a copy. The caller has to verify the result.
     pub async fn copy(&self, from: &Path, to: &Path) -> object_store::Result<()> {
         let Some(mut source) = self.source.clone() else {
-            // S3
             return self.store.copy(from, to).await;
         };
 

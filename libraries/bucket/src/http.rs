@@ -34,13 +34,13 @@ use crate::s3_deletions::{is_delete_objects, normalize_response};
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for a copy within the store, which sends no response until it has copied up to 512 MiB.
 const COPY_TIMEOUT: Duration = Duration::from_secs(300);
-/// Requests below this size (bytes) usually get their response within some tens of milliseconds. This size and the
-/// timeouts below are what AWS recommends.
+/// Requests below this size usually get their response within some tens of milliseconds. This size and the timeouts
+/// below are what AWS recommends.
 const SMALL_REQUEST: usize = 512 << 10;
 /// The base timeouts of the first and second attempt at a small request. Twice the average response time is added to
 /// each. The third and last attempt has [`REQUEST_TIMEOUT`].
 const FIRST_ATTEMPT_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
-/// The cap on a response time that enters the moving average (ms), so that an outage does not inflate later timeouts.
+/// A response time enters the moving average with at most this, so that an outage does not inflate later timeouts.
 const MAX_USUAL_MS: u64 = 5_000;
 /// A response fails if no further part of its body arrives for this long. object_store then requests the rest.
 const BODY_TIMEOUT: Duration = Duration::from_secs(4);
@@ -222,7 +222,6 @@ impl EarlyRetrier {
 #[async_trait::async_trait]
 impl HttpService for StoreHttpService {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        // If the request stands for a copy within Google's or Azure's store, it gets the headers that name the source.
         add_source(&mut request)?;
         let is_deletion = is_delete_objects(&request);
 
@@ -240,7 +239,6 @@ impl HttpService for StoreHttpService {
             sleep(TOO_MANY_REQUESTS_PAUSE).await;
         }
         if is_deletion && response.status().is_success() {
-            // Some S3 stores list an error for an object that was already missing. Such errors are removed.
             return normalize_response(response).await;
         }
         Ok(response)

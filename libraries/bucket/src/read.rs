@@ -11,11 +11,10 @@ use object_store::{Error, ObjectStore, ObjectStoreExt};
 
 use super::Bucket;
 
-/// The size limit of a text (bytes). It is far more than any text under `public/` and `admin/` has.
+/// It is far more than any text under `public/` and `admin/` has.
 const MAX_TEXT: u64 = 1 << 20;
-/// Longest part of a store's error message that is shown (characters).
 const MAX_REASON: usize = 300;
-/// Longest code of an error that is shown (bytes). A longer text is not a code.
+/// A longer text is not an error's code.
 const MAX_CODE: usize = 64;
 
 /// Why a text object cannot be read. The reasons hold no secret.
@@ -85,7 +84,6 @@ fn is_permission_error(error: &Error) -> bool {
     })
 }
 
-/// The error itself and its sources, from the outermost to the innermost.
 fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
     std::iter::successors(Some(error), |&error| error.source())
 }

@@ -77,7 +77,6 @@ fn path_style_url(builder: &AmazonS3Builder) -> Option<String> {
     is_path_style.then(|| format!("{}/{bucket}", endpoint.trim_end_matches('/')))
 }
 
-/// The endpoint that is set in place of Amazon's, if any.
 fn custom_endpoint(builder: &AmazonS3Builder) -> Option<String> {
     builder
         .get_config_value(&AmazonS3ConfigKey::S3Endpoint)

@@ -100,7 +100,6 @@ impl ObjectHistory {
         self.others.insert(path.clone(), last_seen);
     }
 
-    /// Whether the object is known to have existed, or to be missing. `None` if neither is known.
     fn has_existed(&self, path: &Path) -> Option<bool> {
         if let Some((folder, number)) = folder_and_number(path)
             && let Some(newest) = self.newest_numbers.get(folder)

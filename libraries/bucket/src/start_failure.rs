@@ -17,7 +17,6 @@ use super::{Bucket, ReadError};
 pub struct StartFailure {
     /// The time of the failure, by the broker's clock.
     pub time_ms: i64,
-    /// The name of the broker's machine.
     pub host: String,
     pub version: String,
     /// The setting `revision`.
@@ -45,7 +44,6 @@ impl StartFailure {
         }
     }
 
-    /// Whether both failures have the same version and revision.
     fn has_release_of(&self, other: &Self) -> bool {
         self.version == other.version && self.revision == other.revision
     }

@@ -1,11 +1,10 @@
-//! The task that learns which writes of a *shard*, a SlateDB database with many partitions, are durable.
+//! The task that learns which writes of a shard are durable.
 //!
 //! Only this task acknowledges writes. In the order of the writes, it advances the partitions' durable end offsets,
 //! notifies callers, and releases memory.
 //!
-//! The *journal* keeps copies of recent writes on other brokers, its *members*. A write is *acknowledged* as soon as either
-//! they or the bucket have stored it. Its memory is *released* only when the bucket has. A *group* is a series of writes
-//! that [`super::writer`] sends to the bucket together.
+//! A write is *acknowledged* as soon as either the journal's members or the bucket have stored it. Its memory is
+//! *released* only when the bucket has.
 //!
 //! For example, the journaled writes 7, 8 and 9 are pending. The bucket has the writes up to 7, and the journal those up to 8.
 //! Write 7 is acknowledged and released, and leaves the queue. Write 8 is acknowledged, but stays until the bucket has it too.
@@ -27,7 +26,6 @@ use super::writer::AppendedBatch;
 
 /// A write that is not yet stored in the bucket.
 pub(super) struct PendingWrite {
-    /// SlateDB's sequence number of the write.
     sequence: u64,
     /// When the write began to wait for the bucket.
     since: Instant,
@@ -47,22 +45,18 @@ enum GroupRole {
 pub(super) struct GroupEnd {
     /// When the group's flush began. `None` if the group is flushed together with a later one.
     pub(super) flushed: Option<Instant>,
-    /// The size of all batches of the group.
     pub(super) bytes: usize,
     /// The bytes that were appended to the shard but not yet in the bucket when the group ended.
     pub(super) bytes_in_flight: usize,
-    /// The newest *data object*, an object with batches that are kept outside of SlateDB, when the group ended.
+    /// The newest data object when the group ended.
     pub(super) last_object: ObjectId,
-    /// Notifies the callers that wait until the bucket has the group.
     pub(super) callers: Vec<oneshot::Sender<()>>,
 }
 
 impl GroupEnd {
-    /// Tells the shard that the group's data objects are in the bucket, and tells its throttle how long the flush took.
     fn report_stored(&self, shard: &ShardContext) {
         shard.objects.advance_last_durable(self.last_object);
         if let Some(flush_start) = self.flushed {
-            // The throttle's window limits the bytes that wait for the bucket. It follows the bucket's speed.
             shard.throttle.adjust_window(flush_start.elapsed(), self.bytes, self.bytes_in_flight);
         }
     }
@@ -97,7 +91,6 @@ pub(super) async fn run_acknowledger(
             (status.durable_seq, status.close_reason)
         };
         if let Some(journal) = shard.journal() {
-            // Tell the journal which writes the bucket has.
             journal.durable(durable_sequence);
         }
 
@@ -108,7 +101,6 @@ pub(super) async fn run_acknowledger(
         queue.complete_stored_writes(&shard, durable_sequence);
 
         if let Some(reason) = close_reason {
-            // `fail` also fails the shard's partitions, and cancels its token `stop`.
             match reason {
                 slatedb::CloseReason::Fenced => shard.fail("another broker has taken over the shard"),
                 _ => shard.fail(&format!("the database was closed: {reason:?}")),
@@ -165,7 +157,6 @@ struct NewEnd {
 }
 
 impl NewEnds {
-    /// Raises the end offset of each batch's partition to the end of that batch.
     fn add(&mut self, batches: &[AppendedBatch]) {
         for batch in batches {
             let end = self
@@ -224,7 +215,6 @@ impl PendingWrites {
         }
     }
 
-    /// Removes the oldest write, if the bucket has it.
     fn pop_durable(&mut self, durable_sequence: u64) -> Option<PendingWrite> {
         let write = self.writes.pop_front_if(|write| write.sequence <= durable_sequence)?;
         // The held writes are the oldest. So if there are any, this was one of them.
@@ -255,7 +245,6 @@ impl PendingWrites {
             ends.add(&batches);
             let oldest_pending_since = self.writes.front().map(|write| write.since);
             shard.memory.release(batches, oldest_pending_since, &shard.settings);
-            // Throttled producers may have room now.
             shard.throttle.wake();
         }
         callers

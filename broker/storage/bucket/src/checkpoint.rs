@@ -1,5 +1,5 @@
-//! Checkpoints: storing the whole state of a partition, such as its producers' sequence numbers. Each entry of the
-//! state is one *row*, a key of SlateDB with its value. An entry with an empty value counts as removed.
+//! Checkpoints: storing the whole state of a partition, such as its producers' sequence numbers. An entry with an empty
+//! value counts as removed.
 //!
 //! Appends already store each change of state with their batch. A checkpoint writes only the other changes: entries
 //! that no longer exist, and entries that the caller changed without an append.
@@ -24,11 +24,8 @@ impl BucketPartitionHandle {
         self.wait_durable(end).await?;
         let durable_write = {
             let mut log = self.partition.log.lock();
-            // Fails if the partition has failed, or was reopened since this handle was made.
             log.check_usable(self.generation)?;
             let ops = log.stored_state.checkpoint(self.partition.number, end, state);
-            // The shard is the partition's database. The route says whether other brokers keep a copy of the write
-            // until the bucket has it.
             self.shard.write_durably(ops, log.next_route())?
         };
         durable_write.await
@@ -69,7 +66,7 @@ impl StoredState {
         }
     }
 
-    /// Remembers the row as stored, and returns the write that stores it. `number` identifies the partition in keys.
+    /// Remembers the row as stored, and returns the write that stores it.
     fn put(&mut self, number: PartitionNumber, key: &[u8], row: StateRow) -> WriteOp {
         self.remember(key, &row);
         WriteOp::Put(keys::state(number, key), row.encode())

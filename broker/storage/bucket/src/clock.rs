@@ -1,8 +1,7 @@
 //! The clock of the cluster: the latest time that any broker has seen.
 //!
-//! Records are stored in *shards*: SlateDB databases that one broker at a time, the *owner*, writes. SlateDB stalls or
-//! fails a write with an earlier timestamp than the last one. So a new owner cannot use only its *own* clock, the
-//! machine's wall clock, which may be behind that of the previous owner.
+//! SlateDB stalls or fails a write with an earlier timestamp than the last one. So the new owner of a shard cannot use
+//! only its *own* clock, the machine's wall clock, which may be behind that of the previous owner.
 //!
 //! A shared maximum has a risk: one machine with a clock a year ahead would let retention delete everything. So times
 //! far ahead of the own clock are refused, and jumps of the own clock are ignored.
@@ -74,9 +73,7 @@ impl ClusterClock {
 struct ClockState {
     /// The own clock, when it was last trusted.
     own: ClockReading,
-    /// The latest observed time of another clock.
     remote: Option<ClockReading>,
-    /// The last returned time.
     last_now_ms: i64,
 }
 
@@ -100,7 +97,6 @@ impl ClockState {
         Self { own: ClockReading { wall_ms: own_ms, at: now }, remote: None, last_now_ms: own_ms }
     }
 
-    /// Advances the cluster's time, and returns it.
     fn now_ms(&mut self, own_ms: i64, now: Instant) -> i64 {
         let has_jumped = self.jump_ms(own_ms, now).unsigned_abs() > MAX_SKEW_MS as u64;
         let trusted_own_ms = if has_jumped {
@@ -174,7 +170,6 @@ mod tests {
     const NOW: i64 = 1_700_000_000_000;
     const YEAR: i64 = 365 * 86_400_000;
 
-    /// A machine with a wall clock and a monotonic clock.
     struct Machine {
         own_ms: i64,
         now: Instant,

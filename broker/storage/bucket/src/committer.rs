@@ -1,5 +1,4 @@
-//! The task of a shard that writes groups to SlateDB, in their order. A *group* is a series of writes that
-//! [`super::writer`] has collected, with the uploads of their data objects.
+//! The task of a shard that gives the groups of [`super::writer`] to SlateDB, in their order.
 //!
 //! Invariant: SlateDB gets the rows of a group after all its uploads have succeeded. Holding back the flush would not
 //! be enough, because SlateDB also flushes by itself.
@@ -22,7 +21,6 @@ const ROW_OVERHEAD_BYTES: usize = 128;
 /// A group that gets no more writes.
 #[derive(Default)]
 pub(super) struct EndedGroup {
-    /// The sequence number of the group's last write.
     pub(super) sequence: u64,
     pub(super) ops: Vec<WriteOp>,
     pub(super) uploads: Vec<Upload>,

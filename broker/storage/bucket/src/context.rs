@@ -1,9 +1,4 @@
-//! The state that the tasks and partition handles of an open *shard* share. A shard is a SlateDB database with many
-//! partitions. It may have a *journal*: other brokers, the *members*, keep its newest writes until the bucket has them.
-//!
-//! A write passes four tasks. The *writer* collects writes into *groups*, the *committer* gives each group to SlateDB,
-//! the *flusher* has SlateDB store it in the bucket, and the *acknowledger* notifies the callers. A write is *durable*
-//! when the bucket has it. It is *acknowledged* then, or earlier if all members of the journal have it.
+//! The state that the tasks and partition handles of an open shard share.
 //!
 //! Invariant: after [`ShardContext::fail`], nothing more is written or acknowledged through this shard.
 
@@ -36,18 +31,12 @@ pub(super) struct ShardContext {
     pub(super) epoch: i32,
     pub(super) clock: Arc<ClusterClock>,
     pub(super) settings: BucketSettings,
-    /// The shard's partitions.
     pub(super) registry: Arc<PartitionRegistry>,
-    /// The *data objects*, which hold batches in the bucket outside of SlateDB.
     pub(super) objects: DataObjects,
-    /// Access to other shards, for partitions that move between them.
     pub(super) moves: ShardMoves,
-    /// The queue and limits for reading records from the bucket.
     pub(super) reads: ShardReads,
-    /// The damage that was found in the shard.
     pub(super) health: ShardHealth,
     pub(super) memory: ShardMemory,
-    /// Slows producers while storage cannot keep up.
     pub(super) throttle: Throttle,
     pub(super) stats: Arc<WriteStats>,
     /// Wakes the writer: the next flush may be due earlier.
@@ -61,9 +50,7 @@ pub(super) struct ShardContext {
     journal: OnceLock<Arc<dyn ShardJournal>>,
     /// The sequence number of the last write that all journal members have.
     journaled: AtomicU64,
-    /// The writer's queue.
     commands: mpsc::UnboundedSender<WriteCommand>,
-    /// No more commands are accepted.
     writes_stopped: AtomicBool,
     /// Why the shard has failed, or `None` while it works.
     failed: watch::Sender<Option<Arc<str>>>,
@@ -131,7 +118,6 @@ impl ShardContext {
         }
     }
 
-    /// Returns a receiver that gets the reason when the shard fails.
     pub(super) fn failed(&self) -> watch::Receiver<Option<Arc<str>>> {
         self.failed.subscribe()
     }
@@ -163,7 +149,7 @@ impl ShardContext {
         self.are_writes_stopped() || self.failed.borrow().is_some()
     }
 
-    /// Queues a write for the writer, without waiting. `route` says whether the journal's members get it.
+    /// Queues a write for the writer, without waiting.
     pub(super) fn send(&self, ops: Vec<WriteOp>, route: WriteRoute, callback: WriteCallback) -> Result<(), StoreError> {
         if self.are_writes_stopped() {
             return Err(unknown("the shard is released"));
@@ -196,7 +182,6 @@ impl ShardContext {
     }
 
     pub(super) fn attach_journal(&self, journal: Arc<dyn ShardJournal>) {
-        // Only the first journal counts.
         let _ = self.journal.set(journal);
     }
 
@@ -233,12 +218,11 @@ impl ShardContext {
         !self.bucket_awaited.load(Ordering::Acquire) && self.journal().is_some_and(|journal| journal.acknowledges())
     }
 
-    /// Marks earlier calls of [`Self::request_flush`] as served.
     pub(super) fn flush_starts(&self) {
         self.bucket_awaited.store(false, Ordering::Release);
     }
 
-    /// Counts the bytes of a group's batches: those stored in SlateDB itself (*inline*), and those in data objects.
+    /// Counts the bytes of a group's batches.
     pub(super) fn count_written(&self, inline_bytes: usize, object_bytes: usize) {
         self.stats.count_written(inline_bytes, object_bytes);
         self.throttle.count_group(inline_bytes, object_bytes);

@@ -13,7 +13,6 @@ type Backoff = lockgate_common::Backoff<25, 400>;
 /// After this many retries the error is returned, and the layers above retry.
 const MAX_RETRIES: usize = 5;
 
-/// Why an attempt has not created the object.
 enum Failure {
     /// The store has refused the object as existing, but does not have it.
     Conflict(Error),

@@ -1,8 +1,8 @@
-//! The object store of one SlateDB database, a *shard*. It forwards requests to the bucket, and adds this:
+//! The object store of one shard's database. It forwards requests to the bucket, and adds this:
 //!
 //! - Listings skip deleted objects, see [`super::listing`].
 //! - Objects get checksums and are validated, see [`super::validation`].
-//! - Writes wake SlateDB's *compactor*, which *merges* files, and uploads count against its memory.
+//! - Writes wake SlateDB's compactor, and uploads count against its memory.
 //! - Responses count as [`Progress`]: opening a shard times out only if the bucket stops responding.
 
 use std::fmt;
@@ -34,9 +34,7 @@ pub(super) struct DatabaseStore {
     lists_from_offset: bool,
     /// The folder of the write-ahead log. Its objects are named by ascending ids, as are those of the next two.
     wal: Arc<NumberedFolder>,
-    /// The versions of SlateDB's list of files.
     manifests: Arc<NumberedFolder>,
-    /// The versions of the compactor's state.
     compactions: Arc<NumberedFolder>,
     /// Set only for an open shard, which runs merges.
     merges: Option<MergeHooks>,
@@ -59,7 +57,6 @@ impl DatabaseStore {
             store: bucket.store.clone(),
             lists_from_offset: matches!(scheme.as_str(), "s3:" | "az:"),
             wal: NumberedFolder::wal(bucket.store.clone(), shard),
-            // The boundary is the id up to which SlateDB's garbage collection has deleted a folder's objects.
             manifests: NumberedFolder::with_boundary(bucket.store.clone(), shard, "manifest"),
             compactions: NumberedFolder::with_boundary(bucket.store.clone(), shard, "compactions"),
             merges: None,
@@ -169,7 +166,6 @@ impl ObjectStore for DatabaseStore {
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
         let folders = [&self.wal, &self.manifests, &self.compactions];
         let listing = match folders.into_iter().find(|folder| Some(&folder.path) == prefix) {
-            // The folder returns its whole listing at once, but the trait needs a stream.
             Some(folder) if self.lists_from_offset => {
                 folder.clone().list().map_ok(|objects| stream::iter(objects).map(Ok)).try_flatten_stream().boxed()
             }

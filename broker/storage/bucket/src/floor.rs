@@ -1,4 +1,4 @@
-//! Records how far a *shard* has got: a SlateDB database that one broker at a time, its *owner*, writes.
+//! Records how far a shard has got.
 //!
 //! The record is the shard's *floor*, the object `floors/<shard>`. A shard below its floor has lost objects. SlateDB
 //! alone cannot tell a missing database from a new one, or a write-ahead log without its last objects from a complete
@@ -26,7 +26,6 @@ pub(super) const FLOOR_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Floor {
-    /// SlateDB's writer epoch, which rises with each new owner.
     pub epoch: u64,
     /// The last object of the write-ahead log.
     pub wal_id: u64,
@@ -66,8 +65,8 @@ pub(super) async fn write_floor(bucket: &Bucket, shard: u32, floor: Floor) -> Re
     }
 }
 
-/// Raises the floor when the shard has opened, while it gets writes, and when this owner gives it up (*releases* it).
-/// `wal_ids` has the id of the last write-ahead log object that this owner has written.
+/// Raises the floor when the shard has opened, while it gets writes, and when this owner releases it. `wal_ids` has the
+/// id of the last write-ahead log object that this owner has written.
 pub(super) async fn run_floor(shard: Arc<ShardContext>, wal_ids: watch::Receiver<u64>, stop: CancellationToken) {
     let mut writer = FloorWriter { shard, wal_ids, stored_wal_id: None };
     stop.run_until_cancelled(writer.raise_continually()).await;
@@ -126,7 +125,6 @@ impl FloorWriter {
 
     async fn write(&self, wal_id: u64) -> Result<(), StoreError> {
         let floor = Floor { epoch: self.shard.epoch as u64, wal_id };
-        // `moves` is used only because it has the shard's bucket and number.
         write_floor(&self.shard.moves.bucket, self.shard.moves.number, floor).await
     }
 

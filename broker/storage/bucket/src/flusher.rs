@@ -1,4 +1,4 @@
-//! The tasks of a shard that flush SlateDB: its write-ahead log after each *group* of writes, and its memtable.
+//! The tasks of a shard that flush SlateDB: its write-ahead log after each group of writes, and its memtable.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Tells missing batches from those that Kafka's compaction has removed, so that consumers never skip lost records.
 //!
-//! A partition is stored in a *shard*, a SlateDB database, with a *row* (a key and value) for each batch and segment.
 //! A *gap* is a range of offsets that no batch covers. What it means depends on what the segment's row says:
 //!
 //! - The segment was never compacted: records are lost. Even a mirrored topic has no gaps, because empty batches fill
@@ -53,7 +52,6 @@ impl BucketPartitionHandle {
         rows: &[BatchRow],
         end: Option<Offset>,
     ) -> Result<LoadedBatches, StoreError> {
-        // This stops before the first batch that cannot be loaded.
         let mut batches = load_batches(&self.shard, rows).await?;
         let has_all = batches.len() == rows.len();
 
@@ -61,7 +59,7 @@ impl BucketPartitionHandle {
         let loaded_end = if has_all { end } else { None };
         for Gap { offsets: gap, batches_before } in find_gaps(from, &batches, loaded_end) {
             let Some(segment) = self.find_incomplete_segment(&gap).await? else {
-                // Compaction explains this gap, or a *trim*: the deletion of records below the log start.
+                // Compaction explains this gap, or a trim.
                 continue;
             };
 
@@ -76,7 +74,6 @@ impl BucketPartitionHandle {
             return Ok(LoadedBatches { batches, has_all: false });
         }
 
-        // An earlier failure to read these offsets no longer counts as damage.
         self.shard.health.read_succeeded(self.partition.number, from, &batches);
         Ok(LoadedBatches { batches, has_all })
     }

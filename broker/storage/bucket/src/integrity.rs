@@ -1,10 +1,9 @@
-//! Finds the missing objects that SlateDB would not notice in a *shard*: a database that one broker, its *owner*, writes.
+//! Finds the missing objects of a shard that SlateDB would not notice.
 //!
-//! If all *manifests* (the versions of its list of files) are missing, SlateDB silently creates a new database. If an
-//! object of the write-ahead log is missing, it takes that hole for the end of the log.
+//! If all manifests are missing, SlateDB silently creates a new database. If an object of the write-ahead log is
+//! missing, it takes that hole for the end of the log.
 //!
-//! Each new owner raises the *writer epoch* in the manifest, and writes an empty object, a *fence*, to the write-ahead
-//! log. The shard's *floor* is a separate object with an epoch and a log id that the shard is known to have reached.
+//! So the objects are compared with the shard's [`Floor`], and with what its manifest says about the log.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -33,7 +32,6 @@ const MAX_NAMED_OBJECTS: usize = 8;
 const FOOTER_BYTES: u64 = 10;
 const REMEDY: &str = "restore the objects, or the cluster with `lockgate backup restore`, or accept the loss with `lockgate cluster repair`";
 
-/// What a shard lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MissingObjects {
     /// All manifests are missing, although the shard has a floor or files.
@@ -73,7 +71,6 @@ fn wal_names(ids: &RangeInclusive<u64>) -> String {
 
 /// Fails with `Corrupt` if opening the shard would lose writes.
 pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), StoreError> {
-    // The folder `compactions` has the state of SlateDB's *compactor*, which merges files.
     let (search_result, boundary_result) =
         tokio::join!(find_missing(bucket, shard), check_boundary(bucket, shard, "compactions"));
     match search_result? {
@@ -82,8 +79,8 @@ pub(super) async fn check_complete(bucket: &Bucket, shard: u32) -> Result<(), St
     }
 }
 
-/// Checks that a folder has an object above its *boundary*, the id up to which garbage collection has deleted. Without
-/// one, SlateDB would repeat its requests for ever.
+/// Checks that a folder has an object above the garbage collector's boundary. Without one, SlateDB would repeat its
+/// requests for ever.
 async fn check_boundary(bucket: &Bucket, shard: u32, name: &str) -> Result<(), StoreError> {
     let folder = shard_path(bucket, shard).join(name);
     let path = shard_path(bucket, shard).join("gc").join(format!("{name}.boundary"));
@@ -133,7 +130,6 @@ pub(super) async fn find_missing(bucket: &Bucket, shard: u32) -> Result<Option<M
     Err(unknown(format_args!("the bucket's listings of shard {shard} are inconsistent")))
 }
 
-/// Reads the shard's newest manifest. Returns `None` if it has no manifest.
 pub(super) async fn read_manifest(bucket: &Bucket, shard: u32) -> Result<Option<VersionedManifest>, StoreError> {
     let path = shard_path(bucket, shard);
     let admin = DatabaseStore::admin(bucket, &path);

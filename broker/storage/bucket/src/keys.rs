@@ -1,4 +1,4 @@
-//! The keys of a *shard*, a SlateDB database with many partitions. Their encoding never changes, because no key is rewritten.
+//! The keys of a shard. Their encoding never changes, because no key is rewritten.
 //!
 //! Every key begins with a [`SegmentPrefix`]: a *class* of similar retention times, and the *time span* of the append. SlateDB keeps
 //! each prefix in separate files, which can be dropped as a whole. Numbers are big-endian, so that keys sort by them. Sizes (in
@@ -7,8 +7,8 @@
 //! | key | value |
 //! | --- | --- |
 //! | `00 00000000` `00` | shard: [`super::rows::ShardRow`] |
-//! | `00 00000000` `00` `01` | *journal members*: the brokers that keep new writes until the bucket has them |
-//! | `00 00000000` `00` `02` | marks storage format 5, which adds *data objects*: files of batches outside SlateDB |
+//! | `00 00000000` `00` `01` | the journal's members |
+//! | `00 00000000` `00` `02` | marks storage format 5, which adds data objects |
 //! | `00 00000000` `00` `03` | marks storage format 6, and so on |
 //! | `00 00000000` `01` number (4) | partition: [`super::rows::PartitionRow`] |
 //! | `00 00000000` `02` number (4) first offset (8) | log segment: [`super::rows::SegmentRow`] |
@@ -16,8 +16,7 @@
 //! | class (1) time span (4) number (4) last offset (8) | a record batch, verbatim, or a [`super::objects::layout::BatchPointer`] |
 //! | class (1) time span (4) `FFFFFFFF` epoch (4) counter (4) | data object: [`super::objects::layout::ObjectRow`] |
 //!
-//! The number identifies a partition in its shard and is never reused, so that leftover data of a deleted partition cannot
-//! appear in a new one. The keys of the shard, its partitions and their segments are its *headers*, which an opening reads in one scan.
+//! The keys of the shard, its partitions and their segments are its *headers*, which an opening reads in one scan.
 
 use std::ops::Range;
 
@@ -28,7 +27,8 @@ use slatedb::{PrefixExtractor, PrefixTarget};
 
 use super::objects::layout::{ObjectId, ObjectName};
 
-/// Identifies a partition in its shard. Never reused.
+/// Identifies a partition in the keys of its shard. It is never reused, so that leftover data of a deleted partition
+/// cannot appear in a new one.
 pub(super) type PartitionNumber = u32;
 
 /// Bytes of a [`SegmentPrefix`].
@@ -192,7 +192,6 @@ pub(super) fn shard() -> Bytes {
     meta_key(KIND_SHARD, 0).freeze()
 }
 
-/// The key of the journal members.
 pub(super) fn journal_members() -> Bytes {
     let mut key = meta_key(KIND_SHARD, 1);
     key.put_u8(JOURNAL_MEMBERS);
@@ -267,7 +266,6 @@ pub(super) fn object(name: ObjectName) -> Bytes {
     batch(name.prefix, OBJECTS, name.id.to_bits() as i64)
 }
 
-/// A decoded key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ShardKey {
     Shard,
@@ -281,7 +279,6 @@ pub(super) enum ShardKey {
 }
 
 impl ShardKey {
-    /// Parses a key. Returns `None` for an unknown one.
     pub(super) fn parse(key: &[u8]) -> Option<Self> {
         let prefix = SegmentPrefix::parse(key)?;
         let suffix = &key[PREFIX_LEN..];
@@ -318,7 +315,6 @@ fn parse_number_and_offset(bytes: &[u8]) -> Option<(PartitionNumber, Offset)> {
     Some((u32::from_be_bytes(number.try_into().ok()?), offset))
 }
 
-/// Tells SlateDB the length of a [`SegmentPrefix`].
 pub(super) struct SegmentPrefixExtractor;
 
 impl PrefixExtractor for SegmentPrefixExtractor {

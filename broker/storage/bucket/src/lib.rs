@@ -1,4 +1,4 @@
-//! Stores partitions in a bucket of an object store. They are grouped into *shards*, each of which is one SlateDB database.
+//! Stores partitions in a bucket of an object store, grouped into [`Shard`]s.
 //!
 //! ```text
 //! <url>/shards/<n>/         shard n; `keys` describes its content
@@ -7,8 +7,6 @@
 //! <url>/private/points/<id> a state to which the cluster can be restored, see `backup`
 //! <url>/probe/<id>          short-lived test objects of `probe`
 //! ```
-//!
-//! A shard has one *owner*, the broker that opened it last. Opening makes the writes of all earlier owners fail.
 //!
 //! [`BucketStore`] has the shards that this broker owns. The cluster adds and removes them with [`BucketStore::insert`] and
 //! [`BucketStore::remove`]. [`ShardPlacement`] says which shard a partition is in.
@@ -131,7 +129,6 @@ pub struct BucketStore {
 }
 
 impl BucketStore {
-    /// A store without shards.
     pub fn new(placement: Arc<dyn ShardPlacement>) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             placement,
@@ -154,7 +151,6 @@ impl BucketStore {
 
     /// Makes the partitions of a shard available. Returns the replaced shard with the same number, which the caller closes.
     pub fn insert(&self, shard: Arc<Shard>) -> Option<Arc<Shard>> {
-        // The shard reaches other shards through this store, when partitions move between them.
         shard.context.moves.attach(self.this.clone());
         if let Some(observer) = self.flush_observer.get() {
             _ = shard.context.memory.flush_observer.set(observer.clone());
@@ -171,7 +167,6 @@ impl BucketStore {
         self.shards.read().get(&number).cloned()
     }
 
-    /// All shards, ordered by number.
     pub fn shards(&self) -> Vec<Arc<Shard>> {
         self.shards.read().values().cloned().collect()
     }
@@ -191,7 +186,6 @@ impl Store for BucketStore {
         async move { self.shard_of(id)?.open_partition(id, options, PartitionPlacement::default()).await }.boxed()
     }
 
-    /// The partitions that cannot move to another shard because they are damaged, each with the reason.
     fn immovable(&self, ids: Vec<PartitionId>) -> BoxFuture<'_, HashMap<PartitionId, String>> {
         self.ask_for_damage(ids).boxed()
     }
@@ -219,12 +213,10 @@ impl Store for BucketStore {
         .boxed()
     }
 
-    /// Keeps a partition's data, but frees its id. Returns a text that says where the data is.
     fn set_aside(&self, id: PartitionId) -> BoxFuture<'_, Result<String, StoreError>> {
         async move { self.shard_of(id)?.set_aside(id).await }.boxed()
     }
 
-    /// Buckets have no size limit.
     fn space(&self) -> StorageSpace {
         StorageSpace { free: i64::MAX as u64, total: i64::MAX as u64 }
     }

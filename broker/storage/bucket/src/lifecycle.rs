@@ -1,8 +1,8 @@
-//! Creates, opens and deletes the partitions of a *shard*: a SlateDB database that only one broker, its *owner*, writes.
+//! Creates, opens and deletes the partitions of a shard.
 //!
-//! Callers name a partition by its *id*: topic and index. Within a shard, its keys are stored under a *number*, which is never reused.
-//! The partition's *row* is the entry in SlateDB that links the number to the id. In memory, each row is a [`BucketPartition`] in the
-//! shard's *registry*. A row is in one of three states:
+//! Callers name a partition by its *id*: topic and index. Within a shard, its keys are stored under a
+//! [`PartitionNumber`]. The partition's *row* is the entry in SlateDB that links the number to the id. In memory, each
+//! row is a [`BucketPartition`] in the shard's registry. A row is in one of three states:
 //!
 //! | state | meaning | registry maps that have it |
 //! | --- | --- | --- |
@@ -13,11 +13,8 @@
 //! A partition that moves away and back gets a new row. So an id can have several sealed rows, and at most one active row, which is
 //! the newest. Moves are numbered from 1 on; see [`super::moves`].
 //!
-//! Opening returns a *handle* for appends and reads. It works only while the partition's *generation* is unchanged. Opening again,
-//! deleting and setting aside each start a new generation.
-//!
-//! Each change updates the registry and queues its write under the registry's lock. It waits for the bucket after releasing the lock.
-//! A write is *durable* once the bucket has it. Its *route* says whether other brokers, the *journal*, keep a copy until then.
+//! Each change updates the registry and queues its write under the registry's lock. It waits for the bucket after
+//! releasing the lock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -129,8 +126,8 @@ impl Shard {
         partition.check_undamaged()?;
 
         if options.may_be_compacted {
-            // The *sweep* is the task that deletes unused objects of batches from the bucket. Log compaction tells it which offsets it
-            // has replaced, but an earlier owner or handle may have ended before doing so. So the sweep examines all offsets once.
+            // Log compaction tells the sweep which offsets it has replaced, but an earlier owner or handle may have
+            // ended before doing so. So the sweep examines all offsets once.
             let all_offsets = 0..i64::MAX;
             self.context.objects.sweep.add_replacement(partition.number, all_offsets);
         }
@@ -230,7 +227,6 @@ impl Shard {
 }
 
 impl Opening {
-    /// Invalidates the partition's previous handle, and starts a new generation.
     fn start(partition: &BucketPartition, options: PartitionOptions) -> Result<Self, StoreError> {
         let mut log = partition.log.lock();
         let generation = log.start_opening(options)?;
@@ -250,7 +246,6 @@ impl Opening {
         log.finish_opening(self.generation)?;
         log.stored_state = StoredState::of(&state);
 
-        // An empty value stands for a removed entry.
         let entries = state
             .into_iter()
             .filter(|(_, entry)| !entry.value.is_empty())
@@ -275,7 +270,6 @@ fn creation_route(registry: &ShardPartitions) -> WriteRoute {
 
 fn check_never_moved(moves: RowMoves) -> Result<(), StoreError> {
     match moves.last() {
-        // Moves are numbered from 1 on.
         0 => Ok(()),
         number => Err(rejected(format_args!("the partition took part in move {number}, and is kept with its topic"))),
     }

@@ -3,9 +3,8 @@
 //! A bucket with versions or soft deletion keeps an entry for each deleted object, and has to skip all those in front of the first
 //! object to answer a listing. SlateDB always lists whole folders.
 //!
-//! A *shard* is one SlateDB database, and its *owner* is the broker that writes it.
-//! A *fence* is the empty object that a new owner writes first to the write-ahead log. The *boundary* is the number up to which
-//! SlateDB has deleted a folder's objects.
+//! A *fence* is the empty object that a new owner writes first to the write-ahead log. The *boundary* is the number up
+//! to which SlateDB has deleted a folder's objects.
 //!
 //! | folder | listed for | first listing starts |
 //! | --- | --- | --- |
@@ -44,7 +43,6 @@ pub(super) struct NumberedFolder {
     boundary: Option<Path>,
     /// The lowest number that is listed.
     start: AtomicU64,
-    /// The number of listings so far.
     listings: AtomicU64,
 }
 
@@ -106,12 +104,10 @@ impl NumberedFolder {
         let _ = self.start.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// The number at which the next listing starts, or [`UNKNOWN`].
     fn start(&self) -> u64 {
         self.start.load(Ordering::Acquire)
     }
 
-    /// Sets the start, unless it is known already.
     fn init_start(&self, start: u64) {
         self.move_start(UNKNOWN, start);
     }

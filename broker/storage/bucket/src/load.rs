@@ -1,7 +1,4 @@
-//! Loads the partitions of a *shard* (a SlateDB database) when it is opened.
-//!
-//! A *row* is a key with its value. The *headers* are the rows that describe the shard, its partitions and their segments. The
-//! *journal* is the copy that other brokers keep of the newest writes, until the bucket has them.
+//! Loads the partitions of a shard from its headers, when it is opened.
 //!
 //! 1. [`ShardHeaders::read`] scans them.
 //! 2. [`ShardHeaders::apply`] adds the writes recovered from the journal. That avoids a second scan of what may be millions of rows.
@@ -26,14 +23,12 @@ use super::rows::{Compacted, FORMAT_ROW, PartitionRow, RowMoves, SegmentRow, Sha
 use super::writer::WriteOp;
 use super::{corrupt, unknown};
 
-/// The headers of a shard.
 #[derive(Default)]
 pub(super) struct ShardHeaders {
     /// The latest time at which a header was written (cluster clock, ms since 1970; `i64::MIN` in a new shard).
     pub(super) written_ms: i64,
     /// The number that the next new partition gets. Keys name partitions by these numbers, which are never reused.
     next_number: PartitionNumber,
-    /// The formats that the shard has marked.
     formats: HashSet<Format>,
     partitions: BTreeMap<PartitionNumber, PartitionRow>,
     /// The segments of each partition, sorted by their starts.
@@ -223,10 +218,8 @@ impl ShardHeaders {
             let partition = Arc::new(BucketPartition::new(number, row, segments, damage));
             partitions.by_number.insert(number, partition.clone());
             if row.moves.seal.is_some() {
-                // The partition has moved to another shard. Its row here is *sealed*: it takes no more writes.
                 partitions.sealed.insert((row.id, number), partition);
             } else if !row.aside {
-                // Only these partitions can be opened. One that was set `aside` keeps its data, but is not found by its id.
                 let duplicate = partitions.by_id.insert(row.id, partition);
                 if duplicate.is_some() {
                     return Err(corrupt(format_args!(

@@ -4,8 +4,6 @@
 //! - *Recent* batches are durable, and stay in memory for the consumers at the end of the log.
 //! - SlateDB's *memtables* have the writes that are not in its files yet.
 //!
-//! A *shard* is a SlateDB database with many partitions. Its *journal* is the brokers that keep its writes until the bucket has them.
-//!
 //! [`ShardMemory`] counts them for one shard, and keeps the totals in [`BrokerMemory`] up to date until it is closed:
 //!
 //! | bytes | counted from | until |
@@ -42,15 +40,11 @@ pub(super) type FlushObserver = Arc<dyn Fn(Duration) + Send + Sync>;
 /// The memory that all shards of a broker use.
 #[derive(Default)]
 pub struct BrokerMemory {
-    /// The number of open shards.
     shards: AtomicUsize,
-    /// The size of all undurable batches (bytes).
     undurable: AtomicUsize,
-    /// The size of all memtables (bytes).
     memtables: AtomicUsize,
     /// The memtable bytes of each open shard that is not flushing now, by the id of its [`ShardMemory`].
     active: Mutex<BTreeMap<usize, usize>>,
-    /// The id of the next [`ShardMemory`].
     next_shard: AtomicUsize,
     recent: Mutex<RecentBatches>,
     /// Wakes all shards, because an idle one may have the largest memtable.
@@ -71,7 +65,6 @@ struct RecentBatch {
 }
 
 impl BrokerMemory {
-    /// Bytes of the undurable batches of all shards.
     pub fn undurable_bytes(&self) -> usize {
         self.undurable.load(Ordering::Acquire)
     }
@@ -119,7 +112,7 @@ impl BrokerMemory {
         {
             recent.bytes -= bytes;
             if let Some(partition) = partition.upgrade() {
-                // The batch itself is in its partition's tail, the part of the log that is read from memory.
+                // The batch itself is in its partition's tail.
                 partition.log.lock().tail.remove_below(end);
             }
         }
@@ -164,19 +157,15 @@ struct ShardUsage {
     journaled: usize,
     /// The writes in the memtables, oldest first.
     memtable_writes: VecDeque<MemtableWrite>,
-    /// The total size of `memtable_writes`.
     memtable: usize,
     phase: ShardPhase,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum ShardPhase {
-    /// The shard is a candidate for the next flush of a memtable.
     #[default]
     Active,
-    /// The shard's memtable is being flushed.
     Flushing,
-    /// The shard has ended for good, and no longer counts for the broker.
     Closed,
 }
 
@@ -187,7 +176,6 @@ impl ShardUsage {
 }
 
 struct MemtableWrite {
-    /// The write's sequence number in SlateDB.
     sequence: u64,
     bytes: usize,
 }

@@ -1,4 +1,4 @@
-//! Opens a *shard*, a SlateDB database with many partitions, and says why if that fails. The broker that opens it becomes its *owner*.
+//! Opens a shard's database, and says why if that fails.
 //!
 //! Each opening raises the database's *writer epoch*. That *fences* earlier owners: their writes fail from then on.
 
@@ -33,7 +33,6 @@ use super::{corrupt, unknown};
 
 pub(super) struct OpenDatabase {
     pub(super) db: Db,
-    /// The table of the shard's partitions in memory. It is still empty.
     pub(super) registry: Arc<PartitionRegistry>,
     /// The id of the last write-ahead log object that this owner has written.
     pub(super) wal_ids: watch::Receiver<u64>,
@@ -50,12 +49,11 @@ pub(super) async fn open_database(
     let ShardEnvironment { settings, clock, cold_reads, merges: broker_merges, .. } = environment;
     let path = shard_path(&bucket, number);
     let registry = Arc::new(PartitionRegistry::default());
-    // This is SlateDB's clock. It ends the waits between the compactor's polls when the store has written new work for it.
+    // It ends the waits between the compactor's polls when the store has written new work for it.
     let polling_clock = MergePolls::new(clock.clone(), &settings);
     let store = DatabaseStore::new(&bucket, &path).with_progress(progress.clone());
     let store = Arc::new(store.with_merges(polling_clock.clone(), broker_merges.uploads.clone()));
 
-    // `ShardMerges` tells the compactor which files to merge, and which entries to drop.
     let retention = ShardRetention { registry: registry.clone(), clock };
     let shard_merges = Arc::new(ShardMerges {
         retention,
@@ -68,7 +66,6 @@ pub(super) async fn open_database(
         .with_scheduler_supplier(shard_merges.clone())
         .with_compaction_filter_supplier(shard_merges);
 
-    // `cold_reads` has the queue and the cache for reads that go to the bucket.
     let mut builder = Db::builder(path, cold_reads.queued_store(store.clone()))
         .with_sst_block_size(settings.block_size())
         .with_settings(settings.slatedb(bucket.local))
@@ -170,7 +167,6 @@ pub(super) async fn wait_for_opening(
     number: u32,
     mut opening: JoinHandle<Result<OpenDatabase, StoreError>>,
 ) -> Result<OpenDatabase, StoreError> {
-    // `watch` fails when the bucket has not responded for `timeout`.
     match progress.watch(number, timeout, &mut opening).await {
         Ok(Ok(result)) => result,
         Ok(Err(join_error)) => Err(unknown(format_args!("opening shard {number} failed: {join_error}"))),

@@ -1,12 +1,5 @@
-//! A partition in memory: its log segments, its newest batches, and which handle may append.
-//!
-//! A *shard* is a SlateDB database in the bucket that holds many partitions. The partition and each of its segments are described by
-//! a *row*, an entry of that database. This module only returns the writes for those rows; its callers send them. A partition that
-//! has moved to another shard is *sealed* here; one that has moved here was *imported*. One that is *set aside* keeps its data, but
-//! its id no longer leads to it.
-//!
-//! A segment's *prefix* is the start of its batches' keys. It groups batches that expire at about the same time, by the *class* of
-//! their topic's retention and the *time span* of their append.
+//! A partition in memory: its log segments, its newest batches, and which handle may append. This module only returns
+//! the writes for their rows; its callers send them.
 //!
 //! Each opening starts a new *generation*, and returns a handle for it. [`PartitionLog`] has several ways to end a handle.
 //! All of them make [`PartitionLog::check_usable`] fail:
@@ -18,8 +11,6 @@
 //! | `seal` | the partition goes to another shard | are still confirmed | it cannot be opened again |
 //! | `fail` | for example, the shard has failed | their waiters get an error | |
 //! | `invalidate_handle` | reopening, deletion, setting aside | their waiters get an error | a new generation starts |
-//!
-//! The *journal* is the brokers that keep a shard's newest writes until the bucket has them.
 //!
 //! Invariant: only the handle with the current generation works. The shard's single writer task keeps the order of the appends
 //! of all handles.
@@ -66,7 +57,6 @@ const UNOPENED_OPTIONS: PartitionOptions = PartitionOptions {
 };
 
 pub(super) struct BucketPartition {
-    /// Identifies the partition in the shard's keys.
     pub(super) number: PartitionNumber,
     pub(super) id: PartitionId,
     pub(super) log: Mutex<PartitionLog>,
@@ -108,7 +98,6 @@ impl BucketSegment {
 
     /// The write that stores the segment's row. `moves` are those of its partition, and decide the row's version.
     pub(super) fn put_op(&self, number: PartitionNumber, moves: RowMoves) -> WriteOp {
-        // `made_by` is the number of the move that brought the partition here, or 0 if it was created here.
         let was_imported = moves.made_by > 0;
         let row = if was_imported { self.row.encode_version_2() } else { self.row.encode() };
         WriteOp::Put(keys::segment(number, self.start), row)
@@ -124,7 +113,6 @@ enum HandleFailure {
 
 /// The state of a partition that appends read and change.
 pub(super) struct PartitionLog {
-    /// Generation of the current handle.
     generation: u64,
     /// Why the current handle cannot be used, or `None` while it can.
     failure: Option<HandleFailure>,
@@ -140,11 +128,9 @@ pub(super) struct PartitionLog {
     pub(super) durable: watch::Sender<DurableEnd>,
     /// Tracks the stored entries of the partition's state, such as its producers' sequence numbers.
     pub(super) stored_state: StoredState,
-    /// Whether the partition's last write bypassed the journal.
     is_left_out: bool,
     /// Whether writes skip the journal for now, whatever the options say.
     pub(super) bypasses_journal: bool,
-    /// A write was sent since the shard was opened.
     has_writes: bool,
     /// The partition was created by this owner and has never been opened, so it has no stored state.
     pub(super) is_new: bool,
@@ -225,19 +211,16 @@ impl BucketPartition {
         }
     }
 
-    /// The write that stores the partition's row. `log` is the partition's own, which the caller has locked. With `aside`, the data is
-    /// kept, but the id no longer leads to it.
+    /// The write that updates the partition's row. `log` is the partition's own, which the caller has locked.
     pub(super) fn put_op(&self, log: &PartitionLog, aside: bool) -> WriteOp {
         let row = PartitionRow { id: self.id, aside, log_start: log.log_start, moves: log.moves };
         WriteOp::Put(keys::partition(self.number), row.encode())
     }
 
-    /// The write that updates the partition's row with the log start and the moves of `log`.
     pub(super) fn update_op(&self, log: &PartitionLog) -> WriteOp {
         self.put_op(log, /* aside */ false)
     }
 
-    /// The write that marks the partition's row as set aside.
     pub(super) fn set_aside_op(&self, log: &PartitionLog) -> WriteOp {
         self.put_op(log, /* aside */ true)
     }
@@ -250,7 +233,6 @@ impl BucketPartition {
         self.durable_move.fetch_max(number, Ordering::AcqRel);
     }
 
-    /// Ends the current handle.
     pub(super) fn fail(&self, reason: &Arc<str>) {
         self.log.lock().fail(reason);
     }
@@ -377,14 +359,14 @@ impl PartitionLog {
         self.options.may_be_compacted
     }
 
-    /// Whether batches may go into *data objects*, which hold many batches outside SlateDB. Log compaction would leave such objects
-    /// mostly unused, but not deletable.
+    /// Whether batches may go into data objects. Log compaction would leave such objects mostly unused, but not
+    /// deletable.
     pub(super) fn may_use_objects(&self) -> bool {
         !self.options.internal && !self.options.may_be_compacted
     }
 
-    /// Records that a write follows, and returns its *route*: whether the journal gets it. The caller has to send that write before
-    /// it releases the lock.
+    /// Records that a write follows, and returns its route. The caller has to send that write before it releases the
+    /// lock.
     ///
     /// For example, if the second of four writes bypasses the journal, the routes are `Journal`, `Bucket`, `Withheld` and
     /// `Journal`. `Withheld` keeps that write and all later ones from the journal until the bucket has it.

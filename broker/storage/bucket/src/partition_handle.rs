@@ -1,10 +1,6 @@
 //! The handle of an open partition, which the log uses to append and read.
 //!
-//! Each opening of a partition starts a new *generation*, which invalidates the earlier handles. The *durable end* is the offset
-//! below which all records are durable.
-//!
-//! The partition is stored in a *shard*, a SlateDB database in the bucket, where a *row* describes each of its segments. Batches may
-//! lie outside SlateDB, in *data objects*. The *journal* is other brokers that keep the newest writes until the bucket has them.
+//! The *durable end* is the offset below which all records are durable.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -38,7 +34,6 @@ impl BucketPartitionHandle {
         Self { shard, partition, generation, read_ahead: Arc::default() }
     }
 
-    /// Waits until all records below `end` are durable.
     pub(super) async fn wait_durable(&self, end: Offset) -> Result<(), StoreError> {
         let mut durable = {
             let log = self.partition.log.lock();
@@ -65,7 +60,6 @@ impl BucketPartitionHandle {
 
         let now_ms = self.shard.clock.now_ms();
         let has_data_objects = self.shard.objects.are_enabled();
-        // The start of the batch's key, which groups batches that expire at about the same time.
         let prefix = log.prefix_at(now_ms, has_data_objects, &self.shard.registry.failing_merges);
         let AppendOps { ops, end, bytes: size } = log.append(self.partition.number, batch, bytes, now_ms, prefix);
 
@@ -74,7 +68,6 @@ impl BucketPartitionHandle {
         let callback =
             WriteCallback::Appended(AppendedBatch { partition, end, bytes: size, is_internal, may_use_objects });
         // The writes are sent under the lock, so that the writer task receives the appends of a partition in order.
-        // `next_route` decides whether the journal gets them.
         let send_result = self.shard.send(ops, log.next_route(), callback);
         if let Err(StoreError::Unknown(reason)) = &send_result {
             log.fail(reason);
@@ -178,7 +171,6 @@ impl PartitionStore for BucketPartitionHandle {
     }
 
     fn is_foreign(&self, offsets: Range<Offset>) -> bool {
-        // `home` is set if the segment is foreign: its batches are in a shard that the partition has moved away from.
         self.partition.log.lock().segments_in(offsets).iter().any(|segment| segment.row.home.is_some())
     }
 

@@ -36,7 +36,6 @@ pub struct DeleteError {
     reason: String,
 }
 
-/// Result of a successful probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeResult {
     /// The store's time when the probe object was written (ms since 1970, with a resolution of one second).

@@ -1,7 +1,4 @@
-//! Reading a partition: its *tail*, the newest batches, from memory, and older batches from the bucket. This module also reads a
-//! partition's stored *state*, such as its producers' sequence numbers.
-//!
-//! The partition is stored in a *shard*, a SlateDB database in the bucket. A *row* is an entry of that database.
+//! Reads a partition: its newest batches from memory, and older batches and its stored state from the bucket.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -37,7 +34,6 @@ pub(crate) fn catch_damage<T>(
 /// Consecutive entries of a partition's stored state.
 pub(super) struct StatePage {
     pub(super) entries: Vec<(Bytes, StateRow)>,
-    /// Whether no entries follow.
     pub(super) is_last: bool,
 }
 
@@ -82,7 +78,7 @@ impl BucketPartitionHandle {
         let batch_boundary = self.last_batch_boundary(read, tail_start);
         let reached_end = if scan.is_full { None } else { batch_boundary };
 
-        // A row is a batch, or points to one. Loading stops before a batch that is lost or unreadable; `has_all` is then false.
+        // Loading stops before a batch that is lost or unreadable.
         let LoadedBatches { batches, has_all } = self.load_without_gaps(read.from, &scan.rows, reached_end).await?;
         let is_complete = !scan.is_full && has_all;
         for (last_offset, batch) in batches {
@@ -133,7 +129,6 @@ impl BucketPartitionHandle {
             Err(_) => Err(rejected(format_args!("reading timed out after {} s", timeout.as_secs()))),
         };
         result.inspect_err(|error| {
-            // This marks the partition as unreadable if the error is one of corruption.
             self.shard.health.read_failed(self.partition.number, offset, error);
             self.shard.reads.broker.warn(self.partition.id, offset, error);
         })

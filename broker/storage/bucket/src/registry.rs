@@ -1,6 +1,4 @@
 //! The partitions of an open shard, by id and by number.
-//!
-//! Each [`BucketPartition`] stands for one *row*: a partition's entry in the shard's database. See [`super::lifecycle`] for its states.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -34,7 +32,6 @@ pub(super) struct ShardPartitions {
     /// Whether the headers were read. SlateDB compacts as soon as it is open, and must not drop the data of partitions
     /// that are not known yet.
     pub(super) loaded: bool,
-    /// The formats that the shard has marked.
     pub(super) formats: HashSet<Format>,
     /// Writer epoch of the opening that read the headers.
     pub(super) writer_epoch: u64,
@@ -73,7 +70,6 @@ impl ShardPartitions {
         sealed.map(|(_, partition)| partition).chain(self.by_id.get(&id))
     }
 
-    /// Whether the id has a row, sealed or not.
     pub(super) fn has_row(&self, id: PartitionId) -> bool {
         self.rows_of(id).next().is_some()
     }

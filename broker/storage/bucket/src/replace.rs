@@ -1,13 +1,12 @@
 //! Replacing closed segments by compacted ones.
 //!
-//! The caller supplies the batches that log compaction has kept. They are compared with the stored ones, and the differences go to
-//! the partition's *shard*, a SlateDB database, in one write, together with the segments' new descriptions, their *rows*.
+//! The caller supplies the batches that log compaction has kept. They are compared with the stored ones, and the
+//! differences go to the shard in one write, together with the segments' new rows.
 //!
-//! A segment's *prefix* is the start of its batches' keys, which depends on the topic's retention and the time of the append.
-//! A batch keeps its key. So adjacent segments with the same prefix become one, and others stay separate.
+//! A batch keeps its key, which starts with its segment's prefix. So adjacent segments with the same prefix become one,
+//! and others stay separate.
 //!
-//! A *foreign* segment has its batches in the shard that the partition has moved away from. Replacing it writes all remaining
-//! batches into this shard, so the new segment is never foreign.
+//! Replacing a foreign segment writes all remaining batches into this shard, so the new segment is never foreign.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -34,7 +33,6 @@ struct KeptBatch {
     bytes: Bytes,
 }
 
-/// The first and the last of adjacent segments, or `None` if there are none.
 fn first_and_last(segments: &[BucketSegment]) -> Option<(&BucketSegment, &BucketSegment)> {
     segments.first().zip(segments.last())
 }
@@ -47,7 +45,6 @@ impl BucketPartitionHandle {
         batches: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
     ) -> Result<(), StoreError> {
         let old_segments = self.closed_segments(&offsets)?;
-        // Whether the partition has moved here from another shard decides the format in which `put_op` writes the new rows.
         let moves = self.partition.log.lock().moves;
         // The comparison scans SlateDB, so wait until all old batches can be read from there.
         self.wait_durable(offsets.end).await?;
@@ -121,8 +118,8 @@ impl BucketPartitionHandle {
             let Some(ShardKey::Batch(_, _, last_offset)) = ShardKey::parse(&row.key) else { continue };
             match unmatched.remove(&last_offset) {
                 Some(bytes) if *bytes == row.value => {}
-                // The batch has changed, or SlateDB has only a pointer to it, into a separate object of the bucket. Overwriting the
-                // pointer with the batch lets that object be deleted.
+                // The batch has changed, or SlateDB has only a pointer to it. Overwriting the pointer with the batch
+                // lets its data object be deleted.
                 Some(bytes) => ops.push(WriteOp::Put(row.key, bytes.clone())),
                 // Log compaction has removed the batch.
                 None => ops.push(WriteOp::Delete(row.key)),
@@ -143,7 +140,6 @@ impl BucketPartitionHandle {
         ops: Vec<WriteOp>,
     ) -> Result<(), StoreError> {
         let Some((first, last)) = first_and_last(old) else { return Ok(()) };
-        // Only a foreign segment has a `home`: the shard with its batches.
         let has_foreign = old.iter().any(|segment| segment.row.home.is_some());
 
         let durable_write = {
@@ -156,13 +152,12 @@ impl BucketPartitionHandle {
             };
 
             log.segments.splice(old_indexes, new);
-            // `tail` caches the newest batches, and must not serve the replaced ones.
+            // The tail must not serve the replaced batches.
             log.tail.remove_below(last.row.end);
             // Scans now look for the foreign batches in this shard. The counter makes them wait until SlateDB has the write.
             if has_foreign {
                 log.unwritten_replacements += 1;
             }
-            // `next_route` decides whether other brokers keep a copy of the write until the bucket has it.
             self.shard.write_durably(ops, log.next_route())?
         };
         durable_write.await?;

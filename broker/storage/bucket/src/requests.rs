@@ -57,7 +57,6 @@ impl RequestKind {
 /// Requests of one kind since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct RequestCount {
-    /// All finished requests.
     pub requests: u64,
     /// Finished requests without a usable response, see `is_definite_answer`.
     pub failed: u64,
@@ -107,9 +106,7 @@ const OUTAGE_GAP: Duration = Duration::from_secs(10);
 struct Outage {
     /// Start of the first request after the last usable response.
     since: Option<Instant>,
-    /// Requests without a response so far.
     open_requests: usize,
-    /// When the last request ended or was cancelled.
     ended: Option<Instant>,
 }
 
@@ -333,7 +330,6 @@ impl ObjectStore for CountingStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         match options.mode {
             PutMode::Create => {
-                // This retries if the store reports a conflict although the object does not exist. Each attempt is counted.
                 create_if_absent(self, location, || self.put_once(location, payload.clone(), options.clone())).await
             }
             _ => self.put_once(location, payload, options).await,
@@ -402,10 +398,8 @@ fn count_list_requests(
 }
 
 struct CountedListing {
-    /// The store's listing.
     found: BoxStream<'static, Result<ObjectMeta>>,
     requests: Arc<RequestStats>,
-    /// The number of names that were returned so far.
     seen: usize,
 }
 
@@ -414,7 +408,6 @@ impl CountedListing {
     async fn advance(mut self) -> Option<(Result<ObjectMeta>, Self)> {
         let starts_page = self.seen.is_multiple_of(NAMES_PER_LIST_REQUEST);
         let next = if starts_page {
-            // `count` needs a `Result`, so the stream's `Option<Result>` is transposed for it, and then back.
             let page_request = self.found.next().map(Option::transpose);
             self.requests.count(RequestKind::List, page_request).await.transpose()
         } else {

@@ -1,9 +1,6 @@
-//! *Rows*: the values other than batches in a *shard*, a SlateDB database with many partitions. Each begins with its format's version.
+//! *Rows*: the values other than batches in a shard. Each begins with its format's version.
 //!
 //! Version 2 of a partition's and a segment's row adds fields to version 1. Only partitions that take part in a move have it.
-//!
-//! When a partition moves to another shard, the *target*, its row in the old shard is *sealed*: marked as moved away. The target
-//! *imports* the partition without its batches, and reads those from the old shard, their *home*.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use lockgate_log::store::{Offset, PartitionId};
@@ -31,7 +28,6 @@ pub(super) const SEGMENT_ROW_LEN: usize = 48;
 /// The value of a key whose presence says that the shard uses an optional format.
 pub(super) const FORMAT_ROW: Bytes = Bytes::from_static(&[VERSION]);
 
-/// Data of a whole shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ShardRow {
     /// Number of the next partition; all smaller numbers were used.
@@ -60,7 +56,6 @@ pub(super) struct RowMoves {
 /// Marks a partition that has left the shard. Its batches stay here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seal {
-    /// The move that has sealed the row.
     pub(super) number: MoveNumber,
     /// The only shard that may import it.
     pub(super) target: u32,
@@ -75,7 +70,8 @@ impl RowMoves {
     }
 }
 
-/// Where a moved partition has left a segment's batches: the old shard, and the partition's number in it.
+/// The *home* of a segment, where a moved partition has left its batches: the old shard, and the partition's number in
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SegmentHome {
     pub(super) shard: u32,
@@ -94,7 +90,7 @@ pub(super) enum Compacted {
 /// A log segment. The last one of a partition is open: it is written again with every append, and its end is the end of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentRow {
-    /// The start of the keys of all its batches: the class of the topic's retention, and the time span of the appends.
+    /// The start of the keys of all its batches.
     pub(super) prefix: SegmentPrefix,
     pub(super) end: Offset,
     pub(super) bytes: u64,
@@ -103,7 +99,8 @@ pub(super) struct SegmentRow {
     /// Time of the first append, on the cluster clock (ms since 1970); -1 before it.
     pub(super) first_append_ms: i64,
     pub(super) compacted: Compacted,
-    /// Where the batches are stored, or `None` if they are under the partition's own number.
+    /// Where the batches are stored, or `None` if they are under the partition's own number. A segment with a home is
+    /// *foreign*.
     pub(super) home: Option<SegmentHome>,
 }
 
@@ -200,7 +197,6 @@ impl PartitionRow {
 }
 
 impl SegmentRow {
-    /// A segment without batches.
     pub(super) fn empty(prefix: SegmentPrefix, end: Offset) -> Self {
         Self { prefix, end, bytes: 0, max_timestamp: -1, first_append_ms: -1, compacted: Compacted::Never, home: None }
     }

@@ -1,8 +1,4 @@
-//! Settings of *shards*: SlateDB databases in the bucket, each with many partitions and one broker that writes it, its *owner*.
-//! Other brokers, the *members* of its *journal*, keep the newest writes until the bucket has them.
-//!
-//! SlateDB collects writes in a *memtable*, flushes that to *L0 files*, and *merges* those into larger files. Each key *prefix* has
-//! files of its own, and the *manifest* lists them all.
+//! Settings of shards.
 //!
 //! The figures come from experiments on a local store with a latency of 30-50 ms and on an S3 emulator.
 
@@ -190,13 +186,12 @@ pub struct ShardEnvironment {
     pub stats: Arc<WriteStats>,
     pub merges: Arc<BrokerMerges>,
     pub offline: Arc<OfflineShards>,
-    /// The tasks that write the shards' *floors*, the records of their progress. Each outlasts its shard by one write.
+    /// The tasks that write the shards' floors. Each outlasts its shard by one write.
     pub floor_tasks: TaskTracker,
 }
 
 impl ShardEnvironment {
-    /// An environment without a journal and without separate threads for *cold reads*, those from the bucket. `cache_bytes` is the
-    /// size of their cache.
+    /// An environment without a journal, and without separate threads for cold reads.
     pub fn new(settings: BucketSettings, clock: Arc<ClusterClock>, cache_bytes: u64) -> Self {
         let cold_reads = ColdReads::on_shared_runtime(cache_bytes);
         let merges = Arc::new(BrokerMerges::new(&settings));

@@ -1,8 +1,4 @@
-//! A *shard*: a SlateDB database in the bucket that holds many partitions. Only one broker, its *owner*, may write it.
-//!
-//! [`Shard::open`] opens the database, reads its *headers* (the descriptions of partitions and segments), and spawns the
-//! shard's tasks. It also recovers the previous owner's *journal*: the writes that other brokers, the journal's *members*,
-//! were keeping until the bucket would have them.
+//! Opens and ends a [`Shard`], and starts its tasks.
 //!
 //! An orderly end is `stop_writes`, after which another broker may take over, and then `close`:
 //!
@@ -12,8 +8,8 @@
 //! | [`Shard::close`] | are awaited, with a timeout | are ended and awaited |
 //! | [`Shard::abort`] | have an unknown outcome | end in the background |
 //!
-//! Invariant: opening a shard fences every earlier owner, by raising the *writer epoch* in SlateDB's *manifest*, its list of files.
-//! That epoch is the leader epoch of all partitions in the shard.
+//! Invariant: opening a shard fences every earlier owner, by raising the writer epoch in SlateDB's manifest. That epoch
+//! is the leader epoch of all partitions in the shard.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
@@ -59,17 +55,20 @@ use super::throttle::run_manifest_refresher;
 use super::writer::{ShardWriter, WriteCommand, WriteOp, WriteRoute};
 use super::{rejected, unknown};
 
-/// Longest interval between two flushes of the *memtable*, SlateDB's buffer of writes. The next owner replays all writes since the
-/// last one, and reads one object for each flush of the write-ahead log, however small it is.
+/// Longest interval between two flushes of the memtable. The next owner replays all writes since the last one, and
+/// reads one object for each flush of the write-ahead log, however small it is.
 const MAX_MEMTABLE_AGE: Duration = Duration::from_secs(60);
 
-/// An open shard, until [`Shard::close`] or [`Shard::abort`]. Dropping it is the same as aborting it.
+/// A *shard* is a SlateDB database in the bucket that holds many partitions. Only its owner may write it: the broker
+/// that opened it last.
+///
+/// This is an open shard, until [`Shard::close`] or [`Shard::abort`]. Dropping it is the same as aborting it.
 pub struct Shard {
     number: u32,
     pub(super) context: Arc<ShardContext>,
     /// The state of partitions that was read ahead of their opening.
     pub(super) preloaded: PreloadedState,
-    /// Asks the writer task to pause for a *restore point*, a snapshot of all shards at one instant.
+    /// Asks the writer task to pause for a restore point.
     pub(super) holds: mpsc::UnboundedSender<HoldRequest>,
     /// The work of [`Shard::stop_writes`], which all its callers wait for.
     last_writes: OnceLock<Shared<BoxFuture<'static, Result<(), StoreError>>>>,
@@ -89,7 +88,7 @@ pub async fn stored_epoch(bucket: &Bucket, number: u32) -> Result<Option<u64>, S
 }
 
 impl Shard {
-    /// Opens a shard, and creates it if it has never existed.
+    /// Opens a shard, and recovers its previous owner's journal. Creates the shard if it has never existed.
     ///
     /// `expected_epoch` is the result of [`stored_epoch`], or 0 for a shard that was never opened. Only one opening with the same
     /// expected epoch succeeds. Without it, the shard is taken over from any owner. A failed opening may have used up an epoch.
@@ -101,7 +100,6 @@ impl Shard {
         environment: ShardEnvironment,
     ) -> Result<Arc<Self>, StoreError> {
         let timeout = environment.settings.open_timeout;
-        // With this, the timeout counts from the bucket's last response.
         let progress = Progress::default();
         let opening = open_database(bucket.clone(), number, expected_epoch, environment.clone(), progress.clone());
         let database = wait_for_opening(&progress, timeout, number, tokio::spawn(opening)).await?;
@@ -130,7 +128,6 @@ impl Shard {
             .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
         let partitions = load_partitions(&db, number, &environment, progress).await?;
 
-        // Data objects hold batches outside SlateDB, which has only pointers to them.
         let objects = DataObjects::new(
             bucket.store.clone(),
             &shard_path(bucket, number),
@@ -245,7 +242,6 @@ impl Shard {
     /// Ends the shard at once. The outcome of pending writes is unknown to their callers. The database is closed in the
     /// background.
     pub fn abort(&self) {
-        // This makes all partition handles fail, with this reason.
         self.context.fail("the shard was released");
         self.stop.cancel();
     }
@@ -306,21 +302,16 @@ impl TaskSpawner<'_> {
         self.spawn(Box::pin(run_flusher(context.clone(), self.stop.clone())));
     }
 
-    /// Spawns the periodic tasks. `wal_ids` has the id of the last write-ahead log object that this owner has written.
+    /// Spawns the periodic tasks.
     fn spawn_maintenance(&self, wal_ids: watch::Receiver<u64>, floor_tasks: &TaskTracker) {
         let context = self.context;
         let memtable_interval = context.settings.garbage_interval.min(MAX_MEMTABLE_AGE);
 
         self.spawn(Box::pin(run_memtable_flusher(context.clone(), memtable_interval, self.stop.clone())));
-        // Notices finished merges while a backlog of files slows the producers.
         self.spawn(Box::pin(run_manifest_refresher(context.clone(), self.stop.clone())));
-        // Records how far the shard has got, so that a loss of its newest objects can be detected.
         self.spawn(Box::pin(floor_tasks.track_future(run_floor(context.clone(), wal_ids, self.stop.clone()))));
-        // Deletes unused data objects.
         self.spawn(Box::pin(run_sweep(context.clone(), self.stop.clone())));
-        // Frees the batches that partitions have left here when they moved to other shards.
         self.spawn(Box::pin(run_loans(context.clone(), self.stop.clone())));
-        // Releases the files that SlateDB keeps for restore points that were deleted.
         self.spawn(Box::pin(run_checkpoint_cleanup(context.clone(), self.stop.clone())));
     }
 
@@ -353,12 +344,11 @@ async fn load_partitions(
 ) -> Result<ShardPartitions, StoreError> {
     let ShardEnvironment { settings, clock, journal, .. } = environment;
     let reading = async {
-        // Caches the files' filters, which the following scans need.
+        // The following scans need the files' filters.
         warm_headers(db).await;
         try_join(read_journal(db, number, journal.as_deref(), settings.open_timeout), ShardHeaders::read(db)).await
     };
-    // `watch` fails if the bucket gives no response for this long. That is longer than the wait for journal members, so
-    // that the error names them and not the bucket.
+    // This limit is longer than the wait for journal members, so that the error names them and not the bucket.
     let (journal_writes, mut headers) = progress.watch(number, 2 * settings.open_timeout, reading).await??;
 
     // The clock is advanced to the time of the last write, because SlateDB refuses writes with an earlier time.

@@ -11,12 +11,10 @@ pub struct WriteStats {
 }
 
 impl WriteStats {
-    /// Bytes of the batches that were written to SlateDB.
     pub fn inline_bytes(&self) -> u64 {
         self.inline_bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes of the batches that were written to data objects.
     pub fn object_bytes(&self) -> u64 {
         self.object_bytes.load(Ordering::Relaxed)
     }

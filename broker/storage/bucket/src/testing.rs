@@ -123,12 +123,10 @@ impl TestStore {
         self.refusals.store(refusals, Ordering::SeqCst);
     }
 
-    /// Sets whether deletions fail from now on.
     pub fn refuse_deletes(&self, refuse: bool) {
         self.refusing_deletes.store(refuse, Ordering::SeqCst);
     }
 
-    /// Sets whether uploads of data objects fail from now on.
     pub fn refuse_data_objects(&self, refuse: bool) {
         self.refusing_data_objects.store(refuse, Ordering::SeqCst);
     }

@@ -1,19 +1,15 @@
-//! Back pressure: evenly slows the producers of a *shard*, a SlateDB database in the bucket, before they append.
-//!
-//! SlateDB collects writes in *memtables*, flushes those to *L0 files*, and then *merges* the files. Each key *prefix* (SlateDB's
-//! *segment*) has files of its own, which the *manifest* lists. Batches may bypass all this in separate *data objects*.
+//! Back pressure: evenly slows the producers of a shard before they append.
 //!
 //! There are two limits, for two causes:
 //!
-//! - **The window, if the bucket cannot keep up.** *Undurable* bytes are appended, but not yet stored in the bucket. Producers
-//!   wait in turn while a shard's undurable bytes fill its *window*. The window follows the bucket's speed, so that every
-//!   write is stored within about a second. That also holds for writes that are not throttled, such as offset commits,
-//!   which queue behind the producers' writes.
+//! - **The window, if the bucket cannot keep up.** Producers wait in turn while a shard's undurable bytes fill its
+//!   *window*. The window follows the bucket's speed, so that every write is stored within about a second. That also
+//!   holds for writes that are not throttled, such as offset commits, which queue behind the producers' writes.
 //! - **The rate, if flushes of memtables or merges cannot keep up.** *Inline* bytes are those that go into SlateDB, and not
 //!   into data objects. They are limited to a rate, which is halved again and again as the backlog grows. So SlateDB does
 //!   not reach its own limits, at which it would stop all writes.
 //!
-//! A *group* is the writes that go to the bucket together. The *inline share* is the fraction of recent bytes that were inline.
+//! The *inline share* is the fraction of recent bytes that were inline.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -65,7 +61,6 @@ pub(super) struct Throttle {
     /// The highest number of L0 files under one segment prefix.
     l0_files: AtomicUsize,
     pace: Mutex<Pace>,
-    /// The number of requests that wait.
     waiting: AtomicUsize,
     /// Held by the first waiting request. The lock is fair, so requests pass in the order of their arrival.
     turn: tokio::sync::Mutex<()>,
@@ -86,9 +81,7 @@ struct Pace {
 /// The result of a request's attempt to pass both limits.
 #[derive(PartialEq, Eq)]
 enum Admission {
-    /// The request may append, and has been charged against the rate.
     Admitted,
-    /// There are too many undurable bytes.
     NoRoom,
     /// The rate allows no request before this time.
     NotBefore(Instant),
@@ -164,7 +157,6 @@ impl Throttle {
         self.window.store(new_window.max(MIN_WINDOW_BYTES).min(self.max_window), Ordering::Relaxed);
     }
 
-    /// Sets the highest number of L0 files under one segment prefix.
     pub(super) fn set_l0_files(&self, files: usize) {
         self.l0_files.store(files, Ordering::Relaxed);
         if files > FREE_L0_FILES {
@@ -335,7 +327,7 @@ async fn refresh_manifest_while_throttled(shard: &ShardContext) {
         shard.throttle.too_many_l0_files.notified().await;
         while shard.throttle.l0_files.load(Ordering::Relaxed) > FREE_L0_FILES {
             tokio::time::sleep(MANIFEST_REFRESH_INTERVAL.min(shard.settings.manifest_poll)).await;
-            // Another task watches for a changed manifest, and updates `l0_files`.
+            // The acknowledger sees the changed manifest, and updates `l0_files`.
             if let Err(error) = shard.db.refresh_manifest().await {
                 tracing::debug!(%error, "manifest not read");
             }

@@ -1,18 +1,14 @@
-//! The task that orders the writes of a *shard*, a SlateDB database in the bucket that holds many partitions.
-//!
-//! The *journal* copies the newest writes to other brokers, its *members*, which keep them until the bucket has them. A command's
-//! *route* says whether they get it. A *data object* holds batches outside SlateDB, which has only pointers to them.
+//! The task that orders the writes of a shard.
 //!
 //! Changes are collected at three levels:
 //!
 //! - A *command* has the changes of one caller. A caller that is cancelled cannot take it back or leave it incomplete.
 //! - A *write* combines the commands that arrived together. It gets a sequence number, and goes to the journal at once.
-//! - A *group* has the writes of one flush. Where it has much data of a partition, those batches are uploaded in data objects.
-//!   The *committer* task then writes the group to SlateDB at once, with the number of its last write.
+//! - A *group* has the writes of one flush. Where it has much data of a partition, those batches are uploaded in data
+//!   objects. The committer task then writes the group to SlateDB at once, with the number of its last write.
 //!
-//! A command is *readable* when SlateDB has it, and *durable* when it would survive a crash. The *acknowledger* task reports
-//! durability: for a journaled batch when the members have it, and otherwise when the bucket has it.
-//! A *withheld* write gets a sequence number, but is not sent to the members.
+//! A command is *readable* when SlateDB has it, and *durable* when it would survive a crash. The acknowledger task
+//! reports durability: for a journaled batch when the members have it, and otherwise when the bucket has it.
 //!
 //! For example, in a shard with a journal and data objects, whose last write had the number 7:
 //!
@@ -136,17 +132,13 @@ enum MemberContent<'a> {
 
 pub(super) struct ShardWriter {
     shard: Arc<ShardContext>,
-    /// The channel to the committer.
     groups: mpsc::UnboundedSender<EndedGroup>,
-    /// The channel to the acknowledger.
     pending: mpsc::UnboundedSender<PendingWrite>,
     /// Number of the last write, which is also its sequence number in SlateDB.
     last_sequence: u64,
     /// The id of the last data object that was created.
     last_object: ObjectId,
-    /// The write that is being collected.
     write: JournalWrite,
-    /// The group that is being collected.
     group: Group,
     /// `None` while no change waits for a flush.
     unflushed: Option<Unflushed>,
@@ -156,7 +148,6 @@ pub(super) struct ShardWriter {
 /// The changes since the last flush: those of the current group, and of earlier groups that were only made readable.
 #[derive(Clone, Copy)]
 struct Unflushed {
-    /// When the first of them arrived.
     since: Instant,
     /// Whether a caller waits until the bucket has them.
     awaits_bucket: bool,
@@ -188,14 +179,11 @@ struct Group {
     batches: Vec<AppendedBatch>,
     /// The size of all batches of the group, journaled or not.
     batch_bytes: usize,
-    /// The callers that wait until the group is readable.
     readable: Vec<oneshot::Sender<()>>,
-    /// The callers that wait until the group is durable.
     durable: Vec<oneshot::Sender<()>>,
 }
 
 impl ShardWriter {
-    /// Creates the writer. `last_sequence` is the number of the last write in the database.
     pub(super) fn new(
         shard: Arc<ShardContext>,
         last_sequence: u64,
@@ -279,7 +267,6 @@ impl ShardWriter {
         if let Some(last_flush) = self.last_flush {
             due = due.max(last_flush + settings.flush_interval);
         }
-        // `may_flush_late` holds if the journal acknowledges writes at present, and no other task has requested a flush.
         let journal_acknowledges_all = !awaits_bucket && self.shard.may_flush_late();
         if journal_acknowledges_all {
             due = due.max(unflushed_since + settings.journal_flush_interval);
@@ -409,7 +396,6 @@ impl ShardWriter {
 
     /// Ends the group, and has it stored in the bucket together with earlier groups that were only made readable.
     fn flush(&mut self) {
-        // This marks the other tasks' requests for a flush as served.
         self.shard.flush_starts();
         self.end_group(GroupFlush::Now);
         self.unflushed = None;
@@ -437,7 +423,6 @@ impl ShardWriter {
         let inline_bytes = batch_bytes - object_bytes;
         self.shard.count_written(inline_bytes, object_bytes);
 
-        // The acknowledger notifies the callers once the group is durable.
         let flush = group_flush == GroupFlush::Now;
         let group_end = GroupEnd {
             flushed: flush.then(Instant::now),
@@ -450,7 +435,6 @@ impl ShardWriter {
         _ = self.pending.send(PendingWrite::group(self.last_sequence, unflushed_since, batches, group_end));
         self.shard.acknowledger_due.notify_one();
 
-        // The committer gives the changes to SlateDB.
         let uploads = objects.into_iter().map(|object| Upload::start(self.shard.clone(), object)).collect();
         _ = self.groups.send(EndedGroup {
             sequence: self.last_sequence,

@@ -5,9 +5,6 @@
 //! 3. a profile in `~/.aws`,
 //! 4. the credential service of a container,
 //! 5. the instance's metadata service.
-//!
-//! [`Variables`] is the environment. A [`CredentialSearch`] lists the places that had no credentials, for error messages.
-//! A [`RenewingProvider`] calls its function for the first credential and for each renewal, with a clone of `source`.
 
 use std::time::Duration;
 
@@ -32,8 +29,7 @@ const CONTAINER: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const CONTAINER_FULL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 const CONTAINER_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
-/// Returns a builder that has credentials. It is unchanged if object_store finds them by itself.
-/// If the credentials come from files, `files` is set to these, so that the caller can watch them for changes.
+/// Finds the credentials, as [`super::files::StoreBuilder::find_credentials`] describes.
 pub(crate) async fn with_credentials(
     builder: AmazonS3Builder,
     variables: &Variables,

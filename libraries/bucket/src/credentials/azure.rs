@@ -22,8 +22,7 @@ pub(super) const METADATA_HOST: &str = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
 /// The shortest lifetime of a token. It is assumed for old versions of the az command, which print no `expires_on`.
 const SHORTEST_LIFETIME: Duration = Duration::from_secs(300);
 
-/// Returns a builder that has credentials. It is unchanged if object_store finds them by itself.
-/// If the credentials come from files, `files` is set to these, so that the caller can watch them for changes.
+/// Finds the credentials, as [`super::files::StoreBuilder::find_credentials`] describes.
 pub(crate) async fn with_credentials(
     builder: MicrosoftAzureBuilder,
     variables: &Variables,

@@ -10,7 +10,6 @@ use super::Variables;
 
 /// How long a program may run. Some wait for a second factor.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest part of a program's message that is shown (characters).
 const MAX_REASON: usize = 300;
 
 /// Why a program printed no credential.

@@ -56,7 +56,6 @@ impl FileVersion {
 }
 
 impl CredentialFiles {
-    /// Notes the current versions of these files.
     pub(super) fn of(paths: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
         let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
         Self { versions: paths.iter().map(|path| FileVersion::of(path)).collect(), paths }
@@ -80,7 +79,9 @@ impl CredentialFiles {
 pub(crate) trait StoreBuilder: Clone + Send + Sync + 'static {
     type Credential: Send + Sync + 'static;
 
-    /// Searches the cloud's standard places for credentials. If they come from files, sets `files` to these.
+    /// Searches the cloud's standard places, and returns a builder that has credentials. It is unchanged if
+    /// object_store finds them by itself. If they come from files, `files` is set to these, so that the caller can
+    /// watch them for changes.
     async fn find_credentials(self, variables: &Variables, files: &mut CredentialFiles) -> Result<Self>;
 
     /// Builds a store only to get its credential provider.
@@ -137,7 +138,6 @@ pub(crate) async fn with_current_credentials<B: StoreBuilder>(
 
     let reloader = Reloader { builder, variables: variables.clone(), check, open: Box::new(open), files };
     let reload_task = reloader.run(Arc::downgrade(&current_provider));
-    // `essential` reports a panic of the task.
     tokio::spawn(essential("credentials", reload_task));
     Ok(builder_with_credentials.with_provider(current_provider))
 }

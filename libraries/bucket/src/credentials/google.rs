@@ -20,8 +20,7 @@ const COMMAND_ARGS: [&str; 3] = ["auth", "application-default", "print-access-to
 /// The assumed lifetime of a token from gcloud, which prints no expiry. A token lasts an hour, but may not be new.
 const LIFETIME: Duration = Duration::from_secs(600);
 
-/// Returns a builder that has credentials. It is unchanged if object_store finds them by itself.
-/// If the credentials come from files, `files` is set to these, so that the caller can watch them for changes.
+/// Finds the credentials, as [`super::files::StoreBuilder::find_credentials`] describes.
 pub(crate) async fn with_credentials(
     builder: GoogleCloudStorageBuilder,
     variables: &Variables,
@@ -46,7 +45,6 @@ async fn with_machine_identity(
     builder: GoogleCloudStorageBuilder,
     variables: &Variables,
 ) -> Result<GoogleCloudStorageBuilder> {
-    // If this fails too, the error lists the places that were tried.
     let mut tried_places = CredentialSearch::default();
     tried_places.skip("application-default credentials", "there are none");
 
@@ -145,7 +143,6 @@ async fn with_credentials_file(
     }
 }
 
-/// The application-default credentials, from the gcloud command.
 pub(super) async fn command_credentials(variables: &Variables) -> Result<GcpCredentialProvider> {
     Ok(RenewingProvider::start_with(variables.clone(), fetch_by_command).await?)
 }

@@ -11,7 +11,6 @@ use super::CredentialSearch;
 use crate::error::Result;
 use crate::read::reason;
 
-/// The name of the service in error messages.
 pub(super) const PLACE: &str = "the instance's metadata service";
 /// The address of the service, which is the same on all three clouds.
 pub(super) const ADDRESS: &str = "169.254.169.254:80";

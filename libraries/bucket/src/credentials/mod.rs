@@ -86,7 +86,6 @@ impl Variables {
         names.iter().find_map(|&name| Some((name, self.get(name)?)))
     }
 
-    /// A copy in which one more variable is set.
     fn with(&self, name: &str, value: &str) -> Self {
         let mut variables = (*self.0).clone();
         variables.insert(name.to_owned(), value.to_owned());
@@ -153,7 +152,6 @@ impl<const N: usize> From<[(&str, &str); N]> for Variables {
 struct CredentialSearch(Vec<String>);
 
 impl CredentialSearch {
-    /// Notes a place without credentials.
     fn skip(&mut self, place: &str, why: &str) {
         self.0.push(format!("{place} ({why})"));
     }

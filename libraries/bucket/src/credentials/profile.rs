@@ -28,16 +28,9 @@ pub(super) struct Profile {
 /// Where the credentials of a profile come from.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum CredentialSource<'a> {
-    Keys {
-        id: &'a str,
-        secret: &'a str,
-        token: Option<&'a str>,
-    },
-    /// A command line that prints them.
+    Keys { id: &'a str, secret: &'a str, token: Option<&'a str> },
     Process(String),
-    /// The AWS command.
     Command,
-    /// The profile names no credentials.
     None,
 }
 
@@ -59,7 +52,6 @@ impl Profile {
         })
     }
 
-    /// The paths of the files that may contain profiles.
     pub(super) fn files(variables: &Variables) -> Vec<PathBuf> {
         [config_path(variables), credentials_path(variables)].into_iter().flatten().collect()
     }

@@ -16,7 +16,6 @@ const RENEW_BEFORE: Duration = Duration::from_secs(300);
 /// Pause after a failed renewal, while the old credential is still valid.
 const RETRY_PAUSE: Duration = Duration::from_secs(20);
 
-/// A credential as it was just fetched.
 pub(super) struct NewCredential<C> {
     pub(super) credential: C,
     /// `None` when it does not expire.

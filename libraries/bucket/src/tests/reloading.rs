@@ -83,7 +83,6 @@ async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     tokio::time::timeout(Duration::from_secs(120), waiting).await.expect(what);
 }
 
-/// What happens to the file before it has the new key.
 #[derive(Clone, Copy)]
 enum Mishap {
     Missing,

@@ -54,7 +54,6 @@ impl From<crate::SetupError> for OpenError {
     }
 }
 
-/// A valid cluster URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterUrl {
     text: String,
@@ -97,7 +96,6 @@ impl ClusterUrl {
         async move { self.open_as_client_with(name, &Variables::of_process()).await }.boxed()
     }
 
-    /// Does the work of [`Self::open_as_client`], with these environment variables.
     pub(super) async fn open_as_client_with(&self, name: &str, variables: &Variables) -> Result<Bucket, UrlError> {
         let standard_result = self.open_with(variables, CredentialChain::Standard(StoreUser::Client)).await;
         if !self.has_terraform_credentials(variables) {
@@ -229,7 +227,6 @@ impl ClusterUrl {
             {
                 self.s3_copier(source_bucket, bucket, region.as_deref(), endpoint.as_deref()).await
             }
-            // For Google and Azure, a copy is an upload to the target's store, with a header that names the source.
             (Google { bucket: source_bucket, endpoint: source_endpoint }, Google { endpoint, .. })
                 if endpoint == source_endpoint =>
             {
@@ -245,7 +242,7 @@ impl ClusterUrl {
         }
     }
 
-    /// S3 requires the header that names the source to be signed, so its copies need a store of their own.
+    /// S3 needs a store of its own for copies, see [`crate::copier`].
     async fn s3_copier(
         &self,
         source_bucket: &str,

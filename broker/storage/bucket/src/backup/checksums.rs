@@ -1,11 +1,7 @@
 //! Tells whether the bytes of a data object, or of one of SlateDB's files, are intact.
 //!
-//! A *shard* is a SlateDB database with many partitions. Its *data objects* store batches outside of SlateDB, in
-//! *runs*: consecutive batches of one partition. SlateDB has a *row* (a key and its value) that lists an object's runs,
-//! and a *pointer* to each of its batches.
-//!
-//! Both identify a batch by its last offset. So a run of two batches, with the offsets 0 to 9 and 10 to 19, has
-//! `first_offset` 9 and `last_offset` 19.
+//! An object's row and the pointers into it identify a batch by its last offset. So a run of two batches, with the
+//! offsets 0 to 9 and 10 to 19, has `first_offset` 9 and `last_offset` 19.
 
 use std::collections::VecDeque;
 
@@ -99,7 +95,6 @@ pub(super) async fn matches_pointers(
         let Some(damaged_offset) = find_last_damaged_batch(bytes, shard, name, run).await? else { continue };
 
         // Damage below the log start does not count: pointers to deleted records stay until SlateDB merges their files.
-        // The headers are the rows that describe the partitions.
         let shard_headers = Headers::read(shard).await?;
         if let Some(partition) = shard_headers.partitions.get(&run.partition)
             && damaged_offset >= partition.row.log_start

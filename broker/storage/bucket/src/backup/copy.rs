@@ -1,15 +1,9 @@
 //! Backups: copies of restore points in another bucket.
 //!
-//! A restore point (*point* for short) is the state of all *shards*, the cluster's SlateDB databases, at one instant.
-//! Its *record* is a JSON object that describes it. In each shard, it has *files* (SSTs), a manifest that lists them,
-//! and the *data objects* with batches that the files point to. Points of the same *origin*, the cluster in which they
-//! were created, share their objects in the backup.
-//!
-//! A copy transfers and verifies the objects that the backup lacks, and writes the record last. A deletion removes the
-//! record first. It then starts with all listed objects, and strikes off those that a kept point needs. To learn which
-//! data objects those are, it *scans* (reads) the point's files, which are grouped by the prefix of their keys.
-//!
-//! A [`Snapshot`] is one shard as a manifest describes it. `data(point)` is the folder with the point's shards.
+//! Points of the same origin share their objects in the backup. A copy transfers and verifies the objects that the
+//! backup lacks, and writes the record last. A deletion removes the record first. It then starts with all listed
+//! objects, and strikes off those that a kept point needs. To learn which data objects those are, it scans the point's
+//! files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,9 +35,7 @@ struct Unused {
 
 /// The result of planning the copy of a point.
 struct CopyPlan {
-    /// The objects to copy, for each shard.
     plans: Vec<ShardPlan>,
-    /// The candidates for deletion, by shard number.
     unused: BTreeMap<u32, Unused>,
 }
 
@@ -268,7 +260,6 @@ async fn plan_copy(
         .map(|(number, manifest)| async move {
             let mut listings = Listings::read(source, target, number).await?;
             let shard = listings.source.snapshot(source, number, manifest).await?;
-            // Fails if the shard was created again since the point, so that the id names another manifest.
             from.check_manifest(point, &shard)?;
             let plan = plan_shard(shard, target, trusted_point, &mut listings).await?;
             Ok::<_, StoreError>((plan, listings.target))

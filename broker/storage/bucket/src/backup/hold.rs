@@ -1,5 +1,5 @@
-//! Saves the state of one *shard*, a SlateDB database with many partitions, for a restore point. The broker *holds*
-//! (pauses) the task that writes to the shard, and stores a SlateDB checkpoint of all earlier writes.
+//! Saves the state of one shard for a restore point. The broker *holds* (pauses) the task that writes to the shard, and
+//! stores a SlateDB checkpoint of all earlier writes.
 //!
 //! The hold only fixes which writes come before the checkpoint. The checkpoint is queued behind them on their way to
 //! SlateDB, so the writer can continue without waiting for the bucket.
@@ -8,8 +8,8 @@
 //! 2. The writer queues the [`PendingCheckpoint`], and waits in [`Pause::wait`].
 //! 3. When all shards are held, the caller calls [`ShardHold::release`]. The writer confirms that it was still held,
 //!    and continues.
-//! 4. The caller waits until the checkpoint is stored, and then writes the *record*, a JSON object that describes the
-//!    restore point, to the [`PointStore`].
+//! 4. The caller waits until the checkpoint is stored, and then writes the restore point's record to the
+//!    [`PointStore`].
 //!
 //! [`run_checkpoint_cleanup`] removes checkpoints that have no record.
 
@@ -35,7 +35,6 @@ use crate::{rejected, unknown};
 /// The id of the manifest with the stored checkpoint.
 type CheckpointResult = Result<u64, slatedb::Error>;
 
-/// The message that releases a writer.
 struct Release {
     /// The writer confirms here that it was still held.
     confirmation: oneshot::Sender<()>,
@@ -49,32 +48,26 @@ pub(crate) struct HoldRequest {
 
 /// The writer's side of a hold.
 pub(crate) struct Pause {
-    /// Tells [`Shard::hold_writes`] that the writer has paused.
     began: oneshot::Sender<()>,
-    /// Receives the message of [`ShardHold::release`].
     released: oneshot::Receiver<Release>,
 }
 
 /// A checkpoint that is not stored yet. While one exists, the shard drops no data. Otherwise records that are deleted
 /// after the hold could vanish from SlateDB's files before the checkpoint protects those files.
 pub(crate) struct PendingCheckpoint {
-    /// The id of the restore point.
     point: String,
     /// Counts this checkpoint as pending until it is dropped.
     registry: Arc<PartitionRegistry>,
-    /// Sends the result to the [`ShardHold`]. It is an `Option` so that it can be moved out of a type that implements
-    /// `Drop`.
+    /// It is an `Option` so that it can be moved out of a type that implements `Drop`.
     stored: Option<oneshot::Sender<CheckpointResult>>,
-    /// The last *data object*, an object with batches that are kept outside of SlateDB, before the hold.
+    /// The last data object before the hold.
     pub(crate) last_object: ObjectId,
 }
 
 /// A held writer. It continues when this is released or dropped, and at the latest after [`HOLD_TIME`].
 pub struct ShardHold {
-    /// The shard's number.
     number: u32,
     release: oneshot::Sender<Release>,
-    /// Receives the result when the checkpoint is stored.
     stored: oneshot::Receiver<CheckpointResult>,
 }
 
@@ -124,7 +117,6 @@ impl Pause {
     pub(crate) async fn wait(self) {
         _ = self.began.send(());
         let Ok(release) = timeout(HOLD_TIME, self.released).await else {
-            // The hold has timed out.
             return;
         };
         // An error means that the `ShardHold` was dropped, so no caller waits for a confirmation.
@@ -135,7 +127,6 @@ impl Pause {
 }
 
 impl PendingCheckpoint {
-    /// Counts the checkpoint as pending in `registry`, until it is dropped.
     fn new(point: &str, registry: Arc<PartitionRegistry>, result_sender: oneshot::Sender<CheckpointResult>) -> Self {
         registry.write().pending_checkpoints += 1;
         // The writer sets the real value when it takes the request.
@@ -164,7 +155,6 @@ impl PendingCheckpoint {
         });
     }
 
-    /// Sends the result to the [`ShardHold`].
     fn finish(mut self, result: CheckpointResult) {
         let sender = self.stored.take();
         // Dropping comes first, so that the checkpoint no longer counts as pending when the caller gets the result.
@@ -205,7 +195,6 @@ pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreE
         return Ok(());
     }
 
-    // `moves` only supplies the shard's bucket and number here.
     let bucket = &shard.moves.bucket;
     let recorded_points = PointStore::of_cluster(bucket.clone()).ids().await?;
     let path = shard_path(bucket, shard.moves.number);

@@ -1,10 +1,6 @@
 //! Compact lists of a shard's objects: those that exist in a bucket, and those that a restore point needs.
 //!
-//! A *shard* is a SlateDB database with many partitions. It consists of *files* (SSTs) in the folder `compacted`, and
-//! of *data objects* with batches in the folder `records`. Each data object is described by a *row*, a key with its
-//! value, in a file. A restore point needs the data objects that have a row in its files.
-//!
-//! Files and data objects are grouped by *prefix*: the first bytes of their rows' keys.
+//! A restore point needs the data objects that have a row in its files.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,5 @@
 //! Restore points and backups.
 //!
-//! A cluster stores its partitions in *shards*: SlateDB databases, whose files point to *data objects* with batches.
 //! A restore point (*point* for short) is a checkpoint of SlateDB in each shard, all of one instant, and a *record*: a
 //! JSON object that names those checkpoints. A *backup* is another bucket with copies of points.
 //!
@@ -90,7 +89,7 @@ pub struct RestorePoint {
     /// Identifies the cluster in which the point was created. Objects of different clusters can have the same names,
     /// so a backup has a folder for each origin.
     pub origin: u32,
-    /// The id of the manifest (SlateDB's list of files) with the point's checkpoint, by shard number.
+    /// The id of the manifest with the point's checkpoint, by shard number.
     pub manifests: BTreeMap<u32, u64>,
     /// The content of the trust files, by name.
     pub trust_files: BTreeMap<String, String>,
@@ -291,7 +290,6 @@ impl PointStore {
         Ok(results.into_iter().filter_map(Result::transpose).collect())
     }
 
-    /// Reads all points, oldest first.
     async fn read_all(&self) -> Result<Vec<RestorePoint>, StoreError> {
         self.read_each().await?.into_iter().collect()
     }

@@ -1,12 +1,8 @@
 //! Finds the data objects that restore points *pin*, or keep from deletion.
 //!
-//! A *shard* is a SlateDB database with many partitions. Its *data objects* store batches outside of SlateDB, and each
-//! is described by a *row*: a key with its value. An object's name consists of the *prefix* (first bytes) of that key,
-//! and an id that grows with each upload.
-//!
 //! A restore point is a SlateDB checkpoint, which protects a manifest and the files in it, but no data objects. So
-//! before the shard deletes a *dead* object, one that it no longer uses, it asks [`PinnedObjects`] whether a restore
-//! point still has the object's row. A [`Snapshot`] reads the shard as one manifest describes it.
+//! before the shard deletes a dead object, it asks [`PinnedObjects`] whether a restore point still has the object's
+//! row.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,10 +27,8 @@ const NAME_PREFIX: &str = "restore-point ";
 /// The SlateDB checkpoint that represents a restore point in one shard.
 pub(crate) struct PointCheckpoint {
     pub(super) id: Uuid,
-    /// The id of the restore point.
     pub(super) point: String,
     pub(super) created_ms: i64,
-    /// The id of the manifest that the checkpoint refers to.
     manifest: u64,
     /// The last data object before the checkpoint. Those with later ids were written after it.
     last_object: ObjectId,
@@ -98,7 +92,6 @@ impl<'a> ObjectRows<'a> {
     }
 }
 
-/// The error for a damaged object of a restore point.
 fn damage(path: &Path) -> StoreError {
     corrupt(format_args!(
         "{path} is missing or corrupt; restore an earlier version of it, or use another restore point"
@@ -250,7 +243,6 @@ impl PinnedObjects {
     }
 }
 
-/// Looks up objects in a shard's restore points.
 struct PointLookup<'a> {
     context: &'a ShardContext,
     /// The points that were opened so far, by manifest id.
@@ -275,7 +267,6 @@ impl PointLookup<'_> {
         match self.snapshots.entry(manifest) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
             Entry::Vacant(entry) => {
-                // `moves` only supplies the shard's bucket and number here.
                 let shard_number = context.moves.number;
                 let snapshot = Snapshot::of_manifest(&context.moves.bucket, shard_number, manifest).await?;
                 Ok(entry.insert(snapshot))

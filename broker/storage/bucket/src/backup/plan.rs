@@ -1,9 +1,5 @@
 //! Plans the copy of a shard's restore point from a *source* bucket to a *target* bucket, by comparing their listings.
 //!
-//! A *shard* is a SlateDB database with many partitions, and a `Snapshot` is its state at a restore point. That state
-//! consists of *files* (SSTs), and of the *data objects* with batches that keys in those files point to. Both are
-//! grouped by *prefix*: the first bytes of those keys.
-//!
 //! Invariant: a file or data object in the target is *trusted* to be intact only if a restore point that was verified
 //! there needs it. Other objects are verified before they are used, so the leftovers of a killed command do no harm.
 
@@ -38,11 +34,9 @@ pub(super) struct ShardPlan {
     pub(super) files: Vec<(StoredFile, Action)>,
     /// The data objects, grouped by the action that they need.
     pub(super) objects: BTreeMap<Action, ObjectSizes>,
-    /// The total size of `files` and `objects`.
     pub(super) bytes: u64,
     /// The number of files and data objects of which the target already has a trusted copy.
     pub(super) skipped: u64,
-    /// The checksums that the object store reports for verified objects. A copy that matches one need not be read.
     pub(super) checksums: Arc<StoreChecksums>,
 }
 

@@ -1,15 +1,7 @@
 //! Reads the batches of single partitions directly from a restore point's objects. It writes nothing.
 //!
-//! A *shard* is a SlateDB database with many partitions, and a *row* is a key with its value. [`PointReader`] loads the
-//! *headers* of all shards: the rows that describe partitions, their segments and their state. A [`PartitionReader`]
-//! then reads one segment after the other. The row of a batch has either the batch, or a pointer into a *data object*,
-//! which stores batches outside of SlateDB.
-//!
-//! A [`Snapshot`] is a shard at the restore point. Reads skip damaged files, and record them in the snapshot with their
-//! *prefix*: the first bytes, which all keys of a file share. The headers have the prefix `META`.
-//!
-//! A partition can move between shards, and leave batches behind. A *home* is a shard together with the number under
-//! which the partition is stored there.
+//! [`PointReader`] loads the headers and the state of all shards. A [`PartitionReader`] then reads one segment after
+//! the other.
 //!
 //! Invariant: a reader never skips a batch. It fails at the first offset that may have been lost to damage.
 
@@ -98,10 +90,8 @@ impl PointReader {
     fn add_shard(&mut self, snapshot: Snapshot, headers: Headers) {
         for (number, partition) in headers.partitions {
             let row = partition.row;
-            // `made_by` is the number of the move that created the row, so the newest row has the highest one.
             let is_newest =
                 self.rows.get(&row.id).is_none_or(|other| other.partition.row.moves.made_by <= row.moves.made_by);
-            // A partition that is set aside keeps its data, but its id no longer refers to that data.
             if !row.aside && is_newest {
                 let home = SegmentHome { shard: snapshot.number, number };
                 self.rows.insert(row.id, LocatedPartition { home, partition });
@@ -111,7 +101,6 @@ impl PointReader {
     }
 
     fn check_headers_intact(&self, shard: u32) -> Result<(), StoreError> {
-        // Looking up a shard checks its headers.
         self.shard(shard)?;
         Ok(())
     }
@@ -133,8 +122,8 @@ impl PointReader {
             return Ok(PointPartition { log_start: 0, state: Vec::new(), home, segments: Vec::new() });
         };
 
-        // A *seal* makes the row read-only for a move to the shard `seal.target`. Once that shard has imported the
-        // partition, it has a newer row and may have more batches. So this row may be used only if no such row was lost.
+        // Once the seal's target has imported the partition, it has a newer row and may have more batches. So this row
+        // may be used only if no such row was lost.
         if let Some(seal) = row.moves.seal {
             self.check_headers_intact(seal.target)?;
             if seal.is_imported {
@@ -146,7 +135,6 @@ impl PointReader {
         for (key, value) in self.shard(home.shard)?.state.range(keys::state_range(home.number)) {
             let state_row =
                 StateRow::decode(value).ok_or_else(|| corrupt("the partition's state cannot be decoded"))?;
-            // The entry's own key follows the bytes that identify the partition.
             state.push(StateEntry { key: key.slice(keys::STATE_PREFIX_LEN..), value: state_row.value });
         }
 
@@ -233,7 +221,6 @@ struct SegmentReader<'a> {
 
 /// A batch or a pointer to it.
 struct BatchRow {
-    /// The batch's last offset.
     last: Offset,
     value: Bytes,
     /// The decoded `value` if it is a pointer. `None` if `value` is the batch itself.

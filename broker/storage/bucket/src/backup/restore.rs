@@ -1,8 +1,5 @@
 //! Builds the objects of a new cluster from a restore point.
 //!
-//! A cluster consists of *shards*: SlateDB databases, each with a *manifest* that lists its files. The *catalog* is the
-//! cluster's metadata. A shard's *writer epoch* is also the leader epoch of its partitions.
-//!
 //! 1. [`Restore::open`] plans the copy of each shard. It copies shard 0, which has the catalog, to a bucket in memory
 //!    and opens it.
 //! 2. The caller changes the catalog there, through [`Restore::store`].
@@ -44,11 +41,8 @@ use crate::validation::with_checksum;
 use crate::writer::WriteOp;
 use crate::{BucketSettings, BucketStore, Shard, ShardEnvironment, ShardReport, check, corrupt, repair};
 
-/// The shard that has the catalog.
 const CATALOG_SHARD: u32 = 0;
-/// The epoch step that leaves the writer epoch as it is.
 const NO_EPOCH_STEP: u64 = 0;
-/// The cache size of the catalog's shard while it is open in memory.
 const CACHE_BYTES: u64 = 16 << 20;
 /// The memory for copies of the catalog's files (MiB).
 const CATALOG_TRANSFER_MIB: usize = 32;
@@ -58,7 +52,6 @@ pub struct Restore {
     point: RestorePoint,
     /// The plans of all shards. The first is that of the catalog, whose target is in memory.
     plans: Vec<ShardPlan>,
-    /// The catalog's shard, open in memory.
     catalog: Arc<Shard>,
     /// The damage that was repaired in the catalog, if any. Its paths are relative to the cluster's URL.
     pub catalog_damage: Option<ShardReport>,
@@ -101,7 +94,6 @@ impl Restore {
             .try_collect()
             .await?;
         for plan in &plans {
-            // Fails if the shard was created again since the point, so that the id names another manifest.
             from.check_manifest(&point, &plan.source)?;
         }
 
@@ -145,10 +137,8 @@ impl Restore {
         let mut ends = BTreeMap::<_, PartitionEnd>::new();
         for plan in &self.plans {
             // A partition that has moved is stored in several shards, so the maximum over all of them counts.
-            // `Headers` has the stored description, or `row`, of each partition and segment of a shard.
             for partition in retry(|| Headers::read(&plan.source)).await?.partitions.values() {
                 let end = ends.entry(partition.row.id).or_default();
-                // A partition that is set aside keeps its data, but its id no longer refers to that data.
                 if partition.row.aside {
                     continue;
                 }
@@ -265,8 +255,7 @@ fn time_after_writes(shard: &Snapshot) -> i64 {
     newest_file_ms.unwrap_or(0) + 1
 }
 
-/// Writes the first manifest of a copied shard. If the source's manifest is lost, it writes a *floor* instead: an
-/// object with the epoch that the shard has reached.
+/// Writes the first manifest of a copied shard. If the source's manifest is lost, it writes a floor instead.
 async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreError> {
     let shard = &plan.source;
     let time_ms = time_after_writes(shard);
@@ -288,8 +277,8 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreEr
     let new_shard = Snapshot::empty(&plan.target, shard.number);
     // The keys that differ from the original shard's are written to an additional file.
     let mut files = FileWriter::new(&new_shard, manifest.writer_epoch, manifest.last_write, time_ms);
-    // Journal members are the brokers that keep copies of the shard's newest writes. Their list is deleted, because
-    // they belong to the original cluster: if the new one asked them, they would refuse the original writer from then on.
+    // The list of journal members is deleted, because they belong to the original cluster: if the new one asked them,
+    // they would refuse the original writer from then on.
     files.add(WriteOp::Delete(keys::journal_members())).await?;
     files.add(WriteOp::Put(keys::format(Format::Backups), FORMAT_ROW)).await?;
     let new_files = files.finish().await?;
@@ -300,8 +289,8 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreEr
         return Ok(());
     }
 
-    // A tree has the files of one key prefix, and both keys above begin with `META`. The new files go to the front,
-    // because SlateDB lists its unmerged (L0) files newest first.
+    // Both keys above begin with `META`. The new files go to the front, because SlateDB lists its unmerged (L0) files
+    // newest first.
     let header_tree = manifest.trees.entry(SegmentPrefix::META.to_bytes()).or_default();
     header_tree.l0.splice(..0, new_files);
 

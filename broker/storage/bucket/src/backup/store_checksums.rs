@@ -1,8 +1,8 @@
 //! The checksums that a backup's store reported for its objects when they were verified. A copy for which the store
 //! reports the same checksum does not have to be read.
 //!
-//! A backup has a folder for each *shard*, one of the cluster's SlateDB databases. Each run of `backup copy` adds a
-//! *list* to the shard's `checksums/`: an object with the [`Fingerprint`]s that the run has verified.
+//! Each run of `backup copy` adds a *list* to each shard's `checksums/`: an object with the [`Fingerprint`]s that the
+//! run has verified.
 //!
 //! Invariant: these lists are only a shortcut. An entry that is lost or corrupt matches no object, which is then read.
 
@@ -72,7 +72,6 @@ impl StoreChecksums {
         let mut covered_bytes = 0;
         let lists = list_names(&shard.bucket, shard.number).await?;
         visit_unchanged(&shard.bucket, shard.number, lists, &mut |object, fingerprint| {
-            // The plan lists the objects in `records`, which hold batches, separately from SlateDB's own files.
             let planned_size = match ObjectName::parse(&records, &object.location) {
                 Some(name) => plan.objects.values().find_map(|objects| objects.get(name)),
                 None => files.get(&object.location).copied(),
@@ -121,7 +120,6 @@ pub(super) async fn prune(backup: &Bucket, shard: u32, has_no_points: bool) -> R
     delete_all(backup, lists.into_iter()).await
 }
 
-/// The paths of the shard's lists.
 async fn list_names(backup: &Bucket, shard: u32) -> Result<Vec<Path>, StoreError> {
     let folder = shard_path(backup, shard).join(FOLDER);
     Ok(retry(|| list(&*backup.store, &folder)).await?.into_keys().collect())

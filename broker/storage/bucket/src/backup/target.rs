@@ -4,9 +4,6 @@
 //! exists. After writing the marker, the restore looks for the CA's key: if that exists, a broker has started first,
 //! and the restore gives up.
 //!
-//! A cluster consists of *shards*, which are SlateDB databases. Shard 0 has the *catalog*: the cluster's metadata.
-//! A *point* is a restore point, and its *origin* identifies the cluster in which it was created.
-//!
 //! The functions of this file are the brokers' checks. [`RestoreTarget`] is the restore's side: `check`, `begin`, and
 //! `finish`.
 
@@ -154,8 +151,7 @@ async fn check_for_lost_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
         return Ok(false);
     }
 
-    // Usually the manifest, SlateDB's list of files, already shows that shard 0 has records, so that the write-ahead
-    // log need not be read. A segment here is SlateDB's: the files whose keys share a prefix.
+    // Usually the manifest already shows that shard 0 has records, so that the write-ahead log need not be read.
     if let Ok(Some(manifest)) = read_manifest(bucket, 0).await
         && manifest.segments().iter().any(|segment| is_record(segment.prefix()))
     {
@@ -276,7 +272,6 @@ impl<'a> RestoreTarget<'a> {
     }
 
     async fn check_empty(&self) -> Result<(), StoreError> {
-        // `floors` records how far each shard has been written, so that lost objects are noticed.
         for folder in ["shards", "floors", CONTROLLERS, BACKUP, POINTS] {
             if has_folder(self.bucket, folder).await? {
                 return Err(self.not_empty(&format!("{folder}/")));

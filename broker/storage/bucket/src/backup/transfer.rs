@@ -4,14 +4,8 @@
 //! does not work, the object *passes through* this process: it is downloaded and uploaded. A *fault* is damage to an
 //! object, and is returned as `Ok(Some(fault))`; `Ok(None)` means that the object is intact.
 //!
-//! A plan covers one *shard*, a SlateDB database, at a restore point (*point* for short). [`Transfers::run`] starts a
-//! [`Job`] for each of its objects, which are of two kinds:
-//!
-//! - A *file* is an SST. A *large* file is streamed in parts; all other objects are held in memory as a whole.
-//! - A *data object* has batches. Its *row* is the entry in SlateDB that lists them.
-//!
-//! Both are grouped by *prefix*: the first bytes of their keys in SlateDB. A [`Fingerprint`] is derived from the store's
-//! own checksum of an object, so it is known without a download.
+//! [`Transfers::run`] starts a job for each file and data object. A *large* file is streamed in parts; all other
+//! objects are held in memory as a whole.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};

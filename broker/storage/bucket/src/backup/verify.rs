@@ -1,9 +1,5 @@
 //! Finds the *faults* of restore points: their missing and corrupt objects. It only reads.
 //!
-//! In each *shard*, one of the cluster's SlateDB databases, a point needs *files* (SSTs), the *manifest* that lists
-//! them, and the *data objects* with batches that the files point to. Files and data objects are grouped by *prefix*:
-//! the first bytes of their keys. A *scan* reads the files of a prefix to learn which data objects they need.
-//!
 //! One listing of each shard shows for all points which objects are missing or too short. Their content is verified
 //! only if the caller passes `checksums`: the [`Transfers`] that do the reading.
 
@@ -69,7 +65,7 @@ impl PointStore {
             let mut statuses = self.statuses_of(&points).await?;
             self.verify_objects(&points, checksums, &mut statuses).await?;
 
-            // If a point is listed but could not be read, its record (the JSON object that describes it) is corrupt.
+            // If a point is listed but could not be read, its record is corrupt.
             for id in unreadable_ids {
                 let record = Fault::Corrupt.of_object(&self.bucket, &self.folder().join(id.as_str()));
                 statuses.push(RestorePointStatus { id, damaged_objects: vec![record], ..Default::default() });
@@ -214,7 +210,6 @@ impl IntactFileSets {
 
 /// The objects of one shard, while its points are verified one after the other.
 struct ShardObjects {
-    /// All objects that the bucket has.
     listing: Inventory,
     /// Those whose checksums are still to be verified. Points share objects, and an intact one is read only for the
     /// first point that needs it. Empty if checksums are not verified.
@@ -235,7 +230,6 @@ impl ShardObjects {
     /// Notes in `plan.source` which of the needed data objects are missing or too short, up to [`MAX_NAMED_OBJECTS`].
     /// Moves all objects that it does not note from `unread` to the plan.
     fn check_data_objects(&mut self, prefix: SegmentPrefix, needed_sizes: ObjectSizes, plan: &mut ShardPlan) {
-        // The folder of the data objects.
         let records = plan.source.folder("records");
         let mut noted_faults = 0;
         for (name, least_size) in needed_sizes.into_entries() {

@@ -1,14 +1,10 @@
-//! Scans a *shard*, a SlateDB database, in key order. Unlike SlateDB's scans, it records a damaged block in the shard's
-//! `Snapshot` and continues after it.
+//! Scans a shard in key order. Unlike SlateDB's scans, it records a damaged block in the shard's `Snapshot` and
+//! continues after it.
 //!
-//! A *row* is a key with its value or tombstone. A cursor returns the newest version of each row whose key begins with
-//! one *prefix*. SlateDB keeps each prefix in separate files (SSTs), which its *manifest* lists.
+//! A cursor returns the newest version of each row whose key begins with one prefix.
 //!
 //! The cursor merges *sources* of sorted rows: each file, and the write-ahead log. Each step takes one row from the
 //! source with the smallest next key, and reinserts that source at its new position.
-//!
-//! Reads of SlateDB are wrapped in [`decoded`], which returns `None` for damaged bytes, and an error only if the bucket
-//! is unavailable.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -195,7 +191,6 @@ impl<'a> Cursor<'a> {
         Ok(Some(UnreadBlocks { sst, blocks: first_block..index.len() }))
     }
 
-    /// Notes in the snapshot that the file is corrupt.
     fn note(&self, file: &StoredFile) {
         self.shard.note(file.meta.location.clone(), Fault::Corrupt, Some(self.prefix));
     }

@@ -1,13 +1,7 @@
-//! Reads the *headers* of a shard, which describe its partitions and segments, and reconstructs those that are lost.
+//! Reads the headers of a shard, and reconstructs those that are lost.
 //!
-//! A *shard* is a SlateDB database with many partitions, each of which has a *number* there. Headers and batches are
-//! *rows*: keys with their values. A key begins with a *prefix*: headers have [`SegmentPrefix::META`], and each segment
-//! names that of its batches.
-//!
-//! Lost headers are derived from the batches, and from the headers that a moved partition has in other shards. In a
-//! move, the old shard *seals* the partition, which makes it read-only, and the new shard *imports* (copies) its
-//! headers. The batches stay in the old shard, their *home*, and are read from there. This is a *loan*: the old shard
-//! *lends* them, and the new one *borrows* them. `made_by` is the number of the move that created a row.
+//! Lost headers are derived from the batches, and from the headers that a moved partition has in other shards: its old
+//! shard *lends* the batches, and the new one *borrows* them.
 //!
 //! For example, move 1 takes a partition with the offsets `0..100` from shard 3 to shard 5:
 //!
@@ -18,9 +12,6 @@
 //!
 //! If shard 3 loses these rows, [`Headers::add_loans`] derives them from those of shard 5. In the opposite case,
 //! [`Headers::lost_imports`] does.
-//!
-//! A partition that is *set aside* keeps its data, but cannot be found by its id. One that is neither sealed nor set
-//! aside is *served*.
 //!
 //! [`ShardScan::complete_headers`] has the steps of the reconstruction. It changes only the headers in memory.
 
@@ -159,7 +150,7 @@ impl Headers {
         broken.map(StoredPartition::offsets).collect()
     }
 
-    /// For shard 0: its first partition is the catalog (the cluster's metadata), even if the row that says so is lost.
+    /// For shard 0: its first partition is the catalog, even if the row that says so is lost.
     fn identify_catalog(&mut self) {
         for partition in self.partitions.values_mut() {
             if partition.is_placeholder() && partition.row.id.index == 0 {

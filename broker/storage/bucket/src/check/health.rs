@@ -1,11 +1,8 @@
-//! Tracks the damage in *shards*: the SlateDB databases in the bucket, each written by one broker, its *owner*.
+//! Tracks the damage that a running broker meets in its shards.
 //!
 //! - [`OfflineShards`] remembers the shards that could not be opened.
 //! - [`ShardHealth`] remembers the failed reads and missing objects of an open shard.
 //! - [`Shard::search_regularly`] checks that the bucket lists all files and data objects that the shard refers to.
-//!
-//! SlateDB's *manifest* is the list of its files. A *data object* holds batches outside of SlateDB, and is described by
-//! a *row*: a key of SlateDB with its value. Files and data objects are grouped by *prefix*, the first bytes of a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -169,13 +166,11 @@ impl Shard {
         unreadable.values().map(|failure| failure.reason.clone()).collect()
     }
 
-    /// The missing objects that the last search has found.
     pub fn missing_objects(&self) -> BTreeSet<String> {
         self.context.health.missing.lock().clone()
     }
 
-    /// For shard 0, which stores the cluster's metadata (the *catalog*): finds out, and remembers, whether it is empty
-    /// although the cluster has had a catalog.
+    /// For shard 0: finds out, and remembers, whether it is empty although the cluster has had a catalog.
     pub async fn check_for_lost_catalog(&self) -> Result<bool, StoreError> {
         let is_lost = has_lost_catalog(&self.context.moves.bucket).await?;
         self.context.health.has_lost_catalog.store(is_lost, Ordering::Relaxed);
@@ -255,7 +250,6 @@ impl Shard {
         let last_durable_id = shard.objects.last_durable();
 
         let path = shard_path(bucket, self.number());
-        // SlateDB keeps its files in the folder `compacted`.
         let listed_files = list(&*bucket.store, &path.clone().join("compacted")).await?;
         let manifest_files = manifest.all_sst_views().map(|view| file_path(&path, view.sst.id));
         let mut missing: BTreeSet<_> =
@@ -317,7 +311,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Whether the data object with this encoded row is still needed. A *run* is a series of batches of one partition.
+    /// Whether the data object with this encoded row is still needed.
     fn has_undeleted_records(&self, object_row: &Bytes) -> bool {
         let Some(ObjectRow { runs }) = ObjectRow::decode(object_row) else { return false };
         runs.iter().any(|run| !self.context.registry.read().is_deleted(run.partition, run.last_offset))
@@ -342,17 +336,14 @@ impl Shard {
     pub async fn save_memory(&self) -> Result<(), StoreError> {
         {
             let partitions = self.context.registry.read();
-            // `sealed` has the partitions that have moved to another shard.
             for partition in partitions.by_id.values().chain(partitions.sealed.values()) {
                 let mut log = partition.log.lock();
                 // Segments below the log start are not written again, because their rows may be being deleted.
                 let trimmed_count = log.closed_below(log.log_start).len();
                 let segment_ops =
                     log.segments[trimmed_count..].iter().map(|segment| segment.put_op(partition.number, log.moves));
-                // `aside` would keep the data, but detach it from the partition's id.
                 let partition_op = partition.put_op(&log, /* aside */ false);
                 let ops = segment_ops.chain([partition_op]).collect();
-                // The route says whether other brokers keep a copy of the write until the bucket has it.
                 self.context.send(ops, log.next_route(), WriteCallback::None)?;
             }
         }

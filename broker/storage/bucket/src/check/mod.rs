@@ -1,16 +1,8 @@
 //! Finds the missing and corrupt objects of a cluster, and the offsets that they make unreadable. It only reads.
 //!
-//! Each *shard* is checked separately: a SlateDB database with many partitions, written by one broker, its *owner*.
-//!
-//! | what is read | where |
-//! | --- | --- |
-//! | the shard's *manifest* (SlateDB's list of files), its files and its write-ahead log | [`snapshot`] |
-//! | its *rows*: the keys with their values | [`cursor`] |
-//! | its *headers*: the rows that describe partitions and segments | [`headers`] |
-//! | the batches of each segment, which are in rows or in separate *data objects* | [`segments`] |
-//!
-//! Files and data objects are grouped by *prefix*, the first bytes of a key. A partition that *moves* to another shard
-//! leaves its batches behind, so the check of a shard also needs the moved partitions of all others (`moved_rows`).
+//! Each shard is checked separately: [`snapshot`] reads its manifest, files and write-ahead log, [`cursor`] its rows,
+//! [`headers`] its headers, and [`segments`] the batches of each segment. A moved partition leaves its batches behind,
+//! so the check of a shard also needs the moved partitions of all others (`moved_rows`).
 //!
 //! Invariants:
 //!
@@ -103,7 +95,7 @@ pub struct ShardReport {
     pub unnamed: Vec<PartitionOffsets>,
     /// Whether writes may be lost without a trace: the last records of any partition, or whole partitions.
     pub lacks_writes: bool,
-    /// Whether the shard names *journal members*: brokers that may have acknowledged writes which the bucket lacks.
+    /// Whether the shard names journal members, which may have acknowledged writes that the bucket lacks.
     pub has_journal: bool,
     /// The stored end offsets of the partitions that the shard has, or that have moved away from it.
     pub ends: BTreeMap<PartitionId, Offset>,
@@ -219,7 +211,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(read: im
     (move || Box::pin(read())).retry(without_pauses).when(|error| matches!(error, StoreError::Unknown(_))).await
 }
 
-/// The numbers of the shards that have a folder or a *floor*: a separate object that records how far a shard has got.
+/// The numbers of the shards that have a folder or a floor.
 async fn list_shards(bucket: &Bucket) -> Result<BTreeSet<u32>, StoreError> {
     let folders = bucket.store.list_with_delimiter(Some(&bucket.path("shards"))).await.map_err(unknown)?;
     let floors = list(&*bucket.store, &bucket.path("floors")).await?;
@@ -247,7 +239,6 @@ impl Overview {
             for segment in partition.segments.iter().filter(|segment| segment.row.home.is_none()) {
                 self.record_bytes += segment.row.bytes;
             }
-            // Moves are numbered from 1.
             if partition.row.moves.last() > 0 {
                 self.moved_rows.push((SegmentHome { shard, number }, partition));
             }
@@ -266,7 +257,6 @@ async fn read_overview(bucket: &Bucket) -> Result<Overview, StoreError> {
     Ok(overview)
 }
 
-/// Returns the shard's number with its headers.
 async fn read_headers(bucket: &Bucket, shard: u32) -> Result<(u32, Headers), StoreError> {
     let headers = retry(|| async { Headers::read(&Snapshot::read(bucket, shard).await?).await }).await?;
     Ok((shard, headers))
@@ -277,7 +267,7 @@ pub(super) async fn read_moved_rows(bucket: &Bucket) -> Result<MovedRows, StoreE
     Ok(read_overview(bucket).await?.moved_rows)
 }
 
-/// The readable batches of the *catalog*, the log of the cluster's metadata, in order.
+/// The readable batches of the catalog, in order.
 pub fn read_catalog_batches(bucket: &Bucket) -> BoxFuture<'_, Result<Vec<Bytes>, StoreError>> {
     Box::pin(retry(move || scan_catalog(bucket)))
 }

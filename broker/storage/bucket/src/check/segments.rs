@@ -1,8 +1,4 @@
-//! Finds the lost batches in each segment of a *shard*, a SlateDB database that holds many partitions.
-//!
-//! A *row* is a key of SlateDB with its value. Each batch has a row, keyed by its last offset. The value is the batch,
-//! or a *pointer* into a *data object*, which holds batches outside of SlateDB. *Headers* are the rows that describe
-//! partitions and segments.
+//! Finds the lost batches in each segment of a shard.
 //!
 //! A *hole* is a range of offsets without a batch, which Kafka's compaction may have left. A *gap* is a range of
 //! offsets whose records count as lost.
@@ -10,8 +6,7 @@
 //! For example, the segment `0..30` has the batches `0..10` and `20..30`, so `10..20` is a hole. If the two batches add
 //! up to the size in the segment's row, compaction has removed the rest. If they are smaller, the hole is a gap.
 //!
-//! Files and data objects are grouped by *prefix*, the first bytes of a key. [`ShardScan::examine`] goes through the
-//! prefixes, and calls [`ShardScan::read_segment`] for each of their segments.
+//! [`ShardScan::examine`] goes through the prefixes, and calls [`ShardScan::read_segment`] for each of their segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -91,7 +86,6 @@ impl ShardScan {
         let headers = Headers::read(&shard).await?;
         let progress = watch::Sender::default();
         let mut scan = Self { shard, headers, objects, lacks_headers: false, offline: Vec::new(), checksums, progress };
-        // This reconstructs lost headers, and sets `lacks_headers` and `offline`.
         scan.complete_headers(moved).await?;
         Ok(scan)
     }
@@ -112,7 +106,6 @@ impl ShardScan {
         let mut segments = Vec::new();
         for (&number, partition) in &self.headers.partitions {
             for &segment in &partition.segments {
-                // `home` is set if the batches stayed behind when the partition moved between shards.
                 let is_in_this_shard = segment.row.home.is_none();
                 if is_in_this_shard && segment.row.prefix == prefix && segment.row.bytes > 0 {
                     segments.push((number, segment));
@@ -153,7 +146,6 @@ impl ShardScan {
         report.unnamed.clear();
         for partition in self.headers.partitions.values() {
             let PartitionOffsets { id, offsets } = partition.offsets();
-            // With `aside`, the data is kept, but no longer belongs to the partition with this id.
             if !partition.row.aside {
                 report.ends.insert(id, offsets.end);
             }

@@ -1,4 +1,4 @@
-//! Reads what is left of a possibly damaged *shard*: a SlateDB database that one broker at a time, its *owner*, writes.
+//! Reads what is left of a possibly damaged shard.
 //!
 //! SlateDB keeps a shard in these folders:
 //!
@@ -6,15 +6,14 @@
 //! | --- | --- |
 //! | `manifest` | numbered versions of the list of files |
 //! | `compactions` | numbered versions of the compactor's state |
-//! | `compacted` | the *files* (SSTs), each with the *rows* (keys and values) of one *prefix* (a key's first bytes) |
+//! | `compacted` | the files (SSTs), each with the rows of one prefix |
 //! | `wal` | the numbered objects of the write-ahead log |
-//! | `gc` | for the first two folders, the *boundary*: the number up to which versions are garbage |
+//! | `gc` | for the first two folders, the boundary |
 //!
 //! Unlike SlateDB, a snapshot does not fail at damage. It *notes* the object in [`Snapshot::damaged`], and continues
-//! with what is left. *Headers* are the rows under [`SegmentPrefix::META`], which describe partitions and segments.
+//! with what is left.
 //!
-//! Two things can prove that the newest objects are lost: the boundaries, and the shard's *floor*. That is a separate
-//! object with a write-ahead log id and a *writer epoch* (SlateDB's count of owners) that the shard has reached.
+//! Two things can prove that the newest objects are lost: the boundaries, and the shard's floor.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -80,7 +79,6 @@ pub(crate) struct Snapshot {
     pub damaged: Mutex<BTreeMap<Path, Damage>>,
 }
 
-/// What is wrong with one object.
 pub(crate) struct Damage {
     pub fault: Fault,
     /// The prefix whose rows the object may have had.
@@ -95,7 +93,6 @@ struct Versions {
     last_id: u64,
 }
 
-/// The content of a boundary's object.
 #[derive(Clone, Copy)]
 enum Boundary {
     GarbageUpTo(u64),
@@ -108,7 +105,6 @@ impl Boundary {
     }
 }
 
-/// A part of the write-ahead log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WalPart {
     /// The objects that an opening would replay.
@@ -267,7 +263,7 @@ impl Snapshot {
     /// Whether the bucket has all files of the manifest, and the whole write-ahead log after it.
     fn has_complete_manifest(&self, files: &BTreeMap<Path, ObjectMeta>, wal: &BTreeMap<u64, ObjectMeta>) -> bool {
         let Some(manifest) = &self.manifest else { return false };
-        // A manifest names the *extractor*, which finds a key's prefix. A repair locks the shard by changing that name.
+        // A repair locks the shard by changing the name of the extractor.
         let is_regular = manifest.segment_extractor_name() == Some(SegmentPrefixExtractor.name());
         is_regular
             && manifest.all_sst_views().all(|view| files.contains_key(&file_path(&self.path, view.sst.id)))
@@ -284,12 +280,11 @@ impl Snapshot {
         self.folder(folder).join(format!("{id:020}.{extension}"))
     }
 
-    /// Notes a damaged object. `prefix` is the one whose rows the object may have had.
+    /// Notes a damaged object.
     pub(crate) fn note(&self, path: Path, fault: Fault, prefix: Option<SegmentPrefix>) {
         self.damaged.lock().insert(path, Damage { fault, prefix });
     }
 
-    /// Notes a damaged object that is not known to have had rows of any prefix.
     pub(super) fn note_without_prefix(&self, path: Path, fault: Fault) {
         self.note(path, fault, None);
     }
@@ -319,7 +314,6 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Marks the manifest as lost, and notes `path` as the cause.
     fn lose_manifest(&mut self, path: Path, fault: Fault) {
         self.is_manifest_lost = true;
         self.note_lost_writes(path, fault);
@@ -466,7 +460,6 @@ impl Snapshot {
     async fn add_listed_files(&mut self, listing: &BTreeMap<Path, ObjectMeta>) -> Result<(), StoreError> {
         for (path, meta) in listing {
             let Some(id) = stem(path) else { continue };
-            // `WindowStore` serves this one object, and reads ahead in it.
             let reader = SstReader::new(self.path.clone(), WindowStore::new(&self.bucket.store, meta), None, None);
             match decoded(reader.open(id)).await? {
                 Some(file) => self.add_file(StoredFile::new(SsTableId::new(id), file.info(), None, meta)),
@@ -551,7 +544,6 @@ impl Snapshot {
     }
 }
 
-/// Returns `None` if the manifest is damaged.
 async fn decode_manifest(admin: &Admin, id: u64) -> Result<Option<VersionedManifest>, StoreError> {
     Ok(decoded(admin.read_manifest(Some(id))).await?.flatten())
 }

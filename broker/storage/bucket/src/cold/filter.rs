@@ -3,9 +3,6 @@
 //! Each file has keys of all partitions, so its key range overlaps nearly every scan. Without the filter, a scan would
 //! read a block of every file. A file without the filter is always read.
 //!
-//! A batch's key is a *prefix* by which SlateDB groups files (5 bytes), a partition number (4) and an offset (8). The
-//! keys that describe *data objects*, which hold batches outside of SlateDB, have the same shape.
-//!
 //! Invariant: a filter never excludes a key of its file, deleted keys included. An empty one excludes nothing.
 
 use std::ops::Bound;
@@ -122,7 +119,6 @@ impl OffsetFilter {
 
     /// Whether the file may have keys between these bounds.
     fn overlaps(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> bool {
-        // An empty filter excludes nothing.
         if self.partitions.is_empty() {
             return true;
         }

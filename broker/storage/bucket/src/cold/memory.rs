@@ -119,7 +119,6 @@ impl<'a> Waiter<'a> {
     fn new(waiters: &'a watch::Sender<usize>) -> Self {
         waiters.send_if_modified(|count| {
             *count += 1;
-            // Only the first waiter wakes the receivers.
             *count == 1
         });
         Self { waiters }
@@ -130,7 +129,6 @@ impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         self.waiters.send_if_modified(|count| {
             *count -= 1;
-            // The receivers need no wake-up when a wait ends.
             false
         });
     }

@@ -1,8 +1,7 @@
 //! Cold reads: records that are no longer in memory, and come from the bucket.
 //!
-//! A *shard* is a SlateDB database with many partitions. It stores each batch itself, or a *pointer* into a separate
-//! *data object*. A *load* is a background task that reads consecutive batches of one partition into memory, ahead of
-//! a consumer's fetches.
+//! A *load* is a background task that reads consecutive batches of one partition into memory, ahead of a consumer's
+//! fetches.
 //!
 //! | step | where |
 //! | --- | --- |
@@ -57,14 +56,12 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 pub struct ColdReads {
     /// One cache for all shards. By default, SlateDB would use 640 MB for each database.
     pub(super) cache: Arc<dyn DbCache>,
-    /// The memory for loaded batches.
     memory: LoadMemory,
     /// Limits the large blocks that are on their way from the bucket. A scan reads whole blocks, however little memory its
     /// load has reserved. The limit equals that of `memory`, so it slows only the scans that read more than expected.
     large_blocks: LoadMemory,
     /// The permits for loads. No load waits for one while it has memory.
     loads: Semaphore,
-    /// The permits for requests to the bucket.
     requests: Arc<Semaphore>,
     runtime: ColdRuntime,
     last_warning: Mutex<Option<Instant>>,
@@ -122,10 +119,8 @@ impl ColdReads {
     }
 }
 
-/// The state that the cold reads of one shard share.
 pub(super) struct ShardReads {
     pub(super) broker: Arc<ColdReads>,
-    /// The queue for reads of data objects.
     pub(super) queue: Arc<RangeQueue>,
     /// The groups of files that were read recently, and whose filters were loaded into the cache for that.
     warmed: WarmedPrefixes,

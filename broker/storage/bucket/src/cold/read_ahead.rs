@@ -1,8 +1,7 @@
 //! Loads batches for consumers in the background, and keeps them until a fetch takes them.
 //!
 //! A *load* reads consecutive batches, a *chunk*, from the bucket. It goes on when the fetch that started it has to
-//! answer. Each batch has a *row* (a key and value) in the partition's *shard*, a SlateDB database. The row has the
-//! batch itself (*inline*), or points into a separate *data object*.
+//! answer. Chunks end where the partition's tail starts.
 //!
 //! The life of a chunk:
 //!
@@ -13,8 +12,6 @@
 //!    loaded.
 //! 4. The task removes the chunk when it has been idle for a while, or sooner if other loads wait for memory. Its
 //!    memory is free once no response has its batches either.
-//!
-//! Chunks end where the partition's *tail* starts: its newest batches, which are in memory anyway.
 //!
 //! A consumer stays one chunk behind the loads. For example:
 //!
@@ -68,7 +65,7 @@ pub(crate) struct ReadAhead {
 #[derive(Default)]
 struct Chunks {
     by_start: BTreeMap<Offset, Chunk>,
-    /// The positions of the newest chunks, which are kept after the chunks are dropped.
+    /// The summaries of the newest chunks, which are kept after the chunks are dropped.
     positions: VecDeque<Position>,
     last_id: u64,
 }
@@ -77,13 +74,11 @@ struct Chunks {
 #[derive(Clone, Copy)]
 struct Position {
     end: Offset,
-    /// The number of offsets that the chunk covered.
     offsets: Offset,
     bytes: usize,
     batches: usize,
     /// The size of the largest inline batch, or 0.
     largest_inline: usize,
-    /// When the load finished.
     loaded: Instant,
 }
 
@@ -136,7 +131,6 @@ struct LoadedChunk {
     is_started: bool,
     /// Whether the last batch was returned to a fetch.
     is_consumed: bool,
-    /// When the load finished.
     loaded: Instant,
 }
 
@@ -164,7 +158,7 @@ enum ReadEnd {
     Until,
     /// The next batch is not loaded.
     Missing,
-    /// The next batch is in the partition's tail, which is in memory.
+    /// The next batch is in the partition's tail.
     Tail,
 }
 
@@ -436,12 +430,11 @@ impl ReadAhead {
 
 /// The parameters of one load.
 struct Load {
-    /// The id of the chunk.
     id: u64,
     from: Offset,
     /// The size that the chunk should have.
     bytes: usize,
-    /// The position of the chunk that ends at `from`, if the consumer reads sequentially.
+    /// The summary of the chunk that ends at `from`, if the consumer reads sequentially.
     previous: Option<Position>,
 }
 
@@ -458,7 +451,6 @@ impl BucketPartitionHandle {
     pub(crate) fn read_loaded(&self, read: ReadRange, waiter: &Arc<Notify>) -> Result<BufferedRead, StoreError> {
         let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
         let log = self.partition.log.lock();
-        // Fails if this handle is no longer the partition's current one.
         log.check_usable(self.generation)?;
         let from = read.from.max(log.log_start);
         let tail_start = log.tail.start();
@@ -637,7 +629,6 @@ async fn expire(read_ahead: &Weak<ReadAhead>, load: &Load, limits: &ColdReads, c
 }
 
 enum Expiry {
-    /// The chunk no longer exists.
     Gone,
     After(Duration),
 }

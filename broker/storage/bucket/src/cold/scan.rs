@@ -1,13 +1,10 @@
-//! Finds the *rows* of a partition's batches in its *shard*, a SlateDB database. A row's key has the batch's last
-//! offset, and its value is the batch or a pointer into another object in the bucket.
+//! Finds the rows of a partition's batches.
 //!
 //! SlateDB starts to read every file that has rows of a scan before it returns the first row. So a scan ends at the
 //! offset that the wanted bytes are expected to reach, and another one follows if that was too early.
 //!
 //! A [`RowScan`] collects the rows of one read in *steps*. A step has one scan of SlateDB for each [`ScanRange`]:
-//! offsets whose rows are in the same shard, and whose keys begin with the same bytes, the *prefix*.
-//!
-//! A partition that moves to another shard leaves its batches in the old one, their *home*.
+//! offsets whose rows are in the same shard, and whose keys have the same prefix.
 
 use std::ops::Range;
 
@@ -74,7 +71,6 @@ impl StoredRows {
             shard.reads.warmed.warm(&shard.db, prefix).await;
             shard.db.scan_with_options(keys, &scan_options(bytes)).await
         };
-        // `catch_damage` turns a panic of SlateDB's decoders into an error.
         catch_damage(scan).await.map(Self).map_err(read_error)
     }
 
@@ -144,7 +140,6 @@ impl<'a> RowScan<'a> {
 
     fn plan_step(&self, bytes: usize, max_offsets: Offset) -> Result<ScanStep, StoreError> {
         let log = self.handle.partition.log.lock();
-        // Fails if the partition has failed, or was reopened since this handle was made.
         log.check_usable(self.handle.generation)?;
 
         let from = self.read.from;
@@ -176,9 +171,7 @@ impl<'a> RowScan<'a> {
     async fn scan_foreign(&mut self, home: SegmentHome, range: &ScanRange) -> Result<(), StoreError> {
         let mut from = range.from;
         while !self.is_full && from < range.until {
-            // A loan is the batches that the partition has left in `home`.
             let read = self.handle.read_loan(home, range.prefix, from..range.until, self.bytes_left());
-            // If more rows follow, the page comes with the size of the next batch.
             let (rows, next_batch_len) = read.await?;
             let page_end = rows.last().map(|row| row.last_offset);
             for row in rows {
@@ -215,7 +208,6 @@ fn next_min_offsets(scanned_offsets: Offset, new_rows: usize) -> Offset {
     if new_rows == 0 {
         scanned_offsets.saturating_mul(EMPTY_SCAN_GROWTH)
     } else {
-        // The average number of offsets in a batch.
         (scanned_offsets / new_rows as Offset).max(1)
     }
 }

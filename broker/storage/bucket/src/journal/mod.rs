@@ -1,13 +1,10 @@
-//! Connects a shard to its *journal*: brokers, the *members*, keep its newest writes until the bucket has them.
-//!
-//! A *shard* is a SlateDB database that one broker at a time, its *owner*, writes. It numbers its writes in sequence.
-//! The members' names are stored in one of its *rows* (a key and value), whose content only the cluster interprets.
+//! Connects a shard to its journal, whose members keep its newest writes until the bucket has them. The members' names
+//! are stored in one of the shard's rows, whose content only the cluster interprets.
 //!
 //! A new owner takes over in this order:
 //!
 //! 1. It opens the database, which fences the old owner, and reads the row with the members.
-//! 2. It fetches from a member the writes that never reached the bucket, and meanwhile reads the shard's *headers*,
-//!    the rows that describe its partitions.
+//! 2. It fetches from a member the writes that never reached the bucket, and meanwhile reads the shard's headers.
 //! 3. It replays these writes with their sequence numbers, and removes the row. If writes may be lost, its partitions
 //!    skip offsets.
 

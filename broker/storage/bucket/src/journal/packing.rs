@@ -1,7 +1,6 @@
-//! Shortens writes for the network between zones. They are sent to the *journal members*: other brokers that keep them
-//! until the bucket has them.
+//! Shortens the writes that are sent to journal members, for the network between zones.
 //!
-//! A *write* is a list of *changes*. Each change puts or deletes one *row*: a key of SlateDB with its value.
+//! A *write* is a list of *changes*. Each change puts or deletes one row.
 //!
 //! Each append also writes the rows of its segment and its producer. For a small batch these are as large as the batch, and repeat
 //! its offset, time and sequence number. So each number is sent as its difference from a *guess*, which the receiver can make too.
@@ -43,7 +42,7 @@ const FIELDS_IN_GROUP: usize = 8;
 /// A kind of number that occurs several times in a write.
 #[derive(Clone, Copy)]
 enum Quantity {
-    /// The first five bytes of a batch's key, by which SlateDB groups its files.
+    /// The [`SegmentPrefix`](crate::keys::SegmentPrefix) of a batch's key.
     Prefix,
     Partition,
     Offset,
@@ -270,7 +269,6 @@ fn pack_change(change: &Change<'_>, last_values: &mut LastValues, packed: &mut V
         pack_group(group, &mut row, last_values, packed);
     }
 
-    // The bytes after the last field are copied unchanged.
     packed.put_slice(row);
 }
 
@@ -324,7 +322,6 @@ fn unpack_change(packed: &mut &[u8], last_values: &mut LastValues, write: &mut V
         unpack_group(group, packed, last_values, write)?;
     }
 
-    // The bytes after the last field are copied unchanged.
     let fields_len = write.len() - row_start;
     write.put_slice(packed.split_off(..len - fields_len)?);
     Some(())

@@ -1,7 +1,7 @@
-//! Detects failing *merges* (SlateDB's compactions) in a *shard* (one SlateDB database). The usual cause is a damaged file.
+//! Detects the failing merges of a shard. The usual cause is a damaged file.
 //!
-//! SlateDB keeps separate files for each *prefix*, the first bytes of a key. It repeats a failed merge for ever, which blocks the
-//! merging of that prefix's new files. So new records go to the next prefix, and producers do not wait.
+//! SlateDB repeats a failed merge for ever, which blocks the merging of the new files of its prefix. So new records go
+//! to the next prefix, and producers do not wait.
 //!
 //! SlateDB does not report a failure; it only schedules the merge again. So failures are inferred from each merge's status.
 
@@ -19,9 +19,7 @@ use super::super::keys::SegmentPrefix;
 
 #[derive(Default)]
 pub(crate) struct FailingMerges {
-    /// The progress of the unfinished merges, by their ids.
     progress: Mutex<HashMap<u128, Progress>>,
-    /// The prefixes of the merges that fail.
     prefixes: ArcSwap<Vec<SegmentPrefix>>,
 }
 
@@ -88,7 +86,6 @@ impl FailingMerges {
         self.prefixes.load().len()
     }
 
-    /// Whether a merge of this prefix is failing.
     pub(crate) fn blocks(&self, prefix: SegmentPrefix) -> bool {
         self.prefixes.load().contains(&prefix)
     }

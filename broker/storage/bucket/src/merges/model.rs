@@ -1,7 +1,4 @@
-//! Simulates days of *merges* (compactions) in a *shard* (a SlateDB database). Of each file, only the size is modelled.
-//!
-//! A flushed memtable becomes an *L0 file*, and a merge writes a sorted *run*. Files are grouped by key *prefix*: a *class* of
-//! similar retention times, and the *time span* of the append. The planner proposes merges, and the *slots* limit how many run at once.
+//! Simulates days of merges in a shard. Of each file, only the size is modelled.
 
 use lockgate_log::store::PartitionOptions;
 use lockgate_log::store::conformance::options;

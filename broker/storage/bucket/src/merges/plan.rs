@@ -1,10 +1,7 @@
-//! Chooses the files that are *merged* (compacted) next in a *shard*, a SlateDB database with many partitions.
+//! Chooses the files of a shard that are merged next.
 //!
-//! Files are grouped by key *prefix*. A prefix has the records that were appended in one *time span* and have a similar retention.
-//! *Headers*, the entries that describe partitions and segments, have a prefix of their own.
-//!
-//! A flushed memtable becomes an *L0 file*, and a merge writes a sorted *run*. A *cleanup* is a series of merges that rewrites
-//! all files of a prefix in order to drop deleted records. The other records are *live*.
+//! A *cleanup* is a series of merges that rewrites all files of a prefix in order to drop deleted records. The other
+//! records are *live*.
 //!
 //! | files | are merged |
 //! | --- | --- |
@@ -24,8 +21,6 @@
 //! | the L0 files | run 20 | `L0Merged` |
 //! | runs 1 to 16 | run 1 | `MergedUpTo(16)` |
 //! | runs 17 to 20 | run 17 | `Finished` |
-//!
-//! A planned merge starts when it gets a *slot*, the broker's permission to run one merge of its [`MergeKind`].
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -96,7 +91,6 @@ pub(crate) struct PrefixFiles {
     pub(crate) prefix: SegmentPrefix,
     pub(crate) l0: Vec<Source>,
     pub(crate) runs: Vec<Source>,
-    /// Whether the prefix's time span has ended.
     pub(crate) is_over: bool,
     /// Bytes of its live batches, including those stored outside SlateDB. `None` while this is not known.
     pub(crate) live_bytes: Option<u64>,
@@ -213,7 +207,6 @@ struct Candidate {
     merge: Merge,
 }
 
-/// Plans the merges of one shard.
 pub(crate) struct MergePlanner {
     /// The size of a full memtable, and so of a full L0 file.
     l0_bytes: u64,
@@ -429,7 +422,6 @@ mod tests {
         PrefixFiles { prefix: SegmentPrefix { class, time_span: 0 }, ..files }
     }
 
-    /// Time span, number of sources and replaced run of each merge.
     fn start_all(planner: &mut MergePlanner, prefixes: &[PrefixFiles]) -> Vec<(u32, usize, Option<u32>)> {
         let merges = planner.plan(prefixes);
         for merge in &merges {

@@ -1,8 +1,8 @@
 //! Ends the waits of SlateDB's compactor as soon as it has something to do.
 //!
-//! The compactor *merges* the files of a *shard* (one SlateDB database). Its *coordinator* proposes and commits merges, and its
-//! *worker* runs them. Both poll the bucket at a fixed interval: a short one costs requests, and a long one limits throughput. All
-//! changes that they look for come from this process, so they can be woken after each change.
+//! The compactor's *coordinator* proposes and commits merges, and its *worker* runs them. Both poll the bucket at a
+//! fixed interval: a short one costs requests, and a long one limits throughput. All changes that they look for come
+//! from this process, so they can be woken after each change.
 //!
 //! SlateDB gets [`MergePolls`] as its clock. For those two tickers it uses a [`PollClock`], whose sleep can be cut short.
 
@@ -54,7 +54,6 @@ impl MergePolls {
         Arc::new(Self { clock, coordinator, worker, has_new_merges: AtomicBool::new(false) })
     }
 
-    /// The signal that makes the coordinator poll.
     pub(crate) fn coordinator(&self) -> Arc<Notify> {
         self.coordinator.wake.clone()
     }
@@ -65,7 +64,7 @@ impl MergePolls {
         self.has_new_merges.store(has_new_merges, Ordering::Release);
     }
 
-    /// Reacts to a new manifest, SlateDB's list of its files, which may have new files to merge.
+    /// Reacts to a new manifest, which may have new files to merge.
     pub(crate) fn manifest_written(&self) {
         self.coordinator.wake.notify_one();
     }

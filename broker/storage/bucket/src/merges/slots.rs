@@ -1,5 +1,5 @@
-//! Limits how many *merges* (SlateDB's compactions) run at once. A *slot* is the permission to run one. All *shards* (SlateDB
-//! databases) of a broker share the slots, and get them in the order in which they asked.
+//! Limits how many merges run at once. A *slot* is the permission to run one. All shards of a broker share the slots,
+//! and get them in the order in which they asked.
 //!
 //! The slots limit memory. A large merge buffers 1 MiB and the index of each of its up to 16 inputs, and 10 MiB of its output.
 
@@ -15,9 +15,9 @@ use crate::limits::SMALL_MERGES;
 pub(crate) enum MergeKind {
     /// A merge of metadata, or of few bytes. These have their own slots.
     Small,
-    /// A large merge of L0 files, which are flushed memtables.
+    /// A large merge of L0 files.
     L0,
-    /// A merge of sorted runs, the results of earlier merges. These may take minutes, so they get at most half of the large slots.
+    /// A merge of sorted runs. These may take minutes, so they get at most half of the large slots.
     Runs,
 }
 
@@ -29,7 +29,6 @@ pub(crate) struct MergeSlots {
 
 #[derive(Default)]
 struct SlotState {
-    /// The last id that was given to a [`ShardSlots`].
     next_shard: u64,
     /// The running merges, by the id of their [`ShardSlots`].
     running: HashMap<u64, Vec<MergeKind>>,

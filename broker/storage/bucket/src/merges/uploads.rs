@@ -16,7 +16,6 @@ use crate::limits::UPLOAD_BYTES_PER_MERGE;
 pub(crate) struct FileUploads {
     max_bytes: usize,
     bytes: AtomicUsize,
-    /// Notified when the upload of a part ends.
     finished: Notify,
 }
 

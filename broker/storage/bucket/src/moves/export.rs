@@ -1,5 +1,4 @@
-//! Exports a moving partition from its old shard. The partition is *sealed* there, and so takes no more writes. Its *rows* (the
-//! entries in SlateDB of its segments and its state) are sent to the move's target in pages.
+//! Exports the rows of a sealed partition's segments and state to the move's target, in pages.
 //!
 //! A sealed row does not change until the target has it. So pages fit together, also if they come from different owners.
 

@@ -1,8 +1,4 @@
-//! Imports partitions that move to this *shard* (a SlateDB database), the *target*, from another one, the *source*.
-//!
-//! The batches stay where they are. Only the *rows* are copied: the entries that describe a partition, its segments and its *state*,
-//! such as producers' sequences. The source has to *seal* the partition first, so that they no longer change. The target stores them
-//! under a new *partition number*, and adds the partition to its *registry*, the table of partitions in memory.
+//! Imports the partitions that move to this shard, each under a new partition number.
 //!
 //! 1. The rows of the partitions that are not imported yet are fetched from their sources, page by page, without a lock.
 //! 2. Under the registry's lock, the partitions are added in memory, and one write for all of them is queued.
@@ -65,7 +61,6 @@ impl Shard {
             (results, rows, queued_write)
         };
 
-        // This waits until the bucket has the rows, even if an earlier call has queued them.
         let write_result = self.context.confirm_moved_rows(queued_write, &rows).await;
         results.into_iter().map(|result| result.and_then(|()| write_result.clone())).collect()
     }
@@ -163,12 +158,10 @@ impl Shard {
     /// Returns [`Step::Write`] if the partition still has to be imported. Fails if this shard cannot accept the move.
     fn decide(&self, partitions: &ShardPartitions, partition_move: &PartitionMove) -> Result<Step, StoreError> {
         self.context.check_usable()?;
-        // Moves are numbered from 1 on.
         if partition_move.target != self.number() || partition_move.number == 0 {
             let PartitionMove { number, target, .. } = partition_move;
             return Err(rejected(format_args!("shard {} cannot import move {number} to {target}", self.number())));
         }
-        // The moves that this shard has seen of the partition tell whether this one is new.
         decide_import(&partitions.moves_of(partition_move.id), partition_move.number)
     }
 

@@ -1,8 +1,7 @@
-//! Frees the batches that moved partitions have left in this *shard*, a SlateDB database that one broker, its *owner*, writes.
+//! Frees the batches that moved partitions have left in this shard, their home.
 //!
-//! A *row* is a partition's entry in the database. When the partition moves away, its row is *sealed*: it takes no more writes. Its
-//! batches stay here, in their *home*, as a *loan* that the new shard reads. The home regularly asks from which offset on they are
-//! still needed, and moves the sealed row's log start there. Earlier batches are then deleted like any expired records.
+//! The home regularly asks the borrower from which offset on they are still needed, and moves the sealed row's log
+//! start there. Earlier batches are then deleted like any expired records.
 //!
 //! A sealed row is *obsolete*, and is deleted, when its loan is empty and the shard has a newer row of the same partition.
 //!
@@ -44,7 +43,6 @@ impl Shard {
         for partition in self.context.sealed_rows() {
             let log = partition.log.lock();
             let segments = log.segments_in(log.log_start..log.end());
-            // `home` is set if the segment's batches were left behind by an earlier move. They are counted there.
             let own_segments = segments.iter().filter(|segment| segment.row.home.is_none());
             let bytes: u64 = own_segments.map(|segment| segment.row.bytes).sum();
             if bytes > 0 {
@@ -278,7 +276,6 @@ impl ShardContext {
             if let Some(seal) = &mut log.moves.seal {
                 seal.is_imported = true;
             }
-            // The tail is the cache of the partition's newest batches.
             log.tail.remove_below(start);
             let freed_segment_starts = log.closed_below(start);
 
@@ -289,7 +286,6 @@ impl ShardContext {
             for (key, _) in &state_to_delete {
                 ops.push(WriteOp::Delete(keys::state(number, key)));
             }
-            // This only queues the write. `Withheld` sends it to the bucket without a copy on other brokers.
             let durable_write = self.write_durably(ops, WriteRoute::Withheld)?;
             (start, freed_segment_starts, durable_write)
         };

@@ -1,7 +1,4 @@
-//! The messages with which partitions move between *shards* (SlateDB databases), and their encoding.
-//!
-//! The old shard *seals* the partition against writes, and *exports* its segment list and its *state*, such as producers' sequences.
-//! The batches stay there, in their *home*, as a *loan* that the new shard reads. A *row* is an entry of a shard's database.
+//! The messages with which partitions move between shards, and their encoding.
 //!
 //! Numbers are big-endian. A message begins with its kind. Lists and byte strings begin with their length (4), and an optional
 //! value with 0 or 1. A new kind or field may be sent only when all brokers support it.
@@ -53,7 +50,6 @@ pub(super) enum Response {
 pub(super) struct ExportRequest {
     pub(super) id: PartitionId,
     pub(super) number: MoveNumber,
-    /// The shard to which the partition moves.
     pub(super) target: u32,
     /// The offset from which the segments are wanted.
     pub(super) segments_from: Offset,
@@ -77,7 +73,6 @@ pub(super) struct LoanRead {
     pub(super) id: PartitionId,
     /// The number under which the old shard stores the partition.
     pub(super) number: PartitionNumber,
-    /// The first bytes of the batches' keys.
     pub(super) prefix: SegmentPrefix,
     /// The range in which the last offsets of the wanted batches lie.
     pub(super) offsets: Range<Offset>,
@@ -143,7 +138,6 @@ impl Response {
         }
     }
 
-    /// Decodes a response. Returns `None` if it is invalid.
     pub(super) fn decode(mut input: Bytes) -> Option<Self> {
         let response = match input.try_get_u8().ok()? {
             EXPORT => Self::Export(Field::read(&mut input)?),
@@ -174,7 +168,6 @@ pub fn fuzz_shard_messages(input: &[u8]) {
     }
 }
 
-/// A part of a message.
 trait Field: Sized {
     fn write(&self, output: &mut BytesMut);
     /// Consumes the field from the start of `input`. Returns `None` if it is incomplete or invalid.

@@ -1,12 +1,12 @@
-//! Moves partitions between *shards*: SlateDB databases, each written by one broker, its *owner*.
+//! Moves partitions between shards.
 //!
-//! A move copies no batch from the *source* shard to the *target*. It copies only the *rows* (entries in SlateDB) that describe the
-//! partition, its segments and its state. Later moves have higher numbers.
+//! A move copies no batch from the *source* shard to the *target*. It copies only the rows that describe the partition,
+//! its segments and its state. Moves are numbered from 1 on.
 //!
 //! | step | shard | where |
 //! | --- | --- | --- |
 //! | damaged partitions are refused | source | [`admission`] |
-//! | the *catalog* (the cluster's metadata) stores the intent | | |
+//! | the catalog stores the intent | | |
 //! | the partition's row is sealed: it takes no more writes | source | [`seal`] |
 //! | the rows are fetched in pages, and written under a new partition number | target | [`export`], [`import`] |
 //! | the catalog stores the new shard, which opens the partition | | |
@@ -17,8 +17,8 @@
 //!
 //! Invariants:
 //!
-//! 1. At most one shard has an unsealed row of a partition. The source exports the rows only to the target that the seal names, and
-//!    only when the seal is *durable* (in the bucket). The *journal*, the copy of new writes on other brokers, may be lost.
+//! 1. At most one shard has an unsealed row of a partition. The source exports the rows only to the target that the
+//!    seal names, and only when the seal is in the bucket. The journal may be lost.
 //! 2. A move seals only a row that is older than the move. It is imported only if the target has no row from this move or a later one.
 //! 3. The newest sealed row of a partition stays until its topic is deleted. It prevents that the partition is created again in
 //!    that shard, or imported by a delayed request.
@@ -56,8 +56,6 @@ use super::writer::{WriteOp, WriteRoute};
 use super::{BucketStore, Shard, keys, rejected};
 
 /// The shards of other brokers.
-///
-/// A *lease* is the time for which an owner may answer reads without asking the controller whether it still owns the shard.
 pub trait RemoteShards: Send + Sync + 'static {
     /// Sends a request to the owner of a shard, which checks its lease before and after [`Shard::serve`].
     fn call(&self, shard: u32, request: Bytes) -> BoxFuture<'_, Result<Bytes, StoreError>>;
@@ -68,9 +66,7 @@ pub trait RemoteShards: Send + Sync + 'static {
 
 /// How an open shard reaches others.
 pub(super) struct ShardMoves {
-    /// The bucket, from which batches of other shards are read.
     pub(super) bucket: Bucket,
-    /// The number of this shard.
     pub(super) number: u32,
     store: OnceLock<Weak<BucketStore>>,
 }
@@ -107,7 +103,6 @@ struct MovedRow {
     move_number: MoveNumber,
 }
 
-/// The result of [`ShardContext::send_moved_rows`].
 enum MoveWrite<F> {
     /// The write is queued. The future completes when it is durable.
     Queued(F),
@@ -170,8 +165,8 @@ impl ShardContext {
         })
     }
 
-    /// Queues the rows of seals or imports as one write. The caller holds the lock of `registry`, the table of partitions in memory,
-    /// so that the write is queued before other tasks see these rows.
+    /// Queues the rows of seals or imports as one write. The caller holds the lock of `registry`, so that the write is
+    /// queued before other tasks see these rows.
     fn send_moved_rows(
         &self,
         mut ops: Vec<WriteOp>,

@@ -1,8 +1,7 @@
-//! Reads the batches that a moved partition has left in its old *shard* (a SlateDB database). These batches are called a *loan*,
-//! and the old shard is their *home*.
+//! Reads the batches that a moved partition has left in its old shard.
 //!
-//! The new shard sends the request, in `read_loan`. The home answers in `read_lent_rows`, with a *row* for each batch: either the
-//! batch itself, or a pointer into a *data object*, a file of batches that the reader then gets from the bucket.
+//! The borrower sends the request, in `read_loan`. The home answers in `read_lent_rows`, with the row of each batch. If
+//! that is a pointer, the borrower then reads the data object from the bucket.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -42,10 +41,8 @@ impl BucketPartitionHandle {
         }
     }
 
-    /// Reads the rows of the batches whose last offsets are in `offsets`, up to `max_bytes`. The first batch may be larger.
-    /// `prefix` is the first bytes of their keys.
-    ///
-    /// Returns the rows, and the size of the first batch that did not fit. That size is `None` if the range has no more batches.
+    /// Reads the rows of the batches whose last offsets are in `offsets`, up to `max_bytes`. The first batch may be
+    /// larger.
     pub(crate) async fn read_loan(
         &self,
         home: SegmentHome,
@@ -117,7 +114,6 @@ impl ShardContext {
     /// Fails unless the loan still has the whole range. Returning only the later batches would be wrong: the reader would assume
     /// that log compaction has removed the earlier ones.
     fn check_lent(&self, read: &LoanRead) -> Result<(), StoreError> {
-        // `sealed` has the partitions that have moved away from this shard.
         let partition = self.registry.read().sealed.get(&(read.id, read.number)).cloned();
         let partition = partition.ok_or_else(|| rejected("it has no loan of the partition"))?;
         partition.check_undamaged()?;
@@ -126,7 +122,6 @@ impl ShardContext {
         let offsets = &read.offsets;
         let mut segments = log.segments_in(offsets.clone()).iter();
         let is_within_log = log.log_start <= offsets.start && offsets.start < offsets.end && offsets.end <= log.end();
-        // `home` is set if the segment's batches were left behind by an earlier move. They have to be requested there.
         let is_lent =
             is_within_log && segments.all(|segment| segment.row.home.is_none() && segment.row.prefix == read.prefix);
         if !is_lent {

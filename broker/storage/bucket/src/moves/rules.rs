@@ -1,4 +1,4 @@
-//! The decisions of moves and loans, without I/O. See [`super`] for the terms, and for the invariants that they keep.
+//! The decisions of moves and loans, without I/O. See [`super`] for the invariants that they keep.
 
 use lockgate_log::store::{Offset, StoreError};
 

@@ -1,7 +1,4 @@
-//! The names of *data objects*, and the *rows* (values in SlateDB) that refer to them.
-//!
-//! A data object is a file of batches that a *shard* (a SlateDB database) keeps outside SlateDB. A *run* is its batches of one
-//! partition. All its batches have the same key *prefix*: a *class* of similar retention times, and the *time span* of the append.
+//! The names of data objects, and the rows that refer to them.
 //!
 //! Numbers are big-endian, and sizes (in parentheses) are in bytes.
 //!

@@ -1,4 +1,5 @@
-//! Data objects: large runs of batches that are written to the bucket once. SlateDB has only pointers to them.
+//! *Data objects*: large runs of batches that are written to the bucket once. SlateDB has only pointers to them. The
+//! batches that SlateDB stores itself are *inline*.
 //!
 //! Invariants:
 //!

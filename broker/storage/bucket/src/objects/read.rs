@@ -1,8 +1,6 @@
-//! Reads batches from *data objects*: files that a *shard* (a SlateDB database) keeps outside SlateDB. SlateDB's checksums do not
-//! cover them, so each batch is checked here.
+//! Reads batches from data objects. SlateDB's checksums do not cover them, so each batch is checked here.
 //!
-//! Each batch has a *row* in SlateDB. Its value is the batch itself (*inline*), or a *pointer* to a range of a data object. A *run*
-//! is a series of rows that are all inline, or that point to adjacent ranges, which one request reads.
+//! Here, a *run* is a series of rows that are all inline, or that point to adjacent ranges, which one request reads.
 
 use std::ops::Range;
 
@@ -40,7 +38,7 @@ enum BatchValue {
 }
 
 impl BatchRow {
-    /// Decodes a row's value. `prefix`, the first bytes of the row's key, is also part of the name of its data object.
+    /// Decodes a row's value. The `prefix` of the row's key is also part of the name of its data object.
     pub(crate) fn decode(
         home: Option<u32>,
         prefix: SegmentPrefix,
@@ -57,7 +55,6 @@ impl BatchRow {
         Ok(Self { last_offset, value: BatchValue::Pointer { home, object, range: pointer.range() } })
     }
 
-    /// Bytes of the batch.
     pub(crate) fn len(&self) -> usize {
         match &self.value {
             BatchValue::Inline(batch) => batch.len(),
@@ -69,7 +66,6 @@ impl BatchRow {
         matches!(self.value, BatchValue::Inline(_))
     }
 
-    /// The batch, if the row itself has it.
     fn inline_batch(&self) -> Option<LoadedBatch> {
         match &self.value {
             BatchValue::Inline(batch) => Some((self.last_offset, batch.clone())),

@@ -1,6 +1,6 @@
 //! Decides which batches of a group go into data objects.
 //!
-//! A *group* is the writes of one flush. A *run* is a group's batches of one partition under one segment prefix.
+//! A *run* is a group's batches of one partition under one segment prefix.
 
 use bytes::Bytes;
 use lockgate_log::store::Offset;

@@ -1,5 +1,5 @@
-//! Writes *rows* (keys with their values) to new SST files of a *shard*, a SlateDB database in the bucket, without opening it.
-//! To build a file, a temporary database in memory takes the rows and flushes them. Its only file is then uploaded.
+//! Writes rows to new SST files of a shard, without opening it. To build a file, a temporary database in memory takes
+//! the rows and flushes them. Its only file is then uploaded.
 
 use std::sync::Arc;
 
@@ -32,11 +32,8 @@ pub(crate) struct FileWriter<'a> {
     last_write_ms: i64,
     /// The seed for the name of the next file.
     seed: u64,
-    /// The size at which a file is full.
     pub(crate) max_bytes: usize,
-    /// The rows of the next file.
     ops: Vec<WriteOp>,
-    /// The size of `ops`.
     bytes: usize,
     /// The files that were uploaded since the last call of [`Self::finish`].
     files: Vec<SsTableView>,

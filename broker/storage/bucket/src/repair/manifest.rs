@@ -1,11 +1,9 @@
 //! Encodes SlateDB's manifest and its list of compactions, both in version 2. A repair has to write them itself, because SlateDB
 //! has no call that removes a damaged file from a manifest.
 //!
-//! They are FlatBuffers. Each field is a pair of its position in SlateDB's schema and its value. A comment has the field's
-//! name in that schema where the value does not tell it.
+//! They are FlatBuffers. Each field is a pair of its position in SlateDB's schema and its value.
 //!
-//! A *manifest* lists all files of a database. Each *segment*, the keys with one prefix, refers to its files by *views*: pairs
-//! of an id of their own and the file's id.
+//! Each of SlateDB's segments refers to its files by *views*: pairs of an id of their own and the file's id.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +24,7 @@ const COMPOSITE_FILTER: u8 = 1;
 pub(crate) struct Tree {
     /// The files that were flushed from memory and are not merged yet.
     pub(crate) l0: Vec<SsTableView>,
-    /// The *sorted runs*, each with its id: series of merged files whose keys do not overlap.
+    /// The sorted runs, each with its id.
     pub(crate) runs: Vec<(u32, Vec<SsTableView>)>,
 }
 

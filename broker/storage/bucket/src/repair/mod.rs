@@ -1,8 +1,4 @@
-//! Makes a damaged *shard*, a SlateDB database with many partitions, readable again, and accepts the loss.
-//!
-//! The shard's *owner* is the broker that writes it, and its *epoch* rises with each owner. Its *manifest* lists its files; each key
-//! *prefix* has files of its own. *Data objects* hold batches outside those files; `checksums` makes checks read them all. The *floor*
-//! is an object that records an epoch and a write-ahead log id that the shard has reached.
+//! Makes a damaged shard readable again, and accepts the loss.
 //!
 //! 1. A *lock manifest* with a higher epoch fences the owner. It names an unknown format of keys, so no broker opens the shard.
 //! 2. The readable data of the damaged prefixes is written to new files.
@@ -66,7 +62,8 @@ struct LockManifest {
 }
 
 /// Repairs a shard that [`check`](super::check()) has found damaged. Returns `None` if the shard is no longer damaged.
-/// If it has lost writes, its partitions skip offsets as `skip` says.
+/// With `checksums`, its checks read all data objects. If the shard has lost writes, its partitions skip offsets as
+/// `skip` says.
 pub fn repair<'a>(
     bucket: &'a Bucket,
     damage: &'a ShardReport,
@@ -105,7 +102,6 @@ async fn repair_shard(
 
     let report = find_damage_under_lock(&scan, damage, report_before).await?;
 
-    // Orphans are data objects that may hold lost batches, to which the new files no longer point.
     let orphans = rewrite::rewrite(&scan, &report.prefixes, &mut manifest).await?;
     let set_aside = format!("set-aside/{number}/{}", manifest.writer_epoch);
     copy_endangered(shard, &report, orphans, &bucket.path(&set_aside)).await?;
@@ -191,7 +187,7 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<LockManifest, StoreError>
     Ok(lock)
 }
 
-/// Sets each damaged *boundary* to 0. A boundary is the number up to which SlateDB has deleted a folder's old objects.
+/// Sets each damaged boundary to 0.
 async fn reset_damaged_boundaries(bucket: &Bucket, shard: Snapshot) -> Result<(), StoreError> {
     let boundaries = shard.folder("gc");
     for path in shard.damaged.into_inner().into_keys() {
@@ -241,7 +237,6 @@ async fn write_lock_manifest(bucket: &Bucket, shard: &mut Snapshot) -> Result<Lo
         let mut manifest = shard.manifest.as_ref().map(Manifest::of).unwrap_or_default();
         epoch_raise.apply(&mut manifest);
         if is_manifest_lost {
-            // `trees` are the files of each prefix.
             manifest.trees.clear();
         }
 

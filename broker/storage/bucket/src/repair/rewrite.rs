@@ -1,14 +1,10 @@
-//! Writes the content of a repaired *shard*, a SlateDB database with many partitions: the batches that can still be read, empty
-//! batches in place of lost ones, and matching *headers*, which describe the shard, its partitions and their segments.
+//! Writes the content of a repaired shard: the batches that can still be read, empty batches in place of lost ones, and
+//! matching headers.
 //!
-//! A *row* is a key of SlateDB with its value. A *gap* is a range of lost offsets. A *data object* holds batches outside SlateDB, and
-//! rows point to them. An *orphan* is a data object that may still contain lost batches, to which no row points any more.
+//! The files of the headers and of damaged prefixes are replaced. Intact prefixes only get their rows from the
+//! write-ahead log as additional files.
 //!
-//! Each key prefix has its own files. Those of the headers and of damaged prefixes are replaced. Intact prefixes only get their
-//! rows from the write-ahead log as additional files.
-//!
-//! Two things are called a run. A *sorted run* is a series of SlateDB's files. An [`ObjectRun`] is the batches of one partition in a
-//! data object, as the object's row lists them.
+//! An *orphan* is a data object that may still contain lost batches, to which no row points any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +36,6 @@ enum NewFiles {
 
 struct Rewrite<'a> {
     scan: &'a ShardScan,
-    /// Collects rows into files. Its `finish` returns the files since the previous call.
     files: FileWriter<'a>,
     /// The sizes of the segments that were written, by partition and start.
     sizes: BTreeMap<(PartitionNumber, Offset), u64>,
@@ -48,8 +43,8 @@ struct Rewrite<'a> {
     orphans: BTreeSet<ObjectName>,
 }
 
-/// Replaces the files of the headers and of the `damaged` prefixes in `manifest`, the shard's list of files, and adds files for the
-/// write-ahead log. Returns the orphans, which a broker would delete as unused.
+/// Replaces the files of the headers and of the `damaged` prefixes in `manifest`, and adds files for the write-ahead
+/// log. Returns the orphans, which a broker would delete as unused.
 pub(super) async fn rewrite(
     scan: &ShardScan,
     damaged: &BTreeSet<SegmentPrefix>,
@@ -134,7 +129,6 @@ impl Rewrite<'_> {
         Ok(found)
     }
 
-    /// Adds the prefix's data objects that are not in `object_rows` to the orphans.
     fn add_orphans_without_row(&mut self, prefix: SegmentPrefix, object_rows: &BTreeMap<ObjectName, ObjectRow>) {
         let first = lowest_object_name(prefix);
         let names = self.scan.objects.range(first..).map(|(name, _)| *name).take_while(|name| name.prefix == prefix);
@@ -226,7 +220,7 @@ impl Rewrite<'_> {
                 if let Some(new_bytes) = self.sizes.get(&(*number, segment.start)) {
                     row.bytes = *new_bytes;
                 }
-                // Only version 2 can name another shard as the place of the batches. `made_by` is 0 unless a move created the row.
+                // Only version 2 can name another shard as the place of the batches.
                 let has_moved = partition.row.moves.made_by > 0 || row.home.is_some();
                 let encoded = if has_moved { row.encode_version_2() } else { row.encode() };
                 rows.insert(keys::segment(*number, segment.start), encoded);
@@ -244,7 +238,7 @@ fn lowest_object_name(prefix: SegmentPrefix) -> ObjectName {
     ObjectName { prefix, id: ObjectId { epoch: 0, counter: 0 } }
 }
 
-/// Adds a batch to the runs of its data object. A run is the object's batches of one partition.
+/// Adds a batch to the runs of its data object.
 fn add_to_runs(runs: &mut Vec<ObjectRun>, partition: PartitionNumber, last_offset: Offset, bytes: u32) {
     match runs.last_mut() {
         Some(run) if run.partition == partition => {

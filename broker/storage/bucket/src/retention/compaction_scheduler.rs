@@ -1,13 +1,11 @@
-//! Chooses the next compactions of a *shard*, a SlateDB database with many partitions.
+//! Chooses the next compactions of a shard. There are two kinds:
 //!
-//! Each key *prefix* (SlateDB's *segment*) has files of its own, which the *manifest* lists: *L0 files*, flushed from memory, and
-//! sorted *runs*. There are two kinds of compactions:
-//!
-//! - A *merge* combines files into a run. It needs a *slot*, one of the permits that all shards of a broker share.
-//! - A *drain* drops all files of a prefix unread, once it has no *live* (undeleted) records. Nothing is drained while their sizes,
+//! - A merge combines files into a run, and needs a slot.
+//! - A *drain* drops all files of a prefix unread, once it has no live records. Nothing is drained while their sizes,
 //!   `live_bytes`, are unknown (`None`).
 //!
-//! SlateDB calls `propose` at each poll, and has its *worker* carry out the merges among the returned [`CompactionSpec`]s.
+//! SlateDB calls `propose` at each poll, and has its worker carry out the merges among the returned
+//! [`CompactionSpec`]s.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -29,7 +27,6 @@ use super::ShardRetention;
 
 impl CompactionSchedulerSupplier for ShardMerges {
     fn compaction_scheduler(&self, options: &CompactorOptions) -> Box<dyn CompactionScheduler + Send + Sync> {
-        // This signal makes SlateDB poll at once.
         let poll_signal = self.polls.coordinator();
         Box::new(RetentionScheduler {
             retention: self.retention.clone(),
@@ -126,7 +123,6 @@ impl RetentionScheduler {
                 prefix,
                 l0: segment.l0().iter().map(|file| source(SourceId::SstView(file.id), file.estimate_size())).collect(),
                 runs: runs.map(|run| source(SourceId::SortedRun(run.id), run.estimate_size())).collect(),
-                // Whether the period in which the prefix gets new records has ended.
                 is_over: self.retention.is_time_span_over(prefix),
                 // The map has no entry for a prefix without live records.
                 live_bytes: live_bytes.map(|live| live.get(&prefix).copied().unwrap_or(0)),
@@ -177,7 +173,7 @@ fn merge_spec(merge: &Merge, new_run: u32) -> CompactionSpec {
 /// Whether no live record is stored under this prefix.
 fn can_be_drained(prefix: SegmentPrefix, live_bytes: Option<&HashMap<SegmentPrefix, u64>>) -> bool {
     let Some(live_bytes) = live_bytes else { return false };
-    // The prefixes of metadata and of compacted topics are not tied to a period, and stay in use for ever.
+    // The prefixes of metadata and of compacted topics are not tied to a time span, and stay in use for ever.
     prefix.class.has_time_spans() && !live_bytes.contains_key(&prefix)
 }
 

@@ -1,7 +1,6 @@
-//! Frees the space of deleted records in a *shard*, a SlateDB database in the bucket that holds many partitions.
+//! Frees the space of a shard's deleted records.
 //!
-//! A batch's key begins with a *prefix*: the class of its topic's retention, and the time span of its append. So the records of a
-//! prefix expire at about the same time. Each prefix has files of its own, which SlateDB's *manifest* lists.
+//! The records of a key prefix expire at about the same time, and each prefix has files of its own.
 //!
 //! - `trim` stores a partition's new log start.
 //! - `compaction_scheduler` removes a prefix's files from the manifest once all its records are deleted.
@@ -10,9 +9,9 @@
 //!
 //! Batches that are stored outside SlateDB are deleted by `objects::sweep`.
 //!
-//! Invariants: only the shard's *owner*, the broker that writes it, drops data, and only once it knows all partitions. It goes by
-//! durable log starts, never by timestamps or record keys, so a crash cannot restore a log start without its records. It keeps
-//! what a *restore point*, a snapshot of the cluster, needs.
+//! Invariants: only the shard's owner drops data, and only once it knows all partitions. It goes by durable log starts,
+//! never by timestamps or record keys, so a crash cannot restore a log start without its records. It keeps what a
+//! restore point needs.
 
 mod compaction_filter;
 mod compaction_scheduler;
@@ -68,7 +67,7 @@ impl ShardRetention {
             // One map lookup serves all adjacent segments of a prefix: this runs at every poll of the compactor, and an old shard
             // has millions of segments.
             for segments in log.segments.chunk_by(|one, next| one.row.prefix == next.row.prefix) {
-                // If `home` is set, the batches are in a shard that the partition has moved away from, and count there.
+                // Foreign segments count in their home.
                 let live_segments =
                     segments.iter().filter(|segment| segment.row.end > log_start && segment.row.home.is_none());
                 let bytes: u64 = live_segments.map(|segment| segment.row.bytes).sum();
@@ -78,8 +77,8 @@ impl ShardRetention {
             }
         }
 
-        // `pending_checkpoints` counts the restore points that are being taken. They may need records below the log starts that were
-        // just read. This is checked last, because one may have begun during the loop.
+        // Restore points that are being taken may need records below the log starts that were just read. This is
+        // checked last, because one may have begun during the loop.
         if self.registry.read().pending_checkpoints > 0 {
             return None;
         }
@@ -114,7 +113,6 @@ mod tests {
         SegmentPrefix { class: RetentionClass::from_byte(3).expect("a class"), time_span }
     }
 
-    /// A shard at hour 9 that has used the numbers 0 and 1. Its partition 0 has a segment of ten offsets in each of these hours.
     pub(super) fn retention(
         hours: &[u32],
         loaded: bool,

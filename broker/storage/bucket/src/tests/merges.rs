@@ -1,4 +1,4 @@
-//! Merges and listings of real shards with tiny files, see `bucket/merges` and `bucket/listing.rs`.
+//! Merges and listings of real shards with tiny files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ async fn flush_batch_of(shard: &Shard, handle: &dyn PartitionStore, offset: Offs
     batch.to_vec()
 }
 
-/// The class, the number of L0 files and the sizes of the runs of each prefix with records.
+/// The files of each prefix with records.
 async fn record_files(shard: &Shard) -> Vec<(u8, usize, Vec<u64>)> {
     shard.context.db.refresh_manifest().await.expect("read");
     let manifest = shard.context.db.manifest();

@@ -48,7 +48,6 @@ fn environment_at(settings: BucketSettings, clock: Arc<dyn Clock>) -> ShardEnvir
     ShardEnvironment::new(settings, ClusterClock::new(clock), 16 << 20)
 }
 
-/// An environment with a manual clock.
 fn manual_environment(settings: BucketSettings, now_ms: i64) -> (Arc<ManualClock>, ShardEnvironment) {
     let clock = Arc::new(ManualClock::at(now_ms));
     (clock.clone(), environment_at(settings, clock))

@@ -1,4 +1,4 @@
-//! Retention from the log start to deleted objects, see `bucket/retention`.
+//! Retention from the log start to deleted objects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use super::super::{BucketSettings, BucketStore, Shard, ShardEnvironment};
 use super::{in_memory, manual_environment, open_with, settings, store_of};
 
 const MINUTE: i64 = 60_000;
-/// Padding of a batch (bytes).
 const PADDING: usize = 20_000;
 
 /// Options with a retention of an hour, and so with time spans of ten minutes.

@@ -21,7 +21,6 @@ pub(super) struct Window {
 }
 
 struct State {
-    /// The window's current size (bytes).
     size: usize,
     /// The total size of all transfers that have ended.
     done_bytes: u64,

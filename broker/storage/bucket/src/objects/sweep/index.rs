@@ -1,14 +1,9 @@
-//! An index in memory of the *data objects* (files of batches) of a *shard* (a SlateDB database with many partitions). The *sweep*,
-//! the task that deletes unused objects, learns from it which ones to examine.
-//!
-//! A *run* is an object's batches of one partition. It is *live* until all of them are deleted, or *replaced* by log compaction. An
-//! object without a live run is *dead*.
+//! An index in memory of a shard's data objects, from which the sweep learns which ones to examine.
 //!
 //! Keeping all runs would need too much memory, so objects with adjacent names form a *block*, which keeps one summary for each
 //! partition. The summary tells without a request whether a run may have died.
 //!
-//! A *name* consists of a *prefix* (the first bytes of its batches' keys), the writer's epoch and a *counter*, and sorts in that
-//! order. The names in a block differ only in their counters.
+//! Names sort by prefix, epoch and counter. The names in a block differ only in their counters.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -60,7 +55,6 @@ impl OffsetRanges {
     }
 }
 
-/// The smallest range that includes both.
 fn covering_range(one: &RangeInclusive<Offset>, other: &RangeInclusive<Offset>) -> RangeInclusive<Offset> {
     let start = *one.start().min(other.start());
     let end = *one.end().max(other.end());

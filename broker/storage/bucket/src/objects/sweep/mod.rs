@@ -1,25 +1,21 @@
-//! The *sweep* finds and deletes the unused *data objects* (files of batches in the bucket) of a *shard*: a SlateDB database that
-//! one broker, its *owner*, writes. [`task`] connects it to the shard.
+//! The *sweep* finds and deletes the unused data objects of a shard. [`task`] connects it to the shard.
 //!
-//! Each data object has a *row* in SlateDB, which lists its *runs*. A run is the object's batches of one partition. SlateDB also
-//! has a *pointer* to each of these batches, until log compaction *replaces* the batch.
-//!
-//! A run is *live* while one of its batches is neither replaced nor deleted. An object is *dead* if it has no live run,
-//! or no row. The row is absent if the shard's owner stopped between the upload and the write of the row, if retention
-//! has dropped all keys with the same *prefix* (first bytes), or if a sweep has removed the row.
+//! A run is *live* while one of its batches is neither replaced by log compaction nor deleted. An object is *dead* if
+//! it has no live run, or no row. The row is absent if the shard's owner stopped between the upload and the write of
+//! the row, if retention has dropped all keys with the same prefix, or if a sweep has removed the row.
 //!
 //! For example, an object has the offsets 0 to 9 of partition A, and 50 to 59 of B. When A's log start reaches 10, its
-//! first run dies. When B is deleted too, the object dies. Both changes count only once they are *durable* (in the bucket).
+//! first run dies. When B is deleted too, the object dies. Both changes count only once they are in the bucket.
 //!
 //! An object passes three fields of [`Sweeper`]: `uploaded` until its row is durable, `index` while it is live, and
 //! `dead` until it is deleted.
 //!
 //! A round does this:
 //!
-//! - It deletes the objects that have been dead for `garbage_age`, unless a *restore point* (a backup) needs them.
+//! - It deletes the objects that have been dead for `garbage_age`, unless a restore point needs them.
 //! - It learns of objects from the shard's uploads, and sometimes from a listing. It ignores those after the last durable one: their
 //!   rows may be on their way, or belong to a later owner. Nothing else keeps a former owner from deleting them.
-//! - It reads the rows of those [blocks](index) (groups of adjacent objects) that have new objects or deleted batches.
+//! - It reads the rows of those [blocks](index) that have new objects or deleted batches.
 //! - It removes the rows of dead objects. They count as dead only when that write is durable, and with it all that the round has read.
 
 mod index;
@@ -180,7 +176,6 @@ impl Sweeper {
         }
     }
 
-    /// Runs one round.
     async fn sweep(&mut self, shard: &impl SweptShard) -> RoundErrors {
         self.round += 1;
         let deleting = self.delete_dead(shard).await.err();

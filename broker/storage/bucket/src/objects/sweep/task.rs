@@ -1,7 +1,4 @@
-//! The *sweep*: the task that deletes the unused *data objects* (files of batches in the bucket) of a *shard* (a SlateDB database).
-//! [`Sweeper`] has the algorithm, which runs in *rounds*, and [`OpenShard`] gives it access to the real shard.
-//!
-//! A *row* is an entry in SlateDB. Each data object has one, and so has the *pointer* to each of its batches.
+//! The task that runs the [`Sweeper`]'s rounds, and gives it access to the real shard.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -38,9 +35,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The state that a shard shares with its sweep.
 #[derive(Default)]
 pub(crate) struct SweepState {
-    /// The objects whose upload has begun since the last round.
     uploaded: Mutex<Vec<SizedObject>>,
-    /// The offsets that log compaction may have replaced since the last round.
     replaced: Mutex<OffsetRanges>,
     usage: Mutex<DataObjectUsage>,
 }
@@ -64,7 +59,6 @@ impl Shard {
     }
 }
 
-/// Sweeps at intervals until the shard is closed.
 pub(crate) async fn run_sweep(shard: Arc<ShardContext>, stop: CancellationToken) {
     let may_have_objects = shard.registry.read().formats.contains(&Format::DataObjects);
     let mut sweeper = Sweeper::new(shard.settings.garbage_age, may_have_objects);
@@ -100,7 +94,6 @@ struct DamagedRow;
 pub(super) struct OpenShard {
     shard: Arc<ShardContext>,
     opened: Instant,
-    /// Finds out which objects are *pinned*: a backup still needs them.
     pinned: tokio::sync::Mutex<PinnedObjects>,
 }
 
@@ -117,7 +110,6 @@ impl OpenShard {
     ) -> Result<(), StoreError> {
         let read_error = |error: slatedb::Error| rejected(format_args!("reading rows failed: {error}"));
         let options = ScanOptions::default().with_read_ahead_bytes(READ_AHEAD_BYTES).with_cache_blocks(false);
-        // `catch_damage` turns a panic of SlateDB's decoders into an error.
         let mut rows = catch_damage(self.shard.db.scan_with_options(range, &options)).await.map_err(read_error)?;
         while let Some(row) = catch_damage(rows.next()).await.map_err(read_error)? {
             let result = ShardKey::parse(&row.key).ok_or(DamagedRow).and_then(|key| visit(key, &row.value));
@@ -132,7 +124,6 @@ impl SweptShard for OpenShard {
         self.opened.elapsed()
     }
 
-    /// The last object up to which all rows are in the bucket, or never will be.
     fn last_durable(&self) -> ObjectId {
         self.shard.objects.last_durable()
     }
@@ -178,7 +169,6 @@ impl SweptShard for OpenShard {
         Ok(rows)
     }
 
-    /// The object of each batch, by the batch's last offset. `prefix` is the first bytes of the batches' keys.
     async fn pointers(
         &self,
         prefix: SegmentPrefix,
@@ -199,7 +189,8 @@ impl SweptShard for OpenShard {
     }
 
     async fn write_rows(&self, rows: Vec<(ObjectName, Option<ObjectRow>)>) -> Result<(), StoreError> {
-        // Other brokers get no copy of this write: they may lack the writes of log compaction that these rows depend on.
+        // The journal's members do not get this write: they may lack the writes of log compaction that these rows
+        // depend on.
         self.shard.write_durably(row_ops(rows), WriteRoute::Bucket)?.await
     }
 

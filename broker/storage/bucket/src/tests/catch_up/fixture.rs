@@ -136,7 +136,7 @@ impl ColdShard {
         Self::open(self.store.inner.clone(), self.partitions.len() as i32, cache_bytes).await
     }
 
-    /// The result of `work`, and its requests and bytes.
+    /// Runs `work`, and counts its reads.
     pub(super) async fn count<T>(&self, work: impl Future<Output = T>) -> (T, u64, u64) {
         let before = self.requests.of(RequestKind::Get);
         let result = work.await;
@@ -145,7 +145,7 @@ impl ColdShard {
     }
 }
 
-/// Reads partitions from `from` to `until`, in responses of up to `max_bytes` for each.
+/// Reads these offsets of the partitions, in responses of up to `max_bytes` for each.
 pub(super) async fn consume(
     partitions: &[Arc<dyn PartitionStore>],
     (from, until): (Offset, Offset),

@@ -25,7 +25,7 @@ fn range(from: Offset, until: Offset, max_bytes: usize) -> ReadRange {
     ReadRange { from, until, max_bytes, at_least_one: true }
 }
 
-/// Appends `count` batches of `kib` to every partition in one group, and adds them to `logs`. Each batch has 10 offsets.
+/// Appends the batches to every partition in one group, and adds them to `logs`. Each batch has 10 offsets.
 async fn write_group(cold: &ColdShard, logs: &mut [Vec<Bytes>], count: usize, kib: usize) {
     let end = |log: &Vec<Bytes>| 10 * log.len() as Offset;
     for (index, log) in logs.iter_mut().enumerate() {

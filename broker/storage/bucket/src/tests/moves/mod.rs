@@ -73,7 +73,6 @@ struct Network {
     owners: Mutex<HashMap<u32, Arc<Shard>>>,
     is_down: AtomicBool,
     has_no_leases: AtomicBool,
-    /// Size of each response.
     responses: Mutex<Vec<usize>>,
     calls: AtomicUsize,
 }
@@ -106,7 +105,6 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Opens this many shards, numbered from 0.
     async fn new(shards: u32, settings: BucketSettings) -> Self {
         let test_store = TestStore::new(ConditionalWrites::Honored);
         let mut cluster = Self {

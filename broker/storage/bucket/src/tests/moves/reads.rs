@@ -148,7 +148,6 @@ async fn replacement_writes_unchanged_foreign_batches_and_reads_wait_for_them() 
 
 #[tokio::test]
 async fn lost_batch_is_an_error_and_never_a_gap() {
-    // The lost batch's segment is known to be complete or has to be counted, and it is in its home or has moved.
     for (lost, reopens, moves) in
         [(1, false, false), (2, true, false), (7, true, false), (4, false, true), (0, true, true)]
     {
