@@ -36,12 +36,12 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Requests below this size usually get their response within some tens of milliseconds. This size and the timeouts
 /// below are what AWS recommends.
-const SMALL_REQUEST: usize = 512 << 10;
+const SMALL_REQUEST_BYTES: usize = 512 << 10;
 /// The base timeouts of the first and second attempt at a small request. Twice the average response time is added to
 /// each. The third and last attempt has [`REQUEST_TIMEOUT`].
 const FIRST_ATTEMPT_TIMEOUTS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(4)];
 /// A response time enters the moving average with at most this, so that an outage does not inflate later timeouts.
-const MAX_USUAL_MS: u64 = 5_000;
+const MAX_SAMPLE_MS: u64 = 5_000;
 /// A response fails if no further part of its body arrives for this long. object_store then requests the rest.
 const BODY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause before status 429 is passed on. Some stores let an object change only once a second (Google Cloud Storage,
@@ -151,7 +151,7 @@ impl StoreHttpService {
         Ok(Self {
             client: build_client(builder(), roots)?,
             background,
-            early_retrier: Some(EarlyRetrier { unpooled, usual_ms: AtomicU64::new(0) }),
+            early_retrier: Some(EarlyRetrier { unpooled, average_ms: AtomicU64::new(0) }),
         })
     }
 
@@ -173,7 +173,7 @@ struct EarlyRetrier {
     unpooled: Client,
     /// The moving average of the response time of small requests. It extends their timeouts, so that a slow store gets
     /// no needless retries.
-    usual_ms: AtomicU64,
+    average_ms: AtomicU64,
 }
 
 impl EarlyRetrier {
@@ -185,8 +185,8 @@ impl EarlyRetrier {
         let mut attempts = FuturesUnordered::new();
         attempts.push(self.send_timed(pooled, request.clone()));
         for base_timeout in FIRST_ATTEMPT_TIMEOUTS {
-            let usual_time = Duration::from_millis(self.usual_ms.load(Ordering::Relaxed));
-            let wait = base_timeout + 2 * usual_time;
+            let average_time = Duration::from_millis(self.average_ms.load(Ordering::Relaxed));
+            let wait = base_timeout + 2 * average_time;
             if let Ok(response) = timeout(wait, attempts.select_next_some()).await {
                 return response;
             }
@@ -210,11 +210,11 @@ impl EarlyRetrier {
     async fn send_timed(&self, client: &Client, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let began = Instant::now();
         let response = send(client, request).await?;
-        let took_ms = (began.elapsed().as_millis() as u64).min(MAX_USUAL_MS);
+        let took_ms = (began.elapsed().as_millis() as u64).min(MAX_SAMPLE_MS);
 
         // The new sample makes up a quarter of the moving average.
-        let average_ms = (3 * self.usual_ms.load(Ordering::Relaxed) + took_ms) / 4;
-        self.usual_ms.store(average_ms, Ordering::Relaxed);
+        let average_ms = (3 * self.average_ms.load(Ordering::Relaxed) + took_ms) / 4;
+        self.average_ms.store(average_ms, Ordering::Relaxed);
         Ok(response)
     }
 }
@@ -262,7 +262,7 @@ fn is_listing(request: &HttpRequest) -> bool {
 /// Whether the request is safe to repeat, and should get its response quickly.
 fn may_retry_early(request: &HttpRequest) -> bool {
     let is_repeatable = matches!(*request.method(), Method::GET | Method::HEAD | Method::PUT);
-    let is_small = request.body().content_length() < SMALL_REQUEST;
+    let is_small = request.body().content_length() < SMALL_REQUEST_BYTES;
     let is_expected_to_be_slow = is_copy(request.headers()) || request.extensions().get::<BulkUpload>().is_some();
     is_repeatable && is_small && !is_expected_to_be_slow
 }

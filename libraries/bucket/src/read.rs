@@ -12,10 +12,10 @@ use object_store::{Error, ObjectStore, ObjectStoreExt};
 use super::Bucket;
 
 /// It is far more than any text under `public/` and `admin/` has.
-const MAX_TEXT: u64 = 1 << 20;
-const MAX_REASON: usize = 300;
+const MAX_TEXT_BYTES: u64 = 1 << 20;
+const MAX_REASON_CHARACTERS: usize = 300;
 /// A longer text is not an error's code.
-const MAX_CODE: usize = 64;
+const MAX_CODE_BYTES: usize = 64;
 
 /// Why a text object cannot be read. The reasons hold no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Bucket {
             Ok(object) => object,
             Err(error) => return Err(self.read_error(name, &error).await),
         };
-        if object.meta.size > MAX_TEXT {
+        if object.meta.size > MAX_TEXT_BYTES {
             return Err(ReadError::Unusable("it is too large"));
         }
 
@@ -114,7 +114,7 @@ pub fn store_error_code(error: &Error) -> Option<String> {
 }
 
 fn is_error_code(text: &str) -> bool {
-    text.len() <= MAX_CODE && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    text.len() <= MAX_CODE_BYTES && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// The message of an error response.
@@ -124,7 +124,7 @@ pub(super) fn response_reason(status: impl Display, body: &str) -> String {
 
 fn shortened(reason: &str) -> String {
     let line = reason.lines().next().unwrap_or_default().trim().trim_end_matches('.');
-    line.chars().take(MAX_REASON).collect()
+    line.chars().take(MAX_REASON_CHARACTERS).collect()
 }
 
 /// The text of an error. That of a PEM or JSON parser is replaced, because it may quote a key from the input.

@@ -142,7 +142,7 @@ fn base_builder(bucket: &str, endpoint: Option<&str>, variables: &Variables) -> 
 }
 
 /// Asks S3 for the bucket's region, which may differ from that of the environment or profile. If S3 cannot be reached or reports no
-/// region, the environment's is assumed. The error is [`OpenError::Missing`] whenever a later attempt may succeed.
+/// region, the environment's is assumed. The error is [`OpenError::Transient`] whenever a later attempt may succeed.
 async fn bucket_region(bucket: &str, environment_region: Option<String>) -> Result<String, OpenError> {
     const HINT: &str = "set it in the URL with ?region=…";
     if bucket.ends_with(DIRECTORY_BUCKET_SUFFIX) {
@@ -162,12 +162,12 @@ async fn bucket_region(bucket: &str, environment_region: Option<String>) -> Resu
     match fetch_region(&address).await {
         Ok(region) => Ok(region),
         Err(RegionError::NoBucket) => {
-            Err(OpenError::Missing("the bucket does not exist; create it, or correct its name".to_owned()))
+            Err(OpenError::Transient("the bucket does not exist; create it, or correct its name".to_owned()))
         }
         Err(RegionError::Unreachable(reason)) => environment_region.ok_or_else(|| {
-            OpenError::Missing(format!("the bucket's region cannot be looked up in S3 ({reason}); {HINT}"))
+            OpenError::Transient(format!("the bucket's region cannot be looked up in S3 ({reason}); {HINT}"))
         }),
-        Err(RegionError::Missing) => environment_region
+        Err(RegionError::NoRegionHeader) => environment_region
             .ok_or_else(|| OpenError::Permanent(format!("S3 did not return the bucket's region; {HINT}"))),
     }
 }
@@ -177,8 +177,7 @@ async fn bucket_region(bucket: &str, environment_region: Option<String>) -> Resu
 pub(super) enum RegionError {
     NoBucket,
     Unreachable(String),
-    /// The response has no header with the region.
-    Missing,
+    NoRegionHeader,
 }
 
 /// Asks S3 for the region of a bucket, which it reports without authentication.
@@ -191,5 +190,5 @@ pub(super) async fn fetch_region(address: &str) -> Result<String, RegionError> {
     }
 
     let region = response.headers().get(REGION_HEADER).and_then(|region| region.to_str().ok());
-    region.map(str::to_owned).ok_or(RegionError::Missing)
+    region.map(str::to_owned).ok_or(RegionError::NoRegionHeader)
 }

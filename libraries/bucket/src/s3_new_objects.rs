@@ -48,6 +48,13 @@ enum LastSeen {
     Absent { checks: u8 },
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Existence {
+    HasExisted,
+    KnownMissing,
+    Unknown,
+}
+
 /// Which objects this process has written, read, listed and missed.
 #[derive(Default)]
 struct ObjectHistory {
@@ -100,15 +107,16 @@ impl ObjectHistory {
         self.others.insert(path.clone(), last_seen);
     }
 
-    fn has_existed(&self, path: &Path) -> Option<bool> {
+    fn existence(&self, path: &Path) -> Existence {
         if let Some((folder, number)) = folder_and_number(path)
             && let Some(newest) = self.newest_numbers.get(folder)
         {
-            return Some(number <= *newest);
+            return if number <= *newest { Existence::HasExisted } else { Existence::KnownMissing };
         }
-        match self.others.get(path)? {
-            LastSeen::Present => Some(true),
-            LastSeen::Absent { checks } => (*checks >= CHECKS_BEFORE_POLLING).then_some(false),
+        match self.others.get(path) {
+            Some(LastSeen::Present) => Existence::HasExisted,
+            Some(LastSeen::Absent { checks }) if *checks >= CHECKS_BEFORE_POLLING => Existence::KnownMissing,
+            Some(LastSeen::Absent { .. }) | None => Existence::Unknown,
         }
     }
 
@@ -167,8 +175,8 @@ impl NewObjectStore {
                 response => return response,
             };
 
-            let has_existed = lock(&self.history).has_existed(path);
-            let is_expected = has_existed == Some(false) && lock(&self.history).is_store_reliable();
+            let existence = lock(&self.history).existence(path);
+            let is_expected = existence == Existence::KnownMissing && lock(&self.history).is_store_reliable();
             if is_expected {
                 return Err(not_found);
             }
@@ -181,7 +189,7 @@ impl NewObjectStore {
             }
 
             // Otherwise the 404 may have been right, with another broker creating the object just after it.
-            if was_listed || has_existed == Some(true) {
+            if was_listed || existence == Existence::HasExisted {
                 lock(&self.history).note_wrong_answer(path);
             }
             if was_listed {

@@ -44,7 +44,7 @@ enum GroupRole {
 /// Describes a group. The acknowledger uses it once the group is stored in the bucket.
 pub(super) struct GroupEnd {
     /// When the group's flush began. `None` if the group is flushed together with a later one.
-    pub(super) flushed: Option<Instant>,
+    pub(super) flush_started: Option<Instant>,
     pub(super) bytes: usize,
     /// The bytes that were appended to the shard but not yet in the bucket when the group ended.
     pub(super) bytes_in_flight: usize,
@@ -56,7 +56,7 @@ pub(super) struct GroupEnd {
 impl GroupEnd {
     fn report_stored(&self, shard: &ShardContext) {
         shard.objects.advance_last_durable(self.last_object);
-        if let Some(flush_start) = self.flushed {
+        if let Some(flush_start) = self.flush_started {
             shard.throttle.adjust_window(flush_start.elapsed(), self.bytes, self.bytes_in_flight);
         }
     }
@@ -180,7 +180,7 @@ struct PendingWrites {
     writes: VecDeque<PendingWrite>,
     /// The number of writes at the front of `writes` that [`Self::acknowledge`] has passed, and that only wait for the bucket.
     /// In the module's example it ends up as 1, for write 8.
-    held: usize,
+    acknowledged_count: usize,
 }
 
 impl PendingWrites {
@@ -193,7 +193,7 @@ impl PendingWrites {
 
         // The journal may acknowledge writes only while the oldest undurable write is recent. So this comes after
         // `release`, which updates the age of that write.
-        let acknowledged_sequence = shard.acknowledged(durable_sequence);
+        let acknowledged_sequence = shard.acknowledged_sequence(durable_sequence);
         self.acknowledge(acknowledged_sequence, &mut ends);
 
         ends.publish();
@@ -205,20 +205,20 @@ impl PendingWrites {
     /// Adds the batches of the journaled writes up to `sequence` to `ends`. The writes stay in the queue. The last
     /// write of a group is skipped, because only the bucket acknowledges its batches.
     fn acknowledge(&mut self, sequence: u64, ends: &mut NewEnds) {
-        while let Some(write) = self.writes.get(self.held)
+        while let Some(write) = self.writes.get(self.acknowledged_count)
             && write.sequence <= sequence
         {
             if matches!(write.group, GroupRole::Journaled) {
                 ends.add(&write.batches);
             }
-            self.held += 1;
+            self.acknowledged_count += 1;
         }
     }
 
     fn pop_durable(&mut self, durable_sequence: u64) -> Option<PendingWrite> {
         let write = self.writes.pop_front_if(|write| write.sequence <= durable_sequence)?;
-        // The held writes are the oldest. So if there are any, this was one of them.
-        self.held = self.held.saturating_sub(1);
+        // The acknowledged writes are the oldest. So if there are any, this was one of them.
+        self.acknowledged_count = self.acknowledged_count.saturating_sub(1);
         Some(write)
     }
 

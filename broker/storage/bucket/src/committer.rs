@@ -25,7 +25,7 @@ pub(super) struct EndedGroup {
     pub(super) ops: Vec<WriteOp>,
     pub(super) uploads: Vec<Upload>,
     /// Notifies the callers that wait until scans of SlateDB see the group.
-    pub(super) readable: Vec<oneshot::Sender<()>>,
+    pub(super) readable_waiters: Vec<oneshot::Sender<()>>,
     /// Whether the write-ahead log is to be flushed after the group.
     pub(super) flush: bool,
     /// The checkpoint of a restore point, which begins after this group and before the next.
@@ -51,7 +51,7 @@ async fn commit_all(shard: &ShardContext, groups: &mut mpsc::UnboundedReceiver<E
 }
 
 async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
-    let EndedGroup { sequence, ops, uploads, readable, flush, checkpoint } = group;
+    let EndedGroup { sequence, ops, uploads, readable_waiters, flush, checkpoint } = group;
     for upload in uploads {
         upload.finish().await?;
     }
@@ -63,7 +63,7 @@ async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
         shard.memory.broker.check_memtables(&shard.settings);
     }
 
-    for caller in readable {
+    for caller in readable_waiters {
         let _ = caller.send(());
     }
     if flush {

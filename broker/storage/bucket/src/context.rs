@@ -46,10 +46,10 @@ pub(super) struct ShardContext {
     /// Wakes the flusher: SlateDB has a group that is to be flushed.
     pub(super) group_written: Notify,
     /// Whether [`Self::request_flush`] was called since the last flush began.
-    bucket_awaited: AtomicBool,
+    is_flush_requested: AtomicBool,
     journal: OnceLock<Arc<dyn ShardJournal>>,
     /// The sequence number of the last write that all journal members have.
-    journaled: AtomicU64,
+    journaled_sequence: AtomicU64,
     commands: mpsc::UnboundedSender<WriteCommand>,
     writes_stopped: AtomicBool,
     /// Why the shard has failed, or `None` while it works.
@@ -86,9 +86,9 @@ impl ShardContext {
             flush_requested: Notify::new(),
             acknowledger_due: Notify::new(),
             group_written: Notify::new(),
-            bucket_awaited: AtomicBool::new(false),
+            is_flush_requested: AtomicBool::new(false),
             journal: OnceLock::new(),
-            journaled: AtomicU64::new(0),
+            journaled_sequence: AtomicU64::new(0),
             commands,
             writes_stopped: AtomicBool::new(false),
             failed: watch::Sender::new(None),
@@ -191,7 +191,7 @@ impl ShardContext {
 
     /// Records that all journal members have the writes up to `sequence`.
     pub(super) fn acknowledge(&self, sequence: u64) {
-        let previous_sequence = self.journaled.fetch_max(sequence, Ordering::AcqRel);
+        let previous_sequence = self.journaled_sequence.fetch_max(sequence, Ordering::AcqRel);
         if sequence > previous_sequence {
             self.acknowledger_due.notify_one();
         }
@@ -199,27 +199,27 @@ impl ShardContext {
 
     /// The sequence number of the last acknowledged write. The journal does not count while a write has waited too long
     /// for the bucket.
-    pub(super) fn acknowledged(&self, durable_sequence: u64) -> u64 {
+    pub(super) fn acknowledged_sequence(&self, durable_sequence: u64) -> u64 {
         if self.memory.undurable_age().is_some_and(|age| age > MAX_UNDURABLE_AGE) {
             durable_sequence
         } else {
-            durable_sequence.max(self.journaled.load(Ordering::Acquire))
+            durable_sequence.max(self.journaled_sequence.load(Ordering::Acquire))
         }
     }
 
     /// Makes the writer flush as soon as it would without a journal, because a caller waits for the bucket.
     pub(super) fn request_flush(&self) {
-        self.bucket_awaited.store(true, Ordering::Release);
+        self.is_flush_requested.store(true, Ordering::Release);
         self.flush_requested.notify_one();
     }
 
     /// Whether the next flush can be delayed: the journal acknowledges the writes, and no caller waits for the bucket.
     pub(super) fn may_flush_late(&self) -> bool {
-        !self.bucket_awaited.load(Ordering::Acquire) && self.journal().is_some_and(|journal| journal.acknowledges())
+        !self.is_flush_requested.load(Ordering::Acquire) && self.journal().is_some_and(|journal| journal.acknowledges())
     }
 
-    pub(super) fn flush_starts(&self) {
-        self.bucket_awaited.store(false, Ordering::Release);
+    pub(super) fn clear_flush_request(&self) {
+        self.is_flush_requested.store(false, Ordering::Release);
     }
 
     /// Counts the bytes of a group's batches.

@@ -110,7 +110,7 @@ impl BucketPartitionHandle {
         let read = ReadRange { from: offsets.start, until: offsets.end, max_bytes: usize::MAX, at_least_one: true };
         let mut scan = RowScan::new(self, read, INITIAL_OFFSETS_PER_BATCH);
         while !scan.is_done() {
-            scan.advance(COUNTED_BYTES, /* max_offsets */ Offset::MAX).await?;
+            scan.advance(COUNTED_BYTES).await?;
             // Only the sum in `scan.bytes` is needed.
             scan.rows.clear();
         }

@@ -43,7 +43,7 @@ pub(super) struct NumberedFolder {
     boundary: Option<Path>,
     /// The lowest number that is listed.
     start: AtomicU64,
-    listings: AtomicU64,
+    listing_count: AtomicU64,
 }
 
 impl NumberedFolder {
@@ -57,7 +57,7 @@ impl NumberedFolder {
     }
 
     fn new(store: Arc<dyn ObjectStore>, path: Path, boundary: Option<Path>) -> Arc<Self> {
-        Arc::new(Self { store, path, boundary, start: AtomicU64::new(UNKNOWN), listings: AtomicU64::new(0) })
+        Arc::new(Self { store, path, boundary, start: AtomicU64::new(UNKNOWN), listing_count: AtomicU64::new(0) })
     }
 
     /// Notes that this owner has written an object of the write-ahead log. Only the first call has an effect: that object is the
@@ -77,7 +77,7 @@ impl NumberedFolder {
             self.move_start(start, oldest);
         }
 
-        let earlier_listings = self.listings.fetch_add(1, Ordering::Relaxed);
+        let earlier_listings = self.listing_count.fetch_add(1, Ordering::Relaxed);
         let is_whole_listing_due = earlier_listings % WHOLE_LISTING_INTERVAL == FIRST_WHOLE_LISTING;
         if is_whole_listing_due {
             tokio::spawn(self.find_older_garbage());

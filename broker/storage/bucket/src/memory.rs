@@ -40,12 +40,12 @@ pub(super) type FlushObserver = Arc<dyn Fn(Duration) + Send + Sync>;
 /// The memory that all shards of a broker use.
 #[derive(Default)]
 pub struct BrokerMemory {
-    shards: AtomicUsize,
-    undurable: AtomicUsize,
-    memtables: AtomicUsize,
+    open_shards: AtomicUsize,
+    undurable_bytes: AtomicUsize,
+    memtable_bytes: AtomicUsize,
     /// The memtable bytes of each open shard that is not flushing now, by the id of its [`ShardMemory`].
-    active: Mutex<BTreeMap<usize, usize>>,
-    next_shard: AtomicUsize,
+    flush_candidates: Mutex<BTreeMap<usize, usize>>,
+    next_shard_id: AtomicUsize,
     recent: Mutex<RecentBatches>,
     /// Wakes all shards, because an idle one may have the largest memtable.
     pub(super) memtables_full: Notify,
@@ -66,25 +66,25 @@ struct RecentBatch {
 
 impl BrokerMemory {
     pub fn undurable_bytes(&self) -> usize {
-        self.undurable.load(Ordering::Acquire)
+        self.undurable_bytes.load(Ordering::Acquire)
     }
 
     /// Estimated bytes of the writes that are not in SlateDB's files yet.
     pub fn memtable_bytes(&self) -> usize {
-        self.memtables.load(Ordering::Acquire)
+        self.memtable_bytes.load(Ordering::Acquire)
     }
 
     /// The id of the shard with the largest memtable, if all memtables together are too large. Flushing one shard at a time
     /// gives larger files than flushing all at once, and needs less memory for copies.
     fn next_to_flush(&self, settings: &BucketSettings) -> Option<usize> {
-        let active = self.active.lock();
+        let flush_candidates = self.flush_candidates.lock();
         // A shard counts with at most one full memtable, because SlateDB flushes a full one by itself.
         let full_memtable = settings.l0_bytes;
-        let total_bytes: usize = active.values().map(|&bytes| bytes.min(full_memtable)).sum();
+        let total_bytes: usize = flush_candidates.values().map(|&bytes| bytes.min(full_memtable)).sum();
         if total_bytes <= memtable_flush_threshold(settings) {
             return None;
         }
-        active.iter().max_by_key(|(_, bytes)| **bytes).map(|(shard, _)| *shard)
+        flush_candidates.iter().max_by_key(|(_, bytes)| **bytes).map(|(shard, _)| *shard)
     }
 
     /// Wakes each shard's flushing task if one of the memtables has to be flushed.
@@ -95,8 +95,8 @@ impl BrokerMemory {
     }
 
     /// The number of open shards, but at least 1, so that callers can divide by it.
-    fn shards(&self) -> usize {
-        self.shards.load(Ordering::Relaxed).max(1)
+    fn open_shards(&self) -> usize {
+        self.open_shards.load(Ordering::Relaxed).max(1)
     }
 
     /// Adds recent batches, and evicts the oldest from their partitions until at most `limit` bytes remain.
@@ -148,16 +148,16 @@ pub(super) struct ShardMemory {
 /// The memory of one shard (bytes).
 #[derive(Default)]
 struct ShardUsage {
-    undurable: usize,
+    undurable_bytes: usize,
     /// The time since which the oldest undurable batch has been waiting.
     oldest_undurable: Option<Instant>,
-    /// The part of `undurable` that belongs to internal topics.
-    internal: usize,
-    /// The part of `undurable` that was given to the journal.
-    journaled: usize,
+    /// The part of `undurable_bytes` that belongs to internal topics.
+    internal_bytes: usize,
+    /// The part of `undurable_bytes` that was given to the journal.
+    journaled_bytes: usize,
     /// The writes in the memtables, oldest first.
     memtable_writes: VecDeque<MemtableWrite>,
-    memtable: usize,
+    memtable_bytes: usize,
     phase: ShardPhase,
 }
 
@@ -182,9 +182,9 @@ struct MemtableWrite {
 
 impl ShardMemory {
     pub(super) fn new(broker: Arc<BrokerMemory>) -> Self {
-        broker.shards.fetch_add(1, Ordering::Relaxed);
+        broker.open_shards.fetch_add(1, Ordering::Relaxed);
         Self {
-            id: broker.next_shard.fetch_add(1, Ordering::Relaxed),
+            id: broker.next_shard_id.fetch_add(1, Ordering::Relaxed),
             broker,
             usage: Mutex::default(),
             flush_observer: OnceLock::new(),
@@ -196,11 +196,11 @@ impl ShardMemory {
         let mut usage = self.usage.lock();
         if usage.is_open() {
             usage.phase = ShardPhase::Closed;
-            self.broker.shards.fetch_sub(1, Ordering::Relaxed);
-            self.broker.undurable.fetch_sub(usage.undurable, Ordering::AcqRel);
-            self.broker.memtables.fetch_sub(usage.memtable, Ordering::AcqRel);
+            self.broker.open_shards.fetch_sub(1, Ordering::Relaxed);
+            self.broker.undurable_bytes.fetch_sub(usage.undurable_bytes, Ordering::AcqRel);
+            self.broker.memtable_bytes.fetch_sub(usage.memtable_bytes, Ordering::AcqRel);
         }
-        self.update_active(&usage);
+        self.update_flush_candidate(&usage);
     }
 
     /// Counts a batch until it is durable. Returns false if internal topics, which are not throttled, exceed their own limit.
@@ -208,16 +208,16 @@ impl ShardMemory {
         let mut usage = self.usage.lock();
         if is_internal {
             // A single batch is accepted even if it is larger than the limit.
-            if usage.internal > 0 && usage.internal + bytes > MAX_UNDURABLE_INTERNAL_BYTES {
+            if usage.internal_bytes > 0 && usage.internal_bytes + bytes > MAX_UNDURABLE_INTERNAL_BYTES {
                 return false;
             }
-            usage.internal += bytes;
+            usage.internal_bytes += bytes;
         }
 
-        usage.undurable += bytes;
+        usage.undurable_bytes += bytes;
         usage.oldest_undurable.get_or_insert_with(Instant::now);
         if usage.is_open() {
-            self.broker.undurable.fetch_add(bytes, Ordering::AcqRel);
+            self.broker.undurable_bytes.fetch_add(bytes, Ordering::AcqRel);
         }
         true
     }
@@ -244,12 +244,12 @@ impl ShardMemory {
             self.report_waiting_time(&usage);
         }
 
-        usage.undurable -= bytes;
-        usage.internal -= internal_bytes;
+        usage.undurable_bytes -= bytes;
+        usage.internal_bytes -= internal_bytes;
         usage.oldest_undurable =
-            if usage.undurable == 0 { None } else { Some(next_write_since.unwrap_or_else(Instant::now)) };
+            if usage.undurable_bytes == 0 { None } else { Some(next_write_since.unwrap_or_else(Instant::now)) };
         if usage.is_open() {
-            self.broker.undurable.fetch_sub(bytes, Ordering::AcqRel);
+            self.broker.undurable_bytes.fetch_sub(bytes, Ordering::AcqRel);
         }
     }
 
@@ -272,12 +272,12 @@ impl ShardMemory {
         }
 
         // The broker's memory is full. Each shard may still use half of an equal share, so that busy shards starve no others.
-        let equal_share = broker_limit / self.broker.shards();
+        let equal_share = broker_limit / self.broker.open_shards();
         shard_bytes <= equal_share / 2
     }
 
     pub(super) fn undurable_bytes(&self) -> usize {
-        self.usage.lock().undurable
+        self.usage.lock().undurable_bytes
     }
 
     /// How long the oldest batch that is not durable has been waiting.
@@ -288,22 +288,22 @@ impl ShardMemory {
     /// Counts bytes that are given to the journal. Returns the total of journaled bytes that are still undurable.
     pub(super) fn add_journaled(&self, bytes: usize) -> usize {
         let mut usage = self.usage.lock();
-        usage.journaled += bytes;
-        usage.journaled
+        usage.journaled_bytes += bytes;
+        usage.journaled_bytes
     }
 
     pub(super) fn remove_journaled(&self, bytes: usize) {
-        self.usage.lock().journaled -= bytes;
+        self.usage.lock().journaled_bytes -= bytes;
     }
 
     pub(super) fn add_to_memtable(&self, sequence: u64, bytes: usize) {
         let mut usage = self.usage.lock();
         usage.memtable_writes.push_back(MemtableWrite { sequence, bytes });
-        usage.memtable += bytes;
+        usage.memtable_bytes += bytes;
         if usage.is_open() {
-            self.broker.memtables.fetch_add(bytes, Ordering::AcqRel);
+            self.broker.memtable_bytes.fetch_add(bytes, Ordering::AcqRel);
         }
-        self.update_active(&usage);
+        self.update_flush_candidate(&usage);
     }
 
     /// Releases the memory of the writes up to `flushed_sequence`, which are now in SlateDB's files.
@@ -312,12 +312,12 @@ impl ShardMemory {
         while let Some(MemtableWrite { bytes, .. }) =
             usage.memtable_writes.pop_front_if(|write| write.sequence <= flushed_sequence)
         {
-            usage.memtable -= bytes;
+            usage.memtable_bytes -= bytes;
             if usage.is_open() {
-                self.broker.memtables.fetch_sub(bytes, Ordering::AcqRel);
+                self.broker.memtable_bytes.fetch_sub(bytes, Ordering::AcqRel);
             }
         }
-        self.update_active(&usage);
+        self.update_flush_candidate(&usage);
     }
 
     pub(super) fn set_flushing(&self, is_flushing: bool) {
@@ -325,20 +325,20 @@ impl ShardMemory {
         if usage.is_open() {
             usage.phase = if is_flushing { ShardPhase::Flushing } else { ShardPhase::Active };
         }
-        self.update_active(&usage);
+        self.update_flush_candidate(&usage);
     }
 
     /// Updates this shard's entry among the candidates for the next memtable flush.
-    fn update_active(&self, usage: &ShardUsage) {
+    fn update_flush_candidate(&self, usage: &ShardUsage) {
         if usage.phase == ShardPhase::Active {
-            self.broker.active.lock().insert(self.id, usage.memtable);
+            self.broker.flush_candidates.lock().insert(self.id, usage.memtable_bytes);
         } else {
-            self.broker.active.lock().remove(&self.id);
+            self.broker.flush_candidates.lock().remove(&self.id);
         }
     }
 
     pub(super) fn has_memtable(&self) -> bool {
-        self.usage.lock().memtable > 0
+        self.usage.lock().memtable_bytes > 0
     }
 
     pub(super) fn should_flush_memtable(&self, settings: &BucketSettings) -> bool {

@@ -128,7 +128,7 @@ pub(super) struct PartitionLog {
     pub(super) durable: watch::Sender<DurableEnd>,
     /// Tracks the stored entries of the partition's state, such as its producers' sequence numbers.
     pub(super) stored_state: StoredState,
-    is_left_out: bool,
+    last_write_bypassed_journal: bool,
     /// Whether writes skip the journal for now, whatever the options say.
     pub(super) bypasses_journal: bool,
     has_writes: bool,
@@ -167,7 +167,7 @@ impl BucketPartition {
             tail: LogTail::new(end),
             durable: watch::Sender::new(DurableEnd { end, failed: None }),
             stored_state: StoredState::default(),
-            is_left_out: false,
+            last_write_bypassed_journal: false,
             bypasses_journal: false,
             has_writes: false,
             is_new: false,
@@ -212,17 +212,17 @@ impl BucketPartition {
     }
 
     /// The write that updates the partition's row. `log` is the partition's own, which the caller has locked.
-    pub(super) fn put_op(&self, log: &PartitionLog, aside: bool) -> WriteOp {
-        let row = PartitionRow { id: self.id, aside, log_start: log.log_start, moves: log.moves };
-        WriteOp::Put(keys::partition(self.number), row.encode())
-    }
-
     pub(super) fn update_op(&self, log: &PartitionLog) -> WriteOp {
-        self.put_op(log, /* aside */ false)
+        WriteOp::Put(keys::partition(self.number), self.row(log).encode())
     }
 
     pub(super) fn set_aside_op(&self, log: &PartitionLog) -> WriteOp {
-        self.put_op(log, /* aside */ true)
+        let row = PartitionRow { aside: true, ..self.row(log) };
+        WriteOp::Put(keys::partition(self.number), row.encode())
+    }
+
+    fn row(&self, log: &PartitionLog) -> PartitionRow {
+        PartitionRow { id: self.id, aside: false, log_start: log.log_start, moves: log.moves }
     }
 
     pub(super) fn is_move_durable(&self, number: MoveNumber) -> bool {
@@ -373,16 +373,16 @@ impl PartitionLog {
     pub(super) fn next_route(&mut self) -> WriteRoute {
         let route = self.choose_route();
         self.has_writes = true;
-        self.is_left_out = route == WriteRoute::Bucket;
+        self.last_write_bypassed_journal = route == WriteRoute::Bucket;
         route
     }
 
     fn choose_route(&self) -> WriteRoute {
         let uses_journal = self.options.journaled && !self.bypasses_journal;
-        let journal_lacks_previous_write = self.is_left_out;
+
         if !uses_journal {
             WriteRoute::Bucket
-        } else if journal_lacks_previous_write {
+        } else if self.last_write_bypassed_journal {
             // This write depends on the previous one, so a recovery from the journal must not repeat it alone.
             WriteRoute::Withheld
         } else {

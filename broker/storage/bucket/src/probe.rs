@@ -154,7 +154,7 @@ impl Probe<'_> {
         if let PutOutcome::Done(_) = repetition {
             return Err(self.unsafe_store(violation));
         }
-        let written_ms = self.expect(&stamp, violation).await?;
+        let written_ms = self.check_stamp(&stamp, violation).await?;
         Ok(StoredStamp { stamp, version, written_ms })
     }
 
@@ -166,14 +166,14 @@ impl Probe<'_> {
         if let PutOutcome::Refused = replacement {
             return Err(self.unsafe_store("refuses to replace an object that is unchanged"));
         }
-        self.expect(&stamp, "loses a replacement that it acknowledged").await?;
+        self.check_stamp(&stamp, "loses a replacement that it acknowledged").await?;
 
         let violation = "overwrites an object despite a replace-if-unchanged condition";
         let repetition = self.put(&sequence_stamp(4), if_unchanged, "replacing an object that changed").await?;
         if let PutOutcome::Done(_) = repetition {
             return Err(self.unsafe_store(violation));
         }
-        self.expect(&stamp, violation).await?;
+        self.check_stamp(&stamp, violation).await?;
         Ok(())
     }
 
@@ -217,7 +217,7 @@ impl Probe<'_> {
             let all_refused = || self.request_failed(operation, "all concurrent requests were refused");
             return Err(last_error.unwrap_or_else(all_refused));
         };
-        self.expect(stamp, violation).await?;
+        self.check_stamp(stamp, violation).await?;
         Ok(version)
     }
 
@@ -240,7 +240,7 @@ impl Probe<'_> {
     }
 
     /// Fails unless the object has this stamp. Returns the time of its last write (ms since 1970).
-    async fn expect(&self, stamp: &str, violation: &'static str) -> Result<i64, ProbeError> {
+    async fn check_stamp(&self, stamp: &str, violation: &'static str) -> Result<i64, ProbeError> {
         let stored = self.read_back().await?;
         if stored.stamp == stamp { Ok(stored.written_ms) } else { Err(self.unsafe_store(violation)) }
     }

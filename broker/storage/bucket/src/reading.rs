@@ -95,7 +95,7 @@ impl BucketPartitionHandle {
             // Scan a sixteenth more than fits, because it takes a batch that does not fit to show that the slice is full.
             let bytes_left = read.max_bytes.saturating_sub(scan.bytes);
             let scan_bytes = bytes_left.saturating_add(bytes_left / 16).max(MIN_SCAN_BYTES);
-            scan.advance(scan_bytes, /* max_offsets */ Offset::MAX).await?;
+            scan.advance(scan_bytes).await?;
 
             // A scan that has used up the limit need not look for such a batch. Even with a limit of 0, it has to find one batch.
             if scan.bytes > 0 && scan.bytes >= read.max_bytes {

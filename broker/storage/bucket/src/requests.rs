@@ -105,17 +105,18 @@ const OUTAGE_GAP: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 struct Outage {
     /// Start of the first request after the last usable response.
-    since: Option<Instant>,
+    unanswered_since: Option<Instant>,
     open_requests: usize,
-    ended: Option<Instant>,
+    last_request_end: Option<Instant>,
 }
 
 impl Outage {
     fn request_began(&mut self, now: Instant) {
         // A request that was cancelled long ago does not indicate an outage now.
-        let was_idle = self.open_requests == 0 && self.ended.is_none_or(|ended| ended.elapsed() >= OUTAGE_GAP);
-        if was_idle || self.since.is_none() {
-            self.since = Some(now);
+        let was_idle = self.open_requests == 0
+            && self.last_request_end.is_none_or(|last_request_end| last_request_end.elapsed() >= OUTAGE_GAP);
+        if was_idle || self.unanswered_since.is_none() {
+            self.unanswered_since = Some(now);
         }
         self.open_requests += 1;
     }
@@ -123,11 +124,11 @@ impl Outage {
     /// Notes the end of a request, whether it has succeeded, has failed or was cancelled.
     fn request_ended(&mut self) {
         self.open_requests -= 1;
-        self.ended = Some(Instant::now());
+        self.last_request_end = Some(Instant::now());
     }
 
     fn got_usable_response(&mut self) {
-        self.since = None;
+        self.unanswered_since = None;
     }
 
     /// When the store's state was last observed. Returns `None` without recent requests, because then it is unknown.
@@ -135,7 +136,7 @@ impl Outage {
         if self.open_requests > 0 {
             Some(Instant::now())
         } else {
-            self.ended.filter(|ended| ended.elapsed() < MAX_FAILURE_AGE)
+            self.last_request_end.filter(|last_request_end| last_request_end.elapsed() < MAX_FAILURE_AGE)
         }
     }
 }
@@ -183,7 +184,7 @@ impl RequestStats {
     pub fn unanswered_for(&self) -> Option<Duration> {
         let outage = self.outage.lock();
         let observed_at = outage.last_observed()?;
-        let unanswered_since = outage.since?;
+        let unanswered_since = outage.unanswered_since?;
         Some(observed_at.saturating_duration_since(unanswered_since))
     }
 
@@ -391,29 +392,29 @@ impl ObjectStore for CountingStore {
 /// Counts the requests of a listing. Stores return it in pages, and each page is a request that runs while its first name
 /// is awaited.
 fn count_list_requests(
-    found: BoxStream<'static, Result<ObjectMeta>>,
+    listing: BoxStream<'static, Result<ObjectMeta>>,
     requests: Arc<RequestStats>,
 ) -> BoxStream<'static, Result<ObjectMeta>> {
-    stream::unfold(CountedListing { found, requests, seen: 0 }, CountedListing::advance).boxed()
+    stream::unfold(CountedListing { listing, requests, names_returned: 0 }, CountedListing::advance).boxed()
 }
 
 struct CountedListing {
-    found: BoxStream<'static, Result<ObjectMeta>>,
+    listing: BoxStream<'static, Result<ObjectMeta>>,
     requests: Arc<RequestStats>,
-    seen: usize,
+    names_returned: usize,
 }
 
 impl CountedListing {
     /// Returns the next object and the rest of the listing, or `None` at its end.
     async fn advance(mut self) -> Option<(Result<ObjectMeta>, Self)> {
-        let starts_page = self.seen.is_multiple_of(NAMES_PER_LIST_REQUEST);
+        let starts_page = self.names_returned.is_multiple_of(NAMES_PER_LIST_REQUEST);
         let next = if starts_page {
-            let page_request = self.found.next().map(Option::transpose);
+            let page_request = self.listing.next().map(Option::transpose);
             self.requests.count(RequestKind::List, page_request).await.transpose()
         } else {
-            self.found.next().await
+            self.listing.next().await
         };
-        self.seen += 1;
+        self.names_returned += 1;
         Some((next?, self))
     }
 }
@@ -479,8 +480,8 @@ mod tests {
         let mut upload = store.put_multipart(&Path::from("d")).await.expect("begun");
         upload.put_part("123".into()).await.expect("written");
         upload.complete().await.expect("completed");
-        let found: Vec<_> = store.list(None).try_collect().await.expect("listed");
-        assert_eq!(found.len(), 2);
+        let listing: Vec<_> = store.list(None).try_collect().await.expect("listed");
+        assert_eq!(listing.len(), 2);
         store.delete(&path).await.expect("deleted");
         // Refusals and missing objects are usable responses. The refused creation is followed by a HEAD request.
         assert_eq!(counts(&requests), [(5, 0), (4, 0), (1, 0), (1, 0)]);

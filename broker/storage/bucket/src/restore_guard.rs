@@ -234,7 +234,7 @@ mod tests {
     }
 
     /// A bucket with a restored cluster, and the same one as a broker of that cluster has it.
-    async fn bucket_and_guarded(clock: Arc<ManualClock>) -> (Bucket, Bucket) {
+    async fn unguarded_and_guarded_bucket(clock: Arc<ManualClock>) -> (Bucket, Bucket) {
         let bucket = bucket_on(Arc::new(InMemory::new()));
         put(&bucket, OUTCOME, "first").await.expect("written");
         put(&bucket, "floors/0", "").await.expect("written");
@@ -246,7 +246,7 @@ mod tests {
     async fn suspended_broker_changes_nothing_during_or_after_a_restore() {
         for name in [MARKER, OUTCOME] {
             let clock = Arc::new(ManualClock::at(0));
-            let (bucket, guarded) = bucket_and_guarded(clock.clone()).await;
+            let (bucket, guarded) = unguarded_and_guarded_bucket(clock.clone()).await;
             clock.advance(60_000);
             put(&guarded, "floors/1", "").await.expect("its own restore does not count");
 
@@ -261,7 +261,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn request_that_began_before_a_restore_is_not_continued_after_it() {
-        let (bucket, guarded) = bucket_and_guarded(Arc::new(ManualClock::at(0))).await;
+        let (bucket, guarded) = unguarded_and_guarded_bucket(Arc::new(ManualClock::at(0))).await;
         let floor = bucket.path("floors/0");
         let delayed_path = async move {
             tokio::time::sleep(2 * CONFIRMATION_LIFETIME).await;
@@ -277,7 +277,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn emptied_bucket_is_no_restore() {
-        let (bucket, guarded) = bucket_and_guarded(Arc::new(ManualClock::at(0))).await;
+        let (bucket, guarded) = unguarded_and_guarded_bucket(Arc::new(ManualClock::at(0))).await;
         bucket.store.delete(&bucket.path(OUTCOME)).await.expect("deleted");
         tokio::time::sleep(CONFIRMATION_LIFETIME).await;
         guarded.store.delete(&bucket.path("floors/0")).await.expect("deleted");

@@ -60,20 +60,20 @@ pub(super) struct Throttle {
     window: AtomicUsize,
     /// The highest number of L0 files under one segment prefix.
     l0_files: AtomicUsize,
-    pace: Mutex<Pace>,
-    waiting: AtomicUsize,
+    rate_limit: Mutex<RateLimit>,
+    waiting_requests: AtomicUsize,
     /// Held by the first waiting request. The lock is fair, so requests pass in the order of their arrival.
     turn: tokio::sync::Mutex<()>,
     /// Wakes the request that holds `turn`, so that it checks the limits again.
-    released: Notify,
+    limits_changed: Notify,
     /// Wakes [`run_manifest_refresher`].
     too_many_l0_files: Notify,
 }
 
 /// The state of the rate limit.
-struct Pace {
+struct RateLimit {
     /// Earliest time of the next request.
-    next: Instant,
+    next_request_at: Instant,
     /// Part of the recent bytes that went into SlateDB, and not into data objects.
     inline_share: f64,
 }
@@ -88,21 +88,21 @@ enum Admission {
 }
 
 /// A guard that keeps a request counted as waiting until the request passes or is cancelled.
-struct Waiting {
+struct WaitingRequest {
     shard: Arc<ShardContext>,
     since: Instant,
 }
 
-impl Drop for Waiting {
+impl Drop for WaitingRequest {
     fn drop(&mut self) {
-        self.shard.throttle.waiting.fetch_sub(1, Ordering::AcqRel);
+        self.shard.throttle.waiting_requests.fetch_sub(1, Ordering::AcqRel);
         self.shard.stats.count_throttled(self.since.elapsed());
     }
 }
 
-impl Waiting {
+impl WaitingRequest {
     fn begin(shard: Arc<ShardContext>) -> Self {
-        shard.throttle.waiting.fetch_add(1, Ordering::AcqRel);
+        shard.throttle.waiting_requests.fetch_add(1, Ordering::AcqRel);
         Self { shard, since: Instant::now() }
     }
 
@@ -118,10 +118,10 @@ impl Throttle {
             max_window: settings.max_undurable_bytes,
             window: AtomicUsize::new(FIRST_WINDOW_BYTES.min(settings.max_undurable_bytes)),
             l0_files: AtomicUsize::new(0),
-            pace: Mutex::new(Pace { next: Instant::now(), inline_share: 1.0 }),
-            waiting: AtomicUsize::new(0),
+            rate_limit: Mutex::new(RateLimit { next_request_at: Instant::now(), inline_share: 1.0 }),
+            waiting_requests: AtomicUsize::new(0),
             turn: tokio::sync::Mutex::new(()),
-            released: Notify::new(),
+            limits_changed: Notify::new(),
             too_many_l0_files: Notify::new(),
         }
     }
@@ -138,13 +138,13 @@ impl Throttle {
     ///
     /// For example, 64 MiB allow 64 MiB of batches for data objects, but only a third of that if all are inline.
     fn memory_limit(&self) -> usize {
-        let inline_share = self.pace.lock().inline_share;
+        let inline_share = self.rate_limit.lock().inline_share;
         let memory_per_byte = 1.0 + INLINE_COPIES * inline_share;
         (self.max_window as f64 / memory_per_byte) as usize
     }
 
     fn has_waiting_requests(&self) -> bool {
-        self.waiting.load(Ordering::Acquire) > 0
+        self.waiting_requests.load(Ordering::Acquire) > 0
     }
 
     /// Adapts the window to the bucket's speed, after a group has become durable.
@@ -173,14 +173,14 @@ impl Throttle {
             // The weight grows with the group's size, until the group is as large as the first window.
             let weight = (group_bytes / FIRST_WINDOW_BYTES as f64).min(1.0) * MAX_GROUP_WEIGHT;
 
-            let mut pace = self.pace.lock();
-            pace.inline_share += weight * (group_share - pace.inline_share);
+            let mut rate_limit = self.rate_limit.lock();
+            rate_limit.inline_share += weight * (group_share - rate_limit.inline_share);
         }
     }
 
     /// Wakes waiting requests, because memory was released, the backlog has changed, or the shard has ended.
     pub(super) fn wake(&self) {
-        self.released.notify_waiters();
+        self.limits_changed.notify_waiters();
     }
 
     /// Bytes per second that may go into SlateDB, or `None` without a limit. `memtable_fill` is the size of the broker's
@@ -213,15 +213,15 @@ impl Throttle {
     /// For example, at 8 MiB/s and with an inline share of 0.5, a request of 4 MiB costs 250 ms.
     fn try_charge(&self, bytes: usize, rate: Option<f64>, now: Instant) -> Result<(), Instant> {
         let Some(rate) = rate else { return Ok(()) };
-        let mut pace = self.pace.lock();
-        if pace.next > now {
-            return Err(pace.next);
+        let mut rate_limit = self.rate_limit.lock();
+        if rate_limit.next_request_at > now {
+            return Err(rate_limit.next_request_at);
         }
 
-        let cost = Duration::from_secs_f64(bytes as f64 * pace.inline_share / rate);
-        // After an idle time `pace.next` lies in the past. At most `MAX_CREDIT` of that time is set against the cost.
+        let cost = Duration::from_secs_f64(bytes as f64 * rate_limit.inline_share / rate);
+        // After an idle time `rate_limit.next_request_at` lies in the past. At most `MAX_CREDIT` of that time is set against the cost.
         let credit_start = now.checked_sub(MAX_CREDIT).unwrap_or(now);
-        pace.next = pace.next.max(credit_start) + cost;
+        rate_limit.next_request_at = rate_limit.next_request_at.max(credit_start) + cost;
         Ok(())
     }
 }
@@ -266,7 +266,7 @@ impl ShardContext {
             }
         }
 
-        let waiting = Waiting::begin(self.clone());
+        let waiting = WaitingRequest::begin(self.clone());
         Some(waiting.finish(bytes).boxed())
     }
 
@@ -287,7 +287,7 @@ impl ShardContext {
         let _turn = self.throttle.turn.lock().await;
         loop {
             // Subscribe before the checks, so that no wake-up is missed.
-            let wake_up = self.throttle.released.notified();
+            let wake_up = self.throttle.limits_changed.notified();
             if self.is_ending() {
                 return;
             }
@@ -363,7 +363,7 @@ mod tests {
     fn window_is_what_the_bucket_takes_in_a_second() {
         let throttle = throttle();
         assert_eq!(settled_window(&throttle, 1_000.0, 100), 64 * MIB / 3, "SlateDB copies its batches");
-        throttle.pace.lock().inline_share = 0.0;
+        throttle.rate_limit.lock().inline_share = 0.0;
         assert_eq!(settled_window(&throttle, 1_000.0, 100), 64 * MIB);
         assert!(settled_window(&throttle, 2.0, 100).abs_diff(2 * MIB) < 100);
         assert_eq!(settled_window(&throttle, 0.01, 100), MIN_WINDOW_BYTES);
@@ -388,11 +388,11 @@ mod tests {
         let rate = Some(MIB as f64);
         let now = Instant::now() + Duration::from_secs(1);
         assert_eq!(throttle.try_charge(MIB, rate, now), Ok(()));
-        let next = now - MAX_CREDIT + Duration::from_secs(1);
-        assert_eq!(throttle.try_charge(1, rate, now), Err(next));
+        let next_request_at = now - MAX_CREDIT + Duration::from_secs(1);
+        assert_eq!(throttle.try_charge(1, rate, now), Err(next_request_at));
         assert_eq!(throttle.try_charge(MIB, None, now), Ok(()), "the backlog is gone");
         throttle.count_group(0, 8 * MIB);
-        assert_eq!(throttle.try_charge(MIB, rate, next), Ok(()));
-        assert_eq!(throttle.try_charge(1, rate, next), Err(next + Duration::from_millis(500)));
+        assert_eq!(throttle.try_charge(MIB, rate, next_request_at), Ok(()));
+        assert_eq!(throttle.try_charge(1, rate, next_request_at), Err(next_request_at + Duration::from_millis(500)));
     }
 }

@@ -132,8 +132,8 @@ enum MemberContent<'a> {
 
 pub(super) struct ShardWriter {
     shard: Arc<ShardContext>,
-    groups: mpsc::UnboundedSender<EndedGroup>,
-    pending: mpsc::UnboundedSender<PendingWrite>,
+    to_committer: mpsc::UnboundedSender<EndedGroup>,
+    to_acknowledger: mpsc::UnboundedSender<PendingWrite>,
     /// Number of the last write, which is also its sequence number in SlateDB.
     last_sequence: u64,
     /// The id of the last data object that was created.
@@ -172,29 +172,29 @@ struct Group {
     ops: Vec<WriteOp>,
     bytes: usize,
     /// Indexes of the batches that may go into a data object.
-    candidates: Vec<usize>,
+    object_candidates: Vec<usize>,
     /// Whether the group has changes that no write of the journal contains.
-    has_left_out: bool,
+    has_unjournaled_ops: bool,
     /// Batches that only the bucket acknowledges.
     batches: Vec<AppendedBatch>,
     /// The size of all batches of the group, journaled or not.
     batch_bytes: usize,
-    readable: Vec<oneshot::Sender<()>>,
-    durable: Vec<oneshot::Sender<()>>,
+    readable_waiters: Vec<oneshot::Sender<()>>,
+    durable_waiters: Vec<oneshot::Sender<()>>,
 }
 
 impl ShardWriter {
     pub(super) fn new(
         shard: Arc<ShardContext>,
         last_sequence: u64,
-        groups: mpsc::UnboundedSender<EndedGroup>,
-        pending: mpsc::UnboundedSender<PendingWrite>,
+        to_committer: mpsc::UnboundedSender<EndedGroup>,
+        to_acknowledger: mpsc::UnboundedSender<PendingWrite>,
     ) -> Self {
         Self {
             last_object: shard.objects.last_durable(),
             shard,
-            groups,
-            pending,
+            to_committer,
+            to_acknowledger,
             last_sequence,
             write: JournalWrite::default(),
             group: Group::default(),
@@ -248,7 +248,7 @@ impl ShardWriter {
         }
         checkpoint.last_object = self.last_object;
         let checkpoint_without_changes = EndedGroup { checkpoint: Some(checkpoint), ..EndedGroup::default() };
-        _ = self.groups.send(checkpoint_without_changes);
+        _ = self.to_committer.send(checkpoint_without_changes);
         pause.wait().await;
     }
 
@@ -295,8 +295,8 @@ impl ShardWriter {
 
         // Two kinds of callers need no new flush, so the group ends at once for them: those whose commands have no changes, and so
         // wait only for earlier writes, and those who wait only until their changes are readable.
-        let has_callers_without_changes = self.group.ops.is_empty() && !self.group.durable.is_empty();
-        let has_waiting_readers = !self.group.readable.is_empty();
+        let has_callers_without_changes = self.group.ops.is_empty() && !self.group.durable_waiters.is_empty();
+        let has_waiting_readers = !self.group.readable_waiters.is_empty();
         if has_callers_without_changes || has_waiting_readers {
             self.end_group(GroupFlush::WithLaterGroup);
         }
@@ -319,9 +319,9 @@ impl ShardWriter {
 
         match callback {
             WriteCallback::Appended(batch) => self.add_batch(batch, first_op_index, is_journaled),
-            WriteCallback::Durable(caller) => self.group.durable.push(caller),
+            WriteCallback::Durable(caller) => self.group.durable_waiters.push(caller),
             WriteCallback::MembersNamed => self.write.names_members = true,
-            WriteCallback::Readable(caller) => self.group.readable.push(caller),
+            WriteCallback::Readable(caller) => self.group.readable_waiters.push(caller),
             WriteCallback::None => {}
         }
     }
@@ -340,14 +340,14 @@ impl ShardWriter {
             self.write.ops.extend(first_op_index..self.group.ops.len());
             self.write.bytes += bytes;
         } else {
-            self.group.has_left_out = true;
+            self.group.has_unjournaled_ops = true;
         }
     }
 
     /// Adds an appended batch. `op_index` is the position of its change in the group.
     fn add_batch(&mut self, batch: AppendedBatch, op_index: usize, is_journaled: bool) {
         if batch.may_use_objects {
-            self.group.candidates.push(op_index);
+            self.group.object_candidates.push(op_index);
         }
         self.group.batch_bytes += batch.bytes;
         if is_journaled {
@@ -373,7 +373,7 @@ impl ShardWriter {
         // The acknowledger gets the write before the journal does. It wakes when the members answer, and must find the write then.
         if !batches.is_empty() {
             let next_sequence = self.last_sequence + 1;
-            _ = self.pending.send(PendingWrite::journaled(next_sequence, batches));
+            _ = self.to_acknowledger.send(PendingWrite::journaled(next_sequence, batches));
         }
         self.number_write(content, names_members);
     }
@@ -396,7 +396,7 @@ impl ShardWriter {
 
     /// Ends the group, and has it stored in the bucket together with earlier groups that were only made readable.
     fn flush(&mut self) {
-        self.shard.flush_starts();
+        self.shard.clear_flush_request();
         self.end_group(GroupFlush::Now);
         self.unflushed = None;
         self.last_flush = Some(Instant::now());
@@ -406,16 +406,17 @@ impl ShardWriter {
     fn end_group(&mut self, group_flush: GroupFlush) {
         self.end_write();
         let has_data_objects = self.shard.objects.are_enabled();
-        if self.group.has_left_out {
+        if self.group.has_unjournaled_ops {
             // Members get an empty write for the changes that bypassed the journal, so that they see no gap.
-            self.number_write(MemberContent::Changes(&[]), /* names_members */ false);
+            let names_members = false;
+            self.number_write(MemberContent::Changes(&[]), names_members);
         }
 
-        let Group { mut ops, candidates, batches, batch_bytes, readable, durable, .. } =
+        let Group { mut ops, object_candidates, batches, batch_bytes, readable_waiters, durable_waiters, .. } =
             std::mem::take(&mut self.group);
         let objects = if has_data_objects && batch_bytes >= MIN_OBJECT_BYTES {
             // In `ops`, pointers take the place of the batches that move.
-            move_into_objects(&mut ops, &candidates, &mut self.last_object)
+            move_into_objects(&mut ops, &object_candidates, &mut self.last_object)
         } else {
             Vec::new()
         };
@@ -425,22 +426,22 @@ impl ShardWriter {
 
         let flush = group_flush == GroupFlush::Now;
         let group_end = GroupEnd {
-            flushed: flush.then(Instant::now),
+            flush_started: flush.then(Instant::now),
             bytes: batch_bytes,
             bytes_in_flight: self.shard.memory.undurable_bytes(),
             last_object: self.last_object,
-            callers: durable,
+            callers: durable_waiters,
         };
         let unflushed_since = self.unflushed.map_or_else(Instant::now, |unflushed| unflushed.since);
-        _ = self.pending.send(PendingWrite::group(self.last_sequence, unflushed_since, batches, group_end));
+        _ = self.to_acknowledger.send(PendingWrite::group(self.last_sequence, unflushed_since, batches, group_end));
         self.shard.acknowledger_due.notify_one();
 
         let uploads = objects.into_iter().map(|object| Upload::start(self.shard.clone(), object)).collect();
-        _ = self.groups.send(EndedGroup {
+        _ = self.to_committer.send(EndedGroup {
             sequence: self.last_sequence,
             ops,
             uploads,
-            readable,
+            readable_waiters,
             flush,
             checkpoint: None,
         });

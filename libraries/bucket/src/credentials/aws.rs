@@ -94,7 +94,7 @@ async fn with_instance_credentials(
     mut search: CredentialSearch,
 ) -> Result<AmazonS3Builder> {
     if variables.get("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-        search.skip(metadata::PLACE, "disabled by AWS_EC2_METADATA_DISABLED");
+        search.skip(metadata::NAME_IN_ERRORS, "disabled by AWS_EC2_METADATA_DISABLED");
         return Err(search.exhausted(ADVICE));
     }
 

@@ -10,7 +10,7 @@ use super::Variables;
 
 /// How long a program may run. Some wait for a second factor.
 const TIMEOUT: Duration = Duration::from_secs(60);
-const MAX_REASON: usize = 300;
+const MAX_REASON_CHARACTERS: usize = 300;
 
 /// Why a program printed no credential.
 #[derive(Debug, PartialEq, Eq)]
@@ -66,5 +66,5 @@ fn error_line(stderr: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(stderr);
     let lines = || text.lines().map(str::trim).filter(|line| !line.is_empty());
     let line = lines().find(|line| line.to_ascii_lowercase().contains("error")).or_else(|| lines().next_back())?;
-    Some(line.trim_end_matches('.').chars().take(MAX_REASON).collect())
+    Some(line.trim_end_matches('.').chars().take(MAX_REASON_CHARACTERS).collect())
 }

@@ -11,7 +11,7 @@ use super::CredentialSearch;
 use crate::error::Result;
 use crate::read::reason;
 
-pub(super) const PLACE: &str = "the instance's metadata service";
+pub(super) const NAME_IN_ERRORS: &str = "the instance's metadata service";
 /// The address of the service, which is the same on all three clouds.
 pub(super) const ADDRESS: &str = "169.254.169.254:80";
 /// The timeout is short, because the service is either near or does not exist.
@@ -36,7 +36,7 @@ pub(super) async fn instance_identity<C>(
         "no answer within 1 s".to_owned()
     };
 
-    search.skip(PLACE, &why);
+    search.skip(NAME_IN_ERRORS, &why);
     Err(search.exhausted(advice))
 }
 

@@ -16,7 +16,7 @@ async fn region_is_read_from_any_response() {
         assert!(server.requests()[0].starts_with("HEAD / "));
     }
     assert_eq!(region_for("404 Not Found").await, Err(RegionError::NoBucket));
-    assert_eq!(region_for("403 Forbidden").await, Err(RegionError::Missing));
+    assert_eq!(region_for("403 Forbidden").await, Err(RegionError::NoRegionHeader));
     assert!(
         matches!(fetch_region("http://127.0.0.1:1").await, Err(RegionError::Unreachable(reason)) if reason.contains("refused"))
     );

@@ -30,7 +30,7 @@ impl ClusterUrl {
             _ => false,
         };
 
-        if is_same_name && self.own_store(variables) == backup.own_store(variables) {
+        if is_same_name && self.comparable_endpoint(variables) == backup.comparable_endpoint(variables) {
             let reason = "the backup is in the cluster's own bucket, and would be lost with it; use another bucket, best \
                           in another account";
             return Err(backup.permanent_error(reason.to_owned()));
@@ -39,7 +39,7 @@ impl ClusterUrl {
     }
 
     /// The endpoint of the store, in a form that can be compared; `None` for the cloud itself.
-    fn own_store(&self, variables: &Variables) -> Option<String> {
+    fn comparable_endpoint(&self, variables: &Variables) -> Option<String> {
         let endpoint = match &self.location {
             StoreLocation::S3 { bucket, endpoint, .. } => match self.own_variables(variables) {
                 Ok(variables) => s3::endpoint_in_use(bucket, endpoint.as_deref(), &variables),

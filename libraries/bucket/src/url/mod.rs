@@ -44,7 +44,7 @@ pub struct UrlError {
 #[derive(Debug)]
 pub(super) enum OpenError {
     /// The bucket or folder does not exist or cannot be reached. A later attempt may succeed.
-    Missing(String),
+    Transient(String),
     Permanent(String),
 }
 
@@ -152,7 +152,7 @@ impl ClusterUrl {
 
     fn explain_open_error(&self, error: OpenError) -> UrlError {
         match error {
-            OpenError::Missing(reason) => self.transient_error(reason),
+            OpenError::Transient(reason) => self.transient_error(reason),
             OpenError::Permanent(reason) => match self.env_prefix() {
                 Some(prefix) => {
                     self.permanent_error(format!("{reason}; this URL reads {prefix}AWS_… in place of AWS_…"))
@@ -287,7 +287,9 @@ fn error_of_both_chains(standard_error: UrlError, terraform_error: UrlError) -> 
 
 fn open_folder(path: &std::path::Path) -> Result<Arc<dyn ObjectStore>, OpenError> {
     if std::fs::metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-        return Err(OpenError::Missing("the folder does not exist; a broker creates it at its first start".to_owned()));
+        return Err(OpenError::Transient(
+            "the folder does not exist; a broker creates it at its first start".to_owned(),
+        ));
     }
     if std::fs::read_dir(path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
         return Err(OpenError::Permanent("only root and the broker's own user may read it; try sudo".to_owned()));

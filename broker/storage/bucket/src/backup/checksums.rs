@@ -152,9 +152,9 @@ pub(super) fn may_replace(source: &[u8], copy: &[u8]) -> bool {
 /// Checks one of SlateDB's files, whose bytes arrive in order. The file begins with *data blocks*, each of which ends with a CRC.
 pub(super) struct FileCheck {
     /// The lengths of the blocks that are not complete yet.
-    blocks: VecDeque<usize>,
+    pending_block_lengths: VecDeque<usize>,
     /// The bytes of the current block that have arrived so far.
-    begun: Vec<u8>,
+    partial_block: Vec<u8>,
     is_damaged: bool,
 }
 
@@ -170,32 +170,32 @@ impl FileCheck {
         }
 
         let block_lengths = block_bounds.windows(2).map(|bounds| bounds[1].saturating_sub(bounds[0])).collect();
-        Ok(Self { blocks: block_lengths, begun: Vec::new(), is_damaged: opened_file.is_damaged })
+        Ok(Self { pending_block_lengths: block_lengths, partial_block: Vec::new(), is_damaged: opened_file.is_damaged })
     }
 
     /// Takes the next bytes of the file, and checks each block that they complete.
     ///
-    /// For example, with blocks of 100 bytes, adding the first 250 bytes checks two blocks, and leaves 50 bytes in `begun`.
+    /// For example, with blocks of 100 bytes, adding the first 250 bytes checks two blocks, and leaves 50 bytes in `partial_block`.
     pub(super) fn add(&mut self, mut bytes: &[u8]) {
-        while let Some(block_len) = self.blocks.front() {
-            let missing_len = block_len - self.begun.len();
+        while let Some(block_len) = self.pending_block_lengths.front() {
+            let missing_len = block_len - self.partial_block.len();
             let Some((block_suffix, rest)) = bytes.split_at_checked(missing_len) else {
-                self.begun.extend_from_slice(bytes);
+                self.partial_block.extend_from_slice(bytes);
                 return;
             };
 
-            self.begun.extend_from_slice(block_suffix);
-            if !ends_with_crc(&self.begun) {
+            self.partial_block.extend_from_slice(block_suffix);
+            if !ends_with_crc(&self.partial_block) {
                 self.is_damaged = true;
             }
-            self.begun.clear();
-            self.blocks.pop_front();
+            self.partial_block.clear();
+            self.pending_block_lengths.pop_front();
             bytes = rest;
         }
     }
 
     /// Whether all blocks have arrived, and no damage was found.
     pub(super) fn is_intact(&self) -> bool {
-        !self.is_damaged && self.blocks.is_empty()
+        !self.is_damaged && self.pending_block_lengths.is_empty()
     }
 }

@@ -26,7 +26,7 @@ use crate::validation::has_valid_checksum;
 use crate::{corrupt, rejected, unknown};
 
 /// The candidates for deletion in a shard of a backup: all listed objects, except the data objects known to be needed.
-struct Unused {
+struct DeletionCandidates {
     /// The shard's listing. Data objects are removed from it as they turn out to be needed.
     listed: Inventory,
     /// The sets of files, as [`file_ids`] returns them, whose data objects were already removed from `listed`.
@@ -36,7 +36,7 @@ struct Unused {
 /// The result of planning the copy of a point.
 struct CopyPlan {
     plans: Vec<ShardPlan>,
-    unused: BTreeMap<u32, Unused>,
+    unused: BTreeMap<u32, DeletionCandidates>,
 }
 
 impl PointStore {
@@ -81,7 +81,7 @@ impl PointStore {
         &self,
         point: &RestorePoint,
         keep: usize,
-        unused: BTreeMap<u32, Unused>,
+        unused: BTreeMap<u32, DeletionCandidates>,
     ) -> Result<Vec<String>, StoreError> {
         let mut points = self.read_all().await?;
         points.retain(|other| other.origin == point.origin);
@@ -109,7 +109,7 @@ impl PointStore {
         point: &RestorePoint,
         verify_again: bool,
         transfers: &Arc<Transfers>,
-    ) -> Result<BTreeMap<u32, Unused>, StoreError> {
+    ) -> Result<BTreeMap<u32, DeletionCandidates>, StoreError> {
         let backup_points = self.read_valid().await?;
         let existing_copy = backup_points.iter().find(|other| other.id == point.id);
         if existing_copy.is_some_and(|copy| copy.origin != point.origin) {
@@ -164,7 +164,7 @@ impl PointStore {
         for folder in self.folders(data.path("shards")).await? {
             // The name of a shard's folder is its number.
             let Some(shard) = stem(&folder) else { continue };
-            let unused = Unused { listed: Inventory::list(data, shard).await?, scanned: BTreeSet::new() };
+            let unused = DeletionCandidates { listed: Inventory::list(data, shard).await?, scanned: BTreeSet::new() };
             unused.delete(data, shard, kept_points).await?;
         }
         Ok(())
@@ -177,7 +177,7 @@ impl PointStore {
     }
 }
 
-impl Unused {
+impl DeletionCandidates {
     /// Planning has removed the copied point's data objects from the listing, so that point's files count as scanned.
     fn after_planning(plan: &ShardPlan, target_listing: Inventory) -> Self {
         let scanned = plan.source.files.keys().map(|prefix| file_ids(&plan.source, *prefix)).collect();
@@ -269,7 +269,7 @@ async fn plan_copy(
     let mut plans = Vec::new();
     let mut unused = BTreeMap::new();
     while let Some((plan, target_listing)) = planned_shards.try_next().await? {
-        unused.insert(plan.source.number, Unused::after_planning(&plan, target_listing));
+        unused.insert(plan.source.number, DeletionCandidates::after_planning(&plan, target_listing));
         plans.push(plan);
     }
     Ok(CopyPlan { plans, unused })

@@ -48,18 +48,18 @@ pub(crate) struct HoldRequest {
 
 /// The writer's side of a hold.
 pub(crate) struct Pause {
-    began: oneshot::Sender<()>,
+    paused: oneshot::Sender<()>,
     released: oneshot::Receiver<Release>,
 }
 
 /// A checkpoint that is not stored yet. While one exists, the shard drops no data. Otherwise records that are deleted
 /// after the hold could vanish from SlateDB's files before the checkpoint protects those files.
 pub(crate) struct PendingCheckpoint {
-    point: String,
+    point_id: String,
     /// Counts this checkpoint as pending until it is dropped.
     registry: Arc<PartitionRegistry>,
     /// It is an `Option` so that it can be moved out of a type that implements `Drop`.
-    stored: Option<oneshot::Sender<CheckpointResult>>,
+    result: Option<oneshot::Sender<CheckpointResult>>,
     /// The last data object before the hold.
     pub(crate) last_object: ObjectId,
 }
@@ -68,28 +68,28 @@ pub(crate) struct PendingCheckpoint {
 pub struct ShardHold {
     number: u32,
     release: oneshot::Sender<Release>,
-    stored: oneshot::Receiver<CheckpointResult>,
+    result: oneshot::Receiver<CheckpointResult>,
 }
 
 impl Shard {
     /// Holds the writer, and returns when the shard takes no more writes. The shard needs the format of
     /// [`Format::Backups`], because the sweep of any other shard deletes the point's data objects as unused.
-    pub async fn hold_writes(&self, point: &str) -> Result<ShardHold, StoreError> {
+    pub async fn hold_writes(&self, point_id: &str) -> Result<ShardHold, StoreError> {
         let number = self.number();
         if !self.has_format(Format::Backups) || self.context.is_ending() {
             return Err(rejected(format_args!("shard {number} is moving to another broker")));
         }
 
         let (result_sender, result_receiver) = oneshot::channel();
-        let checkpoint = PendingCheckpoint::new(point, self.context.registry.clone(), result_sender);
+        let checkpoint = PendingCheckpoint::new(point_id, self.context.registry.clone(), result_sender);
 
         let (paused_sender, paused_receiver) = oneshot::channel();
         let (release_sender, release_receiver) = oneshot::channel();
-        let pause = Pause { began: paused_sender, released: release_receiver };
+        let pause = Pause { paused: paused_sender, released: release_receiver };
         // If the writer has ended, the request is dropped and `paused_receiver` fails.
         _ = self.holds.send(HoldRequest { checkpoint, pause });
         paused_receiver.await.map_err(|_| self.context.dropped_write_error())?;
-        Ok(ShardHold { number, release: release_sender, stored: result_receiver })
+        Ok(ShardHold { number, release: release_sender, result: result_receiver })
     }
 }
 
@@ -97,7 +97,7 @@ impl ShardHold {
     /// Releases the writer at once. The future returns the shard's number and the id of the checkpoint's manifest. It
     /// fails if the hold had already timed out.
     pub fn release(self) -> impl Future<Output = Result<(u32, u64), StoreError>> + Send {
-        let Self { number, release, stored: result_receiver } = self;
+        let Self { number, release, result: result_receiver } = self;
         let (confirmation_sender, confirmation) = oneshot::channel();
         _ = release.send(Release { confirmation: confirmation_sender });
 
@@ -115,7 +115,7 @@ impl ShardHold {
 impl Pause {
     /// Reports that the writer is held, and waits for the release. A release after [`HOLD_TIME`] is not confirmed.
     pub(crate) async fn wait(self) {
-        _ = self.began.send(());
+        _ = self.paused.send(());
         let Ok(release) = timeout(HOLD_TIME, self.released).await else {
             return;
         };
@@ -127,17 +127,17 @@ impl Pause {
 }
 
 impl PendingCheckpoint {
-    fn new(point: &str, registry: Arc<PartitionRegistry>, result_sender: oneshot::Sender<CheckpointResult>) -> Self {
+    fn new(point_id: &str, registry: Arc<PartitionRegistry>, result_sender: oneshot::Sender<CheckpointResult>) -> Self {
         registry.write().pending_checkpoints += 1;
         // The writer sets the real value when it takes the request.
         let last_object = ObjectId::from_bits(0);
-        Self { point: point.to_owned(), registry, stored: Some(result_sender), last_object }
+        Self { point_id: point_id.to_owned(), registry, result: Some(result_sender), last_object }
     }
 
     /// Begins the checkpoint, and returns when later writes can no longer become part of it. A task waits until it is
     /// stored.
     pub(crate) async fn begin(self, shard: &ShardContext) {
-        let name = PointCheckpoint::name(&self.point, self.last_object);
+        let name = PointCheckpoint::name(&self.point_id, self.last_object);
         let options = CheckpointOptions { name: Some(name), ..CheckpointOptions::default() };
         // Without this flush, the checkpoint would keep objects of the write-ahead log. Listings of that log begin at
         // its oldest object, so they would get longer.
@@ -156,7 +156,7 @@ impl PendingCheckpoint {
     }
 
     fn finish(mut self, result: CheckpointResult) {
-        let sender = self.stored.take();
+        let sender = self.result.take();
         // Dropping comes first, so that the checkpoint no longer counts as pending when the caller gets the result.
         drop(self);
         if let Some(sender) = sender {
@@ -199,7 +199,7 @@ pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreE
     let recorded_points = PointStore::of_cluster(bucket.clone()).ids().await?;
     let path = shard_path(bucket, shard.moves.number);
     let admin = DatabaseStore::admin(bucket, &path);
-    for checkpoint in checkpoints.into_iter().filter(|checkpoint| !recorded_points.contains(&checkpoint.point)) {
+    for checkpoint in checkpoints.into_iter().filter(|checkpoint| !recorded_points.contains(&checkpoint.point_id)) {
         admin.delete_checkpoint(checkpoint.id).await.map_err(unknown)?;
     }
     Ok(())

@@ -196,7 +196,7 @@ impl<'a> Locks<'a> {
         let mut locks = start.locks.clone();
         let mut listed_at = start.at;
         loop {
-            match self.judge(locks, listed_at, &start, conflicting_kind) {
+            match self.check_other_locks(locks, listed_at, &start, conflicting_kind) {
                 Verdict::Conflict => {
                     return Err(rejected(format_args!(
                         "`lockgate backup {other_command}` is using this backup; try again when it has ended"
@@ -217,7 +217,7 @@ impl<'a> Locks<'a> {
     }
 
     /// Compares the other commands' locks in a listing with those at the start of the wait.
-    fn judge(
+    fn check_other_locks(
         &self,
         locks: BTreeMap<Path, ObjectMeta>,
         listed_at: Instant,

@@ -188,7 +188,7 @@ impl PointStore {
     /// so the id in an old record can name an unrelated manifest.
     fn check_manifest(&self, point: &RestorePoint, shard: &Snapshot) -> Result<(), StoreError> {
         let Some(manifest) = &shard.manifest else { return Ok(()) };
-        if self.is_backup || PointCheckpoint::all(manifest).iter().any(|checkpoint| checkpoint.point == point.id) {
+        if self.is_backup || PointCheckpoint::all(manifest).iter().any(|checkpoint| checkpoint.point_id == point.id) {
             return Ok(());
         }
 

@@ -27,7 +27,7 @@ const NAME_PREFIX: &str = "restore-point ";
 /// The SlateDB checkpoint that represents a restore point in one shard.
 pub(crate) struct PointCheckpoint {
     pub(super) id: Uuid,
-    pub(super) point: String,
+    pub(super) point_id: String,
     pub(super) created_ms: i64,
     manifest: u64,
     /// The last data object before the checkpoint. Those with later ids were written after it.
@@ -46,7 +46,7 @@ impl PointCheckpoint {
             let (point, last_object) = checkpoint.name.as_deref()?.strip_prefix(NAME_PREFIX)?.split_once(' ')?;
             Some(Self {
                 id: checkpoint.id,
-                point: point.to_owned(),
+                point_id: point.to_owned(),
                 created_ms: checkpoint.create_time.timestamp_millis(),
                 manifest: checkpoint.manifest_id,
                 last_object: ObjectId::from_bits(last_object.parse().ok()?),

@@ -221,7 +221,7 @@ struct SegmentReader<'a> {
 
 /// A batch or a pointer to it.
 struct BatchRow {
-    last: Offset,
+    last_offset: Offset,
     value: Bytes,
     /// The decoded `value` if it is a pointer. `None` if `value` is the batch itself.
     pointer: Option<BatchPointer>,
@@ -230,8 +230,8 @@ struct BatchRow {
 impl BatchRow {
     /// Returns `None` if the key is not that of a batch.
     fn decode(key: &[u8], value: Bytes) -> Option<Self> {
-        let Some(ShardKey::Batch(_prefix, _partition, last)) = ShardKey::parse(key) else { return None };
-        Some(Self { last, pointer: BatchPointer::decode(&value), value })
+        let Some(ShardKey::Batch(_prefix, _partition, last_offset)) = ShardKey::parse(key) else { return None };
+        Some(Self { last_offset, pointer: BatchPointer::decode(&value), value })
     }
 
     /// Whether one request can read both batches.
@@ -271,7 +271,7 @@ impl SegmentReader<'_> {
 
         for (row, batch) in rows.iter().zip(&batches) {
             self.check_next_batch(row, batch)?;
-            self.next = row.last + 1;
+            self.next = row.last_offset + 1;
         }
         Ok(Some(batches))
     }
@@ -280,12 +280,12 @@ impl SegmentReader<'_> {
     fn check_next_batch(&self, row: &BatchRow, batch: &[u8]) -> Result<(), StoreError> {
         let prefix = self.segment.row.prefix;
         // `first_offset` also verifies the batch's size, last offset and CRC.
-        let Some(base_offset) = first_offset(batch, row.last) else {
+        let Some(base_offset) = first_offset(batch, row.last_offset) else {
             let place = match row.pointer {
                 Some(pointer) => ObjectName { prefix, id: pointer.object }.path(&self.shard.folder("records")),
                 None => self.shard.folder("compacted"),
             };
-            return Err(corrupt(format_args!("the batch with offset {} in {place} is corrupt", row.last)));
+            return Err(corrupt(format_args!("the batch with offset {} in {place} is corrupt", row.last_offset)));
         };
 
         // Files are shared with other topics, so a damaged file concerns this partition only if offsets are missing.

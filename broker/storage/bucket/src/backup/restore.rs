@@ -221,11 +221,12 @@ impl Drop for Restore {
 /// Checks the catalog's shard in `memory`, checksums included, and repairs it. Returns the damage that was repaired.
 async fn repair_catalog(memory: &Bucket) -> Result<Option<ShardReport>, StoreError> {
     const VERIFY_CHECKSUMS: bool = true;
+    let no_offset_skip = None;
 
     let mut damage = None;
     // The bucket has only this shard, so there is at most one report.
     for report in check(memory, VERIFY_CHECKSUMS).await? {
-        damage = repair(memory, &report, VERIFY_CHECKSUMS, /* skip */ None).await?.map(|repaired| repaired.report);
+        damage = repair(memory, &report, VERIFY_CHECKSUMS, no_offset_skip).await?.map(|repaired| repaired.report);
     }
     Ok(damage)
 }

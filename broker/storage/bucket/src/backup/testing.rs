@@ -32,7 +32,7 @@ pub async fn write_sample_point(
     let shard = Snapshot::empty(bucket, 0);
     let mut manifest = Manifest::default();
     let mut files = FileWriter::new(&shard, 1, 1, 1);
-    files.max_bytes = usize::MAX;
+    files.full_file_bytes = usize::MAX;
     let class = RetentionClass::from_byte(10).expect("the class of a week");
     let run = ObjectRun { partition: 0, first_offset: 0, last_offset: 0, bytes: batch.len() as u32 };
     let row = ObjectRow { runs: vec![run] }.encode();

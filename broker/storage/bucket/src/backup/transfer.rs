@@ -88,14 +88,14 @@ struct Job {
 }
 
 /// The result of reading an object from the source or from the target.
-struct Found {
+struct ReadObject {
     /// The content. `None` if the object is missing, was streamed in parts, or was verified by its fingerprint alone.
     bytes: Option<Bytes>,
     fault: Option<Fault>,
     fingerprint: Option<Fingerprint>,
 }
 
-impl Found {
+impl ReadObject {
     fn missing() -> Self {
         Self { bytes: None, fault: Some(Fault::Missing), fingerprint: None }
     }
@@ -175,7 +175,7 @@ impl Transfers {
         for plan in plans {
             self.spawn_jobs(plan, corrupt_objects, &mut tasks).await?;
         }
-        join_until(&mut tasks, /* max_remaining */ 0).await
+        join_all_tasks(&mut tasks).await
     }
 
     /// Starts a job for each file of the plan, and then for each data object.
@@ -233,6 +233,10 @@ impl Transfers {
 /// Looks up a data object in the plan, which has at most one action for it.
 fn planned_action_and_size(plan: &ShardPlan, name: ObjectName) -> Option<(Action, u64)> {
     plan.objects.iter().find_map(|(&action, sizes)| sizes.get(name).map(|size| (action, size)))
+}
+
+async fn join_all_tasks(tasks: &mut JoinSet<Result<(), StoreError>>) -> Result<(), StoreError> {
+    join_until(tasks, 0).await
 }
 
 /// Waits until at most `max_remaining` tasks are left, or until one has failed.
@@ -297,7 +301,7 @@ impl Job {
                     self.transfers.progress.send_modify(|progress| progress.copied.skipped += 1);
                     return Ok(None);
                 }
-                self.pass_through(existing_copy.bytes.as_deref()).await?
+                self.pass_through_replacing(existing_copy.bytes.as_deref()).await?
             }
         };
 
@@ -320,7 +324,7 @@ impl Job {
     /// Copies an object that the target lacks: on the server side if possible, and else through this process.
     async fn copy(&self) -> Result<Option<Fault>, StoreError> {
         let Some(copier) = self.transfers.usable_copier() else {
-            return self.pass_through(/* damaged_copy */ None).await;
+            return self.pass_through().await;
         };
 
         // The copy is verified even after a success: some stores answer a failed copy with 200, or treat the request as
@@ -331,7 +335,7 @@ impl Job {
             return Ok(None);
         }
 
-        let fault = self.pass_through(/* damaged_copy */ None).await?;
+        let fault = self.pass_through().await?;
         if fault.is_some() {
             // The source is damaged, so the failure says nothing about the copier.
             return Ok(fault);
@@ -375,12 +379,12 @@ impl Job {
     }
 
     /// Verifies the target's object: by a checksum that the backup has recorded, or else by reading it.
-    async fn check_target(&self) -> Result<Found, StoreError> {
+    async fn check_target(&self) -> Result<ReadObject, StoreError> {
         if self.checksums.has_recorded()
             && let Some(fingerprint) = self.fingerprint(&self.target).await?
             && self.checksums.is_recorded(fingerprint)
         {
-            return Ok(Found { bytes: None, fault: None, fingerprint: Some(fingerprint) });
+            return Ok(ReadObject { bytes: None, fault: None, fingerprint: Some(fingerprint) });
         }
 
         let found = self.read(&self.target).await?;
@@ -397,9 +401,13 @@ impl Job {
         Ok(head(bucket, &self.path(bucket)).await?.as_ref().and_then(Fingerprint::of))
     }
 
+    async fn pass_through(&self) -> Result<Option<Fault>, StoreError> {
+        self.pass_through_replacing(None).await
+    }
+
     /// Reads the source's object, writes it to the target, and verifies it there. `damaged_copy` is the content that
     /// this replaces in the target, if it was read.
-    async fn pass_through(&self, damaged_copy: Option<&[u8]>) -> Result<Option<Fault>, StoreError> {
+    async fn pass_through_replacing(&self, damaged_copy: Option<&[u8]>) -> Result<Option<Fault>, StoreError> {
         let to = self.path(&self.target);
         let fault = match self.large_file() {
             Some(file) => self.upload_in_parts(file, &to).await?,
@@ -435,7 +443,7 @@ impl Job {
     }
 
     async fn upload_whole(&self, damaged_copy: Option<&[u8]>, to: &Path) -> Result<Option<Fault>, StoreError> {
-        let Found { bytes, fault, .. } = self.read(&self.source.bucket).await?;
+        let ReadObject { bytes, fault, .. } = self.read(&self.source.bucket).await?;
         let Some(bytes) = bytes else {
             // The source's object is missing.
             return Ok(fault);
@@ -465,17 +473,18 @@ impl Job {
     }
 
     /// Reads the object from `bucket`, which is the source or the target, and verifies it.
-    async fn read(&self, bucket: &Bucket) -> Result<Found, StoreError> {
+    async fn read(&self, bucket: &Bucket) -> Result<ReadObject, StoreError> {
         if let Some(file) = self.large_file() {
-            return self.stream(bucket, file, /* upload */ None).await;
+            let no_upload = None;
+            return self.stream(bucket, file, no_upload).await;
         }
 
-        let Some((meta, bytes)) = self.load(bucket).await? else { return Ok(Found::missing()) };
+        let Some((meta, bytes)) = self.load(bucket).await? else { return Ok(ReadObject::missing()) };
         let fingerprint = Fingerprint::of(&meta);
         match &self.object {
             // The object has exactly the batches that its row lists.
             Object::Data(_, row) if matches_row(&bytes, row) => {
-                Ok(Found::loaded(bytes, /* is_intact */ true, fingerprint))
+                Ok(ReadObject { bytes: Some(bytes), fault: None, fingerprint })
             }
             // After a repair or a log compaction, a usable object can differ from its row.
             Object::Data(name, row) => {
@@ -483,11 +492,12 @@ impl Job {
                 let is_intact = has_size && matches_pointers(&bytes, &self.source, *name, row).await?;
                 // Only the batches that this point needs are checked. Other points may need the rest, so the object's
                 // fingerprint must not be recorded as verified.
-                Ok(Found::loaded(bytes, is_intact, /* fingerprint */ None))
+                let fingerprint = None;
+                Ok(ReadObject::loaded(bytes, is_intact, fingerprint))
             }
             Object::File(file) => {
                 let is_intact = self.is_intact_file(file, &bytes).await?;
-                Ok(Found::loaded(bytes, is_intact, fingerprint))
+                Ok(ReadObject::loaded(bytes, is_intact, fingerprint))
             }
         }
     }
@@ -535,9 +545,9 @@ impl Job {
         bucket: &Bucket,
         file: &StoredFile,
         mut upload: Option<&mut Box<dyn MultipartUpload>>,
-    ) -> Result<Found, StoreError> {
+    ) -> Result<ReadObject, StoreError> {
         let path = &self.path(bucket);
-        let Some(meta) = head(bucket, path).await? else { return Ok(Found::missing()) };
+        let Some(meta) = head(bucket, path).await? else { return Ok(ReadObject::missing()) };
         let fingerprint = Fingerprint::of(&meta);
 
         // Parts are reserved in order, so none waits for memory that a later one holds.
@@ -565,9 +575,9 @@ impl Job {
             }
         }
 
-        join_until(&mut writes, /* max_remaining */ 0).await?;
+        join_all_tasks(&mut writes).await?;
         let fault = if check.is_intact() { None } else { Some(Fault::Corrupt) };
-        Ok(Found { bytes: None, fault, fingerprint })
+        Ok(ReadObject { bytes: None, fault, fingerprint })
     }
 }
 

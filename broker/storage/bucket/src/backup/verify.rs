@@ -40,7 +40,7 @@ impl PointStore {
     /// The status of all points, verified without checksums. If that fails or times out, they are returned as
     /// unverified.
     pub async fn list(&self, timeout: Duration) -> Result<Vec<RestorePointStatus>, StoreError> {
-        if let Ok(result) = tokio::time::timeout(timeout, self.verify(/* id */ None, /* checksums */ None)).await
+        if let Ok(result) = tokio::time::timeout(timeout, self.verify_all_by_listing()).await
             && let Ok(verified_statuses) = result
         {
             return Ok(verified_statuses);
@@ -77,6 +77,10 @@ impl PointStore {
             statuses.retain(|status| remaining_ids.contains(&status.id));
             Ok(statuses)
         })
+    }
+
+    async fn verify_all_by_listing(&self) -> Result<Vec<RestorePointStatus>, StoreError> {
+        self.verify(None, None).await
     }
 
     async fn read_points_and_unreadable_ids(&self) -> Result<(Vec<RestorePoint>, Vec<String>), StoreError> {

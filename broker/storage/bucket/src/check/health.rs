@@ -342,7 +342,7 @@ impl Shard {
                 let trimmed_count = log.closed_below(log.log_start).len();
                 let segment_ops =
                     log.segments[trimmed_count..].iter().map(|segment| segment.put_op(partition.number, log.moves));
-                let partition_op = partition.put_op(&log, /* aside */ false);
+                let partition_op = partition.update_op(&log);
                 let ops = segment_ops.chain([partition_op]).collect();
                 self.context.send(ops, log.next_route(), WriteCallback::None)?;
             }

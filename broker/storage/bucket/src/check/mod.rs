@@ -275,7 +275,8 @@ pub fn read_catalog_batches(bucket: &Bucket) -> BoxFuture<'_, Result<Vec<Bytes>,
 async fn scan_catalog(bucket: &Bucket) -> Result<Vec<Bytes>, StoreError> {
     const CATALOG_SHARD: u32 = 0;
 
-    let scan = ShardScan::new(bucket, CATALOG_SHARD, &MovedRows::new(), /* checksums */ false).await?;
+    let verify_checksums = false;
+    let scan = ShardScan::new(bucket, CATALOG_SHARD, &MovedRows::new(), verify_checksums).await?;
     let mut batches_by_offset = BTreeMap::new();
     for prefix in scan.prefixes() {
         let mut rows = Cursor::new(&scan.shard, prefix, Bytes::new());

@@ -56,7 +56,7 @@ pub(crate) struct SegmentContent {
 
 /// Whether one batch can be read.
 #[derive(PartialEq)]
-enum Readable {
+enum Readability {
     No,
     /// The batch is intact, and this is its first offset.
     From(Offset),
@@ -64,7 +64,7 @@ enum Readable {
     Presumably,
 }
 
-impl Readable {
+impl Readability {
     fn of(batch: &[u8], last: Offset) -> Self {
         match first_offset(batch, last) {
             Some(first) => Self::From(first),
@@ -243,7 +243,7 @@ impl ShardScan {
         // Finding the holes needs each batch's first offset, which a pointer does not have.
         let reads_objects = self.checksums || has_wrong_size;
         let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, reads_objects)).collect();
-        let verdicts: Vec<Readable> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
+        let verdicts: Vec<Readability> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
 
         // With damaged files, a compacted segment can have the right size by chance: if SlateDB's deletion markers are
         // lost, old batches come back.
@@ -275,11 +275,11 @@ impl ShardScan {
         prefix: SegmentPrefix,
         run: &[(Offset, Bytes)],
         reads_object: bool,
-    ) -> Result<Vec<Readable>, StoreError> {
+    ) -> Result<Vec<Readability>, StoreError> {
         let pointers: Vec<_> = run.iter().filter_map(|(_, value)| BatchPointer::decode(value)).collect();
         if pointers.is_empty() {
             // The rows have the batches themselves.
-            return Ok(run.iter().map(|(last_offset, batch)| Readable::of(batch, *last_offset)).collect());
+            return Ok(run.iter().map(|(last_offset, batch)| Readability::of(batch, *last_offset)).collect());
         }
         self.check_pointers(prefix, run, &pointers, reads_object).await
     }
@@ -292,7 +292,7 @@ impl ShardScan {
         run: &[(Offset, Bytes)],
         pointers: &[BatchPointer],
         reads_object: bool,
-    ) -> Result<Vec<Readable>, StoreError> {
+    ) -> Result<Vec<Readability>, StoreError> {
         let first = &pointers[0];
         let last = &pointers[pointers.len() - 1];
         let name = ObjectName { prefix, id: first.object };
@@ -312,7 +312,7 @@ impl ShardScan {
             verdicts_by_size(pointers, range.end)
         };
 
-        if verdicts.contains(&Readable::No) {
+        if verdicts.contains(&Readability::No) {
             let fault = if object_size.is_some() { Fault::Corrupt } else { Fault::Missing };
             // With a prefix, the damage would count as a loss of SlateDB's rows.
             self.shard.note_without_prefix(path, fault);
@@ -322,22 +322,22 @@ impl ShardScan {
 }
 
 /// Verifies the batch of each pointer. `bytes` are those of the data object from the first pointer on.
-fn verdicts_by_content(run: &[(Offset, Bytes)], pointers: &[BatchPointer], bytes: &[u8]) -> Vec<Readable> {
+fn verdicts_by_content(run: &[(Offset, Bytes)], pointers: &[BatchPointer], bytes: &[u8]) -> Vec<Readability> {
     let mut verdicts = Vec::with_capacity(pointers.len());
     for (pointer, (last_offset, _)) in pointers.iter().zip(run) {
         verdicts.push(match batch_in_run(bytes, &pointers[0], pointer) {
-            Some(batch) => Readable::of(batch, *last_offset),
-            None => Readable::No,
+            Some(batch) => Readability::of(batch, *last_offset),
+            None => Readability::No,
         });
     }
     verdicts
 }
 
 /// Presumes that a batch is readable if it lies within the first `available_bytes` of its data object.
-fn verdicts_by_size(pointers: &[BatchPointer], available_bytes: u64) -> Vec<Readable> {
+fn verdicts_by_size(pointers: &[BatchPointer], available_bytes: u64) -> Vec<Readability> {
     pointers
         .iter()
-        .map(|pointer| if pointer.range().end <= available_bytes { Readable::Presumably } else { Readable::No })
+        .map(|pointer| if pointer.range().end <= available_bytes { Readability::Presumably } else { Readability::No })
         .collect()
 }
 
@@ -363,17 +363,22 @@ fn batch_in_run<'a>(bytes: &'a [u8], first: &BatchPointer, pointer: &BatchPointe
 impl SegmentContent {
     /// Keeps the readable rows, and makes gaps of the others. In an incomplete segment, the holes are gaps too.
     /// `verdicts` has one entry for each row.
-    fn new(rows: Vec<(Offset, Bytes)>, verdicts: Vec<Readable>, offsets: Range<Offset>, is_incomplete: bool) -> Self {
+    fn new(
+        rows: Vec<(Offset, Bytes)>,
+        verdicts: Vec<Readability>,
+        offsets: Range<Offset>,
+        is_incomplete: bool,
+    ) -> Self {
         let mut content = Self::default();
         let mut next_offset = offsets.start;
         for ((last_offset, value), verdict) in rows.into_iter().zip(verdicts) {
             match verdict {
-                Readable::No => content.add_gap(next_offset..last_offset + 1),
-                Readable::From(base_offset) if is_incomplete => {
+                Readability::No => content.add_gap(next_offset..last_offset + 1),
+                Readability::From(base_offset) if is_incomplete => {
                     content.add_gap(next_offset..base_offset);
                     content.rows.push((last_offset, value));
                 }
-                Readable::From(_) | Readable::Presumably => content.rows.push((last_offset, value)),
+                Readability::From(_) | Readability::Presumably => content.rows.push((last_offset, value)),
             }
             next_offset = last_offset + 1;
         }

@@ -187,7 +187,7 @@ impl Snapshot {
         shard.read_compactions().await?;
         shard.read_manifest().await?;
 
-        let wal = shard.list_wal(shard.last_flushed_wal()).await?;
+        let wal = shard.list_wal_after(shard.last_flushed_wal()).await?;
         let files = list(&*bucket.store, &shard.folder("compacted")).await?;
         // The loss of a whole folder leaves no hole in any numbering, so it needs a check of its own.
         if wal.is_empty() || shard.manifest.is_none() {
@@ -473,8 +473,12 @@ impl Snapshot {
         self.files.entry(file.prefix()).or_default().push(file);
     }
 
+    async fn list_whole_wal(&self) -> Result<BTreeMap<u64, ObjectMeta>, StoreError> {
+        self.list_wal_after(0).await
+    }
+
     /// Lists the objects of the write-ahead log whose ids are above `after`, by id.
-    async fn list_wal(&self, after: u64) -> Result<BTreeMap<u64, ObjectMeta>, StoreError> {
+    async fn list_wal_after(&self, after: u64) -> Result<BTreeMap<u64, ObjectMeta>, StoreError> {
         let listing = self.bucket.store.list_with_offset(Some(&self.folder("wal")), &self.numbered("wal", after));
         let listed: Vec<_> = listing.try_collect().await.map_err(unknown)?;
         Ok(listed.into_iter().filter_map(|meta| Some((stem(&meta.location)?, meta))).collect())
@@ -483,13 +487,13 @@ impl Snapshot {
     /// Whether the write-ahead log still has a non-empty object with this id or a lower one. Garbage collection deletes
     /// the oldest objects first, so in that case it has not deleted any later object.
     async fn has_writes_up_to(&self, id: u64) -> Result<bool, StoreError> {
-        let whole_wal = self.list_wal(/* after */ 0).await?;
+        let whole_wal = self.list_whole_wal().await?;
         Ok(whole_wal.range(..=id).any(|(_, object)| object.size > 0))
     }
 
     /// Adds the headers from the part of the log that files have replaced, if it still exists.
     pub(super) async fn add_replaced_wal(&mut self) -> Result<(), StoreError> {
-        let mut objects = self.list_wal(/* after */ 0).await?;
+        let mut objects = self.list_whole_wal().await?;
         let first_not_replaced = self.manifest.as_ref().map_or(0, |manifest| manifest.replay_after_wal_id() + 1);
         objects.retain(|id, _| *id < first_not_replaced);
         self.add_wal(objects, WalPart::Replaced).await

@@ -18,7 +18,7 @@
 //! | fetch at offset | finds | load that it starts |
 //! | --- | --- | --- |
 //! | 0 | nothing, and waits | a small chunk at 0, which turns out to end at 100 |
-//! | 0, woken | chunk `0..100`, and takes `0..60` | at 100, sized by the [`Position`] of the first chunk |
+//! | 0, woken | chunk `0..100`, and takes `0..60` | at 100, sized by the [`ChunkSummary`] of the first chunk |
 //! | 60 | the rest of that chunk | none: it has not begun to read the chunk at 100 |
 //!
 //! Invariant: a loaded chunk has every batch of the log whose last offset is between its start and its end.
@@ -51,10 +51,10 @@ const CHUNK_TIME: Duration = Duration::from_secs(1);
 /// A chunk has room for at least this many inline batches: a scan also reads the block before its first row, which is a
 /// whole batch if batches are large.
 const MIN_INLINE_BATCHES: usize = 8;
-/// The most [`Position`]s that are remembered, and so the most sequential consumers of a partition whose chunks grow.
-const MAX_POSITIONS: usize = 8;
+/// The most [`ChunkSummary`]s that are remembered, and so the most sequential consumers of a partition whose chunks grow.
+const MAX_SUMMARIES: usize = 8;
 /// The chunks that a lookup examines. Each consumer has one that it reads, and one ahead of it.
-const MAX_SEARCHED_CHUNKS: usize = 2 * MAX_POSITIONS;
+const MAX_SEARCHED_CHUNKS: usize = 2 * MAX_SUMMARIES;
 
 /// The chunks of one partition handle.
 #[derive(Default)]
@@ -66,40 +66,40 @@ pub(crate) struct ReadAhead {
 struct Chunks {
     by_start: BTreeMap<Offset, Chunk>,
     /// The summaries of the newest chunks, which are kept after the chunks are dropped.
-    positions: VecDeque<Position>,
+    summaries: VecDeque<ChunkSummary>,
     last_id: u64,
 }
 
 /// Where a loaded chunk ended and how large it was. The chunk that continues from there is sized by it.
 #[derive(Clone, Copy)]
-struct Position {
+struct ChunkSummary {
     end: Offset,
-    offsets: Offset,
+    offset_count: Offset,
     bytes: usize,
     batches: usize,
     /// The size of the largest inline batch, or 0.
     largest_inline: usize,
-    loaded: Instant,
+    loaded_at: Instant,
 }
 
-impl Position {
+impl ChunkSummary {
     /// The size of the next chunk. This is called when the consumer begins to read the present chunk. So the time since
     /// the present chunk was loaded shows how long the consumer was busy with the previous one.
     fn next_bytes(&self, max_bytes: usize) -> usize {
         // For example, a consumer that needed half of `CHUNK_TIME` gets twice as many bytes.
-        let growth = CHUNK_TIME.div_duration_f64(self.loaded.elapsed()).min(MAX_GROWTH);
+        let growth = CHUNK_TIME.div_duration_f64(self.loaded_at.elapsed()).min(MAX_GROWTH);
         let wanted_bytes = ((self.bytes as f64 * growth) as usize).max(MIN_READ_AHEAD_BYTES);
         let min_bytes_for_inline = self.largest_inline.saturating_mul(MIN_INLINE_BATCHES);
         wanted_bytes.min(max_bytes).max(min_bytes_for_inline)
     }
 
     fn offsets_per_batch(&self) -> Offset {
-        self.offsets / self.batches as Offset
+        self.offset_count / self.batches as Offset
     }
 
     /// How many offsets `bytes` would hold, with records of the same size as in this chunk.
     fn offsets_in(&self, bytes: usize) -> Offset {
-        (self.offsets as f64 * bytes as f64 / self.bytes as f64).ceil() as Offset
+        (self.offset_count as f64 * bytes as f64 / self.bytes as f64).ceil() as Offset
     }
 }
 
@@ -109,7 +109,7 @@ struct Chunk {
     id: u64,
     state: ChunkState,
     /// When the chunk was loaded, or last asked for.
-    used: Instant,
+    used_at: Instant,
     /// Fetches to wake when it is loaded or dropped.
     waiters: Vec<Weak<Notify>>,
     /// Wakes the chunk's task when the last batch was returned.
@@ -131,7 +131,7 @@ struct LoadedChunk {
     is_started: bool,
     /// Whether the last batch was returned to a fetch.
     is_consumed: bool,
-    loaded: Instant,
+    loaded_at: Instant,
 }
 
 /// Where a batch ends, in the log and in its chunk.
@@ -251,7 +251,7 @@ impl Chunk {
     /// Whether a fetch has asked for the chunk recently, or still waits for it.
     fn is_wanted(&self, is_memory_full: bool) -> bool {
         let max_idle = if is_memory_full { READ_AHEAD_AGE_WHEN_FULL } else { READ_AHEAD_IDLE };
-        self.used.elapsed() < max_idle || self.waiters.iter().any(|waiter| waiter.strong_count() > 0)
+        self.used_at.elapsed() < max_idle || self.waiters.iter().any(|waiter| waiter.strong_count() > 0)
     }
 
     fn add_waiter(&mut self, waiter: &Arc<Notify>) {
@@ -262,7 +262,7 @@ impl Chunk {
 
     fn finish_loading(&mut self, state: ChunkState) {
         self.state = state;
-        self.used = Instant::now();
+        self.used_at = Instant::now();
         self.wake_waiters();
     }
 
@@ -278,9 +278,9 @@ impl Chunk {
         match &self.state {
             ChunkState::Loaded(chunk) if is_memory_full && chunk.is_consumed => Duration::ZERO,
             ChunkState::Loaded(chunk) if is_memory_full => {
-                READ_AHEAD_AGE_WHEN_FULL.saturating_sub(chunk.loaded.elapsed())
+                READ_AHEAD_AGE_WHEN_FULL.saturating_sub(chunk.loaded_at.elapsed())
             }
-            _ => READ_AHEAD_IDLE.saturating_sub(self.used.elapsed()),
+            _ => READ_AHEAD_IDLE.saturating_sub(self.used_at.elapsed()),
         }
     }
 }
@@ -298,7 +298,7 @@ impl Chunks {
         // Chunks of different consumers may overlap, so the one with the nearest start need not be the right one.
         let mut candidates = self.by_start.range_mut(..=offset).rev().take(MAX_SEARCHED_CHUNKS);
         let (start, chunk) = candidates.find(|(start, chunk)| chunk.covers(**start, offset))?;
-        chunk.used = Instant::now();
+        chunk.used_at = Instant::now();
         Some((*start, chunk))
     }
 
@@ -312,9 +312,9 @@ impl Chunks {
     fn finish_load(&mut self, load: &Load, outcome: LoadOutcome) -> bool {
         let Some(chunk) = self.get(load.from, load.id) else { return false };
         match outcome {
-            LoadOutcome::Loaded(content, position) => {
+            LoadOutcome::Loaded(content, summary) => {
                 chunk.finish_loading(ChunkState::Loaded(content));
-                self.remember_position(position);
+                self.remember_summary(summary);
                 true
             }
             LoadOutcome::Failed(error) => {
@@ -328,15 +328,15 @@ impl Chunks {
         }
     }
 
-    fn remember_position(&mut self, position: Position) {
+    fn remember_summary(&mut self, summary: ChunkSummary) {
         // An empty chunk says nothing about the size of batches.
-        if position.batches == 0 {
+        if summary.batches == 0 {
             return;
         }
-        if self.positions.len() == MAX_POSITIONS {
-            self.positions.pop_front();
+        if self.summaries.len() == MAX_SUMMARIES {
+            self.summaries.pop_front();
         }
-        self.positions.push_back(position);
+        self.summaries.push_back(summary);
     }
 
     /// Adds loaded batches to a slice. Returns why it stopped, and the end of the last chunk that it has finished, or
@@ -435,11 +435,11 @@ struct Load {
     /// The size that the chunk should have.
     bytes: usize,
     /// The summary of the chunk that ends at `from`, if the consumer reads sequentially.
-    previous: Option<Position>,
+    previous: Option<ChunkSummary>,
 }
 
 enum LoadOutcome {
-    Loaded(LoadedChunk, Position),
+    Loaded(LoadedChunk, ChunkSummary),
     Failed(StoreError),
     /// The consumer went away while the load waited for its permit or its memory.
     Abandoned,
@@ -487,7 +487,7 @@ impl BucketPartitionHandle {
             return 0;
         }
 
-        let previous = chunks.positions.iter().rev().find(|position| position.end == start).copied();
+        let previous = chunks.summaries.iter().rev().find(|summary| summary.end == start).copied();
         let bytes = self.chunk_size(previous, max_bytes);
 
         chunks.last_id += 1;
@@ -497,7 +497,7 @@ impl BucketPartitionHandle {
         let chunk = Chunk {
             id,
             state: ChunkState::Loading { bytes },
-            used: Instant::now(),
+            used_at: Instant::now(),
             waiters: vec![Arc::downgrade(waiter)],
             consumed,
             _task: AbortOnDropHandle::new(self.shard.reads.broker.runtime.spawn(task)),
@@ -507,7 +507,7 @@ impl BucketPartitionHandle {
     }
 
     /// The size of the chunk that follows `previous`, or of a consumer's first chunk (bytes).
-    fn chunk_size(&self, previous: Option<Position>, max_bytes: usize) -> usize {
+    fn chunk_size(&self, previous: Option<ChunkSummary>, max_bytes: usize) -> usize {
         // The first chunk is small, so that a consumer gets its first records soon, and one that seeks wastes little.
         let wanted_bytes = previous.map_or(FIRST_READ_AHEAD_BYTES, |previous| previous.next_bytes(max_bytes));
         // One chunk must leave most of the broker's read-ahead memory to others.
@@ -530,8 +530,8 @@ impl BucketPartitionHandle {
 
             let needed_bytes = rows.iter().map(|row| row.len() + size_of::<BatchEnd>()).sum();
             if let Some(resized) = limits.memory.try_resize(reservation, needed_bytes) {
-                let (chunk, position) = self.with_read_timeout(load.from, self.load_rows(read, rows, resized)).await?;
-                return Ok(LoadOutcome::Loaded(chunk, position));
+                let (chunk, summary) = self.with_read_timeout(load.from, self.load_rows(read, rows, resized)).await?;
+                return Ok(LoadOutcome::Loaded(chunk, summary));
             }
 
             // The wait may be long, so the load keeps nothing: its rows may have whole batches, and other loads need its permit.
@@ -555,7 +555,7 @@ impl BucketPartitionHandle {
 
         let mut scan = RowScan::new(self, read, offsets_per_batch);
         while scan.rows.is_empty() && !scan.is_done() {
-            scan.advance(load.bytes, max_offsets).await?;
+            scan.advance_at_most(load.bytes, max_offsets).await?;
         }
         Ok(scan.rows)
     }
@@ -566,7 +566,7 @@ impl BucketPartitionHandle {
         read: ReadRange,
         rows: Vec<BatchRow>,
         reservation: Reservation,
-    ) -> Result<(LoadedChunk, Position), StoreError> {
+    ) -> Result<(LoadedChunk, ChunkSummary), StoreError> {
         // A scan finds no rows only if it has reached the end of the range.
         let reached_end = if rows.is_empty() { Some(read.until) } else { None };
         let loaded_batches = self.load_without_gaps(read.from, &rows, reached_end).await?.batches;
@@ -590,10 +590,16 @@ impl BucketPartitionHandle {
         let end = batches.last().map_or(read.until, |batch| batch.last_offset + 1);
         let largest_inline = rows.iter().filter(|row| row.is_inline()).map(BatchRow::len).max().unwrap_or(0);
         let now = Instant::now();
-        let position =
-            Position { end, offsets: end - read.from, bytes: len, batches: batches.len(), largest_inline, loaded: now };
-        let chunk = LoadedChunk { end, bytes, batches, is_started: false, is_consumed: false, loaded: now };
-        Ok((chunk, position))
+        let summary = ChunkSummary {
+            end,
+            offset_count: end - read.from,
+            bytes: len,
+            batches: batches.len(),
+            largest_inline,
+            loaded_at: now,
+        };
+        let chunk = LoadedChunk { end, bytes, batches, is_started: false, is_consumed: false, loaded_at: now };
+        Ok((chunk, summary))
     }
 }
 

@@ -14,6 +14,7 @@ use slatedb::DbIterator;
 
 use super::super::context::ShardContext;
 use super::super::keys::{self, PartitionNumber, SegmentPrefix, ShardKey};
+use super::super::moves::read::LoanPage;
 use super::super::objects::read::BatchRow;
 use super::super::partition::BucketSegment;
 use super::super::partition_handle::BucketPartitionHandle;
@@ -113,9 +114,14 @@ impl<'a> RowScan<'a> {
         self.is_full || self.read.from >= self.read.until
     }
 
+    /// Scans the offsets that are expected to hold the next `bytes`, and adds their rows.
+    pub(crate) async fn advance(&mut self, bytes: usize) -> Result<(), StoreError> {
+        self.advance_at_most(bytes, Offset::MAX).await
+    }
+
     /// Scans the offsets that are expected to hold the next `bytes`, or `max_offsets` if these are fewer, and adds
     /// their rows.
-    pub(crate) async fn advance(&mut self, bytes: usize, max_offsets: Offset) -> Result<(), StoreError> {
+    pub(crate) async fn advance_at_most(&mut self, bytes: usize, max_offsets: Offset) -> Result<(), StoreError> {
         let from = self.read.from;
         let rows_before = self.rows.len();
         let ScanStep { ranges, until, has_unwritten_rows } = self.plan_step(bytes, max_offsets)?;
@@ -143,7 +149,7 @@ impl<'a> RowScan<'a> {
         log.check_usable(self.handle.generation)?;
 
         let from = self.read.from;
-        let estimated_offsets = reach(&log.segments, from, bytes) - from;
+        let estimated_offsets = estimate_end_offset(&log.segments, from, bytes) - from;
         let offset_count = estimated_offsets.min(max_offsets).max(self.min_offsets);
         let until = from.saturating_add(offset_count).min(self.read.until);
         Ok(ScanStep {
@@ -162,7 +168,7 @@ impl<'a> RowScan<'a> {
         while !self.is_full
             && let Some((last_offset, value)) = rows.next().await?
         {
-            self.add(BatchRow::decode(/* home */ None, range.prefix, last_offset, value)?);
+            self.add(BatchRow::decode(range.home.map(|home| home.shard), range.prefix, last_offset, value)?);
         }
         Ok(())
     }
@@ -172,7 +178,7 @@ impl<'a> RowScan<'a> {
         let mut from = range.from;
         while !self.is_full && from < range.until {
             let read = self.handle.read_loan(home, range.prefix, from..range.until, self.bytes_left());
-            let (rows, next_batch_len) = read.await?;
+            let LoanPage { rows, next_batch_len } = read.await?;
             let page_end = rows.last().map(|row| row.last_offset);
             for row in rows {
                 self.add(row);
@@ -213,7 +219,7 @@ fn next_min_offsets(scanned_offsets: Offset, new_rows: usize) -> Offset {
 }
 
 /// Estimates the offset at which a read of `bytes` ends, assuming that all records of a segment have the same size.
-fn reach(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
+fn estimate_end_offset(segments: &[BucketSegment], from: Offset, bytes: usize) -> Offset {
     let mut end_offset = from;
     let mut bytes_left = bytes as f64;
     let first = segments.partition_point(|segment| segment.row.end <= from);
@@ -269,7 +275,7 @@ mod tests {
         let segments =
             [segment(0, 10, 1, 100), segment(10, 50, 1, 0), segment(50, 60, 1, 1_000), segment(60, 60, 1, 0)];
         let reads = [(0, 1), (2, 30), (5, 250), (20, 100), (0, usize::MAX), (70, 5)];
-        assert_eq!(reads.map(|(from, bytes)| reach(&segments, from, bytes)), [1, 5, 52, 51, 60, 70]);
+        assert_eq!(reads.map(|(from, bytes)| estimate_end_offset(&segments, from, bytes)), [1, 5, 52, 51, 60, 70]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use super::super::keys::SegmentPrefix;
 #[derive(Default)]
 pub(crate) struct FailingMerges {
     progress: Mutex<HashMap<u128, Progress>>,
-    prefixes: ArcSwap<Vec<SegmentPrefix>>,
+    failing_prefixes: ArcSwap<Vec<SegmentPrefix>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,16 +78,16 @@ impl FailingMerges {
             }
         }
 
-        self.prefixes.store(Arc::new(blocked_prefixes));
+        self.failing_prefixes.store(Arc::new(blocked_prefixes));
         healthy_merges
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.prefixes.load().len()
+        self.failing_prefixes.load().len()
     }
 
     pub(crate) fn blocks(&self, prefix: SegmentPrefix) -> bool {
-        self.prefixes.load().contains(&prefix)
+        self.failing_prefixes.load().contains(&prefix)
     }
 }
 

@@ -63,9 +63,12 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
         let prefix = SegmentPrefix { class, time_span: class.time_span(now_ms) };
         if prefixes.first().is_none_or(|files| files.prefix != prefix) {
             for files in &mut prefixes {
-                files.is_over = true;
+                files.has_time_span_ended = true;
             }
-            prefixes.insert(0, PrefixFiles { prefix, l0: vec![], runs: vec![], is_over: false, live_bytes: None });
+            prefixes.insert(
+                0,
+                PrefixFiles { prefix, l0: vec![], runs: vec![], has_time_span_ended: false, live_bytes: None },
+            );
         }
         for id in ids.by_ref().take(files_per_step as usize) {
             prefixes[0].l0.insert(0, Source { id: SourceId::SortedRun(id), bytes: L0_FILE_BYTES, is_busy: false });
@@ -84,7 +87,7 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
         let granted = slots.update(&running_kinds, &merges.iter().map(|merge| merge.kind).collect::<Vec<_>>());
         // Nothing changes in an ended time span without merges, and leaving it out makes the model fast.
         if merges.is_empty() {
-            prefixes.retain(|files| !files.is_over || !files.is_idle());
+            prefixes.retain(|files| !files.has_time_span_ended || !files.is_idle());
         }
 
         for merge in merges.into_iter().filter(|merge| granted.contains(&merge.kind)) {

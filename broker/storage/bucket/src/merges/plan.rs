@@ -91,7 +91,7 @@ pub(crate) struct PrefixFiles {
     pub(crate) prefix: SegmentPrefix,
     pub(crate) l0: Vec<Source>,
     pub(crate) runs: Vec<Source>,
-    pub(crate) is_over: bool,
+    pub(crate) has_time_span_ended: bool,
     /// Bytes of its live batches, including those stored outside SlateDB. `None` while this is not known.
     pub(crate) live_bytes: Option<u64>,
 }
@@ -297,7 +297,7 @@ impl MergePlanner {
 
     /// The next regular merge of L0 files. SlateDB allows one in a prefix at a time, and it has to include the oldest file.
     fn l0_merge(&self, files: &PrefixFiles) -> Option<Merge> {
-        let min_files = if files.is_over {
+        let min_files = if files.has_time_span_ended {
             // No more files are expected, so there is nothing to wait for.
             1
         } else if self.is_small(files, total_bytes(&files.l0)) {
@@ -328,7 +328,7 @@ impl MergePlanner {
 
     /// Finds enough adjacent small runs for a merge.
     fn small_runs<'a>(&self, files: &'a PrefixFiles) -> Option<&'a [Source]> {
-        let expects_more_runs = !files.is_over || !files.l0.is_empty();
+        let expects_more_runs = !files.has_time_span_ended || !files.l0.is_empty();
         let min_runs = if expects_more_runs { MIN_SMALL_SOURCES } else { 2 };
         let mut small_run_groups = files.runs.split(|run| !self.is_small(files, run.bytes));
         small_run_groups.find(|group| group.len() >= min_runs).map(oldest)
@@ -415,7 +415,7 @@ mod tests {
 
     fn files(time_span: u32, l0: &[u64], runs: &[u64]) -> PrefixFiles {
         let prefix = SegmentPrefix { class: RetentionClass::from_byte(3).expect("a class"), time_span };
-        PrefixFiles { prefix, l0: sources(l0), runs: sources(runs), is_over: false, live_bytes: None }
+        PrefixFiles { prefix, l0: sources(l0), runs: sources(runs), has_time_span_ended: false, live_bytes: None }
     }
 
     fn in_class(class: RetentionClass, files: PrefixFiles) -> PrefixFiles {
@@ -436,7 +436,10 @@ mod tests {
 
     #[test]
     fn files_are_merged_when_their_time_span_is_over() {
-        let over = |time_span, l0: &[u64], runs: &[u64]| PrefixFiles { is_over: true, ..files(time_span, l0, runs) };
+        let over = |time_span, l0: &[u64], runs: &[u64]| PrefixFiles {
+            has_time_span_ended: true,
+            ..files(time_span, l0, runs)
+        };
         assert_eq!(planned(&[over(1, &[24; 3], &[]), over(3, &[24; 7], &[]), files(5, &[24; 9], &[])]), [(3, 7, None)]);
         assert_eq!(planned(&[over(1, &[24], &[]), over(2, &[], &[400, 400])]), [(1, 1, None)]);
         assert_eq!(planned(&[over(2, &[], &[5, 9, 400]), files(5, &[], &[5, 9])]), [(2, 2, Some(1))]);

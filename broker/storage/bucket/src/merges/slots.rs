@@ -29,15 +29,15 @@ pub(crate) struct MergeSlots {
 
 #[derive(Default)]
 struct SlotState {
-    next_shard: u64,
+    last_shard_id: u64,
     /// The running merges, by the id of their [`ShardSlots`].
     running: HashMap<u64, Vec<MergeKind>>,
     /// The requests for a slot, oldest first.
-    waiting: Vec<Waiting>,
+    waiting: Vec<SlotRequest>,
 }
 
 /// A shard's request for one slot.
-struct Waiting {
+struct SlotRequest {
     shard: u64,
     kind: MergeKind,
     wake: Arc<Notify>,
@@ -52,8 +52,8 @@ impl MergeSlots {
     /// Registers a shard. `wake` is notified when a slot is free that the shard has asked for.
     pub(crate) fn for_shard(self: &Arc<Self>, wake: Arc<Notify>) -> ShardSlots {
         let mut state = self.state.lock();
-        state.next_shard += 1;
-        ShardSlots { slots: self.clone(), shard: state.next_shard, wake }
+        state.last_shard_id += 1;
+        ShardSlots { slots: self.clone(), shard: state.last_shard_id, wake }
     }
 
     fn has_room(&self, used_slots: &[MergeKind], kind: MergeKind) -> bool {
@@ -108,12 +108,12 @@ impl ShardSlots {
     }
 
     /// Makes this shard's requests in the queue match `wanted`. A request that is already queued keeps its place.
-    fn update_requests(&self, queue: &mut Vec<Waiting>, wanted: &[MergeKind]) {
+    fn update_requests(&self, queue: &mut Vec<SlotRequest>, wanted: &[MergeKind]) {
         queue.retain(|request| request.shard != self.shard || wanted.contains(&request.kind));
         for &kind in wanted {
             let is_queued = queue.iter().any(|request| request.shard == self.shard && request.kind == kind);
             if !is_queued {
-                queue.push(Waiting { shard: self.shard, kind, wake: self.wake.clone() });
+                queue.push(SlotRequest { shard: self.shard, kind, wake: self.wake.clone() });
             }
         }
     }

@@ -16,13 +16,13 @@ use crate::limits::UPLOAD_BYTES_PER_MERGE;
 pub(crate) struct FileUploads {
     max_bytes: usize,
     bytes: AtomicUsize,
-    finished: Notify,
+    part_ended: Notify,
 }
 
 impl FileUploads {
     pub(crate) fn new(large_merges: usize) -> Arc<Self> {
         let max_bytes = large_merges * UPLOAD_BYTES_PER_MERGE;
-        Arc::new(Self { max_bytes, bytes: AtomicUsize::new(0), finished: Notify::new() })
+        Arc::new(Self { max_bytes, bytes: AtomicUsize::new(0), part_ended: Notify::new() })
     }
 
     fn is_full(&self) -> bool {
@@ -32,10 +32,10 @@ impl FileUploads {
     /// Waits while too many parts are being uploaded. Merges call this for each row.
     pub(crate) async fn wait_for_room(&self) {
         while self.is_full() {
-            let finished = self.finished.notified();
+            let part_ended = self.part_ended.notified();
             // A part may have finished just before the subscription.
             if self.is_full() {
-                finished.await;
+                part_ended.await;
             }
         }
     }
@@ -55,7 +55,7 @@ struct PendingPart {
 impl Drop for PendingPart {
     fn drop(&mut self) {
         self.uploads.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
-        self.uploads.finished.notify_waiters();
+        self.uploads.part_ended.notify_waiters();
     }
 }
 

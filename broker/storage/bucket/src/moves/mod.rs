@@ -32,7 +32,7 @@ mod export;
 mod import;
 pub(super) mod loans;
 pub(super) mod messages;
-mod read;
+pub(super) mod read;
 pub(super) mod rules;
 mod seal;
 #[cfg(test)]

@@ -24,6 +24,12 @@ use crate::limits::MAX_SHARD_RESPONSE_BYTES;
 const HAND_OVER_TIME: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
+pub(crate) struct LoanPage {
+    pub rows: Vec<BatchRow>,
+    /// The size of the first batch that did not fit, or `None` if the range has no more batches.
+    pub next_batch_len: Option<usize>,
+}
+
 impl BucketPartitionHandle {
     /// Sends a read to the home. It is retried for a short time, because no broker serves the home during a hand-over.
     async fn ask_home(&self, shard: u32, read: LoanRead) -> Result<Response, StoreError> {
@@ -49,7 +55,7 @@ impl BucketPartitionHandle {
         prefix: SegmentPrefix,
         offsets: Range<Offset>,
         max_bytes: usize,
-    ) -> Result<(Vec<BatchRow>, Option<usize>), StoreError> {
+    ) -> Result<LoanPage, StoreError> {
         let max_bytes = u32::try_from(max_bytes).unwrap_or(u32::MAX);
         let read = LoanRead { id: self.partition.id, number: home.number, prefix, offsets: offsets.clone(), max_bytes };
         let Response::Read(LentRows { rows, next_len }) = self.ask_home(home.shard, read).await? else {
@@ -68,7 +74,7 @@ impl BucketPartitionHandle {
 
         let rows =
             rows.into_iter().map(|(last_offset, value)| BatchRow::decode(Some(home.shard), prefix, last_offset, value));
-        Ok((rows.collect::<Result<_, _>>()?, next_len))
+        Ok(LoanPage { rows: rows.collect::<Result<_, _>>()?, next_batch_len: next_len })
     }
 }
 

@@ -32,9 +32,9 @@ pub(crate) struct FileWriter<'a> {
     last_write_ms: i64,
     /// The seed for the name of the next file.
     seed: u64,
-    pub(crate) max_bytes: usize,
+    pub(crate) full_file_bytes: usize,
     ops: Vec<WriteOp>,
-    bytes: usize,
+    ops_bytes: usize,
     /// The files that were uploaded since the last call of [`Self::finish`].
     files: Vec<SsTableView>,
 }
@@ -56,18 +56,18 @@ impl<'a> FileWriter<'a> {
             last_write_ms,
             // The epoch rises with each repair, so each repair has its own range of seeds.
             seed: epoch << 32,
-            max_bytes: FILE_BYTES,
+            full_file_bytes: FILE_BYTES,
             ops: Vec::new(),
-            bytes: 0,
+            ops_bytes: 0,
             files: Vec::new(),
         }
     }
 
     /// Adds a row. Keys have to ascend until [`Self::finish`].
     pub(crate) async fn add(&mut self, op: WriteOp) -> Result<(), StoreError> {
-        self.bytes += op.len();
+        self.ops_bytes += op.len();
         self.ops.push(op);
-        if self.bytes >= self.max_bytes {
+        if self.ops_bytes >= self.full_file_bytes {
             Box::pin(self.write_file()).await?;
         }
         Ok(())
@@ -83,11 +83,12 @@ impl<'a> FileWriter<'a> {
 
     /// Builds a file from the collected rows, and uploads it.
     async fn write_file(&mut self) -> Result<(), StoreError> {
-        self.bytes = 0;
+        self.ops_bytes = 0;
         self.seed += SEEDS_PER_FILE;
 
         let memory = Arc::new(InMemory::new());
-        let settings = BucketSettings::default().slatedb(/* local */ false);
+        let is_local = false;
+        let settings = BucketSettings::default().slatedb(is_local);
         let builder = Db::builder(self.shard.path.clone(), memory.clone())
             .with_settings(Settings { garbage_collector_options: None, ..settings })
             .with_system_clock(ClusterClock::new(Arc::new(FixedClock(self.last_write_ms))))

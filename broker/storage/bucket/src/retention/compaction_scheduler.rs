@@ -33,7 +33,7 @@ impl CompactionSchedulerSupplier for ShardMerges {
             planner: Mutex::new(MergePlanner::new(self.l0_bytes)),
             slots: self.broker.slots.for_shard(poll_signal),
             polls: self.polls.clone(),
-            start_time: options.poll_interval * 2,
+            start_timeout: options.poll_interval * 2,
             size_tiered: SizeTieredCompactionSchedulerSupplier::new().compaction_scheduler(options),
         })
     }
@@ -45,7 +45,7 @@ struct RetentionScheduler {
     slots: ShardSlots,
     polls: Arc<MergePolls>,
     /// How long the worker may take to start a scheduled merge: two polls. After that, the merge counts as failing.
-    start_time: Duration,
+    start_timeout: Duration,
     /// SlateDB's own scheduler, which checks that merges keep the order of files.
     size_tiered: Box<dyn CompactionScheduler + Send + Sync>,
 }
@@ -92,7 +92,7 @@ impl RetentionScheduler {
     /// would hold a slot that other shards need.
     fn review_running_merges(&self, active_compactions: &[&Compaction], prefixes: &[PrefixFiles]) -> Vec<MergeKind> {
         let failing_merges = &self.retention.registry.failing_merges;
-        let healthy_compactions = failing_merges.update(active_compactions.iter().copied(), self.start_time);
+        let healthy_compactions = failing_merges.update(active_compactions.iter().copied(), self.start_timeout);
         healthy_compactions.iter().filter_map(|compaction| running_kind(compaction.spec(), prefixes)).collect()
     }
 
@@ -123,7 +123,7 @@ impl RetentionScheduler {
                 prefix,
                 l0: segment.l0().iter().map(|file| source(SourceId::SstView(file.id), file.estimate_size())).collect(),
                 runs: runs.map(|run| source(SourceId::SortedRun(run.id), run.estimate_size())).collect(),
-                is_over: self.retention.is_time_span_over(prefix),
+                has_time_span_ended: self.retention.is_time_span_over(prefix),
                 // The map has no entry for a prefix without live records.
                 live_bytes: live_bytes.map(|live| live.get(&prefix).copied().unwrap_or(0)),
             });

@@ -47,14 +47,14 @@ pub async fn command_output(line: &Secret) -> Result<Secret> {
 /// error ends with `advice`.
 async fn metadata_client(endpoint: Option<&str>, advice: &str) -> Result<TokenClient> {
     if !metadata::is_reachable(endpoint).await {
-        return Err(format!("{} cannot be reached; {advice}", metadata::PLACE).into());
+        return Err(format!("{} cannot be reached; {advice}", metadata::NAME_IN_ERRORS).into());
     }
     TokenClient::for_metadata()
 }
 
 fn get_request(url: &str, query: &[(&str, &str)], header: (&str, &str)) -> Result<HttpRequest> {
     let url = Url::parse_with_params(url, query)
-        .map_err(|error| format!("the address of {} is not valid ({error})", metadata::PLACE))?;
+        .map_err(|error| format!("the address of {} is not valid ({error})", metadata::NAME_IN_ERRORS))?;
     let (header_name, header_value) = header;
     with_body(Request::get(url.as_str()).header(header_name, header_value), String::new())
 }

@@ -21,7 +21,7 @@ pub(super) struct Window {
 }
 
 struct State {
-    size: usize,
+    size_bytes: usize,
     /// The total size of all transfers that have ended.
     done_bytes: u64,
     /// When each running transfer began, the oldest first.
@@ -46,7 +46,7 @@ pub(super) struct Reservation {
 
 impl Window {
     pub(super) fn new(max_mib: usize) -> Arc<Self> {
-        let state = watch::Sender::new(State { size: MIN_BYTES, done_bytes: 0, running: Vec::new() });
+        let state = watch::Sender::new(State { size_bytes: MIN_BYTES, done_bytes: 0, running: Vec::new() });
         let max_bytes = max_mib.saturating_mul(1 << 20).max(MIN_BYTES);
         Arc::new(Self { free_bytes: Semaphore::new(MIN_BYTES), max_bytes, state })
     }
@@ -73,7 +73,7 @@ impl Reservation {
     /// all transfers together, a whole window would take less than that too.
     fn was_link_fast(&self, state: &State) -> bool {
         let transferred_bytes = state.done_bytes - self.done_before;
-        let fraction_of_window = (transferred_bytes as f64 / state.size as f64).min(1.0);
+        let fraction_of_window = (transferred_bytes as f64 / state.size_bytes as f64).min(1.0);
         // For example, a quarter of the window has to be transferred within a quarter of the time.
         self.began.elapsed() < TARGET_TIME.mul_f64(fraction_of_window)
     }
@@ -88,13 +88,13 @@ impl Drop for Reservation {
             state.done_bytes += self.bytes as u64;
 
             // The window grows or shrinks by the size of this transfer.
-            let old_size = state.size;
+            let old_size = state.size_bytes;
             let wanted_size = if self.was_link_fast(state) { old_size + self.bytes } else { old_size - self.bytes };
-            state.size = wanted_size.clamp(MIN_BYTES, self.window.max_bytes);
+            state.size_bytes = wanted_size.clamp(MIN_BYTES, self.window.max_bytes);
 
             // This reservation's permits were forgotten. Add as many as bring the total to the new size.
             let existing_permits = old_size - self.bytes;
-            self.window.free_bytes.add_permits(state.size - existing_permits);
+            self.window.free_bytes.add_permits(state.size_bytes - existing_permits);
         });
     }
 }
