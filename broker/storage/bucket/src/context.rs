@@ -5,6 +5,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use lockgate_bucket::Bucket;
+use lockgate_common::format::Format;
 use lockgate_log::store::StoreError;
 use slatedb::Db;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -19,12 +21,15 @@ use super::moves::ShardMoves;
 use super::objects::DataObjects;
 use super::registry::PartitionRegistry;
 use super::settings::{BucketSettings, ShardEnvironment};
+use super::shard::shard_path;
 use super::stats::WriteStats;
 use super::throttle::Throttle;
 use super::unknown;
 use super::writer::{WriteCallback, WriteCommand, WriteOp, WriteRoute};
 
 pub(super) struct ShardContext {
+    pub(super) bucket: Bucket,
+    pub(super) number: u32,
     /// The database. Everyone may read it, but only the shard's own tasks write and flush.
     pub(super) db: Db,
     /// SlateDB's number for this opening of the shard. It is also Kafka's leader epoch.
@@ -60,17 +65,23 @@ pub(super) struct ShardContext {
 
 impl ShardContext {
     pub(super) fn new(
+        bucket: Bucket,
+        number: u32,
         db: Db,
         environment: ShardEnvironment,
         registry: Arc<PartitionRegistry>,
-        objects: DataObjects,
-        moves: ShardMoves,
         commands: mpsc::UnboundedSender<WriteCommand>,
         stop: CancellationToken,
     ) -> Arc<Self> {
         let epoch = i32::try_from(registry.read().writer_epoch).expect("the opening has checked the epoch");
         let ShardEnvironment { settings, clock, cold_reads, memory, stats, .. } = environment;
+        let has_data_objects = registry.read().formats.contains(&Format::DataObjects);
+        let objects =
+            DataObjects::new(bucket.store.clone(), &shard_path(&bucket, number), epoch as u32, has_data_objects);
+
         Arc::new(Self {
+            bucket,
+            number,
             db,
             epoch,
             clock,
@@ -78,7 +89,7 @@ impl ShardContext {
             health: ShardHealth::default(),
             reads: ShardReads::new(cold_reads, objects.store.clone()),
             objects,
-            moves,
+            moves: ShardMoves::default(),
             memory: ShardMemory::new(memory),
             throttle: Throttle::new(&settings),
             stats,

@@ -125,11 +125,11 @@ impl FloorWriter {
 
     async fn write(&self, wal_id: u64) -> Result<(), StoreError> {
         let floor = Floor { epoch: self.shard.epoch as u64, wal_id };
-        write_floor(&self.shard.moves.bucket, self.shard.moves.number, floor).await
+        write_floor(&self.shard.bucket, self.shard.number, floor).await
     }
 
     fn warn(&self, error: &StoreError) {
-        let shard = self.shard.moves.number;
+        let shard = self.shard.number;
         tracing::warn!(shard, %error, "shard floor not written: missing objects may go unnoticed");
     }
 }

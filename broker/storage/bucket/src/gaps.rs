@@ -65,7 +65,7 @@ impl BucketPartitionHandle {
 
             if batches_before == 0 {
                 // After a move of the partition, the batches may still be in an earlier shard, the segment's home.
-                let shard = segment.row.home.map_or(self.shard.moves.number, |home| home.shard);
+                let shard = segment.row.home.map_or(self.shard.number, |home| home.shard);
                 return Err(corrupt(format_args!(
                     "shard {shard} lacks records in {gap:?}; restore it from a backup, or see `lockgate cluster check`"
                 )));

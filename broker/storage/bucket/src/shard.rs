@@ -40,9 +40,7 @@ use super::integrity::read_manifest;
 use super::journal::{read_journal, recover};
 use super::keys;
 use super::load::ShardHeaders;
-use super::moves::ShardMoves;
 use super::moves::loans::run_loans;
-use super::objects::DataObjects;
 use super::objects::sweep::task::run_sweep;
 use super::opening::{OpenDatabase, open_database, opened_by_another, wait_for_opening};
 use super::preload::PreloadedState;
@@ -124,24 +122,19 @@ impl Shard {
         progress: &Progress,
     ) -> Result<Arc<Self>, StoreError> {
         let writer_epoch = db.manifest().writer_epoch();
-        let epoch = i32::try_from(writer_epoch)
-            .map_err(|_| rejected("the shard's writer epoch exceeds the largest leader epoch"))?;
+        if i32::try_from(writer_epoch).is_err() {
+            return Err(rejected("the shard's writer epoch exceeds the largest leader epoch"));
+        }
         let partitions = load_partitions(&db, number, &environment, progress).await?;
 
-        let objects = DataObjects::new(
-            bucket.store.clone(),
-            &shard_path(bucket, number),
-            epoch as u32,
-            partitions.formats.contains(&Format::DataObjects),
-        );
         *registry.write() = ShardPartitions { writer_epoch, ..partitions };
 
         let (command_sender, commands) = mpsc::unbounded_channel();
         let (holds, hold_requests) = mpsc::unbounded_channel();
         let stop = CancellationToken::new();
-        let moves = ShardMoves::new(bucket.clone(), number);
         let floor_tasks = environment.floor_tasks.clone();
-        let context = ShardContext::new(db, environment, registry, objects, moves, command_sender, stop.clone());
+        let context =
+            ShardContext::new(bucket.clone(), number, db, environment, registry, command_sender, stop.clone());
 
         let spawner =
             TaskSpawner { context: &context, stop: &stop, span: Self::span(number), tasks: TaskTracker::new() };

@@ -177,7 +177,7 @@ pub(crate) async fn run_checkpoint_cleanup(shard: Arc<ShardContext>, stop: Cance
         loop {
             tokio::time::sleep(shard.settings.garbage_interval).await;
             if let Err(error) = remove_unrecorded(&shard).await {
-                tracing::warn!(shard = shard.moves.number, %error, "deleted restore points not freed, retrying");
+                tracing::warn!(shard = shard.number, %error, "deleted restore points not freed, retrying");
             }
         }
     };
@@ -195,9 +195,9 @@ pub(super) async fn remove_unrecorded(shard: &ShardContext) -> Result<(), StoreE
         return Ok(());
     }
 
-    let bucket = &shard.moves.bucket;
+    let bucket = &shard.bucket;
     let recorded_points = PointStore::of_cluster(bucket.clone()).ids().await?;
-    let path = shard_path(bucket, shard.moves.number);
+    let path = shard_path(bucket, shard.number);
     let admin = DatabaseStore::admin(bucket, &path);
     for checkpoint in checkpoints.into_iter().filter(|checkpoint| !recorded_points.contains(&checkpoint.point_id)) {
         admin.delete_checkpoint(checkpoint.id).await.map_err(unknown)?;

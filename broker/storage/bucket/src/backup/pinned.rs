@@ -267,8 +267,7 @@ impl PointLookup<'_> {
         match self.snapshots.entry(manifest) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
             Entry::Vacant(entry) => {
-                let shard_number = context.moves.number;
-                let snapshot = Snapshot::of_manifest(&context.moves.bucket, shard_number, manifest).await?;
+                let snapshot = Snapshot::of_manifest(&context.bucket, context.number, manifest).await?;
                 Ok(entry.insert(snapshot))
             }
         }

@@ -172,7 +172,7 @@ impl Shard {
 
     /// For shard 0: finds out, and remembers, whether it is empty although the cluster has had a catalog.
     pub async fn check_for_lost_catalog(&self) -> Result<bool, StoreError> {
-        let is_lost = has_lost_catalog(&self.context.moves.bucket).await?;
+        let is_lost = has_lost_catalog(&self.context.bucket).await?;
         self.context.health.has_lost_catalog.store(is_lost, Ordering::Relaxed);
         Ok(is_lost)
     }
@@ -223,7 +223,7 @@ impl Shard {
 
     /// Compares listings with the manifest and with the rows of data objects.
     pub(crate) async fn find_missing_objects(&self) -> Result<BTreeSet<String>, StoreError> {
-        let bucket = &self.context.moves.bucket;
+        let bucket = &self.context.bucket;
         let mut missing = self.unlisted_objects().await?;
         if !missing.is_empty() {
             // The objects may have become garbage meanwhile, or a later owner may have deleted them.
@@ -244,7 +244,7 @@ impl Shard {
     /// The files and data objects that the shard refers to, and that the bucket does not list.
     async fn unlisted_objects(&self) -> Result<BTreeSet<Path>, StoreError> {
         let shard = &self.context;
-        let bucket = &self.context.moves.bucket;
+        let bucket = &self.context.bucket;
         let manifest = shard.db.manifest();
         // Later data objects are left out, because they may still be on their way to the bucket.
         let last_durable_id = shard.objects.last_durable();

@@ -34,7 +34,7 @@ impl ShardContext {
         let max_segments = max_bytes / SEGMENT_BYTES;
         let mut page = {
             let log = partition.log.lock();
-            let own_home = SegmentHome { shard: self.moves.number, number: partition.number };
+            let own_home = SegmentHome { shard: self.number, number: partition.number };
             let remaining_segments = log.segments_in(request.segments_from..Offset::MAX);
             let segments = exported_segments(remaining_segments, log.log_start, own_home).take(max_segments).collect();
             ExportPage { log_start: log.log_start, end: log.end(), segments, state: Vec::new(), is_last: false }

@@ -62,7 +62,7 @@ pub(crate) async fn run_loans(shard: Arc<ShardContext>, stop: CancellationToken)
             tokio::time::sleep(shard.settings.garbage_interval).await;
             if let Err(error) = answers.round(&shard, Instant::now()).await {
                 // Such an error is expected while another shard changes its owner.
-                tracing::debug!(shard = shard.moves.number, %error, "loans not checked");
+                tracing::debug!(shard = shard.number, %error, "loans not checked");
             }
         }
     };
@@ -215,10 +215,9 @@ impl ShardContext {
 
     /// Asks a shard from which offsets on it needs the loans of these rows. Loans for which it cannot tell get no answer.
     async fn ask_loans(&self, current_shard: u32, rows: &[SealedRow]) -> Result<Vec<LoanAnswer>, StoreError> {
-        let this_shard = self.moves.number;
         let mut loans = Vec::with_capacity(rows.len());
         for SealedRow { partition, seal } in rows {
-            let home = SegmentHome { shard: this_shard, number: partition.number };
+            let home = SegmentHome { shard: self.number, number: partition.number };
             let sealing_move = seal.number;
             loans.push(Loan { id: partition.id, home, sealed_by: sealing_move });
         }

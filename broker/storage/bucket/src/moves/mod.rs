@@ -42,7 +42,6 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use lockgate_bucket::Bucket;
 use lockgate_common::format::Format;
 pub use lockgate_log::store::{MoveNumber, PartitionMove, PartitionPlacement};
 
@@ -65,17 +64,12 @@ pub trait RemoteShards: Send + Sync + 'static {
 }
 
 /// How an open shard reaches others.
+#[derive(Default)]
 pub(super) struct ShardMoves {
-    pub(super) bucket: Bucket,
-    pub(super) number: u32,
     store: OnceLock<Weak<BucketStore>>,
 }
 
 impl ShardMoves {
-    pub(super) fn new(bucket: Bucket, number: u32) -> Self {
-        Self { bucket, number, store: OnceLock::new() }
-    }
-
     /// Connects the shard to the broker's store. Only the first call has an effect.
     pub(super) fn attach(&self, store: Weak<BucketStore>) {
         _ = self.store.set(store);

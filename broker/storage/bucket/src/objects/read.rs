@@ -116,7 +116,7 @@ async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBa
     };
 
     let path = match home {
-        Some(home) => object.path(&objects_folder(&shard_path(&shard.moves.bucket, *home))),
+        Some(home) => object.path(&objects_folder(&shard_path(&shard.bucket, *home))),
         None => shard.objects.path(*object),
     };
     let run_bytes: u64 = run.iter().map(|row| row.len() as u64).sum();

@@ -16,7 +16,7 @@ use super::{environment, in_memory, open_with, settings, store_of};
 
 /// Flips a bit in the middle of the blocks of the newest L0 file with this content. A second call undoes it.
 fn bit_flip(shard: &Shard, of_headers: bool) -> impl AsyncFn() + use<> {
-    let bucket = shard.context.moves.bucket.clone();
+    let bucket = shard.context.bucket.clone();
     let manifest = shard.context.db.manifest();
     let mut prefixes = manifest.segments().iter();
     let files =
