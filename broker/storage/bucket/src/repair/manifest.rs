@@ -109,48 +109,65 @@ impl Manifest {
 
     /// Encodes the manifest. `key_format` names the way in which keys are divided into segments.
     pub(crate) fn encode(&self, key_format: &str) -> Bytes {
+        const INITIALIZED: u16 = 2;
+        const WRITER_EPOCH: u16 = 3;
+        const COMPACTOR_EPOCH: u16 = 4;
+        const REPLAY_AFTER_WAL_ID: u16 = 5;
+        const WAL_ID_LAST_SEEN: u16 = 6;
+        const SSTS: u16 = 8;
+        const L0: u16 = 9;
+        const COMPACTED: u16 = 10;
+        const CHECKPOINTS: u16 = 12;
+        const LAST_L0_SEQ: u16 = 13;
+        const RECENT_SNAPSHOT_MIN_SEQ: u16 = 14;
+        const SEGMENTS: u16 = 16;
+        const SEGMENT_EXTRACTOR_NAME: u16 = 17;
+
         let trees = self.trees.iter().filter(|(_, tree)| !tree.is_empty());
         let segments = trees.map(|(prefix, tree)| segment(prefix, tree));
         let files = self.trees.values().flat_map(Tree::all_files);
 
         encode(vec![
-            (2, Byte(1)), // initialized
-            (3, U64(self.writer_epoch)),
-            (4, U64(self.compactor_epoch)),
-            (5, U64(self.replay_after)),
-            (6, U64(self.last_wal)),
-            (8, List(files.map(|view| file(&view.sst)).collect())), // ssts
-            (12, List(self.checkpoints.iter().map(checkpoint).collect())),
-            (13, U64(self.last_write)), // last_l0_seq
-            (14, U64(self.last_write)), // recent_snapshot_min_seq
-            (16, List(segments.collect())),
-            (17, Text(key_format.to_owned())), // segment_extractor_name
+            (INITIALIZED, Byte(1)),
+            (WRITER_EPOCH, U64(self.writer_epoch)),
+            (COMPACTOR_EPOCH, U64(self.compactor_epoch)),
+            (REPLAY_AFTER_WAL_ID, U64(self.replay_after)),
+            (WAL_ID_LAST_SEEN, U64(self.last_wal)),
+            (SSTS, List(files.map(|view| file(&view.sst)).collect())),
+            (CHECKPOINTS, List(self.checkpoints.iter().map(checkpoint).collect())),
+            (LAST_L0_SEQ, U64(self.last_write)),
+            (RECENT_SNAPSHOT_MIN_SEQ, U64(self.last_write)),
+            (SEGMENTS, List(segments.collect())),
+            (SEGMENT_EXTRACTOR_NAME, Text(key_format.to_owned())),
             // There are no L0 files or runs outside of segments.
-            (9, List(Vec::new())),  // l0
-            (10, List(Vec::new())), // compacted
+            (L0, List(Vec::new())),
+            (COMPACTED, List(Vec::new())),
         ])
     }
 
     /// Encodes an empty list of compactions: the earlier ones may name files that are gone.
     pub(crate) fn encode_compactions(&self) -> Bytes {
-        encode(vec![
-            (0, U64(self.compactor_epoch)),
-            (1, List(Vec::new())), // recent_compactions
-        ])
+        const COMPACTOR_EPOCH: u16 = 0;
+        const RECENT_COMPACTIONS: u16 = 1;
+
+        encode(vec![(COMPACTOR_EPOCH, U64(self.compactor_epoch)), (RECENT_COMPACTIONS, List(Vec::new()))])
     }
 }
 
 fn segment(prefix: &Bytes, tree: &Tree) -> Value {
+    const PREFIX: u16 = 0;
+    const L0: u16 = 2;
+    const COMPACTED: u16 = 3;
+
     let runs = tree.runs.iter().map(|(id, files)| sorted_run(*id, files));
-    Table(vec![
-        (0, Data(prefix.clone())),
-        (2, views(&tree.l0)),
-        (3, List(runs.collect())), // compacted
-    ])
+    Table(vec![(PREFIX, Data(prefix.clone())), (L0, views(&tree.l0)), (COMPACTED, List(runs.collect()))])
 }
 
 fn sorted_run(id: u32, files: &[SsTableView]) -> Value {
-    Table(vec![(0, U32(id)), (1, views(files))])
+    const ID: u16 = 0;
+    const SSTS: u16 = 1;
+
+    Table(vec![(ID, U32(id)), (SSTS, views(files))])
 }
 
 fn views(views: &[SsTableView]) -> Value {
@@ -158,45 +175,69 @@ fn views(views: &[SsTableView]) -> Value {
 }
 
 fn view(view: &SsTableView) -> Value {
-    let view_id = ulid(view.id.0);
-    let file_id = ulid(view.sst.id.value().0);
-    Table(vec![(0, view_id), (1, file_id)])
+    const ID: u16 = 0;
+    const SST_ID: u16 = 1;
+
+    Table(vec![(ID, ulid(view.id.0)), (SST_ID, ulid(view.sst.id.value().0))])
 }
 
 fn ulid(bits: u128) -> Value {
-    let high = (bits >> 64) as u64;
-    let low = bits as u64;
-    Table(vec![(0, U64(high)), (1, U64(low))])
+    const HIGH: u16 = 0;
+    const LOW: u16 = 1;
+
+    Table(vec![(HIGH, U64((bits >> 64) as u64)), (LOW, U64(bits as u64))])
 }
 
 fn checkpoint(Checkpoint { id, manifest_id, created_seconds, name }: &Checkpoint) -> Value {
-    let created = U32(*created_seconds);
-    let name = Text(name.clone());
-    Table(vec![(0, ulid(id.as_u128())), (1, U64(*manifest_id)), (3, created), (6, name)])
+    const ID: u16 = 0;
+    const MANIFEST_ID: u16 = 1;
+    const CREATE_TIME_S: u16 = 3;
+    const NAME: u16 = 6;
+
+    Table(vec![
+        (ID, ulid(id.as_u128())),
+        (MANIFEST_ID, U64(*manifest_id)),
+        (CREATE_TIME_S, U32(*created_seconds)),
+        (NAME, Text(name.clone())),
+    ])
 }
 
 fn file(handle: &SsTableHandle) -> Value {
-    Table(vec![(0, ulid(handle.id.value().0)), (1, file_info(handle)), (2, U16(VERSION))])
+    const ID: u16 = 0;
+    const INFO: u16 = 1;
+    const FORMAT_VERSION: u16 = 2;
+
+    Table(vec![(ID, ulid(handle.id.value().0)), (INFO, file_info(handle)), (FORMAT_VERSION, U16(VERSION))])
 }
 
 /// The places of a file's parts, and its first and last key.
 fn file_info(SsTableHandle { info, .. }: &SsTableHandle) -> Value {
+    const FIRST_ENTRY: u16 = 0;
+    const INDEX_OFFSET: u16 = 1;
+    const INDEX_LEN: u16 = 2;
+    const FILTER_OFFSET: u16 = 3;
+    const FILTER_LEN: u16 = 4;
+    const LAST_ENTRY: u16 = 7;
+    const STATS_OFFSET: u16 = 8;
+    const STATS_LEN: u16 = 9;
+    const FILTER_FORMAT: u16 = 10;
+
     // SlateDB's default is the composite format.
     let filter_format = if info.filter_format == Default::default() { COMPOSITE_FILTER } else { LEGACY_FILTER };
     let mut fields = vec![
-        (1, U64(info.index_offset)),
-        (2, U64(info.index_len)),
-        (3, U64(info.filter_offset)),
-        (4, U64(info.filter_len)),
-        (8, U64(info.stats_offset)),
-        (9, U64(info.stats_len)),
-        (10, Byte(filter_format)),
+        (INDEX_OFFSET, U64(info.index_offset)),
+        (INDEX_LEN, U64(info.index_len)),
+        (FILTER_OFFSET, U64(info.filter_offset)),
+        (FILTER_LEN, U64(info.filter_len)),
+        (STATS_OFFSET, U64(info.stats_offset)),
+        (STATS_LEN, U64(info.stats_len)),
+        (FILTER_FORMAT, Byte(filter_format)),
     ];
     if let Some(key) = &info.first_entry {
-        fields.push((0, Data(key.clone())));
+        fields.push((FIRST_ENTRY, Data(key.clone())));
     }
     if let Some(key) = &info.last_entry {
-        fields.push((7, Data(key.clone())));
+        fields.push((LAST_ENTRY, Data(key.clone())));
     }
 
     Table(fields)
