@@ -350,6 +350,9 @@ impl ShardMemory {
 mod tests {
     use super::*;
 
+    const USER_TOPIC: bool = false;
+    const INTERNAL_TOPIC: bool = true;
+
     fn two_shards() -> (ShardMemory, ShardMemory, BucketSettings) {
         let broker = Arc::new(BrokerMemory::default());
         let settings = BucketSettings { memtable_bytes: 100, ..BucketSettings::default() };
@@ -359,9 +362,9 @@ mod tests {
     #[test]
     fn shards_share_one_limit_and_none_starves() {
         let (busy, quiet, _) = two_shards();
-        assert!(busy.reserve(99, false) && busy.has_room(1_000, 100) && !busy.has_room(99, 100));
-        assert!(quiet.reserve(25, false) && quiet.has_room(1_000, 100) && !busy.has_room(1_000, 100));
-        assert!(quiet.reserve(1, false) && !quiet.has_room(1_000, 100));
+        assert!(busy.reserve(99, USER_TOPIC) && busy.has_room(1_000, 100) && !busy.has_room(99, 100));
+        assert!(quiet.reserve(25, USER_TOPIC) && quiet.has_room(1_000, 100) && !busy.has_room(1_000, 100));
+        assert!(quiet.reserve(1, USER_TOPIC) && !quiet.has_room(1_000, 100));
         busy.close();
         assert!(quiet.has_room(1_000, 100));
         assert_eq!(quiet.broker.undurable_bytes(), 26);
@@ -370,9 +373,9 @@ mod tests {
     #[test]
     fn internal_topics_are_refused_only_because_of_their_own_batches() {
         let (shard, _, _) = two_shards();
-        assert!(shard.reserve(10 * MAX_UNDURABLE_INTERNAL_BYTES, false));
-        assert!(shard.reserve(MAX_UNDURABLE_INTERNAL_BYTES - 1, true) && shard.reserve(1, true));
-        assert!(!shard.reserve(1, true) && shard.reserve(1, false));
+        assert!(shard.reserve(10 * MAX_UNDURABLE_INTERNAL_BYTES, USER_TOPIC));
+        assert!(shard.reserve(MAX_UNDURABLE_INTERNAL_BYTES - 1, INTERNAL_TOPIC) && shard.reserve(1, INTERNAL_TOPIC));
+        assert!(!shard.reserve(1, INTERNAL_TOPIC) && shard.reserve(1, USER_TOPIC));
     }
 
     #[test]

@@ -84,7 +84,7 @@ async fn until(what: &str, condition: impl AsyncFn() -> bool) {
 }
 
 #[derive(Clone, Copy)]
-enum Mishap {
+enum FileFault {
     Missing,
     HalfWritten,
     RefusedKey,
@@ -130,30 +130,36 @@ async fn store_with_policy(allows: impl Fn(&str, Right) -> bool + Send + Sync + 
     .await
 }
 
-/// Checks that the old key stays in use during the mishap, and that the new one replaces it. `variable` names the file.
-async fn check(url: &str, variable: &str, more: &[(&str, &str)], content: fn(&str) -> String, mishap: Mishap) {
-    check_as(StoreUser::Broker, url, variable, more, content, mishap).await;
+/// Checks that the old key stays in use during the fault, and that the new one replaces it. `variable` names the file.
+async fn assert_reloads(
+    url: &str,
+    variable: &str,
+    more_variables: &[(&str, &str)],
+    content: fn(&str) -> String,
+    fault: FileFault,
+) {
+    assert_reloads_as(StoreUser::Broker, url, variable, more_variables, content, fault).await;
 }
 
-/// Checks like [`check`], and returns the store's requests.
-async fn check_as(
+/// Checks like [`assert_reloads`], and returns the store's requests.
+async fn assert_reloads_as(
     user: StoreUser,
     url: &str,
     variable: &str,
-    more: &[(&str, &str)],
+    more_variables: &[(&str, &str)],
     content: fn(&str) -> String,
-    mishap: Mishap,
+    fault: FileFault,
 ) -> Vec<String> {
     let warnings = Arc::new(AtomicUsize::new(0));
     let _log = tracing::subscriber::set_default(WarningCounter(warnings.clone()));
-    let store = store_with_policy(move |request, right| match mishap {
-        Mishap::KeyWithout(missing) if has_key(request, REFUSED) => right != missing,
+    let store = store_with_policy(move |request, right| match fault {
+        FileFault::KeyWithout(missing) if has_key(request, REFUSED) => right != missing,
         _ => has_key(request, OLD) || has_key(request, NEW),
     })
     .await;
     let home = TestHome::new().file("keys", &content(OLD));
     let file = home.path().join("keys");
-    let variables = home.variables(&[more, &[(variable, file.to_str().expect("text"))]].concat());
+    let variables = home.variables(&[more_variables, &[(variable, file.to_str().expect("text"))]].concat());
     let bucket = open_as(user, &format!("{url}?endpoint={}", store.address), &variables).await.expect("opened");
     let uses = async |key| {
         assert_eq!(bucket.text("public/ca.pem").await, Ok("text".to_owned()));
@@ -162,10 +168,10 @@ async fn check_as(
     assert!(uses(OLD).await);
 
     let whole = content(NEW);
-    match mishap {
-        Mishap::Missing => std::fs::remove_file(&file),
-        Mishap::HalfWritten => std::fs::write(&file, &whole[..whole.len() / 2]),
-        Mishap::RefusedKey | Mishap::KeyWithout(_) => std::fs::write(&file, content(REFUSED)),
+    match fault {
+        FileFault::Missing => std::fs::remove_file(&file),
+        FileFault::HalfWritten => std::fs::write(&file, &whole[..whole.len() / 2]),
+        FileFault::RefusedKey | FileFault::KeyWithout(_) => std::fs::write(&file, content(REFUSED)),
     }
     .expect("changed");
     until("a warning", async || warnings.load(Ordering::SeqCst) > 0).await;
@@ -187,71 +193,85 @@ fn service_account(key: &str) -> String {
 
 #[tokio::test]
 async fn s3_follows_the_credentials_file() {
-    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::RefusedKey).await;
+    assert_reloads("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, FileFault::RefusedKey).await;
 }
 
 #[tokio::test]
 async fn s3_follows_the_config_file() {
-    check("s3://b/p", "AWS_CONFIG_FILE", &[], profile, Mishap::HalfWritten).await;
+    assert_reloads("s3://b/p", "AWS_CONFIG_FILE", &[], profile, FileFault::HalfWritten).await;
 }
 
 #[tokio::test]
 async fn s3_follows_the_web_identity_token() {
     let service = token_service().await;
-    let more = [("AWS_ROLE_ARN", "arn:aws:iam::1:role/x"), ("AWS_ENDPOINT_URL_STS", &*service.address)];
-    check("s3://b/p", "AWS_WEB_IDENTITY_TOKEN_FILE", &more, str::to_owned, Mishap::Missing).await;
+    let more_variables = [("AWS_ROLE_ARN", "arn:aws:iam::1:role/x"), ("AWS_ENDPOINT_URL_STS", &*service.address)];
+    assert_reloads("s3://b/p", "AWS_WEB_IDENTITY_TOKEN_FILE", &more_variables, str::to_owned, FileFault::Missing).await;
 }
 
 #[tokio::test]
 async fn s3_follows_the_container_token() {
     let service = token_service().await;
-    let more = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*service.address)];
-    check("s3://b/p", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", &more, str::to_owned, Mishap::HalfWritten).await;
+    let more_variables = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*service.address)];
+    assert_reloads(
+        "s3://b/p",
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+        &more_variables,
+        str::to_owned,
+        FileFault::HalfWritten,
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn azure_follows_the_federated_token() {
     let service = token_service().await;
-    let more =
+    let more_variables =
         [("AZURE_CLIENT_ID", "client"), ("AZURE_TENANT_ID", "tenant"), ("AZURE_AUTHORITY_HOST", &*service.address)];
-    check("az://acc/box/p", "AZURE_FEDERATED_TOKEN_FILE", &more, str::to_owned, Mishap::KeyWithout(Right::Delete))
-        .await;
+    assert_reloads(
+        "az://acc/box/p",
+        "AZURE_FEDERATED_TOKEN_FILE",
+        &more_variables,
+        str::to_owned,
+        FileFault::KeyWithout(Right::Delete),
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn google_follows_the_application_default_credentials() {
-    check("gs://b/p", "GOOGLE_APPLICATION_CREDENTIALS", &[], service_account, Mishap::HalfWritten).await;
+    assert_reloads("gs://b/p", "GOOGLE_APPLICATION_CREDENTIALS", &[], service_account, FileFault::HalfWritten).await;
 }
 
 #[tokio::test]
 async fn google_follows_the_service_account_file() {
-    check("gs://b/p", "GOOGLE_SERVICE_ACCOUNT", &[], service_account, Mishap::Missing).await;
+    assert_reloads("gs://b/p", "GOOGLE_SERVICE_ACCOUNT", &[], service_account, FileFault::Missing).await;
 }
 
 #[tokio::test]
 async fn broker_keeps_its_key_if_the_new_one_cannot_list() {
-    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::KeyWithout(Right::List)).await;
+    assert_reloads("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, FileFault::KeyWithout(Right::List)).await;
 }
 
 #[tokio::test]
 async fn broker_keeps_its_key_if_the_new_one_cannot_read() {
-    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::KeyWithout(Right::Read)).await;
+    assert_reloads("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, FileFault::KeyWithout(Right::Read)).await;
 }
 
 #[tokio::test]
 async fn broker_keeps_its_key_if_the_new_one_cannot_write() {
-    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::KeyWithout(Right::Write)).await;
+    assert_reloads("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, FileFault::KeyWithout(Right::Write)).await;
 }
 
 #[tokio::test]
 async fn broker_keeps_its_key_if_the_new_one_cannot_delete() {
-    check("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, Mishap::KeyWithout(Right::Delete)).await;
+    assert_reloads("s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, FileFault::KeyWithout(Right::Delete)).await;
 }
 
 #[tokio::test]
 async fn client_needs_a_key_that_reads_and_writes_nothing() {
-    let mishap = Mishap::KeyWithout(Right::Read);
-    let requests = check_as(StoreUser::Client, "s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, mishap).await;
+    let fault = FileFault::KeyWithout(Right::Read);
+    let requests =
+        assert_reloads_as(StoreUser::Client, "s3://b/p", "AWS_SHARED_CREDENTIALS_FILE", &[], profile, fault).await;
     assert!(requests.iter().all(|request| request.starts_with("GET ")), "{requests:?}");
 }
 

@@ -55,7 +55,7 @@ impl MockCloud {
     }
 
     /// Checks how a client's read is signed, and that each request to a service contains its texts.
-    async fn expect(&self, url: &str, variables: &[(&str, &str)], signature: &str, services: &[&[&str]]) {
+    async fn assert_signed(&self, url: &str, variables: &[(&str, &str)], signature: &str, services: &[&[&str]]) {
         let bucket = self.open(url, variables).await.unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(bucket.text(NAME).await, Ok("text".to_owned()));
         let read = self.store.requests().pop().expect("a request");
@@ -108,10 +108,12 @@ async fn azure_uses_client_secret_or_oidc_token() {
         (("ARM_OIDC_TOKEN", "a.b.c"), "jwt-bearer&client_assertion=a.b.c"),
         (("ARM_OIDC_TOKEN_FILE_PATH", "HOME/secret"), "client_assertion=from-file"),
     ] {
-        cloud.expect(AZURE, &principal(&[variable]), "Bearer issued", &[&[&common[..], &[expected]].concat()]).await;
+        cloud
+            .assert_signed(AZURE, &principal(&[variable]), "Bearer issued", &[&[&common[..], &[expected]].concat()])
+            .await;
     }
     let id_in_file = [("ARM_CLIENT_ID_FILE_PATH", "HOME/id"), ("ARM_TENANT_ID", "t"), ("ARM_CLIENT_SECRET", SECRET)];
-    cloud.expect(AZURE, &id_in_file, "Bearer issued", &[&["client_id=other&"]]).await;
+    cloud.assert_signed(AZURE, &id_in_file, "Bearer issued", &[&["client_id=other&"]]).await;
 }
 
 #[tokio::test]
@@ -124,7 +126,7 @@ async fn azure_requests_oidc_token_from_the_pipeline() {
         let variables =
             principal(&[(url, "SERVICES/github?api-version=2.0"), (token, "job"), ("ARM_USE_OIDC", "true")]);
         let request = ["GET /github?api-version=2.0&audience=api%3A%2F%2FAzureADTokenExchange ", "Bearer job"];
-        cloud.expect(AZURE, &variables, "Bearer issued", &[&request, &["client_assertion=github-jwt"]]).await;
+        cloud.assert_signed(AZURE, &variables, "Bearer issued", &[&request, &["client_assertion=github-jwt"]]).await;
     }
     let variables = principal(&[
         ("SYSTEM_OIDCREQUESTURI", "SERVICES/pipelines"),
@@ -132,7 +134,7 @@ async fn azure_requests_oidc_token_from_the_pipeline() {
         ("ARM_ADO_PIPELINE_SERVICE_CONNECTION_ID", "c"),
     ]);
     let request = ["POST /pipelines?api-version=7.1&serviceConnectionId=c ", "Bearer job", "content-length: 0"];
-    cloud.expect(AZURE, &variables, "Bearer issued", &[&request, &["client_assertion=pipelines-jwt"]]).await;
+    cloud.assert_signed(AZURE, &variables, "Bearer issued", &[&request, &["client_assertion=pipelines-jwt"]]).await;
 }
 
 #[tokio::test]
@@ -156,14 +158,14 @@ async fn azure_errors_say_what_to_set() {
 async fn standard_credentials_come_first_unless_refused() {
     let cloud = MockCloud::start(TestHome::new()).await;
     let azure = |standard, secret| principal(&[("AZURE_STORAGE_TOKEN", standard), ("ARM_CLIENT_SECRET", secret)]);
-    cloud.expect(AZURE, &azure("standard", SECRET), "Bearer standard", &[]).await;
-    cloud.expect(AZURE, &azure("weak", SECRET), "Bearer issued", &[&[]]).await;
+    cloud.assert_signed(AZURE, &azure("standard", SECRET), "Bearer standard", &[]).await;
+    cloud.assert_signed(AZURE, &azure("weak", SECRET), "Bearer issued", &[&[]]).await;
     let both = cloud.expect_error(AZURE, &azure("weak", "wrong-hunter2"), "is invalid").await;
     assert!(both.transient && both.reason.contains("cannot read admin/terraform.json: AccessDenied"), "{both}");
 
     let google = |standard| [("GOOGLE_BEARER_TOKEN", standard), ("GOOGLE_OAUTH_ACCESS_TOKEN", "given")];
-    cloud.expect(GOOGLE, &google("standard"), "Bearer standard", &[]).await;
-    cloud.expect(GOOGLE, &google("weak"), "Bearer given", &[]).await;
+    cloud.assert_signed(GOOGLE, &google("standard"), "Bearer standard", &[]).await;
+    cloud.assert_signed(GOOGLE, &google("weak"), "Bearer given", &[]).await;
 }
 
 #[tokio::test]
@@ -202,16 +204,16 @@ async fn google_uses_access_token_or_credentials() {
     let cloud = MockCloud::start(TestHome::new().file("key.json", &account.to_string()).file("jwt", "a.b.c\n")).await;
     let user = authorized_user("r");
     let both = [("GOOGLE_OAUTH_ACCESS_TOKEN", "given"), ("GOOGLE_CREDENTIALS", &user)];
-    cloud.expect(GOOGLE, &both, "Bearer given", &[]).await;
+    cloud.assert_signed(GOOGLE, &both, "Bearer given", &[]).await;
     for name in ["GOOGLE_CREDENTIALS", "GOOGLE_CLOUD_KEYFILE_JSON", "GCLOUD_KEYFILE_JSON"] {
-        cloud.expect(GOOGLE, &[(name, &user)], "Bearer issued", &[&["POST /token ", "refresh_token=r"]]).await;
+        cloud.assert_signed(GOOGLE, &[(name, &user)], "Bearer issued", &[&["POST /token ", "refresh_token=r"]]).await;
     }
     for value in ["HOME/key.json", "~/key.json", &account.to_string()] {
-        cloud.expect(GOOGLE, &[("GOOGLE_CREDENTIALS", value)], "GET /b/", &[]).await;
+        cloud.assert_signed(GOOGLE, &[("GOOGLE_CREDENTIALS", value)], "GET /b/", &[]).await;
     }
     let federated = external_account(json!({"file": "HOME/jwt"})).to_string();
     let exchange = ["POST /v1/token ", "token-exchange", "audience=pool&subject_token_type=jwt&subject_token=a.b.c"];
-    cloud.expect(GOOGLE, &[("GOOGLE_CREDENTIALS", &federated)], "Bearer issued", &[&exchange]).await;
+    cloud.assert_signed(GOOGLE, &[("GOOGLE_CREDENTIALS", &federated)], "Bearer issued", &[&exchange]).await;
 }
 
 #[tokio::test]
@@ -230,7 +232,7 @@ async fn google_uses_the_file_of_githubs_auth_action_without_gcloud() {
         &["POST /deploy:", "Bearer issued"],
     ];
     for name in ["GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_CREDENTIALS"] {
-        cloud.expect(GOOGLE, &[(name, "HOME/gha.json")], "Bearer impersonated", &requests).await;
+        cloud.assert_signed(GOOGLE, &[(name, "HOME/gha.json")], "Bearer impersonated", &requests).await;
     }
 }
 
@@ -239,7 +241,7 @@ async fn google_asks_gcloud_for_other_federations() {
     let account = external_account(json!({"environment_id": "aws1", "url": "http://127.0.0.1:1"})).to_string();
     let script = "case $GOOGLE_APPLICATION_CREDENTIALS in */aws.json) echo printed;; esac";
     let cloud = MockCloud::start(TestHome::new().file("aws.json", &account).command("gcloud", script)).await;
-    cloud.expect(GOOGLE, &[("GOOGLE_CREDENTIALS", "HOME/aws.json")], "Bearer printed", &[]).await;
+    cloud.assert_signed(GOOGLE, &[("GOOGLE_CREDENTIALS", "HOME/aws.json")], "Bearer printed", &[]).await;
     cloud.expect_error(GOOGLE, &[("GOOGLE_CREDENTIALS", &account)], "a path instead of JSON").await;
 }
 
@@ -250,7 +252,7 @@ async fn google_impersonates_with_any_credentials() {
     let request =
         ["POST /projects/-/serviceAccounts/deploy@acme:generateAccessToken ", "Bearer weak", "cloud-platform"];
     for source in ["GOOGLE_OAUTH_ACCESS_TOKEN", "GOOGLE_BEARER_TOKEN"] {
-        cloud.expect(GOOGLE, &[(source, "weak"), target], "Bearer impersonated", &[&request]).await;
+        cloud.assert_signed(GOOGLE, &[(source, "weak"), target], "Bearer impersonated", &[&request]).await;
     }
     let file = format!(
         r#"{{"type": "impersonated_service_account", "source_credentials": {}, "delegates": ["between"],
@@ -258,7 +260,7 @@ async fn google_impersonates_with_any_credentials() {
         authorized_user("r")
     );
     let requests: [&[&str]; 2] = [&["refresh_token=r"], &["Bearer issued", r#""delegates":["between"]"#]];
-    cloud.expect(GOOGLE, &[("GOOGLE_CREDENTIALS", &file)], "Bearer impersonated", &requests).await;
+    cloud.assert_signed(GOOGLE, &[("GOOGLE_CREDENTIALS", &file)], "Bearer impersonated", &requests).await;
     let refused = [("GOOGLE_OAUTH_ACCESS_TOKEN", "wrong-hunter2"), target];
     cloud.expect_error(GOOGLE, &refused, "roles/iam.serviceAccountTokenCreator").await;
 }
@@ -286,18 +288,18 @@ async fn s3_uses_profile_and_role() {
     let mut cloud = MockCloud::start(TestHome::new().file(".aws/credentials", profiles)).await;
     let keys = |id| [("AWS_ACCESS_KEY_ID", id), ("AWS_SECRET_ACCESS_KEY", SECRET), ("AWS_REGION", "eu-west-1")];
     cloud.aws.profile = Some("prod".to_owned());
-    cloud.expect(S3, &[], "Credential=AKPROD/", &[]).await;
-    cloud.expect(S3, &keys("weak"), "Credential=AKPROD/", &[]).await;
-    cloud.expect(S3, &keys("AKENV"), "Credential=AKENV/", &[]).await;
+    cloud.assert_signed(S3, &[], "Credential=AKPROD/", &[]).await;
+    cloud.assert_signed(S3, &keys("weak"), "Credential=AKPROD/", &[]).await;
+    cloud.assert_signed(S3, &keys("AKENV"), "Credential=AKENV/", &[]).await;
 
     let external_id = Some("ext".to_owned());
     let session_name = Some("ci".to_owned());
     cloud.aws.role = Some(AwsRole { arn: ROLE.to_owned(), external_id, session_name });
     let fields = ["Action=AssumeRole&", "role%2Fdeploy&RoleSessionName=ci&", "ExternalId=ext", "Credential=AKPROD/"];
-    cloud.expect(S3, &[], "Credential=AKROLE/", &[&fields]).await;
+    cloud.assert_signed(S3, &[], "Credential=AKROLE/", &[&fields]).await;
     cloud.aws.profile = None;
     let signed = ["Credential=weak/", "/eu-west-1/sts/aws4_request"];
-    cloud.expect(S3, &keys("weak"), "x-amz-security-token: s", &[&signed]).await;
+    cloud.assert_signed(S3, &keys("weak"), "x-amz-security-token: s", &[&signed]).await;
 
     let refused = [&keys("weak")[..], &[("AWS_SESSION_TOKEN", "wrong-hunter2")]].concat();
     cloud.expect_error(S3, &refused, &format!("the role {ROLE} cannot be assumed")).await;

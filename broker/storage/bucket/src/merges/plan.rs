@@ -422,15 +422,29 @@ mod tests {
         PrefixFiles { prefix: SegmentPrefix { class, time_span: 0 }, ..files }
     }
 
-    fn start_all(planner: &mut MergePlanner, prefixes: &[PrefixFiles]) -> Vec<(u32, usize, Option<u32>)> {
+    #[derive(Debug, PartialEq)]
+    struct Planned {
+        time_span: u32,
+        sources: usize,
+        replaced_run: Option<u32>,
+    }
+
+    fn start_all(planner: &mut MergePlanner, prefixes: &[PrefixFiles]) -> Vec<Planned> {
         let merges = planner.plan(prefixes);
         for merge in &merges {
             planner.start(merge);
         }
-        merges.iter().map(|merge| (merge.prefix.time_span, merge.sources.len(), merge.replaced_run)).collect()
+        merges
+            .iter()
+            .map(|merge| Planned {
+                time_span: merge.prefix.time_span,
+                sources: merge.sources.len(),
+                replaced_run: merge.replaced_run,
+            })
+            .collect()
     }
 
-    fn planned(prefixes: &[PrefixFiles]) -> Vec<(u32, usize, Option<u32>)> {
+    fn planned(prefixes: &[PrefixFiles]) -> Vec<Planned> {
         start_all(&mut MergePlanner::new(32 * MIB), prefixes)
     }
 
@@ -440,20 +454,29 @@ mod tests {
             has_time_span_ended: true,
             ..files(time_span, l0, runs)
         };
-        assert_eq!(planned(&[over(1, &[24; 3], &[]), over(3, &[24; 7], &[]), files(5, &[24; 9], &[])]), [(3, 7, None)]);
-        assert_eq!(planned(&[over(1, &[24], &[]), over(2, &[], &[400, 400])]), [(1, 1, None)]);
-        assert_eq!(planned(&[over(2, &[], &[5, 9, 400]), files(5, &[], &[5, 9])]), [(2, 2, Some(1))]);
+        assert_eq!(
+            planned(&[over(1, &[24; 3], &[]), over(3, &[24; 7], &[]), files(5, &[24; 9], &[])]),
+            [Planned { time_span: 3, sources: 7, replaced_run: None }]
+        );
+        assert_eq!(
+            planned(&[over(1, &[24], &[]), over(2, &[], &[400, 400])]),
+            [Planned { time_span: 1, sources: 1, replaced_run: None }]
+        );
+        assert_eq!(
+            planned(&[over(2, &[], &[5, 9, 400]), files(5, &[], &[5, 9])]),
+            [Planned { time_span: 2, sources: 2, replaced_run: Some(1) }]
+        );
     }
 
     #[test]
     fn oldest_l0_files_of_the_prefix_with_most_are_merged_first() {
         assert_eq!(planned(&[files(5, &[24; 15], &[]), files(6, &[1; 7], &[])]), []);
-        assert_eq!(planned(&[files(6, &[1; 8], &[])]), [(6, 8, None)]);
+        assert_eq!(planned(&[files(6, &[1; 8], &[])]), [Planned { time_span: 6, sources: 8, replaced_run: None }]);
         let mut prefixes = [files(5, &[24; 16], &[]), files(7, &[24; 20], &[])];
         let merge = MergePlanner::new(32 * MIB).plan(&prefixes).remove(0);
         assert_eq!((merge.kind, &merge.sources[..]), (MergeKind::L0, &prefixes[1].l0[4..]));
         prefixes[1].l0[19].is_busy = true;
-        assert_eq!(planned(&prefixes), [(5, 16, None)]);
+        assert_eq!(planned(&prefixes), [Planned { time_span: 5, sources: 16, replaced_run: None }]);
     }
 
     #[test]
@@ -462,16 +485,23 @@ mod tests {
             [files(1, &[24; 16], &[400; MANY_RUNS + 1]), in_class(RetentionClass::META, files(0, &[9; 8], &[]))];
         let kinds: Vec<_> = MergePlanner::new(32 * MIB).plan(&prefixes).iter().map(|merge| merge.kind).collect();
         assert_eq!(kinds, [MergeKind::Small, MergeKind::L0, MergeKind::Runs]);
-        assert_eq!(planned(&[in_class(RetentionClass::META, files(0, &[], &[100; 8]))]), [(0, 8, Some(0))]);
+        assert_eq!(
+            planned(&[in_class(RetentionClass::META, files(0, &[], &[100; 8]))]),
+            [Planned { time_span: 0, sources: 8, replaced_run: Some(0) }]
+        );
     }
 
     #[test]
     fn runs_are_merged_only_when_there_are_many() {
         let runs = |new: usize, large: usize| files(1, &[], &[vec![400; new], vec![6_400; large]].concat());
         assert_eq!(planned(&[runs(MANY_RUNS - 2, 2)]), []);
-        assert_eq!(planned(&[runs(MANY_RUNS - 1, 2)]), [(1, 16, Some(2))], "the oldest of the smaller ones");
+        assert_eq!(
+            planned(&[runs(MANY_RUNS - 1, 2)]),
+            [Planned { time_span: 1, sources: 16, replaced_run: Some(2) }],
+            "the oldest of the smaller ones"
+        );
         assert_eq!(planned(&[runs(15, MAX_RUNS - 15)]), []);
-        assert_eq!(planned(&[runs(0, MAX_RUNS + 1)]), [(1, 16, Some(0))]);
+        assert_eq!(planned(&[runs(0, MAX_RUNS + 1)]), [Planned { time_span: 1, sources: 16, replaced_run: Some(0) }]);
         let uneven: Vec<u64> = (0..=MAX_RUNS).map(|run| if run % 8 == 0 { 100_000 } else { 100 }).collect();
         assert_eq!(planned(&[files(1, &[], &uneven[..MAX_RUNS])]), []);
         assert_eq!(planned(&[files(1, &[], &uneven)]).len(), 1, "the limit holds for any sizes");
@@ -482,9 +512,15 @@ mod tests {
         let with_live = |live, files| PrefixFiles { live_bytes: Some(live), ..files };
         assert_eq!(planned(&[with_live(64 * MIB, files(7, &[], &[96, 96]))]), []);
         assert_eq!(planned(&[files(7, &[], &[96, 96])]), []);
-        assert_eq!(planned(&[with_live(64 * MIB - 1, files(7, &[], &[96, 96]))]), [(7, 2, Some(0))]);
+        assert_eq!(
+            planned(&[with_live(64 * MIB - 1, files(7, &[], &[96, 96]))]),
+            [Planned { time_span: 7, sources: 2, replaced_run: Some(0) }]
+        );
         let dead = |class| in_class(class, with_live(0, files(0, &[], &[96])));
-        assert_eq!(planned(&[dead(RetentionClass::COMPACTED)]), [(0, 1, Some(0))]);
+        assert_eq!(
+            planned(&[dead(RetentionClass::COMPACTED)]),
+            [Planned { time_span: 0, sources: 1, replaced_run: Some(0) }]
+        );
         assert_eq!(planned(&[dead(RetentionClass::META)]), []);
     }
 
@@ -492,11 +528,11 @@ mod tests {
     fn cleanup_goes_through_all_files_once() {
         let mut planner = MergePlanner::new(32 * MIB);
         let mut prefixes = [PrefixFiles { live_bytes: Some(0), ..files(7, &[1, 1], &[400; 20]) }];
-        assert_eq!(start_all(&mut planner, &prefixes), [(7, 2, None)]);
+        assert_eq!(start_all(&mut planner, &prefixes), [Planned { time_span: 7, sources: 2, replaced_run: None }]);
         // New L0 files do not hold up the runs.
-        assert_eq!(start_all(&mut planner, &prefixes), [(7, 16, Some(0))]);
+        assert_eq!(start_all(&mut planner, &prefixes), [Planned { time_span: 7, sources: 16, replaced_run: Some(0) }]);
         prefixes[0].runs.drain(4..19);
-        assert_eq!(start_all(&mut planner, &prefixes), [(7, 4, Some(16))]);
-        assert_eq!(start_all(&mut planner, &prefixes), [(7, 2, None)]);
+        assert_eq!(start_all(&mut planner, &prefixes), [Planned { time_span: 7, sources: 4, replaced_run: Some(16) }]);
+        assert_eq!(start_all(&mut planner, &prefixes), [Planned { time_span: 7, sources: 2, replaced_run: None }]);
     }
 }

@@ -51,12 +51,12 @@ impl CompactionFilter for DeletedBatchFilter {
 #[cfg(test)]
 mod tests {
     use super::super::super::keys;
-    use super::super::tests::{prefix, retention};
+    use super::super::tests::{loaded_shard, prefix};
     use super::*;
 
     #[tokio::test]
     async fn filter_drops_only_deleted_batches() {
-        let (retention, partition) = retention(&[3, 9], true, None);
+        let (retention, partition) = loaded_shard(&[3, 9]);
         partition.advance_durable_log_start(7);
         let mut filter = DeletedBatchFilter { retention, uploads: FileUploads::new(2) };
         let mut drops = async |key| {

@@ -113,11 +113,23 @@ mod tests {
         SegmentPrefix { class: RetentionClass::from_byte(3).expect("a class"), time_span }
     }
 
-    pub(super) fn retention(
-        hours: &[u32],
-        loaded: bool,
-        damage: Option<Arc<str>>,
-    ) -> (ShardRetention, Arc<BucketPartition>) {
+    #[derive(PartialEq)]
+    enum ShardState {
+        NotLoaded,
+        Loaded,
+        DamagedPartition,
+    }
+
+    pub(super) fn loaded_shard(hours: &[u32]) -> (ShardRetention, Arc<BucketPartition>) {
+        shard(hours, ShardState::Loaded)
+    }
+
+    /// A shard at hour 9 that has used the numbers 0 and 1. Its partition 0 has a segment of ten offsets in each of
+    /// these hours.
+    fn shard(hours: &[u32], state: ShardState) -> (ShardRetention, Arc<BucketPartition>) {
+        let loaded = state != ShardState::NotLoaded;
+        let damage = (state == ShardState::DamagedPartition).then(|| Arc::from("damaged"));
+
         let segment = |(index, hour): (usize, &u32)| {
             let start = index as i64 * 10;
             let prefix = prefix(*hour);
@@ -147,7 +159,7 @@ mod tests {
 
     #[test]
     fn live_bytes_are_those_above_the_log_start() {
-        let (retention, partition) = retention(&[3, 5, 5, 9], true, None);
+        let (retention, partition) = loaded_shard(&[3, 5, 5, 9]);
         assert_eq!(live_bytes(&retention), Some(vec![(3, 1), (5, 2), (9, 1)]));
         partition.advance_durable_log_start(25);
         assert_eq!(live_bytes(&retention), Some(vec![(5, 1), (9, 1)]), "a partly deleted segment counts as a whole");
@@ -157,14 +169,14 @@ mod tests {
 
     #[test]
     fn foreign_segments_are_not_live_bytes() {
-        let (retention, partition) = retention(&[3, 5], true, None);
+        let (retention, partition) = loaded_shard(&[3, 5]);
         partition.log.lock().segments[0].row.home = Some(SegmentHome { shard: 2, number: 0 });
         assert_eq!(live_bytes(&retention), Some(vec![(5, 1)]));
     }
 
     #[test]
     fn time_spans_end_except_for_classes_without_them() {
-        let (retention, _) = retention(&[], true, None);
+        let (retention, _) = loaded_shard(&[]);
         assert!([3, 8].iter().all(|hour| retention.is_time_span_over(prefix(*hour))));
         assert!(!retention.is_time_span_over(prefix(9)));
         for class in [RetentionClass::META, RetentionClass::COMPACTED] {
@@ -174,9 +186,9 @@ mod tests {
 
     #[test]
     fn nothing_is_dropped_before_all_partitions_are_known() {
-        assert_eq!(live_bytes(&retention(&[], false, None).0), None);
-        assert_eq!(live_bytes(&retention(&[3], true, Some(Arc::from("damaged"))).0), None);
-        assert_eq!(retention(&[3], true, None).0.live_bytes(WRITER_EPOCH + 1), None, "another owner has written");
-        assert!(!retention(&[], false, None).0.is_deleted(1, 5));
+        assert_eq!(live_bytes(&shard(&[], ShardState::NotLoaded).0), None);
+        assert_eq!(live_bytes(&shard(&[3], ShardState::DamagedPartition).0), None);
+        assert_eq!(loaded_shard(&[3]).0.live_bytes(WRITER_EPOCH + 1), None, "another owner has written");
+        assert!(!shard(&[], ShardState::NotLoaded).0.is_deleted(1, 5));
     }
 }

@@ -16,7 +16,7 @@ use super::super::clock::ClusterClock;
 use super::super::tests::bucket_on;
 use super::super::{BucketSettings, BucketStore, PartitionPlacement, RemoteShards, Shard, ShardEnvironment};
 use super::journal::Member;
-use super::store::{Connection, Objects, Process};
+use super::store::{Connection, Process, SimulatedBucket};
 
 pub(super) const SHARDS: [u32; 2] = [0, 1];
 pub(super) const GARBAGE_AGE: Duration = Duration::from_secs(12);
@@ -36,14 +36,14 @@ impl Owner {
 }
 
 pub(super) struct Cluster {
-    objects: Arc<Objects>,
+    objects: Arc<SimulatedBucket>,
     member: Arc<Member>,
     owners: Mutex<BTreeMap<u32, Owner>>,
     pub(super) catalog: Mutex<BTreeMap<PartitionId, (u32, PartitionPlacement)>>,
 }
 
 impl Cluster {
-    pub(super) fn new(objects: Arc<Objects>) -> Arc<Self> {
+    pub(super) fn new(objects: Arc<SimulatedBucket>) -> Arc<Self> {
         Arc::new(Self { objects, member: Member::new(), owners: Mutex::default(), catalog: Mutex::default() })
     }
 
@@ -82,7 +82,15 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn restart(self: &Arc<Self>, has_journal: bool) -> Result<(), StoreError> {
+    pub(super) async fn restart_with_journal(self: &Arc<Self>) -> Result<(), StoreError> {
+        self.restart(true).await
+    }
+
+    pub(super) async fn restart_without_journal(self: &Arc<Self>) -> Result<(), StoreError> {
+        self.restart(false).await
+    }
+
+    async fn restart(self: &Arc<Self>, has_journal: bool) -> Result<(), StoreError> {
         self.crash();
         for number in SHARDS {
             self.open(number, self.objects.connect(), has_journal).await?;

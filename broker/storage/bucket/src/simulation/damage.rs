@@ -17,7 +17,8 @@ use super::super::tests::bucket_on;
 use super::super::{ShardReport, repair};
 use super::client::Client;
 use super::cluster::{Cluster, SHARDS};
-use super::store::Objects;
+use super::store::SimulatedBucket;
+use crate::tests::{NO_OFFSET_SKIP, WITH_CHECKSUMS};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Damage {
@@ -26,12 +27,12 @@ pub(super) enum Damage {
     Truncated,
 }
 
-pub(super) fn bucket_of(objects: &Arc<Objects>) -> Bucket {
+pub(super) fn bucket_of(objects: &Arc<SimulatedBucket>) -> Bucket {
     bucket_on(Arc::new(objects.connect()))
 }
 
 /// Each damage of each object, except for objects that only wait for the garbage collector, and damage that cannot be noticed.
-pub(super) async fn cases(objects: &Arc<Objects>) -> Vec<(Path, Damage)> {
+pub(super) async fn cases(objects: &Arc<SimulatedBucket>) -> Vec<(Path, Damage)> {
     let bucket = bucket_of(objects);
     let paths = objects.paths();
     let mut cases = Vec::new();
@@ -73,8 +74,8 @@ async fn apply(bucket: &Bucket, path: &Path, damage: Damage, random: &mut StdRng
 
 async fn missing(cluster: &Arc<Cluster>, clients: &[Client]) -> Result<Vec<(i32, Offset)>, StoreError> {
     // Without its newest manifest, a shard uses an epoch of its compactor again and fences itself. Brokers retry.
-    match cluster.restart(false).await {
-        Err(StoreError::NotOwner(_)) => cluster.restart(false).await?,
+    match cluster.restart_without_journal().await {
+        Err(StoreError::NotOwner(_)) => cluster.restart_without_journal().await?,
         opened => opened?,
     }
     let mut missing = Vec::new();
@@ -85,14 +86,14 @@ async fn missing(cluster: &Arc<Cluster>, clients: &[Client]) -> Result<Vec<(i32,
 }
 
 async fn check_and_repair(bucket: &Bucket) -> Vec<ShardReport> {
-    let mut reports = super::super::check(bucket, true).await.expect("checked");
+    let mut reports = super::super::check(bucket, WITH_CHECKSUMS).await.expect("checked");
     reports.retain(ShardReport::is_damaged);
     for report in &reports {
-        let repaired = repair(bucket, report, true, /* skip */ None).await.expect("repaired");
+        let repaired = repair(bucket, report, WITH_CHECKSUMS, NO_OFFSET_SKIP).await.expect("repaired");
         assert!(
             repaired.is_none_or(|repaired| repaired.is_complete),
             "left after the repair: {:?}",
-            super::super::check(bucket, true).await
+            super::super::check(bucket, WITH_CHECKSUMS).await
         );
     }
     reports
@@ -100,7 +101,7 @@ async fn check_and_repair(bucket: &Bucket) -> Vec<ShardReport> {
 
 pub(super) async fn check(
     (path, damage): (Path, Damage),
-    objects: Arc<Objects>,
+    objects: Arc<SimulatedBucket>,
     original: &Cluster,
     clients: &[Client],
     random: &mut StdRng,

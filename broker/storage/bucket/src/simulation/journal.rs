@@ -47,14 +47,14 @@ impl Member {
             let (sequence, write) = writes.recv().await?;
             // The member skips a write that it does not get, once the bucket has it.
             while write.is_none() && owner.state.lock().durable_sequence() < sequence {
-                _ = network.travel().await;
+                _ = network.deliver_message().await;
                 shard.upgrade()?.context.check_usable().ok()?;
             }
             let Some(write) = write else { continue };
             let durable = owner.state.lock().durable_sequence();
-            while network.travel().await.is_err() {}
+            while network.deliver_message().await.is_err() {}
             let held = self.0.lock().append(number, epoch, joined, durable, (sequence, write)).ok()?;
-            while network.travel().await.is_err() {}
+            while network.deliver_message().await.is_err() {}
             let mut owner = owner.state.lock();
             owner.held(MEMBER, joined, held);
             shard.upgrade()?.acknowledge(owner.acknowledged());

@@ -20,8 +20,9 @@ use tokio::time::sleep;
 
 use self::client::Client;
 use self::cluster::{Cluster, GARBAGE_AGE, SHARDS};
-use self::store::Objects;
+use self::store::SimulatedBucket;
 use super::ShardReport;
+use crate::tests::WITH_CHECKSUMS;
 
 const FAULT_TIME: Duration = Duration::from_secs(30);
 /// One seed of so many damages each object in turn; the others damage one.
@@ -30,9 +31,9 @@ const EXHAUSTIVE_SEEDS: u64 = 200;
 /// Runs one seed, and returns a hash of all requests and their times.
 async fn simulate(seed: u64) -> u64 {
     let mut random = StdRng::seed_from_u64(seed);
-    let objects = Objects::new(random.random());
+    let objects = SimulatedBucket::new(random.random());
     let cluster = Cluster::new(objects.clone());
-    cluster.restart(true).await.expect("a new bucket opens");
+    cluster.restart_with_journal().await.expect("a new bucket opens");
     let mut clients = join_all((0..3).map(|index| Client::create(&cluster, index, random.random()))).await;
 
     let check_after = random.random_range(Duration::ZERO..FAULT_TIME);
@@ -44,11 +45,11 @@ async fn simulate(seed: u64) -> u64 {
     let check = async {
         sleep(check_after).await;
         // A check may fail on this store, but must not find damage.
-        let reports = super::check(&damage::bucket_of(&objects), true).await.unwrap_or_default();
+        let reports = super::check(&damage::bucket_of(&objects), WITH_CHECKSUMS).await.unwrap_or_default();
         assert!(!reports.iter().any(ShardReport::is_damaged), "an intact bucket counts as damaged: {reports:?}");
     };
     tokio::join!(faults, check, join_all(clients.iter_mut().map(|client| client.run(&cluster, FAULT_TIME))));
-    cluster.restart(false).await.expect("an intact bucket opens");
+    cluster.restart_without_journal().await.expect("an intact bucket opens");
     for client in &mut clients {
         client.finish(&cluster).await;
     }
@@ -58,7 +59,7 @@ async fn simulate(seed: u64) -> u64 {
 
     let intact = objects.copy();
     if random.random_ratio(1, 4) {
-        cluster.restart(false).await.expect("an intact bucket opens");
+        cluster.restart_without_journal().await.expect("an intact bucket opens");
         join_all(clients.iter().map(|client| client.delete_records(&cluster))).await;
         sleep(4 * GARBAGE_AGE).await;
         assert_eq!(SHARDS.map(|shard| cluster.shard(shard).loan_usage().bytes), [0; 2], "loans are left");

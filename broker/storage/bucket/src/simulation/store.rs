@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 const START_MS: i64 = 1_800_000_000_000 - 15_000;
 
 #[derive(Debug)]
-pub(super) struct Objects {
+pub(super) struct SimulatedBucket {
     content: InMemory,
     started: Instant,
     state: Mutex<State>,
@@ -42,13 +42,13 @@ struct State {
     trace: DefaultHasher,
 }
 
-impl Clock for Objects {
+impl Clock for SimulatedBucket {
     fn now_ms(&self) -> i64 {
         START_MS + self.started.elapsed().as_millis() as i64
     }
 }
 
-impl Objects {
+impl SimulatedBucket {
     pub(super) fn new(seed: u64) -> Arc<Self> {
         let random = StdRng::seed_from_u64(seed);
         let state = State { written_ms: BTreeMap::new(), random, is_faulty: false, trace: DefaultHasher::new() };
@@ -102,13 +102,13 @@ pub(super) enum Process {
 
 #[derive(Clone, Debug)]
 pub(super) struct Connection {
-    objects: Arc<Objects>,
+    objects: Arc<SimulatedBucket>,
     pub(super) process: watch::Sender<Process>,
 }
 
 impl Connection {
     /// Simulates the way of one message, which may be lost. It also arrives if its sender crashes meanwhile.
-    pub(super) async fn travel(&self) -> Result<()> {
+    pub(super) async fn deliver_message(&self) -> Result<()> {
         let process =
             *self.process.subscribe().wait_for(|process| *process != Process::Paused).await.expect("a sender");
         let (delay_ms, is_lost) = {
@@ -125,10 +125,10 @@ impl Connection {
     }
 
     async fn request<T>(&self, path: &Path, effect: impl Future<Output = Result<T>>) -> Result<T> {
-        self.travel().await?;
+        self.deliver_message().await?;
         (path, self.objects.now_ms()).hash(&mut self.objects.state.lock().trace);
         let response = effect.await;
-        self.travel().await?;
+        self.deliver_message().await?;
         response
     }
 }

@@ -13,7 +13,11 @@ use parking_lot::Mutex;
 
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{BucketSettings, JournalReader, RecoveredJournal, Shard, ShardEnvironment, ShardJournal};
+use super::create_partition;
 use super::{bucket_on, environment, open_with, settings, store_of};
+
+const JOURNALED: bool = true;
+const BUCKET_ONLY: bool = false;
 
 /// A member that acknowledges at once, except after a withheld write that the bucket lacks.
 struct Member {
@@ -66,17 +70,17 @@ impl JournalReader for Member {
     }
 }
 
-struct Rig {
+struct TestShard {
     test_store: Arc<TestStore>,
     shard: Arc<Shard>,
     member: Arc<Member>,
 }
 
-fn with_journal(journaled: bool) -> PartitionOptions {
+fn partition_options(journaled: bool) -> PartitionOptions {
     PartitionOptions { journaled, ..options(1 << 20) }
 }
 
-impl Rig {
+impl TestShard {
     /// The journal's writes are not flushed by themselves, and only 10 KB of them may wait.
     async fn new() -> Self {
         let test_store = TestStore::new(ConditionalWrites::Honored);
@@ -91,10 +95,7 @@ impl Rig {
     }
 
     async fn create(&self, journaled: bool) -> (PartitionId, Arc<dyn PartitionStore>) {
-        let id = new_id();
-        let store = store_of(self.shard.clone());
-        store.create(id, with_journal(journaled)).await.expect("created");
-        (id, store.open(id, with_journal(journaled)).await.unwrap_or_else(|error| panic!("{error}")).0)
+        create_partition(&store_of(self.shard.clone()), partition_options(journaled)).await
     }
 
     fn bytes_at_member(&self) -> usize {
@@ -104,49 +105,49 @@ impl Rig {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_bucket_acknowledges_a_bucket_partition() {
-    let rig = Rig::new().await;
-    let (_, large) = rig.create(false).await;
-    let (small_id, small) = rig.create(true).await;
+    let owner = TestShard::new().await;
+    let (_, large) = owner.create(BUCKET_ONLY).await;
+    let (small_id, small) = owner.create(JOURNALED).await;
     // No journaled write would cause this flush.
     append(&*large, &batch(0, 1, 0, 100_000), FlushTiming::Now).expect("appended");
     wait_durable(&*large, 1).await;
-    rig.test_store.hold(true);
+    owner.test_store.hold(true);
     let records: Vec<_> = (0..3).map(|offset| batch(offset, 1, 0, 20)).collect();
     for (end, record) in (1..).zip(&records) {
         append(&*large, &batch(end, 1, 0, 100_000), FlushTiming::Now).expect("appended");
-        rig.shard.context.wait_readable().await.expect("its group has ended");
+        owner.shard.context.wait_readable().await.expect("its group has ended");
         append(&*small, record, FlushTiming::Now).expect("appended");
         wait_durable(&*small, end).await;
     }
     assert_eq!(large.durable_end().borrow().end, 1);
-    assert!(rig.bytes_at_member() < 2_000, "the member has {} bytes", rig.bytes_at_member());
-    rig.shard.abort();
-    rig.test_store.hold(false);
+    assert!(owner.bytes_at_member() < 2_000, "the member has {} bytes", owner.bytes_at_member());
+    owner.shard.abort();
+    owner.test_store.hold(false);
 
-    let next = ShardEnvironment { journal: Some(rig.member), ..environment(settings()) };
-    let next = store_of(open_with(&bucket_on(rig.test_store), next).await);
-    let (small, _) = next.open(small_id, with_journal(true)).await.unwrap_or_else(|error| panic!("{error}"));
+    let next = ShardEnvironment { journal: Some(owner.member), ..environment(settings()) };
+    let next = store_of(open_with(&bucket_on(owner.test_store), next).await);
+    let (small, _) = next.open(small_id, partition_options(JOURNALED)).await.unwrap_or_else(|error| panic!("{error}"));
     assert!(read_all(&*small, 0, 9, 1 << 20).await == records.concat());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn journal_acknowledges_a_changed_partition_after_the_bucket_has_its_earlier_records() {
-    let rig = Rig::new().await;
-    let (_, handle) = rig.create(false).await;
-    rig.test_store.hold(true);
+    let owner = TestShard::new().await;
+    let (_, handle) = owner.create(BUCKET_ONLY).await;
+    owner.test_store.hold(true);
     append(&*handle, &batch(0, 1, 0, 20), FlushTiming::Now).expect("appended");
-    handle.set_options(with_journal(true));
+    handle.set_options(partition_options(JOURNALED));
     for offset in 1..3 {
         append(&*handle, &batch(offset, 1, 0, 20), FlushTiming::Now).expect("appended");
-        rig.shard.context.wait_readable().await.expect("the writer has taken the record");
+        owner.shard.context.wait_readable().await.expect("the writer has taken the record");
     }
-    assert!(!rig.member.acknowledges(), "the member lacks the first record");
+    assert!(!owner.member.acknowledges(), "the member lacks the first record");
     assert_eq!(handle.durable_end().borrow().end, 0);
-    rig.test_store.hold(false);
+    owner.test_store.hold(false);
     wait_durable(&*handle, 3).await;
 
-    rig.test_store.hold(true);
+    owner.test_store.hold(true);
     append(&*handle, &batch(3, 1, 0, 20), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 4).await;
-    rig.test_store.hold(false);
+    owner.test_store.hold(false);
 }

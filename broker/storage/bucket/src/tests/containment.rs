@@ -11,13 +11,20 @@ use super::super::check::snapshot::file_path;
 use super::super::keys::SegmentPrefix;
 use super::super::shard::shard_path;
 use super::super::{BucketSettings, Shard};
-use super::merges::{create, flush_batch, wait_until};
+use super::create_partition;
+use super::merges::{flush_batch, wait_until};
 use super::{environment, in_memory, open_with, settings, store_of};
 
+enum FileContent {
+    Headers,
+    Records,
+}
+
 /// Flips a bit in the middle of the blocks of the newest L0 file with this content. A second call undoes it.
-fn bit_flip(shard: &Shard, of_headers: bool) -> impl AsyncFn() + use<> {
+fn bit_flip(shard: &Shard, content: FileContent) -> impl AsyncFn() + use<> {
     let bucket = shard.context.bucket.clone();
     let manifest = shard.context.db.manifest();
+    let of_headers = matches!(content, FileContent::Headers);
     let mut prefixes = manifest.segments().iter();
     let files =
         prefixes.find(|files| (*files.prefix() == SegmentPrefix::META.to_bytes()) == of_headers).expect("files");
@@ -44,10 +51,10 @@ async fn failing_merge_does_not_throttle_producers_and_ends_when_its_file_is_res
         let shard = open_shard().await;
         let options = PartitionOptions { compacted, ..options(1 << 20) };
         let store = store_of(shard.clone());
-        let damaged = create(&store, options.clone()).await;
-        let other = create(&store, options).await;
+        let (_, damaged) = create_partition(&store, options.clone()).await;
+        let (_, other) = create_partition(&store, options).await;
         let first = flush_batch(&shard, &*damaged, 0).await;
-        let flip = bit_flip(&shard, false);
+        let flip = bit_flip(&shard, FileContent::Records);
         flip().await;
         let mut all = Vec::new();
         for offset in 0..48 {
@@ -72,13 +79,13 @@ async fn failing_merge_does_not_throttle_producers_and_ends_when_its_file_is_res
 async fn only_the_partition_whose_state_is_damaged_cannot_move() {
     let shard = open_shard().await;
     let store = store_of(shard.clone());
-    let handle = create(&store, options(1 << 20)).await;
+    let (_, handle) = create_partition(&store, options(1 << 20)).await;
     let damaged = shard.partitions()[0];
-    create(&store, options(1 << 20)).await;
+    create_partition(&store, options(1 << 20)).await;
     let entry = |key: u8| StateEntry { key: vec![key].into(), value: vec![0; 1_000].into() };
     handle.checkpoint(0, (0..100).map(entry).collect()).await.expect("stored");
     shard.flush_memory().await.expect("flushed");
-    bit_flip(&shard, true)().await;
+    bit_flip(&shard, FileContent::Headers)().await;
     let immovable = store.immovable(shard.partitions()).await;
     assert!(immovable.len() == 1 && immovable[&damaged].contains("compacted/"), "{immovable:?}");
 }

@@ -10,6 +10,7 @@ use lockgate_log::store::{FlushTiming, PartitionOptions, PartitionStore, ReadRan
 
 use super::super::testing::{ConditionalWrites, EMPTY_PAGE_TIME, TestStore};
 use super::super::{BucketSettings, Shard};
+use super::create_partition;
 use super::{bucket_on, environment, open, open_with, settings, store_of};
 
 fn small_settings() -> BucketSettings {
@@ -22,19 +23,13 @@ fn small_settings() -> BucketSettings {
     }
 }
 
-async fn created(shard: &Arc<Shard>, options: PartitionOptions) -> Arc<dyn PartitionStore> {
-    let store = store_of(shard.clone());
-    let id = new_id();
-    store.create(id, options.clone()).await.expect("created");
-    store.open(id, options).await.unwrap_or_else(|error| panic!("{error}")).0
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_store_limits_memory_and_holds_back_producers() {
     let test_store = TestStore::new(ConditionalWrites::Honored);
     let shard = open_with(&bucket_on(test_store.clone()), environment(small_settings())).await;
-    let handle = created(&shard, options(1 << 20)).await;
-    let internal = created(&shard, PartitionOptions { internal: true, ..options(1 << 20) }).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
+    let (_, internal) =
+        create_partition(&store_of(shard.clone()), PartitionOptions { internal: true, ..options(1 << 20) }).await;
     assert_eq!(shard.undurable_age(), None);
     test_store.hold(true);
     let mut taken = Vec::new();
@@ -75,7 +70,7 @@ async fn slow_store_accepts_more_data_than_memory() {
     // A read may take long on a busy machine, and its files must not be deleted meanwhile.
     let settings = BucketSettings { garbage_age: Duration::from_secs(60), ..small_settings() };
     let shard = open_with(&bucket, environment(settings.clone())).await;
-    let handle = created(&shard, options(1 << 20)).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
     let mut next = 0;
     let mut all = Vec::new();
     let began = Instant::now();
@@ -107,7 +102,7 @@ async fn appends_within_an_interval_share_a_flush() {
     let test_store = TestStore::new(ConditionalWrites::Honored);
     let every = BucketSettings { flush_interval: Duration::from_millis(100), ..settings() };
     let shard = open_with(&bucket_on(test_store.clone()), environment(every)).await;
-    let handle = created(&shard, options(1 << 20)).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
     let before = test_store.puts.load(Ordering::SeqCst);
     let began = Instant::now();
     for offset in 0..200 {
@@ -128,7 +123,7 @@ async fn failing_store_ends_the_shard_without_acknowledging() {
     let bucket = bucket_on(test_store.clone());
     let quick = BucketSettings { max_retries: 1, ..settings() };
     let shard = open_with(&bucket, environment(quick)).await;
-    let handle = created(&shard, options(1 << 20)).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
     append(&*handle, &batch(0, 1, 0, 10), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 1).await;
     test_store.fail(true);
@@ -199,7 +194,7 @@ async fn read_ends_at_its_timeout() {
     let bucket = bucket_on(test_store.clone());
     let short_timeout = BucketSettings { read_timeout: Duration::from_millis(200), recent_bytes: 0, ..settings() };
     let shard = open_with(&bucket, environment(short_timeout)).await;
-    let handle = created(&shard, options(1 << 20)).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
     append(&*handle, &batch(0, 1, 0, 10), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 1).await;
     shard.flush_memory().await.expect("flushed");

@@ -15,16 +15,15 @@ use lockgate_log::store::{
 use super::super::requests::count_requests;
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{BucketStore, Shard, stored_epoch};
+use super::create_partition;
 use super::{bucket_on, environment, in_memory, open, settings, store_of};
 
-async fn opened(store: &BucketStore, id: PartitionId) -> (Arc<dyn PartitionStore>, LoadedLog) {
+async fn reopen(store: &BucketStore, id: PartitionId) -> (Arc<dyn PartitionStore>, LoadedLog) {
     store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-async fn created(store: &BucketStore) -> (PartitionId, Arc<dyn PartitionStore>) {
-    let id = new_id();
-    store.create(id, options(1 << 20)).await.expect("created");
-    (id, opened(store, id).await.0)
+async fn create(store: &BucketStore) -> (PartitionId, Arc<dyn PartitionStore>) {
+    create_partition(store, options(1 << 20)).await
 }
 
 /// A batch that differs for each writer.
@@ -37,7 +36,7 @@ async fn old_owner_is_fenced_when_another_opens_the_shard() {
     let bucket = in_memory();
     let old = open(&bucket).await;
     let old_store = store_of(old.clone());
-    let (id, handle) = created(&old_store).await;
+    let (id, handle) = create(&old_store).await;
     append(&*handle, &record(0, 1), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 1).await;
     let new = open(&bucket).await;
@@ -51,7 +50,7 @@ async fn old_owner_is_fenced_when_another_opens_the_shard() {
     assert!(old.failed().borrow().is_some());
     assert!(matches!(old_store.open(id, options(1)).await.err(), Some(StoreError::NotOwner(_))));
     let new_store = store_of(new);
-    let (handle, loaded) = opened(&new_store, id).await;
+    let (handle, loaded) = reopen(&new_store, id).await;
     assert_eq!(loaded.end, 1);
     assert!(read_all(&*handle, 0, 9, 1 << 20).await == record(0, 1));
     append(&*handle, &record(1, 2), FlushTiming::Now).expect("appended");
@@ -63,7 +62,7 @@ async fn old_owner_is_fenced_when_another_opens_the_shard() {
 async fn partition_whose_shard_is_released_while_it_opens_has_another_owner() {
     let test_store = TestStore::new(ConditionalWrites::Honored);
     let shard = open(&bucket_on(test_store.clone())).await;
-    let (id, handle) = created(&store_of(shard.clone())).await;
+    let (id, handle) = create(&store_of(shard.clone())).await;
     test_store.hold(true);
     append(&*handle, &record(0, 1), FlushTiming::Now).expect("appended");
     let mut opening = ShardStore::open(&*shard, id, options(1 << 20), PartitionPlacement::default());
@@ -81,14 +80,14 @@ async fn conflict_without_an_object_does_not_fence_the_owner() {
     let (bucket, _) = count_requests(bucket_on(test_store));
     let first = open(&bucket).await;
     let store = store_of(first.clone());
-    let (id, handle) = created(&store).await;
+    let (id, handle) = create(&store).await;
     append(&*handle, &record(0, 1), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 1).await;
     assert!(first.failed().borrow().is_none(), "it is still the owner");
     // If a new owner skipped a number of the write-ahead log, the next one could not open the shard.
     for owner in 2..5 {
         let store = store_of(open(&bucket).await);
-        let (handle, loaded) = opened(&store, id).await;
+        let (handle, loaded) = reopen(&store, id).await;
         assert_eq!(loaded.end, i64::from(owner) - 1);
         append(&*handle, &record(loaded.end, owner), FlushTiming::Now).expect("appended");
         wait_durable(&*handle, loaded.end + 1).await;
@@ -170,7 +169,7 @@ async fn write_until_failed(handle: Arc<dyn PartitionStore>, from: Offset, write
 async fn take_over(bucket: &Bucket, id: PartitionId, acknowledged: &BTreeMap<Offset, Bytes>) -> TakenOver {
     let shard = open(bucket).await;
     let store = store_of(shard.clone());
-    let (handle, loaded) = opened(&store, id).await;
+    let (handle, loaded) = reopen(&store, id).await;
     let all = read_all(&*handle, 0, loaded.end, 1 << 20).await;
     let size = record(0, 0).len();
     assert_eq!(all.len(), loaded.end as usize * size, "a prefix without gaps");
@@ -202,7 +201,7 @@ struct TakenOver {
 async fn acknowledged_records_survive_many_owners() {
     let bucket = in_memory();
     let first = open(&bucket).await;
-    let (id, _) = created(&store_of(first.clone())).await;
+    let (id, _) = create(&store_of(first.clone())).await;
     first.close().await.expect("closed");
     let mut acknowledged = BTreeMap::new();
     let mut writers = Vec::new();
@@ -232,7 +231,7 @@ async fn planned_move_loses_no_record_and_needs_no_close() {
     let bucket = in_memory();
     let old = open(&bucket).await;
     let old_store = store_of(old.clone());
-    let (id, handle) = created(&old_store).await;
+    let (id, handle) = create(&old_store).await;
     for offset in 0..20 {
         append(&*handle, &record(offset, 1), FlushTiming::Soon).expect("appended");
     }
@@ -245,7 +244,7 @@ async fn planned_move_loses_no_record_and_needs_no_close() {
     assert_eq!(handle.durable_end().borrow().end, 40, "all accepted records are durable");
     let new = open(&bucket).await;
     let new_store = store_of(new);
-    let (handle, loaded) = opened(&new_store, id).await;
+    let (handle, loaded) = reopen(&new_store, id).await;
     assert_eq!(loaded.end, 40);
     append(&*handle, &record(40, 2), FlushTiming::Soon).expect("appended");
     wait_durable(&*handle, 41).await;

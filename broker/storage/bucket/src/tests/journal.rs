@@ -19,6 +19,7 @@ use super::super::{
     AcceptedLoss, BucketSettings, CreatedPartition, JournalReader, OffsetSkip, PartitionMove, RecoveredJournal,
     SKIPPED_OFFSETS, Shard, ShardEnvironment, ShardJournal, check, read_stored_journal_row, repair,
 };
+use super::{NEVER_MOVED, WITH_CHECKSUMS};
 use super::{bucket_on, environment, in_memory, manual_environment, open_with, settings, store_of};
 
 /// A single journal member, which acknowledges at once.
@@ -127,11 +128,11 @@ async fn gap_of_a_repair_follows_the_records_in_the_journal() {
     test_store.hold(false);
 
     bucket.store.delete(&lost_object).await.expect("deleted");
-    let report = check(&bucket, true).await.expect("checked").remove(0);
+    let report = check(&bucket, WITH_CHECKSUMS).await.expect("checked").remove(0);
     assert!(report.lacks_writes && report.has_journal, "{report:?}");
     let mut skip = OffsetSkip::default();
-    skip.created_partitions.extend([written, lost, last].map(|id| CreatedPartition::new(id, /* made_by */ 0)));
-    repair(&bucket, &report, true, Some(&skip)).await.expect("run").expect("damaged");
+    skip.created_partitions.extend([written, lost, last].map(|id| CreatedPartition::new(id, NEVER_MOVED)));
+    repair(&bucket, &report, WITH_CHECKSUMS, Some(&skip)).await.expect("run").expect("damaged");
 
     let end = 3 + SKIPPED_OFFSETS;
     for _opening in 0..2 {

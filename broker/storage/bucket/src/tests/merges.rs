@@ -16,15 +16,10 @@ use super::super::database_store::DatabaseStore;
 use super::super::keys::{RetentionClass, SegmentPrefix};
 use super::super::requests::{RequestKind, count_requests};
 use super::super::{BucketSettings, BucketStore, Shard, stored_epoch};
+use super::create_partition;
 use super::{bucket_on, environment, in_memory, open, open_with, settings, store_of};
 
 const DAY_MS: i64 = 86_400_000;
-
-pub(super) async fn create(store: &BucketStore, options: PartitionOptions) -> Arc<dyn PartitionStore> {
-    let id = new_id();
-    store.create(id, options.clone()).await.expect("created");
-    store.open(id, options).await.unwrap_or_else(|error| panic!("{error}")).0
-}
 
 /// Writes an L0 file with one batch.
 pub(super) async fn flush_batch(shard: &Shard, handle: &dyn PartitionStore, offset: Offset) -> Vec<u8> {
@@ -39,14 +34,24 @@ async fn flush_batch_of(shard: &Shard, handle: &dyn PartitionStore, offset: Offs
     batch.to_vec()
 }
 
+struct RecordFiles {
+    class: u8,
+    l0_files: usize,
+    run_sizes: Vec<u64>,
+}
+
 /// The files of each prefix with records.
-async fn record_files(shard: &Shard) -> Vec<(u8, usize, Vec<u64>)> {
+async fn record_files(shard: &Shard) -> Vec<RecordFiles> {
     shard.context.db.refresh_manifest().await.expect("read");
     let manifest = shard.context.db.manifest();
     let describe = |segment: &slatedb::manifest::Segment| {
         let class = SegmentPrefix::parse(segment.prefix())?.class;
-        let runs = segment.compacted().iter().map(|run| run.estimate_size()).collect();
-        (class != RetentionClass::META).then(|| (class.byte(), segment.l0().len(), runs))
+        let run_sizes = segment.compacted().iter().map(|run| run.estimate_size()).collect();
+        (class != RetentionClass::META).then(|| RecordFiles {
+            class: class.byte(),
+            l0_files: segment.l0().len(),
+            run_sizes,
+        })
     };
     manifest.segments().iter().filter_map(describe).collect()
 }
@@ -79,14 +84,14 @@ async fn shards_merge_on_two_levels_without_waiting_for_polls() {
     let fill = async |number| {
         let shard = Shard::open(&bucket, number, None, environment.clone()).await.expect("opened");
         let store = store_of(shard.clone());
-        let handle = create(&store, PartitionOptions { compacted: true, ..options(1 << 20) }).await;
+        let (_, handle) = create_partition(&store, PartitionOptions { compacted: true, ..options(1 << 20) }).await;
         let mut all = Vec::new();
         for offset in 0..64 {
             all.extend(flush_batch(&shard, &*handle, offset).await);
-            wait_until("eight files become a run", async || record_files(&shard).await[0].1 < 8).await;
+            wait_until("eight files become a run", async || record_files(&shard).await[0].l0_files < 8).await;
         }
-        wait_until("eight runs become one", async || record_files(&shard).await[0].2.len() == 1).await;
-        assert!(record_files(&shard).await[0].2[0] > all.len() as u64);
+        wait_until("eight runs become one", async || record_files(&shard).await[0].run_sizes.len() == 1).await;
+        assert!(record_files(&shard).await[0].run_sizes[0] > all.len() as u64);
         assert!(read_all(&*handle, 0, 64, 1 << 20).await == all);
         store.close().await.expect("closed");
     };
@@ -101,13 +106,13 @@ async fn large_merges_of_three_shards_finish_on_a_slow_bucket() {
     let fill = async |number| {
         let shard = Shard::open(&bucket, number, None, environment.clone()).await.expect("opened");
         let store = store_of(shard.clone());
-        let handle = create(&store, PartitionOptions { compacted: true, ..options(32 << 20) }).await;
+        let (_, handle) = create_partition(&store, PartitionOptions { compacted: true, ..options(32 << 20) }).await;
         let mut all = Vec::new();
         // Together, these batches are more than one part of a multipart upload.
         for offset in 0..16 {
             all.extend(flush_batch_of(&shard, &*handle, offset, 700_000).await);
         }
-        let is_merged = async || matches!(&record_files(&shard).await[0], (_, 0, runs) if runs.len() == 1);
+        let is_merged = async || matches!(&record_files(&shard).await[0], RecordFiles { l0_files: 0, run_sizes, .. } if run_sizes.len() == 1);
         wait_until("the files become one run", is_merged).await;
         assert!(read_all(&*handle, 0, 16, 16 << 20).await == all);
         store.close().await.expect("closed");
@@ -138,8 +143,8 @@ async fn short_time_spans_are_written_only_with_format_5() {
     let shard = open(&bucket).await;
     let store = store_of(shard.clone());
     let week = PartitionOptions { retention_ms: 7 * DAY_MS, ..options(1 << 20) };
-    let handle = create(&store, week.clone()).await;
-    let classes = async || record_files(&shard).await.iter().map(|files| files.0).collect::<Vec<_>>();
+    let (_, handle) = create_partition(&store, week.clone()).await;
+    let classes = async || record_files(&shard).await.iter().map(|files| files.class).collect::<Vec<_>>();
     let mut all = flush_batch(&shard, &*handle, 0).await;
     assert_eq!(classes().await, [5]);
     shard.enable_format(Format::DataObjects).await.expect("enabled");

@@ -20,12 +20,19 @@ use std::time::Duration;
 
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::{Clock, ManualClock, SystemClock};
+use lockgate_log::store::conformance::new_id;
+use lockgate_log::store::{PartitionId, PartitionOptions, PartitionStore, Store};
 use object_store::ObjectStore;
 use object_store::memory::InMemory;
 use object_store::path::Path;
 
 use super::clock::ClusterClock;
-use super::{BucketSettings, BucketStore, Shard, ShardEnvironment};
+use super::{BucketSettings, BucketStore, MoveNumber, OffsetSkip, Shard, ShardEnvironment};
+
+pub(super) const WITH_CHECKSUMS: bool = true;
+pub(super) const WITHOUT_CHECKSUMS: bool = false;
+pub(super) const NO_OFFSET_SKIP: Option<&OffsetSkip> = None;
+const NEVER_MOVED: MoveNumber = 0;
 
 /// Settings with short intervals, because requests cost nothing here.
 pub(super) fn settings() -> BucketSettings {
@@ -75,4 +82,10 @@ async fn open(bucket: &Bucket) -> Arc<Shard> {
 
 pub(super) async fn open_with(bucket: &Bucket, environment: ShardEnvironment) -> Arc<Shard> {
     Shard::open(bucket, 0, None, environment).await.unwrap_or_else(|error| panic!("{error}"))
+}
+
+async fn create_partition(store: &BucketStore, options: PartitionOptions) -> (PartitionId, Arc<dyn PartitionStore>) {
+    let id = new_id();
+    store.create(id, options.clone()).await.expect("created");
+    (id, store.open(id, options).await.unwrap_or_else(|error| panic!("{error}")).0)
 }

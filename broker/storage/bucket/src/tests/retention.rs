@@ -12,6 +12,7 @@ use lockgate_log::store::{FlushTiming, Offset, PartitionId, PartitionOptions, Pa
 use super::super::keys::{RetentionClass, SegmentPrefix};
 use super::super::testing::stored_bytes;
 use super::super::{BucketSettings, BucketStore, Shard, ShardEnvironment};
+use super::create_partition;
 use super::{in_memory, manual_environment, open_with, settings, store_of};
 
 const MINUTE: i64 = 60_000;
@@ -26,7 +27,7 @@ fn compacted() -> PartitionOptions {
     PartitionOptions { compacted: true, ..options(1 << 20) }
 }
 
-struct Rig {
+struct TestShard {
     bucket: Bucket,
     /// Start of the test (ms since 1970): the present, because objects have real times.
     started_ms: i64,
@@ -36,7 +37,7 @@ struct Rig {
     store: Arc<BucketStore>,
 }
 
-impl Rig {
+impl TestShard {
     async fn new() -> Self {
         let started_ms = SystemClock.now_ms();
         let settings = BucketSettings { recent_bytes: 0, ..settings() };
@@ -48,9 +49,7 @@ impl Rig {
     }
 
     async fn create(&self, options: PartitionOptions) -> (PartitionId, Arc<dyn PartitionStore>) {
-        let id = new_id();
-        self.store.create(id, options.clone()).await.expect("created");
-        (id, self.store.open(id, options).await.unwrap_or_else(|error| panic!("{error}")).0)
+        create_partition(&self.store, options).await
     }
 
     /// Advances the clock in small steps, because it ignores jumps.
@@ -112,9 +111,9 @@ async fn fill(handle: &dyn PartitionStore, offsets: std::ops::Range<Offset>) -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn trim_drains_time_spans_without_live_records() {
-    let rig = Rig::new().await;
-    let (_, one) = rig.create(one_hour()).await;
-    let (_, two) = rig.create(one_hour()).await;
+    let owner = TestShard::new().await;
+    let (_, one) = owner.create(one_hour()).await;
+    let (_, two) = owner.create(one_hour()).await;
     let mut kept = Vec::new();
     for time_span in 0..4 {
         let written = fill(&*one, time_span * 10..(time_span + 1) * 10).await;
@@ -124,32 +123,32 @@ async fn trim_drains_time_spans_without_live_records() {
         if time_span < 2 {
             fill(&*two, time_span * 10..(time_span + 1) * 10).await;
         }
-        rig.shard.flush_memory().await.expect("flushed");
-        rig.advance(10);
+        owner.shard.flush_memory().await.expect("flushed");
+        owner.advance(10);
     }
-    let prefixes = rig.prefixes();
+    let prefixes = owner.prefixes();
     assert_eq!(prefixes.len(), 4, "{prefixes:?}");
     let segments = one.segments();
     assert_eq!(segments.iter().map(|segment| segment.offsets.start).collect::<Vec<_>>(), [0, 10, 20, 30]);
-    let before = rig.stored_bytes().await;
+    let before = owner.stored_bytes().await;
     one.trim(30).await.expect("trimmed");
     // The first two time spans also have records of the other partition.
-    rig.wait_until("the third time span is drained", async || rig.prefixes().len() == 3).await;
+    owner.wait_until("the third time span is drained", async || owner.prefixes().len() == 3).await;
     two.trim(10).await.expect("trimmed");
-    rig.wait_until("the first time span is drained", async || rig.prefixes().len() == 2).await;
-    assert_eq!(rig.prefixes(), [prefixes[1], prefixes[3]]);
+    owner.wait_until("the first time span is drained", async || owner.prefixes().len() == 2).await;
+    assert_eq!(owner.prefixes(), [prefixes[1], prefixes[3]]);
     two.trim(20).await.expect("trimmed");
     two.roll().expect("rolled");
-    rig.wait_until("the second time span is drained", async || rig.prefixes() == [prefixes[3]]).await;
+    owner.wait_until("the second time span is drained", async || owner.prefixes() == [prefixes[3]]).await;
     assert!(read_all(&*one, 30, 40, 1 << 20).await == kept);
     assert!(read_all(&*two, 0, 20, 1 << 20).await.is_empty());
     fill(&*two, 20..21).await;
-    rig.wait_until_deleted(&*one, before / 2).await;
+    owner.wait_until_deleted(&*one, before / 2).await;
     assert!(read_all(&*one, 30, 40, 1 << 20).await == kept);
     let end = one.durable_end().borrow().end;
-    rig.store.close().await.expect("closed");
+    owner.store.close().await.expect("closed");
     // The next owner finds the same log starts and ends.
-    let store = store_of(open_with(&rig.bucket, rig.environment.clone()).await);
+    let store = store_of(open_with(&owner.bucket, owner.environment.clone()).await);
     for id in store.list().await.expect("listed") {
         let (_, loaded) = store.open(id, one_hour()).await.expect("opened");
         assert!([(30, end), (20, 21)].contains(&(loaded.log_start, loaded.end)));
@@ -159,122 +158,122 @@ async fn trim_drains_time_spans_without_live_records() {
 
 #[tokio::test]
 async fn concurrent_trims_store_the_higher_log_start() {
-    let rig = Rig::new().await;
-    let (id, handle) = rig.create(one_hour()).await;
+    let owner = TestShard::new().await;
+    let (id, handle) = owner.create(one_hour()).await;
     append(&*handle, &batch(0, 20, 0, 1), FlushTiming::Soon).expect("appended");
     // Both trims wait for the batch.
     futures_util::future::try_join(handle.trim(20), handle.trim(10)).await.expect("trimmed");
-    let store = store_of(open_with(&rig.bucket, rig.environment.clone()).await);
+    let store = store_of(open_with(&owner.bucket, owner.environment.clone()).await);
     assert_eq!(store.open(id, one_hour()).await.expect("opened").1.log_start, 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_merged_when_their_time_span_is_over() {
-    let rig = Rig::new().await;
-    let (_, handle) = rig.create(one_hour()).await;
+    let owner = TestShard::new().await;
+    let (_, handle) = owner.create(one_hour()).await;
     let mut all = Vec::new();
     for round in 0..12 {
         all.extend(fill(&*handle, round..round + 1).await);
-        rig.shard.flush_memory().await.expect("flushed");
+        owner.shard.flush_memory().await.expect("flushed");
         if round % 3 == 2 {
-            rig.advance(10);
+            owner.advance(10);
         }
     }
-    assert_eq!(rig.prefixes().len(), 4);
+    assert_eq!(owner.prefixes().len(), 4);
     let l0_files = || {
-        let manifest = rig.shard.context.db.manifest();
+        let manifest = owner.shard.context.db.manifest();
         let timed = manifest.segments().iter().filter(|one| one.prefix()[0] > 1);
         timed.map(|one| one.l0().len()).sum::<usize>()
     };
     // SlateDB's own scheduler merges only much larger numbers of files.
-    rig.wait_until("all files are merged", async || l0_files() == 0).await;
-    assert_eq!(rig.prefixes().len(), 4);
+    owner.wait_until("all files are merged", async || l0_files() == 0).await;
+    assert_eq!(owner.prefixes().len(), 4);
     assert!(read_all(&*handle, 0, 12, 1 << 20).await == all);
-    rig.store.close().await.expect("closed");
+    owner.store.close().await.expect("closed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_stay_until_trimmed_and_a_drained_time_span_can_be_reused() {
-    let rig = Rig::new().await;
-    let (_, handle) = rig.create(one_hour()).await;
+    let owner = TestShard::new().await;
+    let (_, handle) = owner.create(one_hour()).await;
     fill(&*handle, 0..5).await;
-    rig.shard.flush_memory().await.expect("flushed");
-    assert_eq!(rig.prefixes().len(), 1);
+    owner.shard.flush_memory().await.expect("flushed");
+    assert_eq!(owner.prefixes().len(), 1);
     handle.trim(5).await.expect("trimmed");
-    rig.wait_until("the present time span is drained", async || rig.prefixes().is_empty()).await;
+    owner.wait_until("the present time span is drained", async || owner.prefixes().is_empty()).await;
     let kept = fill(&*handle, 5..10).await;
-    rig.shard.flush_memory().await.expect("flushed");
+    owner.shard.flush_memory().await.expect("flushed");
     // Much more time passes than the retention: only the log decides which records expire.
-    rig.advance(600);
+    owner.advance(600);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(rig.prefixes().len(), 1);
+    assert_eq!(owner.prefixes().len(), 1);
     assert!(read_all(&*handle, 0, 10, 1 << 20).await == kept);
-    rig.store.close().await.expect("closed");
+    owner.store.close().await.expect("closed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn time_span_of_a_partition_never_goes_back() {
-    let rig = Rig::new().await;
-    let (id, handle) = rig.create(one_hour()).await;
+    let owner = TestShard::new().await;
+    let (id, handle) = owner.create(one_hour()).await;
     fill(&*handle, 0..1).await;
-    rig.advance(30);
+    owner.advance(30);
     fill(&*handle, 1..2).await;
-    rig.store.close().await.expect("closed");
+    owner.store.close().await.expect("closed");
     // The next owner's clock is behind, by less than the allowed difference.
-    let (_, behind) = manual_environment(settings(), rig.started_ms + 30 * MINUTE - 30_000);
-    let store = store_of(open_with(&rig.bucket, behind.clone()).await);
-    assert!(behind.clock.now_ms() >= rig.started_ms + 30 * MINUTE, "the clock observes the time of stored rows");
+    let (_, behind) = manual_environment(settings(), owner.started_ms + 30 * MINUTE - 30_000);
+    let store = store_of(open_with(&owner.bucket, behind.clone()).await);
+    assert!(behind.clock.now_ms() >= owner.started_ms + 30 * MINUTE, "the clock observes the time of stored rows");
     let (handle, _) = store.open(id, one_hour()).await.expect("opened");
     let more = fill(&*handle, 2..3).await;
     assert_eq!(handle.segments().len(), 2, "the time span of the last record is used");
     assert!(read_all(&*handle, 2, 3, 1 << 20).await == more);
     store.close().await.expect("closed");
-    let (_, far_behind) = manual_environment(settings(), rig.started_ms - 60 * MINUTE);
-    let refused = Shard::open(&rig.bucket, 0, None, far_behind).await.err().expect("refused");
+    let (_, far_behind) = manual_environment(settings(), owner.started_ms - 60 * MINUTE);
+    let refused = Shard::open(&owner.bucket, 0, None, far_behind).await.err().expect("refused");
     assert!(refused.to_string().contains("NTP"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compaction_drops_deleted_records_of_shared_prefixes() {
-    let rig = Rig::new().await;
-    let (deleted_id, deleted) = rig.create(compacted()).await;
-    let (aside_id, aside) = rig.create(compacted()).await;
-    let (_, trimmed) = rig.create(compacted()).await;
-    let (_, kept) = rig.create(compacted()).await;
+    let owner = TestShard::new().await;
+    let (deleted_id, deleted) = owner.create(compacted()).await;
+    let (aside_id, aside) = owner.create(compacted()).await;
+    let (_, trimmed) = owner.create(compacted()).await;
+    let (_, kept) = owner.create(compacted()).await;
     let mut all = Vec::new();
     for round in 0..7 {
         for handle in [&deleted, &aside, &trimmed] {
             fill(&**handle, round * 5..(round + 1) * 5).await;
         }
         all.extend(fill(&*kept, round * 5..(round + 1) * 5).await);
-        rig.shard.flush_memory().await.expect("flushed");
+        owner.shard.flush_memory().await.expect("flushed");
     }
-    rig.store.delete(deleted_id).await.expect("deleted");
+    owner.store.delete(deleted_id).await.expect("deleted");
     trimmed.trim(30).await.expect("trimmed");
-    rig.store.set_aside(aside_id).await.expect("set aside");
+    owner.store.set_aside(aside_id).await.expect("set aside");
     // These rounds write enough files for a compaction.
     for round in 7..12 {
         all.extend(fill(&*kept, round * 5..(round + 1) * 5).await);
-        rig.shard.flush_memory().await.expect("flushed");
+        owner.shard.flush_memory().await.expect("flushed");
     }
     // The partitions that were set aside, trimmed and kept retain 35, 5 and 60 records. 65 records are deleted.
-    rig.wait_until_deleted(&*kept, (35 + 5 + 60 + 20) * PADDING as u64).await;
+    owner.wait_until_deleted(&*kept, (35 + 5 + 60 + 20) * PADDING as u64).await;
     assert!(read_all(&*kept, 0, 60, 1 << 20).await == all);
     let read = ReadRange { from: 0, until: 35, max_bytes: 1 << 30, at_least_one: true };
     assert_eq!(bytes_of(&trimmed.read(read).await.expect("read")).len(), 5 * batch(0, 1, 0, PADDING).len());
-    rig.store.close().await.expect("closed");
+    owner.store.close().await.expect("closed");
 }
 
 #[tokio::test]
 async fn repeated_trim_waits_until_the_log_start_is_durable() {
-    let rig = Rig::new().await;
-    let (id, handle) = rig.create(one_hour()).await;
-    append(&*handle, &batch(0, 1, rig.started_ms, 20), FlushTiming::Now).expect("appended");
+    let owner = TestShard::new().await;
+    let (id, handle) = owner.create(one_hour()).await;
+    append(&*handle, &batch(0, 1, owner.started_ms, 20), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 1).await;
 
     // The first caller gives up, as when its client closes the connection.
     assert!(handle.trim(1).now_or_never().is_none());
     handle.trim(1).await.expect("trimmed");
 
-    assert_eq!(rig.shard.context.registry.read().by_id[&id].durable_log_start(), 1);
+    assert_eq!(owner.shard.context.registry.read().by_id[&id].durable_log_start(), 1);
 }

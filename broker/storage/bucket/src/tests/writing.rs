@@ -12,16 +12,10 @@ use lockgate_log::store::{FlushTiming, PartitionId, PartitionOptions, PartitionS
 use super::super::keys;
 use super::super::testing::{ConditionalWrites, TestStore, stored_bytes};
 use super::super::{BucketSettings, Shard};
+use super::create_partition;
 use super::{bucket_on, environment, in_memory, open, open_with, settings, store_of};
 
 const MIB: usize = 1 << 20;
-
-async fn created(shard: &Arc<Shard>, options: PartitionOptions) -> (PartitionId, Arc<dyn PartitionStore>) {
-    let store = store_of(shard.clone());
-    let id = new_id();
-    store.create(id, options.clone()).await.expect("created");
-    (id, store.open(id, options).await.unwrap_or_else(|error| panic!("{error}")).0)
-}
 
 async fn objects(bucket: &Bucket) -> usize {
     let listed = bucket.store.list(Some(&bucket.path("shards/0/records"))).try_collect::<Vec<_>>().await;
@@ -32,7 +26,7 @@ async fn objects(bucket: &Bucket) -> usize {
 async fn data_objects_are_written_after_the_switch_and_mix_with_earlier_rows() {
     let bucket = in_memory();
     let records: Vec<_> = (0..).zip([MIB, MIB, 20, MIB]).map(|(offset, len)| batch(offset, 1, 0, len)).collect();
-    let id = created(&open(&bucket).await, options(64 << 20)).await.0;
+    let id = create_partition(&store_of(open(&bucket).await), options(64 << 20)).await.0;
     for (end, (record, expected)) in (1..).zip(records.iter().zip([0, 1, 1, 2])) {
         // Only the second owner switches. The later ones find the header.
         let shard = open(&bucket).await;
@@ -57,7 +51,11 @@ async fn internal_and_compacted_topics_stay_in_slatedb() {
     let shard = open(&bucket).await;
     shard.enable_format(Format::DataObjects).await.expect("enabled");
     for (internal, may_be_compacted) in [(true, false), (false, true)] {
-        let (_, handle) = created(&shard, PartitionOptions { internal, may_be_compacted, ..options(64 << 20) }).await;
+        let (_, handle) = create_partition(
+            &store_of(shard.clone()),
+            PartitionOptions { internal, may_be_compacted, ..options(64 << 20) },
+        )
+        .await;
         append(&*handle, &batch(0, 1, 0, 2 * MIB), FlushTiming::Now).expect("appended");
         wait_durable(&*handle, 1).await;
     }
@@ -70,7 +68,7 @@ async fn slatedb_gets_neither_a_group_nor_later_ones_before_its_upload() {
     let bucket = bucket_on(test_store.clone());
     let shard = open_with(&bucket, environment(BucketSettings { max_retries: 1, ..settings() })).await;
     shard.enable_format(Format::DataObjects).await.expect("enabled");
-    let (id, handle) = created(&shard, options(64 << 20)).await;
+    let (id, handle) = create_partition(&store_of(shard.clone()), options(64 << 20)).await;
     let segment_row = async || shard.context.db.get(keys::segment(0, 0)).await.expect("read");
     let empty = segment_row().await;
     test_store.hold(true);
@@ -91,8 +89,9 @@ async fn slatedb_gets_neither_a_group_nor_later_ones_before_its_upload() {
 #[tokio::test(flavor = "multi_thread")]
 async fn too_many_l0_files_slow_producers_but_not_internal_topics() {
     let shard = open(&in_memory()).await;
-    let (_, handle) = created(&shard, options(64 << 20)).await;
-    let (_, internal) = created(&shard, PartitionOptions { internal: true, ..options(64 << 20) }).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(64 << 20)).await;
+    let (_, internal) =
+        create_partition(&store_of(shard.clone()), PartitionOptions { internal: true, ..options(64 << 20) }).await;
     // A new manifest sets the real number again, so the test repeats it.
     let throttled = loop {
         shard.context.throttle.set_l0_files(100);

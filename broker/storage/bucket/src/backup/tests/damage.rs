@@ -7,7 +7,7 @@ use crate::backup::checksums::{matches_row, may_replace};
 use crate::objects::layout::{ObjectRow, ObjectRun};
 use crate::testing::write_sample_point;
 
-const CHECKSUMS: CopyOptions = CopyOptions { keep: None, checksums: true, notify_cluster: false };
+const VERIFY_AGAIN: CopyOptions = CopyOptions { keep: None, checksums: true, notify_cluster: false };
 
 async fn content(bucket: &Bucket, path: &Path) -> Bytes {
     get(bucket, path).await.expect("read").expect("it exists")
@@ -29,9 +29,9 @@ async fn object_that_is_corrupt_during_one_copy_spoils_no_later_one() {
     let files = objects_with(&source.bucket, "/shards/").await;
     assert_eq!(files.len(), 3);
     assert_recovers(source, point, files).await;
-    let rig = Rig::new().await;
-    rig.write(0..2).await;
-    assert_recovers(rig.points.clone(), rig.create("a").await, data_objects(&rig.bucket).await).await;
+    let owner = TestShard::new().await;
+    owner.write(0..2).await;
+    assert_recovers(owner.points.clone(), owner.create_point("a").await, data_objects(&owner.bucket).await).await;
 }
 
 async fn assert_recovers(source: PointStore, point: RestorePoint, paths: Vec<Path>) {
@@ -43,23 +43,23 @@ async fn assert_recovers(source: PointStore, point: RestorePoint, paths: Vec<Pat
         assert_eq!(backup.ids().await.expect("listed"), [""; 0]);
         put(&source.bucket, &path, intact).await.expect("written");
         copy(&source, &point, &backup, CopyOptions::default()).await.expect("copied");
-        assert_eq!(damaged_points(&backup, true).await, 0);
+        assert_eq!(damaged_points(&backup, WITH_CHECKSUMS).await, 0);
     }
 }
 
 #[tokio::test]
 async fn each_damaged_copy_is_found_and_mended() {
-    let rig = Rig::new().await;
-    rig.write(0..4).await;
-    let point = rig.create("a").await;
+    let owner = TestShard::new().await;
+    owner.write(0..4).await;
+    let point = owner.create_point("a").await;
     let backup = empty_backup().await;
     let bucket = &backup.bucket;
-    let mend = async |options| copy(&rig.points, &point, &backup, options).await.expect("copied");
+    let mend = async |options| copy(&owner.points, &point, &backup, options).await.expect("copied");
     mend(CopyOptions::default()).await;
     for path in objects_with(bucket, "/shards/").await {
         let intact = flip_bit(bucket, &path).await;
-        assert_eq!(damaged_points(&backup, true).await, 1, "{path}");
-        mend(CHECKSUMS).await;
+        assert_eq!(damaged_points(&backup, WITH_CHECKSUMS).await, 1, "{path}");
+        mend(VERIFY_AGAIN).await;
         assert!(content(bucket, &path).await == intact, "{path}");
 
         // The objects of a point that was never verified are read without being asked.
@@ -73,7 +73,7 @@ async fn each_damaged_copy_is_found_and_mended() {
                 Some(len) => put(bucket, &path, intact.slice(..len)).await.expect("written"),
                 None => delete(bucket, &path).await.expect("deleted"),
             }
-            assert_eq!(damaged_points(&backup, false).await, 1, "{path} {len:?}");
+            assert_eq!(damaged_points(&backup, WITHOUT_CHECKSUMS).await, 1, "{path} {len:?}");
             mend(CopyOptions::default()).await;
             assert!(content(bucket, &path).await == intact, "{path} {len:?}");
         }
@@ -81,58 +81,58 @@ async fn each_damaged_copy_is_found_and_mended() {
     let record = backup.folder().join("a");
     let other_key = String::from_utf8_lossy(&content(bucket, &record).await).replace("\"key\"", "\"kex\"");
     put(bucket, &record, other_key).await.expect("written");
-    assert_eq!(damaged_points(&backup, false).await, 1);
+    assert_eq!(damaged_points(&backup, WITHOUT_CHECKSUMS).await, 1);
     assert_eq!(mend(CopyOptions::default()).await.objects, 0);
-    assert_eq!(damaged_points(&backup, true).await, 0);
+    assert_eq!(damaged_points(&backup, WITH_CHECKSUMS).await, 0);
 }
 
 #[tokio::test]
 async fn copy_is_replaced_only_if_it_fails_and_the_source_passes() {
-    let rig = Rig::new().await;
-    rig.write(0..2).await;
+    let owner = TestShard::new().await;
+    owner.write(0..2).await;
     let backup = empty_backup().await;
-    copy(&rig.points, &rig.create("a").await, &backup, CHECKSUMS).await.expect("copied");
-    let point = rig.create("b").await;
-    let original = &data_objects(&rig.bucket).await[0];
+    copy(&owner.points, &owner.create_point("a").await, &backup, VERIFY_AGAIN).await.expect("copied");
+    let point = owner.create_point("b").await;
+    let original = &data_objects(&owner.bucket).await[0];
     let copied = &data_objects(&backup.bucket).await[0];
-    let intact = flip_bit(&rig.bucket, original).await;
-    copy(&rig.points, &point, &backup, CHECKSUMS).await.expect("the backup has an intact copy");
+    let intact = flip_bit(&owner.bucket, original).await;
+    copy(&owner.points, &point, &backup, VERIFY_AGAIN).await.expect("the backup has an intact copy");
     assert!(content(&backup.bucket, copied).await == intact);
 
     put(&backup.bucket, copied, "damaged").await.expect("written");
-    assert!(copy(&rig.points, &point, &backup, CHECKSUMS).await.is_err());
+    assert!(copy(&owner.points, &point, &backup, VERIFY_AGAIN).await.is_err());
     assert_eq!(content(&backup.bucket, copied).await, "damaged");
-    assert_eq!(damaged_points(&rig.points, true).await, 2, "both points need the object");
+    assert_eq!(damaged_points(&owner.points, WITH_CHECKSUMS).await, 2, "both points need the object");
 
-    put(&rig.bucket, original, intact).await.expect("written");
+    put(&owner.bucket, original, intact).await.expect("written");
     put(&backup.bucket, copied, record(1)).await.expect("written");
-    let error = copy(&rig.points, &point, &backup, CHECKSUMS).await.expect_err("it has other records");
+    let error = copy(&owner.points, &point, &backup, VERIFY_AGAIN).await.expect_err("it has other records");
     assert!(error.to_string().contains("use a new URL"), "{error}");
     assert_eq!(content(&backup.bucket, copied).await, record(1));
 }
 
 #[tokio::test]
 async fn shard_with_a_repaired_data_object_can_be_copied() {
-    let mut rig = Rig::new().await;
+    let mut owner = TestShard::new().await;
     for offset in 0..3 {
-        append(&*rig.partition, &batch(offset, 1, 0, MIN_OBJECT_BYTES), FlushTiming::Soon).expect("appended");
+        append(&*owner.partition, &batch(offset, 1, 0, MIN_OBJECT_BYTES), FlushTiming::Soon).expect("appended");
     }
-    wait_durable(&*rig.partition, 3).await;
-    rig.shard.abort();
-    let objects = data_objects(&rig.bucket).await;
+    wait_durable(&*owner.partition, 3).await;
+    owner.shard.abort();
+    let objects = data_objects(&owner.bucket).await;
     assert_eq!(objects.len(), 1);
-    flip_bit(&rig.bucket, &objects[0]).await;
-    let report = &crate::check(&rig.bucket, true).await.expect("checked")[0];
+    flip_bit(&owner.bucket, &objects[0]).await;
+    let report = &crate::check(&owner.bucket, WITH_CHECKSUMS).await.expect("checked")[0];
     assert!(
-        crate::repair(&rig.bucket, report, true, /* skip */ None)
+        crate::repair(&owner.bucket, report, WITH_CHECKSUMS, NO_OFFSET_SKIP)
             .await
             .expect("repaired")
             .expect("damaged")
             .is_complete
     );
-    rig.shard = open_with(&rig.bucket, environment(settings())).await;
+    owner.shard = open_with(&owner.bucket, environment(settings())).await;
     let backup = empty_backup().await;
-    copy(&rig.points, &rig.create("a").await, &backup, CHECKSUMS).await.expect("copied");
+    copy(&owner.points, &owner.create_point("a").await, &backup, VERIFY_AGAIN).await.expect("copied");
     assert_eq!(data_objects(&backup.bucket).await.len(), 1);
 }
 

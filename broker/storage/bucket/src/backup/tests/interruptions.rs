@@ -8,13 +8,13 @@ use crate::testing::{ConditionalWrites, TestStore};
 
 const KEEP_ONE: CopyOptions = CopyOptions { keep: Some(1), checksums: false, notify_cluster: false };
 
-impl Rig {
+impl TestShard {
     /// Replaces all records by those of a new round, and creates a point of them.
     async fn next_point(&self, round: usize) -> (RestorePoint, std::ops::Range<Offset>) {
         let first = 2 * round as Offset;
         self.write(first..first + 2).await;
         self.partition.trim(first).await.expect("trimmed");
-        (self.create(&format!("{round:03}")).await, first..first + 2)
+        (self.create_point(&format!("{round:03}")).await, first..first + 2)
     }
 }
 
@@ -25,45 +25,46 @@ async fn expire_locks(bucket: &Bucket) {
 #[tokio::test]
 async fn copy_that_is_killed_at_any_step_leaves_a_good_point_and_can_be_repeated() {
     for step in 0..=usize::MAX {
-        let rig = Rig::new().await;
+        let owner = TestShard::new().await;
         let store = TestStore::new(ConditionalWrites::Honored);
         let backup = PointStore::for_backup(bucket_on(store.clone())).await.expect("empty");
-        copy(&rig.points, &rig.next_point(0).await.0, &backup, KEEP_ONE).await.expect("copied");
-        let (point, _) = rig.next_point(1).await;
+        copy(&owner.points, &owner.next_point(0).await.0, &backup, KEEP_ONE).await.expect("copied");
+        let (point, _) = owner.next_point(1).await;
         store.fail_after(step);
-        let (killed, (later, offsets)) = tokio::join!(copy(&rig.points, &point, &backup, KEEP_ONE), rig.next_point(2));
+        let (killed, (later, offsets)) =
+            tokio::join!(copy(&owner.points, &point, &backup, KEEP_ONE), owner.next_point(2));
         store.fail_after(usize::MAX);
         assert!(!backup.ids().await.expect("listed").is_empty(), "step {step}");
-        assert_eq!(damaged_points(&backup, true).await, 0, "step {step}");
+        assert_eq!(damaged_points(&backup, WITH_CHECKSUMS).await, 0, "step {step}");
 
         expire_locks(&backup.bucket).await;
-        copy(&rig.points, &later, &backup, KEEP_ONE).await.expect("repeated");
+        copy(&owner.points, &later, &backup, KEEP_ONE).await.expect("repeated");
         let undisturbed = empty_backup().await;
-        copy(&rig.points, &later, &undisturbed, KEEP_ONE).await.expect("copied");
+        copy(&owner.points, &later, &undisturbed, KEEP_ONE).await.expect("copied");
         assert_eq!(objects_with(&backup.bucket, "").await, objects_with(&undisturbed.bucket, "").await, "step {step}");
-        rig.shard.abort();
+        owner.shard.abort();
         if killed.is_ok() {
             assert!(step > 20, "only {step} steps");
-            return rig.assert_restores(&backup, &later, offsets).await;
+            return owner.assert_restores(&backup, &later, offsets).await;
         }
     }
 }
 
 #[tokio::test]
 async fn deletion_that_is_killed_at_any_step_can_be_repeated() {
-    let rig = Rig::new().await;
-    let points = [rig.next_point(0).await.0, rig.next_point(1).await.0];
+    let owner = TestShard::new().await;
+    let points = [owner.next_point(0).await.0, owner.next_point(1).await.0];
     let store = TestStore::new(ConditionalWrites::Honored);
     let backup = PointStore::for_backup(bucket_on(store.clone())).await.expect("empty");
-    copy(&rig.points, &points[1], &backup, KEEP_ONE).await.expect("copied");
+    copy(&owner.points, &points[1], &backup, KEEP_ONE).await.expect("copied");
     let needed = objects_with(&backup.bucket, "").await;
     for step in 0..=usize::MAX {
         // The copy of an earlier point deletes no later one.
-        copy(&rig.points, &points[0], &backup, KEEP_ONE).await.expect("copied");
+        copy(&owner.points, &points[0], &backup, KEEP_ONE).await.expect("copied");
         store.fail_after(step);
         let killed = backup.delete_copy(&points[0].id).await;
         store.fail_after(usize::MAX);
-        assert_eq!(damaged_points(&backup, false).await, 0, "step {step}");
+        assert_eq!(damaged_points(&backup, WITHOUT_CHECKSUMS).await, 0, "step {step}");
         expire_locks(&backup.bucket).await;
         if let Err(error) = backup.delete_copy(&points[0].id).await {
             assert!(error.to_string().contains("does not exist"), "{error}");
@@ -77,13 +78,13 @@ async fn deletion_that_is_killed_at_any_step_can_be_repeated() {
 
 #[tokio::test]
 async fn restore_that_is_killed_at_any_step_keeps_brokers_out_and_can_be_repeated() {
-    let rig = Rig::new().await;
-    let mut points = [rig.next_point(0).await, rig.next_point(1).await];
+    let owner = TestShard::new().await;
+    let mut points = [owner.next_point(0).await, owner.next_point(1).await];
     // Data shards take another way than the catalog's, so the points get a second shard with the same content.
-    rig.shard.abort();
-    for path in objects_with(&rig.bucket, "/shards/0/").await {
+    owner.shard.abort();
+    for path in objects_with(&owner.bucket, "/shards/0/").await {
         let twin = Path::from(path.as_ref().replace("/shards/0/", "/shards/1/"));
-        _ = rig.bucket.store.copy(&path, &twin).await;
+        _ = owner.bucket.store.copy(&path, &twin).await;
     }
     for (point, _) in &mut points {
         point.manifests.insert(1, point.manifests[&0]);
@@ -92,7 +93,7 @@ async fn restore_that_is_killed_at_any_step_keeps_brokers_out_and_can_be_repeate
         let store = TestStore::new(ConditionalWrites::Honored);
         let target = bucket_on(store.clone());
         store.fail_after(step);
-        let killed = restore(&rig.points, &points[0].0, &target).await;
+        let killed = restore(&owner.points, &points[0].0, &target).await;
         store.fail_after(usize::MAX);
         if killed.is_ok() {
             return assert!(step > 20, "only {step} steps");
@@ -101,9 +102,9 @@ async fn restore_that_is_killed_at_any_step_keeps_brokers_out_and_can_be_repeate
         assert_eq!(check_start(&target, true).await.is_ok(), is_empty, "step {step}");
         // In every other round, the source has a newer point by now.
         let (point, offsets) = &points[step % 2];
-        restore(&rig.points, point, &target).await.expect("repeated");
+        restore(&owner.points, point, &target).await.expect("repeated");
         check_start(&target, false).await.expect("it has finished");
-        rig.assert_has(&target, offsets.clone()).await;
+        owner.assert_has(&target, offsets.clone()).await;
     }
 }
 
@@ -127,17 +128,17 @@ async fn lock_of_a_running_command_refuses_and_that_of_a_killed_one_only_delays(
 
 #[tokio::test]
 async fn immutable_bucket_takes_long_and_repeated_copies() {
-    let rig = Rig::new().await;
+    let owner = TestShard::new().await;
     let store = TestStore::new(ConditionalWrites::Honored);
     store.refuse_deletes(true);
     let backup = PointStore::for_backup(bucket_on(store.clone())).await.expect("empty");
     for round in 0..2 {
-        let (point, _) = rig.next_point(round).await;
+        let (point, _) = owner.next_point(round).await;
         for _ in 0..2 {
-            copy(&rig.points, &point, &backup, CopyOptions::default()).await.expect("copied");
+            copy(&owner.points, &point, &backup, CopyOptions::default()).await.expect("copied");
         }
     }
-    rig.shard.abort();
+    owner.shard.abort();
     tokio::time::pause();
     let long_copy = async {
         sleep(Duration::from_secs(100)).await;
@@ -164,8 +165,8 @@ async fn restore_fails_when_a_second_one_has_taken_over() {
 
 #[tokio::test]
 async fn restore_fails_when_a_broker_writes_to_its_target_and_can_be_repeated() {
-    let rig = Rig::new().await;
-    let (point, offsets) = rig.next_point(0).await;
+    let owner = TestShard::new().await;
+    let (point, offsets) = owner.next_point(0).await;
     let late_objects = [
         "shards/0/manifest/00000000000000000011.manifest",
         "shards/0/wal/00000000000000000020.sst",
@@ -177,14 +178,14 @@ async fn restore_fails_when_a_broker_writes_to_its_target_and_can_be_repeated() 
         let bucket = empty_bucket();
         let target = RestoreTarget::new(&bucket, &point);
         target.begin().await.expect("begun");
-        let attempt = Box::pin(Restore::open(&rig.points, &target)).await.expect("opened");
+        let attempt = Box::pin(Restore::open(&owner.points, &target)).await.expect("opened");
         put(&bucket, &bucket.path(late_object), "of the lost cluster").await.expect("written");
 
         let error = Box::pin(attempt.write(&target, 100, &transfers())).await.expect_err(late_object);
         assert!(error.to_string().contains("stop all brokers"), "{error}");
         assert!(check_start(&bucket, true).await.is_err());
 
-        restore(&rig.points, &point, &bucket).await.expect("repeated");
-        rig.assert_has(&bucket, offsets.clone()).await;
+        restore(&owner.points, &point, &bucket).await.expect("repeated");
+        owner.assert_has(&bucket, offsets.clone()).await;
     }
 }

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::clock::ClusterClock;
 use crate::limits::{MIN_OBJECT_BYTES, UNRECORDED_CHECKPOINT_AGE};
+use crate::tests::{NO_OFFSET_SKIP, WITH_CHECKSUMS, WITHOUT_CHECKSUMS};
 use crate::tests::{bucket_on, environment, open_with, settings, store_of};
 use crate::{BucketSettings, Shard, ShardEnvironment};
 
@@ -62,7 +63,7 @@ async fn damaged_points(points: &PointStore, checksums: bool) -> usize {
     verified.iter().filter(|point| point.is_damaged()).count()
 }
 
-struct Rig {
+struct TestShard {
     bucket: Bucket,
     points: PointStore,
     clock: Arc<ManualClock>,
@@ -71,7 +72,7 @@ struct Rig {
     partition: Arc<dyn PartitionStore>,
 }
 
-impl Rig {
+impl TestShard {
     async fn new() -> Self {
         let bucket = empty_bucket();
         let id = new_id();
@@ -96,7 +97,7 @@ impl Rig {
         }
     }
 
-    async fn finish(&self, id: &str, hold: ShardHold) -> RestorePoint {
+    async fn finish_point(&self, id: &str, hold: ShardHold) -> RestorePoint {
         let point = RestorePoint {
             id: id.to_owned(),
             created_ms: 0,
@@ -112,8 +113,8 @@ impl Rig {
         point
     }
 
-    async fn create(&self, id: &str) -> RestorePoint {
-        self.finish(id, self.shard.hold_writes(id).await.expect("held")).await
+    async fn create_point(&self, id: &str) -> RestorePoint {
+        self.finish_point(id, self.shard.hold_writes(id).await.expect("held")).await
     }
 
     async fn wait_for_data_objects(&self, count: usize) {
@@ -133,7 +134,9 @@ impl Rig {
     }
 
     async fn assert_has(&self, target: &Bucket, offsets: std::ops::Range<Offset>) {
-        assert!(!crate::check(target, true).await.expect("checked").iter().any(crate::ShardReport::is_damaged));
+        assert!(
+            !crate::check(target, WITH_CHECKSUMS).await.expect("checked").iter().any(crate::ShardReport::is_damaged)
+        );
         let shard = open_with(target, environment(settings())).await;
         let partition = store_of(shard.clone()).open(self.id, options(1 << 20)).await.expect("opened").0;
         let expected: Vec<_> = offsets.clone().map(record).collect();
@@ -159,122 +162,122 @@ async fn restore(from: &PointStore, point: &RestorePoint, target: &Bucket) -> Re
 
 #[tokio::test]
 async fn point_has_no_write_that_came_during_its_hold() {
-    let rig = Rig::new().await;
-    rig.write(0..3).await;
-    let hold = rig.shard.hold_writes("a").await.expect("held");
-    append(&*rig.partition, &record(3), FlushTiming::Soon).expect("appended");
-    let waited = tokio::time::timeout(Duration::from_millis(50), wait_durable(&*rig.partition, 4)).await;
+    let owner = TestShard::new().await;
+    owner.write(0..3).await;
+    let hold = owner.shard.hold_writes("a").await.expect("held");
+    append(&*owner.partition, &record(3), FlushTiming::Soon).expect("appended");
+    let waited = tokio::time::timeout(Duration::from_millis(50), wait_durable(&*owner.partition, 4)).await;
     assert!(waited.is_err(), "a write was acknowledged during the hold");
-    let point = rig.finish("a", hold).await;
-    rig.write(4..6).await;
-    rig.assert_restores(&rig.points, &point, 0..3).await;
+    let point = owner.finish_point("a", hold).await;
+    owner.write(4..6).await;
+    owner.assert_restores(&owner.points, &point, 0..3).await;
 }
 
 #[tokio::test]
 async fn hold_ends_by_itself_and_is_void_then() {
-    let rig = Rig::new().await;
-    let hold = rig.shard.hold_writes("a").await.expect("held");
-    rig.write(0..1).await;
+    let owner = TestShard::new().await;
+    let hold = owner.shard.hold_writes("a").await.expect("held");
+    owner.write(0..1).await;
     assert!(hold.release().await.is_err_and(|error| error.to_string().contains("was not released")));
 }
 
 #[tokio::test]
 async fn sweep_keeps_the_objects_of_each_point_until_it_is_deleted() {
-    let rig = Rig::new().await;
+    let owner = TestShard::new().await;
     let mut points = Vec::new();
     // Every other object is in one point only, and the others are in none.
     for first in (0..20).step_by(4) {
-        rig.write(first..first + 2).await;
-        points.push((rig.create(&format!("{first:02}")).await, first..first + 2));
-        rig.write(first + 2..first + 4).await;
-        rig.partition.trim(first + 4).await.expect("trimmed");
-        rig.wait_for_data_objects(points.len()).await;
+        owner.write(first..first + 2).await;
+        points.push((owner.create_point(&format!("{first:02}")).await, first..first + 2));
+        owner.write(first + 2..first + 4).await;
+        owner.partition.trim(first + 4).await.expect("trimmed");
+        owner.wait_for_data_objects(points.len()).await;
     }
     while !points.is_empty() {
-        rig.wait_for_data_objects(points.len()).await;
+        owner.wait_for_data_objects(points.len()).await;
         for (point, offsets) in &points {
-            rig.assert_restores(&rig.points, point, offsets.clone()).await;
+            owner.assert_restores(&owner.points, point, offsets.clone()).await;
         }
-        rig.points.delete(&points.remove(points.len() / 2).0.id).await.expect("deleted");
-        rig.clock.advance(UNRECORDED_CHECKPOINT_AGE.as_millis() as i64 + 60_000);
-        rig.shard.context.clock.trust_own_clock();
+        owner.points.delete(&points.remove(points.len() / 2).0.id).await.expect("deleted");
+        owner.clock.advance(UNRECORDED_CHECKPOINT_AGE.as_millis() as i64 + 60_000);
+        owner.shard.context.clock.trust_own_clock();
     }
-    rig.wait_for_data_objects(0).await;
+    owner.wait_for_data_objects(0).await;
 }
 
 #[tokio::test]
 async fn backup_gets_only_new_objects_and_keeps_those_of_its_points() {
-    let rig = Rig::new().await;
+    let owner = TestShard::new().await;
     let bucket = empty_bucket();
     let backup = PointStore::for_backup(bucket.clone()).await.expect("empty");
     let copy =
-        async |point: &RestorePoint| copy(&rig.points, point, &backup, CopyOptions::default()).await.expect("copied");
-    rig.write(0..4).await;
-    let first = rig.create("a").await;
+        async |point: &RestorePoint| copy(&owner.points, point, &backup, CopyOptions::default()).await.expect("copied");
+    owner.write(0..4).await;
+    let first = owner.create_point("a").await;
     assert!(copy(&first).await.bytes > 2 * MIN_OBJECT_BYTES as u64);
     assert_eq!(copy(&first).await.objects, 0);
-    rig.partition.trim(2).await.expect("trimmed");
-    rig.write(4..6).await;
+    owner.partition.trim(2).await.expect("trimmed");
+    owner.write(4..6).await;
     // The first point keeps the object, and the row goes with the next sweep.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let second = rig.create("b").await;
+    let second = owner.create_point("b").await;
     assert_eq!(copy(&second).await.bytes / MIN_OBJECT_BYTES as u64, 1);
-    rig.assert_restores(&backup, &first, 0..4).await;
+    owner.assert_restores(&backup, &first, 0..4).await;
 
     backup.delete_copy("a").await.expect("deleted");
-    rig.assert_restores(&PointStore::find(bucket.clone()).await.expect("found"), &second, 2..6).await;
+    owner.assert_restores(&PointStore::find(bucket.clone()).await.expect("found"), &second, 2..6).await;
     backup.delete_copy("b").await.expect("deleted");
     assert_eq!(list(&*bucket.store, &bucket.prefix).await.expect("listed").len(), 0);
-    assert!(PointStore::for_backup(rig.bucket.clone()).await.is_err(), "it has a cluster");
+    assert!(PointStore::for_backup(owner.bucket.clone()).await.is_err(), "it has a cluster");
 }
 
 #[tokio::test]
 async fn point_that_lacks_an_object_is_not_copied() {
-    let rig = Rig::new().await;
-    rig.write(0..2).await;
-    let point = rig.create("a").await;
-    delete(&rig.bucket, &data_objects(&rig.bucket).await[0]).await.expect("deleted");
+    let owner = TestShard::new().await;
+    owner.write(0..2).await;
+    let point = owner.create_point("a").await;
+    delete(&owner.bucket, &data_objects(&owner.bucket).await[0]).await.expect("deleted");
     let backup = PointStore::for_backup(empty_bucket()).await.expect("empty");
-    let copied = copy(&rig.points, &point, &backup, CopyOptions::default()).await;
+    let copied = copy(&owner.points, &point, &backup, CopyOptions::default()).await;
     assert!(copied.is_err_and(|error| error.to_string().contains("is missing")));
     assert_eq!(backup.ids().await.expect("listed"), [""; 0]);
 }
 
 #[tokio::test]
 async fn restore_takes_only_an_empty_target_or_its_own_unfinished_one() {
-    let rig = Rig::new().await;
+    let owner = TestShard::new().await;
     let target = empty_bucket();
-    rig.write(0..2).await;
-    let first = rig.create("a").await;
-    let second = rig.create("b").await;
-    assert!(restore(&rig.points, &first, &rig.bucket).await.is_err(), "in place");
+    owner.write(0..2).await;
+    let first = owner.create_point("a").await;
+    let second = owner.create_point("b").await;
+    assert!(restore(&owner.points, &first, &owner.bucket).await.is_err(), "in place");
     put(&target, &target.path("shards/0/restoring"), "b 00000001").await.expect("written");
     put(&target, &target.path("shards/0/manifest/partial"), "").await.expect("written");
-    assert!(restore(&rig.points, &first, &target).await.is_err(), "a later point has begun");
-    restore(&rig.points, &second, &target).await.expect("continued");
+    assert!(restore(&owner.points, &first, &target).await.is_err(), "a later point has begun");
+    restore(&owner.points, &second, &target).await.expect("continued");
     assert_eq!(get(&target, &target.path("private/ca.pem")).await.expect("read"), Some("key".into()));
-    assert!(restore(&rig.points, &first, &target).await.is_err(), "it is complete");
+    assert!(restore(&owner.points, &first, &target).await.is_err(), "it is complete");
 }
 
 #[tokio::test]
 async fn repair_keeps_the_points() {
-    let rig = Rig::new().await;
-    rig.write(0..2).await;
-    let point = rig.create("a").await;
-    let pinned = data_objects(&rig.bucket).await;
-    rig.write(2..4).await;
-    rig.shard.abort();
-    let later = data_objects(&rig.bucket).await.into_iter().find(|path| !pinned.contains(path));
-    delete(&rig.bucket, &later.expect("written")).await.expect("deleted");
-    let report = &crate::check(&rig.bucket, true).await.expect("checked")[0];
+    let owner = TestShard::new().await;
+    owner.write(0..2).await;
+    let point = owner.create_point("a").await;
+    let pinned = data_objects(&owner.bucket).await;
+    owner.write(2..4).await;
+    owner.shard.abort();
+    let later = data_objects(&owner.bucket).await.into_iter().find(|path| !pinned.contains(path));
+    delete(&owner.bucket, &later.expect("written")).await.expect("deleted");
+    let report = &crate::check(&owner.bucket, WITH_CHECKSUMS).await.expect("checked")[0];
     assert!(
-        crate::repair(&rig.bucket, report, true, /* skip */ None)
+        crate::repair(&owner.bucket, report, WITH_CHECKSUMS, NO_OFFSET_SKIP)
             .await
             .expect("repaired")
             .expect("damaged")
             .is_complete
     );
-    let _owner = open_with(&rig.bucket, environment(settings())).await;
-    assert_eq!(rig.points.statuses().await.expect("listed")[0].missing_shards, [0; 0]);
-    rig.assert_restores(&rig.points, &point, 0..2).await;
+    let _next_owner = open_with(&owner.bucket, environment(settings())).await;
+    assert_eq!(owner.points.statuses().await.expect("listed")[0].missing_shards, [0; 0]);
+    owner.assert_restores(&owner.points, &point, 0..2).await;
 }

@@ -44,7 +44,7 @@ fn record(offset: Offset) -> Bytes {
     batch(offset, 1, offset, MIN_OBJECT_BYTES)
 }
 
-struct Rig {
+struct TestShard {
     test_store: Arc<TestStore>,
     bucket: Bucket,
     requests: Arc<RequestStats>,
@@ -55,7 +55,7 @@ struct Rig {
     sweeper: Sweeper,
 }
 
-impl Rig {
+impl TestShard {
     async fn new(settings: BucketSettings) -> Self {
         Self::open(TestStore::new(ConditionalWrites::Honored), settings).await
     }
@@ -129,60 +129,65 @@ async fn assert_records(handle: &Arc<dyn PartitionStore>, offsets: std::ops::Ran
 #[tokio::test]
 async fn shard_leaves_no_data_object_of_expired_or_deleted_partitions() {
     let garbage_age = Duration::from_millis(100);
-    let rig = Rig::new(BucketSettings { garbage_age, garbage_interval: garbage_age, ..manual_settings() }).await;
-    let (_, by_time) = rig.create(PartitionOptions { retention_ms: 60_000, ..options(1 << 20) }).await;
+    let owner =
+        TestShard::new(BucketSettings { garbage_age, garbage_interval: garbage_age, ..manual_settings() }).await;
+    let (_, by_time) = owner.create(PartitionOptions { retention_ms: 60_000, ..options(1 << 20) }).await;
     // This partition has no limit in time, as with `retention.bytes` alone, so its prefix stays in use.
-    let (_, by_size) = rig.create(options(1 << 20)).await;
-    let (deleted_id, deleted) = rig.create(options(1 << 20)).await;
+    let (_, by_size) = owner.create(options(1 << 20)).await;
+    let (deleted_id, deleted) = owner.create(options(1 << 20)).await;
     for handle in [&by_time, &by_size, &deleted] {
         fill(&[handle], 0..2).await;
     }
-    let names = rig.objects().await;
+    let names = owner.objects().await;
     assert_eq!(names.len(), 6);
     let wait_for_objects = async |count: usize| {
         for _ in 0..1_500 {
-            if rig.objects().await.len() == count && rig.shard.data_object_usage().objects == count as u64 {
+            if owner.objects().await.len() == count && owner.shard.data_object_usage().objects == count as u64 {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        panic!("{:?} are stored instead of {count} objects", rig.objects().await);
+        panic!("{:?} are stored instead of {count} objects", owner.objects().await);
     };
     by_time.trim(2).await.expect("trimmed");
     by_size.trim(1).await.expect("trimmed");
-    rig.store.delete(deleted_id).await.expect("deleted");
+    owner.store.delete(deleted_id).await.expect("deleted");
     wait_for_objects(1).await;
     assert_records(&by_size, 1..2).await;
     by_size.trim(2).await.expect("trimmed");
     wait_for_objects(0).await;
     for name in names {
-        assert!(!rig.has_row(name).await);
+        assert!(!owner.has_row(name).await);
     }
 }
 
 #[tokio::test]
 async fn shared_object_stays_until_its_last_run_is_deleted() {
-    let mut rig = Rig::new(manual_settings()).await;
-    let (_, one) = rig.create(options(1 << 20)).await;
-    let (_, two) = rig.create(options(1 << 20)).await;
+    let mut owner = TestShard::new(manual_settings()).await;
+    let (_, one) = owner.create(options(1 << 20)).await;
+    let (_, two) = owner.create(options(1 << 20)).await;
     fill(&[&one, &two], 0..1).await;
     one.trim(1).await.expect("trimmed");
-    rig.sweep(2).await;
+    owner.sweep(2).await;
     let len = record(0).len() as u64;
-    assert_eq!(rig.sweeper.usage(), DataObjectUsage { objects: 1, bytes: 2 * len, dead_bytes: len });
+    assert_eq!(owner.sweeper.usage(), DataObjectUsage { objects: 1, bytes: 2 * len, dead_bytes: len });
     assert_records(&two, 0..1).await;
     two.trim(1).await.expect("trimmed");
-    rig.sweeper.garbage_age = HOUR;
-    rig.sweep(2).await;
-    assert_eq!((rig.objects().await.len(), rig.sweeper.usage().dead_bytes), (1, 2 * len), "reads may be in progress");
-    rig.sweeper.garbage_age = Duration::ZERO;
-    rig.sweep(1).await;
-    assert_eq!((rig.objects().await, rig.sweeper.usage()), (vec![], DataObjectUsage::default()));
+    owner.sweeper.garbage_age = HOUR;
+    owner.sweep(2).await;
+    assert_eq!(
+        (owner.objects().await.len(), owner.sweeper.usage().dead_bytes),
+        (1, 2 * len),
+        "reads may be in progress"
+    );
+    owner.sweeper.garbage_age = Duration::ZERO;
+    owner.sweep(1).await;
+    assert_eq!((owner.objects().await, owner.sweeper.usage()), (vec![], DataObjectUsage::default()));
 }
 
 #[tokio::test]
 async fn paused_owner_deletes_nothing_of_the_next_one() {
-    let mut old = Rig::new(manual_settings()).await;
+    let mut old = TestShard::new(manual_settings()).await;
     let (id, handle) = old.create(options(1 << 20)).await;
     fill(&[&handle], 0..1).await;
     let new = old.next_owner().await;
@@ -200,7 +205,7 @@ async fn paused_owner_deletes_nothing_of_the_next_one() {
 
 #[tokio::test]
 async fn orphans_are_deleted_also_if_they_are_uploaded_late() {
-    let old = Rig::new(manual_settings()).await;
+    let old = TestShard::new(manual_settings()).await;
     let (id, handle) = old.create(options(1 << 20)).await;
     fill(&[&handle], 0..1).await;
     let mut kept = old.objects().await;
@@ -219,36 +224,37 @@ async fn orphans_are_deleted_also_if_they_are_uploaded_late() {
 #[tokio::test]
 async fn objects_of_a_drained_prefix_are_deleted() {
     let poll = Duration::from_millis(50);
-    let mut rig = Rig::new(BucketSettings { compactor_poll: poll, manifest_poll: poll, ..manual_settings() }).await;
-    let (_, handle) = rig.create(options(1 << 20)).await;
+    let mut owner =
+        TestShard::new(BucketSettings { compactor_poll: poll, manifest_poll: poll, ..manual_settings() }).await;
+    let (_, handle) = owner.create(options(1 << 20)).await;
     fill(&[&handle], 0..1).await;
-    rig.shard.flush_memory().await.expect("flushed");
+    owner.shard.flush_memory().await.expect("flushed");
     handle.trim(1).await.expect("trimmed");
-    let name = rig.objects().await[0];
+    let name = owner.objects().await[0];
     let drained = async {
-        while rig.has_row(name).await {
+        while owner.has_row(name).await {
             tokio::time::sleep(poll).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(30), drained).await.expect("the prefix is drained");
-    rig.sweep(2).await;
-    assert_eq!(rig.objects().await, []);
+    owner.sweep(2).await;
+    assert_eq!(owner.objects().await, []);
 }
 
 #[tokio::test]
 async fn objects_that_compaction_has_emptied_are_deleted() {
-    let mut rig = Rig::new(manual_settings()).await;
-    let (id, handle) = rig.create(options(MIN_OBJECT_BYTES as u64)).await;
+    let mut owner = TestShard::new(manual_settings()).await;
+    let (id, handle) = owner.create(options(MIN_OBJECT_BYTES as u64)).await;
     fill(&[&handle], 0..4).await;
-    let names = rig.objects().await;
-    rig.sweep(1).await;
+    let names = owner.objects().await;
+    owner.sweep(1).await;
     let smaller = batch(0, 1, 0, 10);
     handle.replace(0..2, Box::new([Ok(smaller.clone())].into_iter())).await.expect("replaced");
-    rig.sweep(2).await;
-    assert_eq!(rig.objects().await, names[2..]);
+    owner.sweep(2).await;
+    assert_eq!(owner.objects().await, names[2..]);
     // This owner ends before its next sweep.
     handle.replace(2..3, Box::new(std::iter::empty())).await.expect("replaced");
-    let mut next = rig.next_owner().await;
+    let mut next = owner.next_owner().await;
     let compacted = PartitionOptions { may_be_compacted: true, ..options(MIN_OBJECT_BYTES as u64) };
     let (handle, _) = next.store.open(id, compacted).await.expect("opened");
     next.sweep(2).await;
@@ -258,87 +264,92 @@ async fn objects_that_compaction_has_emptied_are_deleted() {
 
 #[tokio::test]
 async fn damaged_partition_stops_the_sweep_and_one_set_aside_keeps_its_objects() {
-    let mut rig = Rig::new(manual_settings()).await;
-    let (aside_id, aside) = rig.create(options(1 << 20)).await;
-    let (_, trimmed) = rig.create(options(1 << 20)).await;
+    let mut owner = TestShard::new(manual_settings()).await;
+    let (aside_id, aside) = owner.create(options(1 << 20)).await;
+    let (_, trimmed) = owner.create(options(1 << 20)).await;
     fill(&[&aside], 0..1).await;
-    let kept = rig.objects().await;
+    let kept = owner.objects().await;
     fill(&[&trimmed], 0..1).await;
-    rig.store.set_aside(aside_id).await.expect("set aside");
+    owner.store.set_aside(aside_id).await.expect("set aside");
     trimmed.trim(1).await.expect("trimmed");
-    rig.sweep(2).await;
-    assert_eq!(rig.objects().await, kept);
+    owner.sweep(2).await;
+    assert_eq!(owner.objects().await, kept);
     let damage = vec![WriteOp::Delete(keys::segment(1, 0))];
-    rig.shard.context.write_durably(damage, WriteRoute::Bucket).expect("sent").await.expect("written");
-    rig.upload_orphan(rig.shard.epoch(), 9).await;
-    let mut next = rig.next_owner().await;
+    owner.shard.context.write_durably(damage, WriteRoute::Bucket).expect("sent").await.expect("written");
+    owner.upload_orphan(owner.shard.epoch(), 9).await;
+    let mut next = owner.next_owner().await;
     next.sweep(2).await;
     assert_eq!(next.objects().await.len(), 2);
 }
 
 #[tokio::test]
 async fn damaged_row_keeps_its_object() {
-    let mut rig = Rig::new(manual_settings()).await;
-    fill(&[&rig.create(options(1 << 20)).await.1], 0..1).await;
-    let names = rig.objects().await;
+    let mut owner = TestShard::new(manual_settings()).await;
+    fill(&[&owner.create(options(1 << 20)).await.1], 0..1).await;
+    let names = owner.objects().await;
     let damage = vec![WriteOp::Put(keys::object(names[0]), Bytes::from_static(b"damaged"))];
-    rig.shard.context.write_durably(damage, WriteRoute::Bucket).expect("sent").await.expect("written");
+    owner.shard.context.write_durably(damage, WriteRoute::Bucket).expect("sent").await.expect("written");
     for _ in 0..2 {
         assert!(
-            rig.sweeper.sweep(&rig.swept).await.searching.is_some_and(|error| error.to_string().contains("damaged"))
+            owner
+                .sweeper
+                .sweep(&owner.swept)
+                .await
+                .searching
+                .is_some_and(|error| error.to_string().contains("damaged"))
         );
     }
-    assert_eq!(rig.objects().await, names);
+    assert_eq!(owner.objects().await, names);
 }
 
 #[tokio::test]
 async fn failed_deletions_are_counted_and_repeated() {
-    let mut rig = Rig::new(manual_settings()).await;
-    let (_, handle) = rig.create(options(1 << 20)).await;
+    let mut owner = TestShard::new(manual_settings()).await;
+    let (_, handle) = owner.create(options(1 << 20)).await;
     fill(&[&handle], 0..1).await;
     handle.trim(1).await.expect("trimmed");
-    rig.sweep(1).await;
-    let failed = |rig: &Rig| rig.requests.of(RequestKind::Delete).failed;
-    let before = failed(&rig);
-    rig.test_store.refuse_deletes(true);
-    let error = rig.sweeper.sweep(&rig.swept).await.deleting.expect("refused").to_string();
-    assert!(error.contains("shards/0/records/") && failed(&rig) > before, "{error}");
-    rig.test_store.refuse_deletes(false);
-    rig.sweep(1).await;
-    assert_eq!(rig.objects().await, []);
+    owner.sweep(1).await;
+    let failed = |owner: &TestShard| owner.requests.of(RequestKind::Delete).failed;
+    let before = failed(&owner);
+    owner.test_store.refuse_deletes(true);
+    let error = owner.sweeper.sweep(&owner.swept).await.deleting.expect("refused").to_string();
+    assert!(error.contains("shards/0/records/") && failed(&owner) > before, "{error}");
+    owner.test_store.refuse_deletes(false);
+    owner.sweep(1).await;
+    assert_eq!(owner.objects().await, []);
 }
 
 #[tokio::test]
 async fn sweep_needs_no_request_while_nothing_changes() {
-    let mut rig = Rig::new(manual_settings()).await;
-    let (_, handle) = rig.create(options(1 << 20)).await;
+    let mut owner = TestShard::new(manual_settings()).await;
+    let (_, handle) = owner.create(options(1 << 20)).await;
     append(&*handle, &batch(0, 1, 0, 10), FlushTiming::Soon).expect("appended");
     wait_durable(&*handle, 1).await;
     // Any request would fail the sweep.
-    rig.test_store.fail(true);
-    rig.sweep(3).await;
-    rig.test_store.fail(false);
+    owner.test_store.fail(true);
+    owner.sweep(3).await;
+    owner.test_store.fail(false);
     fill(&[&handle], 1..3).await;
-    rig.shard.flush_memory().await.expect("flushed");
-    rig.sweep(1).await;
-    rig.test_store.fail(true);
-    rig.sweep(11).await;
-    assert!(rig.sweeper.sweep(&rig.swept).await.searching.is_some(), "the next listing is in round 16");
+    owner.shard.flush_memory().await.expect("flushed");
+    owner.sweep(1).await;
+    owner.test_store.fail(true);
+    owner.sweep(11).await;
+    assert!(owner.sweeper.sweep(&owner.swept).await.searching.is_some(), "the next listing is in round 16");
 }
 
 #[tokio::test]
 async fn rows_wait_for_their_upload_and_a_failed_one_ends_the_shard() {
-    let rig = Rig::new(BucketSettings { max_retries: 2, ..manual_settings() }).await;
-    let (id, handle) = rig.create(options(1 << 20)).await;
-    rig.test_store.refuse_data_objects(true);
+    let owner = TestShard::new(BucketSettings { max_retries: 2, ..manual_settings() }).await;
+    let (id, handle) = owner.create(options(1 << 20)).await;
+    owner.test_store.refuse_data_objects(true);
     append(&*handle, &record(0), FlushTiming::Soon).expect("appended");
-    let mut failed = rig.shard.failed();
+    let mut failed = owner.shard.failed();
     // SlateDB also flushes by itself.
     while failed.borrow_and_update().is_none() {
-        _ = rig.shard.context.db.flush().await;
+        _ = owner.shard.context.db.flush().await;
         assert_eq!(handle.durable_end().borrow().end, 0);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(failed.borrow().as_ref().is_some_and(|reason| reason.contains("shards/0/records/")));
-    assert_eq!(rig.next_owner().await.store.open(id, options(1 << 20)).await.expect("opened").1.end, 0);
+    assert_eq!(owner.next_owner().await.store.open(id, options(1 << 20)).await.expect("opened").1.end, 0);
 }

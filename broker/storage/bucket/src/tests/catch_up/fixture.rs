@@ -1,6 +1,7 @@
 //! Shards with stored records, and a consumer that reads them like the fetch handler.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -93,6 +94,12 @@ impl ObjectStore for FrozenStore {
     }
 }
 
+pub(super) struct Counted<T> {
+    pub(super) result: T,
+    pub(super) requests: u64,
+    pub(super) bytes: u64,
+}
+
 /// An open shard that keeps no durable records in memory.
 pub(super) struct ColdShard {
     pub(super) store: Arc<FrozenStore>,
@@ -103,6 +110,10 @@ pub(super) struct ColdShard {
 }
 
 impl ColdShard {
+    pub(super) async fn with_partitions(partitions: i32, cache_bytes: u64) -> Self {
+        Self::open(Arc::default(), partitions, cache_bytes).await
+    }
+
     /// Creates the partitions that the store lacks. Their numbers are their indexes.
     pub(super) async fn open(inner: Arc<InMemory>, partitions: i32, cache_bytes: u64) -> Self {
         let (Bucket { store: counted, .. }, requests) = count_requests(bucket_on(inner.clone()));
@@ -137,18 +148,18 @@ impl ColdShard {
     }
 
     /// Runs `work`, and counts its reads.
-    pub(super) async fn count<T>(&self, work: impl Future<Output = T>) -> (T, u64, u64) {
+    pub(super) async fn count<T>(&self, work: impl Future<Output = T>) -> Counted<T> {
         let before = self.requests.of(RequestKind::Get);
         let result = work.await;
         let RequestCount { requests, bytes, .. } = self.requests.of(RequestKind::Get);
-        (result, requests - before.requests, bytes - before.bytes)
+        Counted { result, requests: requests - before.requests, bytes: bytes - before.bytes }
     }
 }
 
 /// Reads these offsets of the partitions, in responses of up to `max_bytes` for each.
 pub(super) async fn consume(
     partitions: &[Arc<dyn PartitionStore>],
-    (from, until): (Offset, Offset),
+    Range { start: from, end: until }: Range<Offset>,
     max_bytes: usize,
 ) -> Result<Vec<Vec<u8>>, StoreError> {
     let loaded = Arc::new(Notify::new());

@@ -15,7 +15,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use tokio::sync::Notify;
 
-use self::fixture::{ColdShard, consume, small_batch, sorted_runs, with_sorted_runs};
+use self::fixture::{ColdShard, Counted, consume, small_batch, sorted_runs, with_sorted_runs};
 use super::super::cold::filter::filter_policies;
 use crate::limits::COLD_REQUESTS;
 
@@ -25,8 +25,13 @@ fn range(from: Offset, until: Offset, max_bytes: usize) -> ReadRange {
     ReadRange { from, until, max_bytes, at_least_one: true }
 }
 
+struct Batches {
+    count: usize,
+    kib: usize,
+}
+
 /// Appends the batches to every partition in one group, and adds them to `logs`. Each batch has 10 offsets.
-async fn write_group(cold: &ColdShard, logs: &mut [Vec<Bytes>], count: usize, kib: usize) {
+async fn write_group(cold: &ColdShard, logs: &mut [Vec<Bytes>], Batches { count, kib }: Batches) {
     let end = |log: &Vec<Bytes>| 10 * log.len() as Offset;
     for (index, log) in logs.iter_mut().enumerate() {
         for _ in 0..count {
@@ -60,18 +65,18 @@ async fn until(condition: impl Fn() -> bool) {
 #[tokio::test]
 async fn catching_up_on_48_partitions_reads_each_byte_about_once() {
     for has_objects in [true, false] {
-        let cold = ColdShard::open(Arc::default(), 48, CACHE_BYTES).await;
+        let cold = ColdShard::with_partitions(48, CACHE_BYTES).await;
         let mut logs = vec![Vec::new(); 48];
         if has_objects {
             cold.shard.enable_format(Format::DataObjects).await.expect("enabled");
         }
         for _ in 0..4 {
-            write_group(&cold, &mut logs, 9, 16).await;
+            write_group(&cold, &mut logs, Batches { count: 9, kib: 16 }).await;
             cold.shard.flush_memory().await.expect("flushed");
         }
         assert_eq!(data_objects(&cold).await.is_empty(), !has_objects);
         let cold = cold.restart(CACHE_BYTES).await;
-        let (read, requests, bytes) = cold.count(consume(&cold.partitions, (0, 360), 1 << 20)).await;
+        let Counted { result: read, requests, bytes } = cold.count(consume(&cold.partitions, 0..360, 1 << 20)).await;
         let logs: Vec<_> = logs.iter().map(|log| log.concat()).collect();
         assert!(read.expect("read") == logs);
         let returned = logs.iter().map(|log| log.len() as u64).sum::<u64>();
@@ -87,7 +92,7 @@ async fn catching_up_on_100_sorted_runs_reads_only_files_with_the_wanted_offsets
     let log = |partition| (0..100).flat_map(|run| small_batch(partition, run)).collect::<Vec<u8>>();
     // The cache is a third of the records.
     let cold = ColdShard::open(store.clone(), 100, 4 << 20).await;
-    let (read, requests, bytes) = cold.count(consume(&cold.partitions, (0, 200), 64 << 10)).await;
+    let Counted { result: read, requests, bytes } = cold.count(consume(&cold.partitions, 0..200, 64 << 10)).await;
     let logs: Vec<_> = (0..100).map(log).collect();
     assert!(read.expect("read") == logs);
     let returned = logs.iter().map(|log| log.len() as u64).sum::<u64>();
@@ -105,7 +110,7 @@ async fn catching_up_on_100_sorted_runs_reads_only_files_with_the_wanted_offsets
     };
     let (first, ()) = tokio::join!(cold.partitions[3].read(range(0, 200, 1)), release);
     assert_eq!(bytes_of(&first.expect("read")), small_batch(3, 0));
-    let (slice, requests, _) = cold.count(cold.partitions[50].read(range(100, 200, 16 << 10))).await;
+    let Counted { result: slice, requests, .. } = cold.count(cold.partitions[50].read(range(100, 200, 16 << 10))).await;
     assert!(slice.expect("read").len() > 14 << 10);
     assert!(requests <= 30, "{requests} requests for at most two scans of about 13 files each");
 }
@@ -119,16 +124,16 @@ async fn files_of_earlier_releases_have_no_filter_and_are_read_completely() {
         log.extend(batch(10, 1, 0, 9));
     }
     let cold = cold.restart(CACHE_BYTES).await;
-    assert!(consume(&cold.partitions, (0, 11), 2_000).await.expect("read") == logs);
+    assert!(consume(&cold.partitions, 0..11, 2_000).await.expect("read") == logs);
 }
 
 /// One partition: small batches, a data object, small batches, a data object.
 async fn with_mixed_rows() -> (ColdShard, Vec<Bytes>) {
-    let cold = ColdShard::open(Arc::default(), 1, CACHE_BYTES).await;
+    let cold = ColdShard::with_partitions(1, CACHE_BYTES).await;
     let mut logs = [Vec::new()];
     cold.shard.enable_format(Format::DataObjects).await.expect("enabled");
     for (count, kib) in [(5, 1), (20, 64), (5, 1), (20, 64)] {
-        write_group(&cold, &mut logs, count, kib).await;
+        write_group(&cold, &mut logs, Batches { count, kib }).await;
     }
     assert_eq!(data_objects(&cold).await.len(), 2);
     let [log] = logs;
@@ -138,7 +143,7 @@ async fn with_mixed_rows() -> (ColdShard, Vec<Bytes>) {
 #[tokio::test]
 async fn inline_rows_and_pointers_are_read_in_order_and_adjacent_pointers_with_one_request() {
     let (mut cold, log) = with_mixed_rows().await;
-    let (all, requests, _) = cold.count(read_all(&*cold.partitions[0], 0, 500, usize::MAX)).await;
+    let Counted { result: all, requests, .. } = cold.count(read_all(&*cold.partitions[0], 0, 500, usize::MAX)).await;
     assert!(all == log.concat());
     assert!(requests <= 4, "{requests} requests for two objects, with rows in the memtable");
     // The smallest cache has less memory than a batch.
@@ -146,7 +151,7 @@ async fn inline_rows_and_pointers_are_read_in_order_and_adjacent_pointers_with_o
         cold = cold.restart(cache_bytes).await;
         let expected = log[from as usize / 10..].concat();
         assert!(read_all(&*cold.partitions[0], from, 500, max_bytes).await == expected);
-        assert!(consume(&cold.partitions, (from, 500), max_bytes).await.expect("read") == [expected]);
+        assert!(consume(&cold.partitions, from..500, max_bytes).await.expect("read") == [expected]);
     }
 }
 
@@ -179,38 +184,38 @@ async fn missing_or_damaged_object_is_an_error_that_names_it_and_never_a_gap() {
         let before = partition.read(range(0, 500, usize::MAX)).await.expect("the records before it");
         assert!(bytes_of(&before) == log[..first_lost as usize / 10].concat() && before.next_offset == first_lost);
         let waiting = partition.read(range(first_lost, 500, usize::MAX)).await.map(drop);
-        for result in [waiting, consume(&cold.partitions, (0, 500), 1 << 20).await.map(drop)] {
+        for result in [waiting, consume(&cold.partitions, 0..500, 1 << 20).await.map(drop)] {
             let Err(StoreError::Corrupt(error)) = result else { panic!("{reason}: {result:?}") };
             assert!(error.contains(path.as_ref()) && error.contains(reason), "{error}");
         }
         assert!(read_all(partition, 250, 500, 1 << 20).await == log[25..].concat(), "later records are readable");
         cold.store.put(&path, object.clone().into()).await.expect("restored");
-        assert!(consume(&cold.partitions, (0, 500), 1 << 20).await.expect("read") == [log.concat()]);
+        assert!(consume(&cold.partitions, 0..500, 1 << 20).await.expect("read") == [log.concat()]);
     }
-    write_group(&cold, &mut [log], 1, 1).await;
+    write_group(&cold, &mut [log], Batches { count: 1, kib: 1 }).await;
 }
 
 #[tokio::test]
 async fn replaced_batches_are_read_neither_from_data_objects_nor_from_earlier_loads() {
     let (cold, log) = with_mixed_rows().await;
     let cold = cold.restart(CACHE_BYTES).await;
-    assert!(consume(&cold.partitions, (0, 500), 1 << 20).await.expect("read") == [log.concat()]);
+    assert!(consume(&cold.partitions, 0..500, 1 << 20).await.expect("read") == [log.concat()]);
     cold.partitions[0].roll().expect("rolled");
     let kept = vec![log[7].clone(), batch(400, 10, 0, 3), log[49].clone()];
     cold.partitions[0].replace(0..500, Box::new(kept.clone().into_iter().map(Ok))).await.expect("replaced");
     for path in data_objects(&cold).await {
         cold.store.delete(&path).await.expect("deleted");
     }
-    assert!(consume(&cold.partitions, (0, 500), 1 << 20).await.expect("read") == [kept.concat()]);
+    assert!(consume(&cold.partitions, 0..500, 1 << 20).await.expect("read") == [kept.concat()]);
     let cold = cold.restart(CACHE_BYTES).await;
-    assert!(consume(&cold.partitions, (0, 500), 1).await.expect("read") == [kept.concat()]);
+    assert!(consume(&cold.partitions, 0..500, 1).await.expect("read") == [kept.concat()]);
 }
 
 #[tokio::test]
 async fn loads_stay_within_their_limits_and_the_end_of_the_log_does_not_wait_for_them() {
-    let mut cold = ColdShard::open(Arc::default(), 1, CACHE_BYTES).await;
+    let mut cold = ColdShard::with_partitions(1, CACHE_BYTES).await;
     let mut logs = [Vec::new()];
-    write_group(&cold, &mut logs, 1_500, 8).await;
+    write_group(&cold, &mut logs, Batches { count: 1_500, kib: 8 }).await;
     let log = &logs[0];
     // The first load of a consumer reserves 40 KiB.
     for (cache_bytes, max_requests) in [(CACHE_BYTES, COLD_REQUESTS), (800 << 10, 10)] {
@@ -232,7 +237,7 @@ async fn loads_stay_within_their_limits_and_the_end_of_the_log_does_not_wait_for
         assert_eq!(cold.store.waiting.load(Ordering::SeqCst), max_requests);
 
         cold.store.held.send_replace(false);
-        let (read, _, bytes) = cold.count(consume(&cold.partitions, (0, 10), 1)).await;
+        let Counted { result: read, bytes, .. } = cold.count(consume(&cold.partitions, 0..10, 1)).await;
         assert!(read.expect("read") == [log[0].to_vec()]);
         assert!(bytes < cache_bytes, "{bytes} bytes were read for a cache of {cache_bytes}");
     }
@@ -264,12 +269,12 @@ async fn sequential_consumer_finds_its_next_records_loaded() {
 #[tokio::test]
 async fn records_keep_their_memory_while_a_response_has_them() {
     for has_objects in [true, false] {
-        let cold = ColdShard::open(Arc::default(), 3, CACHE_BYTES).await;
+        let cold = ColdShard::with_partitions(3, CACHE_BYTES).await;
         if has_objects {
             cold.shard.enable_format(Format::DataObjects).await.expect("enabled");
         }
         let mut logs = vec![Vec::new(); 3];
-        write_group(&cold, &mut logs, 1, 900).await;
+        write_group(&cold, &mut logs, Batches { count: 1, kib: 900 }).await;
         // There is memory for two of the batches.
         let cold = cold.restart(4 << 20).await;
         let loaded = Arc::new(Notify::new());
@@ -304,9 +309,9 @@ async fn records_keep_their_memory_while_a_response_has_them() {
 
 #[tokio::test]
 async fn scans_request_large_inline_batches_only_as_far_as_memory_allows() {
-    let cold = ColdShard::open(Arc::default(), 12, CACHE_BYTES).await;
+    let cold = ColdShard::with_partitions(12, CACHE_BYTES).await;
     let mut logs = vec![Vec::new(); 12];
-    write_group(&cold, &mut logs, 1, 900).await;
+    write_group(&cold, &mut logs, Batches { count: 1, kib: 900 }).await;
     // There is memory for two of the batches, and for the first small load of all partitions.
     let cold = cold.restart(4 << 20).await;
     for partition in &cold.partitions {
@@ -322,7 +327,7 @@ async fn scans_request_large_inline_batches_only_as_far_as_memory_allows() {
         cold.store.held.send_replace(false);
         requests
     };
-    let (read, requests) = tokio::join!(consume(&cold.partitions, (0, 10), 1 << 20), release);
+    let (read, requests) = tokio::join!(consume(&cold.partitions, 0..10, 1 << 20), release);
     assert!(requests <= 2, "{requests} requests at once");
     assert!(read.expect("read") == logs.iter().map(|log| log.concat()).collect::<Vec<_>>());
 }

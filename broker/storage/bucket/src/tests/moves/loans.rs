@@ -20,7 +20,7 @@ use crate::limits::MIN_OBJECT_BYTES;
 
 #[tokio::test]
 async fn loan_shrinks_garbage_age_after_an_answer_of_the_durable_row() {
-    let mut cluster = Cluster::new(2, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(2, manual_settings()).await;
     let (id, handle) = cluster.create(small_segments()).await;
     fill(&handle, 0..8).await;
     let state = vec![StateEntry { key: Bytes::from_static(b"k"), value: Bytes::from_static(b"v") }];
@@ -52,7 +52,7 @@ async fn loan_shrinks_garbage_age_after_an_answer_of_the_durable_row() {
 
 #[tokio::test]
 async fn only_the_unsealed_row_of_a_later_move_shrinks_a_loan() {
-    let mut cluster = Cluster::new(3, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(3, manual_settings()).await;
     let (id, handle) = cluster.create(small_segments()).await;
     fill(&handle, 0..3).await;
     fill(&cluster.move_to(id, 1).await, 3..6).await;
@@ -94,7 +94,7 @@ async fn only_the_unsealed_row_of_a_later_move_shrinks_a_loan() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_and_data_objects_stay_on_loan_and_go_with_expiry_or_the_topic() {
-    let cluster = Cluster::new(2, BucketSettings { recent_bytes: 0, ..settings() }).await;
+    let cluster = Cluster::with_shards(2, BucketSettings { recent_bytes: 0, ..settings() }).await;
     let home = cluster.shard(0);
     home.enable_format(Format::DataObjects).await.expect("enabled");
     let batches = [batch(0, 1, 0, MIN_OBJECT_BYTES), record(1)];

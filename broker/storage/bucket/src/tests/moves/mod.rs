@@ -73,7 +73,7 @@ struct Network {
     owners: Mutex<HashMap<u32, Arc<Shard>>>,
     is_down: AtomicBool,
     has_no_leases: AtomicBool,
-    responses: Mutex<Vec<usize>>,
+    response_sizes: Mutex<Vec<usize>>,
     calls: AtomicUsize,
 }
 
@@ -83,7 +83,7 @@ impl RemoteShards for Network {
             self.calls.fetch_add(1, Ordering::SeqCst);
             let owner = self.owners.lock().get(&shard).cloned().filter(|_| !self.is_down.load(Ordering::SeqCst));
             let response = owner.ok_or_else(|| rejected("connection refused"))?.serve(request).await?;
-            self.responses.lock().push(response.len());
+            self.response_sizes.lock().push(response.len());
             Ok(response)
         })
     }
@@ -105,7 +105,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    async fn new(shards: u32, settings: BucketSettings) -> Self {
+    async fn with_shards(shards: u32, settings: BucketSettings) -> Self {
         let test_store = TestStore::new(ConditionalWrites::Honored);
         let mut cluster = Self {
             bucket: bucket_on(test_store.clone()),

@@ -61,7 +61,7 @@ async fn lose(shard: &Shard, offset: Offset) {
 
 #[tokio::test]
 async fn home_sends_pointers_for_data_objects_and_bytes_for_the_rest() {
-    let cluster = Cluster::new(2, manual_settings()).await;
+    let cluster = Cluster::with_shards(2, manual_settings()).await;
     let large = |offset| batch(offset, 1, offset, MAX_SHARD_RESPONSE_BYTES / 4);
     let (inline_id, inline) = cluster.create(options(1 << 30)).await;
     let (id, handle) = cluster.create(options(1 << 30)).await;
@@ -77,21 +77,21 @@ async fn home_sends_pointers_for_data_objects_and_bytes_for_the_rest() {
     }
     let inline = cluster.move_to(inline_id, 1).await;
     let moved = cluster.move_to(id, 1).await;
-    let responses = || std::mem::take(&mut *cluster.network.responses.lock());
-    responses();
+    let response_sizes = || std::mem::take(&mut *cluster.network.response_sizes.lock());
+    response_sizes();
     assert!(
         consume(&moved, 5).await.0 == batches.concat() && read_all(&*moved, 0, 5, 1 << 30).await == batches.concat()
     );
-    assert!(responses().iter().sum::<usize>() < 1_000);
+    assert!(response_sizes().iter().sum::<usize>() < 1_000);
     assert!(bytes_of(&inline.read(from(0)).await.expect("read")) == batches.concat());
-    let sizes = responses();
+    let sizes = response_sizes();
     assert!(sizes.len() == 2 && sizes.iter().all(|size| *size <= MAX_SHARD_RESPONSE_BYTES), "{sizes:?}");
     assert_eq!(moved.seek_time(3).await.expect("found"), Some(0));
 }
 
 #[tokio::test]
 async fn unreachable_home_is_an_error_and_a_home_on_the_same_broker_needs_no_call() {
-    let cluster = Cluster::new(2, manual_settings()).await;
+    let cluster = Cluster::with_shards(2, manual_settings()).await;
     let (id, handle) = cluster.create(small_segments()).await;
     fill(&handle, 0..4).await;
     let moved = cluster.move_to(id, 1).await;
@@ -108,7 +108,7 @@ async fn unreachable_home_is_an_error_and_a_home_on_the_same_broker_needs_no_cal
 
 #[tokio::test]
 async fn read_below_the_start_of_a_loan_fails() {
-    let mut cluster = Cluster::new(2, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(2, manual_settings()).await;
     // Gaps are expected here, so only the home can notice.
     let (id, handle) = cluster.create(small_segments()).await;
     fill(&handle, 0..7).await;
@@ -125,7 +125,7 @@ async fn read_below_the_start_of_a_loan_fails() {
 async fn replacement_writes_unchanged_foreign_batches_and_reads_wait_for_them() {
     // Until a flush, SlateDB lacks the replacement.
     let linger = std::time::Duration::from_millis(50);
-    let mut cluster = Cluster::new(2, BucketSettings { linger, ..manual_settings() }).await;
+    let mut cluster = Cluster::with_shards(2, BucketSettings { linger, ..manual_settings() }).await;
     let (id, handle) = cluster.create(small_segments()).await;
     fill(&handle, 0..12).await;
     let moved = cluster.move_to(id, 1).await;
@@ -148,10 +148,21 @@ async fn replacement_writes_unchanged_foreign_batches_and_reads_wait_for_them() 
 
 #[tokio::test]
 async fn lost_batch_is_an_error_and_never_a_gap() {
-    for (lost, reopens, moves) in
-        [(1, false, false), (2, true, false), (7, true, false), (4, false, true), (0, true, true)]
-    {
-        let mut cluster = Cluster::new(2, manual_settings()).await;
+    struct Case {
+        lost: Offset,
+        /// After a reopening, the segment is no longer known to be complete, and has to be counted.
+        reopens: bool,
+        moves: bool,
+    }
+
+    for Case { lost, reopens, moves } in [
+        Case { lost: 1, reopens: false, moves: false },
+        Case { lost: 2, reopens: true, moves: false },
+        Case { lost: 7, reopens: true, moves: false },
+        Case { lost: 4, reopens: false, moves: true },
+        Case { lost: 0, reopens: true, moves: true },
+    ] {
+        let mut cluster = Cluster::with_shards(2, manual_settings()).await;
         let (id, mut handle) = cluster.create(small_segments()).await;
         fill(&handle, 0..8).await;
         lose(&cluster.shard(0), lost).await;
@@ -174,7 +185,7 @@ async fn lost_batch_is_an_error_and_never_a_gap() {
 
 #[tokio::test]
 async fn gaps_of_a_mirror_are_read_after_a_takeover_and_a_move() {
-    let mut cluster = Cluster::new(2, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(2, manual_settings()).await;
     cluster.shard(0).enable_format(Format::DataObjects).await.expect("enabled");
     let (id, handle) = cluster.create(small_segments()).await;
     let (mut made, end) = fill_with_gaps(&*handle).await;
@@ -195,7 +206,7 @@ async fn gaps_of_a_mirror_are_read_after_a_takeover_and_a_move() {
 async fn lost_batch_beside_a_gap_of_a_mirror_is_an_error() {
     // The lost batch has the records between wide gaps, or is a wide gap, or a narrow one.
     for lost in [1, 2, 12] {
-        let mut cluster = Cluster::new(1, manual_settings()).await;
+        let mut cluster = Cluster::with_shards(1, manual_settings()).await;
         let (id, handle) = cluster.create(small_segments()).await;
         let (made, end) = fill_with_gaps(&*handle).await;
         lose(&cluster.shard(0), made[lost + 1].0 - 1).await;
@@ -210,7 +221,7 @@ async fn lost_batch_beside_a_gap_of_a_mirror_is_an_error() {
 
 #[tokio::test]
 async fn gaps_of_a_topic_that_was_compacted_are_no_error() {
-    let mut cluster = Cluster::new(2, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(2, manual_settings()).await;
     let (id, handle) = cluster.create(PartitionOptions { may_be_compacted: true, ..small_segments() }).await;
     fill(&handle, 0..7).await;
     replace(&handle, 0..6, &[1, 3]).await.expect("replaced");

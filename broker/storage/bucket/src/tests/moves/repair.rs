@@ -10,18 +10,19 @@ use object_store::{ObjectStoreExt, PutPayload};
 use super::super::super::check::snapshot::{get, list};
 use super::super::super::{CreatedPartition, Fault, OffsetSkip, SKIPPED_OFFSETS, ShardReport, check, repair};
 use super::*;
+use crate::tests::{NEVER_MOVED, NO_OFFSET_SKIP, WITH_CHECKSUMS, WITHOUT_CHECKSUMS};
 
 const END: Offset = 12;
 type Objects = BTreeMap<Path, Bytes>;
 
 /// A batch for this offset. Every fourth one is large enough for a data object.
-fn sized(offset: Offset) -> Bytes {
+fn batch_of_varying_size(offset: Offset) -> Bytes {
     batch(offset, 1, offset, if offset % 4 == 1 { 1 << 20 } else { 3_000 })
 }
 
 /// One partition stays in shard 1, and one moves on to shard 2. Both have records in files and in the write-ahead log.
-async fn filled() -> (Cluster, [PartitionId; 2], Objects) {
-    let mut cluster = Cluster::new(3, manual_settings()).await;
+async fn filled_cluster() -> (Cluster, [PartitionId; 2], Objects) {
+    let mut cluster = Cluster::with_shards(3, manual_settings()).await;
     let ids = [new_id(), new_id()];
     let options = PartitionOptions { retention_ms: -1, ..options(1 << 20) };
     cluster.shard(1).enable_format(Format::DataObjects).await.expect("enabled");
@@ -32,7 +33,7 @@ async fn filled() -> (Cluster, [PartitionId; 2], Objects) {
     for offset in 0..END {
         for (index, id) in ids.into_iter().enumerate() {
             let (handle, _) = cluster.open_with(id, options.clone()).await.expect("opened");
-            append(&*handle, &expected(index, offset), FlushTiming::Soon).expect("appended");
+            append(&*handle, &expected_batch(index, offset), FlushTiming::Soon).expect("appended");
             wait_durable(&*handle, offset + 1).await;
         }
         match offset {
@@ -46,8 +47,9 @@ async fn filled() -> (Cluster, [PartitionId; 2], Objects) {
     (cluster, ids, objects)
 }
 
-fn expected(partition: usize, offset: Offset) -> Bytes {
-    static BATCHES: std::sync::LazyLock<Vec<Bytes>> = std::sync::LazyLock::new(|| (0..END).map(sized).collect());
+fn expected_batch(partition: usize, offset: Offset) -> Bytes {
+    static BATCHES: std::sync::LazyLock<Vec<Bytes>> =
+        std::sync::LazyLock::new(|| (0..END).map(batch_of_varying_size).collect());
     if partition == 0 { record(offset) } else { BATCHES[offset as usize].clone() }
 }
 
@@ -76,7 +78,12 @@ impl Cluster {
     }
 
     async fn damaged(&self) -> Vec<ShardReport> {
-        check(&self.bucket, true).await.expect("checked").into_iter().filter(ShardReport::is_damaged).collect()
+        check(&self.bucket, WITH_CHECKSUMS)
+            .await
+            .expect("checked")
+            .into_iter()
+            .filter(ShardReport::is_damaged)
+            .collect()
     }
 
     /// Returns how many records are gone. The reports have to name exactly these.
@@ -85,7 +92,7 @@ impl Cluster {
         let reports = self.damaged().await;
         assert!(before == self.objects().await, "{case}: a check only reads");
         for report in &reports {
-            let repaired = repair(&self.bucket, report, true, /* skip */ None).await.expect(case).expect(case);
+            let repaired = repair(&self.bucket, report, WITH_CHECKSUMS, NO_OFFSET_SKIP).await.expect(case).expect(case);
             assert!(repaired.is_complete && repaired.report.lost == report.lost, "{case}: {:?}", self.damaged().await);
         }
         let after = self.objects().await;
@@ -110,7 +117,7 @@ impl Cluster {
                             && self.catalog.lock()[&id].0 == report.shard
                             && report.ends.get(&id).is_none_or(|end| *end <= offset))
                 });
-                let is_gone = batches.get(&offset) != Some(&expected(index, offset));
+                let is_gone = batches.get(&offset) != Some(&expected_batch(index, offset));
                 assert_eq!(is_gone, is_named, "{case}: offset {offset} of partition {index}, {reports:?}");
                 gone += usize::from(is_gone);
             }
@@ -126,7 +133,7 @@ fn without(objects: &Objects, parts: &[&str]) -> Objects {
 
 #[tokio::test(start_paused = true)]
 async fn repair_names_exactly_the_records_that_each_object_takes_with_it() {
-    let (mut cluster, ids, objects) = filled().await;
+    let (mut cluster, ids, objects) = filled_cluster().await;
     assert!(cluster.damaged().await.is_empty());
     let mut losses = BTreeMap::<_, usize>::new();
     for (path, bytes) in without(&objects, &["shards/0/", "floors/"]) {
@@ -152,7 +159,7 @@ async fn repair_names_exactly_the_records_that_each_object_takes_with_it() {
 
 #[tokio::test(start_paused = true)]
 async fn repair_keeps_what_is_left_without_whole_folders() {
-    let (mut cluster, ids, objects) = filled().await;
+    let (mut cluster, ids, objects) = filled_cluster().await;
     for (parts, lost) in [
         (&["1/manifest/"][..], 0),
         (&["shards/1/"], 21),
@@ -171,7 +178,7 @@ async fn repair_keeps_what_is_left_without_whole_folders() {
 
 #[tokio::test(start_paused = true)]
 async fn compacted_segment_is_readable_after_the_open_one_is_lost() {
-    let mut cluster = Cluster::new(3, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(3, manual_settings()).await;
     let id = new_id();
     cluster.catalog.lock().insert(id, (1, PartitionPlacement::default()));
     cluster.shard(1).create(id, &small_segments()).await.expect("created");
@@ -196,7 +203,13 @@ async fn compacted_segment_is_readable_after_the_open_one_is_lost() {
             continue;
         }
         lost_headers += 1;
-        assert!(repair(&cluster.bucket, &report, true, /* skip */ None).await.expect(file).expect(file).is_complete);
+        assert!(
+            repair(&cluster.bucket, &report, WITH_CHECKSUMS, NO_OFFSET_SKIP)
+                .await
+                .expect(file)
+                .expect(file)
+                .is_complete
+        );
         cluster.take_over(1).await;
         let handle = cluster.open(id).await;
         fill(&handle, 3..4).await;
@@ -208,7 +221,7 @@ async fn compacted_segment_is_readable_after_the_open_one_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn repair_fences_the_owner_and_can_be_interrupted_at_each_write() {
-    let (mut cluster, ids, objects) = filled().await;
+    let (mut cluster, ids, objects) = filled_cluster().await;
     for writes in 1..=6 {
         cluster.replace_bucket(&without(&objects, &["/records/"])).await;
         cluster.take_over(1).await;
@@ -223,7 +236,7 @@ async fn repair_fences_the_owner_and_can_be_interrupted_at_each_write() {
             }
         };
         tokio::select! {
-            _ = repair(&cluster.bucket, &found, false, /* skip */ None) => panic!("finished after {writes} writes"),
+            _ = repair(&cluster.bucket, &found, WITHOUT_CHECKSUMS, NO_OFFSET_SKIP) => panic!("finished after {writes} writes"),
             () = interruption => {}
         }
         assert!(cluster.shard(1).prove_ownership().await.is_err());
@@ -240,7 +253,7 @@ async fn repair_fences_the_owner_and_can_be_interrupted_at_each_write() {
 
 #[tokio::test(start_paused = true)]
 async fn repair_loses_nothing_that_the_owner_has_in_memory() {
-    let (mut cluster, ids, objects) = filled().await;
+    let (mut cluster, ids, objects) = filled_cluster().await;
     cluster.take_over(1).await;
     for path in objects.keys().filter(|path| path.as_ref().contains("1/wal/")) {
         cluster.bucket.store.delete(path).await.expect("deleted");
@@ -252,7 +265,7 @@ async fn repair_loses_nothing_that_the_owner_has_in_memory() {
 
 #[tokio::test(start_paused = true)]
 async fn partitions_skip_offsets_once_after_a_repair_with_lost_writes() {
-    let (mut cluster, [id, _], objects) = filled().await;
+    let (mut cluster, [id, _], objects) = filled_cluster().await;
     for (lost_folders, is_spared, end) in [
         (&["1/wal/", "floors/"][..], false, 7 + SKIPPED_OFFSETS),
         (&["1/wal/", "floors/"], true, 7),
@@ -261,12 +274,18 @@ async fn partitions_skip_offsets_once_after_a_repair_with_lost_writes() {
     ] {
         cluster.replace_bucket(&without(&objects, lost_folders)).await;
         let mut skip = OffsetSkip::default();
-        skip.created_partitions.push(CreatedPartition::new(id, /* made_by */ 0));
+        skip.created_partitions.push(CreatedPartition::new(id, NEVER_MOVED));
         if is_spared {
             skip.spared_topics.insert(id.topic);
         }
         let report = cluster.damaged().await.remove(0);
-        assert!(repair(&cluster.bucket, &report, true, Some(&skip)).await.expect("run").expect("damaged").is_complete);
+        assert!(
+            repair(&cluster.bucket, &report, WITH_CHECKSUMS, Some(&skip))
+                .await
+                .expect("run")
+                .expect("damaged")
+                .is_complete
+        );
 
         for _opening in 0..2 {
             cluster.take_over(1).await;
@@ -280,7 +299,7 @@ async fn partitions_skip_offsets_once_after_a_repair_with_lost_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn moved_partition_skips_offsets_also_if_both_of_its_shards_are_lost() {
-    let (mut cluster, [_, id], objects) = filled().await;
+    let (mut cluster, [_, id], objects) = filled_cluster().await;
     let (shard, placement) = cluster.catalog.lock()[&id];
     for (lost_folders, end) in
         [(&["shards/2/"][..], 9 + SKIPPED_OFFSETS), (&["shards/1/", "shards/2/"], SKIPPED_OFFSETS)]
@@ -292,7 +311,7 @@ async fn moved_partition_skips_offsets_also_if_both_of_its_shards_are_lost() {
             if report.shard == shard {
                 skip.created_partitions.push(CreatedPartition::new(id, placement.last_move));
             }
-            repair(&cluster.bucket, &report, true, Some(&skip)).await.expect("run").expect("damaged");
+            repair(&cluster.bucket, &report, WITH_CHECKSUMS, Some(&skip)).await.expect("run").expect("damaged");
         }
 
         for number in 1..3 {

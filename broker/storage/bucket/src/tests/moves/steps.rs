@@ -26,7 +26,7 @@ async fn rows(shard: &Shard) -> Vec<(ShardKey, Bytes)> {
 
 #[tokio::test]
 async fn move_copies_no_batch_and_only_a_move_changes_the_format() {
-    let mut cluster = Cluster::new(3, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(3, manual_settings()).await;
     let (id, handle) = cluster.create(small_segments()).await;
     let (_, staying) = cluster.create(small_segments()).await;
     fill(&handle, 0..8).await;
@@ -59,7 +59,7 @@ async fn move_copies_no_batch_and_only_a_move_changes_the_format() {
 
 #[tokio::test]
 async fn steps_survive_takeovers_and_can_be_repeated() {
-    let mut cluster = Cluster::new(3, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(3, manual_settings()).await;
     let (id, handle) = cluster.create(small_segments()).await;
     fill(&handle, 0..4).await;
     let wanted = cluster.next_move(id, 1);
@@ -95,7 +95,7 @@ async fn steps_survive_takeovers_and_can_be_repeated() {
 
 #[tokio::test]
 async fn late_steps_do_not_touch_a_partition_that_has_moved_on_or_returned() {
-    let mut cluster = Cluster::new(3, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(3, manual_settings()).await;
     let (id, mut handle) = cluster.create(small_segments()).await;
     let mut earlier = Vec::new();
     let mut end = 0;
@@ -118,7 +118,7 @@ async fn late_steps_do_not_touch_a_partition_that_has_moved_on_or_returned() {
 
 #[tokio::test]
 async fn seal_counts_only_when_the_bucket_has_it_and_acknowledges_earlier_appends() {
-    let cluster = Cluster::new(2, manual_settings()).await;
+    let cluster = Cluster::with_shards(2, manual_settings()).await;
     let (id, handle) = cluster.create(small_segments()).await;
     let wanted = cluster.next_move(id, 1);
     cluster.test_store.hold(true);
@@ -132,7 +132,7 @@ async fn seal_counts_only_when_the_bucket_has_it_and_acknowledges_earlier_append
         assert!(again.as_mut().now_or_never().is_none() && import.as_mut().now_or_never().is_none());
         cluster.shard(0).context.wait_readable().await.expect("SlateDB has the seal");
     }
-    assert!(cluster.network.responses.lock().is_empty());
+    assert!(cluster.network.response_sizes.lock().is_empty());
     cluster.test_store.hold(false);
     wait_durable(&*handle, 1).await;
     again.await.and(import.await).expect("moved");
@@ -142,7 +142,7 @@ async fn seal_counts_only_when_the_bucket_has_it_and_acknowledges_earlier_append
 
 #[tokio::test]
 async fn former_owners_neither_seal_nor_import() {
-    let mut cluster = Cluster::new(2, manual_settings()).await;
+    let mut cluster = Cluster::with_shards(2, manual_settings()).await;
     let (id, _) = cluster.create(small_segments()).await;
     let wanted = cluster.next_move(id, 1);
     let source = cluster.shard(0);
@@ -164,7 +164,7 @@ async fn former_owners_neither_seal_nor_import() {
 
 #[tokio::test]
 async fn hundreds_of_partitions_move_with_one_write_of_each_shard() {
-    let cluster = Cluster::new(2, manual_settings()).await;
+    let cluster = Cluster::with_shards(2, manual_settings()).await;
     let created = join_all((0..MAX_SHARD_REQUEST_PARTITIONS + 1).map(|_| cluster.create(small_segments()))).await;
     join_all(created.iter().map(|(_, handle)| fill(handle, 0..1))).await;
     let moves: Vec<_> = created.iter().map(|(id, _)| cluster.next_move(*id, 1)).collect();
@@ -191,7 +191,7 @@ async fn hundreds_of_partitions_move_with_one_write_of_each_shard() {
 
 #[tokio::test]
 async fn many_segments_and_large_state_move_in_pages() {
-    let cluster = Cluster::new(2, manual_settings()).await;
+    let cluster = Cluster::with_shards(2, manual_settings()).await;
     let (id, handle) = cluster.create(options(1)).await;
     let others = join_all((1..MAX_SHARD_REQUEST_PARTITIONS).map(|_| cluster.create(options(1)))).await;
     // The partition has more segments than fit into its part of the first response.
@@ -202,8 +202,8 @@ async fn many_segments_and_large_state_move_in_pages() {
     let moves: Vec<_> = others.iter().map(|(id, _)| *id).chain([id]).map(|id| cluster.next_move(id, 1)).collect();
     assert!(cluster.shard(0).seal(&moves, |_| {}).await.iter().all(Result::is_ok));
     assert!(cluster.shard(1).import(&moves).await.iter().all(Result::is_ok));
-    let responses = cluster.network.responses.lock().clone();
-    assert!(responses.len() == 3 && responses[1] < MAX_SHARD_RESPONSE_BYTES / 16 * 17, "{responses:?}");
+    let response_sizes = cluster.network.response_sizes.lock().clone();
+    assert!(response_sizes.len() == 3 && response_sizes[1] < MAX_SHARD_RESPONSE_BYTES / 16 * 17, "{response_sizes:?}");
     for moved in &moves {
         cluster.finish(*moved);
     }
@@ -213,6 +213,6 @@ async fn many_segments_and_large_state_move_in_pages() {
 
 #[tokio::test]
 async fn invalid_request_is_refused() {
-    let cluster = Cluster::new(1, manual_settings()).await;
+    let cluster = Cluster::with_shards(1, manual_settings()).await;
     assert!(matches!(cluster.shard(0).serve(Bytes::from_static(b"\x09")).await, Err(StoreError::Rejected(_))));
 }

@@ -144,15 +144,15 @@ fn run(seed: u64, mutation: Option<Mutation>) -> Result<Counts, String> {
     Ok(world.borrow().counts)
 }
 
-fn number(variable: &str, otherwise: u64) -> u64 {
-    std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(otherwise)
+fn number_from_environment(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
 /// `LOCKGATE_LONGER` multiplies the number of seeds. `LOCKGATE_SEED` is the first seed.
 #[test]
 fn random_faults_lose_no_record_and_leave_no_dead_object() {
     let first = lockgate_seed::seed();
-    let count = 200 * number("LOCKGATE_LONGER", 1);
+    let count = 200 * number_from_environment("LOCKGATE_LONGER", 1);
     let outcome = |seed| run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
     let runs: Vec<Counts> = (first..first + count).map(outcome).collect();
     let total = |count: fn(&Counts) -> u64| runs.iter().map(count).sum::<u64>();
