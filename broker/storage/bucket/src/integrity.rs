@@ -16,13 +16,14 @@ use object_store::path::Path;
 use slatedb::manifest::VersionedManifest;
 
 use super::check::Fault;
-use super::check::snapshot::{Snapshot, get};
+use super::check::snapshot::Snapshot;
 use super::database_store::DatabaseStore;
 use super::floor::{Floor, read_floor};
 use super::listing::number;
 use super::reading::catch_damage;
 use super::shard::shard_path;
 use super::{corrupt, unknown};
+use crate::object_reads::get;
 
 /// The most searches for missing objects. If no two in a row agree, the check fails.
 const MAX_SEARCHES: usize = 5;

@@ -34,6 +34,7 @@ mod load;
 mod memory;
 mod merges;
 mod moves;
+mod object_reads;
 mod objects;
 mod opening;
 mod partition;

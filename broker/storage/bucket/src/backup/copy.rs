@@ -20,8 +20,9 @@ use super::lock::{LockKind, Locks};
 use super::plan::{Listings, ShardPlan};
 use super::transfer::{CorruptObjects, Transfers, differs};
 use super::{BACKUP, PARALLEL_SHARDS, PointStore, RestorePoint, delete_all, failed, put, store_checksums};
-use crate::check::snapshot::{Snapshot, get, list, stem};
+use crate::check::snapshot::Snapshot;
 use crate::integrity::has_objects;
+use crate::object_reads::{get, list, stem};
 use crate::validation::has_valid_checksum;
 use crate::{corrupt, rejected, unknown};
 

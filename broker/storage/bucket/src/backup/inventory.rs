@@ -14,8 +14,9 @@ use object_store::path::Path;
 use super::failed;
 use super::pinned::ObjectRows;
 use crate::check::retry;
-use crate::check::snapshot::{Snapshot, list};
+use crate::check::snapshot::Snapshot;
 use crate::keys::SegmentPrefix;
+use crate::object_reads::list;
 use crate::objects::layout::{ObjectId, ObjectName};
 use crate::shard::shard_path;
 

@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use super::{BACKUP, delete, delete_all, put};
 use crate::check::retry;
-use crate::check::snapshot::list;
+use crate::object_reads::list;
 use crate::{rejected, unknown};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);

@@ -59,9 +59,10 @@ pub use self::target::{
     RestoreOutcome, RestoreTarget, check_no_restore, check_start, has_lost_catalog, is_emptied, last_restore,
 };
 pub use self::transfer::Transfers;
-use super::check::snapshot::{Snapshot, get, list};
+use super::check::snapshot::Snapshot;
 use super::integrity::{has_objects, read_manifest};
 use super::{corrupt, rejected, unknown};
+use crate::object_reads::{get, list};
 
 /// The folder of the points' records. It is below `private/`, because a record contains the CA's key.
 const POINTS: &str = "private/points";

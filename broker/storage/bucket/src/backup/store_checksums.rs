@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::plan::ShardPlan;
 use super::{PARALLEL_READS, delete_all, failed, put};
 use crate::check::retry;
-use crate::check::snapshot::{get, list};
+use crate::object_reads::{get, list};
 use crate::objects::layout::ObjectName;
 use crate::shard::shard_path;
 

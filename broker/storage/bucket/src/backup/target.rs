@@ -19,9 +19,10 @@ use uuid::Uuid;
 
 use super::{BACKUP, CA_KEY, POINTS, RestorePoint, delete, delete_all, put};
 use crate::check::retry;
-use crate::check::snapshot::{Snapshot, get, list};
+use crate::check::snapshot::Snapshot;
 use crate::integrity::{has_objects, read_manifest};
 use crate::keys::SegmentPrefix;
+use crate::object_reads::{get, list};
 use crate::rejected;
 
 /// The object that names the point while a restore runs, so that the same command can continue it.

@@ -26,7 +26,8 @@ use super::super::reading::read_error;
 use super::super::shard::{Shard, shard_path};
 use super::super::unknown;
 use super::super::writer::WriteCallback;
-use super::snapshot::{file_path, list};
+use super::snapshot::file_path;
+use crate::object_reads::list;
 
 /// A scan of the rows of data objects reads this much ahead in each file (bytes).
 const READ_AHEAD_BYTES: usize = 256 << 10;

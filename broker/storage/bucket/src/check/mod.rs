@@ -33,10 +33,11 @@ use tokio::sync::watch;
 use self::cursor::Cursor;
 use self::headers::{Headers, MovedRows};
 use self::segments::ShardScan;
-use self::snapshot::{Snapshot, list, stem};
+use self::snapshot::Snapshot;
 use super::keys::SegmentPrefix;
 use super::rows::SegmentHome;
 use super::unknown;
+use crate::object_reads::{list, stem};
 
 const PARALLEL_READS: usize = 16;
 /// Shards that are checked at the same time. Each has its write-ahead log and one segment in memory.

@@ -116,7 +116,7 @@ impl<'a> FileWriter<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::snapshot::list;
+    use crate::object_reads::list;
     use crate::tests::bucket_on;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -30,13 +30,14 @@ use tokio::sync::watch;
 use self::manifest::Manifest;
 use self::skip::OffsetSkip;
 use super::check::segments::ShardScan;
-use super::check::snapshot::{Snapshot, get, list, stem};
+use super::check::snapshot::Snapshot;
 use super::check::{Fault, ShardReport, check_shard, read_moved_rows, retry};
 use super::create_if_absent::create_if_absent;
 use super::floor::{Floor, write_floor};
 use super::keys::{self, SegmentPrefixExtractor};
 use super::objects::layout::ObjectName;
 use super::{rejected, unknown};
+use crate::object_reads::{get, list, stem};
 
 /// The name that a manifest has in place of the format of the keys while a repair runs.
 pub(super) const LOCKED: &str = "lockgate-repair";

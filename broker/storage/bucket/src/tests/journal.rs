@@ -13,7 +13,6 @@ use lockgate_log::store::{FlushTiming, PartitionId, Store, StoreError};
 use object_store::ObjectStoreExt;
 use parking_lot::Mutex;
 
-use super::super::check::snapshot::list;
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{
     AcceptedLoss, BucketSettings, CreatedPartition, JournalReader, OffsetSkip, PartitionMove, RecoveredJournal,
@@ -21,6 +20,7 @@ use super::super::{
 };
 use super::{NEVER_MOVED, WITH_CHECKSUMS};
 use super::{bucket_on, environment, in_memory, manual_environment, open_with, settings, store_of};
+use crate::object_reads::list;
 
 /// A single journal member, which acknowledges at once.
 struct TestJournal {

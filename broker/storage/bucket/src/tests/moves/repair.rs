@@ -7,9 +7,9 @@ use lockgate_log::store::header::StoredBatchHeader;
 use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutPayload};
 
-use super::super::super::check::snapshot::{get, list};
 use super::super::super::{CreatedPartition, Fault, OffsetSkip, SKIPPED_OFFSETS, ShardReport, check, repair};
 use super::*;
+use crate::object_reads::{get, list};
 use crate::tests::{NEVER_MOVED, NO_OFFSET_SKIP, WITH_CHECKSUMS, WITHOUT_CHECKSUMS};
 
 const END: Offset = 12;
