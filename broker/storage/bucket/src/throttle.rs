@@ -219,7 +219,8 @@ impl Throttle {
         }
 
         let cost = Duration::from_secs_f64(bytes as f64 * rate_limit.inline_share / rate);
-        // After an idle time `rate_limit.next_request_at` lies in the past. At most `MAX_CREDIT` of that time is set against the cost.
+        // After an idle time `rate_limit.next_request_at` lies in the past. At most `MAX_CREDIT` of that time is
+        // set against the cost.
         let credit_start = now.checked_sub(MAX_CREDIT).unwrap_or(now);
         rate_limit.next_request_at = rate_limit.next_request_at.max(credit_start) + cost;
         Ok(())

@@ -175,7 +175,8 @@ impl FileCheck {
 
     /// Takes the next bytes of the file, and checks each block that they complete.
     ///
-    /// For example, with blocks of 100 bytes, adding the first 250 bytes checks two blocks, and leaves 50 bytes in `partial_block`.
+    /// For example, with blocks of 100 bytes, adding the first 250 bytes checks two blocks, and leaves 50 bytes in
+    /// `partial_block`.
     pub(super) fn add(&mut self, mut bytes: &[u8]) {
         while let Some(block_len) = self.pending_block_lengths.front() {
             let missing_len = block_len - self.partial_block.len();

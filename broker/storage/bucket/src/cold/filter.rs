@@ -186,8 +186,8 @@ mod tests {
     use rand::RngExt as _;
     use slatedb::ValueDeletable;
 
-    use super::super::super::keys::{self, RetentionClass, SegmentPrefix};
     use super::*;
+    use crate::keys::{self, RetentionClass, SegmentPrefix};
 
     fn key(number: u32, offset: i64) -> Bytes {
         keys::batch(SegmentPrefix { class: RetentionClass::COMPACTED, time_span: 0 }, number, offset)

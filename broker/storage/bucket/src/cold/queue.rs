@@ -216,9 +216,9 @@ mod tests {
     use object_store::ObjectStoreExt;
     use object_store::memory::InMemory;
 
-    use super::super::super::requests::{RequestKind, count_requests};
-    use super::super::super::tests::bucket_on;
     use super::*;
+    use crate::requests::{RequestKind, count_requests};
+    use crate::tests::bucket_on;
 
     #[tokio::test]
     async fn adjacent_and_overlapping_ranges_share_a_request() {

@@ -261,9 +261,9 @@ pub(crate) fn scan_ranges(segments: &[BucketSegment], from: Offset, until: Offse
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::keys::RetentionClass;
-    use super::super::super::rows::SegmentRow;
     use super::*;
+    use crate::keys::RetentionClass;
+    use crate::rows::SegmentRow;
 
     fn segment(start: Offset, end: Offset, time_span: u32, bytes: u64) -> BucketSegment {
         let prefix = SegmentPrefix { class: RetentionClass::COMPACTED, time_span };

@@ -353,9 +353,9 @@ mod tests {
     use rand::RngExt as _;
     use rand::rngs::StdRng;
 
-    use super::super::super::keys::RetentionClass;
-    use super::super::super::rows::Compacted;
     use super::*;
+    use crate::keys::RetentionClass;
+    use crate::rows::Compacted;
 
     struct Any(StdRng);
 

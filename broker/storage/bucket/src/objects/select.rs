@@ -101,8 +101,8 @@ fn describe_run(run: &[Candidate]) -> Option<ObjectRun> {
 mod tests {
     use std::ops::Range;
 
-    use super::super::super::keys::RetentionClass;
     use super::*;
+    use crate::keys::RetentionClass;
 
     /// A run as an object's row describes it.
     #[derive(Debug, PartialEq, Eq)]

@@ -99,8 +99,7 @@ struct Outage {
 impl Outage {
     fn request_began(&mut self, now: Instant) {
         // A request that was cancelled long ago does not indicate an outage now.
-        let was_idle = self.open_requests == 0
-            && self.last_request_end.is_none_or(|last_request_end| last_request_end.elapsed() >= OUTAGE_GAP);
+        let was_idle = self.open_requests == 0 && self.last_request_end.is_none_or(|end| end.elapsed() >= OUTAGE_GAP);
         if was_idle || self.unanswered_since.is_none() {
             self.unanswered_since = Some(now);
         }
@@ -122,7 +121,7 @@ impl Outage {
         if self.open_requests > 0 {
             Some(Instant::now())
         } else {
-            self.last_request_end.filter(|last_request_end| last_request_end.elapsed() < MAX_FAILURE_AGE)
+            self.last_request_end.filter(|end| end.elapsed() < MAX_FAILURE_AGE)
         }
     }
 }

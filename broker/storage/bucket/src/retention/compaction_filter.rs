@@ -50,9 +50,9 @@ impl CompactionFilter for DeletedBatchFilter {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::keys;
     use super::super::tests::{loaded_shard, prefix};
     use super::*;
+    use crate::keys;
 
     #[tokio::test]
     async fn filter_drops_only_deleted_batches() {

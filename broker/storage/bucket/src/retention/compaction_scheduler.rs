@@ -188,9 +188,9 @@ fn drain_spec(files: &PrefixFiles) -> Option<CompactionSpec> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::keys::RetentionClass;
     use super::super::tests::prefix;
     use super::*;
+    use crate::keys::RetentionClass;
 
     #[test]
     fn only_prefixes_with_time_spans_are_drained() {

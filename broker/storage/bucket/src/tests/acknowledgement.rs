@@ -7,14 +7,13 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use lockgate_common::format::Format;
-use lockgate_log::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
+use lockgate_log::store::conformance::{append, batch, options, read_all, wait_durable};
 use lockgate_log::store::{FlushTiming, PartitionId, PartitionOptions, PartitionStore, Store, StoreError};
 use parking_lot::Mutex;
 
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{BucketSettings, JournalReader, RecoveredJournal, Shard, ShardEnvironment, ShardJournal};
-use super::create_partition;
-use super::{bucket_on, environment, open_with, settings, store_of};
+use super::{bucket_on, create_partition, environment, open_with, settings, store_of};
 
 const JOURNALED: bool = true;
 const BUCKET_ONLY: bool = false;

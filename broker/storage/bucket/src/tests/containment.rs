@@ -11,9 +11,8 @@ use super::super::check::snapshot::file_path;
 use super::super::keys::SegmentPrefix;
 use super::super::shard::shard_path;
 use super::super::{BucketSettings, Shard};
-use super::create_partition;
 use super::merges::{flush_batch, wait_until};
-use super::{environment, in_memory, open_with, settings, store_of};
+use super::{create_partition, environment, in_memory, open_with, settings, store_of};
 
 enum FileContent {
     Headers,

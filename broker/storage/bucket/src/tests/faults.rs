@@ -1,17 +1,15 @@
 //! Slow, stalled and failing stores: memory stays limited, every request ends, and no lost record is acknowledged.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use lockgate_bucket::Bucket;
 use lockgate_log::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
-use lockgate_log::store::{FlushTiming, PartitionOptions, PartitionStore, ReadRange, Store, StoreError};
+use lockgate_log::store::{FlushTiming, PartitionOptions, ReadRange, Store, StoreError};
 
 use super::super::testing::{ConditionalWrites, EMPTY_PAGE_TIME, TestStore};
 use super::super::{BucketSettings, Shard};
-use super::create_partition;
-use super::{bucket_on, environment, open, open_with, settings, store_of};
+use super::{bucket_on, create_partition, environment, open, open_with, settings, store_of};
 
 fn small_settings() -> BucketSettings {
     BucketSettings {

@@ -15,8 +15,7 @@ use lockgate_log::store::{
 use super::super::requests::count_requests;
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{BucketStore, Shard, stored_epoch};
-use super::create_partition;
-use super::{bucket_on, environment, in_memory, open, settings, store_of};
+use super::{bucket_on, create_partition, environment, in_memory, open, settings, store_of};
 
 async fn reopen(store: &BucketStore, id: PartitionId) -> (Arc<dyn PartitionStore>, LoadedLog) {
     store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"))

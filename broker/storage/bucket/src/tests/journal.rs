@@ -18,8 +18,9 @@ use super::super::{
     AcceptedLoss, BucketSettings, CreatedPartition, JournalReader, OffsetSkip, PartitionMove, RecoveredJournal,
     SKIPPED_OFFSETS, Shard, ShardEnvironment, ShardJournal, check, read_stored_journal_row, repair,
 };
-use super::{NEVER_MOVED, WITH_CHECKSUMS};
-use super::{bucket_on, environment, in_memory, manual_environment, open_with, settings, store_of};
+use super::{
+    NEVER_MOVED, WITH_CHECKSUMS, bucket_on, environment, in_memory, manual_environment, open_with, settings, store_of,
+};
 use crate::object_reads::list;
 
 /// A single journal member, which acknowledges at once.

@@ -15,9 +15,8 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use super::super::database_store::DatabaseStore;
 use super::super::keys::{RetentionClass, SegmentPrefix};
 use super::super::requests::{RequestKind, count_requests};
-use super::super::{BucketSettings, BucketStore, Shard, stored_epoch};
-use super::create_partition;
-use super::{bucket_on, environment, in_memory, open, open_with, settings, store_of};
+use super::super::{BucketSettings, Shard, stored_epoch};
+use super::{bucket_on, create_partition, environment, in_memory, open, open_with, settings, store_of};
 
 const DAY_MS: i64 = 86_400_000;
 

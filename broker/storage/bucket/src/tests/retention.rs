@@ -6,14 +6,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::{Clock, ManualClock, SystemClock};
-use lockgate_log::store::conformance::{append, batch, bytes_of, new_id, options, read_all, wait_durable};
+use lockgate_log::store::conformance::{append, batch, bytes_of, options, read_all, wait_durable};
 use lockgate_log::store::{FlushTiming, Offset, PartitionId, PartitionOptions, PartitionStore, ReadRange, Store};
 
 use super::super::keys::{RetentionClass, SegmentPrefix};
 use super::super::testing::stored_bytes;
 use super::super::{BucketSettings, BucketStore, Shard, ShardEnvironment};
-use super::create_partition;
-use super::{in_memory, manual_environment, open_with, settings, store_of};
+use super::{create_partition, in_memory, manual_environment, open_with, settings, store_of};
 
 const MINUTE: i64 = 60_000;
 const PADDING: usize = 20_000;

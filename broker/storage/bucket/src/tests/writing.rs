@@ -1,19 +1,17 @@
 //! What a shard writes to data objects, and when.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use lockgate_bucket::Bucket;
 use lockgate_common::format::Format;
-use lockgate_log::store::conformance::{append, batch, new_id, options, read_all, wait_durable};
-use lockgate_log::store::{FlushTiming, PartitionId, PartitionOptions, PartitionStore, Store};
+use lockgate_log::store::conformance::{append, batch, options, read_all, wait_durable};
+use lockgate_log::store::{FlushTiming, PartitionOptions, Store};
 
+use super::super::BucketSettings;
 use super::super::keys;
 use super::super::testing::{ConditionalWrites, TestStore, stored_bytes};
-use super::super::{BucketSettings, Shard};
-use super::create_partition;
-use super::{bucket_on, environment, in_memory, open, open_with, settings, store_of};
+use super::{bucket_on, create_partition, environment, in_memory, open, open_with, settings, store_of};
 
 const MIB: usize = 1 << 20;
 

@@ -18,8 +18,9 @@ use tokio::sync::watch;
 use super::*;
 use crate::clock::ClusterClock;
 use crate::limits::{MIN_OBJECT_BYTES, UNRECORDED_CHECKPOINT_AGE};
-use crate::tests::{NO_OFFSET_SKIP, WITH_CHECKSUMS, WITHOUT_CHECKSUMS};
-use crate::tests::{bucket_on, environment, open_with, settings, store_of};
+use crate::tests::{
+    NO_OFFSET_SKIP, WITH_CHECKSUMS, WITHOUT_CHECKSUMS, bucket_on, environment, open_with, settings, store_of,
+};
 use crate::{BucketSettings, Shard, ShardEnvironment};
 
 /// Even offsets get a data object of their own, and odd ones a row.

@@ -33,14 +33,14 @@ use slatedb::{ErrorKind, PrefixExtractor, RowEntry, SstReader, VersionedManifest
 
 use self::versions::decode_manifest;
 use self::wal::{WalPart, WalStart};
-use super::super::floor::{Floor, read_floor};
-use super::super::integrity::{MissingObjects, find_missing};
-use super::super::keys::{SegmentPrefix, SegmentPrefixExtractor};
-use super::super::shard::shard_path;
-use super::super::{corrupt, unknown};
 use super::Fault;
 use super::window::WindowStore;
+use crate::floor::{Floor, read_floor};
+use crate::integrity::{MissingObjects, find_missing};
+use crate::keys::{SegmentPrefix, SegmentPrefixExtractor};
 use crate::object_reads::{get, list, stem};
+use crate::shard::shard_path;
+use crate::{corrupt, unknown};
 
 /// A shard at one moment: its newest manifest, the files in it, and the write-ahead log after it.
 ///

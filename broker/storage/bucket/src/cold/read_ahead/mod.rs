@@ -48,7 +48,8 @@ const CHUNK_TIME: Duration = Duration::from_secs(1);
 /// A chunk has room for at least this many inline batches: a scan also reads the block before its first row, which is a
 /// whole batch if batches are large.
 const MIN_INLINE_BATCHES: usize = 8;
-/// The most [`ChunkSummary`]s that are remembered, and so the most sequential consumers of a partition whose chunks grow.
+/// The most [`ChunkSummary`]s that are remembered, and so the most sequential consumers of a partition whose chunks
+/// grow.
 const MAX_SUMMARIES: usize = 8;
 /// The chunks that a lookup examines. Each consumer has one that it reads, and one ahead of it.
 const MAX_SEARCHED_CHUNKS: usize = 2 * MAX_SUMMARIES;

@@ -5,10 +5,10 @@ use std::ops::Range;
 use lockgate_log::store::Offset;
 use rand::RngExt as _;
 
-use super::super::super::cold::scan::scan_ranges;
-use super::super::super::rows::SegmentHome;
 use super::mutation::Mutation;
 use super::world::{Row, State, World};
+use crate::cold::scan::scan_ranges;
+use crate::rows::SegmentHome;
 
 impl World {
     fn report(&mut self, outcome: Result<(), String>) {

@@ -7,15 +7,15 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use uuid::Uuid;
 
-use super::super::super::cold::scan::scan_ranges;
-use super::super::super::keys::PartitionNumber;
-use super::super::super::rows::{RowMoves, Seal, SegmentHome};
 use super::super::rules::{
     Step, decide_import, decide_seal, exported_segments, first_own_segment, is_exportable, is_obsolete, needed_from,
 };
 use super::super::{PartitionMove, PartitionPlacement};
 use super::mutation::Mutation;
 use super::world::{Body, Catalog, GARBAGE_AGE, Message, OwnerId, Read, Row, SHARDS, State, World};
+use crate::cold::scan::scan_ranges;
+use crate::keys::PartitionNumber;
+use crate::rows::{RowMoves, Seal, SegmentHome};
 
 /// Messages in flight, above which old ones are lost.
 const MAX_MESSAGES: usize = 24;

@@ -7,11 +7,11 @@ use lockgate_log::store::Offset;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::super::super::keys::PartitionNumber;
-use super::super::super::partition::BucketSegment;
-use super::super::super::rows::{RowMoves, SegmentHome};
 use super::super::{PartitionMove, PartitionPlacement};
 use super::mutation::Mutation;
+use crate::keys::PartitionNumber;
+use crate::partition::BucketSegment;
+use crate::rows::{RowMoves, SegmentHome};
 
 pub(super) const SHARDS: u32 = 3;
 pub(super) const GARBAGE_AGE: u64 = 4;

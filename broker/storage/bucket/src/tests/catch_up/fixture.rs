@@ -29,12 +29,12 @@ use slatedb::{Db, FilterPolicy, Settings, WriteBatch};
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
-use super::super::super::clock::ClusterClock;
-use super::super::super::keys::{self, RetentionClass, SegmentPrefix, SegmentPrefixExtractor};
-use super::super::super::requests::{RequestCount, RequestKind, RequestStats, count_requests};
-use super::super::super::rows::SegmentRow;
-use super::super::super::{BucketSettings, Shard, ShardEnvironment};
 use super::super::{bucket_on, open_with, settings, store_of};
+use crate::clock::ClusterClock;
+use crate::keys::{self, RetentionClass, SegmentPrefix, SegmentPrefixExtractor};
+use crate::requests::{RequestCount, RequestKind, RequestStats, count_requests};
+use crate::rows::SegmentRow;
+use crate::{BucketSettings, Shard, ShardEnvironment};
 
 /// A store on which merges never read, so that files stay as they are.
 #[derive(Debug)]

@@ -11,12 +11,12 @@ use lockgate_log::store::conformance::{append, batch, read_all, wait_durable};
 use lockgate_log::store::{FlushTiming, PartitionOptions, StateEntry};
 use tokio::time::Instant;
 
-use super::super::super::keys::{self, RetentionClass, SegmentPrefix};
-use super::super::super::moves::loans::LoanAnswers;
-use super::super::super::{BucketSettings, LoanUsage, PartitionPlacement};
 use super::super::settings;
 use super::{Cluster, HOUR, assert_records, fill, manual_settings, record, small_segments, wait_until};
+use crate::keys::{self, RetentionClass, SegmentPrefix};
 use crate::limits::MIN_OBJECT_BYTES;
+use crate::moves::loans::LoanAnswers;
+use crate::{BucketSettings, LoanUsage, PartitionPlacement};
 
 #[tokio::test]
 async fn loan_shrinks_garbage_age_after_an_answer_of_the_durable_row() {

@@ -11,11 +11,11 @@ use lockgate_log::store::conformance::{append, batch, bytes_of, options, read_al
 use lockgate_log::store::{FlushTiming, Offset, PartitionOptions, ReadRange, StoreError};
 use tokio::sync::Notify;
 
-use super::super::super::keys;
-use super::super::super::writer::{WriteOp, WriteRoute};
-use super::super::super::{BucketSettings, Shard};
 use super::{Cluster, Handle, assert_records, fill, manual_settings, record, small_segments};
+use crate::keys;
 use crate::limits::{MAX_SHARD_RESPONSE_BYTES, MIN_OBJECT_BYTES};
+use crate::writer::{WriteOp, WriteRoute};
+use crate::{BucketSettings, Shard};
 
 pub(super) fn from(from: Offset) -> ReadRange {
     ReadRange { from, until: Offset::MAX, max_bytes: 1 << 30, at_least_one: true }

@@ -7,10 +7,10 @@ use lockgate_log::store::header::StoredBatchHeader;
 use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutPayload};
 
-use super::super::super::{CreatedPartition, Fault, OffsetSkip, SKIPPED_OFFSETS, ShardReport, check, repair};
 use super::*;
 use crate::object_reads::{get, list};
 use crate::tests::{NEVER_MOVED, NO_OFFSET_SKIP, WITH_CHECKSUMS, WITHOUT_CHECKSUMS};
+use crate::{CreatedPartition, Fault, OffsetSkip, SKIPPED_OFFSETS, ShardReport, check, repair};
 
 const END: Offset = 12;
 type Objects = BTreeMap<Path, Bytes>;

@@ -10,10 +10,10 @@ use lockgate_common::format::Format;
 use lockgate_log::store::conformance::{append, new_id, options, wait_durable};
 use lockgate_log::store::{FlushTiming, StateEntry, Store, StoreError};
 
-use super::super::super::keys::{self, ShardKey};
-use super::super::super::{PartitionMove, PartitionPlacement, Shard};
 use super::{Cluster, assert_records, fill, manual_settings, record, small_segments};
+use crate::keys::{self, ShardKey};
 use crate::limits::{MAX_SHARD_REQUEST_PARTITIONS, MAX_SHARD_RESPONSE_BYTES};
+use crate::{PartitionMove, PartitionPlacement, Shard};
 
 async fn rows(shard: &Shard) -> Vec<(ShardKey, Bytes)> {
     let mut scan = shard.context.db.scan(keys::shard()..).await.expect("scanned");
