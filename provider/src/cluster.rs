@@ -24,7 +24,6 @@ use crate::requests::{
 };
 pub use crate::shared_read::ReadError;
 
-/// A topic's metadata, as the brokers report it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicInfo {
     /// The topic id in Kafka's text form; `None` when the broker has no topic ids.
@@ -248,7 +247,6 @@ async fn read_namespace<A: ClusterAdmin + ?Sized>(admin: &A, prefix: &str) -> Re
 pub struct BrokerAdmin {
     client: Admin,
     is_lockgate: bool,
-    /// A queue for each kind of request. Its `call` sends one item together with those of concurrent calls.
     requests: BatchedRequests,
     passwords: PasswordRequests,
     cache: Arc<ClusterCache>,
@@ -256,7 +254,7 @@ pub struct BrokerAdmin {
     validations: Mutex<HashMap<NewTopic, Result<()>>>,
     /// Changes that the cluster has found valid for a group without configs.
     valid_group_changes: Mutex<HashSet<Vec<(String, ConfigChange)>>>,
-    /// Whether a denied read of a topic has been reported to the user. See [`Self::read_error`].
+    /// Whether a denied read of a topic has been reported to the user.
     is_denial_reported: AtomicBool,
     /// The cluster's response to the identity request, which is sent at the first use. `None` if the cluster is not
     /// Lockgate, or if the request failed.

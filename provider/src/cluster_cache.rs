@@ -3,7 +3,7 @@
 //! A list has only the objects that the provider's user may describe. An object that is missing from its list may
 //! therefore exist, and the caller has to ask the cluster for it by name.
 //!
-//! The configs of topics are large, so they are read in *pages*. A page covers [`NAMES_PER_PAGE`] consecutive topics in
+//! The configs of topics are large, so they are read in pages. A page covers [`NAMES_PER_PAGE`] consecutive topics in
 //! the order of their names, and is read when one of these topics is first needed. The same holds for groups.
 
 use std::collections::{BTreeMap, HashMap};
@@ -40,7 +40,6 @@ pub(crate) struct ClusterCache {
 }
 
 struct TopicList {
-    /// All topics by name.
     topics: BTreeMap<String, ListedTopic>,
     /// The topics' configs, in pages of [`NAMES_PER_PAGE`] topics.
     pages: Vec<SharedRead<ConfigPage>>,
@@ -54,16 +53,15 @@ struct GroupList {
 }
 
 struct ListedTopic {
-    /// The index of the page that has the topic's configs.
     page_index: usize,
     info: TopicInfo,
 }
 
-/// The configs of a page of topics. A config is *inherited* if it is not set on the topic itself. Inherited configs are
-/// usually the same for all topics, so the page stores them only once.
+/// The configs of a page of topics. Those that a topic inherits are usually the same for all topics, so the page stores
+/// them only once.
 #[derive(Default)]
 struct ConfigPage {
-    /// The inherited configs, by the name of the config.
+    /// By the name of the config.
     inherited: BTreeMap<String, ConfigEntry>,
     /// For each topic, its configs that differ from those in `inherited`, or the error of describing it.
     by_topic: BTreeMap<String, Result<Vec<ConfigEntry>>>,
@@ -217,7 +215,6 @@ async fn read_mirrors(client: &Admin) -> Result<BTreeMap<String, MirrorStatus>> 
     Ok(client.list_mirrors().await?.into_iter().map(|status| (status.name.clone(), status)).collect())
 }
 
-/// Reads the credentials of all users from the cluster, by user name.
 pub(crate) async fn read_users(client: &Admin) -> Result<BTreeMap<String, Vec<ScramCredential>>> {
     let users = client.describe_users(None).await?;
     users.into_iter().map(|(user, credentials)| Ok((user, credentials?))).collect()
@@ -296,7 +293,6 @@ impl ConfigPage {
         own_configs
     }
 
-    /// All configs of a topic of this page.
     fn configs_of(&self, topic: &str) -> Result<Vec<ConfigEntry>> {
         let Some(own_configs) = self.by_topic.get(topic) else {
             return Err(missing_answer("DescribeConfigs", topic));

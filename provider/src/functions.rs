@@ -38,10 +38,8 @@ const fn parameter(name: &'static str, description: &'static str) -> Parameter {
     Parameter { name, kind: Type::String, description }
 }
 
-/// `acl_id`: the import id of a `lockgate_acl`.
 pub struct AclId;
 
-/// The positions of the parameters in the signature.
 impl AclId {
     const PRINCIPAL_AT: usize = 0;
     const HOST_AT: usize = 1;
@@ -86,7 +84,6 @@ impl Function for AclId {
         let resource_type = parse_argument::<AclResourceType>(arguments, Self::RESOURCE_TYPE_AT)?;
         let pattern_type = parse_argument::<AclPatternType>(arguments, Self::PATTERN_TYPE_AT)?;
 
-        // The id is known only if all of its parts are.
         if let Some(principal) = arguments[Self::PRINCIPAL_AT].as_str()
             && let Some(host) = arguments[Self::HOST_AT].as_str()
             && let Some(operations) = operations
@@ -109,10 +106,8 @@ impl Function for AclId {
     }
 }
 
-/// `producer_acls`: the ACLs that a producer needs.
 pub struct ProducerAcls;
 
-/// The positions of the parameters in the signature.
 impl ProducerAcls {
     const PRINCIPAL_AT: usize = 0;
     const TOPIC_AT: usize = 1;
@@ -143,10 +138,8 @@ impl Function for ProducerAcls {
     }
 }
 
-/// `consumer_acls`: the ACLs that a consumer in a group needs.
 pub struct ConsumerAcls;
 
-/// The positions of the parameters in the signature.
 impl ConsumerAcls {
     const PRINCIPAL_AT: usize = 0;
     const TOPIC_AT: usize = 1;
@@ -180,10 +173,8 @@ impl Function for ConsumerAcls {
     }
 }
 
-/// `unmanaged_acls`: the ACLs of a cluster that no `lockgate_acl` of a list has.
 pub struct UnmanagedAcls;
 
-/// The positions of the parameters in the signature.
 impl UnmanagedAcls {
     const ACLS_AT: usize = 0;
     const RESOURCES_AT: usize = 1;
@@ -240,7 +231,6 @@ impl Function for UnmanagedAcls {
     }
 }
 
-/// The elements of a list that are not null.
 fn elements<T: TypedValue>(list: &Value) -> impl Iterator<Item = T> {
     let elements = list.as_list().unwrap_or_default();
     elements.iter().filter(|element| !element.is_null()).cloned().map(T::from_value)

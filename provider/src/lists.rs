@@ -1,7 +1,6 @@
 //! Resource identities and list resources, for the objects of a cluster and of Kafka Connect.
 //!
-//! An *identity* is the set of attributes by which an `import` block can name an object. A *list resource* gives
-//! `terraform query` the import ids of all objects of one type. For a cluster, those are the objects that
+//! A list gives `terraform query` the import ids of all objects of one type. For a cluster, those are the objects that
 //! `lockgate export terraform` writes.
 
 use std::collections::BTreeSet;
@@ -70,7 +69,6 @@ pub(crate) fn lists(session: &Session) -> Vec<Arc<dyn ListResource>> {
 struct ExportList {
     session: Session,
     type_name: &'static str,
-    /// The attributes that identify an object of this type.
     identity: &'static [IdentityAttribute],
 }
 
@@ -111,7 +109,6 @@ impl ListResource for ExportList {
                 };
                 Ok(export::quota_import_id(&entity))
             }
-            // All other types have one identifying attribute, which is their import id.
             _ => {
                 let attribute_name = self.identity[0].name();
                 Ok(text(attribute_name).unwrap_or_default().to_owned())
@@ -130,7 +127,6 @@ impl ListResource for ExportList {
     }
 }
 
-/// The objects of one resource type.
 #[derive(Default)]
 struct Listing {
     import_ids: Vec<String>,
@@ -139,7 +135,6 @@ struct Listing {
 }
 
 impl ExportList {
-    /// Names this list in messages.
     fn subject(&self) -> String {
         format!("the list of {}", self.type_name)
     }
@@ -168,7 +163,6 @@ impl ExportList {
             Some(Diagnostic::warning(format!("Not in {subject}"), notes.join("\n")))
         };
 
-        // The file has a block for each object, with its resource type and import id.
         let blocks = file.blocks.into_iter().filter(|block| block.kind == self.type_name);
         Ok(Listing { import_ids: blocks.map(|block| block.id).collect(), warning })
     }
@@ -204,10 +198,7 @@ impl ExportList {
     }
 }
 
-/// Parses the identity of an ACL. Its *scope* is all parts of an ACL except the operation.
 fn acl_scope(identity: &Value) -> Result<AclScope, String> {
-    // The parser of import ids turns the identity into a scope. An import id must name operations, which an identity
-    // does not have, so `All` is a placeholder for them.
     let part = |name, default| acl_id::encode(identity.attr(name).as_str().unwrap_or(default));
     let parts = [
         part("principal", ""),

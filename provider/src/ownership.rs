@@ -31,7 +31,8 @@ use lockgate_client::Secret;
 use lockgate_tfplugin::PrivateState;
 use tokio::sync::OwnedMutexGuard;
 
-/// The key of the objects to keep in the private state of a planned removal.
+/// The key of the *kept objects* in the private state: by this list, a plan tells the deletion of a resource what it
+/// must leave in the cluster.
 const KEPT_OBJECTS: &str = "kept";
 
 /// Names of objects, unique in the cluster.
@@ -48,7 +49,7 @@ pub(crate) struct PlannedCreation {
 #[derive(Clone, Default)]
 pub(crate) struct Ownership {
     state: Arc<Mutex<OwnershipState>>,
-    /// A lock for each object, by its name. See [`Self::lock_object`].
+    /// See [`Self::lock_object`].
     locks: Arc<Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>>,
 }
 
@@ -74,7 +75,6 @@ struct OwnershipState {
     // The signs of what Terraform is using this process for.
     /// A resource was refreshed, which happens only in a plan.
     has_refreshed: bool,
-    /// A resource was applied.
     has_applied: bool,
     /// The process serves several plans and applies.
     is_reused: bool,
@@ -118,7 +118,6 @@ impl Ownership {
         *self.lock_state() = OwnershipState::default();
     }
 
-    /// Notes that the process serves several plans and applies.
     pub(crate) fn set_reused(&self) {
         self.lock_state().is_reused = true;
     }
@@ -202,7 +201,6 @@ impl Ownership {
         credentials.iter().find_map(|name| state.planned_passwords.get(name)).cloned()
     }
 
-    /// Whether one of these objects is planned to be removed.
     pub(crate) fn is_removal_planned(&self, objects: &ObjectNames) -> bool {
         let state = self.lock_state();
         objects.iter().any(|object| state.planned_removals.contains(object))

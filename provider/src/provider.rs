@@ -19,7 +19,6 @@ use crate::resources::{
 };
 use crate::session::Session;
 
-/// The Lockgate provider.
 #[derive(Default)]
 pub struct LockgateProvider {
     session: Session,

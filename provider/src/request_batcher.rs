@@ -31,7 +31,6 @@ impl BatchItem for String {}
 /// The result of each item of a request, in the order of the items. The outer result fails when the whole request did.
 pub(crate) type BatchResults<A> = Result<Vec<Result<A>>>;
 
-/// A function that sends one request with these items.
 type SendBatch<I, A> = dyn Fn(Vec<I>) -> Pin<Box<dyn Future<Output = BatchResults<A>> + Send>> + Send + Sync;
 
 /// Batches the calls of one kind of request. Each call sends an item `I` and gets an answer `A`.
@@ -62,12 +61,10 @@ enum SendingTask {
 
 struct QueuedCall<I, A> {
     item: I,
-    /// Delivers the item's result to the waiting caller.
     result: oneshot::Sender<Result<A>>,
 }
 
 impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
-    /// `send` makes one request of the items it is given.
     pub(crate) fn new<F, Fut>(limit: usize, send: F) -> Self
     where
         F: Fn(Vec<I>) -> Fut + Send + Sync + 'static,
@@ -162,7 +159,6 @@ impl<I: BatchItem, A> CallQueue<I, A> {
             batch.push(call);
         }
 
-        // The postponed calls go back to the front of the queue.
         postponed_calls.append(&mut self.calls);
         self.calls = postponed_calls;
 

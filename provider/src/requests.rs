@@ -30,7 +30,6 @@ const MAX_ACLS: usize = 500;
 /// The most users in a request. Each password is hashed first, which takes some milliseconds.
 pub(crate) const MAX_USERS: usize = 50;
 
-/// A batcher for each kind of request.
 pub(crate) struct BatchedRequests {
     pub(crate) describe_topics: RequestBatcher<String, Option<TopicInfo>>,
     pub(crate) describe_configs: RequestBatcher<ConfigResource, Vec<ConfigEntry>>,
@@ -50,7 +49,6 @@ pub(crate) struct BatchedRequests {
     pub(crate) alter_users: RequestBatcher<UserAlteration, ()>,
 }
 
-/// The name of a topic to delete.
 pub(crate) struct TopicDeletion(pub(crate) String);
 
 /// Operations of one scope whose ACLs are created or deleted.
@@ -65,16 +63,13 @@ type OperationResults = Vec<Result<()>>;
 /// Credentials of one user that must not exist yet.
 pub(crate) struct UserCreation {
     pub(crate) user: String,
-    /// The credentials to create.
     pub(crate) set: Vec<ScramUpsert>,
 }
 
 /// Changes of one user's credentials.
 pub(crate) struct UserAlteration {
     pub(crate) user: String,
-    /// The credentials to create or replace.
     pub(crate) set: Vec<ScramUpsert>,
-    /// The mechanisms whose credentials are deleted.
     pub(crate) delete: Vec<ScramMechanism>,
 }
 
@@ -293,7 +288,6 @@ async fn describe_configs(client: Admin, resources: Vec<ConfigResource>) -> Batc
     Ok(listed_results_in_order(&resources, results, "DescribeConfigs"))
 }
 
-/// The configs of each topic, by its name.
 pub(crate) async fn topic_configs(
     client: &Admin,
     names: &[String],

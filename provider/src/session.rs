@@ -72,7 +72,6 @@ pub trait ClusterConnector: Send + Sync {
     }
 }
 
-/// An open connection to the cluster.
 #[derive(Clone)]
 pub struct ClusterConnection {
     pub admin: Arc<dyn ClusterAdmin>,
@@ -100,7 +99,6 @@ impl Default for ConnectionTimeouts {
     }
 }
 
-/// The error of everything that needs a cluster when the provider block has none.
 fn no_cluster_error() -> Error {
     let sentence = "No cluster is configured. Set cluster in the provider block (or LOCKGATE_CLUSTER), or \
          bootstrap_servers (or LOCKGATE_BOOTSTRAP_SERVERS) with tls and sasl.";
@@ -201,9 +199,7 @@ pub struct Session {
     /// The causes of the errors and warnings that were already reported. See `is_first_report`.
     reported: Arc<SyncMutex<HashSet<String>>>,
     ownership: Ownership,
-    /// Checks config changes for a loss of records.
     pub(crate) records: Arc<RecordGuard>,
-    /// Knows which refusals of a broker another planned change may resolve.
     pub(crate) refusals: Arc<Refusals>,
     /// The Kafka Connect client. `None` until the provider is configured.
     connect: Arc<SyncMutex<Option<ConnectSetup>>>,
@@ -216,7 +212,7 @@ enum SessionConfig {
     Unconfigured,
     /// The provider block has a value that is known only after apply.
     Unknown,
-    /// The provider block names no cluster.
+    /// The provider block names no cluster, which only some resources need.
     WithoutCluster(ConnectionTimeouts),
     Known(Arc<ConfiguredCluster>),
 }
@@ -252,13 +248,11 @@ impl Session {
         self.ownership.reset();
     }
 
-    /// The provider's configuration depends on a value that is known only after apply.
     pub async fn configure_unknown(&self) {
         *self.config.write().await = SessionConfig::Unknown;
         self.ownership.reset();
     }
 
-    /// The provider block names no cluster, which only some resources need.
     pub async fn configure_without_cluster(&self, timeouts: ConnectionTimeouts) {
         *self.config.write().await = SessionConfig::WithoutCluster(timeouts);
         self.ownership.reset();
@@ -268,7 +262,7 @@ impl Session {
         *self.connect.lock().expect("the lock is not poisoned") = Some(setup);
     }
 
-    /// Returns the client for Kafka Connect, as `configure_connect` stored it, or `Ok(None)` before that. This opens no connection.
+    /// The client for Kafka Connect, or `Ok(None)` before the provider is configured. This opens no connection.
     pub(crate) fn connect(&self) -> ConnectSetup {
         self.connect.lock().expect("the lock is not poisoned").clone().unwrap_or(Ok(None))
     }
@@ -282,7 +276,6 @@ impl Session {
         }
     }
 
-    /// The objects that several resources of this configuration need.
     pub(crate) fn ownership(&self) -> &Ownership {
         &self.ownership
     }
@@ -494,8 +487,8 @@ impl Session {
         ))
     }
 
-    /// The error for a change without a connection. Only the first such error has the cause, and later ones refer to it.
-    /// `what` completes the sentence "Could not …".
+    /// The error for a change without a connection. Only the first such error has the cause, and later ones refer to
+    /// it.
     pub fn change_error(&self, what: &str, failure: &ConnectionFailure) -> Diagnostic {
         let summary = failure.summary();
         match self.connection_error_once(failure) {

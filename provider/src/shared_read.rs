@@ -73,7 +73,6 @@ impl<T> SharedRead<T> {
         }
     }
 
-    /// Makes the next call read again.
     pub(crate) fn invalidate(&self) {
         *self.current.lock().expect("the lock is not poisoned") = ReadAttempt::new();
     }

@@ -132,7 +132,6 @@ impl ConnectClient {
         }
     }
 
-    /// One attempt of [`Self::call`], at one worker.
     async fn call_worker(
         &self,
         url: &Url,

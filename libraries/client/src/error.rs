@@ -79,7 +79,6 @@ pub enum Error {
     /// Producing or consuming cannot go on.
     #[error("Stopped while {what}: {reason}.")]
     Failed { what: String, reason: String },
-    /// The broker answered with an error.
     #[error("{0}")]
     Broker(#[from] BrokerError),
 
@@ -167,7 +166,6 @@ fn new_permission_hint(place: &str, reason: &str) -> String {
     format!(" A permission that was just granted can take {} to apply.", duration::format(delay))
 }
 
-/// An error that the broker answered, with its message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerError {
     pub code: ErrorCode,
@@ -265,8 +263,7 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-/// The details that turn a low-level error into a useful message. The error comes from a connection, or from krafka, the
-/// library for producers and consumers.
+/// The details that turn a low-level error into a useful message. The error comes from a connection, or from krafka.
 pub(crate) struct ErrorContext<'a> {
     pub(crate) server: &'a str,
     /// What was being done, such as the name of a request.
@@ -375,7 +372,6 @@ fn closing_advice(tried: &[(String, String)]) -> &'static str {
      says so. One of a cluster closes connections while it has no controller, as in an outage of the bucket; its /readyz has the reason."
 }
 
-/// Lists the servers that were tried, each with the cause of its failure.
 fn join(tried: &[(String, String)]) -> String {
     tried.iter().map(|(server, cause)| format!("{server} ({cause})")).collect::<Vec<_>>().join(", ")
 }

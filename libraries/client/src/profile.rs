@@ -27,7 +27,6 @@ use crate::tunnel::SharedSshSession;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Lets a client connect to any IP address.
 const ANY_ADDRESS: AddressFilter = |_| true;
 /// The index of the login that is tried first.
 pub(crate) const FIRST_ATTEMPT: usize = 0;
@@ -380,8 +379,8 @@ impl Profile {
         }
     }
 
-    /// The login that the local proxy performs in place of krafka, the library of producers and consumers. `None` if there is
-    /// no login, or if it has a password, which krafka handles itself.
+    /// The login that the local proxy performs in place of krafka. `None` if there is no login, or if it has a
+    /// password, which krafka handles itself.
     ///
     /// Kerberos needs the proxy, because krafka lacks it. Tokens and AWS IAM use it too, so that they are implemented only once.
     pub(crate) fn relayed_login(&self) -> Option<&Login> {

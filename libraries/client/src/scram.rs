@@ -109,7 +109,6 @@ impl FromStr for ScramMechanism {
     }
 }
 
-/// The client's state during one login.
 pub(crate) struct ScramClient {
     mechanism: ScramMechanism,
     password: Secret,

@@ -42,7 +42,6 @@ pub struct Settings {
     pub connect_timeout: Option<Duration>,
     /// Bound on one request.
     pub request_timeout: Option<Duration>,
-    /// Whether consumers see records of open and aborted transactions.
     pub isolation_level: Option<IsolationLevel>,
 }
 
@@ -98,7 +97,6 @@ impl AdminUser {
 }
 
 impl TlsSettings {
-    /// Whether these settings say which CAs to trust.
     pub(crate) fn has_ca(&self) -> bool {
         self.ca_pem.is_some() || self.ca_file.is_some() || self.system_ca
     }
@@ -206,7 +204,6 @@ impl Settings {
         Ok(url.map(|url| url.with_aws_identity(self.aws.clone())))
     }
 
-    /// Whether neither a cluster URL nor bootstrap servers are set.
     pub fn is_empty(&self) -> bool {
         self.cluster.is_none() && self.bootstrap_servers.is_none()
     }
@@ -218,7 +215,6 @@ fn clean_variable(value: &str) -> Option<String> {
     if value.is_empty() { None } else { Some(value.to_owned()) }
 }
 
-/// Whether a consumer sees the records of open and aborted transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsolationLevel {
     ReadUncommitted,

@@ -59,7 +59,6 @@ impl FromStr for TimeArgument {
 }
 
 struct ParsedDate {
-    /// Milliseconds since 1970.
     time_ms: i64,
     /// Whether a time of day was given without a zone.
     lacks_zone: bool,

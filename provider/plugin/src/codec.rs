@@ -52,7 +52,6 @@ pub(super) enum Origin {
     State,
 }
 
-/// Encodes and decodes the objects of one schema.
 pub(super) struct Codec {
     pub(super) schema: Schema,
     value_type: Type,

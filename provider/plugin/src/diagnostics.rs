@@ -22,26 +22,22 @@ pub enum PathStep {
 pub struct AttributePath(Vec<PathStep>);
 
 impl AttributePath {
-    /// The path of a top-level attribute.
     pub fn root(name: &str) -> Self {
         Self(vec![PathStep::Attribute(name.to_owned())])
     }
 
-    /// The path of an attribute of the object at this path.
     #[must_use]
     pub fn attribute(mut self, name: &str) -> Self {
         self.0.push(PathStep::Attribute(name.to_owned()));
         self
     }
 
-    /// The path of an element of the map at this path.
     #[must_use]
     pub fn key(mut self, key: &str) -> Self {
         self.0.push(PathStep::Key(key.to_owned()));
         self
     }
 
-    /// The path of an element of the list at this path.
     #[must_use]
     pub fn index(mut self, index: i64) -> Self {
         self.0.push(PathStep::Index(index));
@@ -123,7 +119,6 @@ impl Diagnostic {
     }
 }
 
-/// The errors and warnings of one call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Diagnostics(Vec<Diagnostic>);
 

@@ -3,7 +3,6 @@
 use super::proto::tfplugin6 as wire;
 use super::{Type, Value};
 
-/// A parameter.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Parameter {
     pub name: &'static str,
@@ -11,7 +10,6 @@ pub struct Parameter {
     pub description: &'static str,
 }
 
-/// The parameters and the result of a function.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Signature {
     /// A description of one line.
@@ -44,7 +42,6 @@ impl Signature {
     }
 }
 
-/// Why the arguments of a call are invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FunctionError {
     /// The index of the invalid argument, from 0.

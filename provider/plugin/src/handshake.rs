@@ -12,7 +12,6 @@ pub(super) const PROTOCOL_VERSION: u32 = 6;
 const COOKIE_KEY: &str = "TF_PLUGIN_MAGIC_COOKIE";
 const COOKIE_VALUE: &str = "d602bf8f470bc67ca7faa0386276bbdd4330efaf76d1a219cb4d6991ca9872b2";
 
-/// Why the program cannot serve.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum HandshakeError {
     #[error(
@@ -31,7 +30,6 @@ pub(super) enum HandshakeError {
     NoClientCertificate,
 }
 
-/// The environment variables that Terraform starts a plugin with.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct PluginEnvironment {
     /// The client certificate of this Terraform process.
@@ -41,7 +39,6 @@ pub(super) struct PluginEnvironment {
 }
 
 impl PluginEnvironment {
-    /// Reads the environment through `var`.
     pub(super) fn read(var: impl Fn(&str) -> Option<String>) -> Result<Self, HandshakeError> {
         if var(COOKIE_KEY).as_deref() != Some(COOKIE_VALUE) {
             return Err(HandshakeError::NotStartedByTerraform);

@@ -1,7 +1,7 @@
 //! Resource identities, and the lists by which `terraform query` finds resources.
 //!
-//! An *identity* is an object of a few attributes that identifies a resource. An *import id* identifies it as one string.
-//! A list is sent to Terraform as a stream of *events*, one for each resource.
+//! An *identity* is an object of a few attributes by which an `import` block can name a resource. An import id names it
+//! as one string. A list is sent to Terraform as a stream of events, one for each resource.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,7 +19,6 @@ use super::{Attribute, Diagnostic, Diagnostics, DynResource, PrivateState, Type,
 /// Defines the identity of one type of resource, and lists the existing resources of that type.
 #[async_trait]
 pub trait ListResource: Send + Sync + 'static {
-    /// The type name of the resource that is listed.
     fn type_name(&self) -> &'static str;
 
     fn identity_attributes(&self) -> Vec<Attribute>;

@@ -11,7 +11,6 @@ use super::{Number, Type, Value};
 /// An attribute of a model.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Field<T> {
-    /// Not set.
     #[default]
     Null,
     /// Known only after apply.
@@ -32,7 +31,6 @@ impl<T> Field<T> {
         if let Self::Known(value) = self { Some(value) } else { None }
     }
 
-    /// Replaces an unknown value with null.
     #[must_use]
     pub fn known_or_null(self) -> Self {
         if self.is_unknown() { Self::Null } else { self }
@@ -164,7 +162,6 @@ impl From<i64> for Field<Number> {
     }
 }
 
-/// A `Vec` is a Terraform list.
 impl<T: TypedValue> TypedValue for Vec<T> {
     fn value_type() -> Type {
         Type::List(Box::new(T::value_type()))
@@ -192,7 +189,6 @@ impl<T> FromIterator<T> for Field<Vec<T>> {
     }
 }
 
-/// A `BTreeMap` is a Terraform map.
 impl<T: TypedValue> TypedValue for BTreeMap<String, T> {
     fn value_type() -> Type {
         Type::Map(Box::new(T::value_type()))

@@ -54,7 +54,6 @@ impl<M> ResourceOutcome<M> {
         Self { state, private, diagnostics: Diagnostics::new() }
     }
 
-    /// The resource does not exist any more.
     pub fn deleted() -> Self {
         Self::new(None, PrivateState::default())
     }
@@ -73,7 +72,6 @@ impl<M: TypedValue> ResourceOutcome<M> {
     }
 }
 
-/// A type of managed resource.
 #[async_trait]
 pub trait Resource: Send + Sync + 'static {
     /// The struct with the schema's attributes. It holds a configuration, a plan or a state.
@@ -213,7 +211,6 @@ impl<R: Resource> DynResource for R {
     }
 }
 
-/// A type of data source.
 #[async_trait]
 pub trait DataSource: Send + Sync + 'static {
     /// The struct with the schema's attributes. It holds a configuration or a state.
@@ -265,7 +262,6 @@ impl<D: DataSource> DynDataSource for D {
     }
 }
 
-/// A provider: its configuration, its types of resources and data sources, and its functions.
 #[async_trait]
 pub trait Provider: Send + Sync + 'static {
     /// The attributes of the provider block.

@@ -59,12 +59,10 @@ impl Attribute {
         }
     }
 
-    /// An attribute that must be in the configuration.
     pub fn required(name: &'static str, kind: Type, description: &'static str) -> Self {
         Self { required: true, ..Self::new(name, AttributeShape::Plain(kind), description) }
     }
 
-    /// An attribute that may be in the configuration.
     pub fn optional(name: &'static str, kind: Type, description: &'static str) -> Self {
         Self { optional: true, ..Self::new(name, AttributeShape::Plain(kind), description) }
     }
@@ -79,22 +77,18 @@ impl Attribute {
         Self { optional: true, ..Self::new(name, AttributeShape::Nested(NestingMode::Single, attributes), description) }
     }
 
-    /// One object that must be in the configuration.
     pub fn required_nested(name: &'static str, attributes: Vec<Self>, description: &'static str) -> Self {
         Self { required: true, optional: false, ..Self::nested(name, attributes, description) }
     }
 
-    /// A list of objects that may be in the configuration.
     pub fn optional_list(name: &'static str, attributes: Vec<Self>, description: &'static str) -> Self {
         Self { optional: true, ..Self::new(name, AttributeShape::Nested(NestingMode::List, attributes), description) }
     }
 
-    /// A list of objects that the provider sets.
     pub fn computed_list(name: &'static str, attributes: Vec<Self>, description: &'static str) -> Self {
         Self { computed: true, ..Self::new(name, AttributeShape::Nested(NestingMode::List, attributes), description) }
     }
 
-    /// A map of objects that must be in the configuration.
     pub fn required_map(name: &'static str, attributes: Vec<Self>, description: &'static str) -> Self {
         Self { required: true, ..Self::new(name, AttributeShape::Nested(NestingMode::Map, attributes), description) }
     }
@@ -213,7 +207,6 @@ impl Attribute {
         }
     }
 
-    /// The type of its values.
     pub fn value_type(&self) -> Type {
         match &self.shape {
             AttributeShape::Plain(kind) => kind.clone(),
@@ -272,12 +265,10 @@ fn nested_type_on_wire(nesting: NestingMode, attributes: &[Attribute]) -> wire::
     wire::schema::Object { attributes, nesting: nesting.into() }
 }
 
-/// The type of an object with these attributes.
 pub(super) fn object_type(attributes: &[Attribute]) -> Type {
     Type::Object(attributes.iter().map(|attribute| (attribute.name.to_owned(), attribute.value_type())).collect())
 }
 
-/// The attributes of a provider, resource or data source.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schema {
     pub(super) version: i64,
@@ -299,7 +290,6 @@ impl Schema {
         &self.attributes
     }
 
-    /// The type of the whole object.
     pub fn value_type(&self) -> Type {
         object_type(&self.attributes)
     }

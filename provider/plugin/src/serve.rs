@@ -40,7 +40,6 @@ const PARENT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Passes connections to the gRPC server after their TLS handshake.
 type ConnectionSender = mpsc::Sender<io::Result<TlsStream<UnixStream>>>;
 
-/// Why the plugin could not serve.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     #[error(transparent)]
@@ -156,7 +155,6 @@ async fn accept_connections(
     }
 }
 
-/// Does the TLS handshake of a new connection, and passes the connection to the server if it succeeds.
 async fn complete_tls_handshake(stream: UnixStream, acceptor: TlsAcceptor, connections: ConnectionSender) {
     match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => {

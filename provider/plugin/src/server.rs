@@ -3,9 +3,8 @@
 //! There are two kinds of errors. A [`Diagnostic`] is meant for the user, and is part of a successful response. A [`Status`]
 //! fails the RPC, and means that the request or the provider itself is faulty.
 //!
-//! A null state stands for a resource that does not exist: the prior state of a create, or the planned state of a delete.
-//! The *private state* is data that Terraform stores with a resource and never shows. An *identity* is an object of a few
-//! attributes that identifies a resource.
+//! A null state stands for a resource that does not exist: the prior state of a create, or the planned state of a
+//! delete.
 //!
 //! Our copy of the protocol uses some request types, such as `ReadDataSourceRequest`, for several RPCs.
 
@@ -128,7 +127,6 @@ enum ImportOutcome {
     Refused(Diagnostics),
 }
 
-/// Serves a provider.
 pub(super) struct GrpcProvider {
     provider: Box<dyn DynProvider>,
     codec: Codec,
@@ -187,7 +185,6 @@ impl GrpcProvider {
         self.resources.get(name).ok_or_else(|| Status::invalid_argument(format!("unknown resource type {name:?}")))
     }
 
-    /// Looks up the entry that defines the identities and lists of a resource type.
     fn list(&self, name: &str) -> Result<&ListEntry, Status> {
         self.lists.get(name).ok_or_else(|| Status::invalid_argument(format!("{name:?} has no identity")))
     }
@@ -253,7 +250,6 @@ pub(super) fn encoded(result: Result<DynamicValue, WireError>) -> Result<Option<
     })
 }
 
-/// An object, or `None` for one that does not exist.
 fn not_null(object: Value) -> Option<Value> {
     if object.is_null() { None } else { Some(object) }
 }

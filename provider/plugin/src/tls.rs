@@ -21,7 +21,6 @@ pub(crate) fn ring_provider() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// Why no TLS configuration could be made.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TlsError {
     #[error("PLUGIN_CLIENT_CERT is not a PEM certificate: {0}")]

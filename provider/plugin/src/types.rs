@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-/// The type of an attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Type {
     Bool,
@@ -19,17 +18,14 @@ pub enum Type {
 }
 
 impl Type {
-    /// A set of strings.
     pub fn string_set() -> Self {
         Self::Set(Box::new(Self::String))
     }
 
-    /// A list of strings.
     pub fn string_list() -> Self {
         Self::List(Box::new(Self::String))
     }
 
-    /// A map from strings to strings.
     pub fn string_map() -> Self {
         Self::Map(Box::new(Self::String))
     }
@@ -51,7 +47,6 @@ impl Type {
         }
     }
 
-    /// The JSON form as bytes, for a message of the protocol.
     pub(super) fn to_wire(&self) -> Vec<u8> {
         self.to_json().to_string().into_bytes()
     }

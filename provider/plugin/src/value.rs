@@ -41,7 +41,6 @@ impl std::fmt::Display for Number {
 /// A value of some [`Type`](super::Type).
 #[derive(Debug, Clone, PartialEq, PartialOrd)]
 pub enum Value {
-    /// Not set.
     Null,
     /// Known only after apply.
     Unknown,
@@ -65,7 +64,6 @@ impl Value {
         Self::List(elements)
     }
 
-    /// A set of strings.
     pub fn string_set<S: Into<String>>(elements: impl IntoIterator<Item = S>) -> Self {
         Self::set(elements.into_iter().map(|s| Self::String(s.into())).collect())
     }

@@ -54,7 +54,6 @@ impl AwsConfig {
                 ));
             }
         } else if !matches!(self.role_arn, Field::Unknown) {
-            // No role is set, so the attributes that describe how to assume one must not be set either.
             for (name, field) in [("external_id", &self.external_id), ("session_name", &self.session_name)] {
                 if non_empty(field).is_some() {
                     errors.push(invalid(name, "It needs aws.role_arn."));

@@ -208,7 +208,6 @@ fn timeout_attributes() -> Vec<Attribute> {
     ]
 }
 
-/// The settings of a provider block and its environment.
 pub(crate) enum ProviderSettings {
     /// The connection depends on a value that is known only after apply.
     Unknown,
@@ -344,7 +343,6 @@ fn ssh_tunnel(ssh: &SshConfig) -> SshTunnel {
     }
 }
 
-/// Returns an error for each SSH host or jump host whose address cannot be parsed.
 fn invalid_ssh_hosts(config: &ProviderConfig) -> Vec<Diagnostic> {
     let Some(ssh) = config.ssh.known() else { return Vec::new() };
 
@@ -401,7 +399,6 @@ fn configured_timeout(
     text.map(|text| parse_timeout(name, &text)).transpose()
 }
 
-/// Parses an attribute of `timeouts`.
 fn parse_timeout(name: &str, text: &str) -> Result<Duration, Diagnostic> {
     parse_duration(text).map_err(|problem| {
         let path = AttributePath::root("timeouts").attribute(name);

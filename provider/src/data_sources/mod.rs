@@ -32,7 +32,6 @@ use crate::session::{ClusterConnection, PlanConnection, Session};
 pub(crate) trait Query: Send + Sync + 'static {
     const TYPE_NAME: &'static str;
 
-    /// The attributes of the schema.
     type Model: TypedValue + Send + Sync;
 
     fn schema() -> Schema;

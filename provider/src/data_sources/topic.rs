@@ -82,7 +82,6 @@ impl Query for TopicQuery {
     }
 }
 
-/// The attributes that `lockgate_topics` also has for each topic.
 pub(super) fn info_attributes() -> Vec<Attribute> {
     vec![
         Attribute::computed("topic_id", Type::String, "The topic id, assigned by the cluster."),

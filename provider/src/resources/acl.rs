@@ -1,13 +1,8 @@
 //! `lockgate_acl`: the ACLs of one principal on one resource pattern, one for each operation that the resource lists.
 //!
-//! A resource owns only the operations that it lists. It does not show, change or delete other operations on the same pattern.
-//! If several resources list an operation, its ACL is deleted only when the last of these resources stops listing it.
-//!
-//! A *scope* is all parts of an ACL except its operation. Each ACL is an *object* of [`crate::ownership`], which tracks the
-//! resources that list it: its *holders*.
-//!
-//! Terraform stores a hidden *private state* with each resource. [`private_state`] puts the cluster's id there, and a plan
-//! uses it to tell a deletion which ACLs to keep.
+//! A resource owns only the operations that it lists. It does not show, change or delete other operations on the same
+//! pattern. If several resources list an operation, its ACL is deleted only when the last of these resources stops
+//! listing it; see [`crate::ownership`].
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -45,7 +40,6 @@ model! {
     }
 }
 
-/// An [`AclModel`] in the client's types.
 struct ParsedAcls {
     scope: AclScope,
     operations: BTreeSet<AclOperation>,
@@ -244,7 +238,6 @@ impl Resource for AclResource {
     }
 }
 
-/// The change that an apply makes to one resource.
 enum AclChange {
     Create { planned: AclModel },
     Update { prior: AclModel, planned: AclModel },
@@ -407,7 +400,6 @@ impl AclResource {
         let operations_to_create: Vec<_> = planned_operations.difference(&own_operations).copied().collect();
         if !operations_to_create.is_empty() {
             let results = connection.admin.create_acls(scope, &operations_to_create).await;
-            // `failures` keeps the errors.
             let created_operations = failures.take_successes(&operations_to_create, results);
             own_operations.extend(created_operations);
         }
@@ -475,7 +467,6 @@ impl AclModel {
         Ok(operations.into_iter().map(|operation| scope.acl(operation)).collect())
     }
 
-    /// The scope and operations of a state or plan.
     fn parse(&self) -> Result<ParsedAcls, Diagnostic> {
         let invalid = |reason: String| Diagnostic::error("The state of an ACL cannot be read", reason);
         let scope = AclScope {
@@ -538,7 +529,6 @@ fn keep_prior_spelling(plan: &mut ResourcePlan<AclModel>) {
     }
 }
 
-/// Whether both texts are spellings of the same value of `T`.
 fn is_same<T: FromStr + PartialEq>(one: &Field<String>, other: &Field<String>) -> bool {
     match (one.text().parse::<T>(), other.text().parse::<T>()) {
         (Ok(one), Ok(other)) => one == other,
@@ -674,7 +664,6 @@ pub(crate) fn enum_errors(
     diagnostics
 }
 
-/// The error for an invalid operation.
 pub(crate) fn operation_error(attribute: &str, found: &str) -> Option<Diagnostic> {
     check_enum(attribute, found, AclOperation::ALL, AclOperation::name)
 }
@@ -708,7 +697,6 @@ fn operations_errors(operations: &Field<StringSet>) -> Diagnostics {
     diagnostics
 }
 
-/// Explains why a principal is invalid, if it is.
 pub(crate) fn principal_problem(principal: &str) -> Option<String> {
     match principal.split_once(':') {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() => None,

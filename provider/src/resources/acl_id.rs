@@ -55,7 +55,6 @@ fn parse_at(parts: &[&str], position: usize) -> Option<(AclScope, BTreeSet<AclOp
     Some((scope, operations))
 }
 
-/// Encodes a text as one part of an id.
 pub(crate) fn encode(text: &str) -> String {
     text.replace('%', "%25").replace('|', "%7C")
 }

@@ -1,10 +1,7 @@
 //! The managed resources, and what they have in common.
 //!
-//! The *private state* is data that Terraform stores with a resource and never shows. Resources keep their cluster's id there,
-//! to notice when the provider is pointed at another cluster. A parameter `what` completes a message such as "Could not …".
-//!
-//! An *object* is something in the cluster, such as an ACL, that several resources may list. The *kept objects* are a list in
-//! the private state, by which a plan tells the deletion of a resource what it must leave in the cluster.
+//! Resources keep their cluster's id in their private state, to notice when the provider is pointed at another cluster.
+//! A parameter `what` completes a message such as "Could not …".
 
 pub(crate) mod acl;
 pub(crate) mod acl_id;
@@ -60,9 +57,7 @@ const CLUSTER_ID: &str = "cluster_id";
 
 /// A resource is in another cluster than the one that the provider is connected to.
 struct ClusterMismatch {
-    /// The id of the resource's cluster, from its private state.
     expected: String,
-    /// The id of the cluster that the provider is connected to.
     actual: String,
     /// The bootstrap servers of that connection, separated by commas.
     servers: String,
@@ -268,13 +263,11 @@ fn read_error(what: &str, error: &ReadError) -> Option<Diagnostic> {
     }
 }
 
-/// The error for an attribute whose value is not one of `allowed`.
 fn enum_error(attribute: &str, found: &str, allowed: &[&str]) -> Diagnostic {
     let detail = format!("{attribute} is {found:?}, and must be one of: {}.", allowed.join(", "));
     invalid_attribute(attribute, detail)
 }
 
-/// The error for an attribute with an invalid value.
 pub(crate) fn invalid_attribute(attribute: &str, detail: impl Into<String>) -> Diagnostic {
     Diagnostic::error(format!("Invalid {attribute}"), detail).at(AttributePath::root(attribute))
 }

@@ -1,7 +1,6 @@
 //! `lockgate_namespace`: the names that begin with one prefix and belong to one team, with their owners, limits and rules.
 //!
-//! A *model* holds Terraform's attributes, which may be null or unknown. A *spec* holds the same settings in the types that
-//! the brokers accept. A plan sends its change as a dry run, to show the brokers' warnings before the apply.
+//! A plan sends its change as a dry run, to show the brokers' warnings before the apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,14 +55,12 @@ model! {
     }
 }
 
-/// Whether the brokers only check a request, or carry it out.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RequestMode {
     DryRun,
     Apply,
 }
 
-/// The known elements of a set attribute.
 fn strings(field: &Field<StringSet>) -> BTreeSet<String> {
     field.known_elements().map(str::to_owned).collect()
 }
@@ -181,7 +178,6 @@ impl NamespaceModel {
         self
     }
 
-    /// The request that creates the namespace, or updates it if there is a prior state.
     fn request(&self, prior: Option<&Self>, mode: RequestMode) -> NamespaceRequest {
         let dry_run = mode == RequestMode::DryRun;
         let namespace = self.spec();

@@ -2,8 +2,8 @@
 //!
 //! A resource owns only the rates that it sets. It does not show, change or remove other rates of the same entity.
 //!
-//! Several resources may set the same rate, which then has to stay until the last of them gives it up. So each rate is an
-//! *object* of [`crate::ownership`], which tracks the rate's *holders*: the resources that set it.
+//! Several resources may set the same rate, which then has to stay until the last of them gives it up; see
+//! [`crate::ownership`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -74,7 +74,7 @@ static RATES: [QuotaRate; 5] = [
 ];
 
 model! {
-    /// The attributes of a quota, for the resource and for each quota that the data source lists.
+    /// Serves the resource, and each quota that the data source lists.
     pub(crate) struct QuotaModel {
         user: Field<String>,
         client_id: Field<String>,
@@ -161,7 +161,6 @@ impl Resource for QuotaResource {
             attribute_changes.push((name, is_changed));
         }
 
-        // This registers the planned rates. An update that gives up a rate with another holder may become a replacement.
         plan_objects(&self.session, plan, private, QuotaModel::object_names, &attribute_changes);
         unreachable_warning(&self.session, plan).await
     }
@@ -228,7 +227,6 @@ impl Resource for QuotaResource {
     }
 }
 
-/// What an apply does to the resource.
 enum QuotaChange {
     Create { planned: QuotaModel },
     Update { prior: QuotaModel, planned: QuotaModel },
@@ -355,7 +353,6 @@ impl QuotaModel {
         configured_rates.map(|(rate, _)| object_name(&self.entity(), rate.name)).collect()
     }
 
-    /// Sets the rates with these object names to null.
     fn without_rates(mut self, object_names: &ObjectNames) -> Self {
         let entity = self.entity();
         for (rate, field) in self.rates_mut() {
@@ -366,7 +363,6 @@ impl QuotaModel {
         self
     }
 
-    /// Sets all rates to these values.
     pub(crate) fn set_rates(&mut self, values: &BTreeMap<String, f64>) {
         for (rate, field) in self.rates_mut() {
             *field = values.get(rate.name).copied().into();
@@ -390,7 +386,6 @@ impl QuotaModel {
     }
 }
 
-/// Which of the entity's rates a refresh copies into the state.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RefreshScope {
     /// Only the rates that the state already has.
@@ -399,7 +394,6 @@ enum RefreshScope {
     AllRates,
 }
 
-/// One rate in the prior and in the planned state.
 struct RatePair<'a> {
     name: &'static str,
     before: &'a Field<Number>,
@@ -474,7 +468,6 @@ fn rate_changes(prior: &QuotaModel, planned: &QuotaModel) -> BTreeMap<String, Op
     changes
 }
 
-/// The error for an entity that can have no quota.
 fn entity_error(config: &QuotaModel) -> Option<Diagnostic> {
     if config.user.is_null() && config.client_id.is_null() && config.ip.is_null() {
         let detail = "A quota needs an entity: set user, client_id, both, or ip.";

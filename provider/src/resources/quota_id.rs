@@ -12,7 +12,6 @@ pub(crate) fn name(text: &str) -> QuotaName {
     if text == DEFAULT { QuotaName::Default } else { QuotaName::Named(text.to_owned()) }
 }
 
-/// The text that [`name`] parses.
 pub(crate) fn text(name: &QuotaName) -> &str {
     match name {
         QuotaName::Default => DEFAULT,

@@ -12,16 +12,6 @@
 //! 1. A plan makes the attribute unknown if it warns that the change by itself may lose records, and otherwise null.
 //! 2. The apply plans each resource again. If the attribute was null and is now unknown, Terraform itself stops.
 //! 3. [`RecordGuard::apply`] checks a last time, just before the request.
-//!
-//! Terms:
-//!
-//! - An *alteration* is a list of config changes for one topic, for one group, or for the cluster's defaults.
-//!   Kafka addresses the defaults as a [`ConfigResource::Broker`].
-//! - A *cleanup config* controls retention or cleanup.
-//! - A *reset* removes a config, so that the default applies.
-//! - An alteration's *own* losses are those that it causes alone. Its *combined* losses include the effect of the changes
-//!   that were planned before it.
-//! - A *run* is one plan or apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -45,10 +35,10 @@ const ORDER_ADVICE: &str =
 const STOP_NOTE: &str =
     "An apply whose plan lacks this warning stops with \"inconsistent final plan\". Then plan again.";
 
-/// The topics that lose records, or the error that kept the client from finding them.
 type Losses = lockgate_client::Result<Vec<RecordLoss>>;
 
-/// What the cluster says about the losses of one alteration.
+/// The losses of one alteration. Its *own* losses are those that it causes alone. Its *combined* losses include the
+/// effect of the changes that were planned before it.
 struct FoundLosses {
     own: Losses,
     combined: Losses,
@@ -74,7 +64,7 @@ pub(crate) struct RecordGuard {
     queries: LossQueries,
 }
 
-/// The changes and protected topics that the resources of this run have registered so far.
+/// The changes and protected topics that the resources of this run, which is one plan or apply, have registered so far.
 #[derive(Default)]
 struct Run {
     /// The planned changes of cleanup configs, of topics and of the defaults.
@@ -365,7 +355,6 @@ impl RecordGuard {
         Ok(())
     }
 
-    /// Notes that this run has changed the configs of a resource, or creates it.
     pub(super) fn set_applied(&self, resource: ConfigResource) {
         self.run().applied.insert(resource);
     }

@@ -27,7 +27,6 @@ pub(super) enum Cause<'a> {
     DeletedTopic(&'a str),
 }
 
-/// The phrases by which the brokers' error messages refer to the objects that this run changes.
 #[derive(Default)]
 pub(crate) struct Refusals {
     phrases: Mutex<Vec<String>>,

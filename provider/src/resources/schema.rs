@@ -1,12 +1,12 @@
-//! `lockgate_schema`: a subject of the schema registry, with one of its versions and its compatibility level.
+//! `lockgate_schema`: a subject of the schema registry, with one of its versions and its compatibility level. A subject
+//! without a level of its own uses the registry's.
 //!
-//! - The *level* is the subject's own compatibility level. A subject without one uses the registry's global level.
-//! - A new resource *takes over* a subject that exists already, with its versions and its level.
-//! - A *replacement* deletes the subject and creates it again. Terraform plans it in two calls of `plan`: the first has the
-//!   prior state, and the second looks like the plan of a new resource.
+//! A new resource takes over a subject that exists already, with its versions and its level. An apply sets the level,
+//! and then registers the schema. Plan and apply tell [`crate::ownership`] which subjects they need or delete, so that
+//! no resource deletes a subject that another needs.
 //!
-//! A plan checks the schema against the registry, in [`schema_plan`]. An apply sets the level, and then registers the schema.
-//! Both tell [`crate::ownership`] which subjects they need or delete, so that no resource deletes a subject that another needs.
+//! A replacement deletes the subject and creates it again. Terraform plans it in two calls of `plan`: the first has the
+//! prior state, and the second looks like the plan of a new resource.
 
 use std::collections::HashSet;
 use std::sync::Mutex;
@@ -258,7 +258,6 @@ impl SchemaResource {
             .map_err(|error| request_error(&action, &error))
     }
 
-    /// Creates or updates the resource. `prior` is `None` for a creation. After an error, the state stays as it was.
     async fn apply(
         &self,
         prior: Option<SchemaModel>,
@@ -293,7 +292,6 @@ impl SchemaResource {
 async fn soft_delete(cache: &SubjectsCache, connection: &ClusterConnection, subject: &str) -> Result<(), Error> {
     let subjects = cache.of(connection)?;
     subjects.invalidate(subject);
-    // `optional` turns the error for a missing subject into `Ok(None)`.
     optional(subjects.registry.delete(subject, /* version */ None, /* permanent */ false).await)?;
     Ok(())
 }
@@ -324,7 +322,6 @@ async fn store(
     Ok(SchemaModel { schema_id: new_version.id.into(), version: new_version.version.into(), ..planned })
 }
 
-/// The result of [`store_level`].
 enum LevelOutcome {
     /// The subject now has the planned level, or none if the plan removes it.
     AsPlanned,

@@ -1,7 +1,7 @@
 //! Checks a planned `lockgate_schema` against its subject.
 //!
-//! If the subject has the schema already, the plan gets that version. Otherwise the registry checks the schema's compatibility
-//! under the *level*, the compatibility level that the subject will have after the apply.
+//! If the subject has the schema already, the plan gets that version. Otherwise the registry checks the schema's
+//! compatibility under the level that the subject will have after the apply.
 //!
 //! With `terraform destroy` or `-replace`, Terraform first plans an update that it never applies. An error in that plan would
 //! block the run. So the report about an existing resource depends on the [`RunKind`]:
@@ -38,7 +38,6 @@ pub(super) enum EarlierVersions {
     Deleted,
 }
 
-/// The result of comparing a planned schema with its subject.
 enum Finding {
     /// The subject already has the schema.
     Stored,
@@ -126,7 +125,6 @@ pub(super) async fn check_change(
     diagnostics
 }
 
-/// The error or warning for a finding, if it needs one.
 fn report_finding(
     plan: &ResourcePlan<SchemaModel>,
     definition: &SchemaDefinition,
@@ -213,7 +211,7 @@ fn new_version_finding(problems: Vec<String>) -> Finding {
     if problems.is_empty() { Finding::Compatible } else { Finding::Incompatible { problems } }
 }
 
-/// Plans the version and id of a schema that the subject has. If that is the prior version, the prior text is kept too.
+/// If the stored version is the prior one, the prior text is kept too.
 fn plan_stored_version(plan: &mut ResourcePlan<SchemaModel>, stored_schema: &RegisteredSchema) {
     if plan.prior.as_ref().is_some_and(|prior| prior.version == stored_schema.version.into()) {
         keep_version(plan);

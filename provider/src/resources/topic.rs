@@ -1,10 +1,6 @@
 //! The resource `lockgate_topic`.
 //!
-//! The checks of a plan that need no cluster are in `topic_plan`. `topic_state` turns the brokers' description into a state.
-//! `topic_drift` has the rules for configs that were set outside Terraform.
-//!
-//! To *adopt* a topic is to manage one that exists already. A change is *visible* once the brokers describe the topic with it.
-//! Each plan and apply registers its topic with the parts of the session that see all resources:
+//!  Each plan and apply registers its topic with the parts of the session that see all resources:
 //!
 //! - `ownership` keeps one resource from deleting a topic that another one needs.
 //! - `records` warns of configs that delete records, and refuses a loss of which the plan has not warned.
@@ -398,7 +394,6 @@ impl Resource for TopicResource {
     }
 }
 
-/// How a new resource got its topic.
 enum Creation {
     /// The topic was created, and the response describes it.
     Described(TopicInfo),
@@ -569,7 +564,6 @@ impl TopicResource {
         loss.diagnostics
     }
 
-    /// Changes the topic's configs, unless the check for a loss of records refuses that.
     async fn alter(
         &self,
         connection: &ClusterConnection,
@@ -589,7 +583,6 @@ impl TopicResource {
         self.session.records.apply(connection.admin.client(), alteration, plan_warned_of_loss, request).await
     }
 
-    /// Creates the topic, or adopts an existing one if that is allowed.
     async fn create_or_adopt(
         &self,
         connection: &ClusterConnection,
@@ -736,7 +729,6 @@ async fn topic_to_adopt(connection: &PlanConnection, planned: &TopicModel) -> Op
     connection.admin.describe_topic(planned.name.text()).await.ok().flatten()
 }
 
-/// The outcome of a creation that has failed: the resource gets no state.
 fn failed_creation(error: Diagnostic) -> ResourceOutcome<TopicModel> {
     ResourceOutcome::new(None, PrivateState::default()).with(error)
 }
@@ -773,7 +765,6 @@ fn raised_partitions(prior: &TopicModel, planned: &TopicModel) -> Option<i64> {
     if is_raised { Some(planned_count) } else { None }
 }
 
-/// Lets the broker validate a new topic, without creating it.
 async fn validate_creation(connection: &ClusterConnection, planned: &TopicModel) -> Result<(), Error> {
     connection.admin.create_topic(&new_topic(planned), /* validate_only */ true).await?;
     Ok(())

@@ -68,7 +68,6 @@ pub(super) fn created_state(
     ResourceOutcome::new(Some(state), private)
 }
 
-/// The warning for a topic whose id has changed.
 pub(super) fn recreation_warning(state: &TopicModel, info: &TopicInfo) -> Option<Diagnostic> {
     let old_id = state.topic_id.as_str()?;
     let new_id = info.id.as_deref()?;
@@ -83,7 +82,6 @@ pub(super) fn recreation_warning(state: &TopicModel, info: &TopicInfo) -> Option
     Some(Diagnostic::warning(format!("Topic {:?} was replaced outside Terraform", state.name.text()), detail))
 }
 
-/// Updates the state from the brokers' description of the topic and of its configs.
 pub(super) fn refreshed_state(
     state: TopicModel,
     info: &TopicInfo,

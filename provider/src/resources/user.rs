@@ -3,9 +3,9 @@
 //! Kafka never returns a password, so a change of it outside of Terraform cannot be seen. The password is set when the user is
 //! created, and whenever it changes in the configuration. After a restore from a backup, a plan compares it.
 //!
-//! A user has one *credential* for each SCRAM mechanism. Each credential is an *object* of [`crate::ownership`], which keeps it
-//! as long as any resource lists it. A resource *gives up*, or *releases*, a credential when it is destroyed or stops listing
-//! the mechanism. In a *takeover*, one resource gives up a credential and another one creates it in the same apply.
+//! A user has one credential for each SCRAM mechanism, which stays as long as any resource lists it; see
+//! [`crate::ownership`]. In a *takeover*, one resource gives up a credential and another one creates it in the same
+//! apply.
 //!
 //! Renaming a resource without a `moved` block is such a takeover. Terraform may apply its two halves in either order:
 //!
@@ -403,7 +403,6 @@ impl Resource for UserResource {
     }
 }
 
-/// What an update has to change in the cluster.
 struct CredentialChanges {
     mechanisms_to_set: BTreeSet<ScramMechanism>,
     mechanisms_to_delete: Vec<ScramMechanism>,
@@ -678,12 +677,10 @@ async fn with_last_restore(admin: &dyn ClusterAdmin, mut private: PrivateState) 
     private
 }
 
-/// The outcome of a creation that has failed: the resource gets no state.
 fn failed_creation(error: Diagnostic) -> ResourceOutcome<UserModel> {
     ResourceOutcome::new(None, PrivateState::default()).with(error)
 }
 
-/// The result of [`create_credentials`].
 enum Creation {
     Done,
     /// The user exists with another password, and was not changed.

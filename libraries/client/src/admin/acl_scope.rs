@@ -1,10 +1,10 @@
-//! The *scope* of an ACL: all of its parts except the operation. The ACLs of one scope are one Terraform resource.
+//! The ACLs that differ only in their operation, and so are one Terraform resource.
 
 use std::collections::BTreeSet;
 
 use super::acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
 
-/// Exported ACLs are sorted by these fields in this order.
+/// All parts of an ACL except its operation. Exported ACLs are sorted by these fields in this order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AclScope {
     pub principal: String,

@@ -99,7 +99,7 @@ pub struct Acl {
     pub resource_type: AclResourceType,
     pub resource_name: String,
     pub pattern_type: AclPatternType,
-    /// The principal, such as `User:alice`.
+    /// Such as `User:alice`.
     pub principal: String,
     /// An address, or `*`.
     pub host: String,
@@ -213,7 +213,6 @@ impl Acl {
         ))
     }
 
-    /// The ACL as an entry of CreateAcls.
     pub fn to_creation(&self) -> AclCreation {
         AclCreation::default()
             .with_resource_type(self.resource_type.code())

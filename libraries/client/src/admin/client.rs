@@ -7,8 +7,8 @@
 //! - `call_broker` sends it to one broker: through the bootstrap server in a Lockgate cluster, and to the broker's advertised
 //!   address in others.
 //!
-//! Each has a `_raw` variant, which does the I/O and leaves the response undecoded. Concurrent calls do not wait for each
-//! other: their requests are in flight together. `routing` builds on this for requests about many partitions or groups.
+//! Each has a `_raw` variant, which does the I/O and leaves the response undecoded. Concurrent calls do not wait for
+//! each other: their requests are in flight together.
 //!
 //! A profile may have several credentials to try. A `credential` in this file is the index of one of them.
 
@@ -34,7 +34,7 @@ use crate::settings::Settings;
 /// Describes how this client uses one API of the Kafka protocol.
 #[derive(Clone, Copy)]
 pub(super) struct Api {
-    /// The name of the request in error messages.
+    /// The words that follow "the request" in an error message.
     pub(super) name: &'static str,
     /// Versions that this client speaks.
     pub(super) versions: VersionRange,
@@ -108,7 +108,7 @@ pub(crate) struct AdminShared {
     connections: Connections,
     pub(super) spare_connections: SpareConnections,
     pub(super) routes: Routes,
-    /// The local proxy for producers and consumers, which use the library krafka. It is started on first use.
+    /// The local proxy for krafka's producers and consumers. It is started on first use.
     pub(crate) socks: OnceCell<SocksServer>,
 }
 
@@ -176,7 +176,6 @@ impl Admin {
         Ok(admin)
     }
 
-    /// Connects to a bootstrap server and logs in, unless there is a usable connection already.
     async fn ensure_connected(&self) -> Result<()> {
         self.connection().await?;
         Ok(())
@@ -381,7 +380,6 @@ async fn connect_any_credential(
     let credential_count = profile.attempts();
     let mut first_refusal = None;
     for step in 0..credential_count {
-        // After the last credential, go on with those before `preferred`.
         let credential = (preferred + step) % credential_count;
         match connect_any_server(profile, servers, credential).await {
             Ok(connection) => return Ok((connection, credential)),

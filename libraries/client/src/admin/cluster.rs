@@ -157,7 +157,7 @@ impl Admin {
         Ok(self.connection().await?.features().clone())
     }
 
-    /// Whether this is a Lockgate cluster, that is, whether it reports the feature `lockgate.version`.
+    /// Whether the cluster reports [`LOCKGATE_FEATURE`].
     pub async fn is_lockgate(&self) -> Result<bool> {
         Ok(self.connection().await?.features().get(LOCKGATE_FEATURE).is_some_and(|level| *level >= 1))
     }

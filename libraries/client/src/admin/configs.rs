@@ -21,7 +21,6 @@ const GROUP: i8 = 32;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// A topic, broker or group that has configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfigResource {
     Topic(String),
@@ -142,7 +141,8 @@ fn parse_list(text: &str) -> Vec<&str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
-/// A config's value at one level, such as the topic or the broker's file, where it may have another name.
+/// A config's value at one level, such as the topic or the broker's file, where it may have another name. Brokers list
+/// a config's synonyms by precedence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ConfigSynonym {
     pub name: String,
@@ -217,7 +217,6 @@ enum Synonyms {
     Omit,
 }
 
-// Each API has the oldest and the newest version that this client speaks.
 
 /// Version 0 does not tell where a value comes from.
 const DESCRIBE: Api = Api::read("DescribeConfigs", 1, 4);
@@ -350,7 +349,6 @@ fn encode_change(name: &str, change: &ConfigChange) -> AlterableConfig {
     AlterableConfig::default().with_name(str_bytes(name)).with_config_operation(operation).with_value(value)
 }
 
-/// Converts the configs of a response, and sorts them by name.
 fn decode_entries(configs: &[DescribeConfigsResourceResult]) -> Vec<ConfigEntry> {
     let entries = configs.iter().map(|entry| ConfigEntry {
         name: entry.name.to_string(),

@@ -1,7 +1,6 @@
 //! Asks why dead letters cannot be stored, or whether a change would have that effect.
 //!
-//! A *dead letter* is a record that a share group has given up on, and that goes to the group's dead-letter topic. It
-//! *waits* while it cannot be written there. Apache Kafka reports nothing.
+//! A dead letter *waits* while it cannot be written to its group's dead-letter topic. Apache Kafka reports nothing.
 
 use lockgate_extensions::{Command, DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
 

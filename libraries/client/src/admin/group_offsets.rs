@@ -16,7 +16,6 @@ use crate::error::{Error, Result, check_code};
 
 const DELETE: Api = Api::write("OffsetDelete", 0, 0);
 
-/// Where an offset is moved to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetTarget {
     Earliest,
@@ -167,7 +166,6 @@ impl Admin {
         Ok(bounds_by_partition)
     }
 
-    /// The start and the end of each partition's log.
     async fn log_bounds(&self, partitions: &[TopicPartition]) -> Result<BTreeMap<TopicPartition, Result<Bounds>>> {
         let StartsAndEnds { mut starts, ends } = self.list_starts_and_ends(partitions).await?;
 
@@ -196,7 +194,6 @@ fn decode_deletion(groups: &[String], response: OffsetDeleteResponse) -> Result<
     result_of_only(groups, result)
 }
 
-/// Plans the move in one partition from the group's current offset, `before`, to one within the [`Bounds`] `first` and `end`.
 fn plan_move(
     partition: &TopicPartition,
     before: Option<i64>,

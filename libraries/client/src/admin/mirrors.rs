@@ -91,7 +91,6 @@ pub fn mirror_lag(mirror: &MirrorStatus) -> (Option<i64>, Option<u64>) {
         mirror.topics.iter().filter(|topic| !topic.state.is_final() && topic.state != MirrorState::Skipped);
     let seconds = copied_topics.clone().filter_map(|topic| topic.lag_seconds).max();
 
-    // Collecting into an `Option` gives `None` if the lag of any topic is `None`.
     let record_lags: Option<Vec<i64>> = copied_topics.map(|topic| topic.lag_records).collect();
     let records = record_lags.and_then(|lags| lags.into_iter().reduce(i64::saturating_add));
     (records, seconds)

@@ -39,7 +39,6 @@ impl std::fmt::Display for TopicPartition {
     }
 }
 
-/// Which offset of a partition is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
     Earliest,
@@ -87,7 +86,6 @@ const COMMIT: Api = Api::write("OffsetCommit", 2, 9);
 /// The most lookups by time in a request. Each may read from the bucket, and all have to end within the request timeout.
 const MAX_TIME_LOOKUPS: usize = 500;
 
-/// A group's committed offsets.
 pub(super) type CommittedOffsets = BTreeMap<TopicPartition, Result<CommittedOffset>>;
 
 // The protocol's values in a ListOffsets request.
@@ -98,7 +96,6 @@ const READ_COMMITTED: i8 = 1;
 const CONSUMER_REPLICA_ID: i32 = -1;
 
 impl Admin {
-    /// Looks up the offset that `spec` selects in each partition.
     pub async fn list_offsets(
         &self,
         partitions: &[TopicPartition],

@@ -248,7 +248,6 @@ fn is_hidden(end: &Result<i64>) -> bool {
     end.as_ref().is_err_and(|error| error.is_denied() || error.is_not_found())
 }
 
-/// The partitions that are assigned to any member of the group.
 fn assigned_partitions(group: &Group) -> BTreeSet<TopicPartition> {
     let mut partitions = BTreeSet::new();
     for topic in group.members.iter().flat_map(|member| &member.assignment) {

@@ -42,7 +42,6 @@ impl QuotaEntity {
     const CLIENT_ID: &str = "client-id";
     const IP: &str = "ip";
 
-    /// The parts that are set.
     fn parts(&self) -> impl Iterator<Item = EntityPart<'_>> {
         let user = self.user.as_ref().map(|user| EntityPart { kind: Self::USER, name: user.named() });
         let client_id = self.client_id.as_ref().map(|id| EntityPart { kind: Self::CLIENT_ID, name: id.named() });
@@ -71,7 +70,6 @@ impl QuotaEntity {
 }
 
 impl QuotaName {
-    /// The name, or `None` for the default.
     fn named(&self) -> Option<&str> {
         match self {
             Self::Default => None,

@@ -1,6 +1,6 @@
 //! Checks whether partitions may be read, with a Fetch request that returns no records.
 //!
-//! The check is needed because the consumer of the library krafka does not report a refusal: it repeats its request.
+//! The check is needed because krafka's consumer does not report a refusal: it repeats its request.
 
 use std::collections::BTreeMap;
 

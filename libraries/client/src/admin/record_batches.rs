@@ -26,7 +26,6 @@ const PRODUCE: Api = Api::write("Produce", 3, 8);
 /// After version 12, a Fetch request identifies topics by id instead of by name.
 const FETCH: Api = Api::read("Fetch", 4, 12);
 
-/// The broker that leads a partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Leader(Arc<BrokerAddress>);
 

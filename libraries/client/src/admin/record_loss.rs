@@ -1,7 +1,6 @@
 //! Which records a change of configs deletes. It relies only on Kafka's own requests, so it works with any cluster.
 //!
-//! A *limit* is a config that bounds the life of records, such as `retention.ms`. A *reset* is a change that removes a
-//! value, so that a default applies. A config's *synonyms* are Kafka's list of its values at all levels, by precedence.
+//! A *limit* is a config that bounds the life of records, such as `retention.ms`.
 //!
 //! A topic's config takes the first value that is set, in this order: on the topic, on its broker, for all brokers (the
 //! *default* in names here), in the broker's file, and Kafka's built-in one. For example, a topic keeps records for 30 days,
@@ -52,7 +51,6 @@ const MAX_LIMIT_TOPICS: usize = 5_000;
 /// What a user confirms for a reset whose new value could not be read.
 const UNREAD_DEFAULT: &str = "default";
 
-/// Changes, each with the name of its config.
 type Changes = Vec<(String, ConfigChange)>;
 
 /// Changes of configs that take effect together.
@@ -155,7 +153,6 @@ fn limits_after(
     limits
 }
 
-/// The first change whose key matches.
 fn find_change(changes: &[(String, ConfigChange)], matches_key: impl Fn(&str) -> bool) -> Option<&ConfigChange> {
     let (_key, change) = changes.iter().find(|(key, _)| matches_key(key))?;
     Some(change)
@@ -229,7 +226,7 @@ fn value_in_topic_unit(synonym: &ConfigSynonym) -> Option<String> {
     Some(value.parse::<i64>().ok()?.saturating_mul(unit_ms).to_string())
 }
 
-/// Keeps only those `new` limits that are lower than in `old`, or that `old` does not have.
+/// Keeps the `new` limits that are lower than in `old`, or that `old` does not have.
 fn lowered(old: &Limits, mut new: Limits) -> Limits {
     new.retain(|name, new_limit| old.get(name).is_none_or(|old_limit| *new_limit < *old_limit));
     new
@@ -244,7 +241,6 @@ impl RecordLoss {
     /// The effect of the changes on a topic, before its records are counted.
     fn new(topic: &str, entries: &[ConfigEntry], changes: &CombinedChanges) -> Self {
         let topic_changes = changes.topics.get(topic).cloned().unwrap_or_default();
-        // With no changes, these are the limits that the topic has now.
         let old_limits = limits_after(entries, &[], &[]);
         let new_limits = limits_after(entries, &topic_changes, &changes.defaults);
         let lowered_limits = lowered(&old_limits, new_limits);
@@ -266,7 +262,6 @@ impl RecordLoss {
         self.counts.map_or(0, |counts| counts.expired)
     }
 
-    /// The new values that cause the loss, by the names of their configs.
     fn causing_values(&self) -> BTreeMap<String, String> {
         let mut values = BTreeMap::new();
         for (name, limit) in &self.lowered {

@@ -38,7 +38,6 @@ impl Admin {
         Ok(())
     }
 
-    /// Sends a rotation request, and returns the undecoded answer.
     async fn rotate(&self, rotation: &Rotation) -> Result<bytes::Bytes> {
         let field = serde_json::to_vec(rotation).expect("plain names always become JSON");
         self.send_in_elect_leaders(ROTATE, ROTATION_TAG, field.into()).await

@@ -33,7 +33,6 @@ pub(super) const MAX_PARTITION_KEYS: usize = 10_000;
 const FIND_ONE_COORDINATOR: Api = Api::read("FindCoordinator", 1, 3);
 const FIND_COORDINATORS: Api = Api::read("FindCoordinator", 4, 6);
 
-/// One result for each key.
 pub(super) type KeyResults<K, T> = BTreeMap<K, Result<T>>;
 type KeyRoutes<K> = BTreeMap<K, Option<BrokerAddress>>;
 /// Reads the results from the response to a request about these keys.

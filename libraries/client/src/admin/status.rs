@@ -1,14 +1,9 @@
 //! Requests that only Lockgate has: the status of a cluster's brokers and shards, draining a broker, and other commands for the
 //! cluster.
 //!
-//! A *shard* is the unit in which brokers hand over their partitions.
-//!
 //! Each request is sent in a tagged field of one of Kafka's requests, DescribeCluster or ElectLeaders. The tag says which
 //! request it is. The answer is always in the response's field `ANSWER_TAG`. Other brokers ignore unknown tags, so a response
 //! without that field means that the request is not supported.
-//!
-//! An `Api` has the words that follow "the request" in an error message, and the oldest and newest version of the Kafka request
-//! that carries the field. `Api::read` lets a request be sent again after a broken connection, and `Api::write` does not.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
@@ -34,7 +29,6 @@ const FORGET: Api = Api::read("declaring a broker lost", 2, 2);
 const REBALANCE: Api = Api::read("rebalancing", 2, 2);
 
 impl Admin {
-    /// The state of the cluster's brokers and shards.
     pub async fn cluster_status(&self) -> Result<ClusterStatus> {
         let status = self.send_query(DESCRIBE, LOCKGATE_TAG, Bytes::new()).await?;
         self.decode_json(DESCRIBE, &status).await

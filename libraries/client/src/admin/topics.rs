@@ -69,7 +69,6 @@ pub struct Partition {
     pub in_sync_replicas: Vec<i32>,
 }
 
-/// A topic to create.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct NewTopic {
     pub name: String,
@@ -272,7 +271,6 @@ impl NewTopic {
         let configs = self.configs.iter().map(|(name, value)| {
             CreatableTopicConfig::default().with_name(str_bytes(name)).with_value(Some(str_bytes(value)))
         });
-        // -1 asks for the broker's default.
         CreatableTopic::default()
             .with_name(topic_name(&self.name))
             .with_num_partitions(self.partitions.unwrap_or(-1))

@@ -225,7 +225,7 @@ fn abort_request(partition: &TopicPartition, producer: &PartitionProducer) -> Re
     let marker = WritableTxnMarker::default()
         .with_producer_id(producer.producer_id.into())
         .with_producer_epoch(producer_epoch)
-        // `false` aborts the transaction, and `true` would commit it.
+        // `false` aborts the transaction.
         .with_transaction_result(false)
         .with_topics(vec![topic])
         // Kafka's own tool sends 0 too where no coordinator has written yet.

@@ -413,7 +413,6 @@ fn encode_change(
     upsertion.with_unknown_tagged_field(PASSWORD_OPTIONS_TAG, options.to_string().into())
 }
 
-/// Hashes the password with a fresh salt.
 fn encode_upsert(upsert: &ScramUpsert) -> ScramCredentialUpsertion {
     let mut salt = vec![0; SALT_BYTES];
     rand::rng().fill_bytes(&mut salt);

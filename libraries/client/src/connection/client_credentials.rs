@@ -135,7 +135,6 @@ impl ClientCredentials {
 
         let (status, body) = self.post(&second_auth).await?;
         let Ok(second_token) = parse_response(status, &body) else { return first_result };
-        // The other variant has worked, so the next request tries it first.
         self.is_encoded.store(!encoded_worked_last, Ordering::Relaxed);
         Ok(second_token)
     }

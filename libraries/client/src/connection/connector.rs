@@ -14,12 +14,10 @@ use super::{
 };
 use crate::error::{Error, ErrorContext, Result};
 
-/// How to open connections.
 #[derive(Clone, Debug)]
 pub struct Connector {
     pub tls: Option<TlsCredentials>,
     pub login: Option<Login>,
-    /// Decides which IP addresses may be connected to.
     pub is_allowed: AddressFilter,
     /// Bounds the memory of each decoded response.
     pub limits: DecodeLimits,

@@ -68,7 +68,6 @@ pub(crate) fn decode<T: Decodable>(version: i16, bytes: Bytes) -> Result<T, Conn
     decode_within(version, bytes, DecodeLimits::NONE).map_err(|error| ConnectionError::Malformed(error.to_string()))
 }
 
-/// Why a message is malformed.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error("it has too many elements")]
@@ -114,7 +113,6 @@ enum Treatment {
 struct Substitutions {
     /// Whether this pass has hidden a number, so that its message has a wrong value.
     has_hidden_values: bool,
-    /// How many 32-bit numbers were deferred.
     deferred_numbers: usize,
     /// The positions of the deferred 32-bit numbers that were lengths of byte strings.
     long_strings: BTreeSet<usize>,
@@ -170,7 +168,6 @@ struct LengthCheckedBuf {
     pass: Pass,
     /// The number that was just deferred, until the codec's next read shows what it was.
     deferred: Option<DeferredLength>,
-    /// The number of fields read so far.
     fields: usize,
     /// Whether an array exceeds the limit of elements.
     has_long_array: bool,
@@ -180,17 +177,13 @@ struct LengthCheckedBuf {
 /// A number for which the codec was given a length of zero.
 #[derive(Clone, Copy)]
 struct DeferredLength {
-    /// The number of bytes of the message that follow the number.
     position: usize,
-    /// The real length, for which the codec was told zero.
     rest: usize,
     is_varint: bool,
 }
 
-/// A decoded varint.
 struct Varint {
     value: u64,
-    /// The number of bytes that encode it.
     size: usize,
 }
 
@@ -279,7 +272,6 @@ impl Buf for LengthCheckedBuf {
 
         // The codec reserves nothing for a negative number.
         let length = usize::try_from(value).unwrap_or(0);
-        // The buffer knows only what is left, so positions count from the end.
         let position = self.bytes.len();
         match self.treatment_of(length, position) {
             Treatment::Unchanged => Ok(value),

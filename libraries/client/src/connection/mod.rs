@@ -1,7 +1,4 @@
-//! A connection to one broker.
-//!
-//! Opening it has four steps: TCP, TLS, the SASL login, and ApiVersions. After that the admin client
-//! sends its requests through a [`pipeline`]. [`Connector`] opens connections for callers that choose their brokers themselves.
+//! A connection to one broker. Opening it has four steps: TCP, TLS, the SASL login, and ApiVersions.
 
 mod client_credentials;
 mod connector;
@@ -57,7 +54,6 @@ const FIRST_WITH_SOFTWARE: i16 = 3;
 /// A connection is replaced after this fraction of its login's lifetime.
 const USABLE_LIFETIME: f64 = 0.9;
 
-/// Why a connection cannot be opened or used.
 #[derive(Debug)]
 pub(crate) enum ConnectionError {
     /// The request was not sent, because the connection was already closed.
@@ -66,7 +62,6 @@ pub(crate) enum ConnectionError {
     Timeout,
     /// One side refuses the other's certificate, or the server does not speak TLS.
     Tls(String),
-    /// The login failed.
     Authentication(String),
     /// There is no token, key or ticket to log in with.
     Credential(Box<crate::Error>),
@@ -107,12 +102,10 @@ impl std::fmt::Debug for InProcessBroker {
     }
 }
 
-/// How to open a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct ConnectionSettings<'a> {
     pub(crate) tls: Option<&'a TlsCredentials>,
     pub(crate) login: Option<&'a Login>,
-    /// Decides which IP addresses may be connected to.
     pub(crate) is_allowed: AddressFilter,
     pub(crate) limits: DecodeLimits,
     pub(crate) ssh: Option<&'a SharedSshSession>,
@@ -187,7 +180,6 @@ impl<T> BrokerConnection<T> {
 }
 
 impl BrokerConnection {
-    /// Connects to `host:port`.
     pub(crate) async fn connect(server: &str, settings: ConnectionSettings<'_>) -> Result<Self, ConnectionError> {
         Self::open(server, settings, Pipeline::new).await
     }
@@ -290,7 +282,6 @@ async fn fetch_versions(
     }
 }
 
-/// The outcome of one ApiVersions request.
 enum VersionsOutcome {
     Accepted(ApiVersionsResponse),
     RetryWith(i16),

@@ -18,7 +18,6 @@ const EXPIRY_SECONDS: &str = "900";
 /// The characters to percent-encode: all but the unreserved ones of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// A login at Amazon MSK.
 #[derive(Debug)]
 pub struct MskLogin(AwsKeySource);
 

@@ -1,8 +1,7 @@
 //! Requests and responses on a byte stream, one after the other.
 //!
-//! Each message is a *frame*: a 32-bit length, a header and a body. An *exchange* writes a request and reads its response.
-//! A response may have a *throttle time*, for which the client pauses before its next request. The length of a response is
-//! not trusted: it is limited, and memory is reserved only as the bytes arrive.
+//! Each message is a frame: a 32-bit length, a header and a body. The length of a response is not trusted: it is
+//! limited, and memory is reserved only as the bytes arrive.
 
 use std::io;
 use std::sync::Arc;
@@ -30,9 +29,8 @@ const MAX_RESPONSE: usize = 100 << 20;
 const MIN_RESERVED: usize = 64 << 10;
 /// Longest header of a response (bytes). That is ample for a correlation id and some unknown tagged fields.
 const MAX_HEADER: usize = 1 << 10;
-/// The size of the length at the start of each frame (bytes).
 const LENGTH_PREFIX: usize = size_of::<i32>();
-/// Longest time that a broker can have us wait after a response.
+/// The longest throttle time for which the client pauses.
 const MAX_THROTTLE: Duration = Duration::from_secs(300);
 
 pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -161,7 +159,6 @@ impl MessageStream {
     }
 }
 
-/// Reads the frames of one connection.
 pub(super) struct FrameReader {
     /// The longest response that is accepted (bytes).
     max_response: usize,

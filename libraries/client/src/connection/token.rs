@@ -35,7 +35,6 @@ pub trait TokenSource: fmt::Debug + Send + Sync {
     fn fetch(&self) -> BoxFuture<'_, Result<Token>>;
 }
 
-/// A login with the tokens of a source.
 #[derive(Debug)]
 pub struct TokenLogin {
     source: Box<dyn TokenSource>,

@@ -31,7 +31,7 @@ pub async fn export_acls(admin: &Admin) -> Result<ExportFile> {
     Ok(export)
 }
 
-/// Adds one resource for each scope (all parts of an ACL but the operation), or a note if it cannot be exported.
+/// Adds one resource for each scope, or a note if it cannot be exported.
 fn fill(export: &mut ExportFile, acls: Vec<Acl>) {
     let mut scopes: BTreeMap<AclScope, BTreeSet<AclOperation>> = BTreeMap::new();
     for acl in acls {

@@ -110,7 +110,6 @@ fn add_secrets(attributes: &mut [(String, HclExpression)], mirror: &str) {
     }
 }
 
-/// The expression that reads a mirror's secret from a Terraform variable.
 fn secret_lookup(variable: &str, mirror: &str) -> HclExpression {
     HclExpression::Bare(format!("lookup(var.{variable}, {}, null)", quoted(mirror)))
 }

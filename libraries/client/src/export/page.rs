@@ -15,7 +15,6 @@ pub const HEADING: &str = "Written by lockgate export terraform";
 
 /// One `.tf` file of an export.
 pub struct ExportFile {
-    /// The file's name.
     pub file: &'static str,
     /// Describes the file's content in its heading, such as "the ACLs".
     pub about: &'static str,
@@ -109,7 +108,6 @@ fn resource_attributes(json: &Value, kept_when_empty: &[&str]) -> Option<Vec<(St
     Some(attributes)
 }
 
-/// Converts JSON to HCL.
 fn expression(value: &Value, kept_when_empty: &[&str]) -> HclExpression {
     match value {
         Value::String(text) => HclExpression::Text(text.clone()),

@@ -1,4 +1,4 @@
-//! Exports quotas to `quotas.tf`, as resources of Lockgate's Terraform provider. What cannot be exported gets a note in the file.
+//! Exports quotas to `quotas.tf`.
 
 use std::net::IpAddr;
 
@@ -37,7 +37,6 @@ pub async fn export_quotas(admin: &Admin) -> Result<ExportFile> {
     // An empty filter that is not strict matches all entities.
     let strict = false;
     let response = admin.list_quotas(&QuotaEntity::default(), strict).await;
-    // If the request is denied or unsupported, the file has only a note about that.
     let Some(quotas) = export.value_or_note("the quotas", response)? else { return Ok(export) };
     fill(&mut export, quotas);
     Ok(export)
@@ -103,7 +102,6 @@ fn entity_problem(entity: &QuotaEntity) -> Option<&'static str> {
         if name.is_empty() {
             return Some("the name is empty");
         }
-        // Terraform normalizes all strings to Unicode's form NFC.
         if !is_nfc(name) {
             return Some("Terraform would change the name (NFC)");
         }
@@ -185,7 +183,6 @@ fn label_text(entity: &QuotaEntity) -> String {
     words.join(" ")
 }
 
-/// The provider's import id.
 pub fn import_id(entity: &QuotaEntity) -> String {
     let mut pairs = Vec::new();
     for part in parts(entity) {

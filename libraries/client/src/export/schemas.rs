@@ -24,7 +24,6 @@ struct LabeledSchema {
     label: String,
 }
 
-/// Exports the schemas. Returns `None` if the cluster has no registry.
 pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
     let include_deleted = false;
     let subjects = match registry.subjects(include_deleted).await {

@@ -15,7 +15,6 @@ const KIND: &str = "lockgate_topic";
 /// A schema registry creates it, and Terraform must not delete or replace it.
 const SCHEMAS_TOPIC: &str = "_schemas";
 
-/// Configs by topic name.
 type Configs = BTreeMap<String, Vec<ConfigEntry>>;
 
 pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {

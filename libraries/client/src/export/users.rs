@@ -37,9 +37,7 @@ struct UserCredentials {
 
 pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
     let mut export = ExportFile::new(FILE, "the users that log in with a SCRAM password");
-    // Without a list of names, all users are described.
     let response = admin.describe_users(None).await;
-    // If the request is denied or unsupported, the file has only a note about that.
     let Some(mut users) = export.value_or_note("the users", response)? else { return Ok(export) };
     // Mirrors create and delete their logins themselves.
     users.retain(|user, _| !lockgate_common::names::is_mirror_login(user));
@@ -66,12 +64,10 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
     Ok(export)
 }
 
-/// Adds the resources of each user, or a note if the user cannot be exported.
 fn fill(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
     export.preamble = Some(PREAMBLE);
     let mut resources = Vec::new();
     for (user, credentials) in users {
-        // Terraform normalizes all strings to Unicode's form NFC.
         if is_nfc(&user) {
             resources.extend(group_credentials(&user, &credentials));
         } else {
@@ -89,14 +85,12 @@ fn fill(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
 }
 
 impl UserCredentials {
-    /// The resource for all credentials of a user, which have the same number of iterations.
     fn whole_user(user: &str, credentials: &[ScramCredential], iterations: i32) -> Self {
         let mechanisms = credentials.iter().map(|credential| credential.mechanism).collect();
         let has_previous_password = credentials.iter().any(|credential| credential.has_previous_password);
         Self { user: user.to_owned(), mechanisms, iterations, has_previous_password, complete: true }
     }
 
-    /// The resource for one of a user's credentials.
     fn one_mechanism(user: &str, credential: ScramCredential) -> Self {
         Self { complete: false, ..Self::whole_user(user, &[credential], credential.iterations) }
     }
@@ -126,7 +120,6 @@ fn label_text(credentials: &UserCredentials) -> String {
     if credentials.complete { user.clone() } else { format!("{user} {}", mechanisms(credentials).join(" ")) }
 }
 
-/// The provider's import id.
 fn import_id(credentials: &UserCredentials) -> String {
     let user = &credentials.user;
     if credentials.complete { user.clone() } else { format!("{user}|{}", mechanisms(credentials).join("|")) }

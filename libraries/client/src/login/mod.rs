@@ -192,7 +192,6 @@ impl SaslSettings {
         }
     }
 
-    /// Whether all fields other than `username` and `mechanism` are unset.
     fn has_only_user_and_mechanism(&self) -> bool {
         let other_settings = Self { mechanism: None, username: None, ..self.clone() };
         other_settings == Self::default()
@@ -381,7 +380,6 @@ fn refuse_if_set<T>(value: &Option<T>, name: &str, needed: &str) -> Result<()> {
     if value.is_some() { Err(unused(name, needed)) } else { Ok(()) }
 }
 
-/// The error for a setting that has no effect without another one.
 fn unused(name: &str, needed: &str) -> Error {
     Error::Settings(format!("The SASL setting {name} needs {needed}; remove it, or set that."))
 }

@@ -31,7 +31,6 @@ const KEY_PREFIXES: &str = "acks allow api auto batch bootstrap broker buffer ch
 const MAX_SHOWN_KEY_BYTES: usize = 80;
 const MAX_SHOWN_VALUE_BYTES: usize = 20;
 
-/// The content of a properties file.
 #[derive(Debug)]
 pub struct Properties {
     pub settings: Settings,
@@ -39,7 +38,6 @@ pub struct Properties {
     pub unused: Option<String>,
 }
 
-/// Reads the file at `path`.
 pub fn load(path: &Path) -> Result<Properties> {
     const WHAT: &str = "properties file";
     let text = text::read_java(path).map_err(|error| Error::of_file(WHAT, path, &error))?;

@@ -54,7 +54,6 @@ fn kerberos_settings(keys: &mut UnreadKeys, mut options: JaasOptions<'_>) -> Sas
     }
 }
 
-/// Sets the profile and the role of `aws` from the options.
 fn read_aws_options(aws: &mut AwsIdentity, mut options: JaasOptions<'_>) {
     aws.profile = options.remove("awsProfileName");
     aws.role = options.remove("awsRoleArn").map(|arn| AwsRole {

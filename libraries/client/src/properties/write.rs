@@ -10,7 +10,6 @@ use crate::profile::SaslMechanism;
 /// Stands where the password has to be filled in.
 pub const PASSWORD_PLACEHOLDER: &str = "REPLACE_WITH_PASSWORD";
 
-/// The syntax and the keys of a config file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientFormat {
     Java,
@@ -76,7 +75,6 @@ impl ClientConfig {
         properties
     }
 
-    /// The config file.
     pub fn text(&self, format: ClientFormat) -> Result<String> {
         self.properties(format).iter().map(|(key, value)| format_line(key, value, format)).collect()
     }

@@ -1,4 +1,4 @@
-//! Translates the errors of krafka, the library of consumers, into this crate's errors.
+//! Translates the errors of krafka into this crate's errors.
 
 use krafka::KrafkaError;
 

@@ -1,4 +1,4 @@
-//! Tells krafka, the library of consumers, when its SASL session with a broker expires.
+//! Tells krafka when its SASL session with a broker expires.
 //!
 //! For some mechanisms, the local proxy logs in to the broker in krafka's place, so only the proxy learns the session's
 //! lifetime. Kafka's protocol carries a lifetime only in a SASL response. So krafka logs in to the proxy with a dummy

@@ -1,11 +1,10 @@
 //! A SOCKS5 server (RFC 1928, RFC 1929) on a loopback port. Its password keeps other users of the machine out.
 //!
-//! krafka, the library of consumers, cannot be given an open socket, but it can use a proxy. This proxy gives
-//! it SSH tunnels and *relayed logins*, for which the proxy does TLS and SASL with the broker in krafka's place.
+//! krafka cannot be given an open socket, but it can use a proxy. This proxy gives it SSH tunnels and *relayed logins*,
+//! for which the proxy does TLS and SASL with the broker in krafka's place.
 //!
-//! A client logs in to the proxy and names a broker. The proxy connects to that broker, replies, and then copies bytes in
-//! both directions. After a relayed login, krafka first does a *dummy SASL exchange* with the proxy, whose response tells it
-//! how long the real login is valid.
+//! A client logs in to the proxy and names a broker. The proxy connects to that broker, replies, and then copies bytes
+//! in both directions. After a relayed login, [`tell_lifetime`] comes first.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -27,7 +26,7 @@ use crate::error::{Error, ErrorContext};
 use crate::profile::{FIRST_ATTEMPT, Profile};
 
 const USERNAME: &str = "lockgate";
-/// The length of the proxy's password, which is far beyond guessing.
+/// Far beyond guessing.
 const PASSWORD_LETTERS: usize = 32;
 /// The time limit for a client's login and request, and again for its dummy SASL exchange.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +68,6 @@ enum SocksReply {
 pub(crate) struct SocksServer {
     address: SocketAddr,
     password: Secret,
-    /// The task that accepts clients.
     accepting: JoinHandle<()>,
     /// The error of the latest connection to a broker. `None` if that connection succeeded.
     failure: Arc<Mutex<Option<Error>>>,
@@ -107,7 +105,6 @@ impl Drop for SocksServer {
 struct SocksTunnel {
     profile: Arc<Profile>,
     password: Secret,
-    /// See [`SocksServer::last_failure`].
     failure: Arc<Mutex<Option<Error>>>,
 }
 
@@ -131,7 +128,6 @@ async fn accept_clients(listener: TcpListener, tunnel: SocksTunnel) {
 }
 
 impl SocksTunnel {
-    /// Serves one client until its connection ends.
     async fn serve(&self, mut client: TcpStream) -> io::Result<()> {
         client.set_nodelay(true)?;
         let requested_address = timeout(GREETING_TIMEOUT, read_request(&mut client, &self.password)).await??;
@@ -141,7 +137,6 @@ impl SocksTunnel {
         };
 
         let connection = self.connect_to_broker(&broker_address).await;
-        // Record the error for `last_failure`. A success clears the previous error.
         *self.failure.lock().expect("the lock is not poisoned") = connection.as_ref().err().cloned();
 
         match connection {
@@ -197,7 +192,6 @@ async fn read_request(
     }
     client.write_all(&[LOGIN_VERSION, LOGIN_ACCEPTED]).await?;
 
-    // The request has a command and the address of the server.
     let [_version, command, _reserved] = read_array(client).await?;
     let server = read_server(client).await?;
     if command != CONNECT {
@@ -215,7 +209,6 @@ async fn read_greeting(client: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<
     read_bytes(client).await
 }
 
-/// The message with which a client logs in to the proxy.
 struct SocksLogin {
     user: Vec<u8>,
     password: Vec<u8>,
@@ -247,7 +240,6 @@ async fn read_server(client: &mut (impl AsyncRead + Unpin)) -> io::Result<String
     Ok(format!("{host}:{}", client.read_u16().await?))
 }
 
-/// Answers the client's request.
 async fn reply(client: &mut (impl AsyncWrite + Unpin), reply: SocksReply) -> io::Result<()> {
     // The last six bytes are the local address and port of the outgoing connection. They are zero, because SSH does not report
     // them and clients ignore them.

@@ -2,8 +2,7 @@
 //!
 //! Lockgate's registry is asked over the connection of [`Admin`], so it needs no address, tunnel or credential of its own.
 //!
-//! The terms are Confluent's: a *subject* is a named series of schema versions, a *context* is a namespace of subjects and
-//! schema ids, and a *level* is a compatibility level.
+//! The terms are Confluent's.
 
 mod batches;
 mod transport;
@@ -68,7 +67,6 @@ pub struct SchemaDefinition {
 }
 
 impl SchemaDefinition {
-    /// The schema as the JSON body of a request.
     fn body(&self) -> Value {
         json!({"schemaType": self.schema_type, "schema": self.schema, "references": self.references})
     }
@@ -219,7 +217,7 @@ impl Registry {
         self.get(&format!("{path}/versions/{version}")).await
     }
 
-    /// The latest version of a subject. `None` if the subject does not exist.
+    /// `None` if the subject does not exist.
     pub async fn latest_version(&self, subject: &str) -> Result<Option<RegisteredSchema>> {
         optional(self.version(subject, /* version */ None).await)
     }
@@ -317,7 +315,6 @@ impl Registry {
         Ok(())
     }
 
-    /// The numbers of the subject's versions that are not deleted.
     async fn live_versions(&self, subject: &str) -> Result<Vec<i32>> {
         self.versions(subject, false).await
     }

@@ -29,7 +29,6 @@ pub(super) struct BasicAuth {
     password: String,
 }
 
-/// The HTTP status and the body of a registry's response.
 pub(super) struct Response {
     pub(super) status: u16,
     pub(super) body: Bytes,

@@ -1,8 +1,7 @@
 //! Reads why brokers did not start, and decides whether that ends a rollout.
 //!
-//! A broker that fails to start writes a [`StartFailure`] into the bucket. A *reading* is the list of these failures at one
-//! poll. A failure is *fatal* if waiting will not help: its cause is a bad setting, or the broker keeps crashing.
-//! A *revision* identifies the settings with which a broker starts.
+//! A broker that fails to start writes a [`StartFailure`] into the bucket. A *reading* is the list of these failures at
+//! one poll. A failure is *fatal* if waiting will not help: its cause is a bad setting, or the broker keeps crashing.
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Waits until a cloud or an operator has replaced all brokers, for `lockgate cluster status` and the resource `lockgate_rollout`.
 //!
-//! The [`Target`] is the wanted number of brokers, with their version and the revision of their settings.
-//!
 //! The cluster's status shows which brokers run the [`Target`]. A broker that fails to start is missing from the status, but
 //! writes the reason into the bucket. A machine that never starts its broker writes nothing, so the error of a timeout
 //! advises where to look in the cloud.
@@ -126,7 +124,6 @@ struct Progress {
 }
 
 impl Progress {
-    /// Updates the best numbers, and the time if one of them has improved.
     fn observe(&mut self, target: &Target, status: &ClusterStatus) {
         let outdated_brokers = target.outdated(status).count();
         let current_brokers = status.brokers.len() - outdated_brokers;
@@ -142,7 +139,6 @@ impl Progress {
     }
 }
 
-/// A message that has told the user why the rollout still waits.
 struct Report {
     reason: String,
     at: Instant,
@@ -206,11 +202,9 @@ pub async fn wait(
     let mut reporter = Reporter::default();
 
     loop {
-        // A sentence about why the target is not reached yet.
         let missing = match cluster.status().await {
             Ok(status) => {
                 let Some(missing) = target.missing(&status) else {
-                    // The target is reached.
                     return Ok(status);
                 };
                 progress.observe(target, &status);
@@ -226,7 +220,6 @@ pub async fn wait(
         let lacks_brokers = last_status.as_ref().is_none_or(|status| target.lacks_brokers(status));
         let awaited = if lacks_brokers {
             let failures = cluster.start_failures().await;
-            // The history remembers this reading, to tell new failures from those whose cause may be fixed already.
             let fatal_failure = failure_history.observe(failures, target, last_status.as_ref());
             if let Some(failure) = fatal_failure {
                 return Err(RolloutError::StartFailed { failure: Box::new(failure), missing });

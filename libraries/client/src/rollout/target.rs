@@ -1,10 +1,4 @@
 //! Compares a cluster's status with the version and the settings that its brokers should run.
-//!
-//! A *version* is a release of Lockgate, and a *revision* identifies a broker's settings. A broker is *outdated* if either
-//! differs from the target's.
-//!
-//! A *shard* is a set of partitions that one broker serves. Its *journal members* are the brokers that hold its writes until
-//! these are in the bucket. After a failover, the shard's next owner may have to wait for them.
 
 use crate::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
 
@@ -12,11 +6,12 @@ use crate::admin::{BrokerStatus, ClusterStatus, JournalMemberStatus};
 const MAX_CLOCK_DIFFERENCE_MS: u64 = 60_000;
 
 /// The state in which a rollout has succeeded: all brokers have this version and revision, and the shards are balanced.
+/// A broker with another version or revision is *outdated*.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Target {
-    /// `None` accepts any version.
+    /// The release of Lockgate. `None` accepts any.
     pub version: Option<String>,
-    /// `None` accepts any revision.
+    /// The setting by which a broker reports which package and settings it runs. `None` accepts any.
     pub revision: Option<String>,
     /// Minimum number of brokers that accept shards.
     pub brokers: usize,
@@ -58,7 +53,6 @@ impl Target {
             .or_else(|| balance_problem(status))
     }
 
-    /// A sentence that lists the outdated brokers; `None` if there are none.
     fn outdated_problem(&self, status: &ClusterStatus) -> Option<String> {
         let outdated_brokers: Vec<String> = self.outdated(status).map(describe_broker).collect();
         if outdated_brokers.is_empty() {
@@ -71,7 +65,6 @@ impl Target {
         Some(format!("{count} of {total} brokers do not run {target}: {}.", outdated_brokers.join(", ")))
     }
 
-    /// A sentence that says that too few brokers accept shards; `None` if enough do.
     fn broker_count_problem(&self, status: &ClusterStatus) -> Option<String> {
         let accepting_brokers = accepting(status);
         let required_brokers = self.brokers;
@@ -97,7 +90,6 @@ impl Target {
     }
 }
 
-/// The number of brokers that accept shards.
 fn accepting(status: &ClusterStatus) -> usize {
     status.brokers.iter().filter(|broker| !broker.draining && !has_wrong_clock(broker)).count()
 }

@@ -45,7 +45,6 @@ impl SshTunnel {
         Ok(Some(tunnel.checked()?))
     }
 
-    /// Fills the settings that are not set from `env`.
     fn complete_from(self, env: Self) -> Self {
         let Self { address, settings } = self;
 

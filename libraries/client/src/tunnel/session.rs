@@ -13,7 +13,6 @@ use super::SshTunnel;
 use crate::discovery;
 use crate::error::{Error, Result};
 
-/// Why a broker cannot be reached through SSH.
 #[derive(Debug)]
 pub(crate) enum TunnelError {
     /// The SSH host cannot be reached, or refuses to connect to any broker.

@@ -23,7 +23,6 @@ const SIZE_UNITS: [(&str, u64); 11] = [
     ("PB", 1_000_u64.pow(5)),
 ];
 
-/// Why a text is not a value of its config or quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum UnitError {
     #[error(transparent)]

@@ -1,21 +1,17 @@
 //! `lockgate_cluster_config` and `lockgate_group_config`.
 //!
-//! A config applies either to all brokers or to one group. These brokers, or that group, are the config's *owner*.
+//! A config's *owner* is what it applies to: all brokers, or one group.
 //!
 //! A resource manages only the keys that it sets. A key that several resources set is reset when the last of them stops
-//! setting it. For that, each key is an *object* of [`crate::ownership`], and the resources that set it are its *holders*.
+//! setting it; see [`crate::ownership`].
 //!
-//! A change such as a shorter retention deletes records. The plan warns of that *loss*, and the apply refuses a loss
-//! of which the plan has not warned. See [`super::record_loss`].
-//! The plan tells the apply of its warning by a *loss mark*:
+//! An apply refuses a [loss of records](super::record_loss) of which the plan has not warned. The plan marks its
+//! warning like this:
 //!
-//! | Change           | Loss mark                                   | Read by      |
+//! | Change           | Mark                                        | Read by      |
 //! |------------------|---------------------------------------------|--------------|
 //! | create or update | the attribute `record_loss` is unknown      | `set_keys`   |
 //! | delete           | the private state has the key `named_loss`  | `reset_keys` |
-//!
-//! The *private state* is data that Terraform stores with a resource and never shows. It also has the cluster's id, which
-//! [`private_state`] sets and [`check_cluster`] compares with that of the connection.
 
 mod model;
 #[cfg(test)]
@@ -293,9 +289,8 @@ impl<M: ConfigModel> ConfigsResource<M> {
         }
     }
 
-    /// Creates the resource, or updates it if it has a `prior` state.
     async fn set_keys(&self, prior: Option<M>, mut planned: M, private: PrivateState) -> ResourceOutcome<M> {
-        // The loss mark must not be stored in the state.
+        // The mark must not be stored in the state.
         let loss_mark = planned.replace_record_loss(Field::Null);
         let plan_warned_of_loss = loss_mark.is_unknown();
 
@@ -306,7 +301,6 @@ impl<M: ConfigModel> ConfigsResource<M> {
         self.change(change, plan_warned_of_loss, private).await
     }
 
-    /// Deletes the resource.
     async fn reset_keys(&self, prior: M, private: PrivateState) -> ResourceOutcome<M> {
         let plan_warned_of_loss = private.get(NAMED_LOSS).is_some();
         self.change(AppliedChange::Delete { prior }, plan_warned_of_loss, private).await
@@ -323,7 +317,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
         let verb = change.verb();
         let (prior, planned) = change.into_states();
 
-        // The loss mark is valid for this apply only.
+        // The mark is valid for this apply only.
         private.remove(NAMED_LOSS);
 
         let owner = planned.as_ref().or(prior.as_ref()).and_then(M::owner).expect("an apply has no unknown values");
@@ -411,7 +405,7 @@ fn planned_changes(
     changes
 }
 
-/// Sends an alteration, unless it has no changes. `what` completes the error message "Could not …".
+/// Sends an alteration, unless it has no changes.
 async fn alter(connection: &ClusterConnection, alteration: &Alteration, what: &str) -> Result<(), Diagnostic> {
     if alteration.changes.is_empty() {
         return Ok(());

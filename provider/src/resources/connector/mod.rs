@@ -1,8 +1,5 @@
 //! `lockgate_connector`. Kafka Connect returns secrets like all other values, and nothing marks them reliably. So no value
 //! that Connect returns is copied into the state: one that differs from the expected value becomes [`NOT_SHOWN`].
-//!
-//! This file has the schema and turns results into Terraform's states. [`requests`] talks to Connect.
-//! `Session::connect` returns the client for Kafka Connect, and opens no connection.
 
 mod plain_secrets;
 mod requests;
@@ -236,8 +233,8 @@ impl ConnectorResource {
 
     /// Updates the connector and waits until it runs or is paused. Returns a warning if it gets no tasks.
     ///
-    /// The secrets that may have been replaced are removed from `keys_after_failure`, so that the next apply sets them again.
-    /// That is not part of the result, because it has to survive an interruption.
+    /// `keys_after_failure` is as in [`Connector::update`]. It is not part of the result, because it has to survive an
+    /// interruption.
     async fn update_connector(
         &self,
         prior: &ConnectorModel,

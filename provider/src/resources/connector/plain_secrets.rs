@@ -55,7 +55,6 @@ pub(super) fn message(keys: &[&str]) -> String {
     )
 }
 
-/// The error for the secrets in `config`, if it has any.
 pub(super) fn error(config: &ConfigField, password_keys: &[&str]) -> Option<Diagnostic> {
     let keys = find(config, password_keys);
     if keys.is_empty() {

@@ -50,7 +50,6 @@ fn instances(status: &Value) -> impl Iterator<Item = &Value> {
     std::iter::once(&status["connector"]).chain(elements(&status["tasks"]))
 }
 
-/// The elements of a JSON array. Any other value has none.
 fn elements(value: &Value) -> &[Value] {
     match value {
         Value::Array(elements) => elements,
@@ -205,7 +204,6 @@ impl Connector {
         text
     }
 
-    /// The text of an error for the user, without secrets.
     fn describe(&self, failure: &ConnectError) -> String {
         self.redact(&failure.to_string())
     }
@@ -273,7 +271,6 @@ impl Connector {
             keep_present_secrets(&mut wanted, prior, &plain, present);
         }
 
-        // The placeholder `NOT_SHOWN` stands for the value that the connector has now.
         for (key, value) in wanted.iter_mut().filter(|(_, value)| *value == NOT_SHOWN) {
             match present.get(key) {
                 Some(present_value) if !is_masked(present_value) => value.clone_from(present_value),
@@ -293,7 +290,6 @@ impl Connector {
 
     async fn validate_creation(&self, config: &ConnectorModel) -> Diagnostics {
         match self.request_validation(&self.wanted(config), config).await {
-            // Only an update has changed keys.
             Ok(result) => self.validation_diagnostics(&result, config, &[]),
             Err(diagnostic) => diagnostic.into(),
         }

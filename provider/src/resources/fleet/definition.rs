@@ -1,4 +1,4 @@
-//! Converts the attributes of `lockgate_fleet` to the definition and the secrets that the crate `lockgate_fleet`, the *engine*, takes.
+//! Converts the attributes of `lockgate_fleet` to the definition and the secrets that the engine takes.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

@@ -20,7 +20,6 @@ pub(super) enum Purpose {
     Operate,
 }
 
-/// Opens fleets.
 #[async_trait]
 pub(super) trait FleetEngine: Send + Sync + 'static {
     /// Reports all problems that can be found without a connection.
@@ -131,12 +130,10 @@ impl OpenFleet for Fleet {
 /// printed, once.
 #[derive(Default)]
 struct LoggedProgress {
-    /// The lines that have been printed so far.
     printed: Mutex<BTreeSet<String>>,
 }
 
 impl LoggedProgress {
-    /// Prints a line to the terminal, unless it has been printed before.
     fn print_once(&self, line: &str) {
         let is_new = match self.printed.lock() {
             Ok(mut printed_lines) => printed_lines.insert(line.to_owned()),

@@ -51,7 +51,6 @@ pub(super) struct FakeBroker {
 }
 
 impl FakeFleet {
-    /// Machines at these addresses, without brokers.
     pub(super) fn with_machines(addresses: &[&str]) -> Self {
         let fleet = Self::default();
         for address in addresses {
@@ -69,7 +68,6 @@ impl FakeFleet {
         self.0.lock().expect("no test panics while it holds the lock")
     }
 
-    /// The broker of a machine.
     pub(super) fn broker(&self, address: &str) -> Option<FakeBroker> {
         self.contents().machines.get(address).and_then(|machine| machine.broker.clone())
     }

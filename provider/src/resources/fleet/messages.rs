@@ -12,8 +12,8 @@ use super::program::Program;
 pub(super) const RECOVERY_ADVICE: &str = "If all machines are lost, the bucket still has all but the newest records: give the fleet new \
      machines, and apply it first with terraform apply -target=lockgate_fleet.NAME.";
 
-/// Converts an error of the engine to diagnostics: one for each problem of an invalid definition, and otherwise a single
-/// one. `what` completes the summary "Could not …".
+/// Converts an error of the engine to diagnostics: one for each problem of an invalid definition, and otherwise a
+/// single one.
 pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
     let summary = format!("Could not {what}");
@@ -34,7 +34,6 @@ pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {
     diagnostics
 }
 
-/// The error of an operation that the user has interrupted.
 pub(super) fn interruption_error(what: &str) -> Diagnostic {
     let detail = "Terraform was interrupted. Apply again to resume.";
     Diagnostic::error(format!("Could not {what}"), detail)
@@ -127,7 +126,6 @@ pub(super) fn changes_warning(plan: &FleetPlan, removed_hosts: &[&str]) -> Optio
     Some(Diagnostic::warning(summary, lines.join("\n")))
 }
 
-/// The warning before a development build is uploaded to hosts.
 pub(super) fn development_warning(program: &Program) -> Option<Diagnostic> {
     if !program.is_development {
         return None;
@@ -167,7 +165,6 @@ pub(super) fn host_changes(plan: &HostPlan) -> String {
     words.join(", ")
 }
 
-/// Describes one change of a host.
 fn change(change: &Change) -> String {
     let or_unset = |value: &Option<String>| value.clone().unwrap_or_else(|| "(not set)".to_owned());
     match change {

@@ -1,11 +1,10 @@
 //! `lockgate_fleet`: brokers on machines that are reached over SSH.
 //!
-//! The *engine*, which is the crate `lockgate_fleet`, compares the configuration with the hosts themselves, not with
-//! Terraform's state. But Terraform runs an apply only when an attribute changes. So the computed attribute `versions`
-//! becomes unknown in every plan whose apply has to touch the hosts.
+//! The [`engine`] compares the configuration with the hosts themselves, not with Terraform's state. But Terraform runs
+//! an apply only when an attribute changes. So the computed attribute `versions` becomes unknown in every plan whose
+//! apply has to touch the hosts.
 //!
-//! The *private state* is data that Terraform stores with the resource and never shows. Here it tells the next plan what a
-//! refresh or a failed update has found.
+//! The private state tells the next plan what a refresh or a failed update has found.
 
 mod definition;
 mod engine;
@@ -169,7 +168,6 @@ impl FleetResource {
         Self { session, engine: Arc::new(SshEngine) }
     }
 
-    /// Opens the hosts of `definition` with the SSH login of a stored state, to read or stop them.
     async fn open_hosts(
         &self,
         definition: FleetDefinition,
@@ -238,12 +236,10 @@ impl FleetResource {
     }
 }
 
-/// Converts a stored state to the engine's description of the fleet.
 fn stored_definition(state: &FleetModel) -> FleetDefinition {
     known_definition(state, &state.host_keys.entries()).expect("a state has known values only")
 }
 
-/// The warning about the hosts that did not answer a refresh, if there are any.
 fn refresh_warning(state: &FleetModel, problems: &[HostProblem], host_count: usize) -> Option<Diagnostic> {
     let mut consequence = "The state of their brokers was not refreshed.".to_owned();
     let all_unreachable = problems.len() == host_count;
@@ -276,7 +272,6 @@ fn listed_hosts<'a>(private: &'a PrivateState, key: &str) -> Vec<&'a str> {
     names.split(',').filter(|name| !name.is_empty()).collect()
 }
 
-/// Replaces the list under [`UNREACHABLE`].
 fn store_unreachable_hosts(private: &mut PrivateState, problems: &[HostProblem]) {
     let names: Vec<_> = problems.iter().map(|problem| problem.host.as_str()).collect();
     if names.is_empty() {
@@ -286,7 +281,6 @@ fn store_unreachable_hosts(private: &mut PrivateState, problems: &[HostProblem])
     }
 }
 
-/// Appends the hosts that a failed update has added to the list under [`ADDED`].
 fn store_added_hosts(private: &mut PrivateState, prior: &FleetModel, planned: &FleetModel) {
     let mut added_hosts = listed_hosts(private, ADDED);
     if let Some(prior_hosts) = prior.hosts.known()
@@ -298,7 +292,6 @@ fn store_added_hosts(private: &mut PrivateState, prior: &FleetModel, planned: &F
     private.set(ADDED, list);
 }
 
-/// The hosts that could not be reached.
 fn connection_problems(statuses: &BTreeMap<String, HostStatus>) -> Vec<HostProblem> {
     let mut problems = Vec::new();
     for (host, status) in statuses {

@@ -1,4 +1,8 @@
 //! The attributes of `lockgate_fleet`.
+//!
+//! A *host* is an entry of `hosts`. The *machine* behind it is identified by its address and `machine_id`. A *pinned
+//! key* is the public SSH key that a host showed at the first connection. It is kept in `host_keys`, and required from
+//! then on.
 
 use std::collections::BTreeMap;
 

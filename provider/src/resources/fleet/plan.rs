@@ -1,12 +1,6 @@
 //! Checks of a configuration, and the plan: which computed values change, and what an apply would do to the hosts.
 //!
-//! - A *host* is an entry of the attribute `hosts`. Its *machine* is identified by its address and `machine_id`.
-//! - A *pinned key* is the SSH key that a host showed at the first connection. It is kept in the attribute `host_keys`.
-//! - The *preview* connects to the hosts and lists what an apply would change. A host has *drifted* if it needs a change.
-//! - Planning the attribute `versions` as unknown makes Terraform run an update, and makes that update touch the hosts.
-//! - A *single broker* is a host of a fleet without `cluster`. Its disk has the only copy of its records.
-//! - The *engine* is the crate `lockgate_fleet`, which inspects and changes the hosts over SSH. A *definition* is a fleet's
-//!   attributes in the engine's types.
+//! The *preview* connects to the hosts and lists what an apply would change. A host has *drifted* if it needs a change.
 //!
 //! [`FleetResource::plan_hosts`] first refuses what `deletion_protection` forbids. It then makes `versions` unknown for any
 //! of three reasons: an attribute that concerns the hosts has changed, the last apply has failed, or a host has drifted.
@@ -33,7 +27,6 @@ const METRICS_TOKEN_FILE: &str = "/etc/lockgate/secrets/metrics.token";
 /// The greatest value of `ready_seconds`, which is one day.
 const MAX_READY_SECONDS: i64 = 86_400;
 
-/// Finds the errors of a configuration that show without a connection.
 pub(super) fn configuration_errors(config: &FleetModel, engine: &dyn FleetEngine) -> Diagnostics {
     let mut diagnostics = attribute_errors(config);
     if !diagnostics.has_errors()
@@ -255,7 +248,6 @@ fn planned_keys(prior: Option<&FleetModel>, planned: &FleetModel) -> TextMap {
     text_map(keys)
 }
 
-/// The names of hosts that a plan removes.
 fn removed_hosts<'a>(prior: &'a FleetModel, planned: &FleetModel) -> Vec<&'a str> {
     let Some(prior_hosts) = prior.hosts.known() else { return Vec::new() };
     let Some(planned_hosts) = planned.hosts.known() else { return Vec::new() };
@@ -272,7 +264,6 @@ fn removed_hosts<'a>(prior: &'a FleetModel, planned: &FleetModel) -> Vec<&'a str
     removed_names
 }
 
-/// The error for a plan that removes single brokers from a protected fleet.
 fn protected_removal_error(prior: &FleetModel, planned: &FleetModel) -> Option<Diagnostic> {
     let removed_names = removed_hosts(prior, planned);
     let has_single_brokers = !prior.is_cluster();
@@ -330,8 +321,7 @@ fn inspectable_definition(plan: &ResourcePlan<FleetModel>, private: &PrivateStat
 }
 
 impl FleetResource {
-    /// Plans the computed attributes, and previews the changes of the hosts. An unknown `versions` makes Terraform apply
-    /// an update even if the configuration is unchanged.
+    /// Plans the computed attributes, and previews the changes of the hosts.
     pub(super) async fn plan_hosts(&self, plan: &mut ResourcePlan<FleetModel>, private: &PrivateState) -> Diagnostics {
         let Some(prior) = &plan.prior else {
             // A new fleet gets no preview, since its machines may not exist yet. The apply inspects all hosts before it changes one.
@@ -406,7 +396,6 @@ impl FleetResource {
         }
     }
 
-    /// Tells the user what the preview has found, and what the apply will do.
     async fn preview_warnings(&self, preview: &FleetPlan, prior: &FleetModel, planned: &FleetModel) -> Diagnostics {
         let mut diagnostics = Diagnostics::from(unlisted_warning(preview));
         for warning in &preview.warnings {

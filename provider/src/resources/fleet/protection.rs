@@ -1,8 +1,8 @@
-//! With `deletion_protection`, a plan must not replace the machine of a single broker, which has the only copy of its records.
-//! A *single broker* is one that belongs to no cluster.
+//! With `deletion_protection`, a plan must not replace the machine of a single broker, which has the only copy of its
+//! records.
 //!
-//! A *host* is an entry of the attribute `hosts`, and its *machine* is the computer behind it. The check first compares each
-//! host's prior and planned attributes. If those show only a new address, it connects to see whether the machine is the same.
+//! The check first compares each host's prior and planned attributes. If those show only a new address, it connects to
+//! see whether the machine is the same.
 //!
 //! | `machine_id` before and after | Address | The machine is                   |
 //! |-------------------------------|---------|----------------------------------|
@@ -36,7 +36,6 @@ enum Machine {
     Unknown,
 }
 
-/// Compares a host of the prior state with the planned `hosts`.
 fn compare(name: &str, prior_host: &Field<HostModel>, hosts: &BTreeMap<String, Field<HostModel>>) -> Machine {
     // The host may have been renamed, so it is looked up by its address first, and then by its name.
     let host_at_same_address = host_at(&address_of(name, prior_host), hosts);
@@ -63,7 +62,6 @@ fn compare(name: &str, prior_host: &Field<HostModel>, hosts: &BTreeMap<String, F
     }
 }
 
-/// Finds the host that is known to have this address.
 fn host_at<'a>(address: &str, hosts: &'a BTreeMap<String, Field<HostModel>>) -> Option<&'a Field<HostModel>> {
     for (name, host) in hosts {
         let is_known = host.known().is_some_and(|host| !host.address.is_unknown());

@@ -6,10 +6,6 @@
 //!
 //! For example, the address of the host `b1` changes from 10.0.0.1 to 10.0.0.9. Steps 1 and 2 set up 10.0.0.9, and step 3
 //! stops the broker at 10.0.0.1, unless both addresses turn out to be the same machine.
-//!
-//! The *engine* is the crate `lockgate_fleet`, which works on the hosts of a *definition* over SSH.
-//! A *key* is a machine's public SSH key. A *pinned* key is one that is kept in the state, to be required from then on.
-//! A *single broker* is one that belongs to no cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,7 +25,6 @@ use super::{connection_problems, running_versions, text_map};
 const START_DELAY: Duration = Duration::from_secs(2);
 /// How long such a machine may still refuse logins: some clouds add the users' keys when sshd is already running.
 const LOGIN_DELAY: Duration = Duration::from_secs(30);
-/// The pause between two attempts to log in during [`LOGIN_DELAY`].
 const LOGIN_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Rollout<'a> {
@@ -45,7 +40,6 @@ pub(super) struct Rollout<'a> {
     pub(super) ready: Duration,
 }
 
-/// The result of a successful rollout.
 pub(super) struct FinishedRollout {
     /// The planned state, completed with its computed attributes.
     pub(super) state: FleetModel,
@@ -107,7 +101,6 @@ impl Rollout<'_> {
         Ok(fleet.host_keys())
     }
 
-    /// Waits until all machines of `fleet` answer and accept the login.
     async fn wait_for_login(&self, fleet: &dyn OpenFleet) -> Result<(), FleetError> {
         let started_at = Instant::now();
         let mut result = fleet.wait_until_reachable(self.ready).await;
@@ -228,7 +221,6 @@ impl Rollout<'_> {
         }
     }
 
-    /// The definition of the planned fleet, with other hosts.
     fn definition_with_hosts(&self, hosts: Hosts, keys: &BTreeMap<String, String>) -> FleetDefinition {
         let fleet = FleetModel { hosts: Field::Known(hosts), ..self.planned.clone() };
         definition(&fleet, keys)

@@ -1,4 +1,4 @@
-//! `lockgate_mirror`: copies topics from another Kafka cluster, the *source*.
+//! `lockgate_mirror`: copies topics from another Kafka cluster.
 //!
 //! A promotion or a failover ends a mirror and makes its topics writable. Both are commands, not attributes: they happen once,
 //! possibly while Terraform's state is out of reach, and no later apply may undo them.
@@ -223,7 +223,6 @@ fn keep_unset_groups(plan: &mut ResourcePlan<MirrorModel>) {
     }
 }
 
-/// The result of reading a mirror.
 struct Refresh {
     /// The new state. `None` if neither the mirror nor any of its topics exists.
     state: Option<MirrorModel>,

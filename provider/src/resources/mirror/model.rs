@@ -103,7 +103,6 @@ impl MirrorModel {
         self.is_deleted() || ended_states.iter().any(|state| state.name() == self.state.text())
     }
 
-    /// Converts the attributes to the mirror's settings in the brokers' form.
     pub(super) fn spec(&self) -> MirrorSpec {
         let mut stop_at_offsets = BTreeMap::new();
         for (partition, offset) in self.stop_at_offsets.entries() {

@@ -6,8 +6,6 @@
 //! Lockgate's Terraform modules for the clouds rely on this resource to keep the brokers' old software package until the wait
 //! has succeeded. With `create_before_destroy`, Terraform deletes the package only after it has updated everything that
 //! depends on the package, which includes this resource.
-//!
-//! The *revision* is a setting by which a broker reports which package and settings it runs.
 
 mod observed;
 #[cfg(test)]
@@ -49,7 +47,6 @@ model! {
 }
 
 impl RolloutModel {
-    /// The condition that ends the wait.
     fn target(&self) -> Target {
         Target {
             version: self.version.known().cloned(),

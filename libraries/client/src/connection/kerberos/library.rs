@@ -2,9 +2,6 @@
 //!
 //! Every function returns a *major* status, which GSS-API defines, and writes Kerberos' own *minor* status to its first
 //! argument. Calls pass `&mut 0` or a null pointer for the outputs that they do not need.
-//!
-//! Client and server exchange opaque *tokens* until they share a *security context*, an authenticated session. The client's
-//! *credential* is its tickets, which the *KDC* (the Kerberos server) issues. A *keytab* is a file with keys to obtain them.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::ptr::{null, null_mut};

@@ -1,8 +1,8 @@
-//! GSSAPI (RFC 4752): Kerberos, with tickets that the system's library reads from a cache or gets with a *keytab*, a file of keys.
+//! GSSAPI (RFC 4752): Kerberos, with tickets that the system's library reads from a cache or gets with a keytab.
 //!
-//! A login has three steps. The client gets a ticket for the broker, which may need the KDC (the Kerberos server). Both
-//! sides then exchange tokens until they share a *context*, an authenticated session. Last, they agree to use no *security layer*,
-//! which would sign or encrypt the later traffic.
+//! A login has three steps. The client gets a ticket for the broker, which may need the KDC. Both sides then exchange
+//! tokens until they share a security context. Last, they agree to use no security layer, which would sign or encrypt
+//! the later traffic.
 
 mod library;
 
@@ -20,7 +20,6 @@ use crate::error::{Error, Result};
 /// The bit that offers or chooses "no security layer". Kafka uses no SASL security layer.
 const NO_LAYER: u8 = 1;
 
-/// A login with Kerberos tickets.
 #[derive(Debug)]
 pub struct KerberosLogin {
     service_name: String,
