@@ -49,6 +49,12 @@ impl From<Topic> for TopicInfo {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AlterMode {
+    ValidateOnly,
+    Apply,
+}
+
 /// A SCRAM credential to create or replace.
 #[derive(Debug, Clone)]
 pub struct NewCredential {
@@ -121,15 +127,15 @@ pub trait ClusterAdmin: Send + Sync {
         Ok(describe_topic_with_configs(self, name).await?)
     }
 
-    /// Creates a topic and returns its description. `None` with `validate_only`, or if the brokers do not show it yet.
-    async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<Option<TopicInfo>>;
+    /// Creates a topic and returns its description. `None` if it is only validated, or if the brokers do not show it yet.
+    async fn create_topic(&self, topic: &NewTopic, mode: AlterMode) -> Result<Option<TopicInfo>>;
 
     async fn delete_topic(&self, name: &str) -> Result<()>;
 
     /// Raises the number of partitions to `total`.
     async fn create_partitions(&self, topic: &str, total: i32) -> Result<()>;
 
-    async fn alter_configs(&self, topic: &str, changes: &[(String, ConfigChange)], validate_only: bool) -> Result<()>;
+    async fn alter_configs(&self, topic: &str, changes: &[(String, ConfigChange)], mode: AlterMode) -> Result<()>;
 
     /// The configs of all brokers or of a group.
     async fn describe_configs_of(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>>;
@@ -139,7 +145,7 @@ pub trait ClusterAdmin: Send + Sync {
     }
 
     /// Changes the configs of all brokers or of a group, all or nothing.
-    async fn alter_configs_of(&self, alteration: Alteration, validate_only: bool) -> Result<()>;
+    async fn alter_configs_of(&self, alteration: Alteration, mode: AlterMode) -> Result<()>;
 
     /// Warnings about share groups that cannot store their dead letters after this alteration.
     async fn alteration_warnings(&self, _alteration: &Alteration) -> Vec<String> {
@@ -505,12 +511,13 @@ impl ClusterAdmin for BrokerAdmin {
         describe_topic_with_configs(self, name).await.map_err(|error| self.read_error(error))
     }
 
-    async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<Option<TopicInfo>> {
-        if validate_only {
-            self.validate_topic(topic).await?;
-            Ok(None)
-        } else {
-            self.requests.create_topics.call(topic.clone()).await
+    async fn create_topic(&self, topic: &NewTopic, mode: AlterMode) -> Result<Option<TopicInfo>> {
+        match mode {
+            AlterMode::ValidateOnly => {
+                self.validate_topic(topic).await?;
+                Ok(None)
+            }
+            AlterMode::Apply => self.requests.create_topics.call(topic.clone()).await,
         }
     }
 
@@ -522,9 +529,9 @@ impl ClusterAdmin for BrokerAdmin {
         self.requests.create_partitions.call(NewPartitions { topic: topic.to_owned(), total }).await
     }
 
-    async fn alter_configs(&self, topic: &str, changes: &[(String, ConfigChange)], validate_only: bool) -> Result<()> {
+    async fn alter_configs(&self, topic: &str, changes: &[(String, ConfigChange)], mode: AlterMode) -> Result<()> {
         let alteration = Alteration { resource: ConfigResource::Topic(topic.to_owned()), changes: changes.to_vec() };
-        self.alter_configs_of(alteration, validate_only).await
+        self.alter_configs_of(alteration, mode).await
     }
 
     async fn describe_configs_of(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>> {
@@ -541,11 +548,10 @@ impl ClusterAdmin for BrokerAdmin {
         self.describe_configs_of(resource).await
     }
 
-    async fn alter_configs_of(&self, alteration: Alteration, validate_only: bool) -> Result<()> {
-        if validate_only {
-            self.validate_alteration(alteration).await
-        } else {
-            self.requests.alter_configs.call(alteration).await
+    async fn alter_configs_of(&self, alteration: Alteration, mode: AlterMode) -> Result<()> {
+        match mode {
+            AlterMode::ValidateOnly => self.validate_alteration(alteration).await,
+            AlterMode::Apply => self.requests.alter_configs.call(alteration).await,
         }
     }
 
@@ -626,12 +632,18 @@ impl ClusterAdmin for BrokerAdmin {
     }
 
     async fn create_credentials(&self, user: &str, set: &[NewCredential]) -> Result<()> {
-        self.requests.create_users.call(UserCreation { user: user.to_owned(), set: checked_upserts(user, set)? }).await
+        self.requests
+            .create_users
+            .call(UserCreation { user: user.to_owned(), upserts: checked_upserts(user, set)? })
+            .await
     }
 
     async fn alter_credentials(&self, user: &str, set: &[NewCredential], delete: &[ScramMechanism]) -> Result<()> {
-        let set = checked_upserts(user, set)?;
-        self.requests.alter_users.call(UserAlteration { user: user.to_owned(), set, delete: delete.to_vec() }).await
+        let upserts = checked_upserts(user, set)?;
+        self.requests
+            .alter_users
+            .call(UserAlteration { user: user.to_owned(), upserts, deleted_mechanisms: delete.to_vec() })
+            .await
     }
 
     async fn list_quotas(&self, entity: &QuotaEntity, strict: bool) -> Result<Vec<Quota>> {

@@ -13,7 +13,7 @@ use lockgate_client::rollout::StartFailure;
 use lockgate_client::{BrokerError, Error, ErrorCode, Result, Secret};
 use tonic::async_trait;
 
-use crate::cluster::{ClusterAdmin, NewCredential, TopicInfo};
+use crate::cluster::{AlterMode, ClusterAdmin, NewCredential, TopicInfo};
 use crate::session::{ClusterConnection, ClusterConnector, ConnectionTimeouts, Session};
 
 #[derive(Clone, Default)]
@@ -248,7 +248,7 @@ impl ClusterAdmin for FakeCluster {
         Ok(own.chain(inherited).map(entry).collect())
     }
 
-    async fn create_topic(&self, topic: &NewTopic, validate_only: bool) -> Result<Option<TopicInfo>> {
+    async fn create_topic(&self, topic: &NewTopic, mode: AlterMode) -> Result<Option<TopicInfo>> {
         let mut contents = self.contents_for("create_topic")?;
         if contents.topics.contains_key(&topic.name) {
             return Err(broker_error(ErrorCode::TopicAlreadyExists));
@@ -256,7 +256,7 @@ impl ClusterAdmin for FakeCluster {
         if topic.configs.keys().any(|key| key.starts_with("no.such")) {
             return Err(broker_error(ErrorCode::InvalidConfig));
         }
-        if !validate_only {
+        if mode == AlterMode::Apply {
             let new = FakeTopic {
                 id: format!("id-of-{}", topic.name),
                 partitions: topic.partitions.unwrap_or(1),
@@ -284,12 +284,12 @@ impl ClusterAdmin for FakeCluster {
         Ok(())
     }
 
-    async fn alter_configs(&self, topic: &str, changes: &[(String, ConfigChange)], validate_only: bool) -> Result<()> {
+    async fn alter_configs(&self, topic: &str, changes: &[(String, ConfigChange)], mode: AlterMode) -> Result<()> {
         let mut contents = self.contents_for("alter_configs")?;
         if changes.iter().any(|(key, _)| key.starts_with("no.such")) {
             return Err(broker_error(ErrorCode::InvalidConfig));
         }
-        if !validate_only {
+        if mode == AlterMode::Apply {
             contents.log.push(format!("alter configs of {topic}: {changes:?}"));
             let topic =
                 contents.topics.get_mut(topic).ok_or_else(|| broker_error(ErrorCode::UnknownTopicOrPartition))?;
@@ -306,9 +306,9 @@ impl ClusterAdmin for FakeCluster {
         Ok(configs.into_iter().map(|(name, value)| config_entry(name, value, source)).collect())
     }
 
-    async fn alter_configs_of(&self, alteration: Alteration, validate_only: bool) -> Result<()> {
+    async fn alter_configs_of(&self, alteration: Alteration, mode: AlterMode) -> Result<()> {
         let mut contents = self.contents_for("alter_configs_of")?;
-        if !validate_only {
+        if mode == AlterMode::Apply {
             change_configs(contents.configs.entry(alteration.resource).or_default(), &alteration.changes);
         }
         Ok(())

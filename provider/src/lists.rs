@@ -9,7 +9,7 @@ use std::sync::Arc;
 use lockgate_client::admin::{AclScope, QuotaEntity};
 use lockgate_client::export::{self, ExportFile};
 use lockgate_client::{Admin, Error};
-use lockgate_tfplugin::{Attribute, Diagnostic, ListResource, Type, Value};
+use lockgate_tfplugin::{Attribute, Diagnostic, ListResource, Listing, Type, Value};
 use tonic::async_trait;
 
 use self::IdentityAttribute::{Optional, Required};
@@ -116,22 +116,13 @@ impl ListResource for ExportList {
         }
     }
 
-    /// Returns the import ids, and a warning if the export leaves out some objects.
-    async fn list(&self) -> Result<(Vec<String>, Option<Diagnostic>), Diagnostic> {
-        let listing = if self.type_name == "lockgate_connector" {
-            self.list_connectors().await?
+    async fn list(&self) -> Result<Listing, Diagnostic> {
+        if self.type_name == "lockgate_connector" {
+            self.list_connectors().await
         } else {
-            self.list_cluster_objects().await?
-        };
-        Ok((listing.import_ids, listing.warning))
+            self.list_cluster_objects().await
+        }
     }
-}
-
-#[derive(Default)]
-struct Listing {
-    import_ids: Vec<String>,
-    /// Names the objects that the export has left out, if there are any.
-    warning: Option<Diagnostic>,
 }
 
 impl ExportList {
@@ -199,6 +190,7 @@ impl ExportList {
 }
 
 fn acl_scope(identity: &Value) -> Result<AclScope, String> {
+    // An import id must name operations, which an identity does not have, so `All` is a placeholder for them.
     let part = |name, default| acl_id::encode(identity.attr(name).as_str().unwrap_or(default));
     let parts = [
         part("principal", ""),

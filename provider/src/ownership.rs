@@ -183,6 +183,11 @@ impl Ownership {
         objects_still_held
     }
 
+    /// Like [`Self::plan_change`], for a resource that is destroyed.
+    pub(crate) fn plan_destruction(&self, objects: &ObjectNames) -> ObjectNames {
+        self.plan_change(objects, &ObjectNames::new())
+    }
+
     /// Registers the password with which credentials are planned to be created.
     pub(crate) fn plan_password(&self, credentials: &ObjectNames, password: Option<&Secret>) {
         let mut state = self.lock_state();
@@ -255,6 +260,11 @@ impl Ownership {
         }
 
         after.iter().filter(|object| state.released.contains(*object)).cloned().collect()
+    }
+
+    /// Like [`Self::register_needed`], for a resource that is created.
+    pub(crate) fn register_created(&self, objects: &ObjectNames) -> ObjectNames {
+        self.register_needed(&ObjectNames::new(), objects)
     }
 
     /// Registers the objects that an applied resource gives up. Returns those that must not be deleted, because they are in

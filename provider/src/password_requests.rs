@@ -13,11 +13,11 @@ use crate::request_batcher::{BatchItem, BatchResults, RequestBatcher};
 use crate::requests::{MAX_USERS, UserAlteration, change_batcher, read_batcher, results_in_order};
 
 /// For each of a user's compared passwords, which one of its credential it is, if any.
-type Ages = Vec<Option<PasswordAge>>;
+type PasswordAges = Vec<Option<PasswordAge>>;
 
 pub struct PasswordRequests {
     client: Admin,
-    compare: RequestBatcher<Comparison, Ages>,
+    compare: RequestBatcher<Comparison, PasswordAges>,
     alter_keeping_previous: RequestBatcher<UserAlteration, ()>,
     remove_previous: RequestBatcher<Removal, ()>,
     /// The cluster's clients, read at the first use.
@@ -54,7 +54,7 @@ impl PasswordRequests {
         }
     }
 
-    pub(crate) async fn compare(&self, user: &str, credentials: &[NewCredential]) -> Result<Ages> {
+    pub(crate) async fn compare(&self, user: &str, credentials: &[NewCredential]) -> Result<PasswordAges> {
         self.compare.call(Comparison { user: user.to_owned(), passwords: checked_upserts(user, credentials)? }).await
     }
 
@@ -65,8 +65,10 @@ impl PasswordRequests {
         set: &[NewCredential],
         delete: &[ScramMechanism],
     ) -> Result<()> {
-        let set = checked_upserts(user, set)?;
-        self.alter_keeping_previous.call(UserAlteration { user: user.to_owned(), set, delete: delete.to_vec() }).await
+        let upserts = checked_upserts(user, set)?;
+        self.alter_keeping_previous
+            .call(UserAlteration { user: user.to_owned(), upserts, deleted_mechanisms: delete.to_vec() })
+            .await
     }
 
     pub(crate) async fn remove_previous(&self, user: &str, mechanisms: Vec<ScramMechanism>) -> Result<()> {
@@ -78,7 +80,7 @@ impl PasswordRequests {
     }
 }
 
-async fn compare(client: Admin, comparisons: Vec<Comparison>) -> BatchResults<Ages> {
+async fn compare(client: Admin, comparisons: Vec<Comparison>) -> BatchResults<PasswordAges> {
     let passwords = comparisons.iter().flat_map(|comparison| comparison.passwords.clone()).collect();
     let mut ages = client.compare_passwords(passwords).await?.into_iter();
 
@@ -93,8 +95,8 @@ async fn alter_keeping_previous(client: Admin, alterations: Vec<UserAlteration>)
     let mut upserts = Vec::new();
     let mut deletions = Vec::new();
     for alteration in &alterations {
-        upserts.extend_from_slice(&alteration.set);
-        for mechanism in &alteration.delete {
+        upserts.extend_from_slice(&alteration.upserts);
+        for mechanism in &alteration.deleted_mechanisms {
             deletions.push((alteration.user.as_str(), *mechanism));
         }
     }

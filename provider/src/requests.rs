@@ -15,7 +15,7 @@ use lockgate_client::admin::{
 };
 use lockgate_client::{Admin, Error, Result};
 
-use crate::cluster::TopicInfo;
+use crate::cluster::{AlterMode, TopicInfo};
 use crate::cluster_cache::ClusterCache;
 use crate::request_batcher::{BatchItem, BatchResults, RequestBatcher};
 
@@ -63,14 +63,14 @@ type OperationResults = Vec<Result<()>>;
 /// Credentials of one user that must not exist yet.
 pub(crate) struct UserCreation {
     pub(crate) user: String,
-    pub(crate) set: Vec<ScramUpsert>,
+    pub(crate) upserts: Vec<ScramUpsert>,
 }
 
 /// Changes of one user's credentials.
 pub(crate) struct UserAlteration {
     pub(crate) user: String,
-    pub(crate) set: Vec<ScramUpsert>,
-    pub(crate) delete: Vec<ScramMechanism>,
+    pub(crate) upserts: Vec<ScramUpsert>,
+    pub(crate) deleted_mechanisms: Vec<ScramMechanism>,
 }
 
 /// Changes of one entity's rates.
@@ -396,12 +396,6 @@ async fn apply_configs(client: Admin, alterations: Vec<Alteration>) -> BatchResu
     alter_configs(client, alterations, AlterMode::Apply).await
 }
 
-#[derive(PartialEq)]
-enum AlterMode {
-    ValidateOnly,
-    Apply,
-}
-
 async fn alter_configs(client: Admin, alterations: Vec<Alteration>, mode: AlterMode) -> BatchResults<()> {
     let validate_only = mode == AlterMode::ValidateOnly;
     let results = client.alter_configs(&alterations, validate_only).await?;
@@ -452,17 +446,17 @@ async fn describe_users(client: Admin, names: Vec<String>) -> BatchResults<Vec<S
 }
 
 async fn create_users(client: Admin, creations: Vec<UserCreation>) -> BatchResults<()> {
-    let upserts = creations.iter().flat_map(|creation| creation.set.clone()).collect();
+    let upserts = creations.iter().flat_map(|creation| creation.upserts.clone()).collect();
     let results = client.create_users(upserts).await?;
     let users = creations.iter().map(|creation| creation.user.as_str());
     Ok(results_in_order(users, &results, "AlterUserScramCredentials"))
 }
 
 async fn alter_users(client: Admin, alterations: Vec<UserAlteration>) -> BatchResults<()> {
-    let upserts = alterations.iter().flat_map(|alteration| alteration.set.clone()).collect();
+    let upserts = alterations.iter().flat_map(|alteration| alteration.upserts.clone()).collect();
     let mut deletions = Vec::new();
     for alteration in &alterations {
-        for mechanism in &alteration.delete {
+        for mechanism in &alteration.deleted_mechanisms {
             deletions.push((alteration.user.as_str(), *mechanism));
         }
     }

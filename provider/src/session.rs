@@ -47,7 +47,7 @@ type Backoff = lockgate_common::Backoff<250, 5_000>;
 const HOST_KEY_DELAY: Duration = Duration::from_secs(60);
 /// Brokers' reports of failed starts stay in the bucket, so a report may be from an earlier apply. It is ignored once its age
 /// reaches `timeouts.ready` plus this margin.
-const START_FAILURE_AGE: Duration = Duration::from_secs(3600);
+const START_FAILURE_AGE_MARGIN: Duration = Duration::from_secs(3600);
 /// The longest delay that a cloud documents: S3 may answer that a new object is missing, after versioning was enabled for its bucket.
 const NEW_BUCKET_DELAY: Duration = Duration::from_mins(15);
 /// The default of `timeouts.ready`: that delay, and five minutes for the brokers' start after it.
@@ -118,7 +118,7 @@ pub struct ConnectionFailure {
     pub error: Error,
     /// The wait limit that the apply has reached. `None` if there was no such timeout: in a plan, after a permanent error, and
     /// after an interruption.
-    waited: Option<Duration>,
+    reached_limit: Option<Duration>,
     /// The call was for an existing resource, so the cluster has existed.
     cluster_existed: bool,
     /// What to check after a timeout, if the apply may have created the cluster.
@@ -127,7 +127,7 @@ pub struct ConnectionFailure {
 
 impl ConnectionFailure {
     fn new(error: Error) -> Self {
-        Self { error, waited: None, cluster_existed: false, advice: TimeoutAdvice::default() }
+        Self { error, reached_limit: None, cluster_existed: false, advice: TimeoutAdvice::default() }
     }
 
     /// The same failure for a resource that is in the state.
@@ -137,7 +137,7 @@ impl ConnectionFailure {
 
     /// Whether this is a timeout after a shorter limit than `wait_limit`. No other failure is worth another wait.
     fn timed_out_before(&self, wait_limit: Duration) -> bool {
-        self.waited.is_some_and(|earlier_limit| earlier_limit < wait_limit)
+        self.reached_limit.is_some_and(|earlier_limit| earlier_limit < wait_limit)
     }
 
     /// The first line of the error. A cluster that refuses a login or a certificate is not called unreachable.
@@ -157,7 +157,7 @@ impl std::fmt::Display for ConnectionFailure {
         if matches!(self.error, Error::Unsupported { .. }) {
             f.write_str(" The provider needs Lockgate, or Apache Kafka 2.8 or later.")?;
         }
-        if let Some(limit) = self.waited {
+        if let Some(limit) = self.reached_limit {
             write!(
                 f,
                 " The apply waited {} for the cluster; timeouts.ready can shorten that.",
@@ -196,10 +196,9 @@ pub struct Session {
     config: Arc<RwLock<SessionConfig>>,
     /// Cancelled when the user interrupts Terraform.
     stop: CancellationToken,
-    /// The causes of the errors and warnings that were already reported. See `is_first_report`.
-    reported: Arc<SyncMutex<HashSet<String>>>,
+    reported_causes: Arc<SyncMutex<HashSet<String>>>,
     ownership: Ownership,
-    pub(crate) records: Arc<RecordGuard>,
+    pub(crate) record_guard: Arc<RecordGuard>,
     pub(crate) refusals: Arc<Refusals>,
     /// The Kafka Connect client. `None` until the provider is configured.
     connect: Arc<SyncMutex<Option<ConnectSetup>>>,
@@ -263,7 +262,7 @@ impl Session {
     }
 
     /// The client for Kafka Connect, or `Ok(None)` before the provider is configured. This opens no connection.
-    pub(crate) fn connect(&self) -> ConnectSetup {
+    pub(crate) fn connect_client(&self) -> ConnectSetup {
         self.connect.lock().expect("the lock is not poisoned").clone().unwrap_or(Ok(None))
     }
 
@@ -433,7 +432,7 @@ impl Session {
 
     /// Marks a cause as reported, and returns whether this is the first time. That keeps each resource from repeating it.
     pub(crate) fn is_first_report(&self, cause: &str) -> bool {
-        self.reported.lock().expect("the lock is not poisoned").insert(cause.to_owned())
+        self.reported_causes.lock().expect("the lock is not poisoned").insert(cause.to_owned())
     }
 
     /// The error for a failed connection, the first time only. On `None` the caller may return its state unchanged: the first
@@ -565,12 +564,12 @@ impl ConfiguredCluster {
         // An apply that only deletes cannot be creating the cluster, so it gets no advice about new brokers.
         let cluster_existed = !self.creates_or_updates.load(Ordering::SeqCst);
         let advice = if cluster_existed { TimeoutAdvice::default() } else { self.timeout_advice().await };
-        ConnectionFailure { error, waited: Some(limit), cluster_existed, advice }
+        ConnectionFailure { error, reached_limit: Some(limit), cluster_existed, advice }
     }
 
     /// The advice for a cluster that has not come up, with the newest report of a failed start if there is a recent one.
     async fn timeout_advice(&self) -> TimeoutAdvice {
-        let max_age = self.timeouts.ready.saturating_add(START_FAILURE_AGE);
+        let max_age = self.timeouts.ready.saturating_add(START_FAILURE_AGE_MARGIN);
         let recent_failure = self.connector.start_failures().await.into_iter().find(|failure| {
             let age = Duration::from_millis(SystemClock.now_ms().abs_diff(failure.time_ms));
             age < max_age
@@ -601,7 +600,10 @@ mod tests {
     use super::*;
     use crate::fake::FakeCluster;
 
-    /// Fails this often, and then connects.
+    const ONCE: usize = 1;
+    const ALWAYS: usize = usize::MAX;
+
+    /// Fails `failures` times, and then connects.
     struct FlakyConnector {
         failures: usize,
         error: Error,
@@ -626,7 +628,7 @@ mod tests {
         Error::Unreachable { tried: vec![("b1:9093".to_owned(), "connection refused".to_owned())] }
     }
 
-    async fn session(failures: usize, error: Error) -> (Session, Arc<AtomicUsize>) {
+    async fn session_failing(failures: usize, error: Error) -> (Session, Arc<AtomicUsize>) {
         let session = Session::default();
         let attempts = Arc::new(AtomicUsize::new(0));
         let connector = FlakyConnector { failures, error, attempts: Arc::clone(&attempts) };
@@ -637,7 +639,7 @@ mod tests {
 
     #[tokio::test]
     async fn plans_share_one_attempt_and_report_its_failure_once() {
-        let (session, attempts) = session(usize::MAX, unreachable()).await;
+        let (session, attempts) = session_failing(ALWAYS, unreachable()).await;
         for report in [true, false, false] {
             let PlanConnection::Failed(error) = session.plan_connection().await else { panic!("there is no cluster") };
             assert_eq!(session.connection_error_once(&error).is_some(), report);
@@ -647,7 +649,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_apply_waits_until_the_cluster_is_up() {
-        let (session, attempts) = session(1, unreachable()).await;
+        let (session, attempts) = session_failing(ONCE, unreachable()).await;
         session.apply_connection(ChangeKind::CreateOrUpdate).await.expect("it comes up");
         session.apply_connection(ChangeKind::CreateOrUpdate).await.expect("it stays");
         assert_eq!(attempts.load(Ordering::SeqCst), 2);
@@ -658,7 +660,7 @@ mod tests {
         let what = "cluster CA";
         let place = "s3://b/c/public/ca.pem".to_owned();
         let reason = "AccessDenied".to_owned();
-        let (session, attempts) = session(1, Error::Denied { what, place, reason, who: "ask" }).await;
+        let (session, attempts) = session_failing(ONCE, Error::Denied { what, place, reason, who: "ask" }).await;
         session.apply_connection(ChangeKind::CreateOrUpdate).await.expect("they count now");
         assert_eq!(attempts.load(Ordering::SeqCst), 2);
     }
@@ -686,6 +688,12 @@ mod tests {
         assert!(!may_become_allowed(&unreachable(), Duration::ZERO));
     }
 
+    #[derive(Debug, PartialEq)]
+    enum WaitOutcome {
+        Connected { minutes: u64 },
+        Failed { minutes: u64 },
+    }
+
     /// A cluster in a cloud that causes an error for some time.
     struct SlowCloud {
         url: &'static str,
@@ -695,19 +703,18 @@ mod tests {
     }
 
     impl SlowCloud {
-        fn new(url: &'static str, error: Error, minutes: u64) -> Self {
+        fn failing_for_minutes(url: &'static str, error: Error, minutes: u64) -> Self {
             Self { url, error, until: Instant::now() + Duration::from_mins(minutes), has_older_host_key: false }
         }
 
-        /// The whole minutes after which an apply with the default timeouts has connected, or has failed.
-        async fn apply(self) -> Result<u64, u64> {
+        async fn apply(self) -> WaitOutcome {
             let session = Session::default();
             session.configure(Box::new(self), ConnectionTimeouts::default()).await;
 
             let start = Instant::now();
             let connection = session.apply_connection(ChangeKind::CreateOrUpdate).await;
             let minutes = start.elapsed().as_secs() / 60;
-            if connection.is_ok() { Ok(minutes) } else { Err(minutes) }
+            if connection.is_ok() { WaitOutcome::Connected { minutes } } else { WaitOutcome::Failed { minutes } }
         }
     }
 
@@ -740,33 +747,63 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_apply_outlasts_the_delays_that_the_clouds_document() {
         let missing = Error::Missing { what: "cluster CA", place: "s3://b/c".to_owned(), hint: "wait" };
-        assert_eq!(SlowCloud::new("s3://b/c", missing, 15).apply().await, Ok(15));
-        assert_eq!(SlowCloud::new("s3://b/c", unknown_host_key(), 15).apply().await, Ok(15));
+        assert_eq!(
+            SlowCloud::failing_for_minutes("s3://b/c", missing, 15).apply().await,
+            WaitOutcome::Connected { minutes: 15 }
+        );
+        assert_eq!(
+            SlowCloud::failing_for_minutes("s3://b/c", unknown_host_key(), 15).apply().await,
+            WaitOutcome::Connected { minutes: 15 }
+        );
 
         for url in ["az://a/b/c", "gs://b/c"] {
-            assert_eq!(SlowCloud::new(url, denied_at(url), 10).apply().await, Ok(10), "{url}");
-            assert_eq!(SlowCloud::new(url, unknown_host_key(), 10).apply().await, Ok(10), "{url}");
+            assert_eq!(
+                SlowCloud::failing_for_minutes(url, denied_at(url), 10).apply().await,
+                WaitOutcome::Connected { minutes: 10 },
+                "{url}"
+            );
+            assert_eq!(
+                SlowCloud::failing_for_minutes(url, unknown_host_key(), 10).apply().await,
+                WaitOutcome::Connected { minutes: 10 },
+                "{url}"
+            );
             // The brokers start only when their own role works.
-            assert_eq!(SlowCloud::new(url, unreachable(), 13).apply().await, Ok(13), "{url}");
+            assert_eq!(
+                SlowCloud::failing_for_minutes(url, unreachable(), 13).apply().await,
+                WaitOutcome::Connected { minutes: 13 },
+                "{url}"
+            );
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_lasting_refusal_ends_the_wait_before_its_limit() {
-        assert_eq!(SlowCloud::new("s3://b/c", denied_at("s3://b/c"), 60).apply().await, Err(0));
-        assert_eq!(SlowCloud::new("gs://b/c", denied_at("gs://b/c"), 60).apply().await, Err(10));
+        assert_eq!(
+            SlowCloud::failing_for_minutes("s3://b/c", denied_at("s3://b/c"), 60).apply().await,
+            WaitOutcome::Failed { minutes: 0 }
+        );
+        assert_eq!(
+            SlowCloud::failing_for_minutes("gs://b/c", denied_at("gs://b/c"), 60).apply().await,
+            WaitOutcome::Failed { minutes: 10 }
+        );
 
         let reason = "AuthenticationFailed".to_owned();
         let wrong_secret = Error::Denied { what: "cluster CA", place: "az://a/b/c".to_owned(), reason, who: "ask" };
-        assert_eq!(SlowCloud::new("az://a/b/c", wrong_secret, 60).apply().await, Err(0));
+        assert_eq!(
+            SlowCloud::failing_for_minutes("az://a/b/c", wrong_secret, 60).apply().await,
+            WaitOutcome::Failed { minutes: 0 }
+        );
 
-        let wrong_key = SlowCloud { has_older_host_key: true, ..SlowCloud::new("az://a/b/c", unknown_host_key(), 60) };
-        assert_eq!(wrong_key.apply().await, Err(1));
+        let wrong_key = SlowCloud {
+            has_older_host_key: true,
+            ..SlowCloud::failing_for_minutes("az://a/b/c", unknown_host_key(), 60)
+        };
+        assert_eq!(wrong_key.apply().await, WaitOutcome::Failed { minutes: 1 });
     }
 
     #[tokio::test]
     async fn an_apply_without_a_cluster_fails_with_the_cause_after_the_limit() {
-        let (session, attempts) = session(usize::MAX, unreachable()).await;
+        let (session, attempts) = session_failing(ALWAYS, unreachable()).await;
         let start = Instant::now();
         let error = session.apply_connection(ChangeKind::CreateOrUpdate).await.err().expect("it never comes up");
         assert_eq!(error.error, unreachable());
@@ -785,7 +822,7 @@ mod tests {
     #[tokio::test]
     async fn an_apply_that_only_deletes_has_a_shorter_limit() {
         let session = Session::default();
-        let connector = FlakyConnector { failures: usize::MAX, error: unreachable(), attempts: Arc::default() };
+        let connector = FlakyConnector { failures: ALWAYS, error: unreachable(), attempts: Arc::default() };
         let deletion = Duration::from_millis(300);
         let ready = Duration::from_millis(1500);
         session
@@ -802,7 +839,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_plan_without_a_cluster_warns_once() {
-        let (session, _) = session(usize::MAX, unreachable()).await;
+        let (session, _) = session_failing(ALWAYS, unreachable()).await;
         let warning = session.unreachable_warning_once().await.expect("nothing answers");
         assert!(warning.summary.contains("file:///c") && warning.detail.contains("b1:9093"), "{warning:?}");
         assert!(warning.detail.contains("900ms"), "{warning:?}");
@@ -822,7 +859,7 @@ mod tests {
             mechanism: "SCRAM-SHA-512",
             reason: "wrong password".to_owned(),
         };
-        let (session, attempts) = session(usize::MAX, wrong).await;
+        let (session, attempts) = session_failing(ALWAYS, wrong).await;
         let error = session.apply_connection(ChangeKind::CreateOrUpdate).await.err().expect("refused");
         assert_eq!(attempts.load(Ordering::SeqCst), 1);
         let [first, second] = [(); 2].map(|()| session.change_error("create a topic", &error));
@@ -835,7 +872,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_apply_connects_after_the_plan_failed() {
-        let (session, _) = session(1, unreachable()).await;
+        let (session, _) = session_failing(ONCE, unreachable()).await;
         assert!(matches!(session.plan_connection().await, PlanConnection::Failed(_)));
         session.apply_connection(ChangeKind::CreateOrUpdate).await.expect("it has come up");
         assert!(matches!(session.plan_connection().await, PlanConnection::Ready(_)));
@@ -843,7 +880,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stop_ends_the_wait() {
-        let (session, attempts) = session(usize::MAX, unreachable()).await;
+        let (session, attempts) = session_failing(ALWAYS, unreachable()).await;
         let waiting = tokio::spawn({
             let session = session.clone();
             async move { session.apply_connection(ChangeKind::CreateOrUpdate).await.is_err() }

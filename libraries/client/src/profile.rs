@@ -27,7 +27,7 @@ use crate::tunnel::SharedSshSession;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const ANY_ADDRESS: AddressFilter = |_| true;
+const ALLOW_ANY_ADDRESS: AddressFilter = |_| true;
 /// The index of the login that is tried first.
 pub(crate) const FIRST_ATTEMPT: usize = 0;
 
@@ -169,7 +169,7 @@ impl Profile {
         let tls = if listener.has_tls() { Some(load_tls(&tls_settings, ca_pem)?) } else { None };
 
         let logins = match &settings.sasl {
-            Some(sasl) => vec![sasl.login(&settings.aws, ANY_ADDRESS)?],
+            Some(sasl) => vec![sasl.login(&settings.aws, ALLOW_ANY_ADDRESS)?],
             None => files.credentials.into_iter().map(Login::Password).collect(),
         };
 
@@ -220,7 +220,7 @@ impl Profile {
             None => None,
         };
         let logins = match &settings.sasl {
-            Some(sasl) => vec![sasl.login(&settings.aws, ANY_ADDRESS)?],
+            Some(sasl) => vec![sasl.login(&settings.aws, ALLOW_ANY_ADDRESS)?],
             None => Vec::new(),
         };
         if !logins.is_empty() && tls.is_none() && !settings.allows_plaintext_login {
@@ -271,7 +271,7 @@ impl Profile {
 
     /// A profile for another user, with the same servers, TLS settings and SSH session.
     pub fn with_user(&self, sasl: &SaslSettings) -> Result<Self> {
-        let logins = vec![sasl.login(&AwsIdentity::default(), ANY_ADDRESS)?];
+        let logins = vec![sasl.login(&AwsIdentity::default(), ALLOW_ANY_ADDRESS)?];
         Ok(Self { logins, admin_user: None, ..self.clone() })
     }
 
@@ -396,7 +396,7 @@ impl Profile {
         ConnectionSettings {
             tls: self.tls(),
             login: self.login(attempt),
-            is_allowed: ANY_ADDRESS,
+            is_allowed: ALLOW_ANY_ADDRESS,
             limits: DecodeLimits::NONE,
             ssh: self.ssh.as_ref(),
             in_process: self.in_process.as_ref(),

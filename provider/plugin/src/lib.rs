@@ -45,7 +45,7 @@ pub(crate) mod proto {
 
 pub use diagnostics::{AttributePath, Diagnostic, Diagnostics, PathStep, Severity};
 pub use function::{Function, FunctionError, Parameter, Signature};
-pub use list::ListResource;
+pub use list::{ListResource, Listing};
 pub use model::ModelAttributes;
 pub use model::{Field, StringSet, TypedValue};
 pub use plan::ResourcePlan;

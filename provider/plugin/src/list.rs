@@ -28,8 +28,15 @@ pub trait ListResource: Send + Sync + 'static {
 
     async fn import_id(&self, identity: &Value) -> Result<String, Diagnostic>;
 
-    /// Returns the import ids of all resources, and perhaps a warning.
-    async fn list(&self) -> Result<(Vec<String>, Option<Diagnostic>), Diagnostic>;
+    async fn list(&self) -> Result<Listing, Diagnostic>;
+}
+
+/// The existing resources of one type.
+#[derive(Default)]
+pub struct Listing {
+    pub import_ids: Vec<String>,
+    /// Names the resources that are left out, if there are any.
+    pub warning: Option<Diagnostic>,
 }
 
 /// A [`ListResource`] with the type of its identities, which is computed once.
@@ -76,7 +83,7 @@ impl ListEntry {
         limit: usize,
     ) -> Result<Vec<ListResourceEvent>, Status> {
         let (ids, mut diagnostics) = match self.handler.list().await {
-            Ok((ids, warning)) => (ids, Diagnostics::from(warning)),
+            Ok(Listing { import_ids, warning }) => (import_ids, Diagnostics::from(warning)),
             Err(error) => (Vec::new(), Diagnostics::from(error)),
         };
 

@@ -136,7 +136,7 @@ pub(super) struct GrpcProvider {
     lists: BTreeMap<String, ListEntry>,
     functions: BTreeMap<String, FunctionEntry>,
     /// A random name of this process. The process id would not do, because it repeats in containers.
-    token: String,
+    process_token: String,
 }
 
 impl GrpcProvider {
@@ -160,19 +160,19 @@ impl GrpcProvider {
             lists: lists.collect(),
             codec: Codec::new(provider.schema()),
             provider: Box::new(provider),
-            token: random_token(),
+            process_token: random_token(),
         }
     }
 
     /// Marks a new resource as created by this process, for [`Self::detect_reuse`].
     fn mark_created_here(&self, private: &mut PrivateState) {
-        private.set(CREATED_BY, &self.token);
+        private.set(CREATED_BY, &self.process_token);
     }
 
     /// Tells the provider if a read or plan is for a resource that this very process has created. Terraform then reuses the
     /// process for several runs, as `terraform test` may.
     fn detect_reuse(&self, private: &PrivateState) {
-        if private.get(CREATED_BY) == Some(&self.token) {
+        if private.get(CREATED_BY) == Some(&self.process_token) {
             self.provider.set_reused();
         }
     }

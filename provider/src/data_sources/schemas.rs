@@ -104,7 +104,8 @@ impl Query for SubjectsQuery {
     }
 
     async fn read(connection: &ClusterConnection, config: SubjectsModel) -> Result<Option<SubjectsModel>> {
-        let subjects = connection.admin.schema_registry()?.subjects(/* include_deleted */ false).await?;
+        let with_deleted = false;
+        let subjects = connection.admin.schema_registry()?.subjects(with_deleted).await?;
         let names =
             subjects.into_iter().filter(|name| name.starts_with(config.prefix.text())).map(Field::Known).collect();
         Ok(Some(SubjectsModel { names, ..config }))

@@ -97,7 +97,7 @@ mod tests {
 
     use super::super::tests::read;
     use super::*;
-    use crate::cluster::ClusterAdmin;
+    use crate::cluster::{AlterMode, ClusterAdmin};
     use crate::fake::FakeCluster;
 
     #[tokio::test]
@@ -105,7 +105,7 @@ mod tests {
         let cluster = FakeCluster::default();
         let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
         let topic = NewTopic { name: "orders".to_owned(), partitions: Some(3), configs, ..NewTopic::default() };
-        cluster.create_topic(&topic, false).await.expect("made");
+        cluster.create_topic(&topic, AlterMode::Apply).await.expect("made");
         let config = TopicDataModel { name: "orders".into(), ..TopicDataModel::default() };
         let state = read::<TopicQuery>(&cluster, config).await.expect("found");
         assert_eq!((state.partitions, state.internal), (3.into(), false.into()));

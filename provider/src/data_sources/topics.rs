@@ -113,7 +113,7 @@ mod tests {
 
     use super::super::tests::read;
     use super::*;
-    use crate::cluster::ClusterAdmin;
+    use crate::cluster::{AlterMode, ClusterAdmin};
     use crate::fake::FakeCluster;
 
     #[tokio::test]
@@ -121,7 +121,7 @@ mod tests {
         let cluster = FakeCluster::default();
         for name in ["orders-eu", "orders-us", "old-orders-eu", "__orders"] {
             cluster
-                .create_topic(&NewTopic { name: name.to_owned(), ..NewTopic::default() }, false)
+                .create_topic(&NewTopic { name: name.to_owned(), ..NewTopic::default() }, AlterMode::Apply)
                 .await
                 .expect("made");
         }

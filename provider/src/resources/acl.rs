@@ -173,7 +173,7 @@ impl Resource for AclResource {
     }
 
     async fn plan_destroy(&self, prior: &AclModel, private: &mut PrivateState) -> Diagnostics {
-        let acls_to_keep = self.session.ownership().plan_change(&prior.object_names(), &ObjectNames::new());
+        let acls_to_keep = self.session.ownership().plan_destruction(&prior.object_names());
         store_kept_objects(private, &acls_to_keep);
         Diagnostics::new()
     }

@@ -179,7 +179,7 @@ async fn connection_for_read<M: Clone>(
     let starts_new_run = session.ownership().set_refreshed();
     if starts_new_run {
         // `terraform test` uses one process for several plans. Forget which config changes the earlier one has registered.
-        session.records.reset();
+        session.record_guard.reset();
     }
 
     let diagnostic = match session.plan_connection().await {

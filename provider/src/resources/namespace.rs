@@ -14,10 +14,10 @@ use tonic::async_trait;
 
 use super::refusals::{Cause, unchecked_warning};
 use super::{connection_for_change, connection_for_read, invalid_attribute, private_state, unreachable_warning};
+use crate::cluster::AlterMode;
 use crate::session::{ChangeKind, PlanConnection, Session};
 
-/// The most lines of a list that a warning shows.
-const LISTED_LINES: usize = 20;
+const MAX_WARNING_LINES: usize = 20;
 
 model! {
     pub(crate) struct NamespaceModel {
@@ -55,13 +55,7 @@ model! {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RequestMode {
-    DryRun,
-    Apply,
-}
-
-fn strings(field: &Field<StringSet>) -> BTreeSet<String> {
+fn known_strings(field: &Field<StringSet>) -> BTreeSet<String> {
     field.known_elements().map(str::to_owned).collect()
 }
 
@@ -114,12 +108,13 @@ impl TopicsModel {
         if let Some(rules) = self.configs.known() {
             for (name, rule) in rules {
                 let Some(rule) = rule.known() else { continue };
-                let spec = ConfigRule { min: rule.min.as_i64(), max: rule.max.as_i64(), one_of: strings(&rule.one_of) };
+                let spec =
+                    ConfigRule { min: rule.min.as_i64(), max: rule.max.as_i64(), one_of: known_strings(&rule.one_of) };
                 configs.insert(name.clone(), spec);
             }
         }
 
-        TopicRules { name_pattern: self.name_pattern.known().cloned(), exempt: strings(&self.exempt), configs }
+        TopicRules { name_pattern: self.name_pattern.known().cloned(), exempt: known_strings(&self.exempt), configs }
     }
 
     fn from_spec(topics: &TopicRules) -> Self {
@@ -148,7 +143,7 @@ impl NamespaceModel {
         let topics = self.topics.known().cloned().unwrap_or_default();
         Namespace {
             prefix: self.prefix.text().to_owned(),
-            owners: strings(&self.owners),
+            owners: known_strings(&self.owners),
             limits: limits.spec(),
             topics: topics.spec(),
             report_only: self.report_only.is_true(),
@@ -178,13 +173,12 @@ impl NamespaceModel {
         self
     }
 
-    fn request(&self, prior: Option<&Self>, mode: RequestMode) -> NamespaceRequest {
-        let dry_run = mode == RequestMode::DryRun;
-        let namespace = self.spec();
-        match prior {
-            None => NamespaceRequest::Create { namespace, dry_run },
-            Some(_) => NamespaceRequest::Update { namespace, dry_run },
-        }
+    fn create_request(&self, mode: AlterMode) -> NamespaceRequest {
+        NamespaceRequest::Create { namespace: self.spec(), dry_run: mode == AlterMode::ValidateOnly }
+    }
+
+    fn update_request(&self, mode: AlterMode) -> NamespaceRequest {
+        NamespaceRequest::Update { namespace: self.spec(), dry_run: mode == AlterMode::ValidateOnly }
     }
 }
 
@@ -276,7 +270,11 @@ impl Resource for NamespaceResource {
         }
 
         let mut diagnostics = unreachable_warning(&self.session, plan).await;
-        let request = plan.state.request(plan.prior.as_ref(), RequestMode::DryRun);
+        let request = if plan.is_create() {
+            plan.state.create_request(AlterMode::ValidateOnly)
+        } else {
+            plan.state.update_request(AlterMode::ValidateOnly)
+        };
         diagnostics.extend(self.preview(&request).await);
         diagnostics
     }
@@ -307,7 +305,7 @@ impl Resource for NamespaceResource {
     }
 
     async fn create(&self, planned: NamespaceModel, _config: NamespaceModel) -> ResourceOutcome<NamespaceModel> {
-        let request = planned.request(/* prior */ None, RequestMode::Apply);
+        let request = planned.create_request(AlterMode::Apply);
         match self.change("create", planned.prefix.text(), request, &PrivateState::default()).await {
             Ok(new_private) => ResourceOutcome::new(Some(planned), new_private),
             Err(error) => ResourceOutcome::new(None, PrivateState::default()).with(error),
@@ -321,7 +319,7 @@ impl Resource for NamespaceResource {
         _config: NamespaceModel,
         private: PrivateState,
     ) -> ResourceOutcome<NamespaceModel> {
-        let request = planned.request(Some(&prior), RequestMode::Apply);
+        let request = planned.update_request(AlterMode::Apply);
         match self.change("update", planned.prefix.text(), request, &private).await {
             Ok(new_private) => ResourceOutcome::new(Some(planned), new_private),
             Err(error) => ResourceOutcome::new(Some(prior), private).with(error),
@@ -410,8 +408,9 @@ fn warnings(status: &NamespaceStatus) -> Diagnostics {
             continue;
         }
 
-        let shown_lines = &lines[..lines.len().min(LISTED_LINES)];
-        let truncation_note = if lines.len() > LISTED_LINES { "\n… `lockgate namespace` lists more." } else { "" };
+        let shown_lines = &lines[..lines.len().min(MAX_WARNING_LINES)];
+        let truncation_note =
+            if lines.len() > MAX_WARNING_LINES { "\n… `lockgate namespace` lists more." } else { "" };
         diagnostics.push(Diagnostic::warning(summary, shown_lines.join("\n") + truncation_note));
     }
     diagnostics

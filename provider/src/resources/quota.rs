@@ -27,8 +27,8 @@ use crate::session::{ChangeKind, ClusterConnection, Session};
 struct QuotaRate {
     name: &'static str,
     description: &'static str,
-    /// The allowed values, in the words of an error message.
-    allowed: &'static str,
+    /// In the words of an error message.
+    allowed_values: &'static str,
     /// The largest whole number; `None` where fractions are allowed.
     largest: Option<i64>,
     /// Whether it limits IP addresses, and not users and client ids.
@@ -39,35 +39,35 @@ static RATES: [QuotaRate; 5] = [
     QuotaRate {
         name: "producer_byte_rate",
         description: "Bytes per second that may be produced to all brokers together.",
-        allowed: "a whole number of bytes per second from 1",
+        allowed_values: "a whole number of bytes per second from 1",
         largest: Some(i64::MAX),
         is_for_ip: false,
     },
     QuotaRate {
         name: "consumer_byte_rate",
         description: "Bytes per second that may be fetched from all brokers together.",
-        allowed: "a whole number of bytes per second from 1",
+        allowed_values: "a whole number of bytes per second from 1",
         largest: Some(i64::MAX),
         is_for_ip: false,
     },
     QuotaRate {
         name: "request_percentage",
         description: "Time that requests may take on all brokers together, in percent of one core.",
-        allowed: "a number above 0",
+        allowed_values: "a number above 0",
         largest: None,
         is_for_ip: false,
     },
     QuotaRate {
         name: "controller_mutation_rate",
         description: "Partitions per second that may be created or deleted.",
-        allowed: "a number above 0",
+        allowed_values: "a number above 0",
         largest: None,
         is_for_ip: false,
     },
     QuotaRate {
         name: "connection_creation_rate",
         description: "Connections per second that an IP address may open to all brokers together. Only with `ip`.",
-        allowed: "a whole number of connections per second from 1 to 2147483647",
+        allowed_values: "a whole number of connections per second from 1 to 2147483647",
         largest: Some(i32::MAX as i64),
         is_for_ip: true,
     },
@@ -167,8 +167,7 @@ impl Resource for QuotaResource {
 
     async fn plan_destroy(&self, prior: &QuotaModel, private: &mut PrivateState) -> Diagnostics {
         // The rates that still have another holder are noted in the private state, where `delete` finds them.
-        let rates_to_keep =
-            self.session.ownership().plan_change(&prior.object_names(), /* after */ &ObjectNames::new());
+        let rates_to_keep = self.session.ownership().plan_destruction(&prior.object_names());
         store_kept_objects(private, &rates_to_keep);
         Diagnostics::new()
     }
@@ -517,7 +516,7 @@ fn rate_problem(rate: &QuotaRate, number: &Number, config: &QuotaModel) -> Optio
         Some(largest) => number.as_i64().is_some_and(|value| (1..=largest).contains(&value)),
         None => number.as_f64().is_some_and(|value| value > 0.0),
     };
-    if is_valid { None } else { Some(format!("{name} is {number}, and must be {}.", rate.allowed)) }
+    if is_valid { None } else { Some(format!("{name} is {number}, and must be {}.", rate.allowed_values)) }
 }
 
 #[cfg(test)]

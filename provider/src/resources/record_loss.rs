@@ -71,10 +71,9 @@ struct Run {
     planned: CombinedChanges,
     /// The planned defaults whose effect on the topics is not known.
     unchecked_defaults: UncheckedDefaults,
-    /// The topics with deletion protection.
-    protected: BTreeMap<String, Protection>,
-    /// By topic, what the planned changes delete.
-    losses: BTreeMap<String, LossToConfirm>,
+    protected_topics: BTreeMap<String, Protection>,
+    /// What the planned changes delete.
+    losses_by_topic: BTreeMap<String, LossToConfirm>,
     /// The topics and defaults that this run has already changed or created.
     applied: BTreeSet<ConfigResource>,
 }
@@ -93,10 +92,8 @@ pub(super) struct Protection {
 /// Only the plan can refuse them, because Terraform does not show unchanged topics to the provider during the apply.
 #[derive(Default)]
 struct UncheckedDefaults {
-    /// The whole attribute `config` is unknown.
-    may_be_any: bool,
-    /// The names of the topic configs.
-    keys: BTreeSet<String>,
+    is_whole_config_unknown: bool,
+    topic_keys: BTreeSet<String>,
 }
 
 /// The warnings about a change, and the planned value of the attribute `record_loss`.
@@ -155,7 +152,7 @@ impl RecordGuard {
     /// earlier makes the topic lose records.
     pub(super) fn protect(&self, topic: &str, protection: Protection) -> Option<Diagnostic> {
         let mut run = self.run();
-        run.protected.insert(topic.to_owned(), protection);
+        run.protected_topics.insert(topic.to_owned(), protection);
         run.protection_error_of(topic)
     }
 
@@ -326,7 +323,7 @@ impl RecordGuard {
     async fn check_losses(&self, admin: &Admin, alteration: &Alteration, plan_warned: bool) -> Result<(), Diagnostic> {
         if let ConfigResource::Topic(topic) = &alteration.resource
             && plan_warned
-            && !self.run().protected.contains_key(topic)
+            && !self.run().protected_topics.contains_key(topic)
         {
             return Ok(());
         }
@@ -378,7 +375,7 @@ impl Run {
     /// Remembers the losses. They are errors for protected topics, including topics that are planned later.
     fn register_losses(&mut self, alteration: &Alteration, losses: &Losses) {
         for loss in losses_to_confirm(alteration, losses) {
-            self.losses.insert(loss.topic.clone(), loss);
+            self.losses_by_topic.insert(loss.topic.clone(), loss);
         }
         if losses.is_err() && matches!(alteration.resource, ConfigResource::Broker(_)) {
             self.unchecked_defaults.add_changes(alteration);
@@ -406,15 +403,15 @@ impl Run {
         match resource {
             ConfigResource::Topic(topic) => self.protection_error_of(topic),
             ConfigResource::Broker(_) | ConfigResource::Group(_) => {
-                self.protected.keys().find_map(|topic| self.protection_error_of(topic))
+                self.protected_topics.keys().find_map(|topic| self.protection_error_of(topic))
             }
         }
     }
 
     /// The error if the topic is protected, and has an unconfirmed loss or follows a default that could not be checked.
     fn protection_error_of(&self, name: &str) -> Option<Diagnostic> {
-        let protection = self.protected.get(name)?;
-        if let Some(loss) = self.losses.get(name)
+        let protection = self.protected_topics.get(name)?;
+        if let Some(loss) = self.losses_by_topic.get(name)
             && let Some(error) = self.unconfirmed_loss_error(loss)
         {
             return Some(error);
@@ -434,7 +431,7 @@ impl Run {
     /// The error if the topic of the loss is protected, and does not confirm it.
     fn unconfirmed_loss_error(&self, loss: &LossToConfirm) -> Option<Diagnostic> {
         let LossToConfirm { topic, description, values } = loss;
-        if loss.is_confirmed_by(&self.protected.get(topic)?.confirmed) {
+        if loss.is_confirmed_by(&self.protected_topics.get(topic)?.confirmed) {
             return None;
         }
 
@@ -451,24 +448,24 @@ impl Run {
 impl UncheckedDefaults {
     fn add_unknown(&mut self, config: &ConfigField) {
         if config.is_unknown() {
-            self.may_be_any = true;
+            self.is_whole_config_unknown = true;
         }
         for (key, value) in config.known().into_iter().flatten() {
             if value.is_unknown() && is_cleanup_config(key) {
-                self.keys.insert(topic_key(key).to_owned());
+                self.topic_keys.insert(topic_key(key).to_owned());
             }
         }
     }
 
     fn add_changes(&mut self, cleanup_alteration: &Alteration) {
         for (key, _) in &cleanup_alteration.changes {
-            self.keys.insert(topic_key(key).to_owned());
+            self.topic_keys.insert(topic_key(key).to_owned());
         }
     }
 
     /// Whether the topic may have records, and follows one of these defaults.
     fn concern(&self, topic: &Protection) -> bool {
-        !topic.is_new && (self.may_be_any || !self.keys.is_subset(&topic.own_keys))
+        !topic.is_new && (self.is_whole_config_unknown || !self.topic_keys.is_subset(&topic.own_keys))
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct SchemaResource {
     session: Session,
     /// The subjects that Terraform's state has without deletion protection, which are those that can be replaced.
     /// If a plan creates one of them, it is the second call for a replacement.
-    unprotected: Mutex<HashSet<String>>,
+    unprotected_subjects: Mutex<HashSet<String>>,
     subjects: SubjectsCache,
 }
 
@@ -77,10 +77,10 @@ impl Resource for SchemaResource {
         diagnostics
     }
 
-    /// Terraform passes every stored state through here before it plans, so this is where `unprotected` is filled.
+    /// Terraform passes every stored state through here before it plans, so this is where `unprotected_subjects` is filled.
     fn upgrade(&self, state: SchemaModel) -> SchemaModel {
         if !state.deletion_protection.is_true() {
-            self.unprotected.lock().expect("the lock is not poisoned").insert(state.subject.text().to_owned());
+            self.unprotected_subjects.lock().expect("the lock is not poisoned").insert(state.subject.text().to_owned());
         }
         state
     }
@@ -133,7 +133,7 @@ impl Resource for SchemaResource {
     }
 
     async fn create(&self, planned: SchemaModel, _config: SchemaModel) -> ResourceOutcome<SchemaModel> {
-        self.apply(/* prior */ None, planned, PrivateState::default()).await
+        self.apply(None, planned, PrivateState::default()).await
     }
 
     async fn update(
@@ -163,7 +163,7 @@ impl Resource for SchemaResource {
 
 impl SchemaResource {
     pub(crate) fn new(session: Session) -> Self {
-        Self { session, unprotected: Mutex::default(), subjects: SubjectsCache::default() }
+        Self { session, unprotected_subjects: Mutex::default(), subjects: SubjectsCache::default() }
     }
 
     /// Records that this plan needs the subject, if its name is known. Fails if another resource plans to delete it.
@@ -230,7 +230,7 @@ impl SchemaResource {
     /// Whether this is the second call for a replacement: it creates a subject that the state has, and that may be deleted.
     fn creates_replacement(&self, plan: &ResourcePlan<SchemaModel>) -> bool {
         plan.is_create()
-            && self.unprotected.lock().expect("the lock is not poisoned").contains(plan.state.subject.text())
+            && self.unprotected_subjects.lock().expect("the lock is not poisoned").contains(plan.state.subject.text())
     }
 
     /// Deletes the subject, unless another resource of this apply needs it.
@@ -292,7 +292,9 @@ impl SchemaResource {
 async fn soft_delete(cache: &SubjectsCache, connection: &ClusterConnection, subject: &str) -> Result<(), Error> {
     let subjects = cache.of(connection)?;
     subjects.invalidate(subject);
-    optional(subjects.registry.delete(subject, /* version */ None, /* permanent */ false).await)?;
+    let all_versions = None;
+    let permanent = false;
+    optional(subjects.registry.delete(subject, all_versions, permanent).await)?;
     Ok(())
 }
 

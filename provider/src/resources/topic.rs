@@ -3,7 +3,7 @@
 //!  Each plan and apply registers its topic with the parts of the session that see all resources:
 //!
 //! - `ownership` keeps one resource from deleting a topic that another one needs.
-//! - `records` warns of configs that delete records, and refuses a loss of which the plan has not warned.
+//! - `record_guard` warns of configs that delete records, and refuses a loss of which the plan has not warned.
 //! - `refusals` turns a broker's error into a warning, if another planned change may remove its cause.
 
 use std::time::Duration;
@@ -34,7 +34,7 @@ use super::{
     check_cluster, check_count, connection_for_change, connection_for_read, dead_letter_warning, invalid_attribute,
     private_state, read_error, record_loss, request_error, unreachable_warning,
 };
-use crate::cluster::{ClusterAdmin, TopicInfo};
+use crate::cluster::{AlterMode, ClusterAdmin, TopicInfo};
 use crate::ownership::ObjectNames;
 use crate::requests::missing_answer;
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
@@ -239,7 +239,7 @@ impl Resource for TopicResource {
         // the topic is needed and keeps it.
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(object_name(name)).await;
-        ownership.register_needed(/* before */ &ObjectNames::new(), &ObjectNames::from([object_name(name)]));
+        ownership.register_created(&ObjectNames::from([object_name(name)]));
 
         let creation = match self.create_or_adopt(&connection, &planned, &what, plan_warned_of_loss).await {
             Ok(creation) => creation,
@@ -548,7 +548,7 @@ impl TopicResource {
 
         let changes = config_changes(&prior.config, &plan.state.config);
         let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
-        let mut loss = self.session.records.plan(&self.session, &alteration, &plan.state.config).await;
+        let mut loss = self.session.record_guard.plan(&self.session, &alteration, &plan.state.config).await;
 
         let may_add_partitions =
             plan.config.partitions.is_unknown() || raised_partitions(&prior, &plan.state).is_some();
@@ -575,12 +575,12 @@ impl TopicResource {
             return Ok(());
         }
 
-        // `records.apply` awaits this request only after its check.
+        // `RecordGuard::apply` awaits this request only after its check.
         let request = async {
-            let result = connection.admin.alter_configs(name, &alteration.changes, /* validate_only */ false).await;
+            let result = connection.admin.alter_configs(name, &alteration.changes, AlterMode::Apply).await;
             result.map_err(|error| request_error(&format!("update topic {name:?}"), &error))
         };
-        self.session.records.apply(connection.admin.client(), alteration, plan_warned_of_loss, request).await
+        self.session.record_guard.apply(connection.admin.client(), alteration, plan_warned_of_loss, request).await
     }
 
     async fn create_or_adopt(
@@ -591,10 +591,10 @@ impl TopicResource {
         plan_warned_of_loss: bool,
     ) -> Result<Creation, Diagnostic> {
         let name = planned.name.text();
-        match connection.admin.create_topic(&new_topic(planned), /* validate_only */ false).await {
+        match connection.admin.create_topic(&new_topic(planned), AlterMode::Apply).await {
             Ok(description) => {
                 // Another resource's check for a loss of records has to know that this run has created the topic.
-                self.session.records.set_applied(ConfigResource::Topic(name.to_owned()));
+                self.session.record_guard.set_applied(ConfigResource::Topic(name.to_owned()));
                 Ok(description.map_or(Creation::Undescribed, Creation::Described))
             }
             Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
@@ -668,7 +668,7 @@ impl TopicResource {
             is_new: plan.is_create() && !plan.state.adopt_existing.is_true(),
         };
         // This gives an error if the topic loses records by a change of the defaults that was planned earlier.
-        self.session.records.protect(plan.state.name.text(), protection)
+        self.session.record_guard.protect(plan.state.name.text(), protection)
     }
 
     /// Records that this plan needs the topic, if its name is known. Returns an error if another resource plans to delete it.
@@ -766,7 +766,7 @@ fn raised_partitions(prior: &TopicModel, planned: &TopicModel) -> Option<i64> {
 }
 
 async fn validate_creation(connection: &ClusterConnection, planned: &TopicModel) -> Result<(), Error> {
-    connection.admin.create_topic(&new_topic(planned), /* validate_only */ true).await?;
+    connection.admin.create_topic(&new_topic(planned), AlterMode::ValidateOnly).await?;
     Ok(())
 }
 
@@ -785,7 +785,7 @@ async fn validate_update(
     let mut configs_result = Ok(());
     let changes = config_changes(&prior.config, &planned.config);
     if !changes.is_empty() {
-        configs_result = connection.admin.alter_configs(name, &changes, /* validate_only */ true).await;
+        configs_result = connection.admin.alter_configs(name, &changes, AlterMode::ValidateOnly).await;
     }
     partitions_result.and(configs_result)
 }

@@ -142,35 +142,46 @@ pub(super) fn is_configuration_error(error: &Error) -> bool {
 mod tests {
     use super::*;
 
-    fn topic(partitions: i64, replication_factor: i64) -> TopicModel {
+    fn protected_topic(partitions: i64) -> TopicModel {
         TopicModel {
             name: "orders".into(),
             partitions: partitions.into(),
-            replication_factor: replication_factor.into(),
+            replication_factor: 1.into(),
             deletion_protection: true.into(),
             ..TopicModel::default()
         }
     }
 
-    fn error_paths(prior: Option<TopicModel>, state: TopicModel, is_replaced: bool) -> Vec<String> {
-        let requires_replace = if is_replaced { vec![AttributePath::root("name")] } else { Vec::new() };
-        let plan = ResourcePlan { prior, config: state.clone(), state, requires_replace };
-        update_errors(&plan).iter().map(|d| d.path.clone().expect("a path").to_string()).collect()
+    fn update(prior: TopicModel, state: TopicModel) -> ResourcePlan<TopicModel> {
+        ResourcePlan { prior: Some(prior), config: state.clone(), state, requires_replace: Vec::new() }
+    }
+
+    fn replacement(prior: TopicModel, state: TopicModel) -> ResourcePlan<TopicModel> {
+        ResourcePlan { requires_replace: vec![AttributePath::root("name")], ..update(prior, state) }
+    }
+
+    fn error_paths(plan: &ResourcePlan<TopicModel>) -> Vec<String> {
+        update_errors(plan).iter().map(|error| error.path.clone().expect("a path").to_string()).collect()
     }
 
     #[test]
     fn partitions_can_be_raised_and_not_lowered() {
-        assert!(error_paths(Some(topic(3, 1)), topic(6, 1), false).is_empty());
-        assert_eq!(error_paths(Some(topic(3, 1)), topic(2, 1), false), ["partitions"]);
-        assert!(error_paths(None, topic(2, 1), false).is_empty());
+        assert!(error_paths(&update(protected_topic(3), protected_topic(6))).is_empty());
+
+        let reduction = update(protected_topic(3), protected_topic(2));
+        assert_eq!(error_paths(&reduction), ["partitions"]);
+
+        let creation = ResourcePlan { prior: None, ..reduction };
+        assert!(error_paths(&creation).is_empty());
     }
 
     #[test]
     fn a_protected_topic_cannot_be_replaced() {
-        assert_eq!(error_paths(Some(topic(3, 1)), topic(3, 1), true), ["name"]);
+        assert_eq!(error_paths(&replacement(protected_topic(3), protected_topic(3))), ["name"]);
+
         // The protection in the prior state counts, not the planned one.
-        let unprotected = TopicModel { deletion_protection: false.into(), ..topic(3, 1) };
-        assert!(error_paths(Some(unprotected), topic(3, 1), true).is_empty());
+        let unprotected = TopicModel { deletion_protection: false.into(), ..protected_topic(3) };
+        assert!(error_paths(&replacement(unprotected, protected_topic(3))).is_empty());
     }
 
     #[test]

@@ -229,7 +229,7 @@ impl Resource for UserResource {
         let ownership = self.session.ownership();
         let credentials = prior.object_names();
         // The credentials that another resource lists are noted in the private state, where `delete` finds them.
-        let credentials_to_keep = ownership.plan_change(&credentials, /* after */ &ObjectNames::new());
+        let credentials_to_keep = ownership.plan_destruction(&credentials);
         store_kept_objects(private, &credentials_to_keep);
 
         if let Some(creation) = ownership.planned_password(&credentials) {
@@ -286,8 +286,7 @@ impl Resource for UserResource {
 
         let ownership = self.session.ownership();
         let _guard = ownership.lock_object(lock_name(username)).await;
-        let released_elsewhere =
-            ownership.register_needed(/* before */ &ObjectNames::new(), &planned.object_names());
+        let released_elsewhere = ownership.register_created(&planned.object_names());
         let mut result = create_credentials(&*connection.admin, username, &credentials, &released_elsewhere).await;
         if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::DuplicateResource)) {
             // Another apply has just created the user. A second attempt succeeds if the password is the same.
@@ -377,7 +376,7 @@ impl Resource for UserResource {
             return ResourceOutcome::deleted();
         }
 
-        match connection.admin.alter_credentials(&username, /* set */ &[], &mechanisms_to_delete).await {
+        match connection.admin.alter_credentials(&username, &[], &mechanisms_to_delete).await {
             Ok(()) => ResourceOutcome::deleted(),
             Err(error) if error.is_not_found() => ResourceOutcome::deleted(),
             Err(error) => ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
@@ -429,7 +428,8 @@ impl UserResource {
         let ownership = self.session.ownership();
         let released_elsewhere = ownership.register_needed(&prior.object_names(), &planned.object_names());
         let unwanted_credentials = prior.object_names().difference(&planned.object_names()).cloned().collect();
-        let needed_elsewhere = ownership.release(&unwanted_credentials, /* kept_by_plan */ &ObjectNames::new());
+        let kept_by_plan = ObjectNames::new();
+        let needed_elsewhere = ownership.release(&unwanted_credentials, &kept_by_plan);
 
         let mut mechanisms_to_set = planned.mechanisms_to_set(prior, &released_elsewhere);
         let mechanisms_to_delete = planned.mechanisms_to_delete(prior, &needed_elsewhere);
@@ -719,7 +719,7 @@ async fn create_credentials(
         admin.create_credentials(username, &credentials_to_add).await?;
     }
     if !credentials_to_overwrite.is_empty() {
-        admin.alter_credentials(username, &credentials_to_overwrite, /* delete */ &[]).await?;
+        admin.alter_credentials(username, &credentials_to_overwrite, &[]).await?;
     }
     Ok(Creation::Done)
 }
@@ -889,6 +889,11 @@ mod tests {
         alice.map(|(mechanism, (iterations, password))| (*mechanism, *iterations, password.clone())).collect()
     }
 
+    fn stored_password(cluster: &FakeCluster) -> String {
+        let (_mechanism, _iterations, password) = stored_credentials(cluster).remove(0);
+        password
+    }
+
     #[tokio::test]
     async fn a_new_user_has_the_defaults_and_no_password_in_the_state() {
         let cluster = FakeCluster::default();
@@ -932,7 +937,7 @@ mod tests {
         let second = UserModel { password: "two".into(), ..alice() };
         let (plan, _) = plan_user(&users, Some(&state), &second).await;
         users.update(state, plan.state, second, private).await;
-        assert_eq!(stored_credentials(&cluster)[0].2, "two");
+        assert_eq!(stored_password(&cluster), "two");
     }
 
     #[tokio::test]
@@ -954,7 +959,7 @@ mod tests {
         assert!(diagnostics.is_empty());
         let updated = users.update(state, plan.state, alice(), private).await;
         assert!(updated.diagnostics.is_empty());
-        assert_eq!(stored_credentials(&cluster)[0].2, "one");
+        assert_eq!(stored_password(&cluster), "one");
     }
 
     #[tokio::test]
@@ -994,7 +999,7 @@ mod tests {
         let refused = users.create(plan.state, again).await;
         assert!(refused.state.is_none());
         assert!(refused.diagnostics.iter().next().expect("an error").detail.contains("terraform import"));
-        assert_eq!(stored_credentials(&cluster)[0].2, "one");
+        assert_eq!(stored_password(&cluster), "one");
     }
 
     #[tokio::test]
@@ -1011,7 +1016,7 @@ mod tests {
             assert!(first.state.is_some() && first.diagnostics.is_empty());
             assert_eq!(second.state.is_some(), is_created);
             assert_eq!(second.diagnostics.iter().any(|error| error.summary == "The user already exists"), !is_created);
-            assert_eq!(stored_credentials(&cluster)[0].2, "one");
+            assert_eq!(stored_password(&cluster), "one");
         }
     }
 
@@ -1058,8 +1063,8 @@ mod tests {
         let cluster = FakeCluster::default();
         let users = user_resource(&cluster).await;
         let (state, private) = create_user(&users, &with_password("one", 1)).await;
-        let unmanaged = (ScramMechanism::Sha256, (4096, "theirs".to_owned()));
-        cluster.contents().users.get_mut("alice").expect("created").insert(unmanaged.0, unmanaged.1);
+        let unmanaged = (4096, "theirs".to_owned());
+        cluster.contents().users.get_mut("alice").expect("created").insert(ScramMechanism::Sha256, unmanaged);
         users.session.ownership().reset();
         let deleted = users.delete(state.clone(), private.clone()).await;
         assert!(deleted.state.is_none() && deleted.diagnostics.is_empty());

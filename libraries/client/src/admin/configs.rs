@@ -115,8 +115,7 @@ impl ConfigEntry {
         synonym.value.clone()
     }
 
-    /// Replaces the value in effect by [`Self::configured_value`], if the config has one.
-    fn unmask(&mut self) {
+    fn prefer_configured_value(&mut self) {
         if let Some(configured) = self.configured_value() {
             self.value = Some(configured);
         }
@@ -217,7 +216,6 @@ enum Synonyms {
     Omit,
 }
 
-
 /// Version 0 does not tell where a value comes from.
 const DESCRIBE: Api = Api::read("DescribeConfigs", 1, 4);
 const ALTER: Api = Api::write("IncrementalAlterConfigs", 0, 1);
@@ -268,7 +266,7 @@ impl Admin {
         for (_resource, result) in &mut descriptions {
             let Ok(entries) = result else { continue };
             for entry in entries {
-                entry.unmask();
+                entry.prefer_configured_value();
             }
         }
         Ok(descriptions)

@@ -30,8 +30,12 @@ impl Admin {
     ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
         let partitions: Vec<TopicPartition> = new_start_offsets.keys().cloned().collect();
         let request_for = |partitions: &[TopicPartition]| self.delete_request(partitions, new_start_offsets);
-        let call =
-            KeyedCall { api: DELETE, max_keys: MAX_PARTITION_KEYS, request_for: &request_for, decode: first_offsets };
+        let call = KeyedCall {
+            api: DELETE,
+            max_keys: MAX_PARTITION_KEYS,
+            request_for: &request_for,
+            decode: decode_start_offsets,
+        };
         self.call_leaders(&call, &partitions).await
     }
 
@@ -69,7 +73,7 @@ impl Admin {
             api: DESCRIBE_LOG_DIRS,
             max_keys: MAX_PARTITION_KEYS,
             request_for: &sizes_request,
-            decode: sizes,
+            decode: decode_sizes,
         };
         self.call_leaders(&call, partitions).await
     }
@@ -84,7 +88,7 @@ fn sizes_request(partitions: &[TopicPartition]) -> DescribeLogDirsRequest {
 }
 
 /// Reads the new log start offsets, which the response calls low watermarks.
-fn first_offsets(
+fn decode_start_offsets(
     _: &[TopicPartition],
     response: DeleteRecordsResponse,
 ) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
@@ -102,7 +106,10 @@ fn first_offsets(
     Ok(offsets)
 }
 
-fn sizes(_: &[TopicPartition], response: DescribeLogDirsResponse) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
+fn decode_sizes(
+    _: &[TopicPartition],
+    response: DescribeLogDirsResponse,
+) -> Result<BTreeMap<TopicPartition, Result<i64>>> {
     check_code(response.error_code, None)?;
 
     let mut sizes = BTreeMap::new();

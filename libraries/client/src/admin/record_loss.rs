@@ -43,7 +43,7 @@ const COMPACTION_CONFIGS: [TopicConfig; 2] = [
 ];
 
 /// How many topics get a warning of their own. The others are summed up in one line.
-const LISTED_TOPICS: usize = 20;
+const MAX_LISTED_TOPICS: usize = 20;
 
 /// The most topics in a request for their limits. The response has about 500 bytes for each.
 const MAX_LIMIT_TOPICS: usize = 5_000;
@@ -201,7 +201,8 @@ fn inherited_value(entry: &ConfigEntry, default_change: Option<&ConfigChange>) -
 impl ConfigEntry {
     /// The value that a topic has after a reset of this config, by its synonyms. `None` stands for Kafka's default.
     pub fn value_after_reset(&self) -> Option<String> {
-        inherited_value(self, /* default_change */ None)
+        let default_change = None;
+        inherited_value(self, default_change)
     }
 }
 
@@ -363,7 +364,7 @@ pub fn loss_warnings(losses: &Result<Vec<RecordLoss>>) -> Vec<String> {
         Err(error) => return vec![format!("The change may delete records, which could not be counted: {error}")],
     };
 
-    let (listed, rest) = losses.split_at(losses.len().min(LISTED_TOPICS));
+    let (listed, rest) = losses.split_at(losses.len().min(MAX_LISTED_TOPICS));
     let mut lines: Vec<String> = listed.iter().map(ToString::to_string).collect();
     if let Some(first) = rest.first() {
         let expired: i64 = rest.iter().map(RecordLoss::expired).sum();

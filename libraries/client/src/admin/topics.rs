@@ -120,6 +120,9 @@ const CREATE: Api = Api::write("CreateTopics", 2, 7);
 const DELETE: Api = Api::write("DeleteTopics", 1, 5);
 const CREATE_PARTITIONS: Api = Api::write("CreatePartitions", 0, 3);
 
+/// As the partitions or the replication factor of a new topic.
+const BROKER_DEFAULT: i16 = -1;
+
 /// Asks for the named topics, or for all if `names` is `None`.
 pub(super) fn metadata_request(names: Option<&[&str]>) -> MetadataRequest {
     let topics = names.map(|names| {
@@ -273,8 +276,8 @@ impl NewTopic {
         });
         CreatableTopic::default()
             .with_name(topic_name(&self.name))
-            .with_num_partitions(self.partitions.unwrap_or(-1))
-            .with_replication_factor(self.replication_factor.unwrap_or(-1))
+            .with_num_partitions(self.partitions.unwrap_or(BROKER_DEFAULT.into()))
+            .with_replication_factor(self.replication_factor.unwrap_or(BROKER_DEFAULT))
             .with_configs(configs.collect())
     }
 }

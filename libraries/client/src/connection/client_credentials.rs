@@ -51,7 +51,7 @@ pub struct ClientCredentials {
     client_secret: Secret,
     scope: Option<String>,
     /// Whether the id and the secret were form-encoded in the last request that the issuer accepted.
-    is_encoded: AtomicBool,
+    encoded_worked_last: AtomicBool,
 }
 
 /// The client id and secret as they are sent in HTTP Basic authentication.
@@ -112,7 +112,7 @@ impl ClientCredentials {
             client_id: client_id.to_owned(),
             client_secret,
             scope: scope.map(str::to_owned),
-            is_encoded: AtomicBool::new(false),
+            encoded_worked_last: AtomicBool::new(false),
         })
     }
 
@@ -122,7 +122,7 @@ impl ClientCredentials {
     async fn request(&self) -> Result<Token, String> {
         let plain = BasicAuth { id: self.client_id.clone(), secret: self.client_secret.expose().to_owned() };
         let encoded = BasicAuth { id: form_encoded(&plain.id), secret: form_encoded(&plain.secret) };
-        let encoded_worked_last = self.is_encoded.load(Ordering::Relaxed);
+        let encoded_worked_last = self.encoded_worked_last.load(Ordering::Relaxed);
         let (first_auth, second_auth) = if encoded_worked_last { (encoded, plain) } else { (plain, encoded) };
 
         let (status, body) = self.post(&first_auth).await?;
@@ -135,7 +135,7 @@ impl ClientCredentials {
 
         let (status, body) = self.post(&second_auth).await?;
         let Ok(second_token) = parse_response(status, &body) else { return first_result };
-        self.is_encoded.store(!encoded_worked_last, Ordering::Relaxed);
+        self.encoded_worked_last.store(!encoded_worked_last, Ordering::Relaxed);
         Ok(second_token)
     }
 

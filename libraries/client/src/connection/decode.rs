@@ -168,7 +168,7 @@ struct LengthCheckedBuf {
     pass: Pass,
     /// The number that was just deferred, until the codec's next read shows what it was.
     deferred: Option<DeferredLength>,
-    fields: usize,
+    fields_read: usize,
     /// Whether an array exceeds the limit of elements.
     has_long_array: bool,
     substitutions: Substitutions,
@@ -178,13 +178,13 @@ struct LengthCheckedBuf {
 #[derive(Clone, Copy)]
 struct DeferredLength {
     position: usize,
-    rest: usize,
+    real_length: usize,
     is_varint: bool,
 }
 
 struct Varint {
     value: u64,
-    size: usize,
+    encoded_bytes: usize,
 }
 
 impl LengthCheckedBuf {
@@ -194,7 +194,7 @@ impl LengthCheckedBuf {
             limits,
             pass,
             deferred: None,
-            fields: 0,
+            fields_read: 0,
             has_long_array: false,
             substitutions: Substitutions::default(),
         }
@@ -210,7 +210,7 @@ impl LengthCheckedBuf {
     }
 
     fn exceeds_limits(&self) -> bool {
-        self.has_long_array || self.fields > self.limits.fields
+        self.has_long_array || self.fields_read > self.limits.fields
     }
 
     /// Decides about the 32-bit number that was just read, as in the table at the top of this file.
@@ -239,7 +239,7 @@ impl LengthCheckedBuf {
 
     /// Counts a field that is about to be read. Fails if a limit is exceeded.
     fn count_field(&mut self) -> Result<(), TryGetError> {
-        self.fields += 1;
+        self.fields_read += 1;
         if self.exceeds_limits() { Err(self.refusal()) } else { Ok(()) }
     }
 
@@ -247,7 +247,7 @@ impl LengthCheckedBuf {
     fn peek_varint(&self) -> Option<Varint> {
         let mut rest = &self.bytes[..];
         let value = take_u32(&mut rest)?;
-        Some(Varint { value: value.into(), size: self.bytes.len() - rest.len() })
+        Some(Varint { value: value.into(), encoded_bytes: self.bytes.len() - rest.len() })
     }
 }
 
@@ -276,7 +276,7 @@ impl Buf for LengthCheckedBuf {
         match self.treatment_of(length, position) {
             Treatment::Unchanged => Ok(value),
             Treatment::Deferred => {
-                self.deferred = Some(DeferredLength { position, rest: length, is_varint: false });
+                self.deferred = Some(DeferredLength { position, real_length: length, is_varint: false });
                 self.substitutions.deferred_numbers += 1;
                 Ok(0)
             }
@@ -301,7 +301,7 @@ impl Buf for LengthCheckedBuf {
 
         // The length of a compact array or string is its varint less one.
         let claimed_length = varint.value - 1;
-        let bytes_after_varint = self.bytes.len() - varint.size;
+        let bytes_after_varint = self.bytes.len() - varint.encoded_bytes;
         let length = match usize::try_from(claimed_length) {
             Ok(length) if length <= bytes_after_varint => length,
             _ => return Err(self.too_long(claimed_length)),
@@ -311,8 +311,8 @@ impl Buf for LengthCheckedBuf {
         }
 
         // Defer the length: skip the whole varint, and give the codec a one-byte varint that means "empty".
-        self.bytes.advance(varint.size);
-        self.deferred = Some(DeferredLength { position: bytes_after_varint, rest: length, is_varint: true });
+        self.bytes.advance(varint.encoded_bytes);
+        self.deferred = Some(DeferredLength { position: bytes_after_varint, real_length: length, is_varint: true });
         Ok(EMPTY_COMPACT_LENGTH)
     }
 }
@@ -336,7 +336,7 @@ impl ByteBuf for LengthCheckedBuf {
                 if !length.is_varint {
                     self.substitutions.long_strings.insert(position);
                 }
-                length.rest
+                length.real_length
             }
             _ => {
                 self.abandon_deferred();

@@ -29,7 +29,7 @@ const MAX_RESPONSE: usize = 100 << 20;
 const MIN_RESERVED: usize = 64 << 10;
 /// Longest header of a response (bytes). That is ample for a correlation id and some unknown tagged fields.
 const MAX_HEADER: usize = 1 << 10;
-const LENGTH_PREFIX: usize = size_of::<i32>();
+const LENGTH_PREFIX_BYTES: usize = size_of::<i32>();
 /// The longest throttle time for which the client pauses.
 const MAX_THROTTLE: Duration = Duration::from_secs(300);
 
@@ -276,9 +276,9 @@ pub(super) fn encode_frame(
         .and_then(|()| request.encode_body(&mut frame, version))
         .map_err(|error| ConnectionError::Settings(format!("The request cannot be sent: {error}.")))?;
 
-    let length = i32::try_from(frame.len() - LENGTH_PREFIX)
+    let length = i32::try_from(frame.len() - LENGTH_PREFIX_BYTES)
         .map_err(|_| ConnectionError::Settings("The request is too long to be sent.".to_owned()))?;
-    frame[..LENGTH_PREFIX].copy_from_slice(&length.to_be_bytes());
+    frame[..LENGTH_PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
     Ok(frame)
 }
 

@@ -27,12 +27,12 @@ pub async fn export_acls(admin: &Admin) -> Result<ExportFile> {
     for acl in &unknown_acls {
         export.left_out.push(format!("an ACL of a kind that the provider does not support: {acl}."));
     }
-    fill(&mut export, acls);
+    add_acls(&mut export, acls);
     Ok(export)
 }
 
 /// Adds one resource for each scope, or a note if it cannot be exported.
-fn fill(export: &mut ExportFile, acls: Vec<Acl>) {
+fn add_acls(export: &mut ExportFile, acls: Vec<Acl>) {
     let mut scopes: BTreeMap<AclScope, BTreeSet<AclOperation>> = BTreeMap::new();
     for acl in acls {
         scopes.entry(AclScope::from(&acl)).or_default().insert(acl.operation);
@@ -151,7 +151,7 @@ mod tests {
 
     fn filled(acls: Vec<Acl>) -> ExportFile {
         let mut page = ExportFile::new(FILE, "ACLs");
-        fill(&mut page, acls);
+        add_acls(&mut page, acls);
         page
     }
 

@@ -38,12 +38,12 @@ pub async fn export_quotas(admin: &Admin) -> Result<ExportFile> {
     let strict = false;
     let response = admin.list_quotas(&QuotaEntity::default(), strict).await;
     let Some(quotas) = export.value_or_note("the quotas", response)? else { return Ok(export) };
-    fill(&mut export, quotas);
+    add_quotas(&mut export, quotas);
     Ok(export)
 }
 
 /// Adds a resource for each quota that the provider supports, and notes about the rest.
-fn fill(export: &mut ExportFile, quotas: Vec<Quota>) {
+fn add_quotas(export: &mut ExportFile, quotas: Vec<Quota>) {
     let mut supported_quotas = Vec::new();
     for quota in quotas {
         export.left_out.extend(omission_notes(&quota));
@@ -206,7 +206,7 @@ mod tests {
 
     fn filled(quotas: Vec<Quota>) -> ExportFile {
         let mut page = ExportFile::new(FILE, "quotas");
-        fill(&mut page, quotas);
+        add_quotas(&mut page, quotas);
         page
     }
 

@@ -39,7 +39,7 @@ pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {
         pin_file_defaults(&mut configs);
     }
     export.left_out.extend(file_defaults(&configs));
-    fill(&mut export, topics, configs);
+    add_topics(&mut export, topics, configs);
     Ok(export)
 }
 
@@ -100,7 +100,7 @@ async fn describe_configs(admin: &Admin, topics: &[Topic], export: &mut ExportFi
 }
 
 /// Adds a resource for each topic. A topic that `configs` lacks has been deleted, and is skipped.
-fn fill(export: &mut ExportFile, mut topics: Vec<Topic>, mut configs: Configs) {
+fn add_topics(export: &mut ExportFile, mut topics: Vec<Topic>, mut configs: Configs) {
     topics.retain(|topic| configs.contains_key(&topic.name));
     let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
 
@@ -183,7 +183,7 @@ mod tests {
         pin_file_defaults(&mut configs);
 
         let mut page = ExportFile::new(FILE, "topics");
-        fill(&mut page, vec![topic("a", &[1])], configs);
+        add_topics(&mut page, vec![topic("a", &[1])], configs);
         let text = page.blocks[0].block.to_string();
         assert!(text.contains(r#""retention.ms" = "-1""#) && !text.contains("cleanup.policy"), "{text}");
     }
@@ -199,7 +199,7 @@ mod tests {
         ];
         let configs = Configs::from([("a.b".to_owned(), entries), ("a_b".to_owned(), Vec::new())]);
         // The third topic was deleted in the meantime, so it has no configs.
-        fill(&mut page, vec![topic("a.b", &[1, 2, 3]), topic("a_b", &[1]), topic("gone", &[1])], configs);
+        add_topics(&mut page, vec![topic("a.b", &[1, 2, 3]), topic("a_b", &[1]), topic("gone", &[1])], configs);
         let text = page.blocks.iter().map(|exported| exported.block.to_string()).collect::<String>();
         let wanted = r#"resource "lockgate_topic" "a_b_2" {
   name               = "a.b"

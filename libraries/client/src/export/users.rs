@@ -31,8 +31,8 @@ struct UserCredentials {
     mechanisms: BTreeSet<ScramMechanism>,
     iterations: i32,
     has_previous_password: bool,
-    /// Whether the resource stands for the whole user. Otherwise it has one mechanism, which its label and import id name.
-    complete: bool,
+    /// Otherwise the resource has one mechanism, which its label and import id name.
+    is_whole_user: bool,
 }
 
 pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
@@ -60,11 +60,11 @@ pub async fn export_users(admin: &Admin) -> Result<ExportFile> {
             readable_users.push((user, credentials));
         }
     }
-    fill(&mut export, readable_users);
+    add_users(&mut export, readable_users);
     Ok(export)
 }
 
-fn fill(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
+fn add_users(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>) {
     export.preamble = Some(PREAMBLE);
     let mut resources = Vec::new();
     for (user, credentials) in users {
@@ -88,11 +88,11 @@ impl UserCredentials {
     fn whole_user(user: &str, credentials: &[ScramCredential], iterations: i32) -> Self {
         let mechanisms = credentials.iter().map(|credential| credential.mechanism).collect();
         let has_previous_password = credentials.iter().any(|credential| credential.has_previous_password);
-        Self { user: user.to_owned(), mechanisms, iterations, has_previous_password, complete: true }
+        Self { user: user.to_owned(), mechanisms, iterations, has_previous_password, is_whole_user: true }
     }
 
     fn one_mechanism(user: &str, credential: ScramCredential) -> Self {
-        Self { complete: false, ..Self::whole_user(user, &[credential], credential.iterations) }
+        Self { is_whole_user: false, ..Self::whole_user(user, &[credential], credential.iterations) }
     }
 }
 
@@ -117,12 +117,12 @@ fn mechanisms(credentials: &UserCredentials) -> Vec<String> {
 
 fn label_text(credentials: &UserCredentials) -> String {
     let user = &credentials.user;
-    if credentials.complete { user.clone() } else { format!("{user} {}", mechanisms(credentials).join(" ")) }
+    if credentials.is_whole_user { user.clone() } else { format!("{user} {}", mechanisms(credentials).join(" ")) }
 }
 
 fn import_id(credentials: &UserCredentials) -> String {
     let user = &credentials.user;
-    if credentials.complete { user.clone() } else { format!("{user}|{}", mechanisms(credentials).join("|")) }
+    if credentials.is_whole_user { user.clone() } else { format!("{user}|{}", mechanisms(credentials).join("|")) }
 }
 
 fn attributes(credentials: UserCredentials) -> Vec<(&'static str, HclExpression)> {
@@ -152,7 +152,10 @@ mod tests {
 
     fn filled(users: &[(&str, &[ScramCredential])]) -> ExportFile {
         let mut page = ExportFile::new(FILE, "users");
-        fill(&mut page, users.iter().map(|(user, credentials)| ((*user).to_owned(), credentials.to_vec())).collect());
+        add_users(
+            &mut page,
+            users.iter().map(|(user, credentials)| ((*user).to_owned(), credentials.to_vec())).collect(),
+        );
         page
     }
 

@@ -68,7 +68,7 @@ enum SocksReply {
 pub(crate) struct SocksServer {
     address: SocketAddr,
     password: Secret,
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
     /// The error of the latest connection to a broker. `None` if that connection succeeded.
     failure: Arc<Mutex<Option<Error>>>,
 }
@@ -80,8 +80,8 @@ impl SocksServer {
         let password = Secret::new(Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_LETTERS));
         let failure = Arc::<Mutex<Option<Error>>>::default();
         let tunnel = SocksTunnel { profile: Arc::new(profile), password: password.clone(), failure: failure.clone() };
-        let accepting = tokio::spawn(accept_clients(listener, tunnel));
-        Ok(Self { address, password, accepting, failure })
+        let accept_task = tokio::spawn(accept_clients(listener, tunnel));
+        Ok(Self { address, password, accept_task, failure })
     }
 
     pub(crate) fn proxy_config(&self) -> ProxyConfig {
@@ -96,7 +96,7 @@ impl SocksServer {
 
 impl Drop for SocksServer {
     fn drop(&mut self) {
-        self.accepting.abort();
+        self.accept_task.abort();
     }
 }
 

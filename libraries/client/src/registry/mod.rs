@@ -219,7 +219,7 @@ impl Registry {
 
     /// `None` if the subject does not exist.
     pub async fn latest_version(&self, subject: &str) -> Result<Option<RegisteredSchema>> {
-        optional(self.version(subject, /* version */ None).await)
+        optional(self.version(subject, None).await)
     }
 
     /// Fetches a schema by its id. Numeric ids are unique only within a context, so the registry looks in the context of

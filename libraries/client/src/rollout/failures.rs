@@ -51,8 +51,8 @@ impl StartFailureReader {
 /// without relying on the brokers' clocks.
 #[derive(Default)]
 pub(super) struct FailureHistory {
-    /// The last reading, newest failure first. `None` before the first reading.
-    last: Option<Vec<StartFailure>>,
+    /// Newest failure first. `None` before the first reading.
+    last_reading: Option<Vec<StartFailure>>,
 }
 
 impl FailureHistory {
@@ -76,9 +76,9 @@ impl FailureHistory {
 
         // Failures are never deleted. So if a later reading is empty, either the last one was empty too or the bucket could not be
         // read. In both cases the last reading stays.
-        let keep_last_reading = self.last.is_some() && failures.is_empty();
+        let keep_last_reading = self.last_reading.is_some() && failures.is_empty();
         if !keep_last_reading {
-            self.last = Some(failures);
+            self.last_reading = Some(failures);
         }
         fatal_failure
     }
@@ -91,7 +91,7 @@ impl FailureHistory {
         }
 
         // Any other failure may be left over from a cause that is fixed. It counts only if it has appeared since the last reading.
-        let Some(last_reading) = &self.last else { return false };
+        let Some(last_reading) = &self.last_reading else { return false };
         if last_reading.contains(failure) {
             return false;
         }
@@ -107,6 +107,6 @@ impl FailureHistory {
     }
 
     pub(super) fn newest(&self) -> Option<&StartFailure> {
-        self.last.as_ref()?.first()
+        self.last_reading.as_ref()?.first()
     }
 }

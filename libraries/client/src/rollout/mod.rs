@@ -119,8 +119,7 @@ struct Progress {
     most_current: usize,
     /// The lowest number of brokers that still had to be replaced. `None` before the first status.
     fewest_outdated: Option<usize>,
-    /// When either number last improved.
-    at: Instant,
+    improved_at: Instant,
 }
 
 impl Progress {
@@ -130,11 +129,11 @@ impl Progress {
 
         if current_brokers > self.most_current {
             self.most_current = current_brokers;
-            self.at = Instant::now();
+            self.improved_at = Instant::now();
         }
         if self.fewest_outdated.is_none_or(|fewest| outdated_brokers < fewest) {
             self.fewest_outdated = Some(outdated_brokers);
-            self.at = Instant::now();
+            self.improved_at = Instant::now();
         }
     }
 }
@@ -196,7 +195,7 @@ pub async fn wait(
     timeout: Timeout,
 ) -> Result<ClusterStatus, RolloutError> {
     let began = Instant::now();
-    let mut progress = Progress { most_current: 0, fewest_outdated: None, at: began };
+    let mut progress = Progress { most_current: 0, fewest_outdated: None, improved_at: began };
     let mut failure_history = FailureHistory::default();
     let mut last_status: Option<ClusterStatus> = None;
     let mut reporter = Reporter::default();
@@ -229,7 +228,7 @@ pub async fn wait(
             Awaited::Settling
         };
 
-        let time_left = timeout.time_left(began, progress.at);
+        let time_left = timeout.time_left(began, progress.improved_at);
         if time_left.is_zero() {
             return Err(RolloutError::TimedOut { timeout, missing, advice: awaited.timeout_advice(&*cluster) });
         }

@@ -66,7 +66,7 @@ impl Target {
     }
 
     fn broker_count_problem(&self, status: &ClusterStatus) -> Option<String> {
-        let accepting_brokers = accepting(status);
+        let accepting_brokers = accepting_broker_count(status);
         let required_brokers = self.brokers;
         if accepting_brokers >= required_brokers {
             return None;
@@ -81,7 +81,7 @@ impl Target {
 
     /// Whether further brokers have to start.
     pub(super) fn lacks_brokers(&self, status: &ClusterStatus) -> bool {
-        self.outdated(status).next().is_some() || accepting(status) < self.brokers
+        self.outdated(status).next().is_some() || accepting_broker_count(status) < self.brokers
     }
 
     /// Whether the target has a revision, and some broker reports it.
@@ -90,7 +90,7 @@ impl Target {
     }
 }
 
-fn accepting(status: &ClusterStatus) -> usize {
+fn accepting_broker_count(status: &ClusterStatus) -> usize {
     status.brokers.iter().filter(|broker| !broker.draining && !has_wrong_clock(broker)).count()
 }
 

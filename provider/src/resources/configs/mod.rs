@@ -36,11 +36,11 @@ use super::{
     check_cluster, connection_for_change, connection_for_read, dead_letter_warning, invalid_attribute, plan_objects,
     private_state, replaced_warning, request_error, unreachable_warning,
 };
+use crate::cluster::AlterMode;
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
-/// The key in the private state which says that the plan has warned of a loss of records.
-const NAMED_LOSS: &str = "named_loss";
+const WARNED_OF_LOSS_KEY: &str = "named_loss";
 
 pub(crate) type ClusterConfigResource = ConfigsResource<ClusterConfigModel>;
 pub(crate) type GroupConfigResource = ConfigsResource<GroupConfigModel>;
@@ -94,7 +94,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
     }
 
     async fn plan_destroy(&self, prior: &M, private: &mut PrivateState) -> Diagnostics {
-        let keys_to_keep = self.session.ownership().plan_change(&object_names(prior), &ObjectNames::new());
+        let keys_to_keep = self.session.ownership().plan_destruction(&object_names(prior));
         store_kept_objects(private, &keys_to_keep);
 
         let state_without_keys = prior.clone().with_config(Field::Null);
@@ -228,7 +228,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
         self.session.refusals.plan_change(cause);
     }
 
-    /// Registers a planned change. If it deletes records, this returns a warning and sets [`NAMED_LOSS`] in `private`.
+    /// Registers a planned change. If it deletes records, this returns a warning and sets [`WARNED_OF_LOSS_KEY`] in `private`.
     async fn plan_change(&self, prior: Option<&M>, planned: &M, private: &mut PrivateState) -> LossPlan {
         let Some(resource) = planned.owner() else { return LossPlan::default() };
         self.soften_later_refusals(&resource);
@@ -242,13 +242,13 @@ impl<M: ConfigModel> ConfigsResource<M> {
 
         let changes = planned_changes(&resource, &config_of(prior), planned.config(), &kept_objects(private));
         let mut loss =
-            self.session.records.plan(&self.session, &Alteration { resource, changes }, planned.config()).await;
+            self.session.record_guard.plan(&self.session, &Alteration { resource, changes }, planned.config()).await;
         let unconfirmed_error = loss.unconfirmed_defaults_error(&planned.confirmed_values());
         loss.diagnostics.extend(unconfirmed_error);
 
         let warns_of_loss = loss.record_loss.is_unknown();
         if warns_of_loss {
-            private.set(NAMED_LOSS, "true");
+            private.set(WARNED_OF_LOSS_KEY, "true");
         }
         loss
     }
@@ -277,7 +277,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
         let subject = format!("the configs of {owner}");
         let what = format!("plan {subject}");
         let alteration = Alteration { resource: owner, changes };
-        match connection.admin.alter_configs_of(alteration, /* validate_only */ true).await {
+        match connection.admin.alter_configs_of(alteration, AlterMode::ValidateOnly).await {
             Ok(()) => Diagnostics::new(),
             // `InvalidRequest` is the answer to a config that can be set only in the brokers' config file.
             Err(error) if is_configuration_error(&error) || error.code() == Some(ErrorCode::InvalidRequest) => {
@@ -302,7 +302,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
     }
 
     async fn reset_keys(&self, prior: M, private: PrivateState) -> ResourceOutcome<M> {
-        let plan_warned_of_loss = private.get(NAMED_LOSS).is_some();
+        let plan_warned_of_loss = private.get(WARNED_OF_LOSS_KEY).is_some();
         self.change(AppliedChange::Delete { prior }, plan_warned_of_loss, private).await
     }
 
@@ -318,7 +318,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
         let (prior, planned) = change.into_states();
 
         // The mark is valid for this apply only.
-        private.remove(NAMED_LOSS);
+        private.remove(WARNED_OF_LOSS_KEY);
 
         let owner = planned.as_ref().or(prior.as_ref()).and_then(M::owner).expect("an apply has no unknown values");
         let what = format!("{verb} the configs of {owner}");
@@ -334,9 +334,14 @@ impl<M: ConfigModel> ConfigsResource<M> {
         let overwrite_warning = Self::overwrite_warning(&connection, &owner, &old_config, &new_config).await;
         let alteration = Alteration { resource: owner, changes: config_changes(&old_config, &new_config) };
 
-        // `records.apply` awaits this request only after its check for a loss of records.
+        // `RecordGuard::apply` awaits this request only after its check for a loss of records.
         let request = alter(&connection, &alteration, &what);
-        match self.session.records.apply(connection.admin.client(), &alteration, plan_warned_of_loss, request).await {
+        match self
+            .session
+            .record_guard
+            .apply(connection.admin.client(), &alteration, plan_warned_of_loss, request)
+            .await
+        {
             Ok(()) => {
                 let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
                 ResourceOutcome::new(planned, private_state(&connection, private))
@@ -411,7 +416,7 @@ async fn alter(connection: &ClusterConnection, alteration: &Alteration, what: &s
         return Ok(());
     }
 
-    let result = connection.admin.alter_configs_of(alteration.clone(), /* validate_only */ false).await;
+    let result = connection.admin.alter_configs_of(alteration.clone(), AlterMode::Apply).await;
     result.map_err(|error| request_error(what, &error))
 }
 

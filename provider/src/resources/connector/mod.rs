@@ -128,12 +128,13 @@ impl Resource for ConnectorResource {
             return invalid_attribute("config", missing_value(key)).into();
         }
 
-        if let Some(error) = plain_secrets::error(&plan.state.config, /* password_keys */ &[]) {
+        // Connect has not been asked for its password keys yet.
+        if let Some(error) = plain_secrets::error(&plan.state.config, &[]) {
             return error.into();
         }
 
         let is_validated = needs_validation(plan);
-        match self.session.connect() {
+        match self.session.connect_client() {
             Ok(Some(client)) if is_validated => {
                 Connector::new(client, &plan.config, PLAN_RETRY_TIMEOUT)
                     .validate(plan.prior.as_ref(), &plan.config)
@@ -154,7 +155,7 @@ impl Resource for ConnectorResource {
     }
 
     async fn read(&self, state: ConnectorModel, private: PrivateState) -> ResourceOutcome<ConnectorModel> {
-        let result = match self.session.connect() {
+        let result = match self.session.connect_client() {
             Ok(Some(client)) => Connector::new(client, &state, PLAN_RETRY_TIMEOUT).refresh(state.clone()).await,
             // The provider's settings for Connect are not known yet.
             Ok(None) => Ok(Refresh { state: Some(state.clone()), warning: self.session.unknown_config_warning_once() }),
@@ -253,7 +254,7 @@ impl ConnectorResource {
 
     /// Prepares the requests of an apply, which are retried for as long as the provider's `timeouts.ready` allows.
     async fn connector_for_apply(&self, config: &ConnectorModel) -> Result<Connector, String> {
-        let client = self.session.connect()?.ok_or("The provider's configuration is not known.")?;
+        let client = self.session.connect_client()?.ok_or("The provider's configuration is not known.")?;
         Ok(Connector::new(client, config, self.session.ready_timeout().await))
     }
 
@@ -294,7 +295,7 @@ fn needs_validation(plan: &ResourcePlan<ConnectorModel>) -> bool {
 }
 
 pub(crate) async fn connector_names(session: &Session) -> Result<Vec<String>, String> {
-    let client = session.connect()?.ok_or("The provider's configuration is not known.")?;
+    let client = session.connect_client()?.ok_or("The provider's configuration is not known.")?;
     let response =
         client.call("GET", "/connectors", None, PLAN_RETRY_TIMEOUT).await.map_err(|error| error.to_string())?;
     let mut names: Vec<String> = serde_json::from_value(response.unwrap_or_default())

@@ -72,24 +72,30 @@ pub(super) fn known_definition(model: &FleetModel, host_keys: &BTreeMap<String, 
     })
 }
 
-/// Collects the fleet's secrets. The write-only ones are never in a state or plan, so they come from `config`, the
-/// resource's Terraform configuration. Without `config` they are left out.
-pub(super) fn secrets(model: &FleetModel, config: Option<&FleetModel>) -> FleetSecrets {
-    let secret = |field: &Field<String>| field.as_str().map(Secret::from);
-    let ssh = model.ssh.known();
-    let keytabs = config.map(|config| config.keytabs.entries()).unwrap_or_default();
-    let files = config.map(|config| config.files.entries()).unwrap_or_default();
-
+/// The secrets of the SSH login, which are the only ones that a state has.
+pub(super) fn ssh_secrets(model: &FleetModel) -> FleetSecrets {
+    let Some(ssh) = model.ssh.known() else { return FleetSecrets::default() };
     FleetSecrets {
-        private_key: ssh.and_then(|ssh| secret(&ssh.private_key)),
-        passphrase: ssh.and_then(|ssh| secret(&ssh.passphrase)),
-        environment: config.and_then(|config| variables(&config.environment)),
-        backup_environment: config.and_then(|config| variables(&config.backup_environment)),
-        metrics_token: config.and_then(|config| secret(&config.metrics_token)),
-        keytabs: keytabs.into_iter().map(|(host, keytab)| (host, keytab.into())).collect(),
-        files: files.into_iter().map(|(name, content)| (name, content.into())).collect(),
-        jump_host: None,
+        private_key: optional_secret(&ssh.private_key),
+        passphrase: optional_secret(&ssh.passphrase),
+        ..FleetSecrets::default()
     }
+}
+
+/// All secrets of a fleet. The write-only ones are never in a state or plan, so they come from its `config`.
+pub(super) fn secrets(model: &FleetModel, config: &FleetModel) -> FleetSecrets {
+    FleetSecrets {
+        environment: variables(&config.environment),
+        backup_environment: variables(&config.backup_environment),
+        metrics_token: optional_secret(&config.metrics_token),
+        keytabs: config.keytabs.entries().into_iter().map(|(host, keytab)| (host, keytab.into())).collect(),
+        files: config.files.entries().into_iter().map(|(name, content)| (name, content.into())).collect(),
+        ..ssh_secrets(model)
+    }
+}
+
+fn optional_secret(field: &Field<String>) -> Option<Secret> {
+    field.as_str().map(Secret::from)
 }
 
 /// Converts a map of environment variables, without those whose value is null or unknown. Returns `None` if the map
@@ -270,11 +276,12 @@ mod tests {
         let ssh = SshModel { private_key: "key text".into(), ..SshModel::default() };
         let state = FleetModel { ssh: Field::Known(ssh), ..FleetModel::default() };
         let config = FleetModel { environment: text_map(&[("AWS_REGION", "eu-central-1")]), ..state.clone() };
-        let secrets = |config| super::secrets(&state, config);
-        assert_eq!(secrets(None).private_key, Some(Secret::from("key text")));
-        assert!(secrets(None).environment.is_none());
-        assert_eq!(secrets(Some(&config)).environment.expect("set")["AWS_REGION"], Secret::from("eu-central-1"));
+
+        assert_eq!(ssh_secrets(&state).private_key, Some(Secret::from("key text")));
+        assert!(ssh_secrets(&state).environment.is_none());
+        assert_eq!(secrets(&state, &config).private_key, Some(Secret::from("key text")));
+        assert_eq!(secrets(&state, &config).environment.expect("set")["AWS_REGION"], Secret::from("eu-central-1"));
         let with_keytab = FleetModel { keytabs: text_map(&[("b1", "BQI=")]), ..state.clone() };
-        assert_eq!(super::secrets(&state, Some(&with_keytab)).keytabs["b1"], Secret::from("BQI="));
+        assert_eq!(secrets(&state, &with_keytab).keytabs["b1"], Secret::from("BQI="));
     }
 }

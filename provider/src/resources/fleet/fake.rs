@@ -25,10 +25,9 @@ pub(super) struct FakeContents {
     pub(super) machines: BTreeMap<String, FakeMachine>,
     pub(super) program_problem: Option<String>,
     pub(super) is_development_build: bool,
-    /// The next apply fails after it has changed all hosts.
-    pub(super) fails: bool,
-    /// An apply never ends.
-    pub(super) hangs: bool,
+    /// It fails after it has changed all hosts.
+    pub(super) next_apply_fails: bool,
+    pub(super) apply_hangs: bool,
     /// The operations that change hosts, in order.
     pub(super) log: Vec<String>,
 }
@@ -214,12 +213,12 @@ impl OpenFleet for FakeConnection {
                 let id = machine.broker.as_ref().map_or(next_id.unwrap_or(0) + 1, |broker| broker.id);
                 machine.broker = Some(self.wanted_broker(id));
             }
-            contents.hangs
+            contents.apply_hangs
         };
         if hangs {
             std::future::pending::<()>().await;
         }
-        if std::mem::take(&mut self.fleet.contents().fails) {
+        if std::mem::take(&mut self.fleet.contents().next_apply_fails) {
             let problem = HostProblem { host: hosts[0].clone(), message: "is not ready".to_owned(), log: Vec::new() };
             return Err(FleetError::Failed(vec![problem]));
         }

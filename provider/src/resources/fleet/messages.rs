@@ -158,14 +158,14 @@ pub(super) fn host_changes(plan: &HostPlan) -> String {
         return "new broker".to_owned();
     }
 
-    let mut words: Vec<String> = plan.changes.iter().map(change).collect();
+    let mut words: Vec<String> = plan.changes.iter().map(describe_change).collect();
     if plan.restart {
         words.push("restart".to_owned());
     }
     words.join(", ")
 }
 
-fn change(change: &Change) -> String {
+fn describe_change(change: &Change) -> String {
     let or_unset = |value: &Option<String>| value.clone().unwrap_or_else(|| "(not set)".to_owned());
     match change {
         Change::Version { from, to } => format!("version {} -> {to}", or_unset(from)),

@@ -29,7 +29,7 @@ use lockgate_tfplugin::{
 };
 use tonic::async_trait;
 
-use self::definition::{known_definition, secrets};
+use self::definition::{known_definition, ssh_secrets};
 use self::engine::{FleetEngine, OpenFleet, Purpose, SshEngine};
 use self::messages::{
     RECOVERY_ADVICE, deletion_protection_error, fleet_errors, interruption_error, unreachable_warning,
@@ -38,12 +38,12 @@ use self::model::{FleetModel, TextMap};
 use self::rollout::{FinishedRollout, Rollout, unfinished_state};
 use crate::session::Session;
 
-/// The key in the private state of a fleet whose last apply has failed: the next one has to continue.
-const UNFINISHED: &str = "unfinished";
-/// The key in the private state for the hosts that did not answer the last refresh, separated by commas.
-const UNREACHABLE: &str = "unreachable";
-/// The key in the private state for the hosts that failed updates have added, separated by commas. They may never have had a broker.
-const ADDED: &str = "added";
+/// Is set if the last apply has failed: the next one has to continue.
+const UNFINISHED_KEY: &str = "unfinished";
+/// The hosts that did not answer the last refresh, separated by commas.
+const UNREACHABLE_HOSTS_KEY: &str = "unreachable";
+/// The hosts that failed updates have added, separated by commas. They may never have had a broker.
+const ADDED_HOSTS_KEY: &str = "added";
 
 pub(crate) struct FleetResource {
     session: Session,
@@ -111,7 +111,7 @@ impl Resource for FleetResource {
     /// A failed creation returns no state, because Terraform would taint the fleet and destroy it in the next apply.
     /// Without a state, the next apply continues where this one has stopped.
     async fn create(&self, planned: FleetModel, config: FleetModel) -> ResourceOutcome<FleetModel> {
-        match self.roll_out("create the fleet", /* prior */ None, &planned, &config).await {
+        match self.roll_out("create the fleet", None, &planned, &config).await {
             Ok(FinishedRollout { state, warnings }) => {
                 ResourceOutcome::new(Some(state), PrivateState::default()).with(warnings)
             }
@@ -133,12 +133,12 @@ impl Resource for FleetResource {
 
         match self.roll_out("update the fleet", Some(&prior), &planned, &config).await {
             Ok(FinishedRollout { state, warnings }) => {
-                private.remove(UNFINISHED);
-                private.remove(ADDED);
+                private.remove(UNFINISHED_KEY);
+                private.remove(ADDED_HOSTS_KEY);
                 ResourceOutcome::new(Some(state), private).with(warnings)
             }
             Err(errors) => {
-                private.set(UNFINISHED, "true");
+                private.set(UNFINISHED_KEY, "true");
                 store_added_hosts(&mut private, &prior, &planned);
                 let prior_with_added_hosts = unfinished_state(prior, &planned);
                 ResourceOutcome::new(Some(prior_with_added_hosts), private).with(errors)
@@ -173,8 +173,7 @@ impl FleetResource {
         definition: FleetDefinition,
         state: &FleetModel,
     ) -> Result<Box<dyn OpenFleet>, FleetError> {
-        let ssh_secrets = secrets(state, /* config */ None);
-        self.engine.open(definition, ssh_secrets, Purpose::Operate).await
+        self.engine.open(definition, ssh_secrets(state), Purpose::Operate).await
     }
 
     /// Connects to the hosts of a stored state, and reads their status. The status of an unreachable host has a `problem`.
@@ -193,8 +192,8 @@ impl FleetResource {
         planned: &FleetModel,
         config: &FleetModel,
     ) -> Result<FinishedRollout, Diagnostics> {
-        let ready = self.session.ready_timeout().await;
-        let rollout = Rollout { what, engine: &*self.engine, prior, planned, config, ready };
+        let ready_timeout = self.session.ready_timeout().await;
+        let rollout = Rollout { what, engine: &*self.engine, prior, planned, config, ready_timeout };
         self.interruptible(what, rollout.run()).await
     }
 
@@ -275,21 +274,21 @@ fn listed_hosts<'a>(private: &'a PrivateState, key: &str) -> Vec<&'a str> {
 fn store_unreachable_hosts(private: &mut PrivateState, problems: &[HostProblem]) {
     let names: Vec<_> = problems.iter().map(|problem| problem.host.as_str()).collect();
     if names.is_empty() {
-        private.remove(UNREACHABLE);
+        private.remove(UNREACHABLE_HOSTS_KEY);
     } else {
-        private.set(UNREACHABLE, names.join(","));
+        private.set(UNREACHABLE_HOSTS_KEY, names.join(","));
     }
 }
 
 fn store_added_hosts(private: &mut PrivateState, prior: &FleetModel, planned: &FleetModel) {
-    let mut added_hosts = listed_hosts(private, ADDED);
+    let mut added_hosts = listed_hosts(private, ADDED_HOSTS_KEY);
     if let Some(prior_hosts) = prior.hosts.known()
         && let Some(planned_hosts) = planned.hosts.known()
     {
         added_hosts.extend(planned_hosts.keys().filter(|name| !prior_hosts.contains_key(*name)).map(String::as_str));
     }
     let list = added_hosts.join(",");
-    private.set(ADDED, list);
+    private.set(ADDED_HOSTS_KEY, list);
 }
 
 fn connection_problems(statuses: &BTreeMap<String, HostStatus>) -> Vec<HostProblem> {

@@ -17,7 +17,7 @@ use super::messages::{
     unlisted_warning,
 };
 use super::model::{FleetModel, HostModel, SshModel, TextMap};
-use super::{FleetResource, UNFINISHED, UNREACHABLE, listed_hosts, text_map};
+use super::{FleetResource, UNFINISHED_KEY, UNREACHABLE_HOSTS_KEY, listed_hosts, text_map};
 use crate::resources::{check_count, enum_error, invalid_attribute};
 
 /// Files whose content comes from write-only attributes. They cause an update only when the attribute's `_version` changes.
@@ -157,7 +157,8 @@ fn checkable_definition(config: &FleetModel) -> Option<FleetDefinition> {
             });
         }
     }
-    known_definition(&config, /* host_keys */ &BTreeMap::new())
+    let no_pinned_keys = BTreeMap::new();
+    known_definition(&config, &no_pinned_keys)
 }
 
 /// Whether a change concerns the hosts, and not only the state.
@@ -315,7 +316,7 @@ fn installs_program(preview: &FleetPlan, prior: &FleetModel, planned: &FleetMode
 fn inspectable_definition(plan: &ResourcePlan<FleetModel>, private: &PrivateState) -> Option<FleetDefinition> {
     let keys = kept_keys(plan.prior.as_ref(), &plan.state);
     let mut definition = known_definition(&plan.state, &keys)?;
-    let unreachable_hosts = listed_hosts(private, UNREACHABLE);
+    let unreachable_hosts = listed_hosts(private, UNREACHABLE_HOSTS_KEY);
     definition.hosts.retain(|name, _| !unreachable_hosts.contains(&name.as_str()));
     if definition.hosts.is_empty() { None } else { Some(definition) }
 }
@@ -325,7 +326,7 @@ impl FleetResource {
     pub(super) async fn plan_hosts(&self, plan: &mut ResourcePlan<FleetModel>, private: &PrivateState) -> Diagnostics {
         let Some(prior) = &plan.prior else {
             // A new fleet gets no preview, since its machines may not exist yet. The apply inspects all hosts before it changes one.
-            plan.state.host_keys = planned_keys(/* prior */ None, &plan.state);
+            plan.state.host_keys = planned_keys(None, &plan.state);
             return self.check_program(&plan.state).await.into();
         };
 
@@ -341,7 +342,7 @@ impl FleetResource {
             return diagnostics;
         }
 
-        let last_apply_failed = private.get(UNFINISHED).is_some();
+        let last_apply_failed = private.get(UNFINISHED_KEY).is_some();
         let needs_apply_without_drift = affects_hosts(prior, &plan.state) || last_apply_failed;
         if needs_apply_without_drift {
             plan.state.host_keys = planned_keys(Some(prior), &plan.state);
@@ -433,7 +434,7 @@ impl FleetResource {
         let Some(definition) = inspectable_definition(plan, private) else { return Ok(FleetPlan::default()) };
 
         let covers_all_hosts = plan.state.hosts.known().is_some_and(|hosts| hosts.len() == definition.hosts.len());
-        let fleet = self.engine.open(definition, secrets(&plan.state, Some(&plan.config)), Purpose::Install).await?;
+        let fleet = self.engine.open(definition, secrets(&plan.state, &plan.config), Purpose::Install).await?;
         let mut preview = fleet.plan().await?;
 
         let removes_hosts = plan.prior.as_ref().is_some_and(|prior| !removed_hosts(prior, &plan.state).is_empty());

@@ -17,11 +17,11 @@ use std::collections::BTreeMap;
 use lockgate_fleet::HostState;
 use lockgate_tfplugin::{Diagnostic, Field, PrivateState};
 
-use super::definition::{address_of, known_definition, secrets};
+use super::definition::{address_of, known_definition, ssh_secrets};
 use super::engine::Purpose;
 use super::messages::{replaced_machine_error, unknown_machines_error};
 use super::model::{FleetModel, HostModel};
-use super::{ADDED, FleetResource, listed_hosts};
+use super::{ADDED_HOSTS_KEY, FleetResource, listed_hosts};
 
 /// How a plan changes the machine of a host, as far as the attributes show.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,7 +74,7 @@ fn host_at<'a>(address: &str, hosts: &'a BTreeMap<String, Field<HostModel>>) -> 
 
 /// Whether a failed update has added the host to the state, and the state knows of no broker that runs there.
 fn never_had_broker(name: &str, prior: &FleetModel, private: &PrivateState) -> bool {
-    let is_from_failed_update = listed_hosts(private, ADDED).contains(&name);
+    let is_from_failed_update = listed_hosts(private, ADDED_HOSTS_KEY).contains(&name);
     is_from_failed_update && !prior.versions.entries().contains_key(name)
 }
 
@@ -150,10 +150,10 @@ impl FleetResource {
     /// Connects to one host and returns its SSH host key. Returns `None` if the host is unreachable or has no broker.
     async fn key_of_broker(&self, name: &str, fleet: &FleetModel) -> Option<String> {
         // The SSH keys in the state are not passed on, because the caller compares the keys itself.
-        let mut definition = known_definition(fleet, /* host_keys */ &BTreeMap::new())?;
+        let no_pinned_keys = BTreeMap::new();
+        let mut definition = known_definition(fleet, &no_pinned_keys)?;
         definition.hosts.retain(|host, _| host == name);
-        let ssh_secrets = secrets(fleet, /* config */ None);
-        let connection = self.engine.open(definition, ssh_secrets, Purpose::Operate).await.ok()?;
+        let connection = self.engine.open(definition, ssh_secrets(fleet), Purpose::Operate).await.ok()?;
 
         let status = connection.status().await.ok()?.remove(name)?;
         let has_broker = status.problem.is_none() && status.state != HostState::New;

@@ -37,7 +37,7 @@ pub(super) struct Rollout<'a> {
     /// The configuration, which has the write-only values.
     pub(super) config: &'a FleetModel,
     /// How long to wait for a new machine.
-    pub(super) ready: Duration,
+    pub(super) ready_timeout: Duration,
 }
 
 pub(super) struct FinishedRollout {
@@ -61,7 +61,7 @@ impl Rollout<'_> {
         let keys_of_unchanged_machines = kept_keys(self.prior, self.planned);
         let mut planned_definition = definition(self.planned, &keys_of_unchanged_machines);
         planned_definition.history = if self.prior.is_some() { FleetHistory::Existing } else { FleetHistory::New };
-        let fleet_secrets = secrets(self.planned, Some(self.config));
+        let fleet_secrets = secrets(self.planned, self.config);
 
         let keys_of_new_machines =
             self.wait_for_new_machines(&planned_definition, &fleet_secrets).await.map_err(errors)?;
@@ -103,11 +103,11 @@ impl Rollout<'_> {
 
     async fn wait_for_login(&self, fleet: &dyn OpenFleet) -> Result<(), FleetError> {
         let started_at = Instant::now();
-        let mut result = fleet.wait_until_reachable(self.ready).await;
+        let mut result = fleet.wait_until_reachable(self.ready_timeout).await;
         let first_wait = started_at.elapsed();
 
         // If that wait ended neither at once nor by its timeout, a machine has booted in the meantime.
-        let has_just_booted = first_wait >= START_DELAY && first_wait < self.ready;
+        let has_just_booted = first_wait >= START_DELAY && first_wait < self.ready_timeout;
         if !has_just_booted {
             return result;
         }
@@ -116,7 +116,7 @@ impl Rollout<'_> {
         let total_timeout = first_wait + LOGIN_DELAY;
         while result.is_err() && started_at.elapsed() < total_timeout {
             tokio::time::sleep(LOGIN_RETRY_INTERVAL).await;
-            result = fleet.wait_until_reachable(/* limit */ Duration::ZERO).await;
+            result = fleet.wait_until_reachable(Duration::ZERO).await;
         }
         result
     }
@@ -130,7 +130,7 @@ impl Rollout<'_> {
         }
 
         let mut definition = self.definition_for_stopping(prior, &left_hosts, &present_hosts.keys);
-        let fleet_secrets = secrets(self.planned, Some(self.config));
+        let fleet_secrets = secrets(self.planned, self.config);
         let fleet = self.engine.open(definition.clone(), fleet_secrets.clone(), Purpose::Operate).await?;
         let mut left_statuses = fleet.status().await?;
         left_statuses.retain(|host, _| left_hosts.contains_key(host));

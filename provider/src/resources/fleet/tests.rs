@@ -100,7 +100,7 @@ async fn a_created_fleet_has_versions_and_pinned_keys_and_plans_no_change() {
 #[tokio::test]
 async fn a_failed_creation_leaves_no_state_and_the_next_one_continues() {
     let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2"]);
-    machines.contents().fails = true;
+    machines.contents().next_apply_fails = true;
     let resource = machines.resource();
     let (plan, _) = plan(&resource, None, &two_hosts()).await;
     let created = resource.create(plan.state, two_hosts()).await;
@@ -393,7 +393,7 @@ async fn a_failed_update_is_continued_even_if_the_configuration_stays() {
     let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2"]);
     let resource = machines.resource();
     let stored = create(&resource, &fleet(&[("b1", host("10.0.0.1"))])).await;
-    machines.contents().fails = true;
+    machines.contents().next_apply_fails = true;
     let (stored, diagnostics) = update(&resource, stored, &two_hosts()).await;
     assert!(diagnostics.has_errors());
     assert_eq!(stored.0.hosts.known().expect("hosts").len(), 2, "the new host may have a broker");
@@ -425,7 +425,7 @@ async fn a_new_environment_counts_with_a_new_version() {
 #[tokio::test]
 async fn an_interruption_ends_the_apply() {
     let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2"]);
-    machines.contents().hangs = true;
+    machines.contents().apply_hangs = true;
     let resource = machines.resource();
     let (plan, _) = plan(&resource, None, &two_hosts()).await;
     resource.session.stop();

@@ -8,8 +8,7 @@ use super::model::{MirrorModel, OAUTH, SourceModel, parse_time};
 use crate::password::password_from_file_warning;
 use crate::resources::invalid_attribute;
 
-/// The most problems that a warning about a mirror lists.
-const SHOWN_PROBLEMS: usize = 10;
+const MAX_WARNING_PROBLEMS: usize = 10;
 
 fn source_path(block: &str, attribute: &str) -> AttributePath {
     AttributePath::root("source").attribute(block).attribute(attribute)
@@ -192,7 +191,7 @@ pub(super) fn status_warning(status: &MirrorStatus) -> Option<Diagnostic> {
         return None;
     }
 
-    problems.truncate(SHOWN_PROBLEMS);
+    problems.truncate(MAX_WARNING_PROBLEMS);
     let detail = format!("{}\n\nSee `lockgate mirror status {}`.", problems.join("\n"), status.name);
     Some(Diagnostic::warning(format!("Mirror {:?} needs attention", status.name), detail))
 }
