@@ -22,6 +22,7 @@ use crate::password_requests::PasswordRequests;
 use crate::requests::{
     AclOperations, BatchedRequests, QuotaChange, TopicDeletion, UserAlteration, UserCreation, missing_answer,
 };
+use crate::resources::refusals::collision_phrase;
 pub use crate::shared_read::ReadError;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -393,7 +394,7 @@ pub(crate) fn checked_upserts(user: &str, credentials: &[NewCredential]) -> Resu
 }
 
 fn collision_error(name: &str, other: &str) -> Error {
-    let message = format!("topic '{name}' collides with '{other}': names may not differ in '.' and '_' only");
+    let message = format!("topic '{name}' {}: names may not differ in '.' and '_' only", collision_phrase(other));
     Error::Broker(BrokerError { code: ErrorCode::InvalidTopicException, message: Some(message) })
 }
 

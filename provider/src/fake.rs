@@ -89,7 +89,7 @@ impl FakeCluster {
 
     fn reach(&self) -> Result<()> {
         if self.contents().is_unreachable {
-            return Err(Error::Unreachable { tried: vec![("b1:9093".to_owned(), "connection refused".to_owned())] });
+            return Err(Error::unreachable("b1:9093", "connection refused"));
         }
         Ok(())
     }

@@ -625,7 +625,7 @@ mod tests {
     }
 
     fn unreachable() -> Error {
-        Error::Unreachable { tried: vec![("b1:9093".to_owned(), "connection refused".to_owned())] }
+        Error::unreachable("b1:9093", "connection refused")
     }
 
     async fn session_failing(failures: usize, error: Error) -> (Session, Arc<AtomicUsize>) {

@@ -18,6 +18,11 @@ use crate::{Error, Result, Secret, Settings};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+// Parts of Connect's messages, for causes that have no status of their own.
+const ALREADY_EXISTS: &str = "already exists";
+const UNKNOWN_CLASS: &str = "Failed to find any class";
+const LEADER_UNAVAILABLE: [&str; 3] = ["timed out", "forward REST request", "rebalance"];
+
 #[derive(Clone, Debug, Default)]
 pub struct ConnectSettings {
     /// Workers of one Connect cluster, which are tried in turn.
@@ -53,14 +58,14 @@ impl ConnectError {
     /// Whether Connect refuses the config itself. An unknown connector class counts with any status.
     pub fn is_invalid_config(&self) -> bool {
         match self {
-            Self::Status { status, message, .. } => *status == 400 || message.contains("Failed to find any class"),
+            Self::Status { status, message, .. } => *status == 400 || message.contains(UNKNOWN_CLASS),
             Self::Client(_) => false,
         }
     }
 
     /// Whether the connector already exists. Only the message says so, because a rebalance has the same status.
     pub fn is_duplicate(&self) -> bool {
-        matches!(self, Self::Status { message, .. } if message.contains("already exists"))
+        matches!(self, Self::Status { message, .. } if message.contains(ALREADY_EXISTS))
     }
 }
 
@@ -204,8 +209,8 @@ fn interpret_response(what: String, status: u16, response: Value) -> Result<Opti
 /// leader or cannot reach it.
 fn is_transient(status: u16, message: &str) -> bool {
     match status {
-        409 => !message.contains("already exists"),
-        500 => ["timed out", "forward REST request", "rebalance"].iter().any(|words| message.contains(words)),
+        409 => !message.contains(ALREADY_EXISTS),
+        500 => LEADER_UNAVAILABLE.iter().any(|words| message.contains(words)),
         404 | 502..=504 => true,
         _ => false,
     }

@@ -9,6 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_bucket::UrlError;
 pub use lockgate_common::display::code_name;
 use lockgate_common::duration;
+use lockgate_extensions::BrokerProblem;
 use lockgate_ssh::SshError;
 
 use crate::ErrorCode;
@@ -23,6 +24,12 @@ pub(crate) const NAMESPACE_LIMIT: &str =
 
 /// The start of the command with which a Lockgate broker ends the refusal for a missing right.
 const ACL_COMMAND: &str = "lockgate acl create --principal";
+
+/// Words by which a Lockgate broker addresses the owner of a namespace.
+const OWN_NAMESPACES: &str = "your namespaces";
+
+/// How rustls' messages name a certificate of X.509 version 1, for which it has no variant.
+pub(crate) const VERSION_1_CERTIFICATE: &str = "UnsupportedCertVersion";
 
 /// Why a SASL handshake fails on a listener with the protocol SSL or PLAINTEXT. Ansible's module for users searches the
 /// message for `ILLEGAL_SASL_STATE`.
@@ -47,9 +54,9 @@ pub enum Error {
     /// The object store is out of reach, or fails.
     #[error("The {what} at {place} cannot be read: {reason}.")]
     Store { what: &'static str, place: String, reason: String },
-    /// No server accepted a connection. `tried` has each server's address, and why it failed.
-    #[error("No server could be reached; tried {}. {}", join(tried), unreachable_advice(tried))]
-    Unreachable { tried: Vec<(String, String)> },
+    /// No server accepted a connection.
+    #[error("No server could be reached; tried {}. {}", list_servers(tried), unreachable_advice(tried))]
+    Unreachable { tried: Vec<UnreachableServer> },
     /// The SSH host between us and the brokers cannot be reached or used.
     #[error("The brokers cannot be reached through SSH: {}", sentence(&.0.to_string()))]
     Ssh(#[from] SshError),
@@ -87,6 +94,12 @@ pub enum Error {
 }
 
 impl Error {
+    /// The only server that was tried is unreachable.
+    pub fn unreachable(server: &str, reason: impl Into<String>) -> Self {
+        let cause = UnreachableCause::Other(reason.into());
+        Self::Unreachable { tried: vec![UnreachableServer { server: server.to_owned(), cause }] }
+    }
+
     /// A file that a user has named cannot be read.
     pub(crate) fn of_file(what: &'static str, path: &Path, error: &io::Error) -> Self {
         let place = path.display().to_string();
@@ -204,7 +217,7 @@ fn registry_text(error: &crate::registry::RegistryError) -> String {
 /// Whether the broker's message addresses the owner of a namespace. Advice about ACLs would mislead an owner, who has more
 /// likely mistyped the namespace's prefix.
 fn is_for_namespace_owner(message: &str) -> bool {
-    message.contains("your namespaces")
+    message.contains(OWN_NAMESPACES)
 }
 
 /// Converts the error code in a response. 0, which means success, becomes `Unknown(0)`.
@@ -289,9 +302,7 @@ impl ErrorContext<'_> {
             ConnectionError::Malformed(reason) => Error::Answer { what, server, reason },
             ConnectionError::Settings(reason) => Error::Settings(reason),
             ConnectionError::Tunnel(TunnelError::Host(error)) => Error::Ssh(error),
-            ConnectionError::Tunnel(TunnelError::Broker(reason)) => {
-                Error::Unreachable { tried: vec![(server, reason)] }
-            }
+            ConnectionError::Tunnel(TunnelError::Broker(reason)) => Error::unreachable(&server, reason),
         }
     }
 
@@ -318,14 +329,14 @@ fn login_advice(mechanism: &str, reason: &str) -> &'static str {
     }
 }
 
-/// The error for a failed TLS handshake, with a hint that is chosen by the words in rustls' message.
+/// The error for a failed TLS handshake, with a hint that is chosen by the words in rustls' message. krafka passes on only that text.
 pub(crate) fn tls_error(server: String, message: &str) -> Error {
     let reason = message.trim_start_matches("TLS handshake failed: ").trim_end_matches('.').to_owned();
     let hint = if reason.contains("UnknownIssuer") || reason.contains("BadSignature") {
         "The server's certificate is not signed by the CA in use: check the CA file, and that the address belongs to this cluster."
     } else if reason.contains("not valid for name") || reason.contains("NotValidForName") {
         "The server's certificate is for another name: connect to that name, or set the TLS server name."
-    } else if reason.contains("UnsupportedCertVersion") {
+    } else if reason.contains(VERSION_1_CERTIFICATE) {
         "The server's certificate is X.509 version 1, which has no subjectAltName: issue it again with one, or use a listener with the broker's own certificate."
     } else if reason.contains("xpired") {
         // Without its first letter, the word matches both "Expired" and "expired".
@@ -352,8 +363,52 @@ fn sentence(message: &str) -> String {
     format!("{}{end}", message.trim_end_matches('.'))
 }
 
-fn unreachable_advice(tried: &[(String, String)]) -> String {
-    if tried.iter().any(|(_, reason)| reason.starts_with(lockgate_extensions::BrokerProblem::REFUSAL)) {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnreachableServer {
+    pub server: String,
+    pub cause: UnreachableCause,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnreachableCause {
+    #[error("connection reset")]
+    Reset,
+    /// The server accepts the connection, but does not answer as the profile expects.
+    #[error("connection closed; the port may expect TLS, or SASL, or neither of them")]
+    Closed,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl UnreachableCause {
+    /// Shortens the message of a socket error to words that are the same on every operating system.
+    pub(crate) fn of_socket_error(message: &str) -> Self {
+        let lower = message.to_ascii_lowercase();
+        for cause in ["connection refused", "network is unreachable", "no route to host"] {
+            if lower.contains(cause) {
+                return Self::Other(cause.to_owned());
+            }
+        }
+
+        if lower.contains("connection reset") {
+            Self::Reset
+        } else if lower.contains("lookup") || lower.contains("name or service not known") || lower.contains("resolve") {
+            Self::Other("host name not found".to_owned())
+        } else if lower.contains("closed") {
+            Self::Closed
+        } else {
+            Self::Other(message.to_owned())
+        }
+    }
+
+    /// Whether a Lockgate broker has said that it refuses connections because of its bucket.
+    fn is_refusal_of_broker(&self) -> bool {
+        matches!(self, Self::Other(reason) if reason.starts_with(BrokerProblem::REFUSAL))
+    }
+}
+
+fn unreachable_advice(tried: &[UnreachableServer]) -> String {
+    if tried.iter().any(|server| server.cause.is_refusal_of_broker()) {
         return "Check the bucket, and the brokers' credentials and permissions for it.".to_owned();
     }
     format!("Check the addresses, that the broker runs, and the firewall.{}", closing_advice(tried))
@@ -361,10 +416,9 @@ fn unreachable_advice(tried: &[(String, String)]) -> String {
 
 /// A hint if a server has closed the connection, and otherwise an empty text. A broker without a controller closes
 /// connections before the TLS handshake, so it cannot send the reason itself.
-fn closing_advice(tried: &[(String, String)]) -> &'static str {
-    let was_closed = tried
-        .iter()
-        .any(|(_, reason)| reason.starts_with("connection reset") || reason.starts_with("connection closed"));
+fn closing_advice(tried: &[UnreachableServer]) -> &'static str {
+    let was_closed =
+        tried.iter().any(|server| matches!(server.cause, UnreachableCause::Reset | UnreachableCause::Closed));
     if !was_closed {
         return "";
     }
@@ -372,8 +426,8 @@ fn closing_advice(tried: &[(String, String)]) -> &'static str {
      says so. One of a cluster closes connections while it has no controller, as in an outage of the bucket; its /readyz has the reason."
 }
 
-fn join(tried: &[(String, String)]) -> String {
-    tried.iter().map(|(server, cause)| format!("{server} ({cause})")).collect::<Vec<_>>().join(", ")
+fn list_servers(tried: &[UnreachableServer]) -> String {
+    tried.iter().map(|UnreachableServer { server, cause }| format!("{server} ({cause})")).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -449,10 +503,13 @@ mod tests {
 
     #[test]
     fn unreachable_error_lists_each_server_with_its_cause() {
-        let tried =
-            vec![("a:1".to_owned(), "connection refused".to_owned()), ("b:2".to_owned(), "timed out".to_owned())];
+        let tried = vec![
+            UnreachableServer { server: "a:1".to_owned(), cause: UnreachableCause::Other("timed out".to_owned()) },
+            UnreachableServer { server: "b:2".to_owned(), cause: UnreachableCause::Reset },
+        ];
         let text = Error::Unreachable { tried }.to_string();
-        assert!(text.contains("a:1 (connection refused), b:2 (timed out)"), "{text}");
+        assert!(text.contains("a:1 (timed out), b:2 (connection reset)"), "{text}");
+        assert!(text.contains("limits.connections"), "{text}");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use lockgate_tfplugin::{
 };
 use tonic::async_trait;
 
-use super::refusals::{Cause, unchecked_warning};
+use super::refusals::{Cause, NAMESPACE_OVERLAP_PHRASE, unchecked_warning};
 use super::{connection_for_change, connection_for_read, invalid_attribute, private_state, unreachable_warning};
 use crate::cluster::AlterMode;
 use crate::session::{ChangeKind, PlanConnection, Session};
@@ -356,7 +356,7 @@ impl NamespaceResource {
         match connection.admin.namespaces(request).await {
             Ok(statuses) => statuses.first().map(warnings).unwrap_or_default(),
             // An overlap is only a warning, because the same apply may remove the other namespace.
-            Err(error) if error.to_string().contains("overlaps with") => {
+            Err(error) if error.to_string().contains(NAMESPACE_OVERLAP_PHRASE) => {
                 Diagnostic::warning("The namespace overlaps with another one", error.to_string()).into()
             }
             Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {

@@ -13,6 +13,17 @@ use crate::session::Session;
 /// Parts of the brokers' messages about a config that may conflict with one of the cluster's defaults.
 const DEFAULTS_PHRASES: [&str; 3] = [" by default, but", "> max.compaction.lag.ms", "than streams.heartbeat"];
 
+/// Part of the brokers' message about a topic that breaks a rule. The namespace's prefix follows it.
+const NAMESPACE_RULE_PHRASE: &str = "rule of namespace";
+
+/// Part of the brokers' message about a namespace whose prefix overlaps with that of another one.
+pub(super) const NAMESPACE_OVERLAP_PHRASE: &str = "overlaps with";
+
+/// Part of the brokers' message about a new topic whose name collides with that of `existing_topic`.
+pub(crate) fn collision_phrase(existing_topic: &str) -> String {
+    format!("collides with '{existing_topic}'")
+}
+
 /// An object that this run changes, and that may be the reason why a broker refuses another change.
 pub(super) enum Cause<'a> {
     /// The rules of the namespace with this prefix.
@@ -36,11 +47,11 @@ impl Refusals {
     /// Registers that this run changes an object, so that later errors which name the object become warnings.
     pub(super) fn plan_change(&self, cause: Cause<'_>) {
         let phrases = match cause {
-            Cause::Namespace(prefix) => vec![format!("rule of namespace '{prefix}'")],
+            Cause::Namespace(prefix) => vec![format!("{NAMESPACE_RULE_PHRASE} '{prefix}'")],
             Cause::Defaults => DEFAULTS_PHRASES.map(String::from).into(),
             Cause::GroupConfig(group) => vec![format!("in group '{group}'")],
             Cause::TopicConfig(name) => vec![format!("topic '{name}': ")],
-            Cause::DeletedTopic(name) => vec![format!("collides with '{name}'")],
+            Cause::DeletedTopic(name) => vec![collision_phrase(name)],
         };
         self.phrases.lock().expect("the lock is not poisoned").extend(phrases);
     }
@@ -56,7 +67,7 @@ impl Refusals {
         }
 
         // A change of the namespace may still be planned later. `depends_on` makes Terraform plan it first.
-        if error.detail.contains("rule of namespace") {
+        if error.detail.contains(NAMESPACE_RULE_PHRASE) {
             error.detail.push_str(" If this run changes the namespace, name it in depends_on.");
         }
         error

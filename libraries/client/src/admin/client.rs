@@ -26,7 +26,7 @@ use tokio::sync::{Mutex, OnceCell};
 use super::routing::Routes;
 use super::spare_connections::SpareConnections;
 use crate::connection::{AnyRequest, BrokerConnection, ConnectionError, Login, decode};
-use crate::error::{Error, ErrorContext, Result};
+use crate::error::{Error, ErrorContext, Result, UnreachableCause, UnreachableServer};
 use crate::profile::{FIRST_ATTEMPT, Profile};
 use crate::records::SocksServer;
 use crate::settings::Settings;
@@ -416,7 +416,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
             timeout: profile.connect_timeout,
         };
         match ConnectFailure::of(context.connection_error(error), server, profile, uses_kerberos) {
-            ConnectFailure::Unreachable(reasons) => unreachable_servers.extend(reasons),
+            ConnectFailure::Unreachable(tried) => unreachable_servers.extend(tried),
             ConnectFailure::Refusal(error) => {
                 first_refusal.get_or_insert(error);
             }
@@ -428,8 +428,8 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
 
 /// What a failed connection to one server means for trying the others.
 enum ConnectFailure {
-    /// Pairs of a server and the reason why it was not reached. Another server may work.
-    Unreachable(Vec<(String, String)>),
+    /// Another server may work.
+    Unreachable(Vec<UnreachableServer>),
     /// A more specific cause, such as a wrong password. Another server may still work.
     Refusal(Error),
     /// The other servers would fail in the same way.
@@ -438,7 +438,7 @@ enum ConnectFailure {
 
 impl ConnectFailure {
     fn of(error: Error, server: &str, profile: &Profile, uses_kerberos: bool) -> Self {
-        let not_reached = |reason: String| Self::Unreachable(vec![(server.to_owned(), reason)]);
+        let not_reached = |cause| Self::Unreachable(vec![UnreachableServer { server: server.to_owned(), cause }]);
         match error {
             // The SSH host may allow connections to some of the other servers.
             Error::Ssh(SshError::ForwardingRefused(_)) => Self::Refusal(error),
@@ -448,32 +448,13 @@ impl ConnectFailure {
             // it obtains a separate ticket for each server.
             Error::Credential { .. } if !uses_kerberos => Self::Fatal(error),
             Error::Unreachable { tried } => Self::Unreachable(tried),
-            Error::Connection { reason, .. } => not_reached(short_reason(&reason)),
-            Error::Timeout { .. } => not_reached(format!("no answer within {:?}", profile.connect_timeout)),
+            Error::Connection { reason, .. } => not_reached(UnreachableCause::of_socket_error(&reason)),
+            Error::Timeout { .. } => {
+                not_reached(UnreachableCause::Other(format!("no answer within {:?}", profile.connect_timeout)))
+            }
             // If only one side uses TLS, the reply cannot be decoded.
-            Error::Answer { .. } => not_reached(OTHER_PROTOCOL.to_owned()),
+            Error::Answer { .. } => not_reached(UnreachableCause::Closed),
             _ => Self::Refusal(error),
         }
     }
-}
-
-/// The reason that is shown for a server that accepts the connection, but does not answer as the profile expects.
-const OTHER_PROTOCOL: &str = "connection closed; the port may expect TLS, or SASL, or neither of them";
-
-/// Shortens the message of a socket error to words that are the same on every operating system.
-fn short_reason(reason: &str) -> String {
-    let lower = reason.to_ascii_lowercase();
-    for cause in ["connection refused", "network is unreachable", "no route to host", "connection reset"] {
-        if lower.contains(cause) {
-            return cause.to_owned();
-        }
-    }
-
-    if lower.contains("lookup") || lower.contains("name or service not known") || lower.contains("resolve") {
-        return "host name not found".to_owned();
-    }
-    if lower.contains("closed") {
-        return OTHER_PROTOCOL.to_owned();
-    }
-    reason.to_owned()
 }

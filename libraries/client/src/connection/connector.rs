@@ -50,16 +50,16 @@ impl Connector {
 
     /// Explains to the user why a connection could not be opened.
     fn connect_error(&self, server: &str, error: ConnectionError) -> Error {
-        let unreachable = |reason| Error::Unreachable { tried: vec![(server.to_owned(), reason)] };
         let user = self.login.as_ref().map(|login| (login.user(), login.mechanism()));
         let context = ErrorContext { server, operation: "the connection", user, timeout: self.connect_timeout };
 
         match error {
             // A likely cause is a TLS port, whose reply to a plaintext request cannot be parsed as a Kafka response.
-            ConnectionError::Malformed(reason) => {
-                unreachable(format!("malformed response ({reason}); the port may expect TLS, or not be Kafka's"))
-            }
-            ConnectionError::Io(error) => unreachable(error.to_string()),
+            ConnectionError::Malformed(reason) => Error::unreachable(
+                server,
+                format!("malformed response ({reason}); the port may expect TLS, or not be Kafka's"),
+            ),
+            ConnectionError::Io(error) => Error::unreachable(server, error.to_string()),
             error => context.connection_error(error),
         }
     }

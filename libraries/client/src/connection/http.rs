@@ -27,7 +27,7 @@ pub(crate) async fn send(
         let context = ErrorContext { server, operation: &what, user: None, timeout: CONNECT_TIMEOUT };
         socket = match tls.connect(server, socket).await {
             Ok(tls_socket) => Box::new(tls_socket),
-            Err(ConnectionError::Io(error)) => return Err(unreachable(server, error.to_string())),
+            Err(ConnectionError::Io(error)) => return Err(Error::unreachable(server, error.to_string())),
             Err(error) => return Err(context.connection_error(error)),
         };
     }
@@ -57,18 +57,14 @@ async fn open_socket(server: &str, ssh: Option<&SharedSshSession>) -> Result<Box
         return match ssh.open_tcp(server, CONNECT_TIMEOUT).await {
             Ok(socket) => Ok(Box::new(socket)),
             Err(TunnelError::Host(error)) => Err(Error::Ssh(error)),
-            Err(TunnelError::Broker(reason)) => Err(unreachable(server, reason)),
+            Err(TunnelError::Broker(reason)) => Err(Error::unreachable(server, reason)),
         };
     }
 
     let allow_any_address = |_| true;
     match tokio::time::timeout(CONNECT_TIMEOUT, tcp::connect(server, allow_any_address)).await {
         Ok(Ok(socket)) => Ok(Box::new(socket)),
-        Ok(Err(error)) => Err(unreachable(server, error.to_string())),
-        Err(_) => Err(unreachable(server, format!("no answer within {CONNECT_TIMEOUT:?}"))),
+        Ok(Err(error)) => Err(Error::unreachable(server, error.to_string())),
+        Err(_) => Err(Error::unreachable(server, format!("no answer within {CONNECT_TIMEOUT:?}"))),
     }
-}
-
-fn unreachable(server: &str, reason: String) -> Error {
-    Error::Unreachable { tried: vec![(server.to_owned(), reason)] }
 }

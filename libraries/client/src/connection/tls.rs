@@ -44,8 +44,7 @@ fn pem_error(error: PemError) -> String {
 
 fn tls_error(error: rustls::Error) -> String {
     let mut reason = error.to_string();
-    // rustls has no variant for this error, so it is recognized by its text.
-    if reason.contains("UnsupportedCertVersion") {
+    if reason.contains(crate::error::VERSION_1_CERTIFICATE) {
         reason = "the client certificate is X.509 version 1; sign it again with \
                   `openssl x509 -req -extfile <(echo extendedKeyUsage=clientAuth)`"
             .to_owned();
