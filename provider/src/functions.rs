@@ -313,7 +313,8 @@ mod tests {
     fn acl_id_returns_an_id_that_can_be_imported() {
         let id = AclId.call(&id_arguments()).expect("good arguments");
         assert_eq!(id, Value::from("User:CN=a%7Cb|*|Read,Write|Allow|Topic|50%25|Literal"));
-        let (scope, operations) = crate::resources::acl_id::parse(id.as_str().expect("text")).expect("a good id");
+        let (scope, operations) =
+            crate::resources::acl::import_id::parse(id.as_str().expect("text")).expect("a good id");
         assert_eq!((scope.principal.as_str(), operations.len()), ("User:CN=a|b", 2));
     }
 

@@ -4,7 +4,6 @@
 //! trait in [`cluster`], over the connection that [`session`] holds.
 
 pub mod cluster;
-mod cluster_cache;
 mod config;
 pub mod data_sources;
 #[cfg(test)]
@@ -14,10 +13,8 @@ mod lists;
 mod moved;
 mod ownership;
 mod password;
-mod password_requests;
 pub mod provider;
 mod request_batcher;
-mod requests;
 pub mod resources;
 pub mod session;
 mod shared_read;

@@ -14,7 +14,7 @@ use tonic::async_trait;
 
 use self::IdentityAttribute::{Optional, Required};
 use crate::data_sources::connection_for_query;
-use crate::resources::{acl_id, connector_names, quota_id};
+use crate::resources::{acl, connector_names, quota};
 use crate::session::Session;
 
 /// The name of an attribute of an identity, and whether an import has to set it.
@@ -101,11 +101,11 @@ impl ListResource for ExportList {
         match self.type_name {
             "lockgate_acl" => self.acl_id(identity).await,
             "lockgate_quota" => {
-                // `quota_id::name` reads `<default>` as the default entity, and any other text as a name.
+                // `quota::import_id::name` reads `<default>` as the default entity, and any other text as a name.
                 let entity = QuotaEntity {
-                    user: text("user").map(quota_id::name),
-                    client_id: text("client_id").map(quota_id::name),
-                    ip: text("ip").map(quota_id::name),
+                    user: text("user").map(quota::import_id::name),
+                    client_id: text("client_id").map(quota::import_id::name),
+                    ip: text("ip").map(quota::import_id::name),
                 };
                 Ok(export::quota_import_id(&entity))
             }
@@ -191,7 +191,7 @@ impl ExportList {
 
 fn acl_scope(identity: &Value) -> Result<AclScope, String> {
     // An import id must name operations, which an identity does not have, so `All` is a placeholder for them.
-    let part = |name, default| acl_id::encode(identity.attr(name).as_str().unwrap_or(default));
+    let part = |name, default| acl::import_id::encode(identity.attr(name).as_str().unwrap_or(default));
     let parts = [
         part("principal", ""),
         part("host", "*"),
@@ -203,6 +203,6 @@ fn acl_scope(identity: &Value) -> Result<AclScope, String> {
     ];
     let import_id = parts.join("|");
 
-    let (scope, _placeholder_operations) = acl_id::parse(&import_id)?;
+    let (scope, _placeholder_operations) = acl::import_id::parse(&import_id)?;
     Ok(scope)
 }

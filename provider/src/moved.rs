@@ -5,7 +5,7 @@ use lockgate_client::export::quota_import_id;
 use lockgate_tfplugin::Diagnostic;
 use serde_json::Value;
 
-use crate::resources::acl_id;
+use crate::resources::acl;
 
 /// Each resource type of Mongey/kafka that can be moved, with the type that it becomes.
 const TYPES: [(&str, &str); 4] = [
@@ -39,7 +39,7 @@ pub(crate) fn import_id(source: &str, target: &str, state: &Value) -> Result<Str
         "kafka_acl" => {
             let mut parts = Vec::new();
             for name in ACL_ATTRIBUTES {
-                parts.push(acl_id::encode(required(name)?));
+                parts.push(acl::import_id::encode(required(name)?));
             }
             parts.push(text("resource_pattern_type_filter").unwrap_or("Literal").to_owned());
             Ok(parts.join("|"))

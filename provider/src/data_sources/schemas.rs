@@ -6,7 +6,7 @@ use lockgate_tfplugin::{Attribute, Field, Number, Schema, Type, model};
 use tonic::async_trait;
 
 use super::Query;
-use crate::resources::schema_model::{ReferenceModel, reference_attributes, reference_models, version_number};
+use crate::resources::schema::model::{ReferenceModel, reference_attributes, reference_models, version_number};
 use crate::session::ClusterConnection;
 
 model! {

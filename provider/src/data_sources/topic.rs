@@ -7,7 +7,7 @@ use tonic::async_trait;
 
 use super::Query;
 use crate::cluster::describe_topic_with_configs;
-use crate::resources::topic_state::{ConfigField, topic_configs};
+use crate::resources::config_field::{ConfigField, topic_configs};
 use crate::session::ClusterConnection;
 
 model! {

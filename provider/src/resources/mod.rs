@@ -4,32 +4,22 @@
 //! A parameter `what` completes a message such as "Could not …".
 
 pub(crate) mod acl;
-pub(crate) mod acl_id;
+pub(crate) mod config_field;
 mod configs;
 mod connector;
 mod fleet;
-mod loss_queries;
 mod mirror;
 mod namespace;
 #[cfg(test)]
 mod order_tests;
 pub(crate) mod quota;
-pub(crate) mod quota_id;
 pub(crate) mod record_loss;
 pub(crate) mod refusals;
 mod rollout;
-mod schema;
-mod schema_cache;
-pub(crate) mod schema_model;
-mod schema_plan;
-mod schema_run;
+mod run_kind;
+pub(crate) mod schema;
 mod topic;
-mod topic_drift;
-mod topic_plan;
-pub(crate) mod topic_state;
 mod user;
-mod user_passwords;
-mod user_plan;
 
 pub(crate) use acl::AclResource;
 pub(crate) use configs::{ClusterConfigResource, GroupConfigResource};

@@ -9,8 +9,8 @@ use lockgate_tfplugin::{Diagnostics, DynResource, PrivateState, ResourcePlan, Ty
 
 use super::acl::AclModel;
 use super::quota::QuotaModel;
-use super::topic::TopicModel;
-use super::user::UserModel;
+use super::topic::model::TopicModel;
+use super::user::model::UserModel;
 use super::{AclResource, QuotaResource, TopicResource, UserResource};
 use crate::fake::FakeCluster;
 use crate::session::Session;

@@ -5,7 +5,7 @@
 
 use std::sync::Mutex;
 
-use lockgate_client::Error;
+use lockgate_client::{Error, ErrorCode};
 use lockgate_tfplugin::Diagnostic;
 
 use crate::session::Session;
@@ -87,4 +87,18 @@ pub(super) fn unchecked_warning(session: &Session, subject: &str, error: &Error)
         error.to_paragraphs()
     );
     Some(Diagnostic::warning(format!("The plan could not check {subject}"), detail))
+}
+
+/// Whether the configuration causes the error, so that the apply would get it as well.
+pub(super) fn is_configuration_error(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        Some(
+            ErrorCode::InvalidConfig
+                | ErrorCode::InvalidPartitions
+                | ErrorCode::InvalidReplicationFactor
+                | ErrorCode::InvalidTopicException
+                | ErrorCode::PolicyViolation
+        )
+    )
 }

@@ -29,9 +29,9 @@ use tonic::async_trait;
 
 use self::model::{ClusterConfigModel, ConfigModel, GroupConfigModel};
 use super::record_loss::LossPlan;
-use super::refusals::{Cause, unchecked_warning};
-use super::topic_plan::is_configuration_error;
-use super::topic_state::{ConfigField, config_changes, configs_from, refreshed_config};
+use super::refusals::{Cause, is_configuration_error, unchecked_warning};
+
+use super::config_field::{ConfigField, config_changes, configs_from, refreshed_config};
 use super::{
     check_cluster, connection_for_change, connection_for_read, dead_letter_warning, invalid_attribute, plan_objects,
     private_state, replaced_warning, request_error, unreachable_warning,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use lockgate_client::admin::{ConfigResource, ConfigSource};
 use lockgate_tfplugin::{Attribute, Diagnostic, Field, Schema, Type, TypedValue, model};
 
-use crate::resources::topic_state::ConfigField;
+use crate::resources::config_field::ConfigField;
 use crate::resources::{invalid_attribute, record_loss};
 
 /// The import id of the configs of all brokers.

@@ -3,6 +3,7 @@
 
 mod plain_secrets;
 mod requests;
+mod status;
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use lockgate_tfplugin::{
 use tonic::async_trait;
 
 use self::requests::{Connector, Refresh};
+use super::config_field::ConfigField;
 use super::invalid_attribute;
-use super::topic_state::ConfigField;
 use crate::session::Session;
 
 const CLASS: &str = "connector.class";

@@ -6,7 +6,7 @@
 use lockgate_tfplugin::{AttributePath, Diagnostic, Field};
 
 use super::NOT_SHOWN;
-use crate::resources::topic_state::ConfigField;
+use crate::resources::config_field::ConfigField;
 
 /// How the names of secrets end, in lower case and without separators.
 const SECRET_ENDINGS: [&str; 14] = [

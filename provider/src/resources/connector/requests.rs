@@ -22,15 +22,11 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, StringSet
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::status::{Progress, TASKS_TIMEOUT, elements, instances, progress, target_state, timeout_message};
 use super::{CLASS, ConnectorModel, NOT_SHOWN, error, missing_value, plain_secrets};
 use crate::resources::invalid_attribute;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a status has to stay unchanged before it is trusted. At first it may still describe the former config, and
-/// tasks report RUNNING before their first record.
-const SETTLE_TIME: Duration = Duration::from_secs(3);
-/// How long an apply waits for a connector's first task. Some connectors have no tasks until there is work.
-const TASKS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The shortest limit for the wait until a connector runs. It is well above [`TASKS_TIMEOUT`], so that a connector without
 /// tasks gets a warning before the wait fails.
 const MIN_WAIT_TIMEOUT: Duration = TASKS_TIMEOUT.saturating_mul(2);
@@ -43,18 +39,6 @@ type Configs = BTreeMap<String, String>;
 fn is_masked(value: &str) -> bool {
     let is_row_of_stars = value.len() >= MIN_MASK_BYTES && value.chars().all(|letter| matches!(letter, '*' | '•'));
     value == "[hidden]" || is_row_of_stars
-}
-
-/// The entries of a status response: that of the connector, then that of each task. Each has a `state`.
-fn instances(status: &Value) -> impl Iterator<Item = &Value> {
-    std::iter::once(&status["connector"]).chain(elements(&status["tasks"]))
-}
-
-fn elements(value: &Value) -> &[Value] {
-    match value {
-        Value::Array(elements) => elements,
-        _ => &[],
-    }
 }
 
 /// The keys whose values an update changes. A masked value cannot be compared, so it counts as changed exactly if
@@ -125,47 +109,6 @@ impl<'a> KeyValidation<'a> {
             problems: elements(&entry["value"]["errors"]),
         }
     }
-}
-
-/// What a status means for an apply that waits for the connector.
-enum Progress<'a> {
-    Pending,
-    Done,
-    /// The connector runs, but has had no tasks for [`TASKS_TIMEOUT`].
-    DoneWithoutTasks,
-    /// Holds the entry of the connector or task that has failed.
-    Failed(&'a Value),
-}
-
-fn progress(status: &Value, unchanged_for: Duration, is_paused: bool) -> Progress<'_> {
-    if unchanged_for < SETTLE_TIME {
-        return Progress::Pending;
-    }
-    if let Some(failed) = instances(status).find(|instance| instance["state"] == "FAILED") {
-        return Progress::Failed(failed);
-    }
-    if instances(status).any(|instance| instance["state"] != target_state(is_paused)) {
-        return Progress::Pending;
-    }
-
-    // Only a running connector is expected to get tasks.
-    let has_tasks = !elements(&status["tasks"]).is_empty();
-    if is_paused || has_tasks {
-        Progress::Done
-    } else if unchanged_for >= TASKS_TIMEOUT {
-        Progress::DoneWithoutTasks
-    } else {
-        Progress::Pending
-    }
-}
-
-fn target_state(is_paused: bool) -> &'static str {
-    if is_paused { "PAUSED" } else { "RUNNING" }
-}
-
-fn timeout_message(status: &Value, target_state: &str) -> String {
-    let states: Vec<_> = instances(status).map(|instance| instance["state"].as_str().unwrap_or("unknown")).collect();
-    format!("Timeout: the connector and its tasks are {}, not {target_state}.", states.join(", "))
 }
 
 /// The result of reading a connector.
