@@ -59,6 +59,10 @@ impl<M> ResourceOutcome<M> {
     }
 
     #[must_use]
+    pub fn not_created(errors: impl Into<Diagnostics>) -> Self {
+        Self::new(None, PrivateState::default()).with(errors)
+    }
+
     pub fn with(mut self, diagnostics: impl Into<Diagnostics>) -> Self {
         self.diagnostics.extend(diagnostics);
         self

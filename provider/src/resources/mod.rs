@@ -4,6 +4,7 @@
 //! A parameter `what` completes a message such as "Could not …".
 
 pub(crate) mod acl;
+mod change;
 pub(crate) mod config_field;
 mod configs;
 mod connector;

@@ -308,7 +308,7 @@ impl Resource for NamespaceResource {
         let request = planned.create_request(AlterMode::Apply);
         match self.change("create", planned.prefix.text(), request, &PrivateState::default()).await {
             Ok(new_private) => ResourceOutcome::new(Some(planned), new_private),
-            Err(error) => ResourceOutcome::new(None, PrivateState::default()).with(error),
+            Err(error) => ResourceOutcome::not_created(error),
         }
     }
 

@@ -10,8 +10,9 @@ use super::AclResource;
 use super::checks::{INEFFECTIVE_DENY, deny_problem, names};
 use super::model::{AclModel, describe_scope, object_name};
 use crate::ownership::{ObjectNames, kept_objects};
+use crate::resources::change::ResourceChange;
 use crate::resources::{connection_for_change, private_state};
-use crate::session::{ChangeKind, ClusterConnection};
+use crate::session::ClusterConnection;
 
 /// The result of creating or deleting a resource's ACLs, which may have succeeded only in part.
 struct ChangeResult {
@@ -20,54 +21,13 @@ struct ChangeResult {
     failures: AclFailures,
 }
 
-pub(super) enum AclChange {
-    Create { planned: AclModel },
-    Update { prior: AclModel, planned: AclModel },
-    Delete { prior: AclModel },
-}
-
-impl AclChange {
-    fn verb(&self) -> &'static str {
-        match self {
-            Self::Create { .. } => "create",
-            Self::Update { .. } => "update",
-            Self::Delete { .. } => "delete",
-        }
-    }
-
-    fn kind(&self) -> ChangeKind {
-        match self {
-            Self::Create { .. } | Self::Update { .. } => ChangeKind::CreateOrUpdate,
-            Self::Delete { .. } => ChangeKind::Delete,
-        }
-    }
-
-    fn prior(&self) -> Option<&AclModel> {
-        match self {
-            Self::Create { .. } => None,
-            Self::Update { prior, .. } | Self::Delete { prior } => Some(prior),
-        }
-    }
-
-    fn planned(&self) -> Option<&AclModel> {
-        match self {
-            Self::Create { planned } | Self::Update { planned, .. } => Some(planned),
-            Self::Delete { .. } => None,
-        }
-    }
-
-    /// The planned state, or the prior state if the resource is deleted.
-    fn newest_state(&self) -> &AclModel {
-        match self {
-            Self::Create { planned } | Self::Update { planned, .. } => planned,
-            Self::Delete { prior } => prior,
-        }
-    }
-}
-
 impl AclResource {
     /// Applies a change to the resource's ACLs. After a partial failure, the returned state lists the ACLs that really exist.
-    pub(super) async fn change(&self, change: &AclChange, private: PrivateState) -> ResourceOutcome<AclModel> {
+    pub(super) async fn change(
+        &self,
+        change: &ResourceChange<AclModel>,
+        private: PrivateState,
+    ) -> ResourceOutcome<AclModel> {
         let acl = change.newest_state().clone();
         let scope = match acl.parse() {
             Ok(parsed) => parsed.scope,
@@ -92,8 +52,8 @@ impl AclResource {
 
         // Only the plan of a deletion can pass on which ACLs other resources still list.
         let acls_to_keep = match change {
-            AclChange::Delete { .. } => kept_objects(&private),
-            AclChange::Create { .. } | AclChange::Update { .. } => ObjectNames::new(),
+            ResourceChange::Delete { .. } => kept_objects(&private),
+            ResourceChange::Create { .. } | ResourceChange::Update { .. } => ObjectNames::new(),
         };
         let prior_operations = listed_operations(change.prior());
         let planned_operations = listed_operations(change.planned());

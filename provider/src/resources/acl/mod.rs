@@ -19,11 +19,11 @@ use lockgate_tfplugin::{
 };
 use tonic::async_trait;
 
-use self::apply::AclChange;
 use self::checks::{CLUSTER_RESOURCE_NAME, INEFFECTIVE_DENY, operations_errors, star_warnings};
 pub(crate) use self::checks::{enum_errors, operation_error, principal_problem};
 pub(crate) use self::model::AclModel;
 use self::model::{ParsedAcls, describe_scope, keep_prior_spelling, object_name, operation_names};
+use super::change::ResourceChange;
 use super::{connection_for_read, invalid_attribute, plan_objects, private_state, read_error, unreachable_warning};
 use crate::ownership::store_kept_objects;
 use crate::session::Session;
@@ -183,7 +183,7 @@ impl Resource for AclResource {
     }
 
     async fn create(&self, planned: AclModel, _config: AclModel) -> ResourceOutcome<AclModel> {
-        self.change(&AclChange::Create { planned }, PrivateState::default()).await
+        self.change(&ResourceChange::Create { planned }, PrivateState::default()).await
     }
 
     async fn update(
@@ -193,11 +193,11 @@ impl Resource for AclResource {
         _config: AclModel,
         private: PrivateState,
     ) -> ResourceOutcome<AclModel> {
-        self.change(&AclChange::Update { prior, planned }, private).await
+        self.change(&ResourceChange::Update { prior, planned }, private).await
     }
 
     async fn delete(&self, prior: AclModel, private: PrivateState) -> ResourceOutcome<AclModel> {
-        self.change(&AclChange::Delete { prior }, private).await
+        self.change(&ResourceChange::Delete { prior }, private).await
     }
 
     async fn import(&self, id: &str) -> Result<AclModel, Diagnostic> {

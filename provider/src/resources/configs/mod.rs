@@ -28,10 +28,10 @@ use lockgate_tfplugin::{
 use tonic::async_trait;
 
 use self::model::{ClusterConfigModel, ConfigModel, GroupConfigModel};
+use super::change::ResourceChange;
+use super::config_field::{ConfigField, config_changes, configs_from, refreshed_config};
 use super::record_loss::LossPlan;
 use super::refusals::{Cause, is_configuration_error, unchecked_warning};
-
-use super::config_field::{ConfigField, config_changes, configs_from, refreshed_config};
 use super::{
     check_cluster, connection_for_change, connection_for_read, dead_letter_warning, invalid_attribute, plan_objects,
     private_state, replaced_warning, request_error, unreachable_warning,
@@ -141,39 +141,6 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
 
     async fn import(&self, id: &str) -> Result<M, Diagnostic> {
         M::from_id(id).map_err(Diagnostic::invalid_import_id)
-    }
-}
-
-/// The change that an apply makes to one resource.
-enum AppliedChange<M> {
-    Create { planned: M },
-    Update { prior: M, planned: M },
-    Delete { prior: M },
-}
-
-impl<M> AppliedChange<M> {
-    fn kind(&self) -> ChangeKind {
-        match self {
-            Self::Create { .. } | Self::Update { .. } => ChangeKind::CreateOrUpdate,
-            Self::Delete { .. } => ChangeKind::Delete,
-        }
-    }
-
-    /// Names the change in error messages.
-    fn verb(&self) -> &'static str {
-        match self {
-            Self::Create { .. } | Self::Update { .. } => "set",
-            Self::Delete { .. } => "reset",
-        }
-    }
-
-    /// The states before and after the change, each `None` if the resource does not exist then.
-    fn into_states(self) -> (Option<M>, Option<M>) {
-        match self {
-            Self::Create { planned } => (None, Some(planned)),
-            Self::Update { prior, planned } => (Some(prior), Some(planned)),
-            Self::Delete { prior } => (Some(prior), None),
-        }
     }
 }
 
@@ -295,32 +262,36 @@ impl<M: ConfigModel> ConfigsResource<M> {
         let plan_warned_of_loss = loss_mark.is_unknown();
 
         let change = match prior {
-            Some(prior) => AppliedChange::Update { prior, planned },
-            None => AppliedChange::Create { planned },
+            Some(prior) => ResourceChange::Update { prior, planned },
+            None => ResourceChange::Create { planned },
         };
         self.change(change, plan_warned_of_loss, private).await
     }
 
     async fn reset_keys(&self, prior: M, private: PrivateState) -> ResourceOutcome<M> {
         let plan_warned_of_loss = private.get(WARNED_OF_LOSS_KEY).is_some();
-        self.change(AppliedChange::Delete { prior }, plan_warned_of_loss, private).await
+        self.change(ResourceChange::Delete { prior }, plan_warned_of_loss, private).await
     }
 
     /// Sets and resets the resource's keys in one request. After a failure, the resource keeps its prior state.
     async fn change(
         &self,
-        change: AppliedChange<M>,
+        change: ResourceChange<M>,
         plan_warned_of_loss: bool,
         mut private: PrivateState,
     ) -> ResourceOutcome<M> {
         let kind = change.kind();
-        let verb = change.verb();
-        let (prior, planned) = change.into_states();
+        let verb = match kind {
+            ChangeKind::CreateOrUpdate => "set",
+            ChangeKind::Delete => "reset",
+        };
+        let prior = change.prior().cloned();
+        let planned = change.planned().cloned();
 
         // The mark is valid for this apply only.
         private.remove(WARNED_OF_LOSS_KEY);
 
-        let owner = planned.as_ref().or(prior.as_ref()).and_then(M::owner).expect("an apply has no unknown values");
+        let owner = change.newest_state().owner().expect("an apply has no unknown values");
         let what = format!("{verb} the configs of {owner}");
         let connection = match connection_for_change(&self.session, kind, &what, &private).await {
             Ok(connection) => connection,
@@ -336,12 +307,8 @@ impl<M: ConfigModel> ConfigsResource<M> {
 
         // `RecordGuard::apply` awaits this request only after its check for a loss of records.
         let request = alter(&connection, &alteration, &what);
-        match self
-            .session
-            .record_guard
-            .apply(connection.admin.client(), &alteration, plan_warned_of_loss, request)
-            .await
-        {
+        let client = connection.admin.client();
+        match self.session.record_guard.apply(client, &alteration, plan_warned_of_loss, request).await {
             Ok(()) => {
                 let dead_letters = dead_letter_warning(connection.admin.alteration_warnings(&alteration).await);
                 ResourceOutcome::new(planned, private_state(&connection, private))

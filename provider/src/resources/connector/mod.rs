@@ -172,7 +172,7 @@ impl Resource for ConnectorResource {
         let connector = match self.create_connector(&config).await {
             Ok(connector) => connector,
             Err(problem) => {
-                return ResourceOutcome::new(None, PrivateState::default()).with(error("create", &planned, problem));
+                return ResourceOutcome::not_created(error("create", &planned, problem));
             }
         };
 

@@ -115,7 +115,7 @@ impl Resource for FleetResource {
             Ok(FinishedRollout { state, warnings }) => {
                 ResourceOutcome::new(Some(state), PrivateState::default()).with(warnings)
             }
-            Err(errors) => ResourceOutcome::new(None, PrivateState::default()).with(errors),
+            Err(errors) => ResourceOutcome::not_created(errors),
         }
     }
 

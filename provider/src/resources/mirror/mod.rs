@@ -90,11 +90,11 @@ impl Resource for MirrorResource {
     async fn create(&self, planned: MirrorModel, config: MirrorModel) -> ResourceOutcome<MirrorModel> {
         let name = planned.name.text().to_owned();
         let what = format!("create mirror {name:?}");
-        let failed = |error: Diagnostic| ResourceOutcome::new(None, PrivateState::default()).with(error);
+
         let change = ChangeKind::CreateOrUpdate;
         let connection = match connection_for_change(&self.session, change, &what, &PrivateState::default()).await {
             Ok(connection) => connection,
-            Err(error) => return failed(error),
+            Err(error) => return ResourceOutcome::not_created(error),
         };
 
         let spec = Box::new(planned.spec());
@@ -111,9 +111,11 @@ impl Resource for MirrorResource {
             Ok(status) => status,
             Err(error) if error.code() == Some(ErrorCode::DuplicateResource) => {
                 let detail = format!("To manage it here, import it: terraform import ADDRESS {name}");
-                return failed(Diagnostic::error("The mirror already exists", detail).at(AttributePath::root("name")));
+                return ResourceOutcome::not_created(
+                    Diagnostic::error("The mirror already exists", detail).at(AttributePath::root("name")),
+                );
             }
-            Err(error) => return failed(mirror_error(&what, &error)),
+            Err(error) => return ResourceOutcome::not_created(mirror_error(&what, &error)),
         };
 
         let private = private_state(&connection, PrivateState::default());

@@ -9,30 +9,23 @@ use super::QuotaResource;
 use super::model::{QuotaModel, RatePair, compare_rates, object_name, rate_value};
 use crate::cluster::read_quota_rates;
 use crate::ownership::{ObjectNames, kept_objects};
+use crate::resources::change::ResourceChange;
 use crate::resources::{connection_for_change, private_state, replaced_warning, request_error};
 use crate::session::{ChangeKind, ClusterConnection};
 
-pub(super) enum QuotaChange {
-    Create { planned: QuotaModel },
-    Update { prior: QuotaModel, planned: QuotaModel },
-    Delete { prior: QuotaModel },
-}
-
 impl QuotaResource {
     /// Sets and removes the resource's rates in one request. After an error, the state stays as it was.
-    pub(super) async fn change(&self, change: QuotaChange, private: PrivateState) -> ResourceOutcome<QuotaModel> {
-        let (verb, kind, entity) = match &change {
-            QuotaChange::Create { planned } => ("create", ChangeKind::CreateOrUpdate, planned.entity()),
-            QuotaChange::Update { planned, .. } => ("update", ChangeKind::CreateOrUpdate, planned.entity()),
-            QuotaChange::Delete { prior } => ("delete", ChangeKind::Delete, prior.entity()),
-        };
-        let (prior, planned) = match change {
-            QuotaChange::Create { planned } => (None, Some(planned)),
-            QuotaChange::Update { prior, planned } => (Some(prior), Some(planned)),
-            QuotaChange::Delete { prior } => (Some(prior), None),
-        };
+    pub(super) async fn change(
+        &self,
+        change: ResourceChange<QuotaModel>,
+        private: PrivateState,
+    ) -> ResourceOutcome<QuotaModel> {
+        let kind = change.kind();
+        let prior = change.prior().cloned();
+        let planned = change.planned().cloned();
+        let entity = change.newest_state().entity();
 
-        let what = format!("{verb} the quota of {entity}");
+        let what = format!("{} the quota of {entity}", change.verb());
         let connection = match connection_for_change(&self.session, kind, &what, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),

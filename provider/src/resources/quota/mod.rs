@@ -17,11 +17,11 @@ use lockgate_tfplugin::{
 };
 use tonic::async_trait;
 
-use self::apply::QuotaChange;
 use self::checks::{entity_error, rate_problem};
 
 pub(crate) use self::model::{QuotaModel, entity_of, rate_descriptions};
 use self::model::{RATES, RatePair, RefreshScope, compare_rates};
+use super::change::ResourceChange;
 use super::{
     CLUSTER_ID, connection_for_read, invalid_attribute, plan_objects, private_state, request_error, unreachable_warning,
 };
@@ -139,7 +139,7 @@ impl Resource for QuotaResource {
     }
 
     async fn create(&self, planned: QuotaModel, _config: QuotaModel) -> ResourceOutcome<QuotaModel> {
-        self.change(QuotaChange::Create { planned }, PrivateState::default()).await
+        self.change(ResourceChange::Create { planned }, PrivateState::default()).await
     }
 
     async fn update(
@@ -149,11 +149,11 @@ impl Resource for QuotaResource {
         _config: QuotaModel,
         private: PrivateState,
     ) -> ResourceOutcome<QuotaModel> {
-        self.change(QuotaChange::Update { prior, planned }, private).await
+        self.change(ResourceChange::Update { prior, planned }, private).await
     }
 
     async fn delete(&self, prior: QuotaModel, private: PrivateState) -> ResourceOutcome<QuotaModel> {
-        self.change(QuotaChange::Delete { prior }, private).await
+        self.change(ResourceChange::Delete { prior }, private).await
     }
 
     async fn import(&self, id: &str) -> Result<QuotaModel, Diagnostic> {

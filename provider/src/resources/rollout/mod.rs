@@ -188,7 +188,7 @@ impl Resource for RolloutResource {
     async fn create(&self, planned: RolloutModel, _: RolloutModel) -> ResourceOutcome<RolloutModel> {
         match self.wait(&planned).await {
             Ok(()) => ResourceOutcome::new(Some(planned), PrivateState::default()),
-            Err(error) => ResourceOutcome::new(None, PrivateState::default()).with(error),
+            Err(error) => ResourceOutcome::not_created(error),
         }
     }
 

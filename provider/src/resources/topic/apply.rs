@@ -2,7 +2,7 @@
 
 use lockgate_client::ErrorCode;
 use lockgate_client::admin::{Alteration, ConfigResource};
-use lockgate_tfplugin::{Diagnostic, Field, PrivateState, ResourceOutcome};
+use lockgate_tfplugin::{Diagnostic, Field};
 
 use super::TopicResource;
 use super::checks::{existing_topic_error, fewer_partitions_error};
@@ -100,10 +100,6 @@ impl TopicResource {
         let alteration = Alteration { resource: ConfigResource::Topic(name.to_owned()), changes };
         self.alter(connection, name, &alteration, plan_warned_of_loss).await
     }
-}
-
-pub(super) fn failed_creation(error: Diagnostic) -> ResourceOutcome<TopicModel> {
-    ResourceOutcome::new(None, PrivateState::default()).with(error)
 }
 
 /// Resets `record_loss`, and returns whether the plan has warned of a loss of records. A plan passes that to the apply

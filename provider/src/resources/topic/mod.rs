@@ -23,7 +23,7 @@ use lockgate_tfplugin::{
 use tokio::sync::OnceCell;
 use tonic::async_trait;
 
-use self::apply::{Creation, failed_creation, take_loss_marker};
+use self::apply::{Creation, take_loss_marker};
 use self::checks::{deletion_protection_error, name_problem, replication_error, update_errors};
 use self::model::{DEFAULT_REPLICATION_FACTOR, TopicModel, config_keys, object_name, schema, to_i32};
 use self::plan::{plan_derived_attributes, replaced_topic};
@@ -146,7 +146,7 @@ impl Resource for TopicResource {
                 .await
             {
                 Ok(connection) => connection,
-                Err(error) => return failed_creation(error),
+                Err(error) => return ResourceOutcome::not_created(error),
             };
 
         // Another resource may delete a topic of this name in the same apply. It either finishes first, or sees that
@@ -157,7 +157,7 @@ impl Resource for TopicResource {
 
         let creation = match self.create_or_adopt(&connection, &planned, &what, plan_warned_of_loss).await {
             Ok(creation) => creation,
-            Err(error) => return failed_creation(error),
+            Err(error) => return ResourceOutcome::not_created(error),
         };
 
         // A broker may describe a new topic, or its new partitions, only a moment later.

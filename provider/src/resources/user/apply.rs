@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use lockgate_client::admin::ScramMechanism;
-use lockgate_tfplugin::{AttributePath, Diagnostic, PrivateState, ResourceOutcome};
+use lockgate_tfplugin::{AttributePath, Diagnostic, PrivateState};
 
 use super::model::{UserModel, object_name};
 use super::passwords::is_current_password;
@@ -51,10 +51,6 @@ pub(super) async fn with_last_restore(admin: &dyn ClusterAdmin, mut private: Pri
         private.set(RESTORED_MS, restored_ms.to_string());
     }
     private
-}
-
-pub(super) fn failed_creation(error: Diagnostic) -> ResourceOutcome<UserModel> {
-    ResourceOutcome::new(None, PrivateState::default()).with(error)
 }
 
 pub(super) enum Creation {

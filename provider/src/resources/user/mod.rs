@@ -31,8 +31,7 @@ use lockgate_tfplugin::{
 use tonic::async_trait;
 
 use self::apply::{
-    Creation, CredentialChanges, create_credentials, failed_creation, lock_name, new_credentials, update_credentials,
-    with_last_restore,
+    Creation, CredentialChanges, create_credentials, lock_name, new_credentials, update_credentials, with_last_restore,
 };
 use self::checks::{ITERATIONS, existing_user_error, mechanism_errors, missing_password_error, set_defaults};
 use self::model::{UserModel, object_name, refreshed_state, schema};
@@ -198,12 +197,12 @@ impl Resource for UserResource {
                 .await
             {
                 Ok(connection) => connection,
-                Err(error) => return failed_creation(error),
+                Err(error) => return ResourceOutcome::not_created(error),
             };
 
         let credentials = match new_credentials(&planned, &config, &planned.parsed_mechanisms()) {
             Ok(credentials) => credentials,
-            Err(error) => return failed_creation(error),
+            Err(error) => return ResourceOutcome::not_created(error),
         };
 
         let ownership = self.session.ownership();
@@ -220,8 +219,8 @@ impl Resource for UserResource {
                 let private = private_state(&connection, PrivateState::default());
                 ResourceOutcome::new(Some(planned), with_last_restore(&*connection.admin, private).await)
             }
-            Ok(Creation::OtherPassword) => failed_creation(existing_user_error(username)),
-            Err(error) => failed_creation(request_error(&what, &error)),
+            Ok(Creation::OtherPassword) => ResourceOutcome::not_created(existing_user_error(username)),
+            Err(error) => ResourceOutcome::not_created(request_error(&what, &error)),
         }
     }
 
