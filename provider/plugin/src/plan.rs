@@ -25,7 +25,6 @@ impl<M: PartialEq> ResourcePlan<M> {
         self.prior.is_none()
     }
 
-    /// Whether an apply would change anything.
     pub fn has_changes(&self) -> bool {
         self.prior.as_ref() != Some(&self.state)
     }

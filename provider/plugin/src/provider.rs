@@ -88,7 +88,8 @@ pub trait Resource: Send + Sync + 'static {
     /// Checks a configuration, in which anything may be unknown, without a request to the cluster.
     fn validate(&self, config: &Self::Model) -> Diagnostics;
 
-    /// Gets a stored state before any other call for its resource, and may change it.
+    /// Gets each stored state before any other call for its resource, and may change it. So this is where a provider
+    /// learns which resources exist. It is not called for an import.
     fn upgrade(&self, state: Self::Model) -> Self::Model {
         state
     }

@@ -177,7 +177,6 @@ impl AclFilter {
     }
 
     fn to_deletion(&self) -> DeleteAclsFilter {
-        // A deletion has the same filter fields as a DescribeAcls request.
         let filter = self.to_request();
         DeleteAclsFilter::default()
             .with_unknown_tagged_fields(filter.unknown_tagged_fields)

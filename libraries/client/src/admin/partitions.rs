@@ -87,7 +87,6 @@ fn sizes_request(partitions: &[TopicPartition]) -> DescribeLogDirsRequest {
     DescribeLogDirsRequest::default().with_topics(Some(topics.collect()))
 }
 
-/// Reads the new log start offsets, which the response calls low watermarks.
 fn decode_start_offsets(
     _: &[TopicPartition],
     response: DeleteRecordsResponse,

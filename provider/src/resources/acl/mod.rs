@@ -124,7 +124,6 @@ impl Resource for AclResource {
         diagnostics
     }
 
-    /// Terraform passes each stored state through here, so this is where a resource registers as a holder of its ACLs.
     fn upgrade(&self, state: AclModel) -> AclModel {
         self.without_removed_operations(state)
     }
@@ -132,7 +131,6 @@ impl Resource for AclResource {
     async fn plan(&self, plan: &mut ResourcePlan<AclModel>, private: &mut PrivateState) -> Diagnostics {
         keep_prior_spelling(plan);
 
-        // This registers the planned ACLs. If an update gives up one that has another holder, it may become a replacement.
         let changed_attributes = [("operations", plan.changes(|acl| &acl.operations))];
         plan_objects(&self.session, plan, private, AclModel::object_names, &changed_attributes);
 

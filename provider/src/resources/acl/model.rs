@@ -121,7 +121,6 @@ fn is_same<T: FromStr + PartialEq>(one: &Field<String>, other: &Field<String>) -
     }
 }
 
-/// The name of an ACL among the objects that resources share.
 pub(super) fn object_name(scope: &AclScope, operation: AclOperation) -> String {
     format!("acl {}", scope.import_id(&BTreeSet::from([operation])))
 }
@@ -130,7 +129,6 @@ pub(super) fn operation_names(operations: &BTreeSet<AclOperation>) -> Field<Stri
     operations.iter().map(|operation| operation.name()).collect()
 }
 
-/// The ACLs of a scope, for messages.
 pub(super) fn describe_scope(scope: &AclScope) -> String {
     format!(
         "the ACLs that {} {} on {} {:?}",

@@ -71,14 +71,12 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
         diagnostics
     }
 
-    /// Terraform passes each stored state through here, so this is where a resource registers as a holder of its keys.
     fn upgrade(&self, state: M) -> M {
         self.without_removed_keys(state)
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<M>, private: &mut PrivateState) -> Diagnostics {
         let is_changed = plan.prior.as_ref().is_none_or(|prior| prior.config() != plan.state.config());
-        // This registers the planned keys. If an update gives up one that has another holder, it may become a replacement.
         plan_objects(&self.session, plan, private, object_names, &[("config", is_changed)]);
         if !plan.has_changes() {
             return Diagnostics::new();
@@ -319,7 +317,6 @@ impl<M: ConfigModel> ConfigsResource<M> {
         }
     }
 
-    /// Tells [`crate::ownership`] which keys this change needs and which it gives up.
     fn register_applied_keys(&self, prior: Option<&M>, planned: Option<&M>, private: &PrivateState) -> SharedKeys {
         let ownership = self.session.ownership();
         let prior_keys = prior.map(object_names).unwrap_or_default();
@@ -391,12 +388,10 @@ fn config_of<M: ConfigModel>(state: Option<&M>) -> ConfigField {
     state.map(M::config).cloned().unwrap_or_default()
 }
 
-/// The name of a key among the objects that resources share.
 fn object_name(owner: &ConfigResource, key: &str) -> String {
     format!("config {owner:?} {key}")
 }
 
-/// The name of the lock for all configs of an owner: its object name without a key.
 fn owner_lock_name(owner: &ConfigResource) -> String {
     object_name(owner, "")
 }

@@ -468,7 +468,6 @@ impl Connector {
         }
     }
 
-    /// Says which task, or that the connector itself, has failed, with the stack trace.
     fn describe_failed(&self, instance: &Value) -> String {
         let subject = match instance["id"].as_i64() {
             Some(id) => format!("Task {id}"),

@@ -68,7 +68,6 @@ pub(super) fn deletion_protection_error(prior: &FleetModel, action: &str) -> Opt
     Some(Diagnostic::error("The fleet is protected from deletion", detail))
 }
 
-/// The error for a plan that removes single brokers of a protected fleet.
 pub(super) fn single_broker_error(hosts: &[&str]) -> Diagnostic {
     let detail = format!(
         "{} would be removed. Each of these hosts is a single broker, and has the only copy of its records. If you no longer need \
@@ -78,7 +77,6 @@ pub(super) fn single_broker_error(hosts: &[&str]) -> Diagnostic {
     Diagnostic::error("The fleet is protected from deletion", detail).at(AttributePath::root("hosts"))
 }
 
-/// The error for a plan that replaces the machines of single brokers in a protected fleet.
 pub(super) fn replaced_machine_error(hosts: &[&str]) -> Diagnostic {
     let detail = format!(
         "{} would get another machine: machine_id changes, or address does and does not lead to the same broker now. Each of these \
@@ -134,7 +132,6 @@ pub(super) fn development_warning(program: &Program) -> Option<Diagnostic> {
     Some(Diagnostic::warning("The apply installs a development build", detail))
 }
 
-/// The warning about brokers that `hosts` does not name.
 pub(super) fn unlisted_warning(plan: &FleetPlan) -> Option<Diagnostic> {
     if plan.unlisted_brokers.is_empty() {
         return None;

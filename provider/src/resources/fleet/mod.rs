@@ -322,7 +322,6 @@ fn refreshed_state(
     FleetModel { versions: text_map(versions), host_keys, ..state }
 }
 
-/// The attribute `versions`: the version of each host whose broker runs.
 fn running_versions(statuses: &BTreeMap<String, HostStatus>) -> TextMap {
     let mut versions = Vec::new();
     for (host, status) in statuses {

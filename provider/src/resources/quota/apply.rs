@@ -76,7 +76,6 @@ impl QuotaResource {
     }
 }
 
-/// The name of the lock that covers all rates of an entity.
 fn lock_name(entity: &QuotaEntity) -> String {
     object_name(entity, "")
 }

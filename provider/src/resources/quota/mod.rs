@@ -84,7 +84,6 @@ impl Resource for QuotaResource {
         diagnostics
     }
 
-    /// Terraform passes every stored state through here before it plans, so this is where holders are registered.
     fn upgrade(&self, state: QuotaModel) -> QuotaModel {
         self.without_removed_rates(state)
     }
@@ -102,7 +101,6 @@ impl Resource for QuotaResource {
     }
 
     async fn plan_destroy(&self, prior: &QuotaModel, private: &mut PrivateState) -> Diagnostics {
-        // The rates that still have another holder are noted in the private state, where `delete` finds them.
         let rates_to_keep = self.session.ownership().plan_destruction(&prior.object_names());
         store_kept_objects(private, &rates_to_keep);
         Diagnostics::new()

@@ -187,7 +187,6 @@ pub(crate) fn entity_of(user: &Field<String>, client_id: &Field<String>, ip: &Fi
     QuotaEntity { user: part(user), client_id: part(client_id), ip: part(ip) }
 }
 
-/// The name of a rate among the objects that resources share.
 pub(super) fn object_name(entity: &QuotaEntity, rate: &str) -> String {
     format!("quota {entity:?} {rate}")
 }

@@ -81,7 +81,6 @@ impl Resource for SchemaResource {
         diagnostics
     }
 
-    /// Terraform passes every stored state through here before it plans, so this is where `unprotected_subjects` is filled.
     fn upgrade(&self, state: SchemaModel) -> SchemaModel {
         if !state.deletion_protection.is_true() {
             self.unprotected_subjects.lock().expect("the lock is not poisoned").insert(state.subject.text().to_owned());
@@ -170,7 +169,6 @@ impl SchemaResource {
         Self { session, unprotected_subjects: Mutex::default(), subjects: SubjectsCache::default() }
     }
 
-    /// Records that this plan needs the subject, if its name is known. Fails if another resource plans to delete it.
     fn register_planned_subject(&self, planned: &SchemaModel) -> Result<(), Diagnostic> {
         if planned.subject.known().is_none() {
             return Ok(());
@@ -180,7 +178,6 @@ impl SchemaResource {
         if is_deleted_elsewhere { Err(two_resources_error(planned)) } else { Ok(()) }
     }
 
-    /// Records that this plan deletes the subject. Fails if the plan of another resource needs it.
     fn register_planned_deletion(&self, prior: &SchemaModel) -> Result<(), Diagnostic> {
         let is_needed_elsewhere = self.session.ownership().plan_removal(&object_name(prior));
         if is_needed_elsewhere { Err(two_resources_error(prior)) } else { Ok(()) }

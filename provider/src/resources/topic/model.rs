@@ -90,7 +90,6 @@ pub(super) fn config_keys(config: &ConfigField) -> impl Iterator<Item = &str> {
     config.known().into_iter().flatten().map(|(key, _)| key.as_str())
 }
 
-/// The name of a topic among the objects that resources share.
 pub(super) fn object_name(topic: &str) -> String {
     format!("topic {topic}")
 }

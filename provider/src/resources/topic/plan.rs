@@ -207,14 +207,12 @@ impl TopicResource {
         self.session.record_guard.protect(plan.state.name.text(), protection)
     }
 
-    /// Records that this plan needs the topic, if its name is known. Returns an error if another resource plans to delete it.
     fn register_planned_topic(&self, planned: &TopicModel) -> Option<Diagnostic> {
         let name = planned.name.as_str()?;
         let is_deleted_elsewhere = self.session.ownership().plan_need(&object_name(name));
         if is_deleted_elsewhere { Some(two_resources_error(name)) } else { None }
     }
 
-    /// Records that this plan deletes the topic. Returns an error if the plan of another resource needs it.
     pub(super) fn register_planned_deletion(&self, prior: &TopicModel) -> Option<Diagnostic> {
         let name = prior.name.as_str()?;
         self.session.refusals.plan_change(Cause::DeletedTopic(name));
@@ -222,7 +220,6 @@ impl TopicResource {
         if is_needed_elsewhere { Some(two_resources_error(name)) } else { None }
     }
 
-    /// Records that this plan needs the planned topic and deletes the prior one. Returns the first conflict with another resource.
     fn register_replacement(&self, prior: &TopicModel, planned: &TopicModel) -> Option<Diagnostic> {
         // Both topics are registered, even if the first has a conflict, so that later plans see them.
         let creation_conflict = self.register_planned_topic(planned);

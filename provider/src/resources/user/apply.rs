@@ -17,7 +17,6 @@ pub(super) struct CredentialChanges {
 }
 
 impl UserResource {
-    /// Tells [`crate::ownership`] which credentials an update needs and gives up.
     pub(super) fn register_update(
         &self,
         prior: &UserModel,
@@ -137,7 +136,6 @@ async fn remove_previous_password(admin: &dyn ClusterAdmin, user: &UserModel) ->
     }
 }
 
-/// The name of the lock that covers all credentials of a user.
 pub(super) fn lock_name(username: &str) -> String {
     format!("user {username}")
 }

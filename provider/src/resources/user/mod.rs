@@ -101,7 +101,6 @@ impl Resource for UserResource {
         diagnostics
     }
 
-    /// Terraform passes every stored state through here before it plans, so this is where its credentials are registered.
     fn upgrade(&self, state: UserModel) -> UserModel {
         self.register_holder(state)
     }
@@ -123,7 +122,6 @@ impl Resource for UserResource {
             diagnostics.extend(self.check_restored_password(plan, private).await);
         }
 
-        // This registers the planned credentials. An update that gives up one which another resource lists may become a replacement.
         let changes = [("mechanisms", plan.changes(|user| &user.mechanisms))];
         plan_objects(&self.session, plan, private, UserModel::object_names, &changes);
         if plan.is_create() {
@@ -149,7 +147,6 @@ impl Resource for UserResource {
 
         let ownership = self.session.ownership();
         let credentials = prior.object_names();
-        // The credentials that another resource lists are noted in the private state, where `delete` finds them.
         let credentials_to_keep = ownership.plan_destruction(&credentials);
         store_kept_objects(private, &credentials_to_keep);
 

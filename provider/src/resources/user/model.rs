@@ -159,7 +159,6 @@ impl UserModel {
     }
 }
 
-/// The name of a credential among the objects that resources share.
 pub(super) fn object_name(username: &str, mechanism: ScramMechanism) -> String {
     format!("user {} {username}", mechanism.name())
 }
