@@ -160,7 +160,7 @@ impl SshHost {
         };
         SshSession::connect(&self.address, &self.settings).await.map_err(|direct_error| HostError::Unreachable {
             message: format!("through the jump host in LOCKGATE_SSH: {jump_error}; without it: {direct_error}"),
-            is_transient: jump_error.may_pass() || direct_error.may_pass(),
+            is_transient: jump_error.is_transient() || direct_error.is_transient(),
         })
     }
 
@@ -247,7 +247,7 @@ fn failure_text(output: &CommandOutput) -> String {
 }
 
 fn unreachable(error: SshError) -> HostError {
-    HostError::Unreachable { message: error.to_string(), is_transient: error.may_pass() }
+    HostError::Unreachable { message: error.to_string(), is_transient: error.is_transient() }
 }
 
 /// Seconds since 1970, by this machine's clock.

@@ -30,7 +30,7 @@ pub enum SshError {
 
 impl SshError {
     /// Whether the error may be temporary, so that a retry makes sense.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::Disconnected(_))
     }
 }

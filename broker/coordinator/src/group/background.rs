@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
+use lockgate_common::tasks::{off_worker, off_worker_if};
 use lockgate_common::ticks::sleep_about;
 use lockgate_log::LogError;
 use tokio::time::Instant;
@@ -18,7 +19,7 @@ use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::loaded::LoadedPartition;
 use super::lock::GroupLock;
 use super::state::{CurrentTime, Group};
-use crate::runtime::{Coordinator, CoordinatorRuntime, LoadedState, off_worker, off_worker_if};
+use crate::runtime::{Coordinator, CoordinatorRuntime, LoadedState};
 
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);

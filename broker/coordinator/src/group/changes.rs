@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
+use lockgate_common::tasks::off_worker_if;
 use lockgate_log::LogError;
 use lockgate_log::records::NewRecord;
 use tokio::sync::oneshot;
@@ -20,7 +21,7 @@ use super::limits::{BATCH_BYTES, MAX_QUICK_ITEMS};
 use super::offsets::TopicPartition;
 use super::records::{OffsetCommitValue, OffsetsTopicKey};
 use super::state::{CurrentTime, Group, GroupChange, GroupKind};
-use crate::runtime::{AppendFuture, Requester, append_error_code, off_worker_if};
+use crate::runtime::{AppendFuture, Requester, append_error_code};
 
 /// A share group's change is compressed from this many records on. With fewer, it is not worth the time.
 const MIN_COMPRESSED_RECORDS: usize = 16;

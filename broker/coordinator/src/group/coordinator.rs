@@ -14,6 +14,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::Catalog;
 use lockgate_catalog::acl::ResourceType;
 use lockgate_common::clock::Clock;
+use lockgate_common::tasks::off_worker_if;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -29,7 +30,7 @@ use super::records::OffsetCommitValue;
 use super::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use super::timers::GroupTimers;
 use super::{GroupCoordinatorSettings, ShardZoneSource};
-use crate::runtime::{CoordinatorEntry, CoordinatorRuntime, Requester, StateLog, WorkQueue, off_worker_if};
+use crate::runtime::{CoordinatorEntry, CoordinatorRuntime, Requester, StateLog, WorkQueue};
 
 /// A group and its lock. The lock is never held across an await, nor while the partition's lock is taken.
 pub(super) type GroupEntry = CoordinatorEntry<GroupLock>;

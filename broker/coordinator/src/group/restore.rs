@@ -21,12 +21,12 @@ use std::sync::Arc;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::retained::{id_alias, parse_id_alias};
+use lockgate_common::tasks::off_worker_if;
 
 use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::offsets::TopicPartition;
 use super::records::OffsetCommitValue;
 use super::state::{CurrentTime, Group, GroupChange};
-use crate::runtime::off_worker_if;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {

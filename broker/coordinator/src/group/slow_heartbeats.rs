@@ -11,13 +11,14 @@
 //! The last kind needs memory that no limit counts until its work is done, so only a few of them run at the same time.
 
 use lockgate_catalog::CatalogImage;
+use lockgate_common::tasks::{off_worker, off_worker_if};
 
 use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::limits::{ASSIGNED_ITEM_BYTES, MAX_QUICK_ITEMS};
 use super::lock::Turn;
 use super::offsets::SubscribedTopics;
 use super::state::{Group, GroupKind};
-use crate::runtime::{Requester, off_worker, off_worker_if};
+use crate::runtime::Requester;
 
 /// The assignors look at each pair of a member and a subscribed topic, which is this much quicker than assigning a partition.
 const SUBSCRIPTIONS_PER_ITEM: usize = 16;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
+use lockgate_common::tasks::off_worker_if;
 use lockgate_log::records::NewRecord;
 use lockgate_log::{EndMarker, LogError, VerificationGuard};
 
@@ -16,7 +17,7 @@ use super::member::MemberIdentity;
 use super::offsets::TopicPartition;
 use super::records::OffsetCommitValue;
 use super::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
-use crate::runtime::{Requester, off_worker_if};
+use crate::runtime::Requester;
 
 /// Offsets that a producer commits in a transaction (TxnOffsetCommit).
 pub struct TransactionalOffsetCommit {

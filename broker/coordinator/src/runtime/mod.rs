@@ -17,7 +17,7 @@ pub(crate) use self::holders::StoredHolders;
 pub use self::holders::{Admission, EntryHolder, NamespaceCounts, Requester};
 pub use self::partition::{CoordinatorEntry, CoordinatorPartition};
 pub use self::partitions::{CoordinatorPartitions, PartitionOwnership, partition_for};
-pub(crate) use self::slow_work::{WorkQueue, detach_if_waiting, off_worker, off_worker_if};
+pub(crate) use self::slow_work::{WorkQueue, detach_if_waiting};
 pub(crate) use self::state_log::log_skipped_record;
 pub use self::state_log::{AppendFuture, LeaseCheck, StateLog, StateTopicLog};
 pub use self::topic::StateTopic;

@@ -6,26 +6,14 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 
 use kafka_protocol::ResponseError;
+use lockgate_common::tasks::off_worker;
 use parking_lot::Mutex;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 /// The jobs of one [`WorkQueue`] that run at the same time. With two, a single principal cannot make the others wait.
 const CONCURRENT_JOBS: usize = 2;
-
-/// Runs `work` on this thread, after the worker's other tasks have moved to another one.
-pub(crate) fn off_worker<T>(work: impl FnOnce() -> T) -> T {
-    // `block_in_place` panics in a single-threaded runtime.
-    let has_workers = Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if has_workers { tokio::task::block_in_place(work) } else { work() }
-}
-
-/// Like [`off_worker`], but saves the hand-over between threads unless the work `is_slow`.
-pub(crate) fn off_worker_if<T>(is_slow: bool, work: impl FnOnce() -> T) -> T {
-    if is_slow { off_worker(work) } else { work() }
-}
 
 /// Starts `work` in the caller's task, and finishes it in a task of its own if it has to wait.
 ///

@@ -159,7 +159,7 @@ impl Error {
             | Self::Unreachable { .. }
             | Self::Timeout { .. }
             | Self::Connection { .. } => true,
-            Self::Ssh(error) => error.may_pass(),
+            Self::Ssh(error) => error.is_transient(),
             Self::ClusterUrl(error) => error.transient,
             Self::Broker(error) => is_retriable(error.code) && !self.is_not_found(),
             _ => false,

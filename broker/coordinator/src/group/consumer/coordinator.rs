@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
+use lockgate_common::tasks::{off_worker, off_worker_if};
 
 use super::heartbeat::{ConsumerHeartbeatRequest, ConsumerHeartbeatResponse};
 use super::regexes::{DueRegex, MayDescribe, RegexMatches};
@@ -25,7 +26,7 @@ use crate::group::member::{JoinError, JoinRequest, JoinResult};
 use crate::group::modern::{GroupError, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH};
 use crate::group::records::OffsetsTopicKey;
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
-use crate::runtime::{Requester, detach_if_waiting, off_worker, off_worker_if};
+use crate::runtime::{Requester, detach_if_waiting};
 
 /// An error of the whole LeaveGroup request, or a result for each member in it.
 type LeaveResult = Result<Vec<Result<(), ResponseError>>, ResponseError>;

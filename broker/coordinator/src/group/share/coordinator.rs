@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
+use lockgate_common::tasks::off_worker_if;
 use uuid::Uuid;
 
 use super::heartbeat::ShareHeartbeatRequest;
@@ -16,7 +17,7 @@ use crate::group::limits::{FENCE_RETRY, MAX_OFFSETS_PER_GROUP, MAX_QUICK_ITEMS};
 use crate::group::modern::{JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, unknown_member};
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{ConsumerHeartbeatResponse, GroupError};
-use crate::runtime::{Requester, detach_if_waiting, off_worker_if};
+use crate::runtime::{Requester, detach_if_waiting};
 
 /// The map of states is rebuilt when one change has added more than this fraction (1/n) of it. Rebuilding takes linear
 /// time, so smaller changes are not worth it.

@@ -457,10 +457,10 @@ async fn unresponsive_host_times_out() -> Result<()> {
         ..SshSettings::default()
     };
     let error = SshSession::connect(&address, &settings).await.err().context("connected")?;
-    ensure!(error.may_pass() && error.to_string().contains("timed out after 0 s"), "{error}");
+    ensure!(error.is_transient() && error.to_string().contains("timed out after 0 s"), "{error}");
     drop(silent);
     let error = SshSession::connect(&address, &settings).await.err().context("connected")?;
-    ensure!(error.may_pass() && error.to_string().contains("refused"), "{error}");
+    ensure!(error.is_transient() && error.to_string().contains("refused"), "{error}");
     Ok(())
 }
 

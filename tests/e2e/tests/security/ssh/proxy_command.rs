@@ -76,7 +76,7 @@ fn proxy_ends_when_the_program_is_killed() -> Result<()> {
 #[tokio::test]
 async fn error_of_a_proxy_has_its_messages_but_not_its_command() -> Result<()> {
     let sshd = Sshd::start()?;
-    for (lines, expected, may_pass) in [
+    for (lines, expected, is_transient) in [
         (
             "ProxyCommand sh -c 'seq 9999 >&2; echo Token expired >&2; exit 254' hunter2",
             ["(exit status 254)", "9999 Token expired"],
@@ -93,7 +93,7 @@ async fn error_of_a_proxy_has_its_messages_but_not_its_command() -> Result<()> {
     ] {
         let error = refusal(&sshd, &configured(&sshd, lines)?).await?;
         let text = error.to_string();
-        ensure!(expected.iter().all(|part| text.contains(part)) && error.may_pass() == may_pass, "{error:?}");
+        ensure!(expected.iter().all(|part| text.contains(part)) && error.is_transient() == is_transient, "{error:?}");
         ensure!(!text.contains("hunter2") && text.len() < 3_000, "{text}");
     }
     Ok(())
