@@ -10,6 +10,7 @@ use lockgate_handlers::Cost;
 use lockgate_protocol::EncodedRequest;
 use lockgate_protocol::api::ApiKey;
 use lockgate_services::Services;
+use lockgate_services::groups::wait_for_stalled_offset_commit;
 
 use super::CloseReason;
 
@@ -33,7 +34,8 @@ impl StalledTransaction {
                 let Ok(request) = request.decode::<AddOffsetsToTxnRequest>() else { return };
                 let services = Arc::clone(services);
                 let group = request.group_id.to_string();
-                self.stall = Some(Box::pin(async move { services.wait_for_stalled_offset_commit(&group).await }));
+                self.stall =
+                    Some(Box::pin(async move { wait_for_stalled_offset_commit(&services.cluster, &group).await }));
             }
             // librdkafka also sends these while it is stuck, so the watch goes on.
             ApiKey::AddPartitionsToTxn | ApiKey::FindCoordinator | ApiKey::Metadata => {}

@@ -18,6 +18,7 @@ use lockgate_monitoring::metrics::{ObservedGroup, ObservedRequests, ObservedStat
 use lockgate_schema_registry::Replica;
 use lockgate_services::Services;
 use lockgate_services::acknowledgement::advice::{advise, auto_choices};
+use lockgate_services::usage::Holders;
 use lockgate_store_bucket::requests::{RequestCount, RequestKind, RequestStats};
 use lockgate_trust::ClusterTrust;
 use lockgate_trust::tls::ListenerTls;
@@ -184,7 +185,7 @@ impl ServerObserver {
             token_keys: tokens.and_then(|tokens| tokens.keys_read_ms()).map(|read_at_ms| read_at_ms / 1000),
             expiring_token_keys: tokens.map(|tokens| Vec::from_iter(tokens.expiring_keys())).unwrap_or_default(),
             // `false` omits the names of the principals that use up a limit: finding them would read much of the catalog.
-            usage: self.services.own_usage(false),
+            usage: self.services.usage_reports().of_this_broker(Holders::Omitted),
             authentication_failures,
             denied_operations,
             catalog_version: image.version,

@@ -106,7 +106,7 @@ impl ServerObserver {
     fn problems(&self) -> Vec<BrokerProblem> {
         let mut problems = self.expiring_certificate_files();
         problems.extend(self.failed_tls_reloads());
-        problems.extend(self.services.storage_problems());
+        problems.extend(self.services.local_storage().problems());
         if let Some(outage) = self.bucket_outage() {
             problems.push(BrokerProblem::new(BrokerProblem::BUCKET, outage.message));
         }

@@ -134,6 +134,7 @@ pub(super) fn build(
             topic_lock: Default::default(),
             former_shards: Default::default(),
             health: Default::default(),
+            backlog_cache: Default::default(),
             running_changes: TaskTracker::new(),
             stored_logs: storage.bucket.clone().map(|bucket| LogReader::new(bucket, config.log.bucket)),
         },

@@ -15,7 +15,7 @@ pub mod console;
 pub mod control;
 pub mod dead_letters;
 pub mod deleted_topics;
-mod groups;
+pub mod groups;
 pub mod health;
 mod limits;
 pub mod mirrors;
@@ -52,10 +52,16 @@ use self::acknowledgement::advice::ProduceLoad;
 use self::clients::fetch_sessions::FetchSessions;
 use self::clients::missing_topics::MissingTopicLog;
 use self::clients::refused_batches::RefusedBatches;
+use self::clients::registry::ClusterClients;
 use self::cluster::ClusterServices;
 use self::control::ClusterControl;
+use self::dead_letters::DeadLetters;
+use self::groups::ShareRequests;
+use self::health::{Backlogs, HealthReports, LocalStorage};
+use self::mirrors::{MirroredOffsets, MirroredTopics};
 use self::topics::FormerShards;
-use self::transactions::{LocalMarkerWriter, ProducerIdAllocator};
+use self::transactions::{LocalMarkerWriter, ProducerIdAllocator, TransactionChecks};
+use self::usage::{EntryCounts, TrafficMeter, UnusedEntries, UsageReports};
 
 /// The state of a running broker, which requests and background tasks share.
 pub struct Services {
@@ -104,6 +110,7 @@ pub struct AdminServices {
     /// Where the partitions of recently deleted topics were stored. A recreated topic gets the same places.
     pub former_shards: FormerShards,
     pub health: health::Health,
+    pub backlog_cache: health::BacklogCache,
     /// Changes that are finished even if their client disconnects.
     pub running_changes: TaskTracker,
     /// The brokers' log messages in object storage; `None` for a single broker.
@@ -133,5 +140,96 @@ impl Services {
 
     pub fn topic_defaults<'a>(&'a self, image: &'a CatalogImage) -> TopicDefaults<'a> {
         image.config_defaults(&self.config.topic_defaults)
+    }
+}
+
+/// The features. Each borrows the parts that it uses, so building one neither allocates nor locks.
+impl Services {
+    pub fn backlogs(&self) -> Backlogs<'_> {
+        Backlogs { cluster: &self.cluster, clock: &*self.clock, cache: &self.admin.backlog_cache }
+    }
+
+    pub fn cluster_clients(&self) -> ClusterClients<'_> {
+        ClusterClients {
+            cluster: &self.cluster,
+            registry: &self.clients.registry,
+            groups: &self.groups,
+            audit: self.audit(),
+        }
+    }
+
+    pub fn dead_letters(&self) -> DeadLetters<'_> {
+        DeadLetters {
+            config: &self.config,
+            cluster: &self.cluster,
+            groups: &self.groups,
+            authorizer: &self.clients.authorizer,
+        }
+    }
+
+    pub fn entry_counts(&self) -> EntryCounts<'_> {
+        EntryCounts { cluster: &self.cluster, groups: &self.groups, transactions: &self.transactions }
+    }
+
+    pub fn health_reports(&self) -> HealthReports<'_> {
+        HealthReports {
+            cluster: &self.cluster,
+            control: &*self.admin.control,
+            health: &self.admin.health,
+            storage: self.local_storage(),
+            backlogs: self.backlogs(),
+        }
+    }
+
+    pub fn local_storage(&self) -> LocalStorage<'_> {
+        LocalStorage { config: &self.config, cluster: &self.cluster, audit: self.audit() }
+    }
+
+    pub fn mirrored_offsets(&self) -> MirroredOffsets<'_> {
+        MirroredOffsets { cluster: &self.cluster, groups: &self.groups }
+    }
+
+    pub fn mirrored_topics(&self) -> MirroredTopics<'_> {
+        MirroredTopics { config: &self.config, cluster: &self.cluster }
+    }
+
+    pub fn share_requests(&self) -> ShareRequests<'_> {
+        ShareRequests {
+            cluster: &self.cluster,
+            groups: &self.groups,
+            metrics: &self.metrics,
+            dead_letters: self.dead_letters(),
+        }
+    }
+
+    pub fn traffic_meter(&self) -> TrafficMeter<'_> {
+        TrafficMeter { traffic: &self.clients.traffic, catalog: &self.cluster.catalog }
+    }
+
+    pub fn transaction_checks(&self) -> TransactionChecks<'_> {
+        TransactionChecks { cluster: &self.cluster, transactions: &self.transactions }
+    }
+
+    pub fn unused_entries(&self) -> UnusedEntries<'_> {
+        UnusedEntries {
+            cluster: &self.cluster,
+            groups: &self.groups,
+            transactions: &self.transactions,
+            counts: self.entry_counts(),
+            audit: self.audit(),
+        }
+    }
+
+    pub fn usage_reports(&self) -> UsageReports<'_> {
+        UsageReports {
+            config: &self.config,
+            cluster: &self.cluster,
+            groups: &self.groups,
+            transactions: &self.transactions,
+            share: &self.share,
+            schemas: &*self.schemas,
+            clients: &self.clients,
+            counts: self.entry_counts(),
+        }
     }
 }

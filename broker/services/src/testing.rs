@@ -105,6 +105,7 @@ pub async fn services(
             topic_lock: Default::default(),
             former_shards: Default::default(),
             health: Default::default(),
+            backlog_cache: Default::default(),
             stored_logs: None,
             running_changes: TaskTracker::new(),
         },

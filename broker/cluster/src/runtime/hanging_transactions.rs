@@ -135,7 +135,7 @@ impl HangingTransactionCheck {
         let peers = view.brokers.iter().filter(|(id, _)| **id != cluster.membership.id());
         let requests = peers.map(|(_, peer)| self.mesh.find_transactions(&peer.address, producer_ids.clone()));
         let mut answers = join_all(requests).await;
-        answers.push(self.services.find_transactions(producer_ids).await);
+        answers.push(self.services.transaction_checks().find_by_producers(producer_ids).await);
 
         // The caller aborts a transaction that is not found. That is safe only if the whole transaction log was searched.
         let searched_partitions: BTreeSet<i32> =

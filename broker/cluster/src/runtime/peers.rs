@@ -132,11 +132,11 @@ impl PeerRequestHandler for BrokerRequestHandler {
         &self,
         verification: VerifyPartitionsRequest,
     ) -> BoxFuture<'_, Result<TransactionPartitions, ResponseError>> {
-        self.services.verify_transaction_for_peer(verification).boxed()
+        self.services.transaction_checks().verify_for_peer(verification).boxed()
     }
 
     fn find_transactions(&self, producer_ids: Vec<i64>) -> BoxFuture<'_, FoundTransactions> {
-        self.services.find_transactions(producer_ids).boxed()
+        self.services.transaction_checks().find_by_producers(producer_ids)
     }
 
     /// Returns the cluster's status, or `None` if this broker is not the controller or fails to describe it.
@@ -180,7 +180,7 @@ impl PeerRequestHandler for BrokerRequestHandler {
 
     fn exchange_share(&self, request: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
         // A lease is the time for which this broker may answer as a leader. No renewal was awaited, so only those valid now count.
-        self.services.answer_share_request(request, &ConfirmedLeases::NONE)
+        self.services.share_requests().answer(request, &ConfirmedLeases::NONE)
     }
 
     fn readable(&self, partition: PartitionId) -> Option<Range<Offset>> {

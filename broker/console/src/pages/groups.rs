@@ -351,7 +351,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
         context.ask_all::<Vec<UnassignedPartition>>(&unassigned_query),
         context.ask_all::<Vec<LagSample>>(&history),
         share_details(context, &group),
-        context.services.all_clients(
+        context.services.cluster_clients().respond(
             &context.access,
             ClientsRequest::Rebalances { group: name.to_owned(), more_groups: BTreeSet::new() }
         ),

@@ -238,7 +238,7 @@ async fn broker_load(
     let mut alerts = alerts::firing(&state, &console.history, is_visible);
     let failed_brokers = console.history.failed_brokers.observe(&services.cluster.membership);
     alerts.extend(failed_brokers.into_iter().map(alerts::of_failed_broker));
-    let is_broken = |group: &str| services.dead_letter_problem(access.image(), group).is_some();
+    let is_broken = |group: &str| services.dead_letters().problem(access.image(), group).is_some();
     alerts.extend(alerts::of_shares(services.metrics.shares(), is_visible, is_broken));
 
     Ok(BrokerLoad {

@@ -44,18 +44,20 @@ pub(crate) async fn respond(
             run(access, field, |query| ready(mirrors::access::credentials(services, access, &query))).await
         }
         DEAD_LETTER_CHECK_TAG => {
-            run(access, field, |check| ready(Ok(services.dead_letter_warnings(access, check)))).await
+            run(access, field, |check| ready(Ok(services.dead_letters().warnings(access, check)))).await
         }
-        WAITING_LETTERS_TAG => run(access, field, |query| services.waiting_letters(access, leases, query)).await,
-        BACKLOG_TAG => run(access, field, |query| services.visible_backlogs(access, query)).await,
+        WAITING_LETTERS_TAG => run(access, field, |query| services.dead_letters().waiting(access, leases, query)).await,
+        BACKLOG_TAG => run(access, field, |query| services.backlogs().respond(access, query)).await,
         NAMESPACE_TAG => run(access, field, |request| namespaces::respond(services, access, request)).await,
         IDENTITY_TAG => run(access, field, |_: IdentityQuery| ready(Ok(namespaces::identity(access)))).await,
-        USAGE_TAG => run(access, field, |_: UsageQuery| services.usage(access)).await,
-        CLIENTS_TAG => run(access, field, |request| async { Ok(services.all_clients(access, request).await) }).await,
-        FREE_TAG => run(access, field, |request| services.free(access, leases, request)).await,
+        USAGE_TAG => run(access, field, |_: UsageQuery| services.usage_reports().of_cluster(access)).await,
+        CLIENTS_TAG => {
+            run(access, field, |request| async { Ok(services.cluster_clients().respond(access, request).await) }).await
+        }
+        FREE_TAG => run(access, field, |request| services.unused_entries().free(access, leases, request)).await,
         FINALIZE_TAG => run(access, field, |_: FinalizeRequest| finalize(services, access)).await,
         DISMISS_LOSS_TAG => run(access, field, |_: DismissLossRequest| dismiss_loss(services, access)).await,
-        ACCEPT_GAPS_TAG => run(access, field, |request| services.accept_gaps(access, request)).await,
+        ACCEPT_GAPS_TAG => run(access, field, |request| services.local_storage().accept_gaps(access, request)).await,
         PASSWORD_CHECK_TAG => run(access, field, |check| passwords::compare(access, check)).await,
         REMOVE_PREVIOUS_PASSWORDS_TAG => {
             run(access, field, |request| passwords::remove_previous(services, access, request)).await

@@ -84,7 +84,7 @@ impl RequestHandler for DescribeClusterRequest {
             .with_cluster_authorized_operations(operations);
 
         if requests_cluster_status(&request) {
-            with_result(response, services.cluster_status().await)
+            with_result(response, services.health_reports().cluster_status().await)
         } else {
             response
         }

@@ -19,7 +19,7 @@ use lockgate_protocol::api::{APIS, ApiKey, Relay};
 use lockgate_services::Services;
 use lockgate_services::cluster::ClusterServices;
 use lockgate_services::control::{ControlError, invalid};
-use lockgate_services::peers::{PeerApi, RelayedRequest};
+use lockgate_services::peers::{PeerApi, RelayedRequest, answer_peer};
 
 use crate::dispatch::{Admission, dispatch};
 use crate::records::produce::forward::{self, ForwardedWrites};
@@ -101,7 +101,7 @@ impl RelayedRequests {
 /// response, or why there is none.
 async fn answer_relayed(services: Arc<Services>, request: RelayedRequest) -> Result<Bytes, String> {
     if let Some(api) = PeerApi::from_key(request.api_key) {
-        return services.answer_peer(api, request).await;
+        return answer_peer(&services, api, request).await;
     }
 
     let RelayedRequest { session, api_key, version, body } = request;

@@ -99,7 +99,7 @@ fn metered_response(
     let bytes = response.records_len();
     for topic in &response.topics {
         let topic_bytes = topic.partitions.iter().map(|partition| partition.records.len() as u64).sum();
-        services.count_traffic(&context.session, topic.id, Direction::Fetched, topic_bytes);
+        services.traffic_meter().count(&context.session, topic.id, Direction::Fetched, topic_bytes);
     }
 
     response.acquisition_lock_timeout_ms = session.group.rules().lock_duration_ms();

@@ -60,7 +60,7 @@ async fn dead_letter_topic_needs_write_and_copies_follow_the_rights_of_their_aut
     assert_eq!(set(&broker, "bob", "lockgate.dead.letter.author", "{}").await, Err(ResponseError::InvalidConfig));
     assert_eq!(set(&broker, "bob", "share.delivery.count.limit", "3").await, Ok(()));
 
-    let may_copy = || ["orders", "salaries"].map(|topic| broker.services.may_copy_dead_letters("jobs", topic));
+    let may_copy = || ["orders", "salaries"].map(|topic| broker.services.dead_letters().may_copy("jobs", topic));
     assert_eq!(may_copy(), [false, false]);
     store(&broker, CatalogRecord::Acl(acl(Operation::Read, "orders"))).await;
     assert_eq!(may_copy(), [true, false]);
@@ -92,7 +92,7 @@ async fn topic_takes_dead_letters_only_with_the_prefix_and_its_config_and_withou
         store(&broker, CatalogRecord::Topic(topic)).await;
     }
     let image = broker.services.cluster.catalog.image();
-    let refusal = |name| broker.services.dead_letter_topic(&image, name).err();
+    let refusal = |name| broker.services.dead_letters().topic(&image, name).err();
     assert_eq!((refusal("dlq.on"), refusal("dlq.none")), (None, Some(DeadLetterTopicError::Missing)));
     for (name, part) in [("dlq.off", "does not accept"), ("on", "does not begin with"), ("dlq.copy", "a mirror")] {
         assert!(refusal(name).is_some_and(|error| error.to_string().contains(part)), "{name}");
@@ -109,10 +109,10 @@ async fn copies_stop_when_their_author_is_deleted() {
     store(&broker, CatalogRecord::Acl(acl(Operation::All, "*"))).await;
     assert_eq!(set(&broker, "alice", DEAD_LETTER_TOPIC, "dlq.jobs").await, Ok(()));
     assert_eq!(set(&broker, "alice", DEAD_LETTER_COPIES, "true").await, Ok(()));
-    assert!(broker.services.may_copy_dead_letters("jobs", "orders"));
+    assert!(broker.services.dead_letters().may_copy("jobs", "orders"));
 
     store(&broker, CatalogRecord::UserCredentialDeleted { user, mechanism }).await;
-    assert!(!broker.services.may_copy_dead_letters("jobs", "orders"));
+    assert!(!broker.services.dead_letters().may_copy("jobs", "orders"));
 }
 
 #[tokio::test]

@@ -40,8 +40,9 @@ async fn only_the_mirror_changes_its_topic_until_that_has_ended() {
     let broker = TestBroker::new().await;
     let services = &broker.services;
     let mirror = Mirror { name: "old".to_owned(), ..Mirror::default() };
-    let store =
-        |record: CatalogRecord| services.change_topics(move |_| Ok::<_, Infallible>((vec![record.clone()], ())));
+    let store = |record: CatalogRecord| {
+        services.mirrored_topics().change(move |_| Ok::<_, Infallible>((vec![record.clone()], ())))
+    };
     let create = || {
         let topic =
             NewTopic { name: "orders".to_owned(), partitions: 1, replication_factor: 1, configs: <_>::default() };

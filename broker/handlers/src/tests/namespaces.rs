@@ -195,7 +195,7 @@ async fn existing_topic_may_only_move_towards_the_rules() {
     ] {
         let topic = lockgate_catalog::Topic { configs: configs(before), ..(*topic).clone() };
         assert_eq!(
-            broker.services.check_topic_rules(&topic, &configs(after)).is_ok(),
+            broker.services.mirrored_topics().check_rules(&topic, &configs(after)).is_ok(),
             is_allowed,
             "{before} to {after}"
         );

@@ -117,8 +117,9 @@ async fn verification_asks_coordinator_at_this_broker_or_peer() {
         partitions: partitions.clone(),
         add: true,
     };
-    let ask =
-        async |id: &str| broker.services.verify_transaction(verification(id), &ConfirmedLeases::NONE, || Ok(())).await;
+    let ask = async |id: &str| {
+        broker.services.transaction_checks().verify(verification(id), &ConfirmedLeases::NONE, || Ok(())).await
+    };
     let loading = Err(ResponseError::CoordinatorLoadInProgress);
     assert_eq!(ask(&own).await, loading);
     assert_eq!(ask(&without_leader).await, Err(ResponseError::CoordinatorNotAvailable));
@@ -140,19 +141,19 @@ async fn verification_asks_coordinator_at_this_broker_or_peer() {
             count.set(count.get() + 1);
             Ok(count.get().min(changes))
         };
-        broker.services.verify_transaction(verification(&peers), &ConfirmedLeases::NONE, guard)
+        broker.services.transaction_checks().verify(verification(&peers), &ConfirmedLeases::NONE, guard)
     };
     assert_eq!(changing(2).await, Ok((2, TransactionPartitions::new())));
     assert_eq!(broker.take_peer_requests().len(), 2);
     assert_eq!(changing(99).await, Err(ResponseError::ConcurrentTransactions));
 
     // Questions of peers.
-    let answer = async |id: &str| broker.services.verify_transaction_for_peer(verification(id)).await;
+    let answer = async |id: &str| broker.services.transaction_checks().verify_for_peer(verification(id)).await;
     assert_eq!(answer(&own).await, Err(ResponseError::CoordinatorLoadInProgress));
     assert_eq!(answer(&peers).await, Err(ResponseError::NotCoordinator));
     let unknown = VerifyPartitionsRequest { partitions: [("new".into(), [0].into())].into(), ..verification(&own) };
     assert_eq!(
-        broker.services.verify_transaction_for_peer(unknown).await,
+        broker.services.transaction_checks().verify_for_peer(unknown).await,
         loading.map(|((), missing): ((), _)| missing)
     );
 }

@@ -156,8 +156,11 @@ async fn verify_and_commit(
             partitions: offsets_partition(&request.group_id, &services.groups)?,
             add: context.version >= IMPLICIT,
         };
-        let (verified_guard, missing_partitions) =
-            services.verify_transaction(verification, &context.leases, read_guard).await.map_err(client_error)?;
+        let (verified_guard, missing_partitions) = services
+            .transaction_checks()
+            .verify(verification, &context.leases, read_guard)
+            .await
+            .map_err(client_error)?;
         if !missing_partitions.is_empty() {
             return Err(match context.version {
                 ABORTABLE.. => ResponseError::TransactionAbortable,

@@ -162,7 +162,8 @@ async fn try_store<E: Send>(
     decide: impl Fn(&CatalogImage) -> Result<Vec<CatalogRecord>, E> + Send + Sync,
 ) -> Result<bool, ChangeError<E>> {
     let stored_records = services
-        .change_topics(|image| {
+        .mirrored_topics()
+        .change(|image| {
             let records = decide(image)?;
             // The first list is stored, and the second is returned here for the log.
             Ok((records.clone(), records))

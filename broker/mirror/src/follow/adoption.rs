@@ -107,7 +107,7 @@ pub(super) async fn replace_topics<'a>(
 ) -> Result<Vec<&'a Topic>, CatalogError> {
     let mut stored_topics = Vec::new();
     for chunk in changes.chunks(TOPICS_AT_ONCE) {
-        let catalog_change = services.change_topics(|image| {
+        let catalog_change = services.mirrored_topics().change(|image| {
             let is_running = image.mirror_by_id(mirror.id).is_some_and(|mirror| mirror.is_running());
             let mut topics = Vec::new();
             for TopicChange { before, after } in chunk {

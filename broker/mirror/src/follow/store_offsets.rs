@@ -130,7 +130,7 @@ pub(super) async fn store_offsets(
 }
 
 fn coordinator_of(services: &Services, group: &str) -> Option<Destination> {
-    match services.group_coordinator_location(group) {
+    match services.cluster.group_coordinator_location(group) {
         LeaderLocation::ThisBroker => Some(Destination::ThisBroker),
         LeaderLocation::Peer(address) => Some(Destination::Peer(address)),
         LeaderLocation::Unavailable => None,
@@ -214,9 +214,9 @@ async fn store_group(
     }
 
     let result = if is_share {
-        services.store_mirrored_share_offsets(&group, mirror_created_ms, offsets).await
+        services.mirrored_offsets().store_for_share_group(&group, mirror_created_ms, offsets).await
     } else {
-        services.store_mirrored_offsets(&group, mirror_created_ms, offsets).await
+        services.mirrored_offsets().store(&group, mirror_created_ms, offsets).await
     };
     result.map_err(refused)
 }

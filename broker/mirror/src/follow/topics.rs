@@ -205,7 +205,7 @@ impl Follower {
                 continue;
             }
 
-            if let Err(error) = services.check_topic_rules(&topic, &configs) {
+            if let Err(error) = services.mirrored_topics().check_rules(&topic, &configs) {
                 self.add_config_warning(topic.id, format!("configs are not followed: {error}"), warnings);
                 continue;
             }

@@ -166,7 +166,7 @@ impl ServerObserver {
         loop {
             sleep(ROUND_INTERVAL).await;
             // Sample the high watermarks, from which this broker as a leader tells which records are new.
-            self.services.note_arrivals();
+            self.services.backlogs().note_arrivals();
 
             // Log start offsets are read before committed offsets. Kafka Streams deletes records as soon as it has committed
             // them, so in the other order these records would count as lost.
@@ -197,7 +197,7 @@ impl ServerObserver {
             let present = groups.iter().filter(|series| series.members > 0 || !series.offsets.is_empty());
             let present = present.map(|series| &*series.group).collect();
             let is_coordinated =
-                |group: &str| self.services.group_coordinator_location(group) == LeaderLocation::ThisBroker;
+                |group: &str| self.services.cluster.group_coordinator_location(group) == LeaderLocation::ThisBroker;
             round.result.absences = last.absences.after_round(&image, &present, is_coordinated);
         }
 
@@ -216,7 +216,7 @@ impl ServerObserver {
         }
 
         // The closure selects the visible topics. The result has an entry for each position, which is `None` if it is unknown.
-        let backlogs = self.services.backlogs(&positions, |_topic| true).await;
+        let backlogs = self.services.backlogs().measure(&positions, |_topic| true).await;
         for (question, backlog) in questions.iter().zip(backlogs) {
             let partitions = result.groups.entry(question.group.clone()).or_default();
             let progress = partitions.entry(partition_id(question.committed)).or_default();

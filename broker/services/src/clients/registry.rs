@@ -11,19 +11,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use lockgate_auth::audit::AuditLog;
 use lockgate_auth::sasl::mechanism_name;
 use lockgate_auth::{Access, ConnectionId, Principal, Proof, Session};
 use lockgate_catalog::UserCredentials;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::revocation::CheckedPassword;
+use lockgate_coordinator::group::GroupCoordinator;
 use lockgate_extensions::{ClientName, ClientStatus, ClientsRequest, ClientsResponse, UsedPassword};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::activity::{ClientActivity, Count};
-use crate::Services;
-use crate::usage::peers::{PeerAnswers, Query};
+use crate::cluster::ClusterServices;
+use crate::usage::peers::{PeerAnswers, Query, ask_peers};
 
 /// How long a client is listed after its last connection.
 const DEPARTED_TIME: Duration = Duration::from_secs(3_600);
@@ -223,44 +226,53 @@ impl ClientRegistry {
     }
 }
 
-impl Services {
+/// Lists or disconnects the clients of all brokers.
+#[derive(Clone, Copy)]
+pub struct ClusterClients<'a> {
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) registry: &'a ClientRegistry,
+    pub(crate) groups: &'a GroupCoordinator,
+    pub(crate) audit: &'a AuditLog,
+}
+
+impl<'a> ClusterClients<'a> {
     /// Carries out a request on all brokers, and merges their responses. The caller has to authorize the request first.
-    pub async fn all_clients(&self, access: &Access, request: ClientsRequest) -> ClientsResponse {
-        if let ClientsRequest::Disconnect { principal } = &request {
-            self.audit().log_change(access.session(), "DisconnectClients", Principal::parse(principal).as_str());
-        }
-
-        let query = Query::Clients(request.clone());
-        let PeerAnswers { answers, missing_brokers } =
-            self.ask_peers::<ClientsResponse>(access.session(), &query).await;
-        // This broker comes last, because the caller may be closing its own connection.
-        let mut all = ClientsResponse { missing_brokers, ..self.own_clients(access, &request) };
-        for response in answers {
-            all.clients.extend(response.clients);
-            all.disconnected += response.disconnected;
-            all.rebalances.extend(response.rebalances);
-            for (group, events) in response.more_rebalances {
-                all.more_rebalances.entry(group).or_default().extend(events);
+    pub fn respond(self, access: &'a Access, request: ClientsRequest) -> BoxFuture<'a, ClientsResponse> {
+        Box::pin(async move {
+            if let ClientsRequest::Disconnect { principal } = &request {
+                self.audit.log_change(access.session(), "DisconnectClients", Principal::parse(principal).as_str());
             }
-        }
 
-        // A client may be connected to several brokers, and gets one entry for all of them.
-        ClientStatus::merge(&mut all.clients);
-        for events in all.more_rebalances.values_mut().chain([&mut all.rebalances]) {
-            events.sort_by_key(|event| event.seconds_ago);
-            events.truncate(SHOWN_REBALANCES);
-        }
-        all
+            let query = Query::Clients(request.clone());
+            let PeerAnswers { answers, missing_brokers } =
+                ask_peers::<ClientsResponse>(self.cluster, access.session(), &query).await;
+            // This broker comes last, because the caller may be closing its own connection.
+            let mut all = ClientsResponse { missing_brokers, ..self.respond_locally(access, &request) };
+            for response in answers {
+                all.clients.extend(response.clients);
+                all.disconnected += response.disconnected;
+                all.rebalances.extend(response.rebalances);
+                for (group, events) in response.more_rebalances {
+                    all.more_rebalances.entry(group).or_default().extend(events);
+                }
+            }
+
+            // A client may be connected to several brokers, and gets one entry for all of them.
+            ClientStatus::merge(&mut all.clients);
+            for events in all.more_rebalances.values_mut().chain([&mut all.rebalances]) {
+                events.sort_by_key(|event| event.seconds_ago);
+                events.truncate(SHOWN_REBALANCES);
+            }
+            all
+        })
     }
 
     /// Carries out a request on this broker only.
-    pub(crate) fn own_clients(&self, access: &Access, request: &ClientsRequest) -> ClientsResponse {
+    pub(crate) fn respond_locally(&self, access: &Access, request: &ClientsRequest) -> ClientsResponse {
         let mut response = ClientsResponse::default();
         match request {
-            ClientsRequest::List => response.clients = self.clients.registry.statuses(access),
-            ClientsRequest::Disconnect { principal } => {
-                response.disconnected = self.clients.registry.disconnect(principal)
-            }
+            ClientsRequest::List => response.clients = self.registry.statuses(access),
+            ClientsRequest::Disconnect { principal } => response.disconnected = self.registry.disconnect(principal),
             ClientsRequest::Rebalances { group, more_groups } => {
                 let is_visible = |group: &str| access.allows_unaudited(Operation::Describe, ResourceType::Group, group);
                 if is_visible(group) {

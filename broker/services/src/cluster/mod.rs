@@ -141,6 +141,10 @@ impl ClusterServices {
         self.leader_of(&topic, index)
     }
 
+    pub fn group_coordinator_location(&self, group: &str) -> LeaderLocation {
+        self.coordinator_location(CoordinatorKey::Group(group))
+    }
+
     pub(crate) fn coordinator_location(&self, key: CoordinatorKey<'_>) -> LeaderLocation {
         if self.membership.is_single_broker() {
             return LeaderLocation::ThisBroker;

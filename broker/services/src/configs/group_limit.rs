@@ -18,7 +18,7 @@ use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::holdings::SharedLimit;
 
 use super::{ConfigAlteration, ConfigEdit, ConfigsError, GROUP};
-use crate::Services;
+use crate::usage::EntryCounts;
 
 /// The soft limit: once this many groups have configs, a group has to exist to get its first config.
 const GROUPS_WITH_CONFIGS: usize = 20_000;
@@ -48,7 +48,7 @@ pub(crate) fn by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
 
 /// Replaces an alteration's edits with an error if they would exceed the soft limit, and the group does not exist.
 pub(crate) async fn check(
-    services: &Services,
+    counts: EntryCounts<'_>,
     access: &Access,
     leases: &ConfirmedLeases,
     alterations: &mut [ConfigAlteration],
@@ -72,7 +72,7 @@ pub(crate) async fn check(
             continue;
         }
 
-        match services.has_group(&alteration.resource_name, leases).await {
+        match counts.has_group(&alteration.resource_name, leases).await {
             Ok(true) => added_groups += 1,
             Ok(false) => {
                 let SharedLimit(max_groups) = limit();

@@ -181,13 +181,14 @@ async fn check_before_change(
     for alteration in alterations.iter_mut().filter(|alteration| alteration.resource_type == GROUP) {
         if !access.is_in_plan()
             && dead_letters::chooses_copies(access.image(), alteration)
-            && let Err(error) = services.check_copied_topics(access, leases, &alteration.resource_name).await
+            && let Err(error) =
+                services.dead_letters().check_copied_topics(access, leases, &alteration.resource_name).await
         {
             alteration.edits = Err(error);
         }
     }
 
-    group_limit::check(services, access, leases, alterations).await;
+    group_limit::check(services.entry_counts(), access, leases, alterations).await;
 }
 
 fn put_into_effect(services: &Services, alteration: &ConfigAlteration) {

@@ -17,14 +17,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
-use lockgate_auth::{Access, Principal, Session};
+use lockgate_auth::{Access, Authorizer, Principal, Session};
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::share_config::{ACCEPTS_DEAD_LETTERS, DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC, DeadLetterConfig};
 use lockgate_catalog::{CatalogImage, Topic, TopicName};
+use lockgate_config::Config;
+use lockgate_coordinator::group::GroupCoordinator;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::Services;
+use crate::cluster::ClusterServices;
 use crate::configs::{ConfigAlteration, ConfigEdit, ConfigsError};
 use crate::schemas::SCHEMAS_TOPIC;
 
@@ -71,9 +73,18 @@ pub enum DeadLetterTopicError {
     Refused(String),
 }
 
-impl Services {
+/// Checks the dead letter topics of share groups, and reports the letters that wait.
+#[derive(Clone, Copy)]
+pub struct DeadLetters<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) groups: &'a GroupCoordinator,
+    pub(crate) authorizer: &'a Authorizer,
+}
+
+impl DeadLetters<'_> {
     /// The topic with this name, if it takes dead letters.
-    pub fn dead_letter_topic(&self, image: &CatalogImage, name: &str) -> Result<Arc<Topic>, DeadLetterTopicError> {
+    pub fn topic(&self, image: &CatalogImage, name: &str) -> Result<Arc<Topic>, DeadLetterTopicError> {
         check_writable(image, name).map_err(DeadLetterTopicError::Refused)?;
         let prefix = self.config.share_groups.dead_letter_prefix(image);
         if !name.starts_with(prefix) {
@@ -96,7 +107,7 @@ impl Services {
     }
 
     /// Whether the user who has switched on the group's copies still exists and may read this topic, by the current ACLs.
-    pub fn may_copy_dead_letters(&self, group: &str, source_topic: &str) -> bool {
+    pub fn may_copy(&self, group: &str, source_topic: &str) -> bool {
         let image = self.cluster.catalog.image();
         let author_json = image.group_configs.get(group).and_then(|configs| configs.get(AUTHOR_CONFIG));
         let Some(author) = author_json.and_then(|json| serde_json::from_str::<CopyAuthor>(json).ok()) else {
@@ -107,8 +118,12 @@ impl Services {
         }
 
         // The stored groups of the author's token may be out of date. So ignore the namespaces that the author owns only through them.
-        let access = self.access(&Arc::new(author.into_session())).without_ownership_through_groups();
+        let access = self.access(author.into_session()).without_ownership_through_groups();
         access.allows(Operation::Read, ResourceType::Topic, source_topic)
+    }
+
+    fn access(&self, session: Session) -> Access {
+        self.authorizer.access(Arc::new(session), self.cluster.catalog.image())
     }
 }
 

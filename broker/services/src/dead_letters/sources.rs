@@ -1,10 +1,9 @@
 //! Checks that a user who lets dead letters contain the original records may read the share group's topics.
 //!
 //! Only the group's coordinator knows those topics, so the check may run on another broker. Topics that the group subscribes to
-//! later are checked when their records are copied, see [`Services::may_copy_dead_letters`].
+//! later are checked when their records are copied, see [`DeadLetters::may_copy`].
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
@@ -14,7 +13,7 @@ use lockgate_catalog::share_config::DEAD_LETTER_COPIES;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::CoordinatorKind;
 
-use crate::Services;
+use super::DeadLetters;
 use crate::cluster::{CoordinatorKey, LeaderLocation};
 use crate::configs::ConfigsError;
 use crate::peers::{PeerApi, PeerFailure, RelayedRequest};
@@ -22,7 +21,7 @@ use crate::peers::{PeerApi, PeerFailure, RelayedRequest};
 /// The answer to [`PeerApi::CopiedTopics`] if the session may read the topics. Otherwise the answer is empty.
 const MAY_READ: &[u8] = &[1];
 
-impl Services {
+impl DeadLetters<'_> {
     pub(crate) async fn check_copied_topics(
         &self,
         access: &Access,
@@ -34,7 +33,7 @@ impl Services {
             return Ok(());
         }
 
-        let may_read = match self.group_coordinator_location(group) {
+        let may_read = match self.cluster.group_coordinator_location(group) {
             LeaderLocation::ThisBroker => {
                 self.may_read_topics_of(access, leases, group).await.map_err(PeerFailure::Refused)
             }
@@ -64,7 +63,7 @@ impl Services {
 
     pub(crate) async fn answer_copied_topics(&self, request: RelayedRequest) -> Result<Bytes, String> {
         let group = std::str::from_utf8(&request.body).map_err(|_| "the group id is not UTF-8")?;
-        let access = self.access(&Arc::new(request.session));
+        let access = self.access(request.session);
         // A client can also send this query, through a broker's relay, so its right on the group is checked here too.
         let is_allowed = access.allows(Operation::AlterConfigs, ResourceType::Group, group)
             && self.may_read_topics_of(&access, &ConfirmedLeases::NONE, group).await?;

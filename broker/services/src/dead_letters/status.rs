@@ -7,9 +7,9 @@
 //! owners, limits and rules. A *lease* is this broker's time-limited right to answer as a leader or coordinator.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{Operation, ResourceType};
@@ -19,8 +19,7 @@ use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::group::limits::MAX_NAME_BYTES;
 use lockgate_extensions::{DeadLetterCheck, WaitingLetters, WaitingLettersQuery};
 
-use super::{DeadLetterTopicError, new_topic_configs};
-use crate::Services;
+use super::{DeadLetterTopicError, DeadLetters, new_topic_configs};
 use crate::cluster::{CoordinatorKey, LeaderLocation};
 use crate::control::{ControlError, to_json};
 use crate::namespaces::CheckStage;
@@ -106,11 +105,11 @@ fn with_changed_configs(topic: &Topic, configs: impl IntoIterator<Item = (String
     topic
 }
 
-impl Services {
+impl<'a> DeadLetters<'a> {
     /// Describes a missing or misconfigured dead letter topic of the group. `None` if the topic is fine, or the group has none.
-    pub fn dead_letter_problem(&self, image: &CatalogImage, group: &str) -> Option<String> {
+    pub fn problem(&self, image: &CatalogImage, group: &str) -> Option<String> {
         let name = dead_letter_topic_of(image, group)?;
-        match self.dead_letter_topic(image, &name) {
+        match self.topic(image, &name) {
             Err(DeadLetterTopicError::Missing) if self.config.share_groups.creates_dead_letter_topics(image) => {
                 self.topic_creation_problem(image, &name)
             }
@@ -127,7 +126,7 @@ impl Services {
     /// Returns the reason if the rules or limits of a namespace would prevent the automatic creation of this dead letter topic.
     fn topic_creation_problem(&self, image: &CatalogImage, name: &str) -> Option<String> {
         let partitions = self.config.default_partitions.unsigned_abs().into();
-        let mut admission = TopicAdmission::new(self, image, CheckStage::Preliminary);
+        let mut admission = TopicAdmission::new(self.config, self.cluster, image, CheckStage::Preliminary);
         let configs = new_topic_configs();
         match admission.admit_to_namespace(name, partitions, Addition::Topic { configs: &configs }) {
             Ok(()) => None,
@@ -136,25 +135,24 @@ impl Services {
     }
 
     fn is_compacted(&self, image: &CatalogImage, topic: &Topic) -> bool {
-        topic.log_config(&self.topic_defaults(image)).cleanup.compact
+        topic.log_config(&image.config_defaults(&self.config.topic_defaults)).cleanup.compact
     }
 
     /// Returns a warning for each group whose dead letters would wait after the planned change, sorted and without duplicates.
-    pub fn dead_letter_warnings(&self, access: &Access, check: DeadLetterCheck) -> Vec<String> {
+    pub fn warnings(&self, access: &Access, check: DeadLetterCheck) -> Vec<String> {
         let groups = affected_groups(access, &check);
         if groups.is_empty() {
             return Vec::new();
         }
 
         let image = image_after(access.image(), check);
-        let warnings: BTreeSet<_> =
-            groups.iter().filter_map(|group| self.dead_letter_warning(access, &image, group)).collect();
+        let warnings: BTreeSet<_> = groups.iter().filter_map(|group| self.warning(access, &image, group)).collect();
         warnings.into_iter().collect()
     }
 
-    fn dead_letter_warning(&self, access: &Access, image: &CatalogImage, group: &str) -> Option<String> {
+    fn warning(&self, access: &Access, image: &CatalogImage, group: &str) -> Option<String> {
         let topic = dead_letter_topic_of(image, group).filter(|topic| access.sees_topic(topic))?;
-        let problem = self.dead_letter_problem(image, group)?;
+        let problem = self.problem(image, group)?;
         let who =
             if sees_group(access, group) { format!("The share group {group}") } else { "A share group".to_owned() };
         Some(format!(
@@ -164,37 +162,41 @@ impl Services {
     }
 
     /// Asks the group's coordinator which partitions have waiting dead letters.
-    pub async fn waiting_letters(
-        &self,
-        access: &Access,
-        leases: &ConfirmedLeases,
+    pub fn waiting(
+        self,
+        access: &'a Access,
+        leases: &'a ConfirmedLeases,
         WaitingLettersQuery { group }: WaitingLettersQuery,
-    ) -> Result<Vec<WaitingLetters>, ControlError> {
-        if !access.allows(Operation::Describe, ResourceType::Group, &group) {
-            return Err(ControlError { code: ResponseError::GroupAuthorizationFailed, reason: String::new() });
-        }
-        if dead_letter_topic_of(access.image(), &group).is_none() {
-            return Ok(Vec::new());
-        }
+    ) -> BoxFuture<'a, Result<Vec<WaitingLetters>, ControlError>> {
+        Box::pin(async move {
+            if !access.allows(Operation::Describe, ResourceType::Group, &group) {
+                return Err(ControlError { code: ResponseError::GroupAuthorizationFailed, reason: String::new() });
+            }
+            if dead_letter_topic_of(access.image(), &group).is_none() {
+                return Ok(Vec::new());
+            }
 
-        let letters = match self.group_coordinator_location(&group) {
-            LeaderLocation::Peer(address) => {
-                let answer =
-                    self.cluster.send_to_peer(address, access.session(), PeerApi::WaitingLetters, group.into()).await;
-                let letters = answer.and_then(|json| Ok(serde_json::from_slice(&json)?));
-                letters.map_err(|error| error.to_string())
-            }
-            // Without a coordinator, the local call fails with the reason.
-            LeaderLocation::ThisBroker | LeaderLocation::Unavailable => {
-                self.stored_waiting_letters(access, leases, &group).await
-            }
-        };
-        letters.map_err(|reason| ControlError { code: ResponseError::CoordinatorNotAvailable, reason })
+            let letters = match self.cluster.group_coordinator_location(&group) {
+                LeaderLocation::Peer(address) => {
+                    let answer = self
+                        .cluster
+                        .send_to_peer(address, access.session(), PeerApi::WaitingLetters, group.into())
+                        .await;
+                    let letters = answer.and_then(|json| Ok(serde_json::from_slice(&json)?));
+                    letters.map_err(|error| error.to_string())
+                }
+                // Without a coordinator, the local call fails with the reason.
+                LeaderLocation::ThisBroker | LeaderLocation::Unavailable => {
+                    self.stored_waiting_letters(access, leases, &group).await
+                }
+            };
+            letters.map_err(|reason| ControlError { code: ResponseError::CoordinatorNotAvailable, reason })
+        })
     }
 
     pub(crate) async fn answer_waiting_letters(&self, request: RelayedRequest) -> Result<Bytes, String> {
         let group = std::str::from_utf8(&request.body).map_err(|_| "the group id is not UTF-8")?;
-        let access = self.access(&Arc::new(request.session));
+        let access = self.access(request.session);
         // A client can also send this query, through a broker's relay, so its right on the group is checked here too.
         if !access.allows(Operation::Describe, ResourceType::Group, group) {
             return Err("this request needs Describe on the group".to_owned());
@@ -218,7 +220,7 @@ impl Services {
             Some(topic) if !access.sees_topic(&topic) => {
                 Some("hidden without Describe on the dead letter topic".to_owned())
             }
-            _ => self.dead_letter_problem(image, group),
+            _ => self.problem(image, group),
         };
 
         let mut letters = Vec::new();

@@ -100,7 +100,7 @@ async fn restore(
     {
         // The topic has to meet the limits and rules of its new name's namespace.
         let renamed_topic = Topic { name: new_name.clone(), ..Topic::clone(deleted_topic) };
-        let mut admission = topics::TopicAdmission::new(services, &image, CheckStage::Final);
+        let mut admission = topics::TopicAdmission::new(&services.config, &services.cluster, &image, CheckStage::Final);
         admission.admit_renamed(&renamed_topic, deleted_topic.name.as_str())?;
     }
 

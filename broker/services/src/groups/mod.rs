@@ -1,11 +1,12 @@
 //! Operations on groups that need the state of the cluster as well as the group coordinator.
 
 mod share_broker;
+mod share_requests;
 
 use std::time::Duration;
 
-use crate::Services;
-use crate::cluster::{CoordinatorKey, LeaderLocation};
+pub use self::share_requests::ShareRequests;
+use crate::cluster::{ClusterServices, CoordinatorKey};
 
 /// How long a client may still use the address of an old coordinator: librdkafka's 15 minutes, plus a margin.
 const REMEMBERED_COORDINATOR: Duration = Duration::from_secs(20 * 60);
@@ -13,26 +14,20 @@ const REMEMBERED_COORDINATOR: Duration = Duration::from_secs(20 * 60);
 const STALL_CHECKS: u32 = 3;
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Services {
-    pub fn group_coordinator_location(&self, group: &str) -> LeaderLocation {
-        self.cluster.coordinator_location(CoordinatorKey::Group(group))
-    }
-
-    /// Waits until a client that has sent AddOffsetsToTxn looks stuck, which may be never. The caller can then close its connection.
-    ///
-    /// librdkafka waits forever for a coordinator that has left, and looks up the new one only when a connection opens or closes.
-    /// So a client looks stuck if, for several checks in a row, a broker has left lately and the group has a coordinator again.
-    pub async fn wait_for_stalled_offset_commit(&self, group: &str) {
-        let mut checks_in_a_row = 0;
-        while checks_in_a_row < STALL_CHECKS {
-            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
-            let has_coordinator = self.cluster.coordinator_of(CoordinatorKey::Group(group)).is_some();
-            let has_broker_left = self.cluster.membership.had_departure_within(REMEMBERED_COORDINATOR);
-            if has_coordinator && has_broker_left {
-                checks_in_a_row += 1;
-            } else {
-                checks_in_a_row = 0;
-            }
+/// Waits until a client that has sent AddOffsetsToTxn looks stuck, which may be never. The caller can then close its connection.
+///
+/// librdkafka waits forever for a coordinator that has left, and looks up the new one only when a connection opens or closes.
+/// So a client looks stuck if, for several checks in a row, a broker has left lately and the group has a coordinator again.
+pub async fn wait_for_stalled_offset_commit(cluster: &ClusterServices, group: &str) {
+    let mut checks_in_a_row = 0;
+    while checks_in_a_row < STALL_CHECKS {
+        tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+        let has_coordinator = cluster.coordinator_of(CoordinatorKey::Group(group)).is_some();
+        let has_broker_left = cluster.membership.had_departure_within(REMEMBERED_COORDINATOR);
+        if has_coordinator && has_broker_left {
+            checks_in_a_row += 1;
+        } else {
+            checks_in_a_row = 0;
         }
     }
 }

@@ -12,8 +12,7 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_catalog::Topic;
 use lockgate_cluster_state::view::ConfirmedLeases;
-use lockgate_log::store::PartitionId;
-use lockgate_log::{Acks, LogError, Partition};
+use lockgate_log::{LogError, Partition};
 use lockgate_share_groups::leader::{
     Broker, BrokerParts, ShareLeader, SharePeerRequest, SharePeerResponse, TopicRefusal,
 };
@@ -52,7 +51,7 @@ impl Broker for Services {
     ) -> BoxFuture<'a, Result<SharePeerResponse, ResponseError>> {
         Box::pin(async move {
             match self.cluster.coordinator_location(CoordinatorKey::Group(group)) {
-                LeaderLocation::ThisBroker => self.answer_share_request(request, leases).await,
+                LeaderLocation::ThisBroker => self.share_requests().answer(request, leases).await,
                 LeaderLocation::Peer(address) => {
                     let peers = self.cluster.peers.as_ref().ok_or(ResponseError::CoordinatorNotAvailable)?;
                     peers.exchange_share(address, request).await
@@ -63,13 +62,13 @@ impl Broker for Services {
     }
 
     fn may_copy(&self, group: &str, source_topic: &str) -> bool {
-        self.may_copy_dead_letters(group, source_topic)
+        self.dead_letters().may_copy(group, source_topic)
     }
 
     /// Returns the dead letter topic and its `max.message.bytes`.
     fn dead_letter_target(self: Arc<Self>, name: &str) -> BoxFuture<'_, Result<(Arc<Topic>, usize), TopicRefusal>> {
         Box::pin(async move {
-            let topic = self.find_or_create_dead_letter_topic(name).await?;
+            let topic = find_or_create_dead_letter_topic(&self, name).await?;
             let image = self.cluster.catalog.image();
             let config = topic.log_config(&self.topic_defaults(&image));
             Ok((topic, config.max_message_bytes))
@@ -88,87 +87,42 @@ impl Broker for Services {
                         _ => Err(ResponseError::UnknownServerError),
                     }
                 }
-                LeaderLocation::ThisBroker => self.append_dead_letters(partition, batch).await,
+                LeaderLocation::ThisBroker => self.share_requests().append_dead_letters(partition, batch).await,
                 LeaderLocation::Unavailable => Err(ResponseError::LeaderNotAvailable),
             }
         })
     }
 }
 
-impl Services {
-    pub fn answer_share_request<'a>(
-        &'a self,
-        request: SharePeerRequest,
-        leases: &'a ConfirmedLeases,
-    ) -> BoxFuture<'a, Result<SharePeerResponse, ResponseError>> {
-        Box::pin(async move {
-            match request {
-                SharePeerRequest::Load { group, loads } => {
-                    let load = self.groups.load_share_states(&group, &loads);
-                    let states = self.cluster.as_coordinator(CoordinatorKey::Group(&group), leases, load).await?;
-                    Ok(SharePeerResponse::Loaded(states))
-                }
-                SharePeerRequest::Write { group, writes } => {
-                    let write = self.groups.write_share_states(&group, writes);
-                    let results = self.cluster.as_coordinator(CoordinatorKey::Group(&group), leases, write).await?;
-                    Ok(SharePeerResponse::Written(results))
-                }
-                SharePeerRequest::DeadLetters { partition, batch } => {
-                    self.append_dead_letters(partition, batch).await.map(|()| SharePeerResponse::DeadLettersStored)
-                }
-            }
-        })
-    }
-
-    async fn find_or_create_dead_letter_topic(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, TopicRefusal> {
-        let image = self.cluster.catalog.image();
-        match self.dead_letter_topic(&image, name) {
-            Ok(topic) => Ok(topic),
-            Err(DeadLetterTopicError::Missing) if self.config.share_groups.creates_dead_letter_topics(&image) => {
-                self.create_dead_letter_topic(name).await
-            }
-            Err(error) => Err(error.into()),
+async fn find_or_create_dead_letter_topic(services: &Arc<Services>, name: &str) -> Result<Arc<Topic>, TopicRefusal> {
+    let image = services.cluster.catalog.image();
+    match services.dead_letters().topic(&image, name) {
+        Ok(topic) => Ok(topic),
+        Err(DeadLetterTopicError::Missing) if services.config.share_groups.creates_dead_letter_topics(&image) => {
+            create_dead_letter_topic(services, name).await
         }
+        Err(error) => Err(error.into()),
     }
+}
 
-    async fn create_dead_letter_topic(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, TopicRefusal> {
-        let new_topic = NewTopic {
-            name: name.to_owned(),
-            partitions: USE_DEFAULT.into(),
-            replication_factor: USE_DEFAULT,
-            configs: new_topic_configs(),
-        };
-        let services = Arc::clone(self);
-        let session = lockgate_auth::Session::internal("Broker:dead-letters", "broker");
-        let create = async move {
-            create_topics(&services, &session, vec![new_topic], /* validate_only */ false).await
-        };
+async fn create_dead_letter_topic(services: &Arc<Services>, name: &str) -> Result<Arc<Topic>, TopicRefusal> {
+    let new_topic = NewTopic {
+        name: name.to_owned(),
+        partitions: USE_DEFAULT.into(),
+        replication_factor: USE_DEFAULT,
+        configs: new_topic_configs(),
+    };
+    let task_services = Arc::clone(services);
+    let session = lockgate_auth::Session::internal("Broker:dead-letters", "broker");
+    let create = async move {
+        create_topics(&task_services, &session, vec![new_topic], /* validate_only */ false).await
+    };
 
-        // The creation runs in a task of its own, because it must not be cancelled halfway.
-        let mut results = self.admin.running_changes.spawn(create).await.unwrap_or_default();
-        match results.pop() {
-            Some(result) => result.map_err(|error| format!("cannot create the topic: {error}").into()),
-            // There is no result only if the task has panicked or was cancelled.
-            None => Err(DeadLetterTopicError::Missing.into()),
-        }
-    }
-
-    /// Stores a batch in a partition that this broker leads, as a producer with `acks=all` would.
-    async fn append_dead_letters(&self, id: PartitionId, batch: Bytes) -> Result<(), ResponseError> {
-        let image = self.cluster.catalog.image();
-        let topic = image.topic_by_id(id.topic).ok_or(ResponseError::UnknownTopicId)?;
-        // Check that the topic still accepts dead letters.
-        self.dead_letter_topic(&image, topic.name.as_str()).map_err(|_| ResponseError::InvalidTopicException)?;
-
-        let partition = self.cluster.partition(topic, id.index).map_err(|error| error.code())?;
-        // Wait if the storage applies back pressure.
-        if let Some(delay) = partition.throttle(batch.len()) {
-            delay.await;
-        }
-
-        let bytes = batch.len() as u64;
-        let mut pending_append = partition.append(batch, Acks::All).map_err(|error| error.code())?;
-        self.metrics.count_produced(topic.name.as_str(), bytes);
-        pending_append.wait_until_durable().await.map_err(|error| error.code())
+    // The creation runs in a task of its own, because it must not be cancelled halfway.
+    let mut results = services.admin.running_changes.spawn(create).await.unwrap_or_default();
+    match results.pop() {
+        Some(result) => result.map_err(|error| format!("cannot create the topic: {error}").into()),
+        // There is no result only if the task has panicked or was cancelled.
+        None => Err(DeadLetterTopicError::Missing.into()),
     }
 }

@@ -8,19 +8,19 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
 use lockgate_auth::Access;
 use lockgate_cluster_state::Address;
+use lockgate_common::clock::Clock;
 use lockgate_extensions::{Backlog, BacklogQuery, ReadPosition, SKIPPED_OFFSETS};
 use lockgate_log::Partition;
 use lockgate_log::store::{Offset, PartitionId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Query;
-use crate::Services;
-use crate::cluster::LeaderLocation;
+use super::{Query, ask_health};
+use crate::cluster::{ClusterServices, LeaderLocation};
 use crate::control::{ControlError, invalid};
 
 /// A leader stops reading after this time. Repeating the query gets further, because the earlier reads are then cached.
@@ -31,12 +31,17 @@ const CONCURRENT_READS: usize = 16;
 /// The cache is emptied at this size, which is about 7 MiB.
 const MAX_CACHED: usize = 100_000;
 
-/// The next record from each position that was asked for.
-pub(super) type TimestampCache = Mutex<HashMap<(PartitionId, Offset), NextRecord>>;
+/// What a leader remembers between queries for backlogs.
+#[derive(Default)]
+pub struct BacklogCache {
+    /// The next record from each position that was asked for.
+    next_records: Mutex<HashMap<(PartitionId, Offset), NextRecord>>,
+    arrivals: Mutex<Arrivals>,
+}
 
 /// The first record that a consumer would get from some offset on.
 #[derive(Clone, Copy)]
-pub(super) enum NextRecord {
+enum NextRecord {
     Found {
         offset: Offset,
         timestamp: i64,
@@ -79,7 +84,7 @@ struct Watermarks {
 /// The last two samples of the high watermarks. A record above a sample has arrived after it. This keeps backfilled records,
 /// whose timestamps are old, from looking as if they had waited long for their consumers.
 #[derive(Default)]
-pub(super) struct Arrivals {
+struct Arrivals {
     /// Waits are measured from this sample.
     earlier: Option<Watermarks>,
     /// The newest sample, which replaces `earlier` when the next one is taken.
@@ -119,32 +124,38 @@ fn gaps(partition: &Partition, before_next_record: Range<Offset>) -> Vec<Range<O
     gaps
 }
 
-impl Services {
+/// Measures the backlogs of consumers, at the leaders of their partitions.
+#[derive(Clone, Copy)]
+pub struct Backlogs<'a> {
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) clock: &'a dyn Clock,
+    pub(crate) cache: &'a BacklogCache,
+}
+
+impl<'a> Backlogs<'a> {
     /// Samples the high watermarks. It has to be called at regular intervals.
     pub fn note_arrivals(&self) {
         let sample = Watermarks { at: Instant::now(), ends: self.cluster.logs.high_watermarks() };
-        let mut arrivals = self.admin.health.arrivals.lock();
+        let mut arrivals = self.cache.arrivals.lock();
         arrivals.earlier = arrivals.later.take();
         arrivals.later = Some(sample);
     }
 
-    pub async fn visible_backlogs(
-        &self,
-        access: &Access,
+    pub fn respond(
+        self,
+        access: &'a Access,
         query: BacklogQuery,
-    ) -> Result<Vec<Option<Backlog>>, ControlError> {
-        if query.positions.len() > BacklogQuery::MAX_POSITIONS {
-            return Err(invalid(format!("a query may have at most {} positions", BacklogQuery::MAX_POSITIONS)));
-        }
-        Ok(self.backlogs(&query.positions, |topic| access.sees_topic(topic)).await)
+    ) -> BoxFuture<'a, Result<Vec<Option<Backlog>>, ControlError>> {
+        Box::pin(async move {
+            if query.positions.len() > BacklogQuery::MAX_POSITIONS {
+                return Err(invalid(format!("a query may have at most {} positions", BacklogQuery::MAX_POSITIONS)));
+            }
+            Ok(self.measure(&query.positions, |topic| access.sees_topic(topic)).await)
+        })
     }
 
     /// Asks the leaders. The result has one entry for each position, which is `None` if it is not known.
-    pub async fn backlogs(
-        &self,
-        positions: &[ReadPosition],
-        is_visible: impl Fn(&str) -> bool,
-    ) -> Vec<Option<Backlog>> {
+    pub async fn measure(&self, positions: &[ReadPosition], is_visible: impl Fn(&str) -> bool) -> Vec<Option<Backlog>> {
         let queries = self.indexes_by_source(positions, is_visible).into_iter().map(|(source, indexes)| async move {
             let source_positions = indexes.iter().map(|index| positions[*index].clone()).collect();
             let source_backlogs = self.backlogs_from(source, source_positions).await;
@@ -185,7 +196,7 @@ impl Services {
         match source {
             Source::ThisBroker => self.own_backlogs(positions).await,
             Source::Peer(address) => {
-                self.ask_health(address, &Query::Backlogs(positions), PEER_TIMEOUT).await.unwrap_or_default()
+                ask_health(self.cluster, address, &Query::Backlogs(positions), PEER_TIMEOUT).await.unwrap_or_default()
             }
         }
     }
@@ -221,7 +232,7 @@ impl Services {
         // A negative timestamp means that the record has none.
         let age_ms = if timestamp < 0 { None } else { Some((self.clock.now_ms() - timestamp).max(0) as u64) };
         let age = age_ms.map(Duration::from_millis);
-        let wait = age.map(|age| self.admin.health.arrivals.lock().estimate_wait(partition.id(), offset, age));
+        let wait = age.map(|age| self.cache.arrivals.lock().estimate_wait(partition.id(), offset, age));
         Some(Backlog {
             log_start,
             seconds: wait.map(|wait| wait.as_secs()),
@@ -236,7 +247,7 @@ impl Services {
     /// Counts the deleted offsets from a position on, without the markers, aborted records and gaps at the position.
     fn lost_records(&self, id: PartitionId, position: Offset, log_start: Offset) -> i64 {
         // The coordinator asks about each group that is behind, so the cache usually knows what was there.
-        let first_record = match self.admin.health.timestamps.lock().get(&(id, position)) {
+        let first_record = match self.cache.next_records.lock().get(&(id, position)) {
             Some(NextRecord::Found { offset, .. } | NextRecord::NoneBelow(offset)) => *offset,
             // A consumer that has read all of a transaction stays at its marker.
             None if position == log_start - 1 => log_start,
@@ -249,7 +260,7 @@ impl Services {
     async fn next_record(&self, partition: &Partition, from: Offset) -> Option<NextRecord> {
         let bounds = partition.bounds();
         let key = (partition.id(), from);
-        let cache_entry = self.admin.health.timestamps.lock().get(&key).copied();
+        let cache_entry = self.cache.next_records.lock().get(&key).copied();
         if let Some(cached) = cache_entry
             && cached.is_valid_at(bounds.high_watermark)
         {
@@ -267,7 +278,7 @@ impl Services {
     }
 
     fn cache_next_record(&self, key: (PartitionId, Offset), next: NextRecord) {
-        let mut cache = self.admin.health.timestamps.lock();
+        let mut cache = self.cache.next_records.lock();
         if cache.len() >= MAX_CACHED {
             cache.clear();
         }

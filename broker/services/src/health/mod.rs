@@ -6,7 +6,7 @@ mod storage;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use lockgate_auth::Session;
 use lockgate_cluster_state::Address;
 use lockgate_extensions::{BrokerProblem, ReadPosition};
@@ -16,8 +16,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::Services;
-use crate::control::{ControlError, to_json};
+pub use self::backlog::{BacklogCache, Backlogs};
+pub use self::storage::LocalStorage;
+use crate::cluster::ClusterServices;
+use crate::control::{ClusterControl, ControlError, to_json};
 use crate::peers::{PeerApi, PeerQuery, RelayedRequest};
 
 /// A broker that hangs delays the cluster's status by this time.
@@ -27,10 +29,6 @@ const PROBLEMS_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Health {
     /// This broker's problems, which the server keeps up to date.
     pub problems: Mutex<Vec<BrokerProblem>>,
-    /// The timestamp of the next record at each consumer offset that was asked for.
-    timestamps: backlog::TimestampCache,
-    /// Samples of the high watermarks, which show roughly when records have arrived.
-    arrivals: Mutex<backlog::Arrivals>,
 }
 
 impl Health {
@@ -60,30 +58,41 @@ fn own_session() -> Session {
     Session::internal("Broker:health", "broker")
 }
 
-impl Services {
+/// Collects the problems of all brokers, and answers their queries about this one.
+#[derive(Clone, Copy)]
+pub struct HealthReports<'a> {
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) control: &'a dyn ClusterControl,
+    pub(crate) health: &'a Health,
+    pub(crate) storage: LocalStorage<'a>,
+    pub(crate) backlogs: Backlogs<'a>,
+}
+
+impl<'a> HealthReports<'a> {
     /// The cluster's status as JSON, with the problems of each broker.
-    pub async fn cluster_status(&self) -> Result<Bytes, ControlError> {
-        let status_json =
-            self.admin.control.status().await.map_err(|error| match self.admin.health.bucket_problem() {
+    pub fn cluster_status(self) -> BoxFuture<'a, Result<Bytes, ControlError>> {
+        Box::pin(async move {
+            let status_json = self.control.status().await.map_err(|error| match self.health.bucket_problem() {
                 Some(problem) => {
                     ControlError { reason: format!("the controller is unavailable, and {problem}"), ..error }
                 }
                 None => error,
             })?;
 
-        // Keep the status as untyped JSON: parsing it into a struct would drop the fields that a newer controller adds.
-        let mut status: Value = serde_json::from_slice(&status_json).unwrap_or_default();
-        if let Some(Value::Array(brokers)) = status.get_mut("brokers") {
-            join_all(brokers.iter_mut().map(|broker| self.add_problems(broker))).await;
-        }
-        Ok(to_json(&status))
+            // Keep the status as untyped JSON: parsing it into a struct would drop the fields that a newer controller adds.
+            let mut status: Value = serde_json::from_slice(&status_json).unwrap_or_default();
+            if let Some(Value::Array(brokers)) = status.get_mut("brokers") {
+                join_all(brokers.iter_mut().map(|broker| self.add_problems(broker))).await;
+            }
+            Ok(to_json(&status))
+        })
     }
 
     /// Fills in the field `problems` of one broker's entry in the status.
     async fn add_problems(&self, broker: &mut Value) {
         let problems = match broker["address"].as_str() {
             Some(address) if broker["id"] != self.cluster.membership.id() => {
-                let answer = self.ask_health(address.into(), &Query::Problems, PROBLEMS_TIMEOUT).await;
+                let answer = ask_health(self.cluster, address.into(), &Query::Problems, PROBLEMS_TIMEOUT).await;
                 answer.unwrap_or_else(|| {
                     vec![BrokerProblem::new("silent", "the broker did not answer in time".to_owned())]
                 })
@@ -96,26 +105,26 @@ impl Services {
 
     /// The stored list is some seconds old. The storage is checked again, because it decides a command's exit status.
     fn own_problems(&self) -> Vec<BrokerProblem> {
-        let mut problems = self.admin.health.problems.lock().clone();
+        let mut problems = self.health.problems.lock().clone();
         problems.retain(|problem| !problem.is_storage_failure());
-        problems.extend(self.storage_problems());
+        problems.extend(self.storage.problems());
         problems
     }
 
-    /// Returns `None` if the broker does not answer.
-    async fn ask_health<T: DeserializeOwned>(
-        &self,
-        peer: Address,
-        query: &Query,
-        time_limit: Duration,
-    ) -> Option<Vec<T>> {
-        timeout(time_limit, self.cluster.ask_peer(peer, &own_session(), query)).await.ok()?.ok()
-    }
-
-    pub(crate) async fn answer_health_query(&self, request: RelayedRequest) -> Result<Bytes, String> {
+    pub(crate) async fn answer(&self, request: RelayedRequest) -> Result<Bytes, String> {
         Ok(match serde_json::from_slice(&request.body).map_err(|error| error.to_string())? {
-            Query::Problems => to_json(&*self.admin.health.problems.lock()),
-            Query::Backlogs(positions) => to_json(&self.own_backlogs(positions).await),
+            Query::Problems => to_json(&*self.health.problems.lock()),
+            Query::Backlogs(positions) => to_json(&self.backlogs.own_backlogs(positions).await),
         })
     }
+}
+
+/// Returns `None` if the broker does not answer.
+async fn ask_health<T: DeserializeOwned>(
+    cluster: &ClusterServices,
+    peer: Address,
+    query: &Query,
+    time_limit: Duration,
+) -> Option<Vec<T>> {
+    timeout(time_limit, cluster.ask_peer(peer, &own_session(), query)).await.ok()?.ok()
 }

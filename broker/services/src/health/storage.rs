@@ -1,11 +1,14 @@
 //! The problems of a single broker's disk, and the command that gives up the records of missing segments.
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
+use lockgate_auth::audit::AuditLog;
+use lockgate_config::Config;
 use lockgate_extensions::{AcceptGapsRequest, AcceptedGap, BrokerProblem};
 use lockgate_log::store::{MissingOffsets, PartitionId};
 
-use crate::Services;
+use crate::cluster::ClusterServices;
 use crate::control::{ControlError, invalid};
 
 /// A batch is refused if it would use the reserve, so a full volume stays above the reserve by up to one batch. This is
@@ -14,9 +17,17 @@ const BATCH_BYTES: u64 = 1 << 20;
 /// The gaps that are named one by one. The partitions of further ones are only counted.
 const MAX_NAMED_GAPS: usize = 20;
 
-impl Services {
+/// The disk of a single broker, as operators see and repair it.
+#[derive(Clone, Copy)]
+pub struct LocalStorage<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) audit: &'a AuditLog,
+}
+
+impl<'a> LocalStorage<'a> {
     /// Why a single broker refuses to write or read records. A broker of a cluster has no such problems.
-    pub fn storage_problems(&self) -> Vec<BrokerProblem> {
+    pub fn problems(&self) -> Vec<BrokerProblem> {
         if self.cluster.logs.has_shared_store() {
             return Vec::new();
         }
@@ -71,15 +82,17 @@ impl Services {
     }
 
     /// Gives up the records of a topic's missing segments, and opens its partitions.
-    pub async fn accept_gaps(
-        &self,
-        access: &Access,
+    pub fn accept_gaps(
+        self,
+        access: &'a Access,
         request: AcceptGapsRequest,
-    ) -> Result<Vec<AcceptedGap>, ControlError> {
-        let entry = self.audit().begin(access.session(), "AcceptGaps", format!("Topic:{}", request.topic));
-        let result = self.accept_gaps_of(&request.topic).await;
-        entry.end(result.as_ref().err().map(|error| error.code));
-        result
+    ) -> BoxFuture<'a, Result<Vec<AcceptedGap>, ControlError>> {
+        Box::pin(async move {
+            let entry = self.audit.begin(access.session(), "AcceptGaps", format!("Topic:{}", request.topic));
+            let result = self.accept_gaps_of(&request.topic).await;
+            entry.end(result.as_ref().err().map(|error| error.code));
+            result
+        })
     }
 
     async fn accept_gaps_of(&self, name: &str) -> Result<Vec<AcceptedGap>, ControlError> {

@@ -18,9 +18,12 @@ use futures_util::future::BoxFuture;
 use lockgate_auth::{Access, Session};
 use lockgate_catalog::mirrors::{MirrorOutcome, TopicMirror, TopicMirrorState};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic};
+use lockgate_config::Config;
 use lockgate_extensions::{MirrorRequest, MirrorStatus};
 use uuid::Uuid;
 
+pub use self::offsets::MirroredOffsets;
+use crate::cluster::ClusterServices;
 use crate::control::ControlError;
 use crate::namespaces::Rules;
 use crate::topics::{self, NewTopic, TopicError};
@@ -67,17 +70,24 @@ pub fn mirror_session(mirror: &str) -> Session {
     Session::internal(&format!("Mirror:{mirror}"), "mirror")
 }
 
-impl Services {
+/// Changes existing topics for their mirrors.
+#[derive(Clone, Copy)]
+pub struct MirroredTopics<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) cluster: &'a ClusterServices,
+}
+
+impl MirroredTopics<'_> {
     /// Checks new configs of a topic against the rules of its namespace.
-    pub fn check_topic_rules(&self, topic: &Topic, configs: &BTreeMap<String, String>) -> Result<(), TopicError> {
+    pub fn check_rules(&self, topic: &Topic, configs: &BTreeMap<String, String>) -> Result<(), TopicError> {
         let image = self.cluster.catalog.image();
-        Rules::check_change(&image, topic, configs, &self.topic_defaults(&image))
+        Rules::check_change(&image, topic, configs, &image.config_defaults(&self.config.topic_defaults))
     }
 
     /// [`Catalog::change`](lockgate_catalog::Catalog::change) for records that change the configs or the mirror of existing topics.
     /// The partitions of this broker have the new settings when it returns.
-    pub async fn change_topics<T: Send, E: Send>(
-        &self,
+    pub async fn change<T: Send, E: Send>(
+        self,
         mut decide: impl FnMut(&CatalogImage) -> Result<(Vec<CatalogRecord>, T), E> + Send,
     ) -> Result<T, ChangeError<E>> {
         let change = self.cluster.catalog.change(|image| {
@@ -88,7 +98,7 @@ impl Services {
         let (result, changed_topics) = change.await?;
 
         for id in changed_topics {
-            configs::configure_stored_topic(&self.cluster, &self.config, id);
+            configs::configure_stored_topic(self.cluster, self.config, id);
         }
         Ok(result)
     }

@@ -290,6 +290,7 @@ fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNames
     let namespaces = alone(namespace);
     let acl_count = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some()).count();
     let exceeded_limits = services
+        .entry_counts()
         .namespace_limits(namespace, namespace.partitions(image), acl_count as u64)
         .into_iter()
         .filter(|limit| limit.max.is_some_and(|max| limit.used > max))
@@ -302,7 +303,7 @@ fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNames
 /// Lists the existing resources inside a new namespace, which come under the control of its owners.
 async fn taken_over(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
     let (subjects, outside_references) = services.schemas.contents_of(&alone(namespace));
-    let counts = services.count_prefix(&namespace.spec.prefix).await;
+    let counts = services.entry_counts().count_prefix(&namespace.spec.prefix).await;
     let topics = namespace.topics(image).map(|topic| topic.name.to_string()).collect();
 
     let mut lines = Vec::new();

@@ -12,7 +12,7 @@ use lockgate_share_groups::leader::{SharePeerRequest, SharePeerResponse};
 
 use crate::schemas::{SchemaLogRequest, SchemaLogResponse};
 
-pub use self::queries::{PeerApi, PeerQuery};
+pub use self::queries::{PeerApi, PeerQuery, answer_peer};
 
 /// A client's request that one broker passes on to another.
 #[derive(Clone, Debug)]

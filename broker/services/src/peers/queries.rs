@@ -4,15 +4,16 @@
 //! A new query is a row of the table below and a type that implements [`PeerQuery`]. [`ClusterServices::ask_peer`] sends it.
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
 use lockgate_cluster_state::Address;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{PeerFailure, RelayedRequest};
-use crate::Services;
 use crate::cluster::ClusterServices;
 use crate::control::to_json;
+use crate::{Services, usage};
 
 /// Defines [`PeerApi`] from rows of the form `Name = key;` or `Name = key open_to_clients;`.
 macro_rules! peer_apis {
@@ -107,20 +108,20 @@ impl ClusterServices {
     }
 }
 
-impl Services {
-    /// Answers the query of another broker. An error is sent to that broker as text.
-    pub async fn answer_peer(&self, api: PeerApi, request: RelayedRequest) -> Result<Bytes, String> {
+/// Passes the query of another broker to the feature that answers it. An error is sent to that broker as text.
+pub fn answer_peer(services: &Services, api: PeerApi, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
+    Box::pin(async move {
         match api {
-            PeerApi::Console => self.console.clone().answer_query(self, request).await,
-            PeerApi::Mirrors => self.mirrors.answer_query(request.body).await,
-            PeerApi::WaitingLetters => self.answer_waiting_letters(request).await,
-            PeerApi::Usage => self.answer_usage_query(request).await,
-            PeerApi::Health => self.answer_health_query(request).await,
-            PeerApi::CopiedTopics => self.answer_copied_topics(request).await,
+            PeerApi::Console => services.console.clone().answer_query(services, request).await,
+            PeerApi::Mirrors => services.mirrors.answer_query(request.body).await,
+            PeerApi::WaitingLetters => services.dead_letters().answer_waiting_letters(request).await,
+            PeerApi::Usage => usage::peers::answer(services, request).await,
+            PeerApi::Health => services.health_reports().answer(request).await,
+            PeerApi::CopiedTopics => services.dead_letters().answer_copied_topics(request).await,
             // The handlers of Kafka's requests take these out before.
             PeerApi::ForwardedWrite | PeerApi::ForwardedOutcome => Err(format!("{api:?} is not a query")),
         }
-    }
+    })
 }
 
 #[cfg(test)]

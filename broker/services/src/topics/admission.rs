@@ -18,9 +18,10 @@ use lockgate_catalog::namespaces::StoredNamespace;
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::holdings::SharedLimit;
 use lockgate_common::limits::PARTITIONS_PER_BROKER;
+use lockgate_config::Config;
 
 use super::TopicError;
-use crate::Services;
+use crate::cluster::ClusterServices;
 use crate::namespaces::{CheckStage, NAMES_IN_LINE, Rules, enforce};
 
 /// The limit of partitions in the cluster: as many as the remaining brokers can serve when one broker fails.
@@ -42,7 +43,8 @@ pub(crate) fn partitions_by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
 
 /// Decides on the topics of one request, each as if the previous ones existed.
 pub(crate) struct TopicAdmission<'a> {
-    services: &'a Services,
+    config: &'a Config,
+    cluster: &'a ClusterServices,
     image: &'a CatalogImage,
     stage: CheckStage,
     /// The number of partitions that were admitted so far, which `image` does not have.
@@ -69,8 +71,13 @@ struct NamespaceState<'a> {
 }
 
 impl<'a> TopicAdmission<'a> {
-    pub(crate) fn new(services: &'a Services, image: &'a CatalogImage, stage: CheckStage) -> Self {
-        Self { services, image, stage, added: 0, held: OnceLock::new(), namespaces: HashMap::new() }
+    pub(crate) fn new(
+        config: &'a Config,
+        cluster: &'a ClusterServices,
+        image: &'a CatalogImage,
+        stage: CheckStage,
+    ) -> Self {
+        Self { config, cluster, image, stage, added: 0, held: OnceLock::new(), namespaces: HashMap::new() }
     }
 
     pub(crate) fn admit_topic(&mut self, topic: &Topic) -> Result<(), TopicError> {
@@ -104,7 +111,7 @@ impl<'a> TopicAdmission<'a> {
     fn check_cluster_limit(&self, topic: &Topic, new_partitions: u64) -> Result<(), TopicError> {
         let image = self.image;
         let partition_count = image.partitions.unsigned_abs() + self.added;
-        let limit = partition_limit(self.services.cluster.membership.ids().len());
+        let limit = partition_limit(self.cluster.membership.ids().len());
         let SharedLimit(max_partitions) = limit;
 
         let exceeds_limit = partition_count + new_partitions > max_partitions;
@@ -153,7 +160,7 @@ impl<'a> TopicAdmission<'a> {
                 partition_count: namespace.partitions(image),
             });
 
-        let defaults = self.services.topic_defaults(image);
+        let defaults = image.config_defaults(&self.config.topic_defaults);
         let mut violations = match addition {
             Addition::Topic { configs } => rules.of_topic(name, configs, &defaults),
             Addition::Partitions => Vec::new(),

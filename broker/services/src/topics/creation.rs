@@ -115,7 +115,8 @@ fn validate_topics(
     let stored_image = services.cluster.catalog.image();
     // This working copy also gets the topics that have passed so far.
     let mut image = CatalogImage::clone(&stored_image);
-    let mut admission = TopicAdmission::new(services, &stored_image, CheckStage::Preliminary);
+    let mut admission =
+        TopicAdmission::new(&services.config, &services.cluster, &stored_image, CheckStage::Preliminary);
     let mut collision_keys = CollisionKeys::new(&image, new_topics.iter().map(|(topic, _)| topic.name.as_str()));
 
     let mut topics = Vec::with_capacity(new_topics.len());
@@ -196,7 +197,7 @@ fn decide_records(
     topics: &[Arc<Topic>],
 ) -> (Vec<CatalogRecord>, HashMap<Uuid, TopicError>) {
     let collision_keys = CollisionKeys::new(image, topics.iter().map(|topic| topic.name.as_str()));
-    let mut admission = TopicAdmission::new(services, image, CheckStage::Final);
+    let mut admission = TopicAdmission::new(&services.config, &services.cluster, image, CheckStage::Final);
 
     let mut records = Vec::new();
     let mut errors_by_id = HashMap::new();

@@ -69,7 +69,7 @@ async fn grow(
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
     let planned_topic = topic_with_partitions(services, &image, &topic, holder, count)?;
     // The admission checks the limits on the number of partitions.
-    let mut admission = TopicAdmission::new(services, &image, CheckStage::Preliminary);
+    let mut admission = TopicAdmission::new(&services.config, &services.cluster, &image, CheckStage::Preliminary);
     admission.admit_partitions(&planned_topic, count - topic.partitions)?;
     if validate_only {
         return Ok(());
@@ -83,7 +83,7 @@ async fn grow(
         // Start again from the current topic, which another request may have changed in the meantime.
         let current_topic = image.topic_by_id(topic.id).ok_or(TopicError::Unknown)?;
         let grown_topic = Arc::new(topic_with_partitions(services, image, current_topic, holder, count)?);
-        let mut admission = TopicAdmission::new(services, image, CheckStage::Final);
+        let mut admission = TopicAdmission::new(&services.config, &services.cluster, image, CheckStage::Final);
         admission.admit_partitions(&grown_topic, count - current_topic.partitions)?;
 
         let record = CatalogRecord::Topic(Topic::clone(&grown_topic));

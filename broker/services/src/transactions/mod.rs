@@ -14,30 +14,37 @@ mod producer_ids;
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_cluster_state::Address;
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_coordinator::group;
 use lockgate_coordinator::txn::{
-    FoundTransactions, TRANSACTION_VERSION_2, TransactionPartitions, VerifyPartitionsRequest,
+    FoundTransactions, TRANSACTION_VERSION_2, TransactionCoordinator, TransactionPartitions, VerifyPartitionsRequest,
 };
 
 pub use self::markers::{ClusterMarkerWriter, LocalMarkerWriter};
 pub use self::producer_ids::ProducerIdAllocator;
-use crate::Services;
-use crate::cluster::{CoordinatorKey, LeaderLocation};
+use crate::cluster::{ClusterServices, CoordinatorKey, LeaderLocation};
 use crate::peers::PeerBrokers;
 
 /// The number of times that a coordinator at a peer is asked, if the guard changes during each request.
 const VERIFICATION_ATTEMPTS: usize = 3;
 
-impl Services {
+/// Asks transaction coordinators what belongs to a transaction.
+#[derive(Clone, Copy)]
+pub struct TransactionChecks<'a> {
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) transactions: &'a Arc<TransactionCoordinator>,
+}
+
+impl<'a> TransactionChecks<'a> {
     /// Asks the coordinator to verify the partitions of a transaction, or to add them to it.
     ///
     /// Returns the guard to append with, and the partitions that do *not* belong to the transaction.
-    pub async fn verify_transaction<G: PartialEq>(
-        &self,
+    pub async fn verify<G: PartialEq>(
+        self,
         verification: VerifyPartitionsRequest,
         leases: &ConfirmedLeases,
         read_guard: impl Fn() -> Result<G, ResponseError>,
@@ -57,7 +64,7 @@ impl Services {
         }
     }
 
-    /// Does [`Self::verify_transaction`] with this broker's coordinator.
+    /// Does [`Self::verify`] with this broker's coordinator.
     async fn verify_locally<G>(
         &self,
         verification: VerifyPartitionsRequest,
@@ -71,8 +78,8 @@ impl Services {
     }
 
     /// Answers a peer as the coordinator. Returns the partitions that do not belong to the transaction.
-    pub async fn verify_transaction_for_peer(
-        &self,
+    pub async fn verify_for_peer(
+        self,
         verification: VerifyPartitionsRequest,
     ) -> Result<TransactionPartitions, ResponseError> {
         // If this broker's catalog lags behind and lacks a partition, the peer has to retry. Otherwise the coordinator would
@@ -91,20 +98,22 @@ impl Services {
     }
 
     /// The transactions of these producers that this broker coordinates.
-    pub async fn find_transactions(&self, producer_ids: Vec<i64>) -> FoundTransactions {
-        let leases = &self.cluster.confirm_leases().await;
-        let topic = self.cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name).cloned();
-        let Some(topic) = topic else { return FoundTransactions::default() };
+    pub fn find_by_producers(self, producer_ids: Vec<i64>) -> BoxFuture<'a, FoundTransactions> {
+        Box::pin(async move {
+            let leases = &self.cluster.confirm_leases().await;
+            let topic = self.cluster.catalog.image().topic(CoordinatorKind::Transaction.topic().name).cloned();
+            let Some(topic) = topic else { return FoundTransactions::default() };
 
-        // Each partition of the transaction topic needs its lease both before and during the search. If the partition moves in
-        // between, the search may read stale state from its old place, while the later check sees the lease for the new one.
-        let leased_partitions: Vec<_> =
-            (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index, leases)).collect();
-        let producer_ids = producer_ids.into_iter().collect();
-        let search = self.transactions.find_by_producers(&producer_ids, |index| {
-            leased_partitions.contains(&index) && self.cluster.has_state_lease(&topic, index, leases)
-        });
-        search.await
+            // Each partition of the transaction topic needs its lease both before and during the search. If the partition moves in
+            // between, the search may read stale state from its old place, while the later check sees the lease for the new one.
+            let leased_partitions: Vec<_> =
+                (0..topic.partitions).filter(|index| self.cluster.has_state_lease(&topic, *index, leases)).collect();
+            let producer_ids = producer_ids.into_iter().collect();
+            let search = self.transactions.find_by_producers(&producer_ids, |index| {
+                leased_partitions.contains(&index) && self.cluster.has_state_lease(&topic, index, leases)
+            });
+            search.await
+        })
     }
 
     /// Returns the partitions that do not belong to the transaction. After adding them, there are none.
@@ -122,7 +131,7 @@ impl Services {
     }
 }
 
-/// Does [`Services::verify_transaction`] with a coordinator at another broker.
+/// Does [`TransactionChecks::verify`] with a coordinator at another broker.
 async fn verify_at_peer<G: PartialEq>(
     peers: &dyn PeerBrokers,
     address: Address,

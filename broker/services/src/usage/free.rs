@@ -9,17 +9,21 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
+use lockgate_auth::audit::AuditLog;
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError};
 use lockgate_cluster_state::view::ConfirmedLeases;
+use lockgate_coordinator::group::GroupCoordinator;
+use lockgate_coordinator::txn::TransactionCoordinator;
 use lockgate_extensions::{FreeRequest, Freed};
 
-use super::peers::Query;
-use crate::Services;
-use crate::cluster::CoordinatorKey;
+use super::counts::EntryCounts;
+use super::peers::{Query, ask_peers};
+use crate::cluster::{ClusterServices, CoordinatorKey};
 use crate::configs::group_limit;
 use crate::control::ControlError;
 
@@ -44,23 +48,37 @@ struct Deletions {
     first_error: Option<ResponseError>,
 }
 
-impl Services {
-    /// Carries out the request on all brokers, and adds up their reports.
-    pub async fn free(
-        &self,
-        access: &Access,
-        leases: &ConfirmedLeases,
-        request: FreeRequest,
-    ) -> Result<Freed, ControlError> {
-        let query = Query::Free(request.clone());
-        let (mut report, peer_reports) =
-            tokio::join!(self.free_own(access, leases, &request), self.ask_peers::<Freed>(access.session(), &query));
+/// Finds and deletes the entries that clients no longer use.
+#[derive(Clone, Copy)]
+pub struct UnusedEntries<'a> {
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) groups: &'a Arc<GroupCoordinator>,
+    pub(crate) transactions: &'a Arc<TransactionCoordinator>,
+    pub(crate) counts: EntryCounts<'a>,
+    pub(crate) audit: &'a AuditLog,
+}
 
-        for peer_report in peer_reports.answers {
-            report.add(peer_report);
-        }
-        report.errors.extend(peer_reports.missing_brokers);
-        Ok(report)
+impl<'a> UnusedEntries<'a> {
+    /// Carries out the request on all brokers, and adds up their reports.
+    pub fn free(
+        self,
+        access: &'a Access,
+        leases: &'a ConfirmedLeases,
+        request: FreeRequest,
+    ) -> BoxFuture<'a, Result<Freed, ControlError>> {
+        Box::pin(async move {
+            let query = Query::Free(request.clone());
+            let (mut report, peer_reports) = tokio::join!(
+                self.free_own(access, leases, &request),
+                ask_peers::<Freed>(self.cluster, access.session(), &query)
+            );
+
+            for peer_report in peer_reports.answers {
+                report.add(peer_report);
+            }
+            report.errors.extend(peer_reports.missing_brokers);
+            Ok(report)
+        })
     }
 
     /// Frees the groups and transactional ids that this broker coordinates.
@@ -114,7 +132,7 @@ impl Services {
             transactional_ids.len(),
             missing_groups.len()
         );
-        let entry = self.audit().begin(access.session(), "FreeUnused", resource);
+        let entry = self.audit.begin(access.session(), "FreeUnused", resource);
 
         let group_deletions = delete_all(groups, |id| self.free_group(access, leases, request, id)).await;
         report.groups = group_deletions.deleted_ids.len() as u64;
@@ -163,7 +181,7 @@ impl Services {
         request: &FreeRequest,
         id: Arc<str>,
     ) -> Result<bool, ResponseError> {
-        let entry = self.audit().begin(access.session(), "DeleteGroups", format!("Group:{id}"));
+        let entry = self.audit.begin(access.session(), "DeleteGroups", format!("Group:{id}"));
         let deletion = self.groups.delete_unused(&id, request);
         let result = self.cluster.as_coordinator(CoordinatorKey::Group(&id), leases, deletion).await;
 
@@ -188,7 +206,7 @@ impl Services {
             let is_selected = group.starts_with(&request.prefix)
                 && request.holder.as_deref().is_none_or(|holder| group_limit::holder_of(configs) == Some(holder));
             // An error leaves the group out: only its coordinator can tell that it does not exist.
-            if is_selected && self.has_own_group(group, leases) == Ok(false) {
+            if is_selected && self.counts.has_own_group(group, leases) == Ok(false) {
                 missing_groups.push(group.as_str().into());
             }
         }

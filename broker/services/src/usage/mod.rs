@@ -6,34 +6,48 @@
 //! A *namespace* is a name prefix with its own owners, limits and rules. The *catalog* is the cluster's metadata, and an
 //! *image* is one version of it.
 
+mod counts;
 mod free;
 pub(crate) mod peers;
 mod traffic;
 
 use std::collections::{BTreeMap, HashMap};
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::CatalogImage;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
-use lockgate_catalog::namespaces::StoredNamespace;
 use lockgate_common::holdings::{Holdings, SharedLimit, largest};
 use lockgate_common::limits::{QUOTA_BUCKETS, QUOTA_ENTITIES};
+use lockgate_config::Config;
+use lockgate_coordinator::group::GroupCoordinator;
 use lockgate_coordinator::group::limits::MAX_BYTES;
 use lockgate_coordinator::runtime::{Admission, Coordinator};
+use lockgate_coordinator::txn::TransactionCoordinator;
 use lockgate_extensions::{LimitUsage, NamespaceUsage, PrincipalUsage, Usage};
+use lockgate_share_groups::leader::ShareLeader;
 use lockgate_share_groups::limits::SHARE_SESSION_PARTITIONS;
 use uuid::Uuid;
 
-pub use self::peers::count_namespaces;
-use self::peers::{PeerAnswers, Query};
-pub use self::traffic::Direction;
-pub use self::traffic::Traffic;
+pub use self::counts::{EntryCounts, count_namespaces};
+pub use self::free::UnusedEntries;
+use self::peers::{PeerAnswers, Query, ask_peers};
+pub use self::traffic::{Direction, Traffic, TrafficMeter};
 use crate::access::acls::{MAX_BINDINGS, acls_by_namespace};
 use crate::access::users::MAX_USERS;
+use crate::cluster::ClusterServices;
 use crate::configs::group_limit;
 use crate::control::ControlError;
-use crate::{Services, topics};
+use crate::schemas::SchemaService;
+use crate::{ClientServices, topics};
+
+/// Whether a report lists the holders of the cluster's limits. Finding them reads much of the catalog.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Holders {
+    Listed,
+    Omitted,
+}
 
 /// Audits a denied request about `subject`, and returns its error.
 pub fn denial(access: &Access, subject: &str) -> ControlError {
@@ -62,41 +76,57 @@ fn coordinator_limit(name: &str, entry_count: usize, admission: &Admission) -> L
     limit(name, entry_count as u64, Some(max), admission.holdings.largest())
 }
 
-impl Services {
+/// Reports the usage of this broker, or of the whole cluster.
+#[derive(Clone, Copy)]
+pub struct UsageReports<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) groups: &'a GroupCoordinator,
+    pub(crate) transactions: &'a TransactionCoordinator,
+    pub(crate) share: &'a ShareLeader,
+    pub(crate) schemas: &'a dyn SchemaService,
+    pub(crate) clients: &'a ClientServices,
+    pub(crate) counts: EntryCounts<'a>,
+}
+
+impl<'a> UsageReports<'a> {
     /// Collects the usage of all brokers. A caller without Describe on the cluster sees only its own part.
-    pub async fn usage(&self, access: &Access) -> Result<Usage, ControlError> {
-        let sees_all = access.allows_on_cluster(Operation::Describe);
-        if !sees_all && access.own_namespaces().next().is_none() {
-            return Err(denial(access, "usage"));
-        }
+    pub fn of_cluster(self, access: &'a Access) -> BoxFuture<'a, Result<Usage, ControlError>> {
+        Box::pin(async move {
+            let sees_all = access.allows_on_cluster(Operation::Describe);
+            if !sees_all && access.own_namespaces().next().is_none() {
+                return Err(denial(access, "usage"));
+            }
 
-        let PeerAnswers { answers, missing_brokers } = self.ask_peers::<Usage>(access.session(), &Query::Usage).await;
-        let mut usage = Usage { missing_brokers, ..self.own_usage(/* with_holders */ true) };
-        for peer_usage in answers {
-            add(&mut usage, peer_usage);
-        }
+            let PeerAnswers { answers, missing_brokers } =
+                ask_peers::<Usage>(self.cluster, access.session(), &Query::Usage).await;
+            let mut usage = Usage { missing_brokers, ..self.of_this_broker(Holders::Listed) };
+            for peer_usage in answers {
+                add(&mut usage, peer_usage);
+            }
 
-        if !sees_all {
-            keep_own_part(&mut usage, access);
-        }
-        Ok(usage)
+            if !sees_all {
+                keep_own_part(&mut usage, access);
+            }
+            Ok(usage)
+        })
     }
 
     /// Returns this broker's part of the usage, and the limits of the whole cluster.
-    /// Finding the holders of the cluster's limits reads much of the catalog, so it is done only if `with_holders` is set.
-    pub fn own_usage(&self, with_holders: bool) -> Usage {
+    pub fn of_this_broker(&self, holders: Holders) -> Usage {
         let image = self.cluster.catalog.image();
         let broker = Some(self.cluster.membership.id());
         let broker_limits = self.broker_limits().into_iter().map(|limit| LimitUsage { broker, ..limit });
         Usage {
-            limits: self.cluster_limits(&image, with_holders).into_iter().chain(broker_limits).collect(),
+            limits: self.cluster_limits(&image, holders).into_iter().chain(broker_limits).collect(),
             namespaces: if image.namespaces.is_empty() { Vec::new() } else { self.namespace_usage(&image) },
             principals: self.clients.traffic.of_principals(),
             missing_brokers: Vec::new(),
         }
     }
 
-    fn cluster_limits(&self, image: &CatalogImage, with_holders: bool) -> Vec<LimitUsage> {
+    fn cluster_limits(&self, image: &CatalogImage, holders: Holders) -> Vec<LimitUsage> {
+        let with_holders = holders == Holders::Listed;
         let SharedLimit(max_partitions) = topics::partition_limit(self.cluster.membership.ids().len());
         let SharedLimit(max_groups) = group_limit::limit();
 
@@ -121,7 +151,7 @@ impl Services {
     fn broker_limits(&self) -> Vec<LimitUsage> {
         let groups = self.groups.runtime();
         let transactions = self.transactions.runtime();
-        let config = &self.config;
+        let config = self.config;
         let [sessions, session_partitions] = self.share.session_holdings();
         let SharedLimit(max_group_bytes) = SharedLimit::fixed(MAX_BYTES);
         let SharedLimit(max_session_partitions) = SharedLimit::fixed(SHARE_SESSION_PARTITIONS);
@@ -143,20 +173,6 @@ impl Services {
         ];
         limits.extend(self.clients.fetch_sessions.usage());
         limits
-    }
-
-    /// Reports the limits of a namespace. The caller supplies its numbers of partitions and ACLs.
-    pub(crate) fn namespace_limits(&self, namespace: &StoredNamespace, partitions: u64, acls: u64) -> Vec<LimitUsage> {
-        let prefix = &namespace.spec.prefix;
-        let limits = namespace.spec.limits;
-        let groups = self.groups.runtime().admission.count_of(prefix);
-        let transactional_ids = self.transactions.runtime().admission.count_of(prefix);
-        vec![
-            limit_without_holders("partitions", partitions, limits.partitions),
-            limit_without_holders("groups", groups, limits.groups),
-            limit_without_holders("transactional_ids", transactional_ids, limits.transactional_ids),
-            limit_without_holders("acls", acls, Some(namespace.acl_limit())),
-        ]
     }
 
     fn namespace_usage(&self, image: &CatalogImage) -> Vec<NamespaceUsage> {
@@ -185,7 +201,7 @@ impl Services {
             let partitions = partitions_by_prefix.get(prefix).copied().unwrap_or(0);
             let acls = acls_by_prefix.get(prefix).copied().unwrap_or(0);
 
-            let limits = self.namespace_limits(namespace, partitions, acls);
+            let limits = self.counts.namespace_limits(namespace, partitions, acls);
             usages.push(NamespaceUsage {
                 prefix: prefix.to_owned(),
                 stored_bytes,

@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use lockgate_auth::Session;
+use lockgate_catalog::Catalog;
 use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::namespaces::Namespaces;
 use lockgate_extensions::PrincipalUsage;
 use parking_lot::RwLock;
 use uuid::Uuid;
-
-use crate::Services;
 
 /// At most this many principals get their own counters, and so their own time series.
 const COUNTED_PRINCIPALS: usize = 1_000;
@@ -108,16 +107,23 @@ impl Traffic {
     }
 }
 
-impl Services {
-    pub fn count_traffic(&self, session: &Session, topic: Uuid, direction: Direction, bytes: u64) {
-        let traffic = &self.clients.traffic;
+/// Adds the bytes of requests to the [`Traffic`] of their principals and namespaces.
+#[derive(Clone, Copy)]
+pub struct TrafficMeter<'a> {
+    pub(crate) traffic: &'a Traffic,
+    pub(crate) catalog: &'a Catalog,
+}
+
+impl TrafficMeter<'_> {
+    pub fn count(&self, session: &Session, topic: Uuid, direction: Direction, bytes: u64) {
+        let traffic = self.traffic;
         if !traffic.is_counted.load(Ordering::Relaxed) || bytes == 0 {
             return;
         }
 
         add(&traffic.principals, session.principal.as_str(), COUNTED_PRINCIPALS, direction, bytes);
         // The image is the current version of the catalog.
-        let image = self.cluster.catalog.image();
+        let image = self.catalog.image();
         let name = image.topic_names.get(&topic);
         if let Some(namespace) = name.and_then(|name| image.namespaces.of(ResourceType::Topic, name.as_str())) {
             add(&traffic.namespaces, &namespace.spec.prefix, COUNTED_NAMESPACES, direction, bytes);

@@ -120,7 +120,7 @@ impl FetchReader<'_> {
         }
         if let Some(topic) = &self.topics[at] {
             self.services.metrics.count_fetched(topic.name.as_str(), bytes as u64);
-            self.services.count_traffic(&self.context.session, topic.id, Direction::Fetched, bytes as u64);
+            self.services.traffic_meter().count(&self.context.session, topic.id, Direction::Fetched, bytes as u64);
         }
     }
 

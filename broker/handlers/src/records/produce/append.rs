@@ -297,7 +297,7 @@ impl BatchAppender<'_> {
 
     fn count_appended(&mut self, topic: &Topic, index: i32, bytes: u64) {
         self.services.metrics.count_produced(topic.name.as_str(), bytes);
-        self.services.count_traffic(&self.context.session, topic.id, Direction::Produced, bytes);
+        self.services.traffic_meter().count(&self.context.session, topic.id, Direction::Produced, bytes);
         self.appended_bytes += bytes;
         if let Some(sample) = &mut self.sample {
             sample.add_batch(topic, index, bytes);

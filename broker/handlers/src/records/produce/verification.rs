@@ -96,7 +96,8 @@ impl TransactionVerification {
         // `verify_transaction` decides when to read the guards, because the markers of the previous transaction change them.
         let read_guards = || Ok(self.begin_verifications(services));
         // No leases, by which a broker knows that it is still the coordinator, have been confirmed for this call yet.
-        let answer = services.verify_transaction(self.verify_request(), &ConfirmedLeases::NONE, read_guards).await;
+        let answer =
+            services.transaction_checks().verify(self.verify_request(), &ConfirmedLeases::NONE, read_guards).await;
         let (guards, missing_partitions) = match answer {
             Ok(answer) => answer,
             Err(error) => return self.refuse_all(produce_error(error, self.version)),

@@ -60,7 +60,7 @@ impl Fixture {
     }
 
     async fn store(&self, record: CatalogRecord) {
-        let changed = self.services.change_topics(|_| Ok::<_, Infallible>((vec![record.clone()], ())));
+        let changed = self.services.mirrored_topics().change(|_| Ok::<_, Infallible>((vec![record.clone()], ())));
         changed.await.expect("stored");
     }
 
