@@ -28,7 +28,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::sasl::{FAILURE_DELAY, SaslFailure, SaslSession, SaslStep, mechanism_name};
-use lockgate_auth::{Principal, Proof, Session};
+use lockgate_auth::{Authorizer, Principal, Proof, Session};
 use lockgate_common::limits;
 use lockgate_config::SaslMechanism;
 use lockgate_log::store::ByteSource;
@@ -187,7 +187,7 @@ impl Authentication {
             return Err(ProtocolError::NotAuthenticated(request.api.key));
         }
         match request.api.key {
-            ApiKey::ApiVersions => Ok(api_versions_response(&request, services)?.into()),
+            ApiKey::ApiVersions => Ok(api_versions_response(&request, &services.cluster)?.into()),
             ApiKey::SaslHandshake => self.handshake(&request, info, services),
             // SaslAuthenticate is the only other API of this handler.
             _ => self.token(&request, info, services).await,
@@ -312,7 +312,7 @@ impl Authentication {
             // The client has to acknowledge the challenge before it gets the error. It may disconnect instead, so the
             // failure is audited now.
             SaslStep::Rejected { challenge, failure } => {
-                audit_failure(&failure, info, services);
+                audit_failure(&failure, info, &services.clients.authorizer);
                 TokenResult::Continue(challenge)
             }
             SaslStep::Done { principal, bytes, ends_ms: credential_expiry_ms } => {
@@ -353,7 +353,7 @@ impl Authentication {
 
 /// Writes a failure to the audit log, and returns it after [`FAILURE_DELAY`].
 async fn fail_after_delay(failure: SaslFailure, info: &ConnectionInfo, services: &Services) -> TokenResult {
-    audit_failure(&failure, info, services);
+    audit_failure(&failure, info, &services.clients.authorizer);
     tokio::time::sleep(FAILURE_DELAY).await;
     TokenResult::Failed(failure)
 }
@@ -392,7 +392,7 @@ pub(super) fn respond_after_authentication(
     let error = ResponseError::IllegalSaslState;
     let message = StrBytes::from_static_str("this connection needs no (further) authentication");
     match request.api.key {
-        ApiKey::ApiVersions => api_versions_response(request, services),
+        ApiKey::ApiVersions => api_versions_response(request, &services.cluster),
         ApiKey::SaslHandshake => {
             let response = SaslHandshakeResponse::default().with_error_code(error.code());
             encode(&response, request.version, request.correlation_id)
@@ -460,13 +460,8 @@ fn bare_response(token: &[u8]) -> EncodedResponse {
     EncodedResponse { parts: vec![ByteSource::Memory(frame.freeze())] }
 }
 
-fn audit_failure(failure: &SaslFailure, info: &ConnectionInfo, services: &Services) {
+fn audit_failure(failure: &SaslFailure, info: &ConnectionInfo, authorizer: &Authorizer) {
     // A failure without a reason was audited at an earlier step.
     let Some(reason) = &failure.reason else { return };
-    services.clients.authorizer.audit().log_authentication_failure(
-        failure.claimed.as_deref(),
-        info.host,
-        &info.listener,
-        reason,
-    );
+    authorizer.audit().log_authentication_failure(failure.claimed.as_deref(), info.host, &info.listener, reason);
 }

@@ -114,7 +114,7 @@ impl<T: Transport> Connection<T> {
         let Some(context) = self.request_context(&oversized.request) else { return Err(error.into()) };
 
         self.activity.count_request(ApiKey::Produce, size);
-        let topic = topic_name(&self.services, &oversized.topic.name, oversized.topic.topic_id);
+        let topic = topic_name(&self.services.cluster.catalog, &oversized.topic.name, oversized.topic.topic_id);
         context.report_refused(&self.services, &topic, ResponseError::MessageTooLarge, &error.to_string());
 
         let throttle_ms =

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join};
 use kafka_protocol::messages::{ApiVersionsResponse, ProduceRequest};
+use lockgate_auth::quota::ClientQuotas;
 use lockgate_catalog::quota::QuotaKey;
 use lockgate_handlers::{
     Admission, Cost, ProduceProgress, RequestContext, ThrottledResponse, api_versions, check_expected_broker, dispatch,
@@ -22,6 +23,7 @@ use lockgate_protocol::api::OnDisconnect;
 use lockgate_protocol::throttle::set_throttle_time;
 use lockgate_protocol::{EncodedRequest, EncodedResponse, ProtocolError, encode};
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinError;
 use tokio::time::Instant;
@@ -229,7 +231,7 @@ fn append_and_charge(
         return ProduceTask::failed(ProtocolError::Unacknowledged);
     }
 
-    let throttle_ms = charge_produce(services, context, size, timed_since);
+    let throttle_ms = charge_produce(&services.clients.quotas, context, size, timed_since);
 
     let (append_sender, appended) = match &progress {
         ProduceProgress::Appended(_) => (None, None),
@@ -243,8 +245,7 @@ fn append_and_charge(
 }
 
 /// Charges the bytes of a produce request, and its time if that is measured. Returns the longer throttle time (ms).
-fn charge_produce(services: &Services, context: &RequestContext, size: usize, timed_since: Option<Instant>) -> i32 {
-    let quotas = &services.clients.quotas;
+fn charge_produce(quotas: &ClientQuotas, context: &RequestContext, size: usize, timed_since: Option<Instant>) -> i32 {
     let bytes_throttle_ms = quotas.charge(QuotaKey::ProducerByteRate, context.client(), size as f64);
     let time_throttle_ms = match timed_since {
         Some(started_at) => {
@@ -283,7 +284,7 @@ async fn finish_produce(
 /// The response to ApiVersions. An unknown version is answered in version 0, with the list of known ones.
 pub(super) fn api_versions_response(
     request: &EncodedRequest,
-    services: &Services,
+    cluster: &ClusterServices,
 ) -> Result<EncodedResponse, ProtocolError> {
     let is_supported = request.has_supported_version();
     if !is_supported {
@@ -292,7 +293,6 @@ pub(super) fn api_versions_response(
     }
 
     // The client may name the cluster and the broker that it means to reach.
-    let cluster = &services.cluster;
     let response = match check_expected_broker(&request.decode()?, &cluster.id, cluster.membership.id()) {
         Ok(()) => api_versions(request.version, is_supported),
         Err(error) => ApiVersionsResponse::default().with_error_code(error.code()),

@@ -8,9 +8,10 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::*;
 use lockgate_auth::Denial;
 use lockgate_auth::audit::is_redirect;
+use lockgate_catalog::Catalog;
 use lockgate_catalog::acl::ResourceType;
 use lockgate_common::display::{code_name, printable};
-use lockgate_monitoring::metrics::LogLimiter;
+use lockgate_monitoring::metrics::{LogLimiter, Metrics};
 use lockgate_services::Services;
 use uuid::Uuid;
 
@@ -26,8 +27,8 @@ pub(crate) const NO_TOPIC: &str = "";
 pub(crate) const NO_DETAIL: &str = "";
 
 /// The name of a topic that a request gives by name or by id. It is empty if there is no such topic.
-pub fn topic_name(services: &Services, name: &str, id: Uuid) -> String {
-    let image = services.cluster.catalog.image();
+pub fn topic_name(catalog: &Catalog, name: &str, id: Uuid) -> String {
+    let image = catalog.image();
     image.topic_by_id(id).or(image.topic(name)).map(|topic| topic.name.to_string()).unwrap_or_default()
 }
 
@@ -154,36 +155,36 @@ impl RequestContext {
     pub fn report_refused(&self, services: &Services, topic: &str, error: ResponseError, message: &str) {
         match error {
             ResponseError::InvalidRecord | ResponseError::MessageTooLarge | ResponseError::CorruptMessage => {
-                self.report_invalid_content(services, topic, error, message);
+                self.report_invalid_content(&services.metrics, topic, error, message);
             }
             ResponseError::InvalidTimestamp => {
                 // The original message is not used, because it quotes data of the record: its timestamp.
                 let reason = "the topic's message.timestamp configs do not allow it";
-                self.report_invalid_content(services, topic, error, reason);
+                self.report_invalid_content(&services.metrics, topic, error, reason);
             }
-            _ => self.report_failed_batch(services, topic, error),
+            _ => self.report_failed_batch(&services.metrics, topic, error),
         }
     }
 
-    fn report_failed_batch(&self, services: &Services, topic: &str, error: ResponseError) {
+    fn report_failed_batch(&self, metrics: &Metrics, topic: &str, error: ResponseError) {
         // A denial does not count as a failed batch, because denials have a counter of their own.
         if error != ResponseError::TopicAuthorizationFailed && !is_routine(error) {
-            services.metrics.count_failed_batch();
+            metrics.count_failed_batch();
         }
         self.count_topic_error(ApiKey::Produce, error.code(), topic);
     }
 
-    fn report_invalid_content(&self, services: &Services, topic: &str, error: ResponseError, reason: &str) {
+    fn report_invalid_content(&self, metrics: &Metrics, topic: &str, error: ResponseError, reason: &str) {
         self.count_error(ApiKey::Produce, error.code(), topic, reason);
-        services.metrics.count_refused_batch(topic);
+        metrics.count_refused_batch(topic);
         self.log_records("records refused", topic, reason);
     }
 
-    pub(crate) fn report_expired(&self, services: &Services, topic: &str, records: u64) {
+    pub(crate) fn report_expired(&self, metrics: &Metrics, topic: &str, records: u64) {
         let message = "records arrive expired";
         let reason = "their timestamps are in seconds, or older than retention.ms";
         self.activity.count_error(message.to_owned(), topic, reason);
-        services.metrics.count_expired_records(topic, records);
+        metrics.count_expired_records(topic, records);
         self.log_records(message, topic, reason);
     }
 

@@ -220,7 +220,7 @@ fn count_fetch_errors(services: &Services, context: &RequestContext, response: &
             partition.error_code != 0 && !is_intended
         });
         if let Some(partition) = first_failure {
-            let name = topic_name(services, &topic.name, topic.id);
+            let name = topic_name(&services.cluster.catalog, &topic.name, topic.id);
             context.count_topic_error(ApiKey::Fetch, partition.error_code, &name);
         }
     }

@@ -17,6 +17,7 @@ use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{Address, Incarnation};
 use lockgate_common::clock::Clock;
 use lockgate_common::tasks::essential;
+use lockgate_config::Config;
 use lockgate_log::LogManager;
 use lockgate_services::Services;
 use lockgate_services::acknowledgement::allows_journals;
@@ -105,7 +106,7 @@ impl JoinedCluster {
         let quotas = Arc::new(self.shared_quotas(services));
 
         // Set up the serving of shards. `refusal` gets the reason if the cluster refuses this broker for good.
-        let settings = self.settings_exchange(services);
+        let settings = self.settings_exchange(&services.config);
         let shard_server = Arc::new(self.shard_server(services, settings.file_defaults.subscribe()));
         let (refusal_sender, refusal) = watch::channel(None);
         let owners = ShardOwners { membership: self.membership.clone(), mesh: self.mesh.clone() };
@@ -265,14 +266,14 @@ impl JoinedCluster {
         }
     }
 
-    fn settings_exchange(&self, services: &Services) -> SettingsExchange {
+    fn settings_exchange(&self, config: &Config) -> SettingsExchange {
         SettingsExchange {
             handle: self.handle.clone(),
             catalog: self.catalog.clone(),
             address: self.address.clone(),
-            report: settings_report(&services.config, self.incarnation.0),
+            report: settings_report(config, self.incarnation.0),
             listeners: self.trust.own_listeners().subscribe(),
-            own_defaults: services.config.topic_defaults.clone(),
+            own_defaults: config.topic_defaults.clone(),
             max_absence: max_absence(),
             file_defaults: watch::Sender::new(None),
         }

@@ -169,7 +169,7 @@ pub async fn record_history(console: Arc<Console>, services: Arc<Services>) {
     let history = &console.history;
     let mut earlier = Totals::read(&services);
     for number in 0..=usize::MAX {
-        console.rates.baseline(&services);
+        console.rates.baseline(&services.metrics);
         history.failed_brokers.observe(&services.cluster.membership);
 
         let now_ms = services.clock.now_ms();

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{Operation, ResourceType};
+use lockgate_monitoring::metrics::Metrics;
 use lockgate_services::Services;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -31,13 +32,13 @@ pub(crate) struct TopicRates(Mutex<Readings<Totals>>);
 impl TopicRates {
     /// Takes a reading if one is due, and returns the baseline with its age. The history calls this with each sample, so
     /// that the first page has rates, too.
-    pub(super) fn baseline(&self, services: &Services) -> (Arc<Totals>, Duration) {
-        self.0.lock().baseline(Instant::now(), || services.metrics.topic_totals())
+    pub(super) fn baseline(&self, metrics: &Metrics) -> (Arc<Totals>, Duration) {
+        self.0.lock().baseline(Instant::now(), || metrics.topic_totals())
     }
 
     /// The load of each topic, or `only` of one. Topics without bytes and traffic on this broker are left out.
     pub(super) fn load(&self, services: &Services, access: &Access, only: Option<&str>) -> HashMap<String, TopicLoad> {
-        let (earlier, age) = self.baseline(services);
+        let (earlier, age) = self.baseline(&services.metrics);
         let current = services.metrics.topic_totals();
         let seconds = age.as_secs_f64().max(1.0);
         // A counter that has fallen belongs to a topic that was recreated, and began at zero.

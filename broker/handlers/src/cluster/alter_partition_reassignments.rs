@@ -171,7 +171,7 @@ async fn reassign(
 
     // Look for damage now, because the closure below cannot wait. `start_move` adds a move to a plan, unless its partition is damaged.
     let start_move = services.cluster.admit_moves(partitions).await;
-    let damage_by_shard = damage::offline_shards(services, &view).await;
+    let damage_by_shard = damage::offline_shards(&*services.admin.control, &services.cluster.catalog, &view).await;
 
     // `plan_moves` stores what the closure adds to `plan`. It calls the closure again if another catalog change comes first.
     let planning = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {

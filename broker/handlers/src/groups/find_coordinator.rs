@@ -28,7 +28,7 @@ impl RequestHandler for FindCoordinatorRequest {
         request: AuthorizedRequest<Self>,
     ) -> FindCoordinatorResponse {
         let AuthorizedRequest { request, denied, .. } = request;
-        let find_key = |key| find(services, context, request.key_type, key);
+        let find_key = |key| find(&services.cluster, context, request.key_type, key);
         if context.version < BATCHED {
             return unbatched_response(find_key(request.key));
         }
@@ -47,7 +47,7 @@ impl RequestHandler for FindCoordinatorRequest {
     }
 }
 
-fn find(services: &Services, context: &RequestContext, key_type: i8, key: StrBytes) -> Coordinator {
+fn find(cluster: &ClusterServices, context: &RequestContext, key_type: i8, key: StrBytes) -> Coordinator {
     let coordinator_key = match key_type {
         SHARE_KEY_TYPE if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
         other => CoordinatorKind::from_key_type(other).map(|kind| CoordinatorKey::new(kind, &key)),
@@ -56,7 +56,7 @@ fn find(services: &Services, context: &RequestContext, key_type: i8, key: StrByt
         return coordinator_error(key, ResponseError::InvalidRequest);
     };
 
-    match coordinator_node(&services.cluster, context, coordinator_key) {
+    match coordinator_node(cluster, context, coordinator_key) {
         Some(node) => Coordinator::default()
             .with_node_id(BrokerId(node.id))
             .with_host(node.host)

@@ -15,6 +15,7 @@ use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::{CatalogImage, Topic, TopicName};
 use lockgate_common::limits;
 use lockgate_services::clients::zones;
+use lockgate_services::cluster::ClusterServices;
 use lockgate_services::{Services, topics};
 
 use crate::conversions::wire_topic;
@@ -155,25 +156,25 @@ fn describe(services: &Services, access: &Access, topic: &Topic, partitions: Ran
         .with_name(Some(wire_topic(name)))
         .with_topic_id(topic.id)
         .with_is_internal(topics::is_internal(name))
-        .with_partitions(partitions.map(|index| partition(services, topic, index)).collect())
+        .with_partitions(partitions.map(|index| partition(&services.cluster, topic, index)).collect())
         .with_topic_authorized_operations(access.authorized_operations(ResourceType::Topic, name))
 }
 
-fn partition(services: &Services, topic: &Topic, index: i32) -> PartitionResponse {
+fn partition(cluster: &ClusterServices, topic: &Topic, index: i32) -> PartitionResponse {
     // Eligible leader replicas (ELR) are replicas outside of the ISR, and there are none.
     let answer = PartitionResponse::default()
         .with_partition_index(index)
         .with_eligible_leader_replicas(Some(Vec::new()))
         .with_last_known_elr(Some(Vec::new()));
 
-    match services.cluster.leader_of(topic, index) {
+    match cluster.leader_of(topic, index) {
         Some(leader) => answer
             .with_leader_id(BrokerId(leader.id))
             .with_leader_epoch(leader.epoch)
             .with_replica_nodes(vec![BrokerId(leader.id)])
             .with_isr_nodes(vec![BrokerId(leader.id)]),
         None => {
-            let replicas = zones::replicas_without_leader(&services.cluster.membership, topic, index);
+            let replicas = zones::replicas_without_leader(&cluster.membership, topic, index);
             answer
                 .with_error_code(ResponseError::LeaderNotAvailable.code())
                 .with_leader_id(BrokerId(-1))

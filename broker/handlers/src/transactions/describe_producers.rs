@@ -7,6 +7,7 @@ use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersRespon
 use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest};
 use lockgate_log::{ActiveProducer, LogError};
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 
 use crate::groups::answer_size::SeenPartitions;
 use crate::{RequestContext, RequestHandler};
@@ -21,7 +22,7 @@ impl RequestHandler for DescribeProducersRequest {
         let topics = without_repeated_partitions(&request.topics);
         let descriptions = topics.iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().map(|&index| {
-                match active_producers(services, context, &access, &topic.name, index) {
+                match active_producers(&services.cluster, context, &access, &topic.name, index) {
                     Ok(producers) => PartitionResponse::default()
                         .with_partition_index(index)
                         .with_active_producers(producers.into_iter().map(state).collect()),
@@ -39,7 +40,7 @@ impl RequestHandler for DescribeProducersRequest {
         let mut producer_count = 0;
         for topic in without_repeated_partitions(&request.request.topics) {
             for index in topic.partition_indexes {
-                let producers = active_producers(services, context, &request.access, &topic.name, index);
+                let producers = active_producers(&services.cluster, context, &request.access, &topic.name, index);
                 producer_count += producers.map_or(0, |producers| producers.len());
             }
         }
@@ -63,15 +64,15 @@ fn without_repeated_partitions(topics: &[TopicRequest]) -> Vec<TopicRequest> {
 }
 
 fn active_producers(
-    services: &Services,
+    cluster: &ClusterServices,
     context: &RequestContext,
     access: &Access,
     topic: &str,
     index: i32,
 ) -> Result<Vec<ActiveProducer>, LogError> {
     let catalog_topic = access.image().topic(topic).ok_or(LogError::UnknownPartition)?;
-    let producers = services.cluster.partition(catalog_topic, index)?.active_producers();
-    services.cluster.check_lease(catalog_topic, index, &context.leases)?;
+    let producers = cluster.partition(catalog_topic, index)?.active_producers();
+    cluster.check_lease(catalog_topic, index, &context.leases)?;
     producers
 }
 

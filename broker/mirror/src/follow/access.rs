@@ -133,7 +133,7 @@ impl AccessFollower {
             if FIRST_USERS.contains(&name.as_str()) || is_mirror_login(name) {
                 continue;
             }
-            match checked_user(services, name, credentials) {
+            match checked_user(&services.config, &services.cluster.catalog, name, credentials) {
                 Ok(records) => {
                     access.items.insert(AccessItem::User(name.clone()), records);
                 }

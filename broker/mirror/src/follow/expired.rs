@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use lockgate_catalog::Topic;
 use lockgate_catalog::mirrors::{Findings, Mirror};
 use lockgate_catalog::topic_config;
+use lockgate_catalog::{Catalog, Topic};
 use lockgate_extensions::MirrorProblem;
 use lockgate_log::LogConfig;
 use lockgate_services::Services;
@@ -48,7 +48,7 @@ pub(crate) async fn find_expired_records(
     only_topics: Option<&[Uuid]>,
 ) -> Result<ExpiryCheck, SourceError> {
     let mut check = ExpiryCheck::default();
-    let mut partitions = check.trimmed_partitions(services, mirror, progress, only_topics);
+    let mut partitions = check.trimmed_partitions(&services.cluster.catalog, mirror, progress, only_topics);
     if partitions.is_empty() {
         return Ok(check);
     }
@@ -82,13 +82,13 @@ impl ExpiryCheck {
 
     fn trimmed_partitions<'a>(
         &mut self,
-        services: &Services,
+        catalog: &Catalog,
         mirror: &Mirror,
         progress: &'a [PartitionProgress],
         only_topics: Option<&[Uuid]>,
     ) -> Vec<TrimmedPartition<'a>> {
         let by_partition: HashMap<_, _> = progress.iter().map(|it| ((it.topic, it.partition), it)).collect();
-        let image = services.cluster.catalog.image();
+        let image = catalog.image();
 
         let mut partitions = Vec::new();
         for (topic, origin) in image.topics_of_mirror(mirror.id) {

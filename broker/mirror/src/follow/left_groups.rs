@@ -33,7 +33,7 @@ pub(crate) async fn groups_left_behind(
     let mut source_names = BTreeSet::new();
     for (topic, origin) in image.topics_of_mirror(mirror.id) {
         let is_wanted = topic.active_mirror().is_some() && only_topics.is_none_or(|ids| ids.contains(&topic.id));
-        if is_wanted && !is_beside_original(services, topic) {
+        if is_wanted && !is_beside_original(&services.cluster, topic) {
             source_names.insert(origin.source_name.as_str());
         }
     }

@@ -24,6 +24,7 @@ use lockgate_coordinator::group::limits::MAX_OFFSET_METADATA_BYTES;
 use lockgate_extensions::{MirrorProblem, matches_pattern};
 use lockgate_log::store::PartitionId;
 use lockgate_services::Services;
+use lockgate_services::cluster::ClusterServices;
 use uuid::Uuid;
 
 use super::limits::{GROUPS_AT_ONCE, MAX_GROUPS, OFFSET_BATCH_BYTES};
@@ -403,7 +404,7 @@ impl<'a> OffsetCopy<'a> {
 
     /// The groups that have offsets only in copies beside their originals. They lose nothing by going on with the originals.
     fn groups_with_originals(&self, batch: &[GroupOffsets]) -> BTreeSet<String> {
-        let copies = self.topics.values().filter(|topic| is_beside_original(self.services, topic));
+        let copies = self.topics.values().filter(|topic| is_beside_original(&self.services.cluster, topic));
         let ids: BTreeSet<_> = copies.map(|topic| topic.id).collect();
         let groups = batch.iter().filter(|group| group.offsets.iter().all(|offset| ids.contains(&offset.topic)));
         groups.map(|group| group.group.clone()).collect()
@@ -484,10 +485,11 @@ fn not_copied(group: &str, reason: &str) -> String {
 }
 
 /// Whether a topic is a copy, under another name, from this cluster or from a backup of it.
-pub(super) fn is_beside_original(services: &Services, topic: &Topic) -> bool {
-    topic.mirror.as_ref().is_some_and(|origin| {
-        origin.source_cluster_id == *services.cluster.id && origin.source_name != topic.name.as_str()
-    })
+pub(super) fn is_beside_original(cluster: &ClusterServices, topic: &Topic) -> bool {
+    topic
+        .mirror
+        .as_ref()
+        .is_some_and(|origin| origin.source_cluster_id == *cluster.id && origin.source_name != topic.name.as_str())
 }
 
 fn partition_of(offset: &MirroredOffset) -> PartitionId {

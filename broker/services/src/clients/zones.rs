@@ -6,7 +6,7 @@ use kafka_protocol::messages::BrokerId;
 use lockgate_auth::Session;
 use lockgate_catalog::Topic;
 use lockgate_cluster_state::view::Membership;
-use lockgate_config::ZoneSubnet;
+use lockgate_config::{Config, ZoneSubnet};
 use lockgate_monitoring::metrics::{ClientZone, ZoneTraffic};
 
 use crate::Services;
@@ -30,18 +30,27 @@ pub fn count_produced(services: &Services, session: &Session, bytes: u64) {
         && bytes > 0
     {
         // Unlike fetches, produce requests do not name the client's rack.
-        traffic.count_produced(&client_zone(services, traffic, session, NO_RACK), bytes);
+        traffic.count_produced(
+            &client_zone(&services.config, &services.cluster.membership, traffic, session, NO_RACK),
+            bytes,
+        );
     }
 }
 
 /// The zone of a consumer; `None` if this broker has no zone.
 pub fn consumer_zone(services: &Services, session: &Session, rack: &str) -> Option<ClientZone> {
-    Some(client_zone(services, services.metrics.zone_traffic()?, session, rack))
+    Some(client_zone(&services.config, &services.cluster.membership, services.metrics.zone_traffic()?, session, rack))
 }
 
 /// Finds the client's zone by its IP address, or else by the rack that it claims. The address wins because a rack may be wrong.
-fn client_zone(services: &Services, traffic: &ZoneTraffic, session: &Session, rack: &str) -> ClientZone {
-    let subnets = &services.config.cluster.zone_subnets;
+fn client_zone(
+    config: &Config,
+    membership: &Membership,
+    traffic: &ZoneTraffic,
+    session: &Session,
+    rack: &str,
+) -> ClientZone {
+    let subnets = &config.cluster.zone_subnets;
     if let Some(zone) = ZoneSubnet::zone_of(subnets, session.host) {
         return ClientZone::Named(Arc::clone(zone));
     }
@@ -54,7 +63,7 @@ fn client_zone(services: &Services, traffic: &ZoneTraffic, session: &Session, ra
     if let Some(zone) = configured_zones.find(|zone| zone.as_ref() == rack) {
         return ClientZone::Named(Arc::clone(zone));
     }
-    if let Some(view) = services.cluster.membership.view()
+    if let Some(view) = membership.view()
         && let Some(broker) = view.brokers.values().find(|broker| &*broker.zone == rack)
     {
         return ClientZone::Named(Arc::clone(&broker.zone));

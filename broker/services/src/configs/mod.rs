@@ -110,7 +110,7 @@ pub async fn alter(
     refuse_duplicates(&mut alterations);
     check_before_change(services, access, leases, &mut alterations).await;
 
-    let results = decide_and_store(services, access, &alterations, validate_only).await;
+    let results = decide_and_store(&services.config, &services.cluster, access, &alterations, validate_only).await;
     if validate_only {
         return results;
     }
@@ -121,7 +121,7 @@ pub async fn alter(
     }
     for (alteration, result) in alterations.iter().zip(&results) {
         if result.is_ok() {
-            put_into_effect(services, alteration);
+            put_into_effect(&services.config, &services.cluster, alteration);
         }
     }
     results
@@ -129,17 +129,18 @@ pub async fn alter(
 
 /// Validates each alteration against the newest catalog, and stores the valid ones unless `validate_only` is set.
 async fn decide_and_store(
-    services: &Services,
+    config: &Config,
+    cluster: &ClusterServices,
     access: &Access,
     alterations: &[ConfigAlteration],
     validate_only: bool,
 ) -> Vec<Result<(), ConfigsError>> {
-    let change = services.cluster.catalog.change(|image| {
+    let change = cluster.catalog.change(|image| {
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(alterations.len());
         for alteration in alterations {
-            let node_id = services.cluster.membership.id();
-            match decide_change(image, &services.config, node_id, access, alteration) {
+            let node_id = cluster.membership.id();
+            match decide_change(image, config, node_id, access, alteration) {
                 Ok(new_records) => {
                     records.extend(new_records);
                     results.push(Ok(()));
@@ -191,11 +192,11 @@ async fn check_before_change(
     group_limit::check(services.entry_counts(), access, leases, alterations).await;
 }
 
-fn put_into_effect(services: &Services, alteration: &ConfigAlteration) {
-    configure_logs(&services.cluster, &services.config, alteration);
+fn put_into_effect(config: &Config, cluster: &ClusterServices, alteration: &ConfigAlteration) {
+    configure_logs(cluster, config, alteration);
     for (name, edit) in alteration.edits.as_deref().unwrap_or_default() {
         if let ConfigEdit::Set(value) = edit {
-            warn_of_tiered_storage(&services.cluster, &alteration.resource_name, name, value);
+            warn_of_tiered_storage(cluster, &alteration.resource_name, name, value);
         }
     }
 }

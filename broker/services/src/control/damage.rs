@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use lockgate_auth::Session;
+use lockgate_catalog::Catalog;
 use lockgate_cluster_state::View;
 use lockgate_extensions::{ClusterStatus, DamageProgress, DamageRequest, NoticedDamage};
 
-use super::ControlError;
+use super::{ClusterControl, ControlError};
 use crate::Services;
 
 pub async fn respond(
@@ -26,14 +27,14 @@ pub async fn respond(
 }
 
 /// The shards that are offline because they are damaged, with the reasons.
-pub async fn offline_shards(services: &Services, view: &View) -> BTreeMap<u32, String> {
+pub async fn offline_shards(control: &dyn ClusterControl, catalog: &Catalog, view: &View) -> BTreeMap<u32, String> {
     // An offline shard has no owner, so the status is needed only if an owner is missing.
-    let all_shards_have_owners = view.shards.len() >= services.cluster.catalog.image().data_shards as usize;
+    let all_shards_have_owners = view.shards.len() >= catalog.image().data_shards as usize;
     if all_shards_have_owners {
         return BTreeMap::new();
     }
 
-    let status_json = services.admin.control.status().await.unwrap_or_default();
+    let status_json = control.status().await.unwrap_or_default();
     let Ok(status) = serde_json::from_slice::<ClusterStatus>(&status_json) else { return BTreeMap::new() };
     status
         .damage

@@ -34,22 +34,21 @@ pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>
 
         let is_controller = catalog.leads();
         if is_controller {
-            purge_due_or_pause(&services, &*clock).await;
+            purge_due_or_pause(&services.cluster, &*clock).await;
         }
         tokio::time::sleep(PURGE_CHECK_INTERVAL).await;
     }
 }
 
 /// Purges the topics that are due. After a failure, it logs the reason and pauses.
-async fn purge_due_or_pause(services: &Services, clock: &dyn Clock) {
-    if let Err(error) = purge_due(services, clock).await {
+async fn purge_due_or_pause(cluster: &ClusterServices, clock: &dyn Clock) {
+    if let Err(error) = purge_due(cluster, clock).await {
         tracing::warn!(reason = error.reason, "deleted topic not purged, retrying");
         tokio::time::sleep(PURGE_RETRY_PAUSE).await;
     }
 }
 
-async fn purge_due(services: &Services, clock: &dyn Clock) -> Result<(), ControlError> {
-    let cluster = &services.cluster;
+async fn purge_due(cluster: &ClusterServices, clock: &dyn Clock) -> Result<(), ControlError> {
     let now_ms = clock.expiry_now_ms();
     let image = cluster.catalog.image();
     // The deleted topics of a restore point are among its records, which a restored cluster keeps for some time.

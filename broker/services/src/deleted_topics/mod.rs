@@ -14,7 +14,7 @@ use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::retained::RetainedTopic;
-use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, TopicName};
+use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord, Topic, TopicName};
 use lockgate_config::Config;
 use lockgate_extensions::{DeletedTopicStatus, DeletedTopicsRequest};
 use uuid::Uuid;
@@ -48,16 +48,16 @@ pub async fn respond(
     }
 
     Ok(match request {
-        DeletedTopicsRequest::List => list(services, access),
+        DeletedTopicsRequest::List => list(&services.cluster.catalog, access),
         DeletedTopicsRequest::Restore { id, name } => vec![restore(services, access, &id, name.as_deref()).await?],
         DeletedTopicsRequest::Purge { id } => vec![purge(services, access, &id).await?],
     })
 }
 
-fn list(services: &Services, access: &Access) -> Vec<DeletedTopicStatus> {
+fn list(catalog: &Catalog, access: &Access) -> Vec<DeletedTopicStatus> {
     access.audit().log_read(access.session(), "ListDeletedTopics");
 
-    let mut statuses: Vec<_> = services.cluster.catalog.image().retained.values().map(status).collect();
+    let mut statuses: Vec<_> = catalog.image().retained.values().map(status).collect();
     statuses.retain(|topic| {
         access.allows_on_cluster(Operation::Alter)
             || (access.allows_on_cluster(Operation::Describe) && access.sees_topic(&topic.name))

@@ -17,9 +17,10 @@ use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::copied_access::AccessItem;
 use lockgate_catalog::quota::QuotaEntity;
 use lockgate_catalog::scram::PasswordKeys;
-use lockgate_catalog::{CatalogImage, CatalogRecord, ScramMechanism, UserCredentials};
+use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord, ScramMechanism, UserCredentials};
 use lockgate_common::limits::QUOTA_ENTITIES;
 use lockgate_common::names::{FIRST_USERS, is_mirror_login};
+use lockgate_config::Config;
 use lockgate_extensions::{Credentials, CredentialsQuery, PasswordAge};
 
 use crate::Services;
@@ -46,11 +47,12 @@ pub fn checked_quota(entry: &EntryData) -> Result<(QuotaEntity, Vec<CatalogRecor
 
 /// Checks a user, and returns its records in the form of [`AccessItem::records`].
 pub fn checked_user(
-    services: &Services,
+    config: &Config,
+    catalog: &Catalog,
     name: &str,
     credentials: &UserCredentials,
 ) -> Result<Vec<CatalogRecord>, &'static str> {
-    if services.config.super_users.iter().any(|user| Principal::parse(user) == Principal::user(name)) {
+    if config.super_users.iter().any(|user| Principal::parse(user) == Principal::user(name)) {
         return Err("it is in `super_users` here");
     }
 
@@ -68,7 +70,7 @@ pub fn checked_user(
         }
 
         let mut credential = credential.clone();
-        if !can_keep_previous_password(&services.cluster.catalog.image()) {
+        if !can_keep_previous_password(&catalog.image()) {
             credential.previous = None;
         }
         records.push(CatalogRecord::UserCredential { user: name.to_owned(), mechanism, credential });

@@ -6,8 +6,8 @@ use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::namespaces::{StoredNamespace, topic_of_subject};
 
 use super::alone;
-use crate::Services;
 use crate::control::ControlError;
+use crate::schemas::SchemaService;
 
 /// Checks the right to see the other namespaces, the ACLs and the users.
 pub(super) fn authorize(access: &Access) -> Result<(), ControlError> {
@@ -20,7 +20,7 @@ pub(super) fn authorize(access: &Access) -> Result<(), ControlError> {
 /// Checks the rights on what is inside the namespace. The response names topics and subjects, and the violations of a rule show
 /// the values of configs.
 pub(super) fn authorize_contents(
-    services: &Services,
+    schemas: &dyn SchemaService,
     access: &Access,
     namespace: &StoredNamespace,
 ) -> Result<(), ControlError> {
@@ -37,7 +37,7 @@ pub(super) fn authorize_contents(
         return Err(denial(access, Operation::DescribeConfigs, ResourceType::Topic, "*"));
     }
 
-    let (subjects, _outside_references) = services.schemas.contents_of(&alone(namespace));
+    let (subjects, _outside_references) = schemas.contents_of(&alone(namespace));
     for subject in &subjects {
         let mut resources = vec![(ResourceType::Subject, subject.as_str())];
         resources.extend(topic_of_subject(subject).map(|topic| (ResourceType::Topic, topic)));

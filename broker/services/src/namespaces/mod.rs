@@ -86,7 +86,7 @@ pub async fn respond(
         dry_run::authorize(access)?;
         let (_records, outcome) = decide(&services.config, &services.cluster.catalog.image(), &change)?;
         if let Some(namespace) = &outcome.after {
-            dry_run::authorize_contents(services, access, namespace)?;
+            dry_run::authorize_contents(&*services.schemas, access, namespace)?;
         }
         outcome
     } else {

@@ -17,6 +17,7 @@ use lockgate_auth::Session;
 use lockgate_catalog::mirrors::TopicMirror;
 use lockgate_catalog::topic_config;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic, TopicName};
+use lockgate_config::Config;
 use lockgate_log::LogError;
 use uuid::Uuid;
 
@@ -121,12 +122,13 @@ fn validate_topics(
 
     let mut topics = Vec::with_capacity(new_topics.len());
     for (new_topic, origin) in new_topics {
-        let result = validate_topic(services, &image, &collision_keys, new_topic, origin).and_then(|mut topic| {
-            topic.holder = Some(holder.into());
-            admission.admit_topic(&topic)?;
-            topic.shards = choose_shards(services, &image, &topic)?;
-            Ok(Arc::new(topic))
-        });
+        let result =
+            validate_topic(&services.config, &image, &collision_keys, new_topic, origin).and_then(|mut topic| {
+                topic.holder = Some(holder.into());
+                admission.admit_topic(&topic)?;
+                topic.shards = choose_shards(services, &image, &topic)?;
+                Ok(Arc::new(topic))
+            });
 
         if let Ok(topic) = &result {
             collision_keys.add(&topic.name);
@@ -141,7 +143,7 @@ fn validate_topics(
 fn choose_shards(services: &Services, image: &CatalogImage, topic: &Topic) -> Result<Vec<u32>, TopicError> {
     let former_shards = services.admin.former_shards.get(&topic.name, topic.partitions);
     let further_partitions = topic.partitions - former_shards.len() as i32;
-    let new_shards = assign_shards(services, image, &former_shards, further_partitions)?;
+    let new_shards = assign_shards(&services.config, &services.cluster, image, &former_shards, further_partitions)?;
     Ok([former_shards, new_shards].concat())
 }
 
@@ -245,7 +247,7 @@ fn check_name(image: &CatalogImage, collision_keys: &CollisionKeys, name: &Topic
 }
 
 fn validate_topic(
-    services: &Services,
+    config: &Config,
     image: &CatalogImage,
     collision_keys: &CollisionKeys,
     mut request: NewTopic,
@@ -255,7 +257,7 @@ fn validate_topic(
     check_name(image, collision_keys, &name)?;
 
     let partitions = match request.partitions {
-        DEFAULT_PARTITIONS => services.config.default_partitions,
+        DEFAULT_PARTITIONS => config.default_partitions,
         count => check_topic_partitions(count)?,
     };
     let replication_factor = match request.replication_factor {
@@ -268,9 +270,10 @@ fn validate_topic(
         topic_config::validate(key, value).map_err(TopicError::Config)?;
         *value = topic_config::find(key).map_or_else(String::new, |config| topic_config::normalize(config.kind, value));
     }
-    topic_config::validate_together(&request.configs, &services.topic_defaults(image)).map_err(TopicError::Config)?;
+    topic_config::validate_together(&request.configs, &image.config_defaults(&config.topic_defaults))
+        .map_err(TopicError::Config)?;
     // A new topic is checked like a change from no configs.
-    acknowledgement::check_change(&services.config, &BTreeMap::new(), &request.configs)?;
+    acknowledgement::check_change(config, &BTreeMap::new(), &request.configs)?;
 
     let id = Uuid::new_v4();
     let mirror = origin.map(Box::new);

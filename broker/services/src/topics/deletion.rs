@@ -12,6 +12,7 @@ use lockgate_auth::Session;
 use lockgate_catalog::broker_settings::Retention;
 use lockgate_catalog::retained::TopicDeletion;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic};
+use lockgate_config::Config;
 use uuid::Uuid;
 
 use super::{FIRST_PARTITION, TopicError, is_internal, lock_topic_changes};
@@ -73,12 +74,12 @@ async fn prepare_deletion(services: &Services, id: Uuid) -> Result<(), TopicErro
     Ok(())
 }
 
-fn deletable_topic(services: &Services, image: &CatalogImage, id: Uuid) -> Result<Arc<Topic>, TopicError> {
+fn deletable_topic(config: &Config, image: &CatalogImage, id: Uuid) -> Result<Arc<Topic>, TopicError> {
     let topic = image.topic_by_id(id).ok_or(TopicError::Unknown)?;
     if is_internal(topic.name.as_str()) {
         return Err(TopicError::Reserved(format!("cannot change or delete internal topic '{}'", topic.name)));
     }
-    schemas::check_unprotected(&services.config, image, topic, "delete")?;
+    schemas::check_unprotected(config, image, topic, "delete")?;
     mirrors::check_deletion(topic)?;
     Ok(topic.clone())
 }
@@ -90,7 +91,7 @@ async fn remove_from_catalog(
     grace_ms: u64,
 ) -> Vec<Result<Arc<Topic>, TopicError>> {
     let change = services.cluster.catalog.change(|image| {
-        let topics: Vec<_> = ids.iter().map(|id| deletable_topic(services, image, *id)).collect();
+        let topics: Vec<_> = ids.iter().map(|id| deletable_topic(&services.config, image, *id)).collect();
         let mut records = Vec::new();
         for topic in topics.iter().flatten() {
             if grace_ms > 0 {

@@ -11,11 +11,13 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use lockgate_auth::Session;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
+use lockgate_config::Config;
 
 use super::{
     TopicAdmission, TopicError, assign_shards, check_topic_partitions, delete_partitions, is_internal,
     lock_topic_changes, partitions_from, wait_for_own_partitions,
 };
+use crate::cluster::ClusterServices;
 use crate::namespaces::CheckStage;
 use crate::{Services, configs, mirrors, schemas};
 
@@ -67,7 +69,7 @@ async fn grow(
 
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
-    let planned_topic = topic_with_partitions(services, &image, &topic, holder, count)?;
+    let planned_topic = topic_with_partitions(&services.config, &services.cluster, &image, &topic, holder, count)?;
     // The admission checks the limits on the number of partitions.
     let mut admission = TopicAdmission::new(&services.config, &services.cluster, &image, CheckStage::Preliminary);
     admission.admit_partitions(&planned_topic, count - topic.partitions)?;
@@ -82,7 +84,8 @@ async fn grow(
     let change = services.cluster.catalog.change(|image| {
         // Start again from the current topic, which another request may have changed in the meantime.
         let current_topic = image.topic_by_id(topic.id).ok_or(TopicError::Unknown)?;
-        let grown_topic = Arc::new(topic_with_partitions(services, image, current_topic, holder, count)?);
+        let grown_topic =
+            Arc::new(topic_with_partitions(&services.config, &services.cluster, image, current_topic, holder, count)?);
         let mut admission = TopicAdmission::new(&services.config, &services.cluster, image, CheckStage::Final);
         admission.admit_partitions(&grown_topic, count - current_topic.partitions)?;
 
@@ -117,17 +120,18 @@ async fn create_new_partitions(services: &Services, topic: &Topic, first: i32) -
 
 /// Returns the topic as it is with `count` partitions. A topic without a holder gets `holder`.
 fn topic_with_partitions(
-    services: &Services,
+    config: &Config,
+    cluster: &ClusterServices,
     image: &CatalogImage,
     topic: &Topic,
     holder: &str,
     count: i32,
 ) -> Result<Topic, TopicError> {
     let partitions = check_partition_count(topic, count)?;
-    schemas::check_unprotected(&services.config, image, topic, "add partitions to")?;
+    schemas::check_unprotected(config, image, topic, "add partitions to")?;
 
     let mut shards = topic.shards.clone();
-    shards.extend(assign_shards(services, image, &topic.shards, partitions - topic.partitions)?);
+    shards.extend(assign_shards(config, cluster, image, &topic.shards, partitions - topic.partitions)?);
     let holder = topic.holder.clone().or_else(|| Some(holder.into()));
     Ok(Topic { partitions, shards, holder, ..Topic::clone(topic) })
 }

@@ -23,6 +23,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::BrokerId;
 use lockgate_catalog::{CatalogError, CatalogImage, ChangeError, InvalidTopicName, Topic, TopicName};
 use lockgate_common::limits;
+use lockgate_config::Config;
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_log::store::PartitionId;
 use lockgate_log::{LogConfig, LogError};
@@ -174,19 +175,20 @@ async fn wait_for_own_partitions(cluster: &ClusterServices, topics: impl Iterato
 
 /// Chooses a shard for each new partition of a topic whose other partitions are in `current_shards`. A single broker has no shards.
 fn assign_shards(
-    services: &Services,
+    config: &Config,
+    cluster: &ClusterServices,
     image: &CatalogImage,
     current_shards: &[u32],
     new_partitions: i32,
 ) -> Result<Vec<u32>, TopicError> {
-    if image.data_shards == 0 && !services.cluster.membership.is_single_broker() {
+    if image.data_shards == 0 && !cluster.membership.is_single_broker() {
         let reason = "the number of shards is not known yet".to_owned();
         return Err(TopicError::Catalog(CatalogError::NoController(reason)));
     }
 
     // With balancing, spread the partitions over the brokers. Otherwise, or while shards change owners, spread them over all shards.
-    if services.config.cluster.balance
-        && let Some(view) = services.cluster.membership.view()
+    if config.cluster.balance
+        && let Some(view) = cluster.membership.view()
         && let Some(shards) =
             placement::on_each_broker(image, &view, current_shards, new_partitions.unsigned_abs() as usize)
     {

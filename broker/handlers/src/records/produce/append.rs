@@ -15,6 +15,7 @@ use kafka_protocol::messages::{BrokerId, ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::AuthorizedRequest;
 use lockgate_catalog::{CatalogImage, Topic};
+use lockgate_cluster_state::view::Membership;
 use lockgate_common::tasks::off_worker;
 use lockgate_log::header::is_transactional;
 use lockgate_log::store::{Offset, StoreError};
@@ -65,15 +66,15 @@ pub(super) fn append(
 
     let BatchAppender { acks, undurable, leader_hints, appended_bytes, sample, .. } = appender;
     zones::count_produced(services, &context.session, appended_bytes);
-    let endpoints = leader_endpoints(services, context, leader_hints);
+    let endpoints = leader_endpoints(&services.cluster.membership, context, leader_hints);
     let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
     PendingProduce { response, undurable, parts: Vec::new(), acks, deadline, _sample: sample }
 }
 
 /// The addresses of the brokers with these ids.
-fn leader_endpoints(services: &Services, context: &RequestContext, leader_ids: Vec<i32>) -> Vec<NodeEndpoint> {
+fn leader_endpoints(membership: &Membership, context: &RequestContext, leader_ids: Vec<i32>) -> Vec<NodeEndpoint> {
     context
-        .nodes(&services.cluster.membership, leader_ids)
+        .nodes(membership, leader_ids)
         .into_iter()
         .map(|node| {
             NodeEndpoint::default()
@@ -134,7 +135,7 @@ impl BatchAppender<'_> {
                 }
 
                 let message = partition.error_message.as_deref().unwrap_or_default();
-                let name = topic_name(self.services, &topic.name, topic.topic_id);
+                let name = topic_name(&self.services.cluster.catalog, &topic.name, topic.topic_id);
                 self.context.report_refused(self.services, &name, error, message);
             }
         }
@@ -279,7 +280,7 @@ impl BatchAppender<'_> {
         }
         if appended.is_expired {
             let record_count = appended.last_offset - appended.base_offset + 1;
-            self.context.report_expired(self.services, batch.topic, record_count as u64);
+            self.context.report_expired(&self.services.metrics, batch.topic, record_count as u64);
         }
     }
 

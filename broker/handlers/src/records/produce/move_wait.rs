@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ProduceRequest;
 use lockgate_catalog::CatalogImage;
+use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::Clock;
 use lockgate_log::store::PartitionId;
 use lockgate_services::Services;
@@ -94,7 +95,7 @@ impl MoveWait {
 /// How much longer to wait for a partition that is moving from or to this broker, or has just arrived here.
 /// Returns `None` for any other partition, for one that is open, and when the time is up.
 fn wait_time(services: &Services, image: &CatalogImage, id: PartitionId) -> Option<Duration> {
-    let since_ms = local_move_time_ms(services, image, id)?;
+    let since_ms = local_move_time_ms(&services.cluster.membership, image, id)?;
     let remaining_time = time_left(&*services.clock, since_ms)?;
     let is_open = services.cluster.logs.get(id).is_ok();
     if is_open { None } else { Some(remaining_time) }
@@ -102,9 +103,9 @@ fn wait_time(services: &Services, image: &CatalogImage, id: PartitionId) -> Opti
 
 /// When the partition's running move from or to this broker started, or else when the partition arrived here.
 /// Returns `None` if the partition has not moved, or if its move does not concern this broker.
-fn local_move_time_ms(services: &Services, image: &CatalogImage, id: PartitionId) -> Option<i64> {
+fn local_move_time_ms(membership: &Membership, image: &CatalogImage, id: PartitionId) -> Option<i64> {
     // This broker may read only the shards that it owns.
-    let owns_shard = |shard| services.cluster.membership.may_read(shard);
+    let owns_shard = |shard| membership.may_read(shard);
 
     if let Some(running_move) = image.moves.running.get(&id) {
         let concerns_this_broker = owns_shard(running_move.from) || owns_shard(running_move.to);

@@ -14,9 +14,9 @@ use kafka_protocol::messages::produce_request::PartitionProduceData;
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_coordinator::txn::{ProducerIdAndEpoch, TransactionPartitions, VerifyPartitionsRequest};
-use lockgate_log::VerificationGuard;
 use lockgate_log::header::BatchHeader;
 use lockgate_log::store::PartitionId;
+use lockgate_log::{LogManager, VerificationGuard};
 use lockgate_services::Services;
 use lockgate_services::cluster::ClusterServices;
 use uuid::Uuid;
@@ -94,7 +94,7 @@ impl TransactionVerification {
     /// Asks the coordinator whether the partitions belong to the transaction, or to add them to it.
     pub(crate) async fn ask_coordinator(self, services: &Services) -> VerifiedPartitions {
         // `verify_transaction` decides when to read the guards, because the markers of the previous transaction change them.
-        let read_guards = || Ok(self.begin_verifications(services));
+        let read_guards = || Ok(self.begin_verifications(&services.cluster.logs));
         // No leases, by which a broker knows that it is still the coordinator, have been confirmed for this call yet.
         let answer =
             services.transaction_checks().verify(self.verify_request(), &ConfirmedLeases::NONE, read_guards).await;
@@ -124,11 +124,11 @@ impl TransactionVerification {
     }
 
     /// Gets the current guard of each partition. Leaves out the partitions that no longer need one, or are not available.
-    fn begin_verifications(&self, services: &Services) -> HashMap<PartitionId, VerificationGuard> {
+    fn begin_verifications(&self, logs: &LogManager) -> HashMap<PartitionId, VerificationGuard> {
         let (producer_id, producer_epoch) = self.producer;
         let mut guards = HashMap::with_capacity(self.partitions.len());
         for &id in self.partitions.keys() {
-            if let Ok(partition) = services.cluster.logs.get(id)
+            if let Ok(partition) = logs.get(id)
                 && let Ok(Some(guard)) = partition.begin_verification(producer_id, producer_epoch)
             {
                 guards.insert(id, guard);

@@ -32,7 +32,7 @@ use lockgate_common::limits;
 use lockgate_log::header::BatchHeader;
 use lockgate_log::{Acks, LogError};
 use lockgate_services::Services;
-use lockgate_services::cluster::LeaderLocation;
+use lockgate_services::cluster::{ClusterServices, LeaderLocation};
 use lockgate_services::peers::{PeerApi, PeerFailure};
 use tokio::time::{Instant, sleep};
 
@@ -315,7 +315,9 @@ impl Forwarder {
         let context = self.context.clone();
         let is_idempotent = self.is_idempotent;
         let part = async move {
-            let Some(mut response) = await_durable(&services, &context, leader, ticket).await else { return unknown };
+            let Some(mut response) = await_durable(&services.cluster, &context, leader, ticket).await else {
+                return unknown;
+            };
             if services.stopping.is_cancelled() && !is_idempotent {
                 send_client_away(&mut response);
             }
@@ -349,14 +351,13 @@ fn is_stuck(batch: &Batch) -> bool {
 
 /// The leader's final response; `None` if the leader is lost.
 async fn await_durable(
-    services: &Services,
+    cluster: &ClusterServices,
     context: &RequestContext,
     leader: Address,
     ticket: Bytes,
 ) -> Option<ProduceResponse> {
     loop {
-        let query =
-            services.cluster.send_to_peer(leader.clone(), &context.session, PeerApi::ForwardedOutcome, ticket.clone());
+        let query = cluster.send_to_peer(leader.clone(), &context.session, PeerApi::ForwardedOutcome, ticket.clone());
         let mut answer = query.await.ok()?;
         // An empty answer asks to wait longer.
         if !answer.is_empty() {
