@@ -17,7 +17,7 @@ use lockgate_log::store::{PartitionId, Store};
 use lockgate_monitoring::metrics::{ObservedGroup, ObservedRequests, ObservedState, ObservedThrottle};
 use lockgate_schema_registry::Replica;
 use lockgate_services::Services;
-use lockgate_services::acknowledgement::advice::{advise, auto_choices};
+use lockgate_services::acknowledgement::advice::advise;
 use lockgate_services::usage::Holders;
 use lockgate_store_bucket::requests::{RequestCount, RequestKind, RequestStats};
 use lockgate_trust::ClusterTrust;
@@ -193,7 +193,11 @@ impl ServerObserver {
             cluster: self.cluster.as_ref().map(ClusterObserver::observe).unwrap_or_default(),
             records: self.cluster.as_ref().map(ClusterObserver::records).unwrap_or_default(),
             advice: advise(&self.services).iter().map(|(topic, advice)| (topic.to_string(), advice.name())).collect(),
-            auto_choices: auto_choices(&self.services),
+            auto_choices: self
+                .services
+                .clients
+                .produce_load
+                .auto_choices(&self.services.config, &self.services.cluster.membership),
             authority_validity: self.trust.authority_validity(),
             clock_ms,
             oldest_transaction_seconds,

@@ -48,7 +48,7 @@ use lockgate_share_groups::leader::ShareLeader;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::acknowledgement::advice::ProduceLoad;
+use self::acknowledgement::ProduceLoad;
 use self::clients::fetch_sessions::FetchSessions;
 use self::clients::missing_topics::MissingTopicLog;
 use self::clients::refused_batches::RefusedBatches;

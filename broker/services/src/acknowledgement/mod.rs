@@ -4,6 +4,10 @@
 //! the disks of the journal's members have a copy. With `auto`, the leader switches between the two depending on the load.
 
 pub mod advice;
+mod auto;
+mod disk;
+mod load;
+mod prices;
 
 use std::collections::BTreeMap;
 
@@ -11,6 +15,7 @@ use lockgate_catalog::topic_config::acknowledge::{AUTO, BUCKET, JOURNAL, NAME, w
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_config::{Acknowledgement, Config};
 
+pub use self::load::{ProduceLoad, ProduceSample};
 use crate::topics::TopicError;
 
 /// The synonym under which DescribeConfigs shows the default.

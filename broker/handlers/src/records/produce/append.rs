@@ -21,7 +21,7 @@ use lockgate_log::header::is_transactional;
 use lockgate_log::store::{Offset, StoreError};
 use lockgate_log::{Acks, BadRecord, LogAppendInfo, LogError, Partition};
 use lockgate_services::Services;
-use lockgate_services::acknowledgement::advice::ProduceSample;
+use lockgate_services::acknowledgement::ProduceSample;
 use lockgate_services::clients::refused_batches::SentBatch;
 use lockgate_services::clients::zones;
 use lockgate_services::usage::Direction;

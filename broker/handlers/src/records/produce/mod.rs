@@ -32,7 +32,7 @@ use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_common::limits;
 use lockgate_log::{Acks, LogAppendInfo};
 use lockgate_services::Services;
-use lockgate_services::acknowledgement::advice::ProduceSample;
+use lockgate_services::acknowledgement::ProduceSample;
 use lockgate_services::schemas::{SchemaBatch, SchemaRefusals};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;

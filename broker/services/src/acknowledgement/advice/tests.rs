@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::Advice::{BucketCheaper, JournalCheaper, SmallBatches};
 use super::*;
+use crate::acknowledgement::{ProduceLoad, ProduceSample};
 use crate::limits::{MEASURED_CONNECTIONS, MEASURED_TOPICS};
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);

@@ -8,22 +8,32 @@
 //! `acknowledge = "auto"` are also reported to [`AutoChoices`], which picks journal or bucket for them.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lockgate_auth::Session;
 use lockgate_catalog::Topic;
+use lockgate_cluster_state::view::Membership;
+use lockgate_config::Config;
 use lockgate_log::Partition;
+use lockgate_monitoring::metrics::AutoChoice;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::Prices;
 use super::auto::AutoChoices;
+use super::prices::Prices;
+use super::{is_auto, is_journaled};
 use crate::Services;
-use crate::acknowledgement::{is_auto, is_journaled};
 use crate::limits::{MEASURED_CONNECTIONS, MEASURED_TOPICS};
 
+/// The measured average of requests in flight when an idempotent librdkafka producer is always at its limit of one.
+pub(super) const ONE_IN_FLIGHT: Range<f64> = 0.8..1.1;
+/// The same for an idempotent Java producer, whose limit is five.
+pub(super) const FIVE_IN_FLIGHT: Range<f64> = 4.0..5.5;
+/// The size of full batches with about Java's default `batch.size` (bytes). Smaller batches are not full, and can still grow.
+pub(super) const SMALL_FULL_BATCH: Range<u64> = 8 * 1024..64 * 1024;
 /// The time over which requests are measured. It is long enough that a short burst gives no advice.
 pub(super) const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -77,7 +87,7 @@ pub(super) type TopicLoads = HashMap<Uuid, TopicLoad>;
 pub struct ProduceLoad {
     intervals: Mutex<Intervals>,
     /// Empty until a topic with `acknowledge = "auto"` gets records.
-    pub(super) auto: OnceLock<Mutex<AutoChoices>>,
+    auto: OnceLock<Mutex<AutoChoices>>,
 }
 
 #[derive(Default)]
@@ -112,11 +122,27 @@ impl ProduceLoad {
         intervals.last.clone()
     }
 
+    /// Says for each of this broker's shards whether its `auto` topics use the bucket. Shards without records of such topics are left out.
+    pub fn auto_choices(&self, config: &Config, membership: &Membership) -> Vec<AutoChoice> {
+        let Some(auto) = self.auto.get() else { return Vec::new() };
+        let mut auto = auto.lock();
+        // Produce requests normally trigger the decisions. Trigger them here too, or an idle broker would report old choices.
+        auto.advance(|| Prices::current(config, membership));
+        auto.choices(|shard, epoch| membership.leader(shard).is_some_and(|leader| leader.epoch == epoch))
+    }
+
     /// Makes the decisions that are due, and returns whether the topic now uses the bucket in this shard.
-    fn choose_for_auto_topic(&self, services: &Services, shard: u32, leader_epoch: i32, topic: Uuid) -> bool {
-        let averaging_period = Duration::from_millis(services.config.cluster.auto_average_ms);
+    fn choose_for_auto_topic(
+        &self,
+        config: &Config,
+        membership: &Membership,
+        shard: u32,
+        leader_epoch: i32,
+        topic: Uuid,
+    ) -> bool {
+        let averaging_period = Duration::from_millis(config.cluster.auto_average_ms);
         let mut choices = self.auto.get_or_init(|| Mutex::new(AutoChoices::new(averaging_period))).lock();
-        choices.advance(|| Prices::current(services));
+        choices.advance(|| Prices::current(config, membership));
         choices.uses_bucket(shard, leader_epoch, topic)
     }
 }
@@ -164,7 +190,8 @@ impl ProduceSample {
             && let Some(shard) = topic.shard(partition.id().index)
             && let Some(leader) = cluster.membership.leader(shard)
         {
-            let uses_bucket = self.load.choose_for_auto_topic(services, shard, leader.epoch, topic.id);
+            let uses_bucket =
+                self.load.choose_for_auto_topic(config, &cluster.membership, shard, leader.epoch, topic.id);
             partition.bypass_journal(uses_bucket);
             self.auto_batches.push(SampledBatch { topic: topic.id, shard, bytes });
         } else if let Some(auto) = self.load.auto.get() {
