@@ -18,7 +18,7 @@ use lockgate_services::cluster::LeaderLocation;
 use lockgate_services::schemas::{
     CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC, SchemaLogError, SchemaLogRequest, SchemaLogResponse,
 };
-use lockgate_services::topics::{NewTopic, TopicError, create_topics};
+use lockgate_services::topics::{NewTopic, TopicError};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -185,7 +185,7 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
 
     let session = Session::internal("Broker:schema-registry", "broker");
     let validate_only = false;
-    for result in create_topics(services, &session, vec![topic], validate_only).await {
+    for result in services.topic_creation().create(&session, vec![topic], validate_only).await {
         result?;
     }
     Ok(())

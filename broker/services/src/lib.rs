@@ -56,10 +56,12 @@ use self::clients::registry::ClusterClients;
 use self::cluster::ClusterServices;
 use self::control::ClusterControl;
 use self::dead_letters::DeadLetters;
+use self::deleted_topics::DeletedTopics;
 use self::groups::ShareRequests;
 use self::health::{Backlogs, HealthReports, LocalStorage};
 use self::mirrors::{MirroredOffsets, MirroredTopics};
-use self::topics::FormerShards;
+use self::namespaces::NamespaceCommands;
+use self::topics::{FormerShards, TopicCreation};
 use self::transactions::{LocalMarkerWriter, ProducerIdAllocator, TransactionChecks};
 use self::usage::{EntryCounts, TrafficMeter, UnusedEntries, UsageReports};
 
@@ -167,6 +169,10 @@ impl Services {
         }
     }
 
+    pub fn deleted_topics(&self) -> DeletedTopics<'_> {
+        DeletedTopics { config: &self.config, cluster: &self.cluster, running_changes: &self.admin.running_changes }
+    }
+
     pub fn entry_counts(&self) -> EntryCounts<'_> {
         EntryCounts { cluster: &self.cluster, groups: &self.groups, transactions: &self.transactions }
     }
@@ -193,12 +199,32 @@ impl Services {
         MirroredTopics { config: &self.config, cluster: &self.cluster }
     }
 
+    pub fn namespace_commands(&self) -> NamespaceCommands<'_> {
+        NamespaceCommands {
+            config: &self.config,
+            catalog: &self.cluster.catalog,
+            schemas: &*self.schemas,
+            counts: self.entry_counts(),
+            audit: self.audit(),
+        }
+    }
+
     pub fn share_requests(&self) -> ShareRequests<'_> {
         ShareRequests {
             cluster: &self.cluster,
             groups: &self.groups,
             metrics: &self.metrics,
             dead_letters: self.dead_letters(),
+        }
+    }
+
+    pub fn topic_creation(&self) -> TopicCreation<'_> {
+        TopicCreation {
+            config: &self.config,
+            cluster: &self.cluster,
+            topic_lock: &self.admin.topic_lock,
+            former_shards: &self.admin.former_shards,
+            audit: self.audit(),
         }
     }
 

@@ -19,7 +19,7 @@ use lockgate_extensions::{
 };
 use lockgate_services::access::passwords;
 use lockgate_services::control::{ControlError, damage, invalid, restore_points, stored_logs, to_json};
-use lockgate_services::{Services, deleted_topics, mirrors, namespaces};
+use lockgate_services::{Services, mirrors, namespaces};
 
 use crate::limits::COMMAND_BYTES;
 
@@ -37,7 +37,7 @@ pub(crate) async fn respond(
     Some(match tag {
         LOGS_TAG => run(access, field, |query| stored_logs::read_page(logs, query)).await,
         MIRROR_TAG => run(access, field, |request| services.mirrors.respond(access, request)).await,
-        DELETED_TOPICS_TAG => run(access, field, |request| deleted_topics::respond(services, access, request)).await,
+        DELETED_TOPICS_TAG => run(access, field, |request| services.deleted_topics().respond(access, request)).await,
         DAMAGE_TAG => run(access, field, |request| damage::respond(services, session, request)).await,
         BACKUP_TAG => run(access, field, |request| restore_points::respond(services, session, request)).await,
         CREDENTIALS_TAG => {
@@ -48,7 +48,7 @@ pub(crate) async fn respond(
         }
         WAITING_LETTERS_TAG => run(access, field, |query| services.dead_letters().waiting(access, leases, query)).await,
         BACKLOG_TAG => run(access, field, |query| services.backlogs().respond(access, query)).await,
-        NAMESPACE_TAG => run(access, field, |request| namespaces::respond(services, access, request)).await,
+        NAMESPACE_TAG => run(access, field, |request| services.namespace_commands().respond(access, request)).await,
         IDENTITY_TAG => run(access, field, |_: IdentityQuery| ready(Ok(namespaces::identity(access)))).await,
         USAGE_TAG => run(access, field, |_: UsageQuery| services.usage_reports().of_cluster(access)).await,
         CLIENTS_TAG => {

@@ -32,7 +32,7 @@ struct ResponseContent<P> {
 }
 
 pub(crate) fn fetch_response(outcomes: Outcomes, services: &Services, context: &RequestContext) -> ShareFetchResponse {
-    let ResponseContent { topics, leaders } = by_topic(outcomes, services, context, fetched_partition);
+    let ResponseContent { topics, leaders } = by_topic(outcomes, &services.cluster, context, fetched_partition);
 
     let leaders = leaders.into_iter().map(|node| NodeEndpoint {
         node_id: node.id,
@@ -72,7 +72,7 @@ pub(crate) fn acknowledge_response(
     services: &Services,
     context: &RequestContext,
 ) -> ShareAcknowledgeResponse {
-    let ResponseContent { topics, leaders } = by_topic(outcomes, services, context, acknowledged_partition);
+    let ResponseContent { topics, leaders } = by_topic(outcomes, &services.cluster, context, acknowledged_partition);
 
     let topics = topics
         .into_iter()
@@ -101,7 +101,7 @@ fn acknowledged_partition(index: i32, outcome: Outcome, leader: LeaderHint) -> P
 /// Converts each partition's outcome with `to_response`, and groups the results by topic. Also returns the leaders that they name.
 fn by_topic<P>(
     outcomes: Outcomes,
-    services: &Services,
+    cluster: &ClusterServices,
     context: &RequestContext,
     to_response: impl Fn(i32, Outcome, LeaderHint) -> P,
 ) -> ResponseContent<P> {
@@ -111,7 +111,7 @@ fn by_topic<P>(
     for (id, outcome) in outcome_by_partition {
         let mut hint = None;
         if is_not_leader(&outcome.error) || is_not_leader(&outcome.acknowledge_error) {
-            let leader = leader_hint(&services.cluster, id).unwrap_or(UNKNOWN_LEADER);
+            let leader = leader_hint(cluster, id).unwrap_or(UNKNOWN_LEADER);
             hint = Some(leader);
             let is_known = leader.id >= 0;
             if is_known {
@@ -121,7 +121,7 @@ fn by_topic<P>(
         topics.entry(id.topic).or_default().push(to_response(id.index, outcome, hint));
     }
 
-    ResponseContent { topics, leaders: context.nodes(&services.cluster.membership, leader_ids) }
+    ResponseContent { topics, leaders: context.nodes(&cluster.membership, leader_ids) }
 }
 
 fn is_not_leader(error: &Option<ShareError>) -> bool {

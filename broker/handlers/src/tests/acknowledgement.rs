@@ -9,7 +9,7 @@ use lockgate_config::Acknowledgement::{self, Bucket, Journal};
 use lockgate_config::Config;
 use lockgate_services::acknowledgement::is_journaled;
 use lockgate_services::configs::TOPIC;
-use lockgate_services::topics::{NewTopic, create_topics};
+use lockgate_services::topics::NewTopic;
 
 use super::test_broker::TestBroker;
 
@@ -31,10 +31,12 @@ async fn broker(default: Acknowledgement, journal_folder: Option<&str>) -> TestB
 async fn choose(broker: &TestBroker, value: &'static str) -> Result<(), String> {
     let configs = [("acknowledge".to_owned(), value.to_owned())].into();
     let topic = NewTopic { name: "new".to_owned(), partitions: 1, replication_factor: -1, configs };
-    let created =
-        create_topics(&broker.services, &lockgate_auth::Session::internal("root", "clients"), vec![topic], true)
-            .await
-            .remove(0);
+    let created = broker
+        .services
+        .topic_creation()
+        .create(&lockgate_auth::Session::internal("root", "clients"), vec![topic], true)
+        .await
+        .remove(0);
     let config = AlterableConfig::default().with_name("acknowledge".into()).with_value(Some(value.into()));
     let resource = AlterConfigsResource::default().with_resource_type(TOPIC).with_resource_name("plain".into());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource.with_configs(vec![config])]);

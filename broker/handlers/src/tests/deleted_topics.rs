@@ -14,7 +14,7 @@ use lockgate_common::limits::PARTITIONS_PER_BROKER;
 use lockgate_config::Config;
 use lockgate_extensions::DELETED_TOPICS_TAG;
 use lockgate_services::deleted_topics::purge_deleted_topics;
-use lockgate_services::topics::{NewTopic, TopicError, create_topics, delete_topics};
+use lockgate_services::topics::{NewTopic, TopicError, delete_topics};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -63,7 +63,10 @@ async fn partitions_count_for_the_limit_until_they_are_purged() {
     let broker = broker_with(vec![CatalogRecord::Topic(large)]).await;
     let new = NewTopic { name: "new".to_owned(), partitions: 1, replication_factor: 1, configs: Default::default() };
     let create = async || {
-        create_topics(&broker.services, &lockgate_auth::Session::internal("root", "clients"), vec![new.clone()], true)
+        broker
+            .services
+            .topic_creation()
+            .create(&lockgate_auth::Session::internal("root", "clients"), vec![new.clone()], true)
             .await
             .remove(0)
     };

@@ -12,7 +12,7 @@ use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::acl::{AclBinding, Permission, ResourceType};
 use lockgate_catalog::namespaces::{StoredNamespace, topic_of_subject};
 use lockgate_extensions::SUBJECT_ACLS_TAG;
-use lockgate_services::topics::{NewTopic, create_topics};
+use lockgate_services::topics::NewTopic;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
@@ -181,8 +181,13 @@ async fn existing_topic_may_only_move_towards_the_rules() {
     let broker = with_namespaces(&[]).await;
     let configs = |retention: &str| [("retention.ms".to_owned(), retention.to_owned())].into();
     let wanted = NewTopic { name: "or-a".into(), partitions: 1, replication_factor: 1, configs: configs("-1") };
-    let topic =
-        create_topics(&broker.services, &session("root", ""), vec![wanted], false).await.remove(0).expect("created");
+    let topic = broker
+        .services
+        .topic_creation()
+        .create(&session("root", ""), vec![wanted], false)
+        .await
+        .remove(0)
+        .expect("created");
     let rules = json!({"retention.ms": {"min": 10, "max": 100}, "cleanup.policy": {"one_of": ["compact"]}});
     store(&broker, &json!({"prefix": "or-", "topics": {"configs": rules}})).await;
     for (before, after, is_allowed) in [

@@ -65,7 +65,7 @@ impl RequestHandler for CreateTopicsRequest {
             &mut results,
         );
 
-        let outcomes = topics::create_topics(services, &context.session, new_topics, request.validate_only).await;
+        let outcomes = services.topic_creation().create(&context.session, new_topics, request.validate_only).await;
         for (QuotaCharge { name, partitions }, outcome) in charges.into_iter().zip(outcomes) {
             results.push(match outcome {
                 Ok(topic) => {

@@ -190,7 +190,7 @@ impl TopicDescriber<'_> {
         });
         let validate_only = false;
         let results =
-            topics::create_topics(self.services, &self.context.session, new_topics.collect(), validate_only).await;
+            self.services.topic_creation().create(&self.context.session, new_topics.collect(), validate_only).await;
 
         let responses = allowed_names.into_iter().zip(results).map(|(name, result)| match result {
             Ok(topic) => self.describe_topic(&topic),

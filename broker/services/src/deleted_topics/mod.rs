@@ -8,8 +8,11 @@
 
 mod expiry;
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
@@ -17,14 +20,15 @@ use lockgate_catalog::retained::RetainedTopic;
 use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord, Topic, TopicName};
 use lockgate_config::Config;
 use lockgate_extensions::{DeletedTopicStatus, DeletedTopicsRequest};
+use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 pub use self::expiry::purge_deleted_topics;
 use crate::cluster::ClusterServices;
+use crate::configs;
 use crate::control::{ControlError, invalid};
 use crate::namespaces::CheckStage;
 use crate::topics::{self, TopicError};
-use crate::{Services, configs};
 
 /// An action on a deleted topic that has to be authorized.
 #[derive(Clone, Copy)]
@@ -33,25 +37,92 @@ enum Action<'a> {
     Purge,
 }
 
-/// Carries out the request, and returns the topics that it concerned.
-pub async fn respond(
-    services: &Services,
-    access: &Access,
-    request: DeletedTopicsRequest,
-) -> Result<Vec<DeletedTopicStatus>, ControlError> {
-    let is_listed_by_reader =
-        matches!(request, DeletedTopicsRequest::List) && access.allows_on_cluster(Operation::Describe);
-    if !is_listed_by_reader && !access.allows_on_cluster_or_owns(Operation::Alter) {
-        let needed = if matches!(request, DeletedTopicsRequest::List) { Operation::Describe } else { Operation::Alter };
-        let reason = access.session().missing_right_on_cluster(needed);
-        return Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason });
+/// Carries out the requests about deleted topics.
+#[derive(Clone, Copy)]
+pub struct DeletedTopics<'a> {
+    pub(crate) config: &'a Arc<Config>,
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) running_changes: &'a TaskTracker,
+}
+
+impl<'a> DeletedTopics<'a> {
+    /// Carries out the request, and returns the topics that it concerned.
+    pub fn respond(
+        self,
+        access: &'a Access,
+        request: DeletedTopicsRequest,
+    ) -> BoxFuture<'a, Result<Vec<DeletedTopicStatus>, ControlError>> {
+        Box::pin(async move {
+            let is_listed_by_reader =
+                matches!(request, DeletedTopicsRequest::List) && access.allows_on_cluster(Operation::Describe);
+            if !is_listed_by_reader && !access.allows_on_cluster_or_owns(Operation::Alter) {
+                let needed =
+                    if matches!(request, DeletedTopicsRequest::List) { Operation::Describe } else { Operation::Alter };
+                let reason = access.session().missing_right_on_cluster(needed);
+                return Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason });
+            }
+
+            Ok(match request {
+                DeletedTopicsRequest::List => list(&self.cluster.catalog, access),
+                DeletedTopicsRequest::Restore { id, name } => vec![self.restore(access, &id, name.as_deref()).await?],
+                DeletedTopicsRequest::Purge { id } => vec![self.purge(access, &id).await?],
+            })
+        })
     }
 
-    Ok(match request {
-        DeletedTopicsRequest::List => list(&services.cluster.catalog, access),
-        DeletedTopicsRequest::Restore { id, name } => vec![restore(services, access, &id, name.as_deref()).await?],
-        DeletedTopicsRequest::Purge { id } => vec![purge(services, access, &id).await?],
-    })
+    async fn purge(&self, access: &Access, id: &str) -> Result<DeletedTopicStatus, ControlError> {
+        let id = parse_id(id)?;
+        let name = authorize(access, access.image(), id, Action::Purge)?.topic.name.clone();
+
+        let cluster = self.cluster.clone();
+        let access = access.clone();
+        self.run_to_completion(async move {
+            // The authorization holds for this name only. Meanwhile, the topic may have been restored under another one and deleted again.
+            let entry = expiry::purge(&cluster, id, "request", |retained| retained.topic.name == name).await?;
+            let purged_topic = status(&entry);
+            let resource = format!("Topic:{} with id {}", purged_topic.name, purged_topic.id);
+            access.audit().log_change(access.session(), "PurgeTopic", &resource);
+            Ok(purged_topic)
+        })
+        .await
+    }
+
+    async fn restore(
+        &self,
+        access: &Access,
+        id: &str,
+        new_name: Option<&str>,
+    ) -> Result<DeletedTopicStatus, ControlError> {
+        let id = parse_id(id)?;
+        let new_name = new_name.map(TopicName::parse).transpose().map_err(TopicError::from)?;
+
+        let image = self.cluster.catalog.image();
+        let deleted_topic = &authorize(access, &image, id, Action::Restore { new_name: new_name.as_ref() })?.topic;
+        if let Some(new_name) = &new_name
+            && *new_name != deleted_topic.name
+        {
+            // The topic has to meet the limits and rules of its new name's namespace.
+            let renamed_topic = Topic { name: new_name.clone(), ..Topic::clone(deleted_topic) };
+            let mut admission = topics::TopicAdmission::new(self.config, self.cluster, &image, CheckStage::Final);
+            admission.admit_renamed(&renamed_topic, deleted_topic.name.as_str())?;
+        }
+
+        let cluster = self.cluster.clone();
+        let access = access.clone();
+        let config = self.config.clone();
+        self.run_to_completion(async move { restore_and_audit(&cluster, &config, &access, id, new_name).await }).await
+    }
+
+    /// Completes a change and its audit entry even if the client disconnects.
+    async fn run_to_completion(
+        &self,
+        change: impl Future<Output = Result<DeletedTopicStatus, ControlError>> + Send + 'static,
+    ) -> Result<DeletedTopicStatus, ControlError> {
+        self.running_changes.spawn(change).await.unwrap_or_else(|error| {
+            let reason = format!("outcome unknown ({error}); check before retrying");
+            Err(ControlError { code: ResponseError::UnknownServerError, reason })
+        })
+    }
 }
 
 fn list(catalog: &Catalog, access: &Access) -> Vec<DeletedTopicStatus> {
@@ -65,49 +136,6 @@ fn list(catalog: &Catalog, access: &Access) -> Vec<DeletedTopicStatus> {
     });
     statuses.sort_by(|a, b| a.name.cmp(&b.name).then(a.deleted_ms.cmp(&b.deleted_ms)));
     statuses
-}
-
-async fn purge(services: &Services, access: &Access, id: &str) -> Result<DeletedTopicStatus, ControlError> {
-    let id = parse_id(id)?;
-    let name = authorize(access, access.image(), id, Action::Purge)?.topic.name.clone();
-
-    let cluster = services.cluster.clone();
-    let access = access.clone();
-    finish(services, async move {
-        // The authorization holds for this name only. Meanwhile, the topic may have been restored under another one and deleted again.
-        let entry = expiry::purge(&cluster, id, "request", |retained| retained.topic.name == name).await?;
-        let purged_topic = status(&entry);
-        let resource = format!("Topic:{} with id {}", purged_topic.name, purged_topic.id);
-        access.audit().log_change(access.session(), "PurgeTopic", &resource);
-        Ok(purged_topic)
-    })
-    .await
-}
-
-async fn restore(
-    services: &Services,
-    access: &Access,
-    id: &str,
-    new_name: Option<&str>,
-) -> Result<DeletedTopicStatus, ControlError> {
-    let id = parse_id(id)?;
-    let new_name = new_name.map(TopicName::parse).transpose().map_err(TopicError::from)?;
-
-    let image = services.cluster.catalog.image();
-    let deleted_topic = &authorize(access, &image, id, Action::Restore { new_name: new_name.as_ref() })?.topic;
-    if let Some(new_name) = &new_name
-        && *new_name != deleted_topic.name
-    {
-        // The topic has to meet the limits and rules of its new name's namespace.
-        let renamed_topic = Topic { name: new_name.clone(), ..Topic::clone(deleted_topic) };
-        let mut admission = topics::TopicAdmission::new(&services.config, &services.cluster, &image, CheckStage::Final);
-        admission.admit_renamed(&renamed_topic, deleted_topic.name.as_str())?;
-    }
-
-    let cluster = services.cluster.clone();
-    let access = access.clone();
-    let config = services.config.clone();
-    finish(services, async move { restore_and_audit(&cluster, &config, &access, id, new_name).await }).await
 }
 
 /// Puts the topic back into the catalog, under its old name unless there is a `new_name`.
@@ -183,17 +211,6 @@ fn check_owner_rights(
         Action::Purge if !may_purge => Err("a purge in a namespace without owners_may_purge"),
         Action::Restore { .. } | Action::Purge => Ok(()),
     }
-}
-
-/// Completes a change and its audit entry even if the client disconnects.
-async fn finish(
-    services: &Services,
-    change: impl Future<Output = Result<DeletedTopicStatus, ControlError>> + Send + 'static,
-) -> Result<DeletedTopicStatus, ControlError> {
-    services.admin.running_changes.spawn(change).await.unwrap_or_else(|error| {
-        let reason = format!("outcome unknown ({error}); check before retrying");
-        Err(ControlError { code: ResponseError::UnknownServerError, reason })
-    })
 }
 
 fn find(image: &CatalogImage, id: Uuid) -> Result<&RetainedTopic, ControlError> {

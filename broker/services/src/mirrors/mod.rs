@@ -51,7 +51,7 @@ pub async fn create_mirrored_topics(
     let mirror_name = new_topics.first().map_or("", |(_, origin)| &origin.mirror_name);
     let session = mirror_session(mirror_name);
     let topics_with_origins = new_topics.into_iter().map(|(topic, origin)| (topic, Some(origin))).collect();
-    topics::create_with_origins(services, &session, topics_with_origins, validate_only).await
+    services.topic_creation().create_with_origins(&session, topics_with_origins, validate_only).await
 }
 
 /// Adds partitions to a mirrored topic, up to `count`.

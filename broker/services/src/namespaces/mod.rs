@@ -11,17 +11,20 @@ mod patterns;
 mod rules;
 mod validate;
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
+use lockgate_auth::audit::AuditLog;
 use lockgate_auth::{Access, Proof};
 use lockgate_catalog::acl::{AclBinding, Operation};
 use lockgate_catalog::namespaces::{Namespaces, StoredNamespace};
-use lockgate_catalog::{CatalogImage, CatalogRecord};
+use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord};
 use lockgate_config::Config;
 use lockgate_extensions::{Identity, Namespace, NamespaceRequest, NamespaceStatus};
 
 pub(crate) use self::rules::{CheckStage, Rules, check_new_defaults, enforce};
-use crate::Services;
 use crate::control::ControlError;
+use crate::schemas::SchemaService;
+use crate::usage::EntryCounts;
 
 /// A list in a response has at most this many lines. The others are only counted.
 const LISTED_LINES: usize = 1_000;
@@ -70,36 +73,185 @@ struct Changed {
     after: Option<StoredNamespace>,
 }
 
-pub async fn respond(
-    services: &Services,
-    access: &Access,
-    request: NamespaceRequest,
-) -> Result<Vec<NamespaceStatus>, ControlError> {
-    let (change, dry_run) = match request {
-        NamespaceRequest::List { prefix, with_violations } => return list(services, access, prefix, with_violations),
-        NamespaceRequest::Create { namespace, dry_run } => (Change::Create(namespace), dry_run),
-        NamespaceRequest::Update { namespace, dry_run } => (Change::Update(namespace), dry_run),
-        NamespaceRequest::Delete { prefix, dry_run } => (Change::Delete { prefix }, dry_run),
-    };
+/// Carries out the requests about namespaces.
+#[derive(Clone, Copy)]
+pub struct NamespaceCommands<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) schemas: &'a dyn SchemaService,
+    pub(crate) counts: EntryCounts<'a>,
+    pub(crate) audit: &'a AuditLog,
+}
 
-    let Changed { before, after } = if dry_run {
-        dry_run::authorize(access)?;
-        let (_records, outcome) = decide(&services.config, &services.cluster.catalog.image(), &change)?;
-        if let Some(namespace) = &outcome.after {
-            dry_run::authorize_contents(&*services.schemas, access, namespace)?;
+impl<'a> NamespaceCommands<'a> {
+    pub fn respond(
+        self,
+        access: &'a Access,
+        request: NamespaceRequest,
+    ) -> BoxFuture<'a, Result<Vec<NamespaceStatus>, ControlError>> {
+        Box::pin(async move {
+            let (change, dry_run) = match request {
+                NamespaceRequest::List { prefix, with_violations } => {
+                    return self.list(access, prefix, with_violations);
+                }
+                NamespaceRequest::Create { namespace, dry_run } => (Change::Create(namespace), dry_run),
+                NamespaceRequest::Update { namespace, dry_run } => (Change::Update(namespace), dry_run),
+                NamespaceRequest::Delete { prefix, dry_run } => (Change::Delete { prefix }, dry_run),
+            };
+
+            let Changed { before, after } = if dry_run {
+                dry_run::authorize(access)?;
+                let (_records, outcome) = decide(self.config, &self.catalog.image(), &change)?;
+                if let Some(namespace) = &outcome.after {
+                    dry_run::authorize_contents(self.schemas, access, namespace)?;
+                }
+                outcome
+            } else {
+                self.store_and_audit(access, &change).await?
+            };
+
+            let image = self.catalog.image();
+            Ok(match (before, after) {
+                (None, Some(after)) => vec![self.status_after_create(&image, &after).await],
+                (Some(before), Some(after)) => vec![self.status_after_update(&image, &before, &after)],
+                (Some(before), None) => vec![status_after_delete(&image, &before)],
+                (None, None) => Vec::new(),
+            })
+        })
+    }
+
+    async fn status_after_create(&self, image: &CatalogImage, namespace: &StoredNamespace) -> NamespaceStatus {
+        let mut status = self.status_with_warnings(image, namespace);
+        status.taken_over = self.taken_over(image, namespace).await;
+        status
+    }
+
+    fn status_after_update(
+        &self,
+        image: &CatalogImage,
+        before: &StoredNamespace,
+        after: &StoredNamespace,
+    ) -> NamespaceStatus {
+        let mut status = self.status_with_warnings(image, after);
+        let has_lost_owner = !before.spec.owners.is_subset(&after.spec.owners);
+        if has_lost_owner {
+            // The ACLs that the former owner created stay in force. ACLs do not record their creator, so list all for review.
+            status.remaining_acls = acls_inside(image, after);
         }
-        outcome
-    } else {
-        store_and_audit(services, access, &change).await?
-    };
+        status
+    }
 
-    let image = services.cluster.catalog.image();
-    Ok(match (before, after) {
-        (None, Some(after)) => vec![status_after_create(services, &image, &after).await],
-        (Some(before), Some(after)) => vec![status_after_update(services, &image, &before, &after)],
-        (Some(before), None) => vec![status_after_delete(&image, &before)],
-        (None, None) => Vec::new(),
-    })
+    /// The status with the namespace's violations, and with warnings about its rules and its unknown owners.
+    fn status_with_warnings(&self, image: &CatalogImage, namespace: &StoredNamespace) -> NamespaceStatus {
+        let mut status =
+            NamespaceStatus { violations: self.violations(image, namespace, LISTED_LINES), ..status(namespace) };
+        status.warnings = Rules::new(namespace).warnings(&image.config_defaults(&self.config.topic_defaults));
+        for owner in &namespace.spec.owners {
+            if !validate::is_known_owner(self.config, image, owner) {
+                status.warnings.push(format!("owner {owner} does not exist yet, unless it logs in without a password"));
+            }
+        }
+        status
+    }
+
+    async fn store_and_audit(&self, access: &Access, change: &Change) -> Result<Changed, ControlError> {
+        let entry = self.audit.begin(access.session(), change.audit_operation(), change.audit_resource());
+        let result = self.store(change).await;
+        entry.end(result.as_ref().err().map(|error| error.code));
+        let outcome = result?;
+
+        for difference in audit::differences(&outcome) {
+            let resource = format!("Namespace:{} {difference}", change.prefix());
+            self.audit.log_change(access.session(), change.audit_operation(), &resource);
+        }
+        Ok(outcome)
+    }
+
+    async fn store(&self, change: &Change) -> Result<Changed, ControlError> {
+        Ok(self.catalog.change(|image| decide(self.config, image, change)).await?)
+    }
+
+    fn list(
+        &self,
+        access: &Access,
+        prefix: Option<String>,
+        with_violations: bool,
+    ) -> Result<Vec<NamespaceStatus>, ControlError> {
+        let image = access.image();
+        let sees_all = access.allows_on_cluster(Operation::Describe);
+        let listed_namespaces = if prefix.is_some() { 1 } else { image.namespaces.iter().len().max(1) };
+        let max_lines = LISTED_LINES.min(LISTED_VIOLATIONS / listed_namespaces);
+
+        let mut statuses = Vec::new();
+        for namespace in image.namespaces.iter() {
+            let is_visible = sees_all || access.owns(namespace);
+            if is_visible && prefix.as_ref().is_none_or(|prefix| namespace.spec.prefix == *prefix) {
+                let violations =
+                    if with_violations { self.violations(image, namespace, max_lines) } else { Vec::new() };
+                statuses.push(NamespaceStatus { violations, ..status(namespace) });
+            }
+        }
+
+        if statuses.is_empty() {
+            // An owner gets the same error for a missing namespace as for that of another owner.
+            if !sees_all {
+                return Err(crate::usage::denial(access, "namespaces"));
+            }
+            if let Some(prefix) = prefix {
+                return Err(not_found(&prefix));
+            }
+        }
+        Ok(statuses)
+    }
+
+    fn violations(&self, image: &CatalogImage, namespace: &StoredNamespace, max_lines: usize) -> Vec<String> {
+        let rules = Rules::new(namespace);
+        let defaults = image.config_defaults(&self.config.topic_defaults);
+
+        let namespaces = alone(namespace);
+        let acl_count = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some()).count();
+        let exceeded_limits = self
+            .counts
+            .namespace_limits(namespace, namespace.partitions(image), acl_count as u64)
+            .into_iter()
+            .filter(|limit| limit.max.is_some_and(|max| limit.used > max))
+            .map(|limit| format!("{}: {}", limit.name, limit.text()));
+        let broken_rules =
+            namespace.topics(image).flat_map(|topic| rules.of_topic(topic.name.as_str(), &topic.configs, &defaults));
+        limited(exceeded_limits.chain(broken_rules), max_lines)
+    }
+
+    /// Lists the existing resources inside a new namespace, which come under the control of its owners.
+    async fn taken_over(&self, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
+        let (subjects, outside_references) = self.schemas.contents_of(&alone(namespace));
+        let counts = self.counts.count_prefix(&namespace.spec.prefix).await;
+        let topics = namespace.topics(image).map(|topic| topic.name.to_string()).collect();
+
+        let mut lines = Vec::new();
+        for (kind, names) in [
+            ("topics", topics),
+            ("deleted topics", namespace.deleted_topics(image).map(|topic| topic.name.to_string()).collect()),
+            ("subjects", subjects),
+            ("references to subjects outside, for which readers now need rights of their own", outside_references),
+        ] {
+            if !names.is_empty() {
+                lines.push(names_line(kind, &names));
+            }
+        }
+
+        for (kind, count) in [("groups", counts.groups), ("transactional ids", counts.transactional_ids)] {
+            if count > 0 {
+                lines.push(format!("{kind} ({count})"));
+            }
+        }
+        for broker in counts.missing_brokers {
+            lines.push(format!("groups and transactional ids are not counted at {broker}"));
+        }
+        for acl in acls_inside(image, namespace) {
+            lines.push(format!("ACL: {acl}"));
+        }
+        lines
+    }
 }
 
 /// The most bytes that the statuses in the response to a request have.
@@ -115,68 +267,12 @@ pub fn status_bytes(image: &CatalogImage, request: &NamespaceRequest) -> usize {
     }
 }
 
-async fn status_after_create(
-    services: &Services,
-    image: &CatalogImage,
-    namespace: &StoredNamespace,
-) -> NamespaceStatus {
-    let mut status = status_with_warnings(services, image, namespace);
-    status.taken_over = taken_over(services, image, namespace).await;
-    status
-}
-
-fn status_after_update(
-    services: &Services,
-    image: &CatalogImage,
-    before: &StoredNamespace,
-    after: &StoredNamespace,
-) -> NamespaceStatus {
-    let mut status = status_with_warnings(services, image, after);
-    let has_lost_owner = !before.spec.owners.is_subset(&after.spec.owners);
-    if has_lost_owner {
-        // The ACLs that the former owner created stay in force. ACLs do not record their creator, so list all for review.
-        status.remaining_acls = acls_inside(image, after);
-    }
-    status
-}
-
 fn status_after_delete(image: &CatalogImage, namespace: &StoredNamespace) -> NamespaceStatus {
     NamespaceStatus { remaining_acls: acls_inside(image, namespace), ..status(namespace) }
 }
 
-/// The status with the namespace's violations, and with warnings about its rules and its unknown owners.
-fn status_with_warnings(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> NamespaceStatus {
-    let mut status =
-        NamespaceStatus { violations: violations(services, image, namespace, LISTED_LINES), ..status(namespace) };
-    status.warnings = Rules::new(namespace).warnings(&services.topic_defaults(image));
-    for owner in &namespace.spec.owners {
-        if !validate::is_known_owner(&services.config, image, owner) {
-            status.warnings.push(format!("owner {owner} does not exist yet, unless it logs in without a password"));
-        }
-    }
-    status
-}
-
 fn rules_text(namespace: &Namespace) -> serde_json::Value {
     serde_json::json!({"report_only": namespace.report_only, "limits": namespace.limits, "topics": namespace.topics})
-}
-
-async fn store_and_audit(services: &Services, access: &Access, change: &Change) -> Result<Changed, ControlError> {
-    let entry = services.audit().begin(access.session(), change.audit_operation(), change.audit_resource());
-    let result = store(services, change).await;
-    entry.end(result.as_ref().err().map(|error| error.code));
-    let outcome = result?;
-
-    for difference in audit::differences(&outcome) {
-        let resource = format!("Namespace:{} {difference}", change.prefix());
-        services.audit().log_change(access.session(), change.audit_operation(), &resource);
-    }
-    Ok(outcome)
-}
-
-async fn store(services: &Services, change: &Change) -> Result<Changed, ControlError> {
-    let catalog = &services.cluster.catalog;
-    Ok(catalog.change(|image| decide(&services.config, image, change)).await?)
 }
 
 /// Validates the change, and returns its catalog records and its outcome. Stores nothing.
@@ -211,39 +307,6 @@ fn decide(
 
 fn not_found(prefix: &str) -> ControlError {
     ControlError { code: ResponseError::ResourceNotFound, reason: format!("namespace '{prefix}' does not exist") }
-}
-
-fn list(
-    services: &Services,
-    access: &Access,
-    prefix: Option<String>,
-    with_violations: bool,
-) -> Result<Vec<NamespaceStatus>, ControlError> {
-    let image = access.image();
-    let sees_all = access.allows_on_cluster(Operation::Describe);
-    let listed_namespaces = if prefix.is_some() { 1 } else { image.namespaces.iter().len().max(1) };
-    let max_lines = LISTED_LINES.min(LISTED_VIOLATIONS / listed_namespaces);
-
-    let mut statuses = Vec::new();
-    for namespace in image.namespaces.iter() {
-        let is_visible = sees_all || access.owns(namespace);
-        if is_visible && prefix.as_ref().is_none_or(|prefix| namespace.spec.prefix == *prefix) {
-            let violations =
-                if with_violations { violations(services, image, namespace, max_lines) } else { Vec::new() };
-            statuses.push(NamespaceStatus { violations, ..status(namespace) });
-        }
-    }
-
-    if statuses.is_empty() {
-        // An owner gets the same error for a missing namespace as for that of another owner.
-        if !sees_all {
-            return Err(crate::usage::denial(access, "namespaces"));
-        }
-        if let Some(prefix) = prefix {
-            return Err(not_found(&prefix));
-        }
-    }
-    Ok(statuses)
 }
 
 fn status(StoredNamespace { spec, dead_letter_prefix, owners_may_purge }: &StoredNamespace) -> NamespaceStatus {
@@ -281,55 +344,6 @@ fn acls_inside(image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String>
     let namespaces = alone(namespace);
     let acls = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some());
     limited(acls.map(|acl| AclBinding::to_string(acl)), LISTED_LINES)
-}
-
-fn violations(services: &Services, image: &CatalogImage, namespace: &StoredNamespace, max_lines: usize) -> Vec<String> {
-    let rules = Rules::new(namespace);
-    let defaults = services.topic_defaults(image);
-
-    let namespaces = alone(namespace);
-    let acl_count = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some()).count();
-    let exceeded_limits = services
-        .entry_counts()
-        .namespace_limits(namespace, namespace.partitions(image), acl_count as u64)
-        .into_iter()
-        .filter(|limit| limit.max.is_some_and(|max| limit.used > max))
-        .map(|limit| format!("{}: {}", limit.name, limit.text()));
-    let broken_rules =
-        namespace.topics(image).flat_map(|topic| rules.of_topic(topic.name.as_str(), &topic.configs, &defaults));
-    limited(exceeded_limits.chain(broken_rules), max_lines)
-}
-
-/// Lists the existing resources inside a new namespace, which come under the control of its owners.
-async fn taken_over(services: &Services, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
-    let (subjects, outside_references) = services.schemas.contents_of(&alone(namespace));
-    let counts = services.entry_counts().count_prefix(&namespace.spec.prefix).await;
-    let topics = namespace.topics(image).map(|topic| topic.name.to_string()).collect();
-
-    let mut lines = Vec::new();
-    for (kind, names) in [
-        ("topics", topics),
-        ("deleted topics", namespace.deleted_topics(image).map(|topic| topic.name.to_string()).collect()),
-        ("subjects", subjects),
-        ("references to subjects outside, for which readers now need rights of their own", outside_references),
-    ] {
-        if !names.is_empty() {
-            lines.push(names_line(kind, &names));
-        }
-    }
-
-    for (kind, count) in [("groups", counts.groups), ("transactional ids", counts.transactional_ids)] {
-        if count > 0 {
-            lines.push(format!("{kind} ({count})"));
-        }
-    }
-    for broker in counts.missing_brokers {
-        lines.push(format!("groups and transactional ids are not counted at {broker}"));
-    }
-    for acl in acls_inside(image, namespace) {
-        lines.push(format!("ACL: {acl}"));
-    }
-    lines
 }
 
 /// Returns a line such as `topics (2): a, b`, with at most [`NAMES_IN_LINE`] names.

@@ -12,21 +12,25 @@ use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use lockgate_auth::Session;
+use lockgate_auth::audit::AuditLog;
 use lockgate_catalog::mirrors::TopicMirror;
 use lockgate_catalog::topic_config;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic, TopicName};
 use lockgate_config::Config;
 use lockgate_log::LogError;
+use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use super::{
-    FIRST_PARTITION, NewTopic, TopicAdmission, TopicError, assign_shards, check_topic_partitions, delete_partitions,
-    is_internal, lock_topic_changes, partitions_from, wait_for_own_partitions,
+    FIRST_PARTITION, FormerShards, NewTopic, TopicAdmission, TopicError, assign_shards, check_topic_partitions,
+    delete_partitions, is_internal, lock_topic_changes, partitions_from, wait_for_own_partitions,
 };
+use crate::acknowledgement;
+use crate::cluster::ClusterServices;
 use crate::namespaces::CheckStage;
-use crate::{Services, acknowledgement};
 
 /// Kafka's values for "let the broker choose".
 const DEFAULT_PARTITIONS: i32 = -1;
@@ -39,178 +43,217 @@ struct PartitionFailure {
     error: LogError,
 }
 
-/// Creates topics for a session, with audit entries. An error of one topic does not affect the others.
-pub async fn create_topics(
-    services: &Services,
-    session: &Session,
-    new_topics: Vec<NewTopic>,
-    validate_only: bool,
-) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let without_origins = new_topics.into_iter().map(|topic| (topic, None)).collect();
-    create_with_origins(services, session, without_origins, validate_only).await
+/// Creates topics, for clients and for the broker itself.
+#[derive(Clone, Copy)]
+pub struct TopicCreation<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) cluster: &'a ClusterServices,
+    pub(crate) topic_lock: &'a Mutex<()>,
+    pub(crate) former_shards: &'a FormerShards,
+    pub(crate) audit: &'a AuditLog,
 }
 
-/// Like [`create_topics`]. A topic has an *origin* if a *mirror* fills it with the records of another cluster.
-pub(crate) async fn create_with_origins(
-    services: &Services,
-    session: &Session,
-    new_topics: Vec<(NewTopic, Option<TopicMirror>)>,
-    validate_only: bool,
-) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let names: Vec<_> = new_topics.iter().map(|(topic, _)| topic.name.clone()).collect();
-    let results = create(services, session.principal.as_str(), new_topics, validate_only).await;
-    if validate_only {
-        return results;
+impl<'a> TopicCreation<'a> {
+    /// Creates topics for a session, with audit entries. An error of one topic does not affect the others.
+    pub fn create(
+        self,
+        session: &'a Session,
+        new_topics: Vec<NewTopic>,
+        validate_only: bool,
+    ) -> BoxFuture<'a, Vec<Result<Arc<Topic>, TopicError>>> {
+        Box::pin(async move {
+            let without_origins = new_topics.into_iter().map(|topic| (topic, None)).collect();
+            self.create_with_origins(session, without_origins, validate_only).await
+        })
     }
 
-    for (name, result) in names.iter().zip(&results) {
-        let resource = match result {
-            Ok(topic) => format!("Topic:{name} partitions={} configs={:?}", topic.partitions, topic.configs),
-            Err(_) => format!("Topic:{name}"),
-        };
-        services.audit().log_result(session, "CreateTopics", &resource, result.as_ref().err().map(TopicError::code));
-    }
-    results
-}
+    /// Like [`Self::create`]. A topic has an *origin* if a *mirror* fills it with the records of another cluster.
+    pub(crate) async fn create_with_origins(
+        &self,
+        session: &Session,
+        new_topics: Vec<(NewTopic, Option<TopicMirror>)>,
+        validate_only: bool,
+    ) -> Vec<Result<Arc<Topic>, TopicError>> {
+        let names: Vec<_> = new_topics.iter().map(|(topic, _)| topic.name.clone()).collect();
+        let results = self.validate_and_store(session.principal.as_str(), new_topics, validate_only).await;
+        if validate_only {
+            return results;
+        }
 
-/// `holder` is the principal against whose share of the partition limit the topics count.
-async fn create(
-    services: &Services,
-    holder: &str,
-    new_topics: Vec<(NewTopic, Option<TopicMirror>)>,
-    validate_only: bool,
-) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let _lock = lock_topic_changes(services).await;
-    let mut topics = validate_topics(services, holder, new_topics);
-    if validate_only {
-        return topics;
-    }
-
-    if services.cluster.membership.is_single_broker() {
-        create_on_disk(services, &mut topics).await;
-        record_topics(services, topics).await
-    } else {
-        let results = record_topics(services, topics).await;
-        wait_for_own_partitions(&services.cluster, results.iter().flatten()).await;
+        for (name, result) in names.iter().zip(&results) {
+            let resource = match result {
+                Ok(topic) => format!("Topic:{name} partitions={} configs={:?}", topic.partitions, topic.configs),
+                Err(_) => format!("Topic:{name}"),
+            };
+            self.audit.log_result(session, "CreateTopics", &resource, result.as_ref().err().map(TopicError::code));
+        }
         results
     }
-}
 
-/// Creates the partitions of a single broker. If one fails, its topic is replaced with the error and loses all its partitions.
-async fn create_on_disk(services: &Services, topics: &mut [Result<Arc<Topic>, TopicError>]) {
-    for PartitionFailure { topic_position, error } in create_partitions(services, topics).await {
-        // Several partitions of a topic may fail. Only the first failure finds the topic here, and cleans up.
-        if let Ok(topic) = &topics[topic_position] {
-            delete_partitions(&services.cluster, topic, FIRST_PARTITION).await;
-        }
-        topics[topic_position] = Err(TopicError::Log(error));
-    }
-}
-
-/// Validates each topic as if the previous ones existed.
-fn validate_topics(
-    services: &Services,
-    holder: &str,
-    new_topics: Vec<(NewTopic, Option<TopicMirror>)>,
-) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let stored_image = services.cluster.catalog.image();
-    // This working copy also gets the topics that have passed so far.
-    let mut image = CatalogImage::clone(&stored_image);
-    let mut admission =
-        TopicAdmission::new(&services.config, &services.cluster, &stored_image, CheckStage::Preliminary);
-    let mut collision_keys = CollisionKeys::new(&image, new_topics.iter().map(|(topic, _)| topic.name.as_str()));
-
-    let mut topics = Vec::with_capacity(new_topics.len());
-    for (new_topic, origin) in new_topics {
-        let result =
-            validate_topic(&services.config, &image, &collision_keys, new_topic, origin).and_then(|mut topic| {
-                topic.holder = Some(holder.into());
-                admission.admit_topic(&topic)?;
-                topic.shards = choose_shards(services, &image, &topic)?;
-                Ok(Arc::new(topic))
-            });
-
-        if let Ok(topic) = &result {
-            collision_keys.add(&topic.name);
-            image.apply(&CatalogRecord::Topic(Topic::clone(topic)));
-        }
-        topics.push(result);
-    }
-    topics
-}
-
-/// Chooses a shard for each partition. A recreated topic first gets the shards of its deleted predecessor.
-fn choose_shards(services: &Services, image: &CatalogImage, topic: &Topic) -> Result<Vec<u32>, TopicError> {
-    let former_shards = services.admin.former_shards.get(&topic.name, topic.partitions);
-    let further_partitions = topic.partitions - former_shards.len() as i32;
-    let new_shards = assign_shards(&services.config, &services.cluster, image, &former_shards, further_partitions)?;
-    Ok([former_shards, new_shards].concat())
-}
-
-/// Adds the valid topics to the catalog in one change. If that change refuses a topic, a single broker deletes its partitions again.
-async fn record_topics(
-    services: &Services,
-    mut topics: Vec<Result<Arc<Topic>, TopicError>>,
-) -> Vec<Result<Arc<Topic>, TopicError>> {
-    let valid_topics: Vec<_> = topics.iter().flatten().cloned().collect();
-    let change =
-        services.cluster.catalog.change(|image| Ok::<_, Infallible>(decide_records(services, image, &valid_topics)));
-    let errors_by_id = match change.await {
-        Ok(errors_by_id) => errors_by_id,
-        // The topics may have been stored despite the error, so their partitions stay. If not, the next start deals with them.
-        Err(ChangeError::Catalog(error)) => {
-            for result in topics.iter_mut().filter(|result| result.is_ok()) {
-                *result = Err(TopicError::Catalog(error.clone()));
-            }
+    /// `holder` is the principal against whose share of the partition limit the topics count.
+    async fn validate_and_store(
+        &self,
+        holder: &str,
+        new_topics: Vec<(NewTopic, Option<TopicMirror>)>,
+        validate_only: bool,
+    ) -> Vec<Result<Arc<Topic>, TopicError>> {
+        let _lock = lock_topic_changes(self.cluster, self.topic_lock).await;
+        let mut topics = self.validate_topics(holder, new_topics);
+        if validate_only {
             return topics;
         }
-    };
 
-    undo_refused(services, &mut topics, errors_by_id).await;
-    for topic in topics.iter().flatten() {
-        for (name, value) in &topic.configs {
-            crate::configs::warn_of_tiered_storage(&services.cluster, topic.name.as_str(), name, value);
-        }
-    }
-    topics
-}
-
-/// Replaces the topics that the catalog change has refused with their errors. A single broker deletes their partitions.
-async fn undo_refused(
-    services: &Services,
-    topics: &mut [Result<Arc<Topic>, TopicError>],
-    mut errors_by_id: HashMap<Uuid, TopicError>,
-) {
-    for result in topics {
-        let Ok(topic) = result else { continue };
-        let Some(error) = errors_by_id.remove(&topic.id) else { continue };
-        if services.cluster.membership.is_single_broker() {
-            delete_partitions(&services.cluster, topic, FIRST_PARTITION).await;
-        }
-        *result = Err(error);
-    }
-}
-
-/// Returns the records of the topics that can still be created, and the errors of the others. Another request may have taken
-/// a name, or used up a limit, since the topics were validated.
-fn decide_records(
-    services: &Services,
-    image: &CatalogImage,
-    topics: &[Arc<Topic>],
-) -> (Vec<CatalogRecord>, HashMap<Uuid, TopicError>) {
-    let collision_keys = CollisionKeys::new(image, topics.iter().map(|topic| topic.name.as_str()));
-    let mut admission = TopicAdmission::new(&services.config, &services.cluster, image, CheckStage::Final);
-
-    let mut records = Vec::new();
-    let mut errors_by_id = HashMap::new();
-    for topic in topics {
-        if let Err(error) = admit_again(image, &collision_keys, &mut admission, topic) {
-            errors_by_id.insert(topic.id, error);
+        if self.cluster.membership.is_single_broker() {
+            self.create_on_disk(&mut topics).await;
+            self.record_topics(topics).await
         } else {
-            records.push(CatalogRecord::Topic(Topic::clone(topic)));
+            let results = self.record_topics(topics).await;
+            wait_for_own_partitions(self.cluster, results.iter().flatten()).await;
+            results
         }
     }
-    (records, errors_by_id)
+
+    /// Creates the partitions of a single broker. If one fails, its topic is replaced with the error and loses all its partitions.
+    async fn create_on_disk(&self, topics: &mut [Result<Arc<Topic>, TopicError>]) {
+        for PartitionFailure { topic_position, error } in self.create_partitions(topics).await {
+            // Several partitions of a topic may fail. Only the first failure finds the topic here, and cleans up.
+            if let Ok(topic) = &topics[topic_position] {
+                delete_partitions(self.cluster, topic, FIRST_PARTITION).await;
+            }
+            topics[topic_position] = Err(TopicError::Log(error));
+        }
+    }
+
+    /// Validates each topic as if the previous ones existed.
+    fn validate_topics(
+        &self,
+        holder: &str,
+        new_topics: Vec<(NewTopic, Option<TopicMirror>)>,
+    ) -> Vec<Result<Arc<Topic>, TopicError>> {
+        let stored_image = self.cluster.catalog.image();
+        // This working copy also gets the topics that have passed so far.
+        let mut image = CatalogImage::clone(&stored_image);
+        let mut admission = TopicAdmission::new(self.config, self.cluster, &stored_image, CheckStage::Preliminary);
+        let mut collision_keys = CollisionKeys::new(&image, new_topics.iter().map(|(topic, _)| topic.name.as_str()));
+
+        let mut topics = Vec::with_capacity(new_topics.len());
+        for (new_topic, origin) in new_topics {
+            let result =
+                validate_topic(self.config, &image, &collision_keys, new_topic, origin).and_then(|mut topic| {
+                    topic.holder = Some(holder.into());
+                    admission.admit_topic(&topic)?;
+                    topic.shards = self.choose_shards(&image, &topic)?;
+                    Ok(Arc::new(topic))
+                });
+
+            if let Ok(topic) = &result {
+                collision_keys.add(&topic.name);
+                image.apply(&CatalogRecord::Topic(Topic::clone(topic)));
+            }
+            topics.push(result);
+        }
+        topics
+    }
+
+    /// Chooses a shard for each partition. A recreated topic first gets the shards of its deleted predecessor.
+    fn choose_shards(&self, image: &CatalogImage, topic: &Topic) -> Result<Vec<u32>, TopicError> {
+        let former_shards = self.former_shards.get(&topic.name, topic.partitions);
+        let further_partitions = topic.partitions - former_shards.len() as i32;
+        let new_shards = assign_shards(self.config, self.cluster, image, &former_shards, further_partitions)?;
+        Ok([former_shards, new_shards].concat())
+    }
+
+    /// Adds the valid topics to the catalog in one change. If that change refuses a topic, a single broker deletes its partitions again.
+    async fn record_topics(
+        &self,
+        mut topics: Vec<Result<Arc<Topic>, TopicError>>,
+    ) -> Vec<Result<Arc<Topic>, TopicError>> {
+        let valid_topics: Vec<_> = topics.iter().flatten().cloned().collect();
+        let change =
+            self.cluster.catalog.change(|image| Ok::<_, Infallible>(self.decide_records(image, &valid_topics)));
+        let errors_by_id = match change.await {
+            Ok(errors_by_id) => errors_by_id,
+            // The topics may have been stored despite the error, so their partitions stay. If not, the next start deals with them.
+            Err(ChangeError::Catalog(error)) => {
+                for result in topics.iter_mut().filter(|result| result.is_ok()) {
+                    *result = Err(TopicError::Catalog(error.clone()));
+                }
+                return topics;
+            }
+        };
+
+        self.undo_refused(&mut topics, errors_by_id).await;
+        for topic in topics.iter().flatten() {
+            for (name, value) in &topic.configs {
+                crate::configs::warn_of_tiered_storage(self.cluster, topic.name.as_str(), name, value);
+            }
+        }
+        topics
+    }
+
+    /// Replaces the topics that the catalog change has refused with their errors. A single broker deletes their partitions.
+    async fn undo_refused(
+        &self,
+        topics: &mut [Result<Arc<Topic>, TopicError>],
+        mut errors_by_id: HashMap<Uuid, TopicError>,
+    ) {
+        for result in topics {
+            let Ok(topic) = result else { continue };
+            let Some(error) = errors_by_id.remove(&topic.id) else { continue };
+            if self.cluster.membership.is_single_broker() {
+                delete_partitions(self.cluster, topic, FIRST_PARTITION).await;
+            }
+            *result = Err(error);
+        }
+    }
+
+    /// Returns the records of the topics that can still be created, and the errors of the others. Another request may have taken
+    /// a name, or used up a limit, since the topics were validated.
+    fn decide_records(
+        &self,
+        image: &CatalogImage,
+        topics: &[Arc<Topic>],
+    ) -> (Vec<CatalogRecord>, HashMap<Uuid, TopicError>) {
+        let collision_keys = CollisionKeys::new(image, topics.iter().map(|topic| topic.name.as_str()));
+        let mut admission = TopicAdmission::new(self.config, self.cluster, image, CheckStage::Final);
+
+        let mut records = Vec::new();
+        let mut errors_by_id = HashMap::new();
+        for topic in topics {
+            if let Err(error) = admit_again(image, &collision_keys, &mut admission, topic) {
+                errors_by_id.insert(topic.id, error);
+            } else {
+                records.push(CatalogRecord::Topic(Topic::clone(topic)));
+            }
+        }
+        (records, errors_by_id)
+    }
+
+    /// Creates the partitions of all topics concurrently, because each waits for the disk.
+    async fn create_partitions(&self, topics: &[Result<Arc<Topic>, TopicError>]) -> Vec<PartitionFailure> {
+        let mut partitions = Vec::new();
+        for (topic_position, topic) in topics.iter().enumerate() {
+            let Ok(topic) = topic else { continue };
+            for (id, config) in partitions_from(self.config, self.cluster, topic, FIRST_PARTITION) {
+                partitions.push((topic_position, id, config));
+            }
+        }
+
+        let mut openings = stream::iter(partitions)
+            .map(|(topic_position, id, config)| async move {
+                let result = self.cluster.logs.open(id, config, /* create */ true).await;
+                result.map_err(|error| PartitionFailure { topic_position, error })
+            })
+            .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
+
+        let mut failures = Vec::new();
+        while let Some(result) = openings.next().await {
+            if let Err(failure) = result {
+                failures.push(failure);
+            }
+        }
+        failures
+    }
 }
 
 /// Checks a validated topic against the newest catalog. If it passes, `admission` counts its partitions.
@@ -317,30 +360,4 @@ impl CollisionKeys {
 
 fn may_collide(name: &str) -> bool {
     name.contains(['.', '_'])
-}
-
-/// Creates the partitions of all topics concurrently, because each waits for the disk.
-async fn create_partitions(services: &Services, topics: &[Result<Arc<Topic>, TopicError>]) -> Vec<PartitionFailure> {
-    let mut partitions = Vec::new();
-    for (topic_position, topic) in topics.iter().enumerate() {
-        let Ok(topic) = topic else { continue };
-        for (id, config) in partitions_from(services, topic, FIRST_PARTITION) {
-            partitions.push((topic_position, id, config));
-        }
-    }
-
-    let mut openings = stream::iter(partitions)
-        .map(|(topic_position, id, config)| async move {
-            let result = services.cluster.logs.open(id, config, /* create */ true).await;
-            result.map_err(|error| PartitionFailure { topic_position, error })
-        })
-        .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
-
-    let mut failures = Vec::new();
-    while let Some(result) = openings.next().await {
-        if let Err(failure) = result {
-            failures.push(failure);
-        }
-    }
-    failures
 }

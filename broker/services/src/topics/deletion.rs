@@ -41,7 +41,7 @@ pub async fn delete_topics(
     }
 
     for chunk in prepared_ids.chunks(TOPICS_PER_CHANGE) {
-        let _lock = lock_topic_changes(services).await;
+        let _lock = lock_topic_changes(&services.cluster, &services.admin.topic_lock).await;
         let removals = remove_from_catalog(services, chunk, session, grace_ms).await;
         for (id, removal) in chunk.iter().zip(removals) {
             if let Ok(topic) = &removal {

@@ -65,7 +65,7 @@ async fn grow(
 ) -> Result<(), TopicError> {
     // Find out whether the schema registry uses the topic, which forbids further partitions.
     schemas::update_protection(services, name).await?;
-    let _lock = lock_topic_changes(services).await;
+    let _lock = lock_topic_changes(&services.cluster, &services.admin.topic_lock).await;
 
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
@@ -105,7 +105,7 @@ async fn grow(
 
 /// Creates a single broker's partitions from `first` on. If one fails, all of them are deleted again.
 async fn create_new_partitions(services: &Services, topic: &Topic, first: i32) -> Result<(), TopicError> {
-    let openings = stream::iter(partitions_from(services, topic, first))
+    let openings = stream::iter(partitions_from(&services.config, &services.cluster, topic, first))
         .map(|(id, config)| services.cluster.logs.open(id, config, /* create */ true))
         .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
 

@@ -28,18 +28,17 @@ use lockgate_coordinator::CoordinatorKind;
 use lockgate_log::store::PartitionId;
 use lockgate_log::{LogConfig, LogError};
 use thiserror::Error;
-use tokio::sync::MutexGuard;
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::admission::{Addition, TopicAdmission, partition_limit, partitions_by_holder};
-pub use self::creation::create_topics;
-pub(crate) use self::creation::{check_name_is_free, create_with_origins};
+pub use self::creation::TopicCreation;
+pub(crate) use self::creation::check_name_is_free;
 pub(crate) use self::deletion::delete_partitions;
 pub use self::deletion::{delete_topics, deletion_grace_ms};
 pub use self::former_shards::FormerShards;
 pub use self::growth::add_partitions;
 pub(crate) use self::growth::grow_topic;
-use crate::Services;
 use crate::cluster::ClusterServices;
 
 /// How long the creation of a topic waits until partitions of this broker are open, and how often it checks.
@@ -142,11 +141,11 @@ pub fn is_internal(name: &str) -> bool {
 }
 
 /// Takes the lock of a single broker, whose partitions and catalog have to change together. A cluster needs none.
-async fn lock_topic_changes(services: &Services) -> Option<MutexGuard<'_, ()>> {
-    if !services.cluster.membership.is_single_broker() {
+async fn lock_topic_changes<'a>(cluster: &ClusterServices, lock: &'a Mutex<()>) -> Option<MutexGuard<'a, ()>> {
+    if !cluster.membership.is_single_broker() {
         return None;
     }
-    Some(services.admin.topic_lock.lock().await)
+    Some(lock.lock().await)
 }
 
 /// Waits until this broker has opened its partitions of new topics, so that clients can use them at once. Clients retry for partitions
@@ -209,14 +208,15 @@ fn check_topic_partitions(count: i32) -> Result<i32, TopicError> {
 
 /// The partitions of a topic from `first` on, with their configs.
 fn partitions_from(
-    services: &Services,
+    config: &Config,
+    cluster: &ClusterServices,
     topic: &Topic,
     first: i32,
 ) -> impl Iterator<Item = (PartitionId, Arc<LogConfig>)> + use<> {
-    let image = services.cluster.catalog.image();
-    let config = Arc::new(topic.log_config(&services.topic_defaults(&image)));
+    let image = cluster.catalog.image();
+    let log_config = Arc::new(topic.log_config(&image.config_defaults(&config.topic_defaults)));
     let id = topic.id;
-    (first..topic.partitions).map(move |index| (PartitionId { topic: id, index }, Arc::clone(&config)))
+    (first..topic.partitions).map(move |index| (PartitionId { topic: id, index }, Arc::clone(&log_config)))
 }
 
 #[cfg(test)]

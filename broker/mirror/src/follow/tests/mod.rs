@@ -15,7 +15,7 @@ use lockgate_common::clock::ManualClock;
 use lockgate_extensions::MirrorSpec;
 use lockgate_log::records::NewRecord;
 use lockgate_log::{LogError, Partition};
-use lockgate_services::topics::{NewTopic, create_topics};
+use lockgate_services::topics::NewTopic;
 use lockgate_services::{Services, testing};
 use uuid::Uuid;
 
@@ -87,7 +87,9 @@ impl Fixture {
     async fn create_here(&self, name: &str) -> Arc<Topic> {
         let topic =
             NewTopic { name: name.to_owned(), partitions: 1, replication_factor: -1, configs: Default::default() };
-        create_topics(&self.services, &lockgate_auth::Session::internal("root", "clients"), vec![topic], false)
+        self.services
+            .topic_creation()
+            .create(&lockgate_auth::Session::internal("root", "clients"), vec![topic], false)
             .await
             .remove(0)
             .expect("a topic")
