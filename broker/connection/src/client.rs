@@ -4,19 +4,12 @@ use lockgate_auth::Proof;
 use lockgate_common::display::printable;
 use lockgate_protocol::EncodedRequest;
 use lockgate_protocol::api_versions::client_software;
+use lockgate_services::clients::registry::Removal;
 
 use super::Connection;
 
 /// Names are cut at this length, because a client id can have 32 KiB.
 const NAME_CHARACTERS: usize = 128;
-
-/// Why a connection leaves its entry in the registry.
-#[derive(PartialEq, Eq)]
-enum Removal {
-    /// The connection is registered again under another name.
-    Renamed,
-    Closed,
-}
 
 impl<T> Connection<T> {
     /// Takes the client id from the first request, and the name of the client's software from the first request that
@@ -53,7 +46,7 @@ impl<T> Connection<T> {
     }
 
     fn unregister(&self, removal: Removal) {
-        self.services.clients.registry.remove(&self.client, self.id, removal == Removal::Renamed);
+        self.services.clients.registry.remove(&self.client, self.id, removal);
     }
 }
 

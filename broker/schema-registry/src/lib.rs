@@ -33,7 +33,7 @@ use lockgate_log::LogError;
 use lockgate_monitoring::metrics::Metrics;
 use lockgate_services::Services;
 use lockgate_services::schemas::{
-    SchemaBatch, SchemaLogError, SchemaLogRequest, SchemaLogResponse, SchemaRefusals, SchemaService,
+    NamespaceSubjects, SchemaBatch, SchemaLogError, SchemaLogRequest, SchemaLogResponse, SchemaRefusals, SchemaService,
 };
 pub use record_schemas::RecordSchemas;
 pub use replica::{Position, Replica};
@@ -85,7 +85,7 @@ impl SchemaService for SchemaRegistry {
         Some(self.replica.read(|state, _| usage::of_versions(state, namespaces, with_holders)))
     }
 
-    fn contents_of(&self, namespace: &Namespaces) -> (Vec<String>, Vec<String>) {
+    fn contents_of(&self, namespace: &Namespaces) -> NamespaceSubjects {
         self.replica.read(|state, _| usage::contents_of(state, namespace))
     }
 

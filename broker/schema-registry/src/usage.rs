@@ -6,6 +6,7 @@ use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::namespaces::Namespaces;
 use lockgate_common::holdings::{SharedLimit, largest};
 use lockgate_extensions::LimitUsage;
+use lockgate_services::schemas::NamespaceSubjects;
 
 use crate::limits::MAX_VERSIONS;
 use crate::model::RegistryState;
@@ -34,7 +35,7 @@ pub(crate) fn of_versions(state: &RegistryState, namespaces: &Namespaces, with_h
 }
 
 /// Returns the subjects in a namespace, and the subjects outside of it that they refer to. `namespace` has only that one namespace.
-pub(crate) fn contents_of(state: &RegistryState, namespace: &Namespaces) -> (Vec<String>, Vec<String>) {
+pub(crate) fn contents_of(state: &RegistryState, namespace: &Namespaces) -> NamespaceSubjects {
     let is_inside = |subject: &str| namespace.of(ResourceType::Subject, subject).is_some();
     let inside = state.subjects().filter(|subject| is_inside(subject)).map(str::to_owned).collect();
 
@@ -44,5 +45,5 @@ pub(crate) fn contents_of(state: &RegistryState, namespace: &Namespaces) -> (Vec
             outside.insert(referenced.to_owned());
         }
     }
-    (inside, Vec::from_iter(outside))
+    NamespaceSubjects { inside, outside_references: Vec::from_iter(outside) }
 }

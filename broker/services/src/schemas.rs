@@ -51,6 +51,13 @@ pub enum SchemaLogError {
     Catalog(#[from] lockgate_catalog::CatalogError),
 }
 
+#[derive(Default)]
+pub struct NamespaceSubjects {
+    pub inside: Vec<String>,
+    /// The subjects outside of the namespace that those inside refer to.
+    pub outside_references: Vec<String>,
+}
+
 pub trait SchemaService: Send + Sync {
     /// Answers the request in [`lockgate_extensions::REGISTRY_TAG`].
     fn respond_to_field<'a>(
@@ -68,9 +75,9 @@ pub trait SchemaService: Send + Sync {
         None
     }
 
-    /// Takes a set of exactly one namespace. Returns the subjects inside it, and the subjects outside of it that they refer to.
-    fn contents_of(&self, _namespace: &Namespaces) -> (Vec<String>, Vec<String>) {
-        Default::default()
+    /// Takes a set of exactly one namespace.
+    fn contents_of(&self, _namespace: &Namespaces) -> NamespaceSubjects {
+        NamespaceSubjects::default()
     }
 
     /// Notes in the catalog whether the registry has written to its topic. The default suits an implementation without a topic.

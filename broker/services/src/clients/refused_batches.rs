@@ -147,13 +147,14 @@ impl RefusedBatches {
     /// - `Completed`: this batch starts a round of retries.
     /// - `Unknown`: the table has no refusal of this producer in this partition.
     pub fn earlier_than(&self, batch: SentBatch<'_>) -> EarlierBatches {
-        let Some(BatchKey { entry_id, sequence }) = self.key_if_any(batch) else { return EarlierBatches::Unknown };
+        let Some(BatchKey { entry_id, sequence }) = self.key_unless_table_is_empty(batch) else {
+            return EarlierBatches::Unknown;
+        };
         // The client may have sent its earlier batches with the id of a deleted topic of this name. The broker could not resolve
         // that id, so it has noted those refusals under `UNKNOWN_TOPIC`.
         let id_without_topic = self.key(SentBatch { topic: UNKNOWN_TOPIC, ..batch }).map(|key| key.entry_id);
 
-        // This only reads, but `update` first expires old entries.
-        self.update(|entries| match entries.get(entry_id) {
+        self.with_entries(|entries| match entries.get(entry_id) {
             Some(refusals) if refusals.holds_back(sequence, batch.topic_id) => EarlierBatches::Pending,
             Some(_) => EarlierBatches::Completed,
             None if id_without_topic.is_some_and(|id| entries.get(id).is_some()) => EarlierBatches::Pending,
@@ -164,7 +165,7 @@ impl RefusedBatches {
     /// Records a refusal, so that the producer's later batches wait for the retry.
     pub fn note_refused(&self, batch: SentBatch<'_>) {
         let Some(BatchKey { entry_id, sequence }) = self.key(batch) else { return };
-        self.update(|entries| {
+        self.with_entries(|entries| {
             let refusals = match entries.get(entry_id) {
                 // The retry of an earlier batch is still expected, so that batch stays the lowest.
                 Some(earlier_refusals) if earlier_refusals.awaits_lower_than(sequence, batch.topic_id) => {
@@ -178,8 +179,8 @@ impl RefusedBatches {
 
     /// Forgets the refusals of the batch's producer in this partition.
     pub fn note_appended(&self, batch: SentBatch<'_>) {
-        if let Some(BatchKey { entry_id, .. }) = self.key_if_any(batch) {
-            self.update(|entries| {
+        if let Some(BatchKey { entry_id, .. }) = self.key_unless_table_is_empty(batch) {
+            self.with_entries(|entries| {
                 entries.current.remove(&entry_id);
                 entries.previous.remove(&entry_id);
             });
@@ -187,7 +188,7 @@ impl RefusedBatches {
     }
 
     /// Like [`Self::key`], but returns `None` without parsing the batch while the table is empty.
-    fn key_if_any(&self, batch: SentBatch<'_>) -> Option<BatchKey> {
+    fn key_unless_table_is_empty(&self, batch: SentBatch<'_>) -> Option<BatchKey> {
         if self.has_entries.load(Ordering::Acquire) { self.key(batch) } else { None }
     }
 
@@ -199,7 +200,7 @@ impl RefusedBatches {
     }
 
     /// Expires old entries, then runs `change` under the same lock. Lookups also go through here, so that they trigger the expiry too.
-    fn update<T>(&self, change: impl FnOnce(&mut Generations) -> T) -> T {
+    fn with_entries<T>(&self, change: impl FnOnce(&mut Generations) -> T) -> T {
         let entries = &mut *self.generations.lock();
         entries.rotate_if_due();
 

@@ -30,10 +30,18 @@ use crate::usage::peers::{PeerAnswers, Query, ask_peers};
 
 /// How long a client is listed after its last connection.
 const DEPARTED_TIME: Duration = Duration::from_secs(3_600);
-/// Departed clients are also swept out after this many new clients, or clients with random ids would fill the memory. A sweep
-/// forgets the clients that had departed before the previous sweep.
-const SWEEP_CLIENTS: usize = 2_000;
+/// Departed clients are also pruned after this many new clients, or clients with random ids would fill the memory. Pruning
+/// forgets the clients that had departed before the previous pruning.
+const PRUNE_AFTER_CLIENTS: usize = 2_000;
 const SHOWN_REBALANCES: usize = 10;
+
+/// Why a connection leaves its entry in the registry.
+#[derive(Clone, Copy)]
+pub enum Removal {
+    /// The connection is registered again under another name.
+    Renamed,
+    Closed,
+}
 
 /// The clients of this broker. The lock is taken when a connection begins or ends, but not for each request.
 #[derive(Default)]
@@ -42,10 +50,8 @@ pub struct ClientRegistry(Mutex<Clients>);
 #[derive(Default)]
 struct Clients {
     by_name: BTreeMap<ClientName, Client>,
-    /// How many clients have ever been added.
-    added: usize,
-    /// The time of the last sweep.
-    swept: Option<Instant>,
+    total_added: usize,
+    last_pruned_at: Option<Instant>,
 }
 
 #[derive(Clone, Default)]
@@ -53,8 +59,7 @@ struct Client {
     activity: Arc<ClientActivity>,
     /// Cancelling a token closes its connection.
     connections: HashMap<ConnectionId, CancellationToken>,
-    /// When a connection last ended.
-    left: Option<Instant>,
+    last_disconnect_at: Option<Instant>,
     /// The logins of the connections that have a password.
     logins: HashMap<ConnectionId, PasswordLogin>,
     /// It outlasts its connection, so that a client that connects only briefly shows its password, too.
@@ -76,13 +81,13 @@ impl Clients {
         self.by_name.entry(name.clone()).or_default()
     }
 
-    /// Counts a new client, and sweeps once for every [`SWEEP_CLIENTS`] of them.
+    /// Counts a new client, and prunes once for every [`PRUNE_AFTER_CLIENTS`] of them.
     fn count_new_client(&mut self) {
-        self.added += 1;
-        if self.added.is_multiple_of(SWEEP_CLIENTS) {
-            let previous_sweep = self.swept;
-            self.swept = Some(Instant::now());
-            self.forget_departed(previous_sweep);
+        self.total_added += 1;
+        if self.total_added.is_multiple_of(PRUNE_AFTER_CLIENTS) {
+            let previous_pruning = self.last_pruned_at;
+            self.last_pruned_at = Some(Instant::now());
+            self.forget_departed(previous_pruning);
         }
     }
 
@@ -94,7 +99,7 @@ impl Clients {
     fn end_connection(&mut self, name: &ClientName, id: ConnectionId) {
         let Some(client) = self.by_name.get_mut(name) else { return };
         client.remove_connection(id);
-        client.left = Some(Instant::now());
+        client.last_disconnect_at = Some(Instant::now());
     }
 
     /// Undoes [`ClientRegistry::add`] for a connection. A name that never had another connection is forgotten.
@@ -136,7 +141,7 @@ impl Client {
     }
 
     fn has_left_after(&self, cutoff: Option<Instant>) -> bool {
-        let Some(left_at) = self.left else { return false };
+        let Some(left_at) = self.last_disconnect_at else { return false };
         cutoff.is_none_or(|cutoff| left_at > cutoff)
     }
 }
@@ -174,17 +179,15 @@ impl ClientRegistry {
         let mut clients = self.0.lock();
         let client = clients.client(&name);
         client.activity.add(Count::Requests, 1);
-        client.left = Some(Instant::now());
+        client.last_disconnect_at = Some(Instant::now());
         client.latest_login = Some(PasswordLogin { password: password.clone(), at: Instant::now() });
     }
 
-    /// Removes a connection that has ended, or, with `is_renamed`, one that counts under another [`ClientName`] from now on.
-    pub fn remove(&self, name: &ClientName, id: ConnectionId, is_renamed: bool) {
+    pub fn remove(&self, name: &ClientName, id: ConnectionId, removal: Removal) {
         let mut clients = self.0.lock();
-        if is_renamed {
-            clients.withdraw_connection(name, id);
-        } else {
-            clients.end_connection(name, id);
+        match removal {
+            Removal::Renamed => clients.withdraw_connection(name, id),
+            Removal::Closed => clients.end_connection(name, id),
         }
     }
 
@@ -300,15 +303,15 @@ mod tests {
     fn invented_ids_are_forgotten_and_connected_clients_stay() {
         let registry = ClientRegistry::default();
         registry.add(&name("stays"), ConnectionId::unique(), CancellationToken::new());
-        for number in 0..10 * SWEEP_CLIENTS {
+        for number in 0..10 * PRUNE_AFTER_CLIENTS {
             let id = ConnectionId::unique();
             registry.add(&name(number), id, CancellationToken::new());
-            registry.remove(&name(number), id, false);
-            assert!(registry.0.lock().by_name.len() <= 2 * SWEEP_CLIENTS + 1);
+            registry.remove(&name(number), id, Removal::Closed);
+            assert!(registry.0.lock().by_name.len() <= 2 * PRUNE_AFTER_CLIENTS + 1);
         }
         let clients = registry.snapshot();
         assert!(clients.contains_key(&name("stays")));
-        assert!(clients.contains_key(&name(10 * SWEEP_CLIENTS - 100)));
+        assert!(clients.contains_key(&name(10 * PRUNE_AFTER_CLIENTS - 100)));
     }
 
     #[test]
@@ -316,7 +319,7 @@ mod tests {
         let registry = ClientRegistry::default();
         let id = ConnectionId::unique();
         registry.add(&name(""), id, CancellationToken::new());
-        registry.remove(&name(""), id, true);
+        registry.remove(&name(""), id, Removal::Renamed);
         assert!(registry.snapshot().is_empty());
     }
 }

@@ -136,7 +136,7 @@ fn change_broker_defaults(
         base_configs.retain(|name, _| find_dynamic(name).is_none());
     }
     let old_values = EffectiveValues { own_configs: &BTreeMap::new(), defaults: &defaults };
-    let configs = apply_edits(&base_configs, edits, dynamic, &old_values, ResponseError::InvalidRequest)?;
+    let configs = apply_edits(&base_configs, edits, known_broker_config, &old_values, ResponseError::InvalidRequest)?;
 
     // The new defaults have to be valid for a topic without configs of its own.
     let new_defaults = TopicDefaults { dynamic: &configs, ..defaults };
@@ -209,7 +209,7 @@ fn find_dynamic(name: &str) -> Option<&'static ConfigDefinition> {
 }
 
 /// Like [`find_dynamic`], with an error that tells the user what to change instead.
-fn dynamic(name: &str) -> Result<KnownConfig, ConfigsError> {
+fn known_broker_config(name: &str) -> Result<KnownConfig, ConfigsError> {
     if let Some(definition) = find_dynamic(name) {
         return Ok(KnownConfig { definition, stored_name: definition.broker_name });
     }

@@ -58,14 +58,14 @@ async fn purge_due(cluster: &ClusterServices, clock: &dyn Clock) -> Result<(), C
 
     for deleted_topic in image.retained.values() {
         if deleted_topic.deletion.purge_ms <= now_ms {
-            finish(cluster, deleted_topic).await?;
+            purge_to_completion(cluster, deleted_topic).await?;
         }
     }
     Ok(())
 }
 
 /// Purges a topic, unless it was restored and deleted again meanwhile. A shutdown waits for the purge to complete.
-async fn finish(cluster: &ClusterServices, retained: &RetainedTopic) -> Result<(), ControlError> {
+async fn purge_to_completion(cluster: &ClusterServices, retained: &RetainedTopic) -> Result<(), ControlError> {
     let logs = &cluster.logs;
     let cluster = cluster.clone();
     let id = retained.topic.id;

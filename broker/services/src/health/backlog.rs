@@ -70,7 +70,7 @@ impl NextRecord {
 
 /// The broker that is asked for the backlog of a position.
 #[derive(PartialEq, Eq, Hash)]
-enum Source {
+enum Respondent {
     ThisBroker,
     Peer(Address),
 }
@@ -78,7 +78,7 @@ enum Source {
 /// The high watermarks of this broker's partitions at one time.
 struct Watermarks {
     at: Instant,
-    ends: HashMap<PartitionId, Offset>,
+    by_partition: HashMap<PartitionId, Offset>,
 }
 
 /// The last two samples of the high watermarks. A record above a sample has arrived after it. This keeps backfilled records,
@@ -103,7 +103,7 @@ impl Arrivals {
     /// An upper bound for the time since a record was appended. `None` unless it arrived after the earlier sample.
     fn longest_wait(&self, partition: PartitionId, offset: Offset) -> Option<Duration> {
         let earlier = self.earlier.as_ref()?;
-        let earlier_watermark = *earlier.ends.get(&partition)?;
+        let earlier_watermark = *earlier.by_partition.get(&partition)?;
         if offset >= earlier_watermark { Some(earlier.at.elapsed()) } else { None }
     }
 }
@@ -135,7 +135,7 @@ pub struct Backlogs<'a> {
 impl<'a> Backlogs<'a> {
     /// Samples the high watermarks. It has to be called at regular intervals.
     pub fn note_arrivals(&self) {
-        let sample = Watermarks { at: Instant::now(), ends: self.cluster.logs.high_watermarks() };
+        let sample = Watermarks { at: Instant::now(), by_partition: self.cluster.logs.high_watermarks() };
         let mut arrivals = self.cache.arrivals.lock();
         arrivals.earlier = arrivals.later.take();
         arrivals.later = Some(sample);
@@ -156,11 +156,12 @@ impl<'a> Backlogs<'a> {
 
     /// Asks the leaders. The result has one entry for each position, which is `None` if it is not known.
     pub async fn measure(&self, positions: &[ReadPosition], is_visible: impl Fn(&str) -> bool) -> Vec<Option<Backlog>> {
-        let queries = self.indexes_by_source(positions, is_visible).into_iter().map(|(source, indexes)| async move {
-            let source_positions = indexes.iter().map(|index| positions[*index].clone()).collect();
-            let source_backlogs = self.backlogs_from(source, source_positions).await;
-            indexes.into_iter().zip(source_backlogs)
-        });
+        let queries =
+            self.indexes_by_respondent(positions, is_visible).into_iter().map(|(respondent, indexes)| async move {
+                let their_positions = indexes.iter().map(|index| positions[*index].clone()).collect();
+                let their_backlogs = self.backlogs_from(respondent, their_positions).await;
+                indexes.into_iter().zip(their_backlogs)
+            });
 
         let mut backlogs = vec![None; positions.len()];
         for (index, backlog) in join_all(queries).await.into_iter().flatten() {
@@ -170,32 +171,32 @@ impl<'a> Backlogs<'a> {
     }
 
     /// Groups the indexes of `positions` by the broker to ask. Positions in unknown or invisible topics are left out.
-    fn indexes_by_source(
+    fn indexes_by_respondent(
         &self,
         positions: &[ReadPosition],
         is_visible: impl Fn(&str) -> bool,
-    ) -> HashMap<Source, Vec<usize>> {
+    ) -> HashMap<Respondent, Vec<usize>> {
         let image = self.cluster.catalog.image();
-        let mut indexes: HashMap<Source, Vec<usize>> = HashMap::new();
+        let mut indexes: HashMap<Respondent, Vec<usize>> = HashMap::new();
         for (index, position) in positions.iter().enumerate() {
             let Some(topic) = image.topic(&position.topic) else { continue };
             if !is_visible(&position.topic) {
                 continue;
             }
-            let source = match self.cluster.leader_location(topic, position.partition) {
-                LeaderLocation::Peer(address) => Source::Peer(address),
-                LeaderLocation::ThisBroker | LeaderLocation::Unavailable => Source::ThisBroker,
+            let respondent = match self.cluster.leader_location(topic, position.partition) {
+                LeaderLocation::Peer(address) => Respondent::Peer(address),
+                LeaderLocation::ThisBroker | LeaderLocation::Unavailable => Respondent::ThisBroker,
             };
-            indexes.entry(source).or_default().push(index);
+            indexes.entry(respondent).or_default().push(index);
         }
         indexes
     }
 
     /// Asks one broker. The result is shorter than `positions` if the broker runs out of time or does not answer.
-    async fn backlogs_from(&self, source: Source, positions: Vec<ReadPosition>) -> Vec<Option<Backlog>> {
-        match source {
-            Source::ThisBroker => self.own_backlogs(positions).await,
-            Source::Peer(address) => {
+    async fn backlogs_from(&self, respondent: Respondent, positions: Vec<ReadPosition>) -> Vec<Option<Backlog>> {
+        match respondent {
+            Respondent::ThisBroker => self.own_backlogs(positions).await,
+            Respondent::Peer(address) => {
                 ask_health(self.cluster, address, &Query::Backlogs(positions), PEER_TIMEOUT).await.unwrap_or_default()
             }
         }

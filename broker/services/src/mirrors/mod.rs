@@ -118,15 +118,23 @@ fn changed_topic_ids(image: &CatalogImage, records: &[CatalogRecord]) -> Vec<Uui
 }
 
 pub(crate) fn check_own_configs(topic: &Topic) -> Result<(), TopicError> {
-    refuse(topic, "change the configs of", "set them in the mirror's `topic_configs`, or promote the topic first")
+    refuse_if_mirrored(
+        topic,
+        "change the configs of",
+        "set them in the mirror's `topic_configs`, or promote the topic first",
+    )
 }
 
 pub(crate) fn check_own_partitions(topic: &Topic) -> Result<(), TopicError> {
-    refuse(topic, "add partitions to", "add them at the source, or promote the topic first")
+    refuse_if_mirrored(topic, "add partitions to", "add them at the source, or promote the topic first")
 }
 
 pub fn check_own_records(topic: &Topic) -> Result<(), TopicError> {
-    refuse(topic, "delete records of", "delete them at the source with `follow_retention`, or promote the topic first")
+    refuse_if_mirrored(
+        topic,
+        "delete records of",
+        "delete them at the source with `follow_retention`, or promote the topic first",
+    )
 }
 
 /// Refuses to delete a topic that is being mirrored, because the mirror would recreate it at once.
@@ -136,12 +144,11 @@ pub fn check_deletion(topic: &Topic) -> Result<(), TopicError> {
         Some(TopicMirrorState::Stopped { .. }) => Ok(()),
         // The topic is failing over. A damaged partition keeps a failover from ending, so deletion has to stay possible.
         Some(TopicMirrorState::Sealed { outcome: MirrorOutcome::FailedOver }) => Ok(()),
-        _ => refuse(topic, "delete", "end that first with `lockgate mirror failover` for this topic"),
+        _ => refuse_if_mirrored(topic, "delete", "end that first with `lockgate mirror failover` for this topic"),
     }
 }
 
-/// Refuses the action if a mirror fills the topic, and allows it otherwise.
-fn refuse(topic: &Topic, action: &str, advice: &str) -> Result<(), TopicError> {
+fn refuse_if_mirrored(topic: &Topic, action: &str, advice: &str) -> Result<(), TopicError> {
     let Some(origin) = topic.active_mirror() else { return Ok(()) };
     Err(TopicError::Protected(format!(
         "cannot {action} topic '{}': mirror '{}' fills it; {advice}",

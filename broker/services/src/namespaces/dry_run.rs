@@ -5,7 +5,7 @@ use lockgate_auth::Access;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_catalog::namespaces::{StoredNamespace, topic_of_subject};
 
-use super::alone;
+use super::set_of_one;
 use crate::control::ControlError;
 use crate::schemas::SchemaService;
 
@@ -37,7 +37,7 @@ pub(super) fn authorize_contents(
         return Err(denial(access, Operation::DescribeConfigs, ResourceType::Topic, "*"));
     }
 
-    let (subjects, _outside_references) = schemas.contents_of(&alone(namespace));
+    let subjects = schemas.contents_of(&set_of_one(namespace)).inside;
     for subject in &subjects {
         let mut resources = vec![(ResourceType::Subject, subject.as_str())];
         resources.extend(topic_of_subject(subject).map(|topic| (ResourceType::Topic, topic)));

@@ -23,7 +23,7 @@ use lockgate_extensions::{Identity, Namespace, NamespaceRequest, NamespaceStatus
 
 pub(crate) use self::rules::{CheckStage, Rules, check_new_defaults, enforce};
 use crate::control::ControlError;
-use crate::schemas::SchemaService;
+use crate::schemas::{NamespaceSubjects, SchemaService};
 use crate::usage::EntryCounts;
 
 /// A list in a response has at most this many lines. The others are only counted.
@@ -208,7 +208,7 @@ impl<'a> NamespaceCommands<'a> {
         let rules = Rules::new(namespace);
         let defaults = image.config_defaults(&self.config.topic_defaults);
 
-        let namespaces = alone(namespace);
+        let namespaces = set_of_one(namespace);
         let acl_count = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some()).count();
         let exceeded_limits = self
             .counts
@@ -218,12 +218,13 @@ impl<'a> NamespaceCommands<'a> {
             .map(|limit| format!("{}: {}", limit.name, limit.text()));
         let broken_rules =
             namespace.topics(image).flat_map(|topic| rules.of_topic(topic.name.as_str(), &topic.configs, &defaults));
-        limited(exceeded_limits.chain(broken_rules), max_lines)
+        truncate_lines(exceeded_limits.chain(broken_rules), max_lines)
     }
 
     /// Lists the existing resources inside a new namespace, which come under the control of its owners.
     async fn taken_over(&self, image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
-        let (subjects, outside_references) = self.schemas.contents_of(&alone(namespace));
+        let NamespaceSubjects { inside: subjects, outside_references } =
+            self.schemas.contents_of(&set_of_one(namespace));
         let counts = self.counts.count_prefix(&namespace.spec.prefix).await;
         let topics = namespace.topics(image).map(|topic| topic.name.to_string()).collect();
 
@@ -316,14 +317,14 @@ fn status(StoredNamespace { spec, dead_letter_prefix, owners_may_purge }: &Store
 }
 
 /// Builds a set with only this namespace, so that resources can be matched against a namespace that is not in the catalog.
-fn alone(namespace: &StoredNamespace) -> Namespaces {
+fn set_of_one(namespace: &StoredNamespace) -> Namespaces {
     let mut namespaces = Namespaces::default();
     namespaces.insert(namespace);
     namespaces
 }
 
 /// Keeps the first `max_lines` lines, and replaces the rest with their count.
-fn limited(mut lines: impl Iterator<Item = String>, max_lines: usize) -> Vec<String> {
+fn truncate_lines(mut lines: impl Iterator<Item = String>, max_lines: usize) -> Vec<String> {
     let mut first_lines = Vec::new();
     for line in lines.by_ref().take(max_lines) {
         if line.len() > LINE_BYTES {
@@ -341,9 +342,9 @@ fn limited(mut lines: impl Iterator<Item = String>, max_lines: usize) -> Vec<Str
 }
 
 fn acls_inside(image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
-    let namespaces = alone(namespace);
+    let namespaces = set_of_one(namespace);
     let acls = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some());
-    limited(acls.map(|acl| AclBinding::to_string(acl)), LISTED_LINES)
+    truncate_lines(acls.map(|acl| AclBinding::to_string(acl)), LISTED_LINES)
 }
 
 /// Returns a line such as `topics (2): a, b`, with at most [`NAMES_IN_LINE`] names.

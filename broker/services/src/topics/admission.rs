@@ -47,10 +47,10 @@ pub(crate) struct TopicAdmission<'a> {
     cluster: &'a ClusterServices,
     image: &'a CatalogImage,
     stage: CheckStage,
-    /// The number of partitions that were admitted so far, which `image` does not have.
-    added: u64,
-    /// The number of partitions of each holder. It is counted only when the limit is reached.
-    held: OnceLock<HashMap<&'a str, u64>>,
+    /// `image` does not have these.
+    admitted_partitions: u64,
+    /// Counted only when the limit is reached.
+    partitions_by_holder: OnceLock<HashMap<&'a str, u64>>,
     /// The namespaces that the request has touched so far, by prefix.
     namespaces: HashMap<&'a str, NamespaceState<'a>>,
 }
@@ -77,7 +77,15 @@ impl<'a> TopicAdmission<'a> {
         image: &'a CatalogImage,
         stage: CheckStage,
     ) -> Self {
-        Self { config, cluster, image, stage, added: 0, held: OnceLock::new(), namespaces: HashMap::new() }
+        Self {
+            config,
+            cluster,
+            image,
+            stage,
+            admitted_partitions: 0,
+            partitions_by_holder: OnceLock::new(),
+            namespaces: HashMap::new(),
+        }
     }
 
     pub(crate) fn admit_topic(&mut self, topic: &Topic) -> Result<(), TopicError> {
@@ -103,14 +111,14 @@ impl<'a> TopicAdmission<'a> {
         let new_partitions = u64::from(new_partitions.unsigned_abs());
         self.check_cluster_limit(topic, new_partitions)?;
         self.admit_to_namespace(topic.name.as_str(), new_partitions, addition)?;
-        self.added += new_partitions;
+        self.admitted_partitions += new_partitions;
         Ok(())
     }
 
     /// Fails if the new partitions fit neither within the cluster's limit nor into its reserve.
     fn check_cluster_limit(&self, topic: &Topic, new_partitions: u64) -> Result<(), TopicError> {
         let image = self.image;
-        let partition_count = image.partitions.unsigned_abs() + self.added;
+        let partition_count = image.partitions.unsigned_abs() + self.admitted_partitions;
         let limit = partition_limit(self.cluster.membership.ids().len());
         let SharedLimit(max_partitions) = limit;
 
@@ -132,9 +140,9 @@ impl<'a> TopicAdmission<'a> {
     /// Whether the topic's holder may add partitions although the cluster is at its limit.
     fn has_reserve(&self, topic: &Topic, limit: SharedLimit, partition_count: u64, new_partitions: u64) -> bool {
         let Some(holder) = topic.holder.as_deref() else { return false };
-        let by_holder = self.held.get_or_init(|| partitions_by_holder(self.image));
+        let by_holder = self.partitions_by_holder.get_or_init(|| partitions_by_holder(self.image));
         let own_partitions = by_holder.get(holder).copied().unwrap_or(0);
-        let count_held_partitions = || Some(own_partitions + self.added);
+        let count_held_partitions = || Some(own_partitions + self.admitted_partitions);
         let fits_into_reserve = limit.admits(partition_count, new_partitions, count_held_partitions);
         if fits_into_reserve {
             return true;
@@ -142,7 +150,11 @@ impl<'a> TopicAdmission<'a> {
 
         // The limit shrinks when a broker leaves, so the existing partitions alone may exceed limit and reserve. Holders with few
         // partitions may still add some in that case.
-        limit.admits_after_failover(by_holder.values().copied(), own_partitions, self.added + new_partitions)
+        limit.admits_after_failover(
+            by_holder.values().copied(),
+            own_partitions,
+            self.admitted_partitions + new_partitions,
+        )
     }
 
     /// Checks that the topic's namespace has room for the new partitions, and that a new topic meets the namespace's rules.
