@@ -3,8 +3,7 @@
 //! Nothing here knows the version of a request. Kafka's handlers, the cluster, mirrors, the schema registry and the console
 //! all build on [`Services`]. To call one of those layers, this crate defines a trait, and the server supplies the implementation.
 //!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *mirror* copies topics from another Kafka
-//! cluster, its *source*. A *single broker* has no cluster, and stores records on its disk.
+//! A feature that needs several parts of [`Services`] is a struct that borrows them, such as [`DeadLetters`].
 
 pub mod access;
 pub mod acknowledgement;

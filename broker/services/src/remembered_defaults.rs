@@ -1,7 +1,7 @@
 //! Tells operators about [remembered] defaults of topics.
 //!
-//! Some topic defaults in a broker's config file decide how long records live. The cluster's metadata (the *catalog*, of which an
-//! *image* is one version) *remembers* them, so that a file that loses a line does not cause deletions.
+//! Some topic defaults in a broker's config file decide how long records live. The catalog *remembers* them, so that a file that
+//! loses a line does not cause deletions.
 //!
 //! A remembered default is *in force* while it stands in for such a missing line. A *file* here is a config file's topic defaults.
 

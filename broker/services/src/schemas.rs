@@ -2,9 +2,6 @@
 //!
 //! The topic is *protected* once the catalog notes that the registry has written to it. Clients then cannot delete it, or change
 //! it in a way that would lose schemas.
-//!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *namespace* is a name prefix with its own
-//! owners, limits and rules.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -70,7 +67,7 @@ pub trait SchemaService: Send + Sync {
     /// Checks that the records have registered schemas.
     fn validate<'a>(&'a self, services: &'a Services, batches: Vec<SchemaBatch>) -> BoxFuture<'a, SchemaRefusals>;
 
-    /// Reports the usage of the registry's limit, if it has one. Its *holders* are those who use it.
+    /// Reports the usage of the registry's limit, if it has one.
     fn usage(&self, _: &Namespaces, _with_holders: bool) -> Option<LimitUsage> {
         None
     }

@@ -26,7 +26,7 @@ pub fn admit(creation: &AclCreation) -> Result<AclBinding, AclError> {
     Ok(binding)
 }
 
-/// Counts the ACLs inside each *namespace*, a name prefix with its own owners. The keys are those prefixes.
+/// Counts the ACLs inside each namespace, by its prefix.
 pub fn acls_by_namespace<'a>(image: &CatalogImage, acls: impl Iterator<Item = &'a AclBinding>) -> HashMap<&str, u64> {
     let mut counts = HashMap::new();
     for namespace in acls.filter_map(|acl| image.namespaces.of_acl(acl)) {

@@ -53,7 +53,7 @@ pub fn entity(entry: &EntryData) -> Result<QuotaEntity, String> {
     Ok(QuotaEntity(entity))
 }
 
-/// The metadata records for those operations that change a quota of the entity. `image` is the cluster's current metadata.
+/// The catalog records for those operations that change a quota of the entity.
 pub fn records(image: &CatalogImage, entity: &QuotaEntity, ops: &[OpData]) -> Result<Vec<CatalogRecord>, String> {
     let mut seen_keys = BTreeSet::new();
     let mut records = Vec::new();

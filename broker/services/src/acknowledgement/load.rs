@@ -1,8 +1,5 @@
 //! Measures a broker's produce requests, to advise on how each topic should acknowledge writes.
 //!
-//! A write is acknowledged once it is in the *bucket* (object storage), or in the *journal* (a copy on other brokers).
-//! A *shard* is a set of partitions that have one leader, and are written to the bucket together.
-//!
 //! Each request has a [`ProduceSample`], which collects the sizes of its batches. When the sample is dropped, it adds them and the
 //! request's wait time to the current *interval*. Advice is based on the last complete interval. Batches of topics with
 //! `acknowledge = "auto"` are also reported to [`AutoChoices`], which picks journal or bucket for them.
@@ -122,7 +119,8 @@ impl ProduceLoad {
         intervals.last.clone()
     }
 
-    /// Says for each of this broker's shards whether its `auto` topics use the bucket. Shards without records of such topics are left out.
+    /// Says for each of this broker's shards whether its `auto` topics use the bucket. Shards without records of such topics are
+    /// left out.
     pub fn auto_choices(&self, config: &Config, membership: &Membership) -> Vec<AutoChoice> {
         let Some(auto) = self.auto.get() else { return Vec::new() };
         let mut auto = auto.lock();

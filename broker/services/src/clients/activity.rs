@@ -78,7 +78,6 @@ impl ClientActivity {
     /// Like [`Self::count_error`], for any kind of resource.
     pub fn count_error_on(&self, summary: String, resource: ResourceType, name: &str, detail: &str) {
         self.add(Count::Errors, 1);
-        // `printable` cuts a text, and replaces its control characters.
         let name = printable(name, ERROR_CHARACTERS);
         let detail = printable(detail, ERROR_CHARACTERS);
         *self.latest_error.lock() = Some(LatestError { at: Instant::now(), summary, resource, name, detail });

@@ -2,9 +2,6 @@
 //!
 //! A *client* is all connections with the same [`ClientName`]. It has *departed* when its last connection has ended, and is still
 //! listed for a while after that.
-//!
-//! A listing forgets the clients that departed more than [`DEPARTED_TIME`] ago. To bound the memory, departed clients are also
-//! removed whenever many new ones have come, in a *sweep*.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -61,7 +61,7 @@ impl ClusterServices {
     fn broker_without(&self, image: &CatalogImage, format: Format) -> Option<BrokerId> {
         let view = self.membership.view()?;
         for (id, broker) in &view.brokers {
-            // An incarnation is one run of a broker's process, so a report from before a restart does not count.
+            // A report from before a restart does not count.
             let report = image.broker_settings.report_of(&broker.address, broker.incarnation.0);
             if !report.is_some_and(|report| report.supports(format)) {
                 return Some(*id);

@@ -1,8 +1,7 @@
 //! Checks that this broker may still answer as the leader of a partition, or as a coordinator.
 //!
-//! A *shard* is a database in object storage with many partitions, which one broker owns and leads.
-//! A *lease* on a shard is the time in which no other broker can take the shard over. Without a lease, this broker might return
-//! stale state. So a handler reads first, and checks the lease before it responds.
+//! Without a lease, another broker may have taken the shard over, and this broker might return stale state. So a handler reads
+//! first, and checks the lease before it responds.
 //!
 //! On slow object storage, leases are *late*: they have expired by the time they arrive. A late lease still proves that this broker
 //! owned the shard earlier. So a request waits once for the leases that cover the moment of its arrival, and passes that proof,

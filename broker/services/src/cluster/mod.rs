@@ -1,11 +1,5 @@
 //! Which broker leads a partition or coordinates a group or transaction: this one, another one, or none at the moment.
 //!
-//! - A *shard* is a database in object storage with many partitions, which one broker owns and leads.
-//! - A *move* takes a partition to another shard.
-//! - A *lease* is a broker's right to serve a shard for a limited time.
-//! - The *catalog* is the cluster's metadata, and an *image* is one version of it.
-//! - A *single broker* has no cluster, and so no shards and no *peers* (other brokers).
-//!
 //! The coordinator of a group or transaction is the leader of the internal partition that stores its state.
 
 mod format;

@@ -1,10 +1,7 @@
 //! Starts moves of partitions. Any broker can store a planned move in the catalog, and the controller then carries it out.
 //!
-//! A *shard* is a database in object storage with many partitions, which one broker owns and leads.
-//! Shard 0 has the *catalog*, the cluster's metadata, of which an *image* is one version. The others are *data shards*.
-//!
-//! A *move* takes a partition from one shard to another, and thereby to the broker that owns the new shard. A broker without a
-//! shard has to get one first: see [`ClusterServices::provide_shards`]. The *view* lists the brokers and the owner of each shard.
+//! A move takes a partition to another shard, and thereby to the broker that owns the new shard. A broker without a shard has to
+//! get one first: see [`ClusterServices::provide_shards`].
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;

@@ -2,9 +2,6 @@
 //!
 //! Topics, groups and the brokers' defaults go through the same steps: apply the edits to a copy of the stored configs, validate
 //! the result as a whole, and return records for the differences. With `replace`, the edits start from an empty set of configs.
-//!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *namespace* is a name prefix with its own
-//! owners, limits and rules.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -117,7 +114,7 @@ fn change_topic(
         return Ok(Vec::new());
     }
 
-    // Clients cannot configure a topic that is being copied from another cluster, or move a value further from a namespace's rule.
+    // Clients cannot configure a mirrored topic, or move a value further from a namespace's rule.
     mirrors::check_own_configs(topic)?;
     namespaces::Rules::check_change(image, topic, &configs, &defaults)?;
     Ok(vec![CatalogRecord::Topic(Topic { configs, ..topic.clone() })])

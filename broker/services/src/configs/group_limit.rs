@@ -4,9 +4,6 @@
 //! exempt. [`admit`] runs inside the change and enforces the hard limit.
 //!
 //! A group's *holder* is the principal that gave it its first config. The group counts against that principal's share of the limit.
-//!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *lease* is this broker's time-limited right
-//! to answer as a leader or coordinator.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;

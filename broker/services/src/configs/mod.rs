@@ -2,10 +2,6 @@
 //!
 //! An *edit* changes one config, and an *alteration* is all edits of one resource. [`alter`] runs the asynchronous checks, stores
 //! the valid alterations in one catalog change, writes the audit log, and passes the new configs to the open partitions.
-//!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it. `catalog.change` stores the records that its
-//! closure returns, and passes on the second value. A *lease* is this broker's time-limited right to answer as a leader or
-//! coordinator.
 
 mod decide;
 pub(crate) mod group_limit;
@@ -292,7 +288,6 @@ pub(crate) fn configure_stored_topic(cluster: &ClusterServices, config: &Config,
         }
 
         let defaults = image.config_defaults(&config.topic_defaults);
-        // A journaled topic acknowledges a write once other brokers have a copy, before object storage has it.
         let journaled = acknowledgement::is_journaled(config, topic);
         cluster.logs.configure(id, Arc::new(LogConfig { journaled, ..topic.log_config(&defaults) }));
         if cluster.catalog.image().version == image.version {

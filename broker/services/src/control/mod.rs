@@ -1,7 +1,4 @@
 //! Administration that Kafka has no requests for: the status of brokers and shards, draining a broker, rebalancing, and rotating secrets.
-//!
-//! The *bucket* is the cluster's object storage. A *shard* is a database in it with many partitions, which one broker owns and
-//! leads. The *catalog* is the cluster's metadata.
 
 pub mod damage;
 pub mod restore_points;
@@ -95,7 +92,6 @@ pub fn to_json(result: &impl Serialize) -> Bytes {
     serde_json::to_vec(result).expect("strings and numbers serialize to JSON").into()
 }
 
-/// The status as JSON.
 pub fn encode_status(status: &ClusterStatus) -> Result<Bytes, ControlError> {
     serde_json::to_vec(status).map(Bytes::from).map_err(|error| ControlError {
         code: ResponseError::UnknownServerError,

@@ -18,7 +18,6 @@ use lockgate_trust::ClusterTrust;
 use super::{ClusterControl, ControlError, RepairAudit, encode_status, invalid, rotate_secret};
 use crate::remembered_defaults;
 
-/// Commands of a single broker.
 pub struct SingleBrokerControl {
     pub id: BrokerId,
     pub revision: Option<String>,

@@ -5,9 +5,6 @@
 //!
 //! The broker writes dead letters with its own rights, so it checks the rights of the user who sets the configs instead. The
 //! author is stored in a hidden config, so that the author's rights can also be checked on topics that the group subscribes to later.
-//!
-//! An *image* is one version of the cluster's metadata. A *namespace* is a name prefix that users or groups of users own. A
-//! *mirror* fills topics with the records of another cluster.
 
 mod sources;
 mod status;

@@ -1,10 +1,7 @@
 //! Tells administrators which dead letters wait and why, and warns them of changes that would make letters wait.
 //!
-//! A *dead letter* reports a record that a share group has given up on. It *waits*, and stalls its partition, until the group's
-//! dead letter topic has stored it. A [`DeadLetterCheck`] describes a planned change, which is tried on a copy of the catalog.
-//!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *namespace* is a name prefix with its own
-//! owners, limits and rules. A *lease* is this broker's time-limited right to answer as a leader or coordinator.
+//! A dead letter *waits*, and stalls its partition, until the group's dead letter topic has stored it. A [`DeadLetterCheck`]
+//! describes a planned change, which is tried on a copy of the catalog.
 
 use std::collections::BTreeSet;
 
@@ -212,7 +209,6 @@ impl<'a> DeadLetters<'a> {
         leases: &ConfirmedLeases,
         group: &str,
     ) -> Result<Vec<WaitingLetters>, String> {
-        // `as_coordinator` checks the lease before and after the read.
         let offsets =
             self.cluster.as_coordinator(CoordinatorKey::Group(group), leases, self.groups.share_offsets(group)).await;
         let image = access.image();
@@ -225,7 +221,6 @@ impl<'a> DeadLetters<'a> {
 
         let mut letters = Vec::new();
         for offset in offsets.map_err(|code| code.to_string())? {
-            // The snapshot is the group's stored delivery state for this partition.
             let Some(snapshot) = offset.snapshot else { continue };
             let records = snapshot.awaiting_dead_letter();
             if records > 0

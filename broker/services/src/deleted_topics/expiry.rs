@@ -1,9 +1,4 @@
 //! Purges deleted topics at the end of their grace period.
-//!
-//! A deleted topic is *retained* with its records during its grace period, so that it can be restored. A *purge* removes it for good.
-//!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *single broker* has no cluster, and stores
-//! records on its disk.
 
 use std::sync::Arc;
 
@@ -25,7 +20,6 @@ pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>
     let mut changes = catalog.watch();
     loop {
         if catalog.image().retained.is_empty() {
-            // Sleep until the catalog changes.
             if changes.changed().await.is_err() {
                 return;
             }

@@ -2,9 +2,6 @@
 //!
 //! During that period a topic is *retained* with its records. A *restore* brings it back, and a *purge* removes it for good.
 //! Both need Alter on the cluster, except that owners of a namespace have limited rights on its topics: see [`authorize`].
-//!
-//! A *namespace* is a name prefix with its own owners, limits and rules. The *catalog* is the cluster's metadata, and an
-//! *image* is one version of it. `catalog.change` stores the records that its closure returns, and passes on the second value.
 
 mod expiry;
 
@@ -77,7 +74,8 @@ impl<'a> DeletedTopics<'a> {
         let cluster = self.cluster.clone();
         let access = access.clone();
         self.run_to_completion(async move {
-            // The authorization holds for this name only. Meanwhile, the topic may have been restored under another one and deleted again.
+            // The authorization holds for this name only. Meanwhile, the topic may have been restored under another one and deleted
+            // again.
             let entry = expiry::purge(&cluster, id, "request", |retained| retained.topic.name == name).await?;
             let purged_topic = status(&entry);
             let resource = format!("Topic:{} with id {}", purged_topic.name, purged_topic.id);
@@ -158,7 +156,6 @@ async fn restore_and_audit(
     });
     let (old_status, name) = change.await?;
 
-    // Give the open partitions the restored topic's configs.
     configs::configure_stored_topic(cluster, config, id);
     let resource = format!("Topic:{} with id {} as {name}", old_status.name, old_status.id);
     access.audit().log_change(access.session(), "RestoreTopic", &resource);

@@ -1,9 +1,5 @@
 //! Implements [`Broker`], through which the [`ShareLeader`] reaches partitions, group coordinators and dead letter topics.
 //! A request for a coordinator or a dead letter topic is served here if this broker is responsible, and sent to a peer otherwise.
-//!
-//! The `ShareLeader` delivers this broker's partitions to share groups. A *dead letter* reports a record that such a group has
-//! given up on. A *peer* is another broker of the cluster. A *lease* is this broker's time-limited right to answer as a leader
-//! or coordinator. `as_coordinator` checks it before and after a call.
 
 use std::sync::Arc;
 

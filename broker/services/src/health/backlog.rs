@@ -237,7 +237,6 @@ impl<'a> Backlogs<'a> {
         Some(Backlog {
             log_start,
             seconds: wait.map(|wait| wait.as_secs()),
-            // The fraction of `retention.ms` or `retention.bytes` that is used up. From 1 on, the record may be deleted.
             retention_used: partition.retention_used(offset, age_ms.unwrap_or(0)),
             next_offset: offset,
             lost,

@@ -2,8 +2,6 @@
 //!
 //! In the destination cluster, the `checked_*` functions validate each copied item like a client's request to create it.
 //! In the source cluster, [`credentials`] gives out the users' SCRAM credentials.
-//!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it. *Records* are changes to it.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,11 +1,10 @@
-//! Connects the services with *mirrors*, which copy topics from another cluster and live in a crate above this one.
+//! Connects the services with mirrors, which live in a crate above this one.
 //!
 //! The services call mirrors through [`MirrorService`], and mirrors create and change their topics with the functions here.
 //! The `check_*` functions at the end keep clients from changing a topic while a mirror fills it.
 //!
-//! A topic's *origin* (`TopicMirror`) names its mirror and its state. A *promotion* (planned) or a *failover* (unplanned) ends
-//! the copying, and makes the topic writable. The *catalog* is the cluster's metadata, and an *image* is one version of it. A
-//! *namespace* is a name prefix with its own owners, limits and rules.
+//! A topic's *origin* (`TopicMirror`) names its mirror and its state. A *promotion* (planned) or a *failover* (unplanned) ends the
+//! copying, and makes the topic writable.
 
 pub mod access;
 mod offsets;

@@ -3,7 +3,7 @@
 //! A *namespace* is a name prefix with owners, limits, and rules for topics. The resources whose names have the prefix are *inside*
 //! it, and its owners manage them. A *violation* is an exceeded limit, or an existing topic that breaks a rule.
 //!
-//! A namespace's *spec* is its settings. The *catalog* is the cluster's metadata, and an *image* is one version of it.
+//! A namespace's *spec* is its settings.
 
 mod audit;
 mod dry_run;

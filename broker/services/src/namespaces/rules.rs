@@ -1,4 +1,4 @@
-//! The rules for the names and configs of the topics in a *namespace*, which is a name prefix. Its `spec` has its settings.
+//! The rules for the names and configs of the topics in a namespace.
 //!
 //! A *violation* is a sentence that describes a broken rule, and [`enforce`] turns violations into an error. A new topic has to
 //! meet all rules. An existing topic may be older than the rules, so it may keep a wrong value or bring it closer to its rule.

@@ -1,7 +1,4 @@
 //! Checks a namespace before it is stored.
-//!
-//! A *namespace* is a name prefix with its own owners, limits and rules. Its *spec* is the settings that a request gives it.
-//! `image` is the cluster's current metadata.
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;

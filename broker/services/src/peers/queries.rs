@@ -1,5 +1,5 @@
-//! The queries that a broker sends to its *peers*, the other brokers, with API keys that Kafka does not have.
-//! Each travels as a `RelayedRequest`: a request together with the session in whose name it is made.
+//! The queries that a broker sends to its peers, with API keys that Kafka does not have. Each travels as a `RelayedRequest`: a
+//! request together with the session in whose name it is made.
 //!
 //! A new query is a row of the table below and a type that implements [`PeerQuery`]. [`ClusterServices::ask_peer`] sends it.
 

@@ -1,7 +1,6 @@
 //! Whether new topics and partitions are within the limit of the cluster, and the limits and rules of their namespaces.
 //!
-//! A *namespace* is a name prefix with its own owners, limits and rules. `image` is the cluster's current metadata.
-//! Deleted topics that can still be restored are *retained*. They count until they are *purged*, that is, removed for good.
+//! Deleted topics count until they are purged.
 //!
 //! A topic's *holder* is the principal that created it. Beyond the cluster's limit there is a small *reserve* for holders with few
 //! partitions, so that one principal cannot lock out all others.
@@ -30,7 +29,7 @@ pub(crate) fn partition_limit(brokers: usize) -> SharedLimit {
     SharedLimit::fixed(PARTITIONS_PER_BROKER as usize * remaining_brokers)
 }
 
-/// Counts the partitions of each holder, which is the principal that created the topic.
+/// Counts the partitions of each holder.
 pub(crate) fn partitions_by_holder(image: &CatalogImage) -> HashMap<&str, u64> {
     let mut counts = HashMap::new();
     for topic in image.stored_topics() {

@@ -2,11 +2,6 @@
 //!
 //! The steps pass on a list with one result for each requested topic. A step that refuses a topic replaces it with an error, and
 //! the later steps skip it.
-//!
-//! - The *catalog* is the cluster's metadata, and an *image* is one version of it.
-//! - A *single broker* has no cluster, and stores records on its disk.
-//! - A *shard* is a database in object storage with many partitions, which one broker owns and leads.
-//! - `TopicAdmission` checks the limits on partitions, and the operator's rules for names and configs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -38,7 +33,6 @@ const DEFAULT_REPLICATION_FACTOR: i16 = -1;
 
 /// A partition that a single broker could not create.
 struct PartitionFailure {
-    /// The position of the partition's topic in the request.
     topic_position: usize,
     error: LogError,
 }
@@ -67,7 +61,7 @@ impl<'a> TopicCreation<'a> {
         })
     }
 
-    /// Like [`Self::create`]. A topic has an *origin* if a *mirror* fills it with the records of another cluster.
+    /// Like [`Self::create`]. A topic has an origin if a mirror fills it.
     pub(crate) async fn create_with_origins(
         &self,
         session: &Session,
@@ -163,7 +157,8 @@ impl<'a> TopicCreation<'a> {
         Ok([former_shards, new_shards].concat())
     }
 
-    /// Adds the valid topics to the catalog in one change. If that change refuses a topic, a single broker deletes its partitions again.
+    /// Adds the valid topics to the catalog in one change. If that change refuses a topic, a single broker deletes its partitions
+    /// again.
     async fn record_topics(
         &self,
         mut topics: Vec<Result<Arc<Topic>, TopicError>>,

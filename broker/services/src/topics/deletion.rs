@@ -1,8 +1,4 @@
 //! Deletes topics, at once or with a *grace period*, during which the catalog retains a topic so that it can be restored.
-//!
-//! A *purge* removes the topic for good after that period. The *catalog* is the cluster's metadata, and an *image* is one
-//! version of it. A *shard* is a database in object storage with many partitions, which one broker owns and leads. A *single
-//! broker* has no cluster, and stores records on its disk. A *mirror* fills topics with the records of another cluster.
 
 use std::collections::HashMap;
 use std::convert::Infallible;

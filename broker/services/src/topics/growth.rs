@@ -1,10 +1,7 @@
 //! Adds partitions to topics.
 //!
 //! The request is validated, a single broker creates the partitions on its disk, and then the catalog change validates again and
-//! stores the new count. `holder` is the principal against whose share of the partition limit a topic counts.
-//!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it. A *single broker* has no cluster, and stores
-//! records on its disk. A *shard* is a database in object storage with many partitions, which one broker owns and leads.
+//! stores the new count.
 
 use std::sync::Arc;
 
@@ -21,7 +18,7 @@ use crate::cluster::ClusterServices;
 use crate::namespaces::CheckStage;
 use crate::{Services, configs, mirrors, schemas};
 
-/// Adds partitions for a client, until the topic has `count`. *Mirrored* topics, which are copied from another cluster, are refused.
+/// Adds partitions for a client, until the topic has `count`. Mirrored topics are refused.
 pub async fn add_partitions(
     services: &Services,
     session: &Session,
@@ -70,7 +67,6 @@ async fn grow(
     let image = services.cluster.catalog.image();
     let topic = image.topic(name).cloned().ok_or(TopicError::Unknown)?;
     let planned_topic = topic_with_partitions(&services.config, &services.cluster, &image, &topic, holder, count)?;
-    // The admission checks the limits on the number of partitions.
     let mut admission = TopicAdmission::new(&services.config, &services.cluster, &image, CheckStage::Preliminary);
     admission.admit_partitions(&planned_topic, count - topic.partitions)?;
     if validate_only {

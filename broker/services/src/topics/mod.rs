@@ -1,12 +1,9 @@
 //! Creates, grows and deletes topics.
 //!
-//! The *catalog* is the cluster's metadata, and an *image* is one version of it.
+//! A single broker creates partitions on its disk before it adds the topic to the catalog, and deletes them after it has removed
+//! the topic. So a crash can leave partitions without a topic, but never a topic without its partitions.
 //!
-//! A *single broker*, which has no cluster, creates partitions on its disk before it adds the topic to the catalog, and deletes them
-//! after it has removed the topic. So a crash can leave partitions without a topic, but never a topic without its partitions.
-//!
-//! In a cluster, partitions are in *shards*: databases in object storage, each owned by one broker. Only the catalog changes here,
-//! and the owners then create or delete the partitions.
+//! In a cluster, only the catalog changes here, and the owners of the shards then create or delete the partitions.
 
 mod admission;
 mod creation;
@@ -44,10 +41,8 @@ use crate::cluster::ClusterServices;
 /// How long the creation of a topic waits until partitions of this broker are open, and how often it checks.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// The index of a topic's first partition.
 pub(crate) const FIRST_PARTITION: i32 = 0;
 
-/// A topic to create.
 #[derive(Clone, Debug)]
 pub struct NewTopic {
     pub name: String,
@@ -77,7 +72,7 @@ pub enum TopicError {
     Unknown,
     #[error("{0}")]
     Reserved(String),
-    /// The topic has to stay as it is for the schema registry or for copying from another cluster, or it violates an operator's rule.
+    /// The topic has to stay as it is for the schema registry or a mirror, or it violates a rule of its namespace.
     #[error("{0}")]
     Protected(String),
     #[error("the catalog could not be changed: {0}")]

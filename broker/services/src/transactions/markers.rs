@@ -1,7 +1,6 @@
 //! Writes the markers that end transactions: to partitions of this broker, or through the peers that lead the others.
 //!
 //! A *marker* is the commit or abort record that a coordinator sends to each partition of a transaction.
-//! A *peer* is another broker of the cluster. The *catalog* is the cluster's metadata, and an *image* is one version of it.
 //!
 //! Transactions store topic names. A topic can be deleted and recreated while the deleted one can still be restored, so markers
 //! also go to these *former topics* of a name. They are addressed by an *alias*, which is the topic's id in place of a name.

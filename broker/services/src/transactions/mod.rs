@@ -5,9 +5,6 @@
 //!
 //! A *guard* prevents this. It is a value that changes when a transaction marker reaches the partition. It is read before the
 //! coordinator is asked, and the append fails if it has changed since.
-//!
-//! A *peer* is another broker of the cluster. A *lease* is this broker's time-limited right to answer as a leader or
-//! coordinator. `as_coordinator` checks it before and after a call. The *catalog* is the cluster's metadata.
 
 mod markers;
 mod producer_ids;

@@ -1,5 +1,4 @@
-//! Producer ids, allocated in blocks. The cluster's metadata (the *catalog*) records a block before its first id is used, so no id
-//! is used twice.
+//! Producer ids, allocated in blocks. The catalog records a block before its first id is used, so no id is used twice.
 //!
 //! A restore from a backup resets the catalog's counter, while running producers keep their ids. To avoid handing those ids
 //! out again, blocks normally start at a number that is derived from the current time.
@@ -91,7 +90,6 @@ fn block_start(next_unused: i64, now_ms: i64, skip: i64) -> i64 {
 }
 
 async fn reserve_block(catalog: &Catalog, now_ms: i64, skip: i64) -> Result<Range<i64>, CatalogError> {
-    // `change` stores the record with the new counter, and then returns the range.
     let change = catalog.change(|image| {
         let start = block_start(image.next_producer_id, now_ms, skip);
         let next = start + BLOCK_SIZE;

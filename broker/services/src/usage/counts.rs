@@ -179,8 +179,7 @@ impl EntryCounts<'_> {
         }
     }
 
-    /// Whether the group exists. Fails unless this broker is its coordinator, for which it needs a *lease*, a time-limited right.
-    /// `leases` are those that the caller has waited for. With `ConfirmedLeases::NONE`, only leases that are valid now count.
+    /// Whether the group exists. Fails unless this broker is its coordinator.
     pub(super) fn has_own_group(&self, group: &str, leases: &ConfirmedLeases) -> Result<bool, String> {
         let exists =
             self.cluster.as_coordinator_sync(CoordinatorKey::Group(group), leases, || self.groups.exists(group));

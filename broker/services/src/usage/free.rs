@@ -2,9 +2,6 @@
 //!
 //! This *frees* room under the cluster's limits. The request goes to every broker. Each one selects the unused entries that it
 //! coordinates, leaves out those that the caller may not delete, and deletes the rest up to a maximum for one request.
-//!
-//! An entry's *holder* is the principal against whose share of a limit it counts. The *catalog* is the cluster's metadata.
-//! A *lease* is this broker's time-limited right to act as a coordinator. `as_coordinator` checks it before and after a deletion.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -42,7 +39,6 @@ struct Selection<'a> {
     missing_groups: &'a [Arc<str>],
 }
 
-/// The outcome of [`delete_all`].
 struct Deletions {
     deleted_ids: Vec<String>,
     first_error: Option<ResponseError>,

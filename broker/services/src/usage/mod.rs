@@ -2,9 +2,6 @@
 //!
 //! A limit applies to the whole cluster, to one broker, or to one namespace. Its *holders* are the principals or namespaces
 //! that use it, and a report lists the largest of them.
-//!
-//! A *namespace* is a name prefix with its own owners, limits and rules. The *catalog* is the cluster's metadata, and an
-//! *image* is one version of it.
 
 mod counts;
 mod free;

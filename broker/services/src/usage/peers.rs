@@ -48,7 +48,6 @@ impl PeerQuery for Query {
     const API: PeerApi = PeerApi::Usage;
 }
 
-/// The outcome of a query to all peers.
 pub(crate) struct PeerAnswers<T> {
     pub(crate) answers: Vec<T>,
     /// A line `broker <id>: <reason>` for each peer that did not answer.
@@ -83,7 +82,6 @@ pub(crate) async fn ask_peers<T: DeserializeOwned>(
     PeerAnswers { answers, missing_brokers }
 }
 
-/// Sends the query to one peer, with a timeout.
 pub(super) async fn ask<T: DeserializeOwned>(
     cluster: &ClusterServices,
     address: Address,

@@ -1,6 +1,4 @@
 //! Bytes in and out, by namespace and by principal. A cluster without namespaces counts nothing.
-//!
-//! A *namespace* is a name prefix with owners and limits. Namespaces are defined in the *catalog*, the cluster's metadata.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -122,7 +120,6 @@ impl TrafficMeter<'_> {
         }
 
         add(&traffic.principals, session.principal.as_str(), COUNTED_PRINCIPALS, direction, bytes);
-        // The image is the current version of the catalog.
         let image = self.catalog.image();
         let name = image.topic_names.get(&topic);
         if let Some(namespace) = name.and_then(|name| image.namespaces.of(ResourceType::Topic, name.as_str())) {

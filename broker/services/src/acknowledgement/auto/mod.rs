@@ -3,9 +3,9 @@
 //! The journal answers quickly and costs money for each byte. The bucket answers slowly and costs money for each flush, so it
 //! suits producers that send larger batches when they have to wait. That cannot be seen in advance, so the bucket is tried.
 //!
-//! [`topic`] decides by price and latency. A topic also switches to the bucket, even at a higher price, if the [`DiskBudget`] has no room for it. The smallest topics get
-//! that room first. A topic whose producers the bucket limits is *held back*, and stays even without room: a busy disk slows
-//! them down less than the bucket would.
+//! [`topic`] decides by price and latency. A topic also switches to the bucket, even at a higher price, if the [`DiskBudget`] has
+//! no room for it. The smallest topics get that room first. A topic whose producers the bucket limits is *held back*, and stays
+//! even without room: a busy disk slows them down less than the bucket would.
 //!
 //! A *window* is the second or so between two decisions. During it, [`AutoChoices::add`] counts the requests. At its end,
 //! [`AutoChoices::advance`] examines each producer, updates the averages of each topic, and decides. All state is in memory only.

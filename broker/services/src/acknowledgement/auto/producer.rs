@@ -67,7 +67,6 @@ impl Producer {
     fn pipeline(&self, elapsed: Duration) -> Pipeline {
         // For example, waits that add up to 5 s in a window of 1 s are five requests in flight on average.
         let in_flight = self.load.waited.div_duration_f64(elapsed);
-        // Measured averages are inexact, so `FIVE_IN_FLIGHT` and `ONE_IN_FLIGHT` are ranges around 5 and 1.
         if FIVE_IN_FLIGHT.contains(&in_flight) {
             return Pipeline::FullWithFive;
         }
@@ -115,6 +114,5 @@ fn has_small_full_batches(load: &ConnectionLoad) -> bool {
     // batches, and they could still grow.
     let has_ceiling =
         load.largest_batch <= JAVA_BATCH || load.batch_bytes() as f64 >= load.largest_batch as f64 * FULL_SHARE;
-    // `SMALL_FULL_BATCH` is a range around Java's default size, and `batch_bytes` is the producer's average.
     has_ceiling && SMALL_FULL_BATCH.contains(&load.batch_bytes())
 }

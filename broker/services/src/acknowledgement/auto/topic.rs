@@ -132,7 +132,6 @@ impl TopicChoice {
     pub(super) fn decide(&mut self, shared_traffic: Rates, budget: &DiskBudget, round: &Round<'_>) {
         let ended_window = std::mem::take(&mut self.window);
         let costs = MonthlyCosts {
-            // The journal's cost is that of copying the records to brokers in other zones.
             journal: round.prices.of_copies(self.average.bytes),
             bucket: self.flush_cost(shared_traffic, round),
         };

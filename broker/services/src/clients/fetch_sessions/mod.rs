@@ -4,7 +4,7 @@
 //! so a fetch reads only the partitions that it names, that had more to read, or that have changed.
 //!
 //! Subscriptions do not report everything, for example a new log start offset. So a fetch makes a *full read* of all partitions of
-//! its session from time to time, and whenever the cluster's metadata (the *catalog*) has a new version.
+//! its session from time to time, and whenever the catalog has a new version.
 //!
 //! A fetch goes through these steps:
 //!

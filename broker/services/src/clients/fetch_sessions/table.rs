@@ -83,7 +83,6 @@ impl SessionTable {
     fn has_room(&self, principal: &Principal, session_bytes: usize) -> bool {
         let session_count = self.by_id.len() as u64;
         let count_own_sessions = || Some(self.sessions_of(principal).count() as u64);
-        // `admits` takes the current total, the increase, and a function that counts what the principal already has.
         COUNT_LIMIT.admits(session_count, 1, count_own_sessions) && self.has_memory(principal, session_bytes)
     }
 
