@@ -7,9 +7,9 @@ use lockgate_common::listeners::{ClusterDescription, ListenerTrust, PublishedLis
 use tokio::sync::watch;
 
 use super::files::FileAccess;
+use super::users::{AdminCredential, read_or_create_user};
 use super::{
-    AdminCredential, CA_BUNDLE, CLIENT_CA, CLIENT_PROPERTIES, CLUSTER, ClusterTrust, FIRST_USERS, TrustError,
-    parse_json, read_or_create_user, to_json,
+    CA_BUNDLE, CLIENT_CA, CLIENT_PROPERTIES, CLUSTER, ClusterTrust, FIRST_USERS, TrustError, parse_json, to_json,
 };
 
 impl ClusterTrust {

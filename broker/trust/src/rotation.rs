@@ -33,9 +33,10 @@ use super::authority::{ClusterAuthority, is_cluster_authority};
 use super::authority_file::AuthorityFile;
 use super::files::FileAccess;
 use super::layout::TrustStorage;
+use super::opening::parse_signing_authority;
+use super::users::{AdminCredential, credential_file, new_password, set_passwords};
 use super::{
-    AUTHORITY, AdminCredential, CA_BUNDLE, ClusterTrust, FIRST_USERS, TrustError, credential_file, new_password,
-    parse_json, parse_json_at, parse_signing_authority, set_passwords, signed_authority, to_json,
+    AUTHORITY, CA_BUNDLE, ClusterTrust, FIRST_USERS, TrustError, parse_json, parse_json_at, signed_authority, to_json,
 };
 
 /// Time after which a single broker uses a changed authority. It reads the file every 3 s.

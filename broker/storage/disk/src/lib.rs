@@ -45,10 +45,12 @@ mod partition;
 mod preallocation;
 mod reading;
 mod recovery;
+mod removal;
 mod replace;
 mod restored;
 mod scrub;
 mod segment;
+mod shutdown;
 mod space;
 mod state;
 mod uncached;
@@ -71,13 +73,12 @@ mod tests;
 mod volume_sync_tests;
 
 use std::collections::HashMap;
-use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -86,8 +87,8 @@ use lockgate_common::tasks::run_essential;
 use lockgate_log::append_lock::AppendLock;
 use lockgate_log::descriptors::DescriptorPurpose;
 use lockgate_log::store::{
-    MissingOffsets, Offset, OpenPartition, PartitionId, PartitionOptions, PartitionStore, ScrubStatus, StorageSpace,
-    Store, StoreError, rejected, unknown,
+    MissingOffsets, Offset, OpenPartition, PartitionId, PartitionOptions, ScrubStatus, StorageSpace, Store, StoreError,
+    rejected, unknown,
 };
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -95,17 +96,18 @@ use uuid::Uuid;
 use self::flush::Flusher;
 use self::flush_workers::FLUSH_WORKERS;
 use self::folders::{
-    PreparedFolder, StoredEpoch, create_partition_folder, fill_missing_offsets, is_unused, move_folder, open_partition,
-    prepare_data_folder, remove_folder,
+    PreparedFolder, StoredEpoch, create_partition_folder, fill_missing_offsets, is_unused, open_partition,
+    prepare_data_folder,
 };
 use self::fs::{FileSystem, Volume};
 use self::partition::LocalPartition;
+use self::removal::{delete_partition_folder, move_to_strays};
 use self::scrub::Scrubber;
 use self::segment::OpenSegmentCache;
-use self::space::{BLOCK_BYTES, VolumeSpace, WritePurpose, is_out_of_space};
+use self::shutdown::{close_partitions, mark_clean_shutdown, wait_until_idle};
+use self::space::{VolumeSpace, WritePurpose};
 #[cfg(fuzzing)]
 pub use self::state::fuzz as fuzz_files;
-
 use self::wal::{WalSettings, WriteAheadLog};
 use self::worker_calls::WorkerCalls;
 
@@ -362,110 +364,6 @@ fn start_thread(
 
 fn run_flush_worker(shared: &StoreContext) {
     shared.flusher.workers.run(|flush| shared.flusher.flush_one(flush));
-}
-
-/// Creates the folder `strays`, and returns an unused path in it for this partition.
-fn prepare_stray_place(shared: &StoreContext, strays: &Path, id: PartitionId) -> io::Result<PathBuf> {
-    let fs = &*shared.fs;
-    shared.space.write(WritePurpose::Internal, BLOCK_BYTES, || fs.create_dir(strays))?;
-    fs.sync_dir(&shared.data)?;
-
-    let used_names = fs.read_dir(strays)?;
-    let free_name = (0..).map(|count| format!("{}.{count}", folder_name(id))).find(|name| !used_names.contains(name));
-    Ok(strays.join(free_name.expect("one of infinitely many names is unused")))
-}
-
-/// Moves a partition's folder into the folder `strays`, and returns its new path.
-fn move_to_strays(
-    shared: &StoreContext,
-    id: PartitionId,
-    entry: &PartitionEntry,
-    folder: &Path,
-) -> Result<PathBuf, StoreError> {
-    // A replay of the write-ahead log would not find the moved folder. So first sync the bytes that are durable only in
-    // that log.
-    let handle = entry.opened.lock().handle.clone();
-    if let Some(handle) = &handle {
-        handle.sync_logged();
-    }
-
-    let strays = shared.data.join(STRAYS_FOLDER);
-    let new_path = prepare_stray_place(shared, &strays, id)
-        .map_err(|error| unknown(format_args!("{}: {error}", strays.display())))?;
-    move_folder(shared, entry, folder, &new_path, &strays, &shared.data.join(PARTITIONS_FOLDER))?;
-    Ok(new_path)
-}
-
-/// Deletes a partition's folder in `partitions`. The folder is renamed first, so that a crash leaves no incomplete
-/// partition.
-fn delete_partition_folder(
-    shared: &StoreContext,
-    entry: &PartitionEntry,
-    folder: &Path,
-    partitions: &Path,
-) -> Result<(), StoreError> {
-    let renamed_folder = folder.with_added_extension(DELETED_EXTENSION.trim_start_matches('.'));
-    // `partitions` is both the new and the old parent.
-    move_folder(shared, entry, folder, &renamed_folder, partitions, partitions)?;
-
-    if let Err(error) = remove_folder(&*shared.fs, &renamed_folder) {
-        tracing::warn!(
-            folder = %renamed_folder.display(),
-            %error,
-            "deleted partition folder not removed: it is removed at the next start"
-        );
-    }
-    Ok(())
-}
-
-/// Closes all open partitions concurrently. Returns the first reason why the shutdown is not clean, if there is one.
-async fn close_partitions(entries: &[Arc<PartitionEntry>]) -> Result<(), StoreError> {
-    let handles: Vec<_> = entries.iter().filter_map(|entry| entry.opened.lock().handle.clone()).collect();
-    let has_broken_partition = entries.iter().any(|entry| entry.opened.lock().is_broken());
-
-    let open_handles = handles.iter().filter(|handle| !handle.is_closed());
-    let close_results = futures_util::future::join_all(open_handles.map(|handle| handle.close())).await;
-
-    // The next start checks a broken partition only if this shutdown does not count as clean.
-    if has_broken_partition {
-        return Err(unknown("a partition could not be opened, so the shutdown is not clean"));
-    }
-    close_results.into_iter().collect()
-}
-
-/// Blocks until the stopped threads have ended, and no partition's files are being changed.
-fn wait_until_idle(threads: Vec<thread::JoinHandle<()>>, entries: &[Arc<PartitionEntry>]) {
-    for thread in threads {
-        let _ = thread.join();
-    }
-    // Taking each lock once waits for running changes of files.
-    for entry in entries {
-        drop(entry.structure.lock());
-    }
-}
-
-/// Tells the next start that the partitions' files are complete.
-fn mark_clean_shutdown(shared: &StoreContext) -> Result<(), StoreError> {
-    let data = &shared.data;
-    let failed = |error: io::Error| unknown(format_args!("recording the clean stop in {}: {error}", data.display()));
-    skip_on_full_volume(shared.mark_wal_unneeded(), LEADER_EPOCH_FILE).map_err(failed)?;
-
-    let create_marker = || shared.fs.create(&data.join(CLEAN_SHUTDOWN_FILE))?.sync_data();
-    let marking = shared.space.write(WritePurpose::Internal, 0, create_marker);
-    skip_on_full_volume(marking, CLEAN_SHUTDOWN_FILE).map_err(failed)?;
-    shared.fs.sync_dir(data).map_err(failed)
-}
-
-/// Lets a stop go on without a file for which there is no space. All records are durable by then, and the next start has
-/// more need of the ballast.
-fn skip_on_full_volume(result: io::Result<()>, file: &str) -> io::Result<()> {
-    match result {
-        Err(error) if is_out_of_space(&error) => {
-            tracing::warn!(file, %error, "data volume full: file not written at the stop; no record is affected");
-            Ok(())
-        }
-        result => result,
-    }
 }
 
 impl Store for LocalStore {

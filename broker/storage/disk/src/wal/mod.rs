@@ -4,9 +4,8 @@
 //! copied to one preallocated file instead, and the partitions' files are flushed later. After a crash, [`replay()`]
 //! writes the copies back to them.
 //!
-//! In this file, *the log* is the write-ahead log, and a *segment* is one of its own files. A *round* makes the waiting
-//! appends of all partitions durable. It writes one *entry*, which has a sequence number, and one *extent* (the new
-//! bytes) for each partition. Then each partition's *durable end*, up to which producers are answered, advances.
+//! In this module, *the log* is the write-ahead log, and a segment is one of its own files. A [round](crate::flush) writes
+//! one entry, which has a sequence number and the new bytes of each partition.
 //!
 //! A round never waits for space in the log: if there is none, the round flushes the partitions' files instead. A
 //! background thread provides the space. It allocates segments, and flushes partitions so that their entries can be
@@ -31,33 +30,33 @@
 //! - A segment is used again only when no partition needs its entries.
 //! - After a failed write, nothing more is logged until the next start.
 
+mod allocation;
+mod background;
 mod entry;
 mod logged;
 mod replay;
+mod round;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::thread;
-use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use lockgate_log::store::PartitionId;
+use parking_lot::{Condvar, Mutex};
 
+pub(super) use self::allocation::release_segments;
 #[cfg(fuzzing)]
 pub(super) use self::entry::fuzz;
-use self::entry::{EntryWriter, ExtentPlace, entry_len};
+use self::entry::{EntryWriter, entry_len};
 pub(super) use self::replay::{ReplayScope, replay};
-use lockgate_log::store::PartitionId;
-
-use super::StoreContext;
+use self::round::{RoundPlan, advance_durable_ends, extent_lens};
 use super::flush::PartitionFlush;
-use super::fs::{DataFile, FileSystem, read_exact_at};
+use super::fs::{DataFile, read_exact_at};
 use super::partition::LocalPartition;
-use super::space::{Admission, VolumeSpace, WritePurpose};
 
 const WAL_FOLDER: &str = "wal";
 const SEGMENT_EXTENSION: &str = ".log";
@@ -77,17 +76,13 @@ const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=16 << 20;
 const FLUSH_BYTES: u64 = 4 << 20;
 /// Raises [`FLUSH_BYTES`] if there are very many partitions, because each of them costs a flush of its own.
 const MIN_FLUSH_BYTES_PER_PARTITION: u64 = 8 << 10;
-/// Bytes per write while a segment is allocated, and the pause after each. Writes to the log would wait behind larger
-/// ones.
+/// Bytes per write while a segment is allocated. Writes to the log would wait behind larger ones.
 const FILL_BYTES: usize = 512 << 10;
-const FILL_PAUSE: Duration = Duration::from_millis(10);
 /// Every this many bytes count as one more flush towards [`WalSettings::first_flush`], because a slow disk handles the
 /// same load with fewer and larger flushes.
 const BYTES_PER_COUNTED_FLUSH: u64 = 8 << 10;
 /// The default of [`WalSettings::first_flush`].
 const FLUSHES_BEFORE_LOG: u64 = 200;
-/// Threads that help to flush partitions in the background if the disk is slow.
-const SLOW_DISK_HELPERS: usize = 15;
 
 /// Sizes of the log.
 #[derive(Clone, Copy, Debug)]
@@ -119,34 +114,6 @@ struct LoggedPartition {
     first: u64,
     last: u64,
     handle: Weak<LocalPartition>,
-}
-
-/// The flushes of one round, divided by how they become durable.
-struct RoundPlan {
-    /// These are copied to the log.
-    wal_flushes: Vec<PartitionFlush>,
-    /// These need a flush of the partition's own files.
-    file_flushes: Vec<PartitionFlush>,
-}
-
-impl RoundPlan {
-    fn new(flushes: Vec<PartitionFlush>) -> Self {
-        let (wal_flushes, file_flushes) = flushes.into_iter().partition(PartitionFlush::fits_into_entry);
-        Self { wal_flushes, file_flushes }
-    }
-
-    /// Keeps failed partitions out of the log. They may be reopened soon, and a replay of this round's entry would then
-    /// overwrite their new appends.
-    fn exclude_failed_partitions(&mut self) {
-        let failed_flushes = self.wal_flushes.extract_if(.., |flush| flush.partition.check_usable().is_err());
-        self.file_flushes.extend(failed_flushes);
-    }
-
-    /// Returns all flushes, for a round that does not use the log.
-    fn into_all_flushes(mut self) -> Vec<PartitionFlush> {
-        self.file_flushes.append(&mut self.wal_flushes);
-        self.file_flushes
-    }
 }
 
 struct WalSegment {
@@ -283,26 +250,6 @@ fn log_id_of(name: &str) -> Option<u64> {
     u64::from_str_radix(id, 16).ok()
 }
 
-/// Renames the segments of the previous process to free files, which discards their entries. No partition may still
-/// need them.
-pub(super) fn release_segments(fs: &dyn FileSystem, space: &VolumeSpace, data: &Path) -> io::Result<()> {
-    let folder = data.join(WAL_FOLDER);
-    let names = match fs.read_dir(&folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        names => names?,
-    };
-
-    let segment_names: Vec<_> = names.iter().filter(|name| log_id_of(name).is_some()).collect();
-    let free_names = (0..).map(|number| format!("{number}{FREE_EXTENSION}")).filter(|name| !names.contains(name));
-    for (old_name, free_name) in segment_names.iter().zip(free_names) {
-        space.write(WritePurpose::Essential, 0, || fs.rename(&folder.join(old_name), &folder.join(&free_name)))?;
-    }
-    if segment_names.is_empty() {
-        return Ok(());
-    }
-    fs.sync_dir(&folder)
-}
-
 impl WriteAheadLog {
     /// Creates a log without segments. `settings` is `None` if the page cache counts as durable.
     pub(super) fn new(settings: Option<WalSettings>, data: &Path) -> Self {
@@ -315,18 +262,6 @@ impl WriteAheadLog {
             writer: Mutex::default(),
             flushes: AtomicU64::new(0),
         }
-    }
-
-    /// Creates all segments at the start, if the settings say so.
-    pub(super) fn allocate_at_start(&self, shared: &StoreContext) -> io::Result<()> {
-        if !self.settings.allocates_at_start() {
-            return Ok(());
-        }
-        for number in 0..MAX_SEGMENTS {
-            let file = self.allocate(shared, number)?;
-            self.state.lock().segments.push(WalSegment { file, entries: None });
-        }
-        Ok(())
     }
 
     /// Makes small appends durable. Returns the partitions whose files have to be flushed instead.
@@ -506,193 +441,5 @@ impl WriteAheadLog {
     pub(super) fn stop(&self) {
         self.state.lock().stopped = true;
         self.wake.notify_all();
-    }
-
-    /// Runs the thread that allocates segments and flushes partitions, so that segments can be used again.
-    pub(super) fn run(&self, shared: &StoreContext) {
-        let mut state = self.state.lock();
-        while !state.stopped {
-            match state.take_job() {
-                Some(BackgroundJob::AddSegment) => self.add_segment(shared, &mut state),
-                Some(BackgroundJob::FlushPartitions { up_to }) => flush_partitions_up_to(shared, &mut state, up_to),
-                None => self.wake.wait(&mut state),
-            }
-        }
-    }
-
-    /// Allocates one more segment. The lock is released meanwhile.
-    fn add_segment(&self, shared: &StoreContext, state: &mut MutexGuard<'_, WalState>) {
-        let number = state.segments.len();
-        match MutexGuard::unlocked(state, || self.allocate(shared, number)) {
-            Ok(file) => state.segments.push(WalSegment { file, entries: None }),
-            Err(error) => {
-                let is_first_segment = number == 0;
-                if is_first_segment {
-                    state.disabled = true;
-                }
-                state.allocation_failed = true;
-                tracing::warn!(
-                    folder = %self.folder.display(), %error, bytes = self.settings.segment_bytes,
-                    "write-ahead log not allocated: partitions are flushed one by one, which is slower"
-                );
-            }
-        }
-    }
-
-    /// Prepares the segment `number`, from a free file if there is one. A new file is filled with zeros first, so that
-    /// later writes change no metadata of the file system.
-    fn allocate(&self, shared: &StoreContext, number: usize) -> io::Result<Arc<dyn DataFile>> {
-        let fs = &*shared.fs;
-        let bytes = self.settings.segment_bytes;
-        // The ballast grows by the segment's size too, and as much again has to remain for records.
-        let admission = shared.space.admit(WritePurpose::Optional, bytes * 3)?;
-
-        admission.write(|| fs.create_dir(&self.folder))?;
-        let names = fs.read_dir(&self.folder)?;
-        let free_path = match names.iter().find(|name| name.ends_with(FREE_EXTENSION)) {
-            Some(name) => self.folder.join(name),
-            None => self.folder.join(format!("{number}{FREE_EXTENSION}")),
-        };
-        let is_complete = fs.open(&free_path).and_then(|file| file.size()).is_ok_and(|size| size == bytes);
-        if !is_complete {
-            self.create_free_file(shared, &admission, &free_path)?;
-        }
-        shared.space.provide_for_replay(bytes * (number as u64 + 1))?;
-
-        if number == 0 {
-            // Before the first entry is written, the data folder has to show that it depends on the log.
-            shared.mark_wal_needed()?;
-        }
-
-        let segment_path = self.folder.join(segment_name(self.id, number));
-        admission.write(|| fs.rename(&free_path, &segment_path))?;
-        fs.sync_dir(&self.folder)?;
-        fs.sync_dir(&shared.data)?;
-        fs.open_durable(&segment_path)
-    }
-
-    fn create_free_file(&self, shared: &StoreContext, admission: &Admission<'_>, path: &Path) -> io::Result<()> {
-        let result = admission.write(|| self.fill_with_zeros(shared, path));
-        if result.is_err() {
-            // An incomplete file only takes space.
-            _ = shared.fs.remove_file(path);
-        }
-        result
-    }
-
-    fn fill_with_zeros(&self, shared: &StoreContext, path: &Path) -> io::Result<()> {
-        let bytes = self.settings.segment_bytes;
-        let file = shared.fs.create(path)?;
-        let zeros = vec![0; FILL_BYTES];
-
-        let mut position = 0;
-        while position < bytes {
-            let part_len = (bytes - position).min(FILL_BYTES as u64);
-            file.write_bytes_at(position, &zeros[..part_len as usize])?;
-            position += part_len;
-
-            // A fast disk syncs each part. A slow one syncs less often, or producers would fill segments faster than
-            // they appear.
-            let must_sync = position == bytes || position.is_multiple_of(FLUSH_BYTES);
-            if must_sync || !shared.flusher.times.is_disk_slow() {
-                file.sync_data()?;
-                if !self.settings.allocates_at_start() {
-                    thread::sleep(FILL_PAUSE);
-                }
-            }
-        }
-        // Nothing reads the zeros, so they need not stay in the page cache.
-        file.drop_cache(0)
-    }
-}
-
-/// The number of new bytes in each of these partitions.
-fn extent_lens(flushes: &[PartitionFlush]) -> impl Iterator<Item = usize> {
-    flushes.iter().filter_map(PartitionFlush::place).map(|place| place.len)
-}
-
-/// Advances the durable ends of the partitions whose appends the entry `sequence` has made durable.
-fn advance_durable_ends(flushes: &[PartitionFlush], sequence: u64) {
-    // All durable ends move before any request is woken. So a request for several partitions, which waits for
-    // one after the other, wakes up only once.
-    for flush in flushes {
-        flush.finish_logged(sequence);
-    }
-    for flush in flushes {
-        flush.partition.announce_durable_end();
-    }
-}
-
-/// Flushes the partitions that need an entry up to `sequence`. The lock is released meanwhile.
-fn flush_partitions_up_to(shared: &StoreContext, state: &mut MutexGuard<'_, WalState>, sequence: u64) {
-    let partitions: Vec<_> = state
-        .logged
-        .values()
-        .filter(|logged| logged.first <= sequence)
-        .filter_map(|logged| logged.handle.upgrade())
-        .collect();
-    MutexGuard::unlocked(state, || flush_partitions(&partitions, shared.flusher.times.is_disk_slow()));
-
-    // A request that has arrived meanwhile stays.
-    if state.background_flush == BackgroundFlush::Running {
-        state.background_flush = BackgroundFlush::Idle;
-    }
-}
-
-/// Flushes the files of partitions. On a fast disk they take turns, because writes to the log would wait for all
-/// concurrent flushes together. On a slow disk they run concurrently, so that they share a commit of the file system.
-fn flush_partitions(partitions: &[Arc<LocalPartition>], is_disk_slow: bool) {
-    let next_index = AtomicUsize::new(0);
-
-    let helpers = if is_disk_slow { SLOW_DISK_HELPERS.min(partitions.len().saturating_sub(1)) } else { 0 };
-    thread::scope(|scope| {
-        for _ in 0..helpers {
-            // If a thread cannot start, the others do its work.
-            _ = thread::Builder::new().spawn_scoped(scope, || flush_remaining(partitions, &next_index));
-        }
-        flush_remaining(partitions, &next_index);
-    });
-}
-
-/// Flushes partitions until none is left. All threads share `next_index`, so each partition is flushed once.
-fn flush_remaining(partitions: &[Arc<LocalPartition>], next_index: &AtomicUsize) {
-    loop {
-        let index = next_index.fetch_add(1, Ordering::Relaxed);
-        let Some(partition) = partitions.get(index) else { return };
-        // This syncs the partition's file, and then calls `WriteAheadLog::release`.
-        partition.sync_logged();
-    }
-}
-
-impl PartitionFlush {
-    /// Where the new bytes belong in the partition's active file. Returns `None` if there are none, or if the
-    /// write-ahead log cannot replace a flush of the partition's own files.
-    fn place(&self) -> Option<ExtentPlace> {
-        let work = &self.work;
-        let old_end = work.from;
-        let new_end = work.mark;
-
-        // The log can only stand in for bytes that were appended to one existing file.
-        let has_created_segment = work.folder;
-        let has_new_file = has_created_segment || work.rolled || old_end.base != new_end.base;
-        let is_file_flush_requested = work.sync;
-        if has_new_file || is_file_flush_requested {
-            return None;
-        }
-        if new_end.position <= old_end.position {
-            return None;
-        }
-
-        let len = (new_end.position - old_end.position) as usize;
-        Some(ExtentPlace { id: self.partition.id, base: new_end.base, position: old_end.position, len })
-    }
-
-    fn fits_into_entry(&self) -> bool {
-        self.place().is_some_and(|place| place.len <= MAX_ENTRY_BYTES)
-    }
-
-    /// Advances the partition's durable end, without waking the requests that wait for it.
-    fn finish_logged(&self, sequence: u64) {
-        self.partition.finish_logged(self.work.active.clone(), self.work.mark, sequence);
     }
 }
