@@ -1,7 +1,6 @@
 //! Overrides settings of the config file with environment variables.
 //!
-//! A variable's name is a *path* of keys with `__` between them: `LOCKGATE_LISTENERS__0__BIND` sets the *full key*
-//! `listeners.0.bind`. The *schema* is a table with every setting and a sample value, which shows the setting's type.
+//! A variable's name is a path of keys with `__` between them: `LOCKGATE_LISTENERS__0__BIND` sets `listeners.0.bind`.
 
 use std::ffi::OsString;
 

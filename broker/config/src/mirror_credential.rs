@@ -1,5 +1,4 @@
-//! The sections `[mirror_credentials.NAME]`. A mirror copies topics from another cluster, its *source*. Each section has the
-//! address of one source and the login for it.
+//! The sections `[mirror_credentials.NAME]`. Each has the address of one mirror's source, and the login for it.
 
 use std::path::PathBuf;
 

@@ -95,7 +95,6 @@ impl TrustError {
 
 /// Access to the trust files. A broker has one.
 pub struct ClusterTrust {
-    /// The folder or bucket that holds the files.
     layout: TrustStorage,
     clock: Arc<dyn Clock>,
     cluster_id: String,
@@ -106,7 +105,7 @@ pub struct ClusterTrust {
     /// The host names and addresses in this broker's server certificate.
     names: BTreeSet<String>,
     is_first_start: AtomicBool,
-    /// First users whose credential was [`AdminCredential::pending`] at the start.
+    /// First users whose credential was [pending](users) at the start.
     pending: Vec<&'static str>,
     /// This lock is held while an authority or a password is replaced.
     rotating: tokio::sync::Mutex<()>,

@@ -1,8 +1,8 @@
 //! Replaces the certificate authority and the passwords of the first users while clients stay connected. Every step can
 //! be repeated after an interruption.
 //!
-//! The rotation of the authority has three steps. Clients and brokers trust the certificates in the *bundle*,
-//! `public/ca.pem`. The stage is not stored: it follows from comparing the bundle with `private/ca.pem`.
+//! The rotation of the authority has three steps. The stage is not stored: it follows from comparing the bundle, which clients
+//! and brokers trust, with `private/ca.pem`.
 //!
 //! | step | stage afterwards | in the bundle | signs |
 //! | --- | --- | --- | --- |
@@ -10,17 +10,8 @@
 //! | switch | `Switched` | old and new | new |
 //! | finish | `Settled` | new | new |
 //!
-//! The *path* of an authority is its certificate, followed by its issuers up to the root.
-//!
 //! Brokers learn of a step by polling the files, so the next step has to wait for them. In a cluster that takes 90 s:
 //! a switch 20 s after the begin changes nothing, and returns `Begun` with a wait of 70 s.
-//!
-//! Other brokers may write the same files. The closures that change a file are then called again with its new content,
-//! so they return `None` if their change is no longer needed.
-//!
-//! `self.layout` is the folder or bucket with the files, and a `place` is a file's path or URL, for messages.
-//! [`AuthorityFile`] is `private/ca.pem`. Its fields `signing` and `next` are PEM texts, which the methods of the same
-//! names parse.
 
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
 //! Checks the certificate that another PKI has made for the next authority, before anything depends on it: with a wrong
 //! one, clients could no longer connect, or brokers no longer reach each other.
 //!
-//! The *request* is the certificate signing request of the next authority. The *path* is the PKI's answer: the
-//! certificate for the request, followed by its issuers up to the root.
-//! The field `.0` of a [`ParsedCertificate`] is x509-parser's certificate.
+//! The *request* is the certificate signing request of the next authority. The PKI answers with the authority's
+//! [path](crate::authority).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

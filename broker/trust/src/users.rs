@@ -1,4 +1,4 @@
-//! The credentials of the first users, and their way into the catalog.
+//! Creates the credentials of the first users, and installs them in the catalog.
 //!
 //! A credential is *pending* from the creation of its file until its password is in the catalog.
 
@@ -136,7 +136,6 @@ pub(super) async fn set_passwords(
         .await
         .map_err(|error| TrustError::Catalog(CatalogError::Log(error.to_string().into())))?;
 
-    // The closure returns the records to write, and a result for the caller, here `()`. It never refuses the change.
     let change = catalog.change::<(), Infallible>(|image| {
         let needed_records = records
             .iter()

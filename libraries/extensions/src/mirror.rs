@@ -1,8 +1,7 @@
 //! Requests about mirrors, and their responses.
 //!
-//! A *mirror* copies topics from another cluster, its *source*, into read-only local topics. Its *spec* holds its
-//! settings. A *promotion* waits until the copies are complete, and then makes them writable. A *failover* makes them
-//! writable without waiting.
+//! A mirror's *spec* holds its settings. A *promotion* waits until the copied topics are complete, and then makes them
+//! writable. A *failover* makes them writable without waiting.
 
 use std::collections::BTreeMap;
 

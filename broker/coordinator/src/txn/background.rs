@@ -1,8 +1,5 @@
 //! The background work of the transaction coordinator. It loads the transactional ids of a partition, aborts transactions that
 //! have timed out or *lost a topic* (one of their topics was deleted), and removes ids that are no longer used.
-//!
-//! An *entry* is one transactional id in memory, and `entry.latest` is its last appended state. Its *holder* is the principal
-//! that created it, towards whose limit it counts. Holders are stored in records of their own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -113,7 +110,6 @@ impl TransactionCoordinator {
             transactional_id = %entry.id, producer_id = decision.producer_id, timeout_ms = decision.timeout_ms,
             "transaction timed out"
         );
-        // `decide` stores the abort, and starts to write its markers.
         let result = self.decide(entry, latest, decision).await;
         if result.is_ok() {
             self.timed_out.fetch_add(1, Ordering::Relaxed);

@@ -1,10 +1,8 @@
-//! Completes transactions that are *decided*: their commit or abort is appended to the coordinator's log. The steps are:
+//! Completes transactions whose commit or abort is appended to the coordinator's log:
 //!
 //! 1. Wait until the decision is durable.
-//! 2. Write a commit or abort *marker* to each partition of the transaction.
+//! 2. Write a commit or abort marker to each partition of the transaction.
 //! 3. Store that the transaction is complete, and wake the requests that wait for that.
-//!
-//! `entry.latest` has the last appended state of a transactional id, and a future, `durable`, that waits for that append.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,14 +1,8 @@
 //! The transaction coordinator's requests. Each finds its transactional id, changes the transaction under its lock and
 //! returns when the new state is durable.
 //!
-//! A transaction is *decided* (in Kafka's terms, *prepared*) once its commit or abort is stored, and *complete* once all its
-//! markers are written too.
-//!
-//! Each id has an *entry* in memory. Its lock guards the *latest* state, which is appended but may not be durable yet. A request
-//! releases the lock before it waits, so that the next state can share the flush.
-//!
-//! In a cluster, durable can mean that the state is only in a *journal*: a temporary copy on other brokers. States that must
-//! survive the loss of a journal wait until the *bucket* (the object store) has them.
+//! The lock guards the latest state, which is appended but may not be durable yet. A request releases the lock before it
+//! waits, so that the next state can share the flush.
 //!
 //! The part of a request that changes the state is *detached*: it runs in its own task, and finishes even if the client disconnects.
 //!
@@ -202,7 +196,6 @@ impl TransactionCoordinator {
     ) -> Result<(), ResponseError> {
         let mut latest = self.lock_completed(entry).await?;
         let now_ms = self.clock.now_ms();
-        // `add` changes nothing. It returns the next state, or `None` if the transaction has all these partitions.
         if let Some(next_state) = latest.transaction.add(producer, partitions, client_version, now_ms)? {
             let partition_count: usize = next_state.partitions.values().map(|indexes| indexes.len()).sum();
             if partition_count > MAX_PARTITIONS {
@@ -485,7 +478,7 @@ impl TransactionCoordinator {
             return Ok(entry);
         }
 
-        // Check the limits on the number of ids. `holder` counts the new id for the requester's principal.
+        // The new id counts towards the limit of the requester's principal.
         let holder = self.runtime.admit(id, Some(&requester))?;
         let producer_id = self.producer_ids.next().await?;
         let now_ms = self.clock.now_ms();

@@ -48,8 +48,8 @@ impl TransactionCoordinator {
         self.decide(entry, latest, decision).await
     }
 
-    /// Returns the former topics with this name that may have records of the transaction. Each is given by its *alias*, a name
-    /// that is made from its id.
+    /// Returns the [aliases](super::MarkerWriter::former_topics) of the former topics with this name that may have records of
+    /// the transaction.
     pub(super) fn former_topics_of(&self, transaction: &Transaction, topic: &str) -> Vec<Arc<str>> {
         let earliest_ms = transaction.started_ms.saturating_sub(DELETION_CLOCK_MARGIN_MS);
         self.markers

@@ -42,8 +42,8 @@ pub(super) struct LatestTransaction {
     pub(super) times_out_at: Instant,
     /// Resolves when `transaction` is durable.
     pub(super) durable: DurableFuture,
-    /// Whether the transaction includes a topic whose writes wait for the *bucket* (the object store), and not just for copies
-    /// on other brokers. Its own states then wait for the bucket too.
+    /// Whether the transaction includes a topic whose writes wait for the bucket, and not just for a journal. Its own states
+    /// then wait for the bucket too.
     pub(super) needs_bucket: bool,
     /// Counts the partitions of `transaction` towards the limit on their memory.
     pub(super) memory: Holding,
@@ -82,7 +82,8 @@ impl TransactionHandle {
     }
 }
 
-/// Reads a partition. Returns the latest state of each transactional id, and the *holders*: the principals that created the ids.
+/// Reads a partition. Returns the latest state of each transactional id, and the *holders*: the principals that created the
+/// ids, towards whose limits they count. Holders are stored in records of their own.
 pub(super) async fn read_transactions(
     log: &dyn StateLog,
     partition: i32,

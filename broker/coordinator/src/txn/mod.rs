@@ -6,9 +6,9 @@
 //! commit or abort before it writes markers to the transaction's partitions ([`complete`]). After a crash the next load
 //! of the partition writes them again.
 //!
-//! In a cluster, a state can count as durable once a *journal* on other brokers has it, before it reaches the bucket. But if a
-//! transaction has a topic whose writes wait for the bucket, each of its states waits for the bucket too. Otherwise the loss of the
-//! journal could leave markers in only some partitions, or make the coordinator forget a partition that needs a marker.
+//! In a cluster, a state can count as durable once a journal has it, before it reaches the bucket. But if a transaction has a
+//! topic whose writes wait for the bucket, each of its states waits for the bucket too. Otherwise the loss of the journal
+//! could leave markers in only some partitions, or make the coordinator forget a partition that needs a marker.
 
 mod background;
 mod complete;

@@ -244,7 +244,7 @@ impl PageEntries {
 
     /// Adds the entries of one object that match the query. Damaged lines are skipped.
     fn add_matching_entries(&mut self, name: ObjectName, lines: &[u8], filter: &EntryFilter<'_>) {
-        // `decode` yields each entry with its size, or `None` for a damaged line.
+        // A damaged line decodes to `None`.
         for (line, decoded_line) in (0..).zip(decode(lines)) {
             let Some((entry, bytes)) = decoded_line else {
                 self.note_damage(name);

@@ -1,6 +1,4 @@
 //! Encodes the metrics that are read from other parts of the broker at each scrape, with `prometheus-client`.
-//!
-//! As in Prometheus, a *family* is a metric's name and help text, with one *sample* for each set of labels.
 
 use std::fmt::{self, Display};
 

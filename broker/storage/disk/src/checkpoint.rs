@@ -4,13 +4,9 @@
 //! there. The same file has the log start offset, and the *state entries* that the layer above stores, such as its
 //! producers' state. A *trim* advances the log start offset, and deletes the segments below it.
 //!
-//! Each update of that file moves the checkpoint to the *synced end* (`synced`), up to which the segment files are
-//! synced. Such a [`LogPosition`] has an `offset`, its segment's first offset (`base`), and a byte in that segment.
+//! Each update of that file moves the checkpoint to the [synced end](crate::partition).
 //!
-//! A [`LocalPartition`] is the *handle* of an open partition. Its `view` has the segments that readers see, and `stored`
-//! remembers what was last written to the files. A *failed* handle refuses all changes.
-//!
-//! Everything here blocks, and holds the `structure` lock, which the old and new handles of a partition share.
+//! Everything here blocks, and holds the lock [`PartitionEntry::structure`](crate::PartitionEntry::structure).
 
 use std::io;
 use std::path::Path;

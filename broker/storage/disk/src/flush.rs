@@ -4,19 +4,18 @@
 //! all queued partitions, and appends that arrive meanwhile wait for the next round. A round has these steps:
 //!
 //! 1. Take each partition's [`FlushWork`], which includes the current end of its log.
-//! 2. Copy small appends to the write-ahead log, a file that all partitions share, with one write.
+//! 2. Copy small appends to the write-ahead log, with one write.
 //! 3. Sync the files of the other partitions: in parallel if they are few, or else with one sync of the whole volume.
 //!
-//! A partition's *durable end*, up to which producers are answered, then advances to the end that was taken before the
-//! flush. The flush may have missed later appends. After an error, the partition *fails*: it refuses further changes.
+//! A partition's durable end then advances to the end that was taken before the flush, since the flush may have missed later
+//! appends. After an error, the partition fails.
 //!
 //! # Threads
 //!
-//! - The *flusher thread* runs rounds when they are due.
+//! - The flusher thread runs rounds when they are due.
 //! - If the disk is fast, a producer's async worker runs the round itself (*inline*), because the hand-over to the
 //!   flusher thread and back would take as long.
-//! - The *checkpoint thread* writes index files for closed segments, and a *checkpoint*: the position from which
-//!   recovery scans the log.
+//! - The checkpoint thread writes index files for closed segments, and [checkpoints](crate::checkpoint).
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -236,7 +235,6 @@ impl Flusher {
         let partitions = std::mem::take(&mut queue.dirty);
         queue.begin_round();
         drop(queue);
-        // `worker_calls` keeps other requests going if the disk stalls this async worker.
         shared.worker_calls.call(|| self.run_round(shared, &partitions));
         self.end_round();
     }

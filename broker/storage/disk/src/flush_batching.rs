@@ -3,8 +3,8 @@
 //! A producer whose append was just flushed usually sends its next batch at once. Without the delay, producers split
 //! into two groups that take turns, and each flush serves only half of them.
 //!
-//! A *round* is one flush of all changed partitions. After each round, the next one waits until the same producers have
-//! requested a flush again, or until a deadline. If they do not all come, waiting is paused for some rounds.
+//! After each [round](crate::flush), the next one waits until the same producers have requested a flush again, or until a
+//! deadline. If they do not all come, waiting is paused for some rounds.
 
 use std::time::{Duration, Instant};
 

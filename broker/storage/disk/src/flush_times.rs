@@ -1,4 +1,4 @@
-//! Tells from the durations of recent flushes how fast the disk is. A *round* is one flush of all changed partitions.
+//! Tells from the durations of recent [rounds](crate::flush) how fast the disk is.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;

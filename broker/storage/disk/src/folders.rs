@@ -1,14 +1,8 @@
 //! Folders of the store and its partitions: creating, preparing, opening, moving and deleting them.
 //!
-//! Preparing and opening also assign *leader epochs*. Each opening of a partition needs a larger epoch than the one
-//! before. One file has the latest epoch of all partitions. It is raised at each start, and when a partition that
-//! already had it is reopened.
-//!
-//! In this file, `data` is the path of the data folder, and a *handle* is the [`LocalPartition`] of one opening.
-//! Whoever changes a partition's files, other than by appending, holds the lock [`PartitionEntry::structure`].
-//!
-//! The *write-ahead log* (`wal`) has durable copies of appends that are not yet synced in the partitions' files. To
-//! *replay* it is to write them to those files.
+//! Preparing and opening also assign leader epochs. Each opening of a partition needs a larger epoch than the one before. One
+//! file has the latest epoch of all partitions. It is raised at each start, and when a partition that already had it is
+//! reopened.
 
 use std::io;
 use std::ops::Range;

@@ -248,7 +248,6 @@ impl Volume for RealVolume {
     }
 }
 
-/// `StoredFile` is a `File` that is included in the broker's count of open file descriptors.
 struct RealFile(Arc<StoredFile>);
 
 impl RealFile {

@@ -13,12 +13,12 @@
 //!     <base offset>.<end>.cut  the bytes that recovery cut from the end
 //!     cleaned                  offsets that compaction has emptied at the ends of segments
 //!     state                    log start, checkpoint (where recovery starts), and the caller's state
-//! <data>/strays/               partitions that were "set aside": the cluster's metadata does not know them
+//! <data>/strays/               partitions that the catalog does not know
 //! <data>/scrub                 progress of the check of closed segments; can be deleted
 //! ```
 //!
 //! [`LocalStore`] creates, opens and deletes partitions. Each opening recovers the partition's files, and returns a new
-//! *handle* for appends and reads. The previous handle of that partition stops working.
+//! handle for appends and reads. The previous handle of that partition stops working.
 //!
 //! [`journal`] is the only part that a broker of a cluster uses.
 //!
@@ -151,22 +151,19 @@ struct StoreContext {
     /// Admits every write that takes space.
     space: VolumeSpace,
     flusher: Flusher,
-    /// Keeps the runtime responsive while an async worker blocks on the disk.
     worker_calls: WorkerCalls,
     segment_cache: OpenSegmentCache,
     /// The content of the `leader-epoch` file.
     leader_epoch: Mutex<StoredEpoch>,
     wal: WriteAheadLog,
-    /// Whether the previous process stopped cleanly.
     started_clean: bool,
 }
 
 /// A partition, independent of whether it is open.
 #[derive(Default)]
 struct PartitionEntry {
-    /// This lock is held while the partition's files are changed, except by appends.
+    /// This lock is held while the partition's files are changed, except by appends. Old and new handles share it.
     structure: Mutex<()>,
-    /// `AppendLock` is a mutex whose waiters do not hold up other async tasks for long.
     opened: AppendLock<LastOpening>,
 }
 
@@ -195,7 +192,6 @@ pub struct LocalStore {
     shared: Arc<StoreContext>,
     table: Arc<PartitionTable>,
     threads: Mutex<Vec<thread::JoinHandle<()>>>,
-    /// Checks closed segments for damage in the background.
     scrubber: OnceLock<Arc<Scrubber>>,
 }
 
@@ -327,8 +323,7 @@ impl LocalStore {
 
     /// Forgets a partition whose folder is gone.
     fn forget(&self, id: PartitionId) {
-        // This needs the write-ahead log's lock, whose holder may be waiting for a write to the disk. `worker_calls`
-        // keeps the runtime responsive meanwhile.
+        // This needs the write-ahead log's lock, whose holder may be waiting for a write to the disk.
         self.shared.worker_calls.call(|| self.shared.wal.forget(id));
         self.table.lock().remove(&id);
     }
@@ -358,7 +353,6 @@ fn start_thread(
     run: fn(&StoreContext),
 ) -> io::Result<thread::JoinHandle<()>> {
     let shared = shared.clone();
-    // `run_essential` reports a panic of the thread, which ends the process.
     thread::Builder::new().name(name.into()).spawn(move || run_essential(name, || run(&shared)))
 }
 

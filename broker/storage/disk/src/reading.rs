@@ -3,11 +3,6 @@
 //! A read by offset picks a segment, and looks up two byte positions in its sparse index: the `start`, at or before the
 //! first wanted batch, and the `hint`, near the last one. [`locate`] then reads batch headers from there to find the
 //! exact range.
-//!
-//! An index entry has a batch's byte position, and its offset `relative` to the segment's base offset. An index's
-//! `floor` finds the last entry that meets a condition.
-//!
-//! A partition's `view` has its segments: the *active* one, which takes appends, and the *closed* ones before it.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +18,7 @@ use super::segment::{LocalSegment, OpenSegment, SearchResult, SearchSpan, damage
 use super::{rejected, unknown};
 
 pub(super) fn read_error(error: io::Error) -> StoreError {
-    // Too many files are open. `rejected` tells the caller that the partition stays usable.
+    // Too many files are open, which leaves the partition usable.
     if are_exhausted(&error) {
         return rejected(format_args!("reading failed: {error}"));
     }
@@ -153,7 +148,6 @@ impl LocalPartition {
     ) -> io::Result<SegmentSearch> {
         let open_segment = self.open_segment(segment, mode)?;
         let LocalSegment { base, len, end, .. } = *segment;
-        // This `floor` returns the entry's byte position.
         let start = open_segment.floor(|entry| base + i64::from(entry.relative) <= from, mode)?;
         let hint = open_segment.floor(|entry| is_within_limits(entry, read, base, start), mode)?;
 
@@ -167,7 +161,6 @@ impl LocalPartition {
         let _files = self.segment_files.read();
         let view = self.view.read();
         let index = &view.active.index;
-        // `time_floor` looks up in the time index where the search starts.
         let offset_in_active =
             if index.max_timestamp() >= timestamp { Some(index.time_floor(timestamp)) } else { None };
         let log_start = view.log_start;

@@ -1,8 +1,7 @@
 //! Recovery of a partition when it is opened: completes a compaction that was replacing segments, checks the log after
 //! the checkpoint, and cuts incomplete batches at its end.
 //!
-//! The *checkpoint* is a stored position up to which the log is known to be durable. A segment is named by its *base*,
-//! the offset at which it starts. Bytes that are cut off the log are kept in `.cut` files for investigation.
+//! Bytes that are cut off the log are kept in `.cut` files for investigation.
 //!
 //! How much is done depends on the [`FileTrust`]:
 //!
@@ -332,7 +331,6 @@ impl PartitionRecovery<'_> {
     /// Verifies the last batches before the checkpoint, starting at an index entry.
     fn check_below(&self, checkpoint: LogPosition, file: &dyn DataFile, index: &SegmentIndex) -> io::Result<()> {
         let wanted_start = checkpoint.position.saturating_sub(VERIFIED_BYTES_BELOW_CHECKPOINT);
-        // `floor` finds the last index entry that meets the condition.
         let start_entry = index.floor(|entry| u64::from(entry.position) <= wanted_start);
 
         let mut scanner = BatchScanner::new(file, checkpoint.position);

@@ -2,8 +2,6 @@
 //!
 //! The new segments are written beside the old ones. Then the `swap` file commits the replacement: after a crash,
 //! recovery completes it if that file exists, and removes the new segments otherwise.
-//!
-//! A *closed* segment takes no more appends. Its files are named by its *base*, the offset at which it starts.
 
 use std::io;
 use std::ops::Range;
@@ -61,7 +59,7 @@ impl LocalPartition {
             remove: old_segments.iter().map(|segment| segment.base).collect(),
             put: new_segments.iter().map(|segment| segment.base).collect(),
         };
-        // Reads must not open segment files until `view`, their list of segments, matches the files again.
+        // Reads must not open segment files until the view matches the files again.
         let files = self.segment_files.write();
         if let Err(error) = commit_swap(&self.shared, self.folder(), &swap) {
             // The `swap` file may or may not be durable. So the partition refuses changes until it is reopened and recovered.

@@ -1,10 +1,7 @@
-//! *Scrubbing* checks closed segments (those that take no more appends) in the background, so that damage is found
-//! before a consumer reads the records.
+//! *Scrubbing* checks closed segments in the background, so that damage is found before a consumer reads the records.
 //!
 //! A round reads all partitions in the order of their ids, and starts at most once a week. Its progress and the damaged
 //! segments are stored in `<data>/scrub`, so that rounds also finish if the broker restarts often.
-//!
-//! A segment has the offsets `base..end`. The `PartitionTable` has an entry for each partition, with a `handle` if it is open.
 
 use std::io;
 use std::num::NonZeroU64;

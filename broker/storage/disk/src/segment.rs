@@ -1,7 +1,7 @@
 //! Closed segments, and the search for batches in a segment.
 //!
-//! A *closed* segment takes no more appends. Its files are opened at the first read, and the [`OpenSegmentCache`] keeps
-//! them open for further reads. A *position* is a byte in a segment's file, and its *base* is its first offset.
+//! A *closed* segment takes no more appends. Its files are opened at the first read, and the [`OpenSegmentCache`] keeps them
+//! open for further reads. A *position* is a byte in a segment's file.
 
 use std::collections::VecDeque;
 use std::io;

@@ -3,7 +3,7 @@
 //! - `state`: where a partition's log starts, and how far it is durable.
 //! - `swap`: which of a partition's segments compaction is replacing.
 //! - `cleaned`: the offsets that compaction has emptied at the ends of a partition's segments.
-//! - `scrub`: the progress of a *round*, one check of all closed segments for damage.
+//! - `scrub`: the progress of the [check for damage](crate::scrub).
 
 use std::io;
 use std::ops::Range;

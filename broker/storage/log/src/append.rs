@@ -3,14 +3,11 @@
 //! A client's batch goes through these steps:
 //!
 //! 1. Validate it, without a lock.
-//! 2. Lock the log's *tail*, which is the next offset and the producers' state. Readers do not take this lock.
+//! 2. Lock the log's [tail](crate::handle::LogTail). Readers do not take this lock.
 //! 3. Check its sequence numbers. A duplicate is not written again, and gets the offsets of the original.
-//! 4. Write it to the store (`handle.bytes`), update the producer's state, and unlock the tail.
+//! 4. Write it to the store, update the producer's state, and unlock the tail.
 //!
 //! The batch need not be durable at that point. The caller waits for that with the returned [`LogAppendInfo`].
-//!
-//! An *opening* is the lifetime of one [`PartitionHandle`]: a partition that is reopened gets a new handle. A *mirror*
-//! copies a topic from another cluster, and producers may not write the topic meanwhile.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -122,7 +119,7 @@ impl Partition {
         Ok(info)
     }
 
-    /// Appends the broker's own records (committed offsets, the cluster's metadata) as one uncompressed batch.
+    /// Appends the broker's own records, such as committed offsets, as one uncompressed batch.
     pub fn append_records(&self, records: &[records::NewRecord]) -> Result<LogAppendInfo, LogError> {
         let handle = self.handle()?;
         let (header, body) = validate::build_broker_batch(records, &self.config.load())?;
@@ -250,7 +247,6 @@ impl Partition {
             None => None,
         };
 
-        // `entry` encodes a change as a key and a value of the partition's stored state.
         let state_changes = || match aborted_transaction {
             Some(transaction) => vec![update.entry(), transaction.entry()],
             None => vec![update.entry()],

@@ -1,7 +1,6 @@
 //! Lists batches with their offsets, so that a share group can choose which of them it sends to a consumer.
 //!
-//! The bytes of the batches are in *pieces*: buffers in memory or ranges of files, each with whole batches. Only the
-//! batch headers are read from files. In a cluster, batches that have to be loaded from the bucket are *cold*.
+//! Only the batch headers are read from files.
 
 use std::collections::HashSet;
 use std::iter::Peekable;

@@ -1,6 +1,5 @@
 //! Tells a cleaning pass which batches belong to aborted transactions, and which markers are not needed any more.
 //!
-//! A *pass* is one run of compaction over a log. A *marker* is the control batch that commits or aborts a transaction.
 //! As in Kafka's `CleanedTransactionMetadata`, compaction removes the records of aborted transactions, and removes a
 //! marker once its transaction has no batches left.
 

@@ -1,8 +1,6 @@
 //! Decides what compaction keeps of one batch: a pure function of the batch, the newest offset of each key, and the
 //! time.
 //!
-//! A *pass* is one run of compaction over a log. The *dirty* part of the log is the part that no pass has cleaned yet.
-//!
 //! The rules are Kafka's:
 //!
 //! - A record stays if it is the newest one of its key, and its transaction was not aborted. Its offset never changes.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// Who may append to a partition. `mirror` is the name of the mirror that copies the topic from another cluster.
+/// Who may append to a partition. `mirror` is a mirror's name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum WriteMode {
     /// Producers and the broker may append.

@@ -1,7 +1,6 @@
 //! Reads of a partition: fetches, and lookups by timestamp that find the exact record.
 //!
-//! A `handle` is one opening of the partition, and is replaced after a failure. The batches come from its store, `handle.bytes`,
-//! in *slices* of consecutive whole batches. Clients never get records at or above the high watermark.
+//! Clients never get records at or above the high watermark.
 //!
 //! In a cluster, batches that are only in the bucket are *cold*. A *buffered* fetch does not wait for them: it returns
 //! the batches in memory, and a [`ColdRead`] that describes the rest. The caller starts a load, and fetches again when
@@ -89,7 +88,7 @@ impl Partition {
         }
 
         let read = ReadRange { until, ..request };
-        // A store that needs no network has no buffered reads: its `read_buffered` returns `None`.
+        // A store that needs no network has no buffered reads.
         let BufferedRead { slice: stored_slice, cold } = if let ColdBatches::Notify(loaded) = cold_batches
             && let Some(result) = handle.bytes.read_buffered(read, loaded)
         {

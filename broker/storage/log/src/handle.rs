@@ -1,4 +1,4 @@
-//! A *handle*: one opening of a partition in the store (a disk or a bucket), with its producers, leader epochs and transactions.
+//! A *handle*: one opening of a partition in the store, with its producers, leader epochs and transactions.
 //!
 //! [`Partition`](super::Partition) owns one handle at a time and replaces it after a failure. The state always matches
 //! the batches that were appended through the handle.
@@ -6,8 +6,6 @@
 //! The store keeps that state as key-value *entries*, as of its last checkpoint. Opening a handle *restores* these entries, and
 //! then *replays* the batches that were appended after the checkpoint.
 //! For example, with a checkpoint at offset 900 and a log that ends at 1000, the batches in 900..1000 are replayed.
-//!
-//! In a cluster, the store consists of *shards*: databases in a bucket, between which partitions can move.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -46,9 +44,7 @@ pub fn was_compacted(state: &[StateEntry]) -> bool {
     state.iter().any(|entry| entry.key == CLEANED_KEY && entry.value.iter().any(|byte| *byte != 0))
 }
 
-/// One opening of a partition.
 pub(super) struct PartitionHandle {
-    /// The store that holds the partition's batches.
     pub(super) bytes: Arc<dyn PartitionStore>,
     /// The offset below which all records survive a crash. It is the high watermark.
     pub(super) durable: watch::Receiver<DurableEnd>,
@@ -80,7 +76,7 @@ pub(super) struct PartitionHandle {
     pub(super) tail: AppendLock<LogTail>,
     /// A task that needs both locks takes `tail` first, and then this one.
     pub(super) transactions: Mutex<PartitionTransactions>,
-    /// Whether a transaction may be *unstable*: open, or with a marker that is not durable yet. Only then do readers lock `transactions`.
+    /// Whether a transaction may be [unstable](crate::transactions). Only then do readers lock `transactions`.
     pub(super) has_unstable: AtomicBool,
 }
 
@@ -170,8 +166,8 @@ impl LogTail {
 
     /// Notes where the batch's leader epoch begins, if the batch is its first.
     fn replay_leader_epoch(&mut self, header: &BatchHeader) {
-        // In a topic that is mirrored from another cluster, an empty batch stands for offsets without records. If they are
-        // more than 2^31, it also covers *skipped* offsets before its base offset. All other batches skip none.
+        // In a mirrored topic, an empty batch stands for offsets without records. If they are more than 2^31, it also covers
+        // *skipped* offsets before its base offset. All other batches skip none.
         let batch_start = header.base_offset.saturating_sub(header.skipped_offsets());
         self.epochs.assign(header.leader_epoch, batch_start);
     }

@@ -1,5 +1,5 @@
 //! The start offsets of leader epochs, for OffsetForLeaderEpoch, as in Kafka's `LeaderEpochFileCache`. Each is stored as a
-//! *state entry*: a key and a value that are kept beside the partition's batches.
+//! [`StateEntry`].
 
 use bytes::Bytes;
 

@@ -2,11 +2,8 @@
 //!
 //! [`LogManager`] owns every [`Partition`]; no partition is ever open twice.
 //!
-//! - The *store* is a local disk, or a bucket that is *shared* by a cluster. There, each *shard* is a database with many partitions.
-//! - A *handle* is one opening of a partition. Its `bytes` is the access to the store.
-//! - The *catalog* is the cluster's metadata. A *stray* is a stored partition that it does not list. To *set it aside* is to take it
-//!   out of the store while keeping its data.
-//! - A *checkpoint* stores a partition's producer and transaction state. An opening *replays* the batches after the last one.
+//! A *stray* is a stored partition that the catalog does not list. To *set it aside* is to take it out of the store while
+//! keeping its data.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -3,10 +3,6 @@
 //!
 //! [`LogManager::run_maintenance`] runs once per broker. It holds a partition's maintenance lock during each of these.
 //! It has three concurrent loops: one reopens, one compacts, and one runs *rounds* of expiry, retention and checkpoints.
-//!
-//! A *handle* is a partition's access to the store (`bytes`), with the state at its log end (`tail`). After it has failed, the
-//! partition is unusable until it is reopened. A *checkpoint* stores that state, so that the next opening replays fewer batches.
-//! A cluster's *shared* store is a bucket, in which each *shard* is a database with many partitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -179,7 +175,7 @@ impl Partition {
     async fn expire(&self) {
         let mut maintenance = self.maintenance.lock().await;
         let Ok(handle) = self.handle() else { return };
-        // `expiry_now_ms` is the earlier of this machine's and the cluster's time, so that nothing expires too soon.
+        // This is the earlier of this machine's and the cluster's time, so that nothing expires too soon.
         handle.tail.lock().producers.remove_expired(PRODUCER_EXPIRATION_MS, self.clock.expiry_now_ms());
         let result = self.delete_old_segments(&mut maintenance).await;
         self.log_failure(result, "retention");

@@ -1,7 +1,7 @@
 //! A store in memory for the log's tests. They can delay flushes, make handles fail, and simulate crashes, which lose
 //! everything that is not durable.
 //!
-//! A *handle* ([`MemoryPartition`]) is one opening of a partition. Each opening ends the previous handle like a crash.
+//! Each opening of a partition ends the previous handle like a crash.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;

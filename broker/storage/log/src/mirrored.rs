@@ -1,7 +1,6 @@
 //! Writes of a mirror, and the checks of the write mode, which lets either a mirror or producers write a partition.
 //!
-//! A *mirror* copies a topic from another cluster, its *source*, and keeps the source's offsets. Offsets without records
-//! form a *gap*, which is stored as an empty batch.
+//! A mirror keeps its source's offsets. Offsets without records form a *gap*, which is stored as an empty batch.
 //!
 //! Every write names the log end that it expects. Otherwise, if the partition lost records when it was reopened, the
 //! next write would cover their offsets with a gap.
@@ -10,9 +9,8 @@
 //!
 //! A partition is *sealed* if neither the mirror nor producers may write it, so that its log end is final.
 //!
-//! Of an open partition's handle, `bytes` is the store, and `tail` is the *append lock* with the state at the log end.
-//! The *maintenance lock* serializes all other changes. The store flushes a write with [`FlushTiming::Soon`] by itself.
-//! With [`FlushTiming::Now`], the returned [`LogAppendInfo`] requests the flush.
+//! The store flushes a write with [`FlushTiming::Soon`] by itself. With [`FlushTiming::Now`], the returned [`LogAppendInfo`]
+//! requests the flush.
 
 use std::ops::Range;
 use std::sync::Arc;

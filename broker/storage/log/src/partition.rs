@@ -1,10 +1,5 @@
 //! One partition of this broker, and the changes of its [`PartitionPhase`].
 //!
-//! An open partition has a *handle* ([`PartitionHandle`]): its access to the store (`bytes`), and the state built from its
-//! batches (`tail` and `transactions`). A *checkpoint* stores that state. *Maintenance* is the background task that reopens
-//! partitions, and runs retention, compaction and checkpoints.
-//! In a cluster, each partition is in a *shard*: a database in the bucket, which one broker owns at a time.
-//!
 //! After its handle has failed, a partition answers NOT_LEADER_OR_FOLLOWER until maintenance has reopened it. Reopening
 //! runs recovery and begins a new leader epoch, so an offset that was acknowledged as durable never gets another
 //! record.
@@ -238,8 +233,7 @@ impl Partition {
         self.handle().ok()?.bytes.throttle(bytes)
     }
 
-    /// Sets whether the next appends bypass the journal, the copy that other brokers keep of new writes. Such appends
-    /// are acknowledged only when the bucket has them.
+    /// Sets whether the next appends bypass the journal. Such appends are acknowledged only when the bucket has them.
     pub fn bypass_journal(&self, bypasses: bool) {
         if let Ok(handle) = self.handle() {
             handle.bytes.bypass_journal(bypasses);

@@ -1,11 +1,11 @@
 //! The state of one producer in a partition: its last batches and its open transaction.
 //!
 //! Owned by [`ProducerStateManager`](super::producer_state::ProducerStateManager), which replaces it after each append.
-//! A transaction ends with a *marker*, a batch that its coordinator may need several *attempts* to write.
+//! A coordinator may need several *attempts* to write a transaction's marker.
 //!
-//! A producer numbers its records with *sequence numbers*, which begin at 0 in each of its epochs and wrap at 2^31. Its
-//! last five batches are *retained*: a retry of one of them is answered with the original's offsets. A retry of an
-//! earlier batch is an *old duplicate*, which is recognised by its sequence numbers alone.
+//! A producer's sequence numbers begin at 0 in each of its epochs and wrap at 2^31. Its last five batches are *retained*: a
+//! retry of one of them is answered with the original's offsets. A retry of an earlier batch is an *old duplicate*, which is
+//! recognised by its sequence numbers alone.
 //!
 //! For example, the partition has appended eight batches of ten records, with the sequence numbers 20 to 99.
 //! The batches from 50 on are retained, and `contiguous_sequences` is 80.

@@ -5,9 +5,6 @@
 //!
 //! An append has two steps. `check_batch` or `check_marker` computes the producer's next state without changing anything, and
 //! `update` applies that state once the write has succeeded.
-//!
-//! A *marker* is the batch with which a coordinator commits or aborts a transaction. When a partition is opened, the
-//! state is *restored* from stored entries, and the batches that were appended after these are *replayed*.
 
 use std::collections::HashMap;
 

@@ -1,9 +1,7 @@
 //! Deletes old records: retention by time and size, and DeleteRecords. Both move the log start.
 //!
-//! Only durable records are deleted. The state of their producers and transactions could not be rebuilt without them, so it is
-//! stored first, as a *checkpoint*.
-//!
-//! Of an open partition's handle, `bytes` is the store, and `tail` is the append lock with the state at the log end.
+//! Only durable records are deleted. The state of their producers and transactions could not be rebuilt without them, so a
+//! checkpoint stores it first.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,9 +1,8 @@
-//! Operations of the [`LogManager`] that name a *shard*: a database in the bucket that holds many partitions. During a
-//! move, one broker may own both the old and the new shard of a partition, so the partition's id alone is ambiguous.
+//! Operations of the [`LogManager`] that name a shard. During a move, one broker may own both the old and the new shard of a
+//! partition, so the partition's id alone is ambiguous.
 //!
-//! A *move* takes a partition from its source shard to another one. The source *seals* the partition: it accepts no more
-//! writes for it. A *placement* is what the cluster's metadata says about a partition in its shard. It has the number of the
-//! partition's `last_move`, which is 0 if the partition has never moved.
+//! A *placement* is what the catalog says about a partition in its shard. It has the number of the partition's `last_move`,
+//! which is 0 if the partition has never moved.
 
 use std::sync::{Arc, Weak};
 

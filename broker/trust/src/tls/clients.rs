@@ -14,9 +14,6 @@
 //!
 //! Certificates of brokers are always refused. Otherwise they would be accepted whenever a listed authority has signed
 //! the cluster's authority.
-//!
-//! The field `.0` of a [`ParsedCertificate`] is x509-parser's certificate.
-//! In version 3, `is_authority` needs `CA:TRUE`, while `may_sign` also holds without basic constraints.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};

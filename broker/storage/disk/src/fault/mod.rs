@@ -30,7 +30,7 @@ thread_local! {
     static ADMISSIONS: Cell<usize> = const { Cell::new(0) };
 }
 
-/// While this exists, the writes of its thread count as admitted by [`super::space`].
+/// While this exists, the writes of its thread count as admitted by [`crate::space`].
 pub struct AdmittedWrites(());
 
 impl AdmittedWrites {

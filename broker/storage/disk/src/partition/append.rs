@@ -33,8 +33,8 @@ impl LocalPartition {
         Ok(())
     }
 
-    /// On a full volume, only the catalog (the cluster's metadata) may use the ballast, to record the deletion of a topic.
-    /// Other partitions would use that space up.
+    /// On a full volume, only the catalog may use the ballast, to record the deletion of a topic. Other partitions
+    /// would use that space up.
     fn append_purpose(&self, options: &PartitionOptions) -> WritePurpose {
         if self.id == CATALOG_PARTITION {
             WritePurpose::Essential

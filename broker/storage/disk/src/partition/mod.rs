@@ -7,9 +7,9 @@
 //!
 //! 1. The *log end*: the batch is in the page cache of the active segment's file.
 //! 2. The *durable end*: the batch may be acknowledged. A flush has synced the file, or has copied the batch to the
-//!    write-ahead log that all partitions share. With [`Durability::PageCache`], the append itself advances this end.
-//! 3. The *synced end*: the segment's own file is synced. Compaction waits for this end. So do a *trim*, which advances
-//!    the log start offset, and a *checkpoint*, which stores the position from which recovery scans.
+//!    write-ahead log. With [`PageCache`](crate::Durability::PageCache), the append itself advances this end.
+//! 3. The *synced end*: the segment's own file is synced. Compaction, trims and [checkpoints](crate::checkpoint) wait for
+//!    this end.
 //!
 //! A handle *fails* when the outcome of a write is unknown, and also when the partition is closed, deleted or reopened.
 //! It then refuses all further changes.
@@ -65,7 +65,7 @@ pub(super) struct LocalPartition {
     /// Allows one sync of this partition's files at a time, until its result is recorded. Of two concurrent syncs, the
     /// kernel would report an error to only one, and the other would take lost bytes for durable.
     pub(super) syncing: Mutex<()>,
-    /// Whether [`PartitionStore::close`] has succeeded.
+    /// Whether [`close`](lockgate_log::store::PartitionStore::close) has succeeded.
     closed: AtomicBool,
     queued: PendingRequest,
 }
@@ -184,7 +184,6 @@ impl LocalPartition {
         self.synced.send_modify(|_| {});
     }
 
-    /// Whether [`PartitionStore::close`] has succeeded.
     pub(super) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
     }

@@ -14,7 +14,7 @@ pub(crate) struct LogWriter {
     pub(crate) options: PartitionOptions,
     /// Why the handle no longer works.
     pub(crate) failure: Option<Arc<str>>,
-    /// [`PartitionStore::close`] is running. It would not flush further appends, so they are refused.
+    /// The partition is being closed. That would not flush further appends, so they are refused.
     pub(super) closing: bool,
     /// The file of the active segment.
     pub(super) file: Arc<dyn DataFile>,
@@ -22,7 +22,7 @@ pub(crate) struct LogWriter {
     pub(crate) base: Offset,
     /// The size of the active segment (bytes).
     pub(crate) len: u64,
-    /// Whether the active segment's file may have [preallocated](super::preallocation) zeros after `len`.
+    /// Whether the active segment's file may have [preallocated](crate::preallocation) zeros after `len`.
     pub(crate) is_preallocated: bool,
     /// The log end, which is the base offset of the next batch.
     pub(crate) end: Offset,

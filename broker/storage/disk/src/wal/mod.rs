@@ -225,7 +225,6 @@ struct Reservation {
     sequence: u64,
 }
 
-/// The log of a store.
 pub(super) struct WriteAheadLog {
     settings: WalSettings,
     folder: PathBuf,

@@ -1,9 +1,6 @@
 //! Applies the write-ahead log to partition files: of all partitions after an unclean stop, or of one that is opened
 //! again after a failure.
 //!
-//! The log has durable copies of appends that the partitions' files may have lost. Each of its *entries* has one *extent*
-//! for each partition in it: bytes, and their place in a segment file. A segment is named by its first offset, its *base*.
-//!
 //! Applying an entry twice does no harm. A place in a segment gets different bytes only after the partition has failed
 //! and was reopened, and reopening applies all earlier entries first.
 

@@ -103,7 +103,7 @@ impl Partition {
     }
 
     /// The timestamp of the first batch in `offsets`, or `None` if that batch is missing, damaged or has no timestamp.
-    /// It skips empty batches without a timestamp, which fill gaps in the offsets of a topic that is copied from another cluster.
+    /// It skips empty batches without a timestamp, which fill gaps in the offsets of a mirrored topic.
     async fn first_timestamp(
         &self,
         handle: &Arc<PartitionHandle>,

@@ -4,13 +4,11 @@
 //! epochs, retention, compaction) is decided by the log, once for all stores.
 //!
 //! There are two stores, which pass the same tests in `conformance`: `lockgate-store-disk` has segment files on one machine,
-//! `lockgate-store-bucket` has *shards* on object storage: databases with many partitions, each written by one broker, its *owner*.
+//! and `lockgate-store-bucket` has shards on object storage.
 //!
-//! A *handle* is the [`PartitionStore`] of one opening of a partition. A *journal* exists only in a cluster: other brokers keep a
-//! shard's newest writes until the bucket has them, so that these can be acknowledged sooner.
-//!
-//! A partition's *state* is a set of key-value entries that the log derives from the batches, such as the producers'
-//! sequence numbers. A *load* brings batches from the bucket into memory in the background.
+//! A *handle* is the [`PartitionStore`] of one opening of a partition. A partition's *state* is a set of key-value entries
+//! that the log derives from the batches, such as the producers' sequence numbers. A *checkpoint* stores that state, so that
+//! the next opening replays only the batches after it.
 
 pub mod committed;
 #[cfg(any(test, feature = "testing"))]
@@ -42,7 +40,7 @@ pub struct PartitionId {
     pub index: i32,
 }
 
-/// The partition that stores the *catalog*, the cluster's metadata. No topic has this id.
+/// The partition that stores the catalog. No topic has this id.
 pub const CATALOG_PARTITION: PartitionId = PartitionId { topic: Uuid::from_u128(1), index: 0 };
 
 /// What a caller may conclude from a failed operation.
@@ -176,6 +174,7 @@ pub struct FileRange {
 /// Whole batches, in the order of their offsets.
 #[derive(Clone, Debug, Default)]
 pub struct BatchSlice {
+    /// Buffers in memory or ranges of files, each with whole batches.
     pub pieces: Vec<ByteSource>,
     /// Where the next read starts: after the last batch, or after a gap that follows it. If the slice is empty, this is
     /// the offset at which the read started.

@@ -1,7 +1,6 @@
 //! The interface between the log and a store whose partitions move between shards.
 //!
-//! A *shard* is a database in the bucket that holds many partitions. The *catalog*, the cluster's metadata, records each
-//! move. In a move, the source shard *seals* the partition: it accepts no more appends for it.
+//! In a move, the source shard *seals* the partition: it accepts no more appends for it.
 
 use futures_util::future::BoxFuture;
 
