@@ -10,12 +10,14 @@ use super::BROKER_SCHEME;
 use super::authority::is_authority_name;
 
 /// A parsed certificate, which answers the questions that rustls does not.
-pub struct ParsedCertificate<'a>(pub X509Certificate<'a>);
+pub struct ParsedCertificate<'a> {
+    pub x509: X509Certificate<'a>,
+}
 
 pub fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Result<ParsedCertificate<'a>, String> {
     match X509Certificate::from_der(certificate) {
         // No bytes may follow the certificate.
-        Ok(([], parsed)) => Ok(ParsedCertificate(parsed)),
+        Ok(([], parsed)) => Ok(ParsedCertificate { x509: parsed }),
         _ => Err("a certificate in it cannot be read".to_owned()),
     }
 }
@@ -23,14 +25,14 @@ pub fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Result<Pars
 impl<'a> ParsedCertificate<'a> {
     /// Whether this certificate's issuer is the subject of `other`. The signature is not checked.
     pub(crate) fn names_as_issuer(&self, other: &ParsedCertificate<'_>) -> bool {
-        self.0.issuer().as_raw() == other.0.subject().as_raw()
+        self.x509.issuer().as_raw() == other.x509.subject().as_raw()
     }
 
     /// Whether the certificate is marked as an authority. Before version 3 there is no such mark, so all of them count
     /// as authorities.
     pub fn is_authority(&self) -> bool {
-        match self.0.version() {
-            X509Version::V3 => matches!(self.0.basic_constraints(), Ok(Some(constraints)) if constraints.value.ca),
+        match self.x509.version() {
+            X509Version::V3 => matches!(self.x509.basic_constraints(), Ok(Some(constraints)) if constraints.value.ca),
             _ => true,
         }
     }
@@ -38,18 +40,18 @@ impl<'a> ParsedCertificate<'a> {
     /// Whether a certificate in `client_ca_file` may sign others. Some authorities have no basic constraints, so only
     /// certificates with an explicit `CA:FALSE` are excluded.
     pub fn may_sign(&self) -> bool {
-        self.is_authority() || matches!(self.0.basic_constraints(), Ok(None))
+        self.is_authority() || matches!(self.x509.basic_constraints(), Ok(None))
     }
 
     pub fn is_valid_at(&self, now: UnixTime) -> bool {
-        let validity = self.0.validity();
+        let validity = self.x509.validity();
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now)
     }
 
     /// Whether the key usage allows client authentication, and there are no unknown critical extensions.
     pub fn is_for_clients(&self) -> bool {
-        self.0.extensions().iter().all(|extension| match extension.parsed_extension() {
+        self.x509.extensions().iter().all(|extension| match extension.parsed_extension() {
             ParsedExtension::ExtendedKeyUsage(usage) => usage.client_auth || usage.any,
             ParsedExtension::KeyUsage(usage) => usage.digital_signature(),
             ParsedExtension::BasicConstraints(_) | ParsedExtension::SubjectAlternativeName(_) => true,
@@ -59,11 +61,13 @@ impl<'a> ParsedCertificate<'a> {
 
     /// Whether this is a broker's certificate, or its issuer or subject is the authority of any Lockgate cluster.
     pub fn belongs_to_brokers(&self) -> bool {
-        self.has_broker_uri() || names_cluster_authority(self.0.issuer()) || names_cluster_authority(self.0.subject())
+        self.has_broker_uri()
+            || names_cluster_authority(self.x509.issuer())
+            || names_cluster_authority(self.x509.subject())
     }
 
     fn has_broker_uri(&self) -> bool {
-        let Ok(Some(names)) = self.0.subject_alternative_name() else { return false };
+        let Ok(Some(names)) = self.x509.subject_alternative_name() else { return false };
         names
             .value
             .general_names
@@ -73,13 +77,13 @@ impl<'a> ParsedCertificate<'a> {
 
     /// Whether the signer's key signed this certificate. False also if the signature is malformed.
     pub fn is_signed_by(&self, signer: &ParsedCertificate<'_>, algorithms: &WebPkiSupportedAlgorithms) -> bool {
-        let Some(parts) = elements(self.0.as_raw()) else { return false };
+        let Some(parts) = elements(self.x509.as_raw()) else { return false };
         let [_signed_part, algorithm_id, _signature] = parts[..] else { return false };
 
-        let signature = &self.0.signature_value;
-        let signed_part = &self.0.tbs_certificate;
+        let signature = &self.x509.signature_value;
+        let signed_part = &self.x509.tbs_certificate;
         // The signed part repeats the algorithm, in a field that X.509 calls `signature`.
-        let algorithms_differ = signed_part.signature != self.0.signature_algorithm;
+        let algorithms_differ = signed_part.signature != self.x509.signature_algorithm;
         if signature.unused_bits != 0 || algorithms_differ {
             return false;
         }
@@ -93,7 +97,7 @@ impl<'a> ParsedCertificate<'a> {
 
     /// Whether the certificate's key made the signature, with an algorithm for this type of key.
     pub fn has_signed(&self, algorithm: &dyn SignatureVerificationAlgorithm, message: &[u8], signature: &[u8]) -> bool {
-        let key = self.0.public_key();
+        let key = self.x509.public_key();
         let key_algorithm_id = elements(key.raw).and_then(|elements| elements.first().copied());
         key_algorithm_id == Some(algorithm.public_key_alg_id().as_ref())
             && algorithm.verify_signature(&key.subject_public_key.data, message, signature).is_ok()

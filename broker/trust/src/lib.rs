@@ -21,13 +21,13 @@ mod authority;
 mod authority_file;
 pub mod certificate;
 mod files;
-mod layout;
 pub mod listeners;
 mod objects;
 mod opening;
 mod published;
 mod rotation;
 mod signed_authority;
+mod storage;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod tls;
@@ -54,9 +54,9 @@ use self::users::new_password;
 pub use authority::{CERTIFICATE_LIFE, EARLIEST_CLOCK_SECONDS, IssuedCertificate};
 use authority::{ClusterAuthority, is_cluster_authority};
 use files::FileAccess;
-use layout::TrustStorage;
 pub use lockgate_common::names::FIRST_USERS;
 pub use opening::{open_in_bucket, open_in_folder};
+use storage::TrustStorage;
 
 const CLUSTER: &str = "public/cluster.json";
 const CA_BUNDLE: &str = "public/ca.pem";
@@ -95,7 +95,7 @@ impl TrustError {
 
 /// Access to the trust files. A broker has one.
 pub struct ClusterTrust {
-    layout: TrustStorage,
+    storage: TrustStorage,
     clock: Arc<dyn Clock>,
     cluster_id: String,
     /// The authority that signs. Another broker may replace it, see [`Self::refresh_authority`].
@@ -135,7 +135,7 @@ impl ClusterTrust {
     /// Path of the client config that [`Self::publish_listeners`] writes. A bucket has no client config, because the
     /// config has to name the bundle by a local path.
     pub fn client_properties(&self) -> Option<PathBuf> {
-        self.layout.path(CLIENT_PROPERTIES)
+        self.storage.path(CLIENT_PROPERTIES)
     }
 
     /// Creates a server certificate for this broker's listeners.
@@ -166,9 +166,9 @@ impl ClusterTrust {
 
     /// Reads a file that holds a random secret, and creates the file if it is missing.
     async fn secret(&self, name: &str) -> Result<String, TrustError> {
-        match self.layout.read(name, FileAccess::Secret).await? {
+        match self.storage.read(name, FileAccess::Secret).await? {
             Some(secret) => Ok(secret),
-            None => self.layout.create(name, FileAccess::Secret, new_password().password).await,
+            None => self.storage.create(name, FileAccess::Secret, new_password().password).await,
         }
     }
 
@@ -184,13 +184,13 @@ impl ClusterTrust {
     async fn trusted_certificates(&self) -> Result<Vec<CertificateDer<'static>>, TrustError> {
         let bundle = self.published_authorities().await?;
         CertificateDer::pem_slice_iter(bundle.as_bytes()).collect::<Result<_, _>>().map_err(|error| {
-            TrustError::Damaged { path: self.layout.place(CA_BUNDLE), reason: format!("invalid PEM: {error}") }
+            TrustError::Damaged { path: self.storage.place(CA_BUNDLE), reason: format!("invalid PEM: {error}") }
         })
     }
 }
 
-fn parse_json<T: serde::de::DeserializeOwned>(layout: &TrustStorage, name: &str, text: &str) -> Result<T, TrustError> {
-    parse_json_at(&layout.place(name), text)
+fn parse_json<T: serde::de::DeserializeOwned>(storage: &TrustStorage, name: &str, text: &str) -> Result<T, TrustError> {
+    parse_json_at(&storage.place(name), text)
 }
 
 /// Parses a trust file. The error contains the position but not the text, which may be a password.

@@ -21,7 +21,7 @@ use uuid::Uuid;
 use super::authority::ClusterAuthority;
 use super::authority_file::AuthorityFile;
 use super::files::FileAccess;
-use super::layout::TrustStorage;
+use super::storage::TrustStorage;
 use super::users::read_or_create_user;
 use super::{
     AUTHORITY, CA_BUNDLE, CLIENT_PROPERTIES, CLUSTER, ClusterTrust, FIRST_USERS, TrustError, parse_json, to_json,
@@ -33,7 +33,7 @@ const MAX_HOST_NAME: usize = 253;
 /// Reads the trust files in the data folder, and creates missing ones. `names` are the host names and addresses of this
 /// broker for its certificate, in addition to the local ones.
 pub async fn open_in_folder(data: &Path, names: &[String], clock: Arc<dyn Clock>) -> Result<ClusterTrust, TrustError> {
-    open_layout(TrustStorage::folder(data), names, clock).await
+    open_storage(TrustStorage::folder(data), names, clock).await
 }
 
 /// Reads the trust files in the cluster's bucket, and creates missing ones, as [`open_in_folder`] does in a folder.
@@ -42,38 +42,38 @@ pub async fn open_in_bucket(
     names: &[String],
     clock: Arc<dyn Clock>,
 ) -> Result<ClusterTrust, TrustError> {
-    open_layout(TrustStorage::bucket(bucket), names, clock).await
+    open_storage(TrustStorage::bucket(bucket), names, clock).await
 }
 
-async fn open_layout(
-    layout: TrustStorage,
+async fn open_storage(
+    storage: TrustStorage,
     names: &[String],
     clock: Arc<dyn Clock>,
 ) -> Result<ClusterTrust, TrustError> {
-    layout.prepare().await?;
+    storage.prepare().await?;
 
     // The client config is written last. Without it, no first start was completed.
-    let is_folder = matches!(layout, TrustStorage::Folder(_));
-    let lacks_client_config = is_folder && layout.read(CLIENT_PROPERTIES, FileAccess::Secret).await?.is_none();
+    let is_folder = matches!(storage, TrustStorage::Folder(_));
+    let lacks_client_config = is_folder && storage.read(CLIENT_PROPERTIES, FileAccess::Secret).await?.is_none();
 
-    let cluster = read_or_create_description(&layout).await?;
-    let authority = read_or_create_authority(&layout, &cluster.cluster_id, clock.now_ms()).await?;
-    let bundle = create_or_correct_bundle(&layout, &authority).await?;
+    let cluster = read_or_create_description(&storage).await?;
+    let authority = read_or_create_authority(&storage, &cluster.cluster_id, clock.now_ms()).await?;
+    let bundle = create_or_correct_bundle(&storage, &authority).await?;
 
     let mut pending = Vec::new();
     for user in FIRST_USERS {
-        if read_or_create_user(&layout, user).await?.pending {
+        if read_or_create_user(&storage, user).await?.pending {
             pending.push(user);
         }
     }
 
-    let is_first_start = match &layout {
+    let is_first_start = match &storage {
         TrustStorage::Folder(_) => lacks_client_config,
         // A bucket has no client config, so what counts is whether this process has just created any file.
         TrustStorage::Bucket(objects) => objects.created(),
     };
     Ok(ClusterTrust {
-        layout,
+        storage,
         clock,
         cluster_id: cluster.cluster_id,
         authority: ArcSwap::from_pointee(authority),
@@ -86,20 +86,20 @@ async fn open_layout(
     })
 }
 
-async fn read_or_create_description(layout: &TrustStorage) -> Result<ClusterDescription, TrustError> {
-    if let Some(text) = layout.read(CLUSTER, FileAccess::Public).await? {
-        return parse_json(layout, CLUSTER, &text);
+async fn read_or_create_description(storage: &TrustStorage) -> Result<ClusterDescription, TrustError> {
+    if let Some(text) = storage.read(CLUSTER, FileAccess::Public).await? {
+        return parse_json(storage, CLUSTER, &text);
     }
 
     // The authority is created after the description. So if the authority exists, the description was lost, and the
     // cluster id is recovered from the authority's name.
-    let existing_id = match layout.read(AUTHORITY, FileAccess::Secret).await? {
-        Some(text) => parse_signing_authority(layout, &text)?.cluster_id(),
+    let existing_id = match storage.read(AUTHORITY, FileAccess::Secret).await? {
+        Some(text) => parse_signing_authority(storage, &text)?.cluster_id(),
         None => None,
     };
     let cluster = ClusterDescription::new(existing_id.unwrap_or_else(new_cluster_id), Vec::new());
-    let stored_text = layout.create(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
-    parse_json(layout, CLUSTER, &stored_text)
+    let stored_text = storage.create(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
+    parse_json(storage, CLUSTER, &stored_text)
 }
 
 /// A random UUID as 22 characters, like Kafka's cluster ids. As in Kafka it never begins with a dash, which a command
@@ -114,33 +114,33 @@ fn new_cluster_id() -> String {
 }
 
 async fn read_or_create_authority(
-    layout: &TrustStorage,
+    storage: &TrustStorage,
     cluster_id: &str,
     now_ms: i64,
 ) -> Result<ClusterAuthority, TrustError> {
-    let pem = match layout.read(AUTHORITY, FileAccess::Secret).await? {
+    let pem = match storage.read(AUTHORITY, FileAccess::Secret).await? {
         Some(text) => text,
-        None => create_authority(layout, cluster_id, now_ms).await?,
+        None => create_authority(storage, cluster_id, now_ms).await?,
     };
-    parse_signing_authority(layout, &pem)
+    parse_signing_authority(storage, &pem)
 }
 
 /// Parses the text of `private/ca.pem`, and returns the authority that signs now.
-pub(super) fn parse_signing_authority(layout: &TrustStorage, text: &str) -> Result<ClusterAuthority, TrustError> {
-    AuthorityFile::read(text).signing(&layout.place(AUTHORITY))
+pub(super) fn parse_signing_authority(storage: &TrustStorage, text: &str) -> Result<ClusterAuthority, TrustError> {
+    AuthorityFile::read(text).signing(&storage.place(AUTHORITY))
 }
 
 /// Makes sure that the bundle exists, and has the authority's whole path. Returns its text.
-async fn create_or_correct_bundle(layout: &TrustStorage, authority: &ClusterAuthority) -> Result<String, TrustError> {
-    let bundle = match layout.read(CA_BUNDLE, FileAccess::Public).await? {
+async fn create_or_correct_bundle(storage: &TrustStorage, authority: &ClusterAuthority) -> Result<String, TrustError> {
+    let bundle = match storage.read(CA_BUNDLE, FileAccess::Public).await? {
         Some(text) => text,
-        None => layout.create(CA_BUNDLE, FileAccess::Public, certificate_text(authority.path())).await?,
+        None => storage.create(CA_BUNDLE, FileAccess::Public, certificate_text(authority.path())).await?,
     };
     let Some(corrected) = corrected_bundle(&bundle, authority.path()) else { return Ok(bundle) };
 
     // The correction is computed again, because another broker may have changed the bundle since it was read.
     let path = authority.path().to_vec();
-    layout
+    storage
         .update(CA_BUNDLE, FileAccess::Public, move |text| Ok(corrected_bundle(text.unwrap_or_default(), &path)))
         .await?;
     Ok(corrected)
@@ -167,18 +167,18 @@ fn corrected_bundle(bundle: &str, path: &[CertificateDer<'static>]) -> Option<St
 
 /// Creates the first authority, and returns the text of its file.
 /// If only the bundle exists, the authority was lost. That is an error, since clients would not trust a new one.
-async fn create_authority(layout: &TrustStorage, cluster_id: &str, now_ms: i64) -> Result<String, TrustError> {
-    if layout.read(CA_BUNDLE, FileAccess::Public).await?.is_some() {
+async fn create_authority(storage: &TrustStorage, cluster_id: &str, now_ms: i64) -> Result<String, TrustError> {
+    if storage.read(CA_BUNDLE, FileAccess::Public).await?.is_some() {
         // Another broker may have created both files in the meantime.
-        return layout.read(AUTHORITY, FileAccess::Secret).await?.ok_or_else(|| {
+        return storage.read(AUTHORITY, FileAccess::Secret).await?.ok_or_else(|| {
             TrustError::Refused(format!(
                 "{} is missing, and clients trust no other CA: restore it, or also delete {} to create a new CA",
-                layout.place(AUTHORITY),
-                layout.place(CA_BUNDLE),
+                storage.place(AUTHORITY),
+                storage.place(CA_BUNDLE),
             ))
         });
     }
-    layout.create(AUTHORITY, FileAccess::Secret, ClusterAuthority::generate(cluster_id, now_ms)?).await
+    storage.create(AUTHORITY, FileAccess::Secret, ClusterAuthority::generate(cluster_id, now_ms)?).await
 }
 
 /// The local names, this machine's host name, and `extra_names`, without names that a certificate cannot contain.

@@ -15,7 +15,7 @@ use super::{
 impl ClusterTrust {
     /// Reads the certificates that clients trust, as PEM.
     pub async fn published_authorities(&self) -> Result<String, TrustError> {
-        let Some(bundle) = self.layout.read(CA_BUNDLE, FileAccess::Public).await? else { return Ok(String::new()) };
+        let Some(bundle) = self.storage.read(CA_BUNDLE, FileAccess::Public).await? else { return Ok(String::new()) };
         self.last_read_bundle.store(Arc::new(bundle.clone()));
         Ok(bundle)
     }
@@ -28,8 +28,8 @@ impl ClusterTrust {
 
     /// Reads `public/cluster.json`. If the file is missing, the result has no addresses.
     pub async fn published_description(&self) -> Result<ClusterDescription, TrustError> {
-        match self.layout.read(CLUSTER, FileAccess::Public).await? {
-            Some(text) => parse_json(&self.layout, CLUSTER, &text),
+        match self.storage.read(CLUSTER, FileAccess::Public).await? {
+            Some(text) => parse_json(&self.storage, CLUSTER, &text),
             None => Ok(ClusterDescription::new(self.cluster_id.clone(), Vec::new())),
         }
     }
@@ -43,7 +43,7 @@ impl ClusterTrust {
     /// is one. Unchanged files are not written. In a cluster only the controller does this.
     pub async fn publish_listeners(&self, listeners: &[PublishedListener]) -> Result<(), TrustError> {
         let cluster = ClusterDescription::new(self.cluster_id.clone(), listeners.to_vec());
-        self.layout.replace(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
+        self.storage.replace(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
         self.write_client_config(&cluster).await
     }
 
@@ -55,9 +55,9 @@ impl ClusterTrust {
 
         let listener = cluster.default_listener();
         let ca_file = self.prepare_ca_file(&listener.trust).await?;
-        let admin = read_or_create_user(&self.layout, FIRST_USERS[0]).await?;
+        let admin = read_or_create_user(&self.storage, FIRST_USERS[0]).await?;
         let config = client_config(&admin, &listener.addresses, ca_file.as_deref());
-        self.layout.replace(CLIENT_PROPERTIES, FileAccess::Secret, config).await
+        self.storage.replace(CLIENT_PROPERTIES, FileAccess::Secret, config).await
     }
 
     /// The path of a file with the CAs of a single broker's listener. `None` for the system's CAs.
@@ -66,11 +66,11 @@ impl ClusterTrust {
             return Ok(None);
         }
         if trust.certificates.is_empty() {
-            return Ok(self.layout.path(CA_BUNDLE));
+            return Ok(self.storage.path(CA_BUNDLE));
         }
 
-        self.layout.replace(CLIENT_CA, FileAccess::Secret, trust.certificates.concat()).await?;
-        Ok(self.layout.path(CLIENT_CA))
+        self.storage.replace(CLIENT_CA, FileAccess::Secret, trust.certificates.concat()).await?;
+        Ok(self.storage.path(CLIENT_CA))
     }
 }
 

@@ -23,8 +23,8 @@ use rustls::pki_types::CertificateDer;
 use super::authority::{ClusterAuthority, is_cluster_authority};
 use super::authority_file::AuthorityFile;
 use super::files::FileAccess;
-use super::layout::TrustStorage;
 use super::opening::parse_signing_authority;
+use super::storage::TrustStorage;
 use super::users::{AdminCredential, credential_file, new_password, set_passwords};
 use super::{
     AUTHORITY, CA_BUNDLE, ClusterTrust, FIRST_USERS, TrustError, parse_json, parse_json_at, signed_authority, to_json,
@@ -119,8 +119,8 @@ impl ClusterTrust {
     /// Reads the authority again, since another broker may have replaced it. If the file is missing, the broker keeps
     /// the one in use.
     pub async fn refresh_authority(&self) -> Result<(), TrustError> {
-        let Some(text) = self.layout.read(AUTHORITY, FileAccess::Secret).await? else { return Ok(()) };
-        let authority = parse_signing_authority(&self.layout, &text)?;
+        let Some(text) = self.storage.read(AUTHORITY, FileAccess::Secret).await? else { return Ok(()) };
+        let authority = parse_signing_authority(&self.storage, &text)?;
         if *authority.certificate() != self.authority_certificate() {
             tracing::info!("certificate authority changed: renewing this broker's certificates");
             self.authority.store(authority.into());
@@ -232,7 +232,7 @@ impl ClusterTrust {
 
     /// How long other brokers may still use the previous authority (milliseconds).
     fn remaining_wait_ms(&self, changed_ms: i64) -> i64 {
-        let delay_ms = match self.layout {
+        let delay_ms = match self.storage {
             TrustStorage::Folder(_) => SINGLE_BROKER_DELAY_MS,
             // One interval is for the next read, and two are for clocks that differ.
             TrustStorage::Bucket(_) => 3 * Self::authority_check_interval().as_millis() as i64,
@@ -243,11 +243,11 @@ impl ClusterTrust {
     }
 
     async fn read_rotation(&self) -> Result<AuthorityRotation, TrustError> {
-        let Some(text) = self.layout.read(AUTHORITY, FileAccess::Secret).await? else {
+        let Some(text) = self.storage.read(AUTHORITY, FileAccess::Secret).await? else {
             return Err(refusal("private/ca.pem is missing: restore it"));
         };
         let file = AuthorityFile::read(&text);
-        let place = self.layout.place(AUTHORITY);
+        let place = self.storage.place(AUTHORITY);
         let signing = file.signing(&place)?;
         let next = file.next(&place)?;
 
@@ -268,7 +268,7 @@ impl ClusterTrust {
     async fn store_next_authority(&self, certificate: NextCertificate) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
         let generated_pem = ClusterAuthority::generate(&self.cluster_id, now_ms)?;
-        let place = self.layout.place(AUTHORITY);
+        let place = self.storage.place(AUTHORITY);
         let host_names = self.names.clone();
         self.change_authority_file(move |file| {
             let next_pem = match &certificate {
@@ -297,7 +297,7 @@ impl ClusterTrust {
                 }
             }
         }
-        self.layout.replace(CA_BUNDLE, FileAccess::Public, pem::certificate_text(&bundle)).await
+        self.storage.replace(CA_BUNDLE, FileAccess::Public, pem::certificate_text(&bundle)).await
     }
 
     /// Sets the time of the last change to now, so that the wait counts from when brokers can read the new bundle.
@@ -323,7 +323,7 @@ impl ClusterTrust {
     /// The step "finish": removes all other authorities from the bundle.
     async fn trust_only(&self, authority: &ClusterAuthority) -> Result<(), TrustError> {
         let bundle = pem::certificate_text(authority.path());
-        self.layout.replace(CA_BUNDLE, FileAccess::Public, bundle).await
+        self.storage.replace(CA_BUNDLE, FileAccess::Public, bundle).await
     }
 
     /// Replaces `private/ca.pem` with the result of `change`, unless that is `None`.
@@ -331,7 +331,7 @@ impl ClusterTrust {
         &self,
         change: impl Fn(AuthorityFile) -> Result<Option<AuthorityFile>, TrustError> + Send + 'static,
     ) -> Result<(), TrustError> {
-        self.layout
+        self.storage
             .update(AUTHORITY, FileAccess::Secret, move |text| {
                 let changed_file = change(AuthorityFile::read(text.unwrap_or_default()))?;
                 Ok(changed_file.map(|file| file.text()))
@@ -376,8 +376,8 @@ impl ClusterTrust {
 
     /// Writes the file's next password to the catalog. Returns the credential that has only this password.
     async fn install_next_password(&self, name: &str, catalog: &Catalog) -> Result<AdminCredential, TrustError> {
-        let text = self.layout.read(name, FileAccess::Secret).await?.unwrap_or_default();
-        let credential: AdminCredential = parse_json(&self.layout, name, &text)?;
+        let text = self.storage.read(name, FileAccess::Secret).await?.unwrap_or_default();
+        let credential: AdminCredential = parse_json(&self.storage, name, &text)?;
         let Some(next_password) = credential.next.clone() else {
             return Err(refusal("another rotation has changed it in the meantime"));
         };
@@ -411,8 +411,8 @@ impl ClusterTrust {
         name: &str,
         change: impl Fn(AdminCredential) -> Option<AdminCredential> + Send + 'static,
     ) -> Result<(), TrustError> {
-        let place = self.layout.place(name);
-        self.layout
+        let place = self.storage.place(name);
+        self.storage
             .update(name, FileAccess::Secret, move |text| {
                 let credential = parse_json_at(&place, text.unwrap_or_default())?;
                 Ok(change(credential).as_ref().map(to_json))

@@ -45,7 +45,7 @@ pub(super) fn check(
 
 fn check_validity(path: &[ParsedCertificate<'_>], now: UnixTime) -> Result<(), String> {
     if let Some(invalid) = path.iter().find(|certificate| !certificate.is_valid_at(now)) {
-        let validity = invalid.0.validity();
+        let validity = invalid.x509.validity();
         return Err(format!(
             "{} is valid from {} to {}, and the broker's clock shows another time; renew the certificate, or set the clock",
             name(invalid),
@@ -66,9 +66,9 @@ fn check_authority(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<
 
 /// Checks that the first certificate of the path has the public key of the request.
 fn check_key(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<'_>]) -> Result<(), String> {
-    let requested_key = requested.0.public_key().raw;
+    let requested_key = requested.x509.public_key().raw;
     let first = &path[0];
-    match path.iter().position(|certificate| certificate.0.public_key().raw == requested_key) {
+    match path.iter().position(|certificate| certificate.x509.public_key().raw == requested_key) {
         Some(0) => Ok(()),
         Some(_) => Err(format!(
             "the chain begins with {}, which is not the certificate for the request: {HOW_TO_ORDER}",
@@ -83,8 +83,8 @@ fn check_key(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<'_>]) 
 }
 
 fn check_name(requested: &ParsedCertificate<'_>, certificate: &ParsedCertificate<'_>) -> Result<(), String> {
-    let wanted = common_name(requested.0.subject()).unwrap_or_default();
-    if common_name(certificate.0.subject()) != Some(wanted) {
+    let wanted = common_name(requested.x509.subject()).unwrap_or_default();
+    if common_name(certificate.x509.subject()) != Some(wanted) {
         return Err(format!(
             "the certificate is for {}, and the request for CN={wanted}: keep the name of the request (Vault: \
              use_csr_values=true)",
@@ -96,8 +96,8 @@ fn check_name(requested: &ParsedCertificate<'_>, certificate: &ParsedCertificate
 
 /// Checks that the certificate may sign other certificates, but no further authorities.
 fn check_extensions(certificate: &ParsedCertificate<'_>) -> Result<(), String> {
-    let constraints = certificate.0.basic_constraints().ok().flatten().map(|extension| extension.value);
-    let usage = certificate.0.key_usage().ok().flatten().map(|extension| extension.value);
+    let constraints = certificate.x509.basic_constraints().ok().flatten().map(|extension| extension.value);
+    let usage = certificate.x509.key_usage().ok().flatten().map(|extension| extension.value);
     let is_ca = constraints.is_some_and(|constraints| constraints.ca);
     let max_path_length = constraints.and_then(|constraints| constraints.path_len_constraint);
     let may_sign_certificates = usage.is_some_and(|usage| usage.key_cert_sign());
@@ -162,7 +162,7 @@ fn check_link(
             name(next)
         ));
     }
-    let issuer = certificate.0.issuer().to_string();
+    let issuer = certificate.x509.issuer().to_string();
     Err(format!(
         "{} was issued by {issuer:?}, and not by {}, which follows it: {HOW_TO_ORDER}",
         name(certificate),
@@ -183,7 +183,7 @@ fn check_root(
     if path.iter().any(|other| is_issued_by(last, other, algorithms)) {
         return Err(format!("{} is not followed by its issuer: {HOW_TO_ORDER}", name(last)));
     }
-    let issuer = last.0.issuer().to_string();
+    let issuer = last.x509.issuer().to_string();
     Err(format!(
         "the chain ends with {}, and the certificate of its issuer {issuer:?} is missing: append it, and further issuers up to \
          the root, which is self-signed",
@@ -193,7 +193,7 @@ fn check_root(
 
 /// Checks that the issuer is an authority whose path length allows `depth` authorities below it.
 fn check_depth(issuer: &ParsedCertificate<'_>, depth: usize) -> Result<(), String> {
-    let constraints = issuer.0.basic_constraints().ok().flatten().map(|extension| extension.value);
+    let constraints = issuer.x509.basic_constraints().ok().flatten().map(|extension| extension.value);
     let limit = constraints.and_then(|constraints| constraints.path_len_constraint);
     if !issuer.is_authority() || limit.is_some_and(|limit| (limit as usize) < depth) {
         return Err(format!(
@@ -247,5 +247,5 @@ fn verify_chain(
 
 /// The certificate's subject in quotes, for messages.
 fn name(certificate: &ParsedCertificate<'_>) -> String {
-    format!("{:?}", certificate.0.subject().to_string())
+    format!("{:?}", certificate.x509.subject().to_string())
 }

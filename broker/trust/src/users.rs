@@ -14,7 +14,7 @@ use rand::distr::Alphanumeric;
 use serde::{Deserialize, Serialize};
 
 use super::files::FileAccess;
-use super::layout::TrustStorage;
+use super::storage::TrustStorage;
 use super::{ClusterTrust, FIRST_USERS, TrustError, parse_json, to_json};
 
 const PASSWORD_CHARACTERS: usize = 32;
@@ -51,10 +51,10 @@ pub(super) fn new_password() -> StoredPassword {
     }
 }
 
-pub(super) async fn read_or_create_user(layout: &TrustStorage, user: &str) -> Result<AdminCredential, TrustError> {
+pub(super) async fn read_or_create_user(storage: &TrustStorage, user: &str) -> Result<AdminCredential, TrustError> {
     let name = credential_file(user);
-    if let Some(text) = layout.read(&name, FileAccess::Secret).await? {
-        return parse_json(layout, &name, &text);
+    if let Some(text) = storage.read(&name, FileAccess::Secret).await? {
+        return parse_json(storage, &name, &text);
     }
 
     let credential = AdminCredential {
@@ -64,8 +64,8 @@ pub(super) async fn read_or_create_user(layout: &TrustStorage, user: &str) -> Re
         next: None,
         pending: true,
     };
-    let stored_text = layout.create(&name, FileAccess::Secret, to_json(&credential)).await?;
-    parse_json(layout, &name, &stored_text)
+    let stored_text = storage.create(&name, FileAccess::Secret, to_json(&credential)).await?;
+    parse_json(storage, &name, &stored_text)
 }
 
 impl ClusterTrust {
@@ -107,7 +107,7 @@ impl ClusterTrust {
             let is_missing = !image.users.contains_key(user);
             if is_missing || self.pending.contains(&user) {
                 // The file is read again, because another broker may have installed the password since the start.
-                let credential = read_or_create_user(&self.layout, user).await?;
+                let credential = read_or_create_user(&self.storage, user).await?;
                 if is_missing || credential.pending {
                     credentials.push(credential);
                 }

@@ -108,6 +108,7 @@ mod tests {
     use OpenTransactionAction::{Abort, Commit, Wait};
 
     use super::*;
+    use crate::txn::tests::{ABORT, COMMIT};
 
     fn ongoing(client_version: i16) -> Transaction {
         let partitions = [("t".into(), [0].into())].into();
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn running_transaction_is_left_to_the_coordinator_if_it_knows_the_partition() {
-        for running in [ongoing(0), ongoing(0).prepared(true, 200), ongoing(2).prepared_with_bump(false, 2, None, 200)]
+        for running in
+            [ongoing(0), ongoing(0).prepared(COMMIT, 200), ongoing(2).prepared_with_bump(ABORT, 2, None, 200)]
         {
             assert_eq!(running.action_for("t", 0, &open(3, 150)), Wait);
             assert_eq!(running.action_for("t", 1, &open(3, 150)), Abort);

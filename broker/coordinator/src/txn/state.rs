@@ -498,6 +498,7 @@ impl Transaction {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::txn::tests::{ABORT, COMMIT};
 
     const TIMEOUT: i32 = 1_000;
 
@@ -525,39 +526,39 @@ mod tests {
             (TransactionStatus::Ongoing, 10, 0)
         );
         assert_eq!(transaction.add((7, 0), &parts(1), 1, 11), Ok(None));
-        assert_eq!(transaction.end((7, 0), true, 1), Ok(EndAction::Prepare { needs_producer_id: false }));
-        let prepared = transaction.prepared(true, 12);
+        assert_eq!(transaction.end((7, 0), COMMIT, 1), Ok(EndAction::Prepare { needs_producer_id: false }));
+        let prepared = transaction.prepared(COMMIT, 12);
         assert_eq!(prepared.add((7, 0), &parts(2), 1, 13), Err(ResponseError::ConcurrentTransactions));
         let complete = prepared.completed(14);
         assert_eq!((complete.status, complete.producer()), (TransactionStatus::CompleteCommit, (7, 0)));
         assert!(complete.partitions.is_empty());
-        assert_eq!(complete.end((7, 0), true, 1), Ok(EndAction::AlreadyEnded));
-        assert_eq!(complete.end((7, 0), false, 1), Err(ResponseError::InvalidTxnState));
-        assert_eq!(initialized().end((7, 0), true, 1), Err(ResponseError::InvalidTxnState));
+        assert_eq!(complete.end((7, 0), COMMIT, 1), Ok(EndAction::AlreadyEnded));
+        assert_eq!(complete.end((7, 0), ABORT, 1), Err(ResponseError::InvalidTxnState));
+        assert_eq!(initialized().end((7, 0), COMMIT, 1), Err(ResponseError::InvalidTxnState));
     }
 
     #[test]
     fn commit_after_a_timeout_fences_the_producer() {
-        let aborted = ongoing(2).prepared_with_bump(false, 2, None, 12).completed(14);
-        assert_eq!(aborted.end((7, 0), true, 2), Err(ResponseError::ProducerFenced));
-        assert_eq!(aborted.end((7, 0), false, 2), Ok(EndAction::AlreadyEnded));
+        let aborted = ongoing(2).prepared_with_bump(ABORT, 2, None, 12).completed(14);
+        assert_eq!(aborted.end((7, 0), COMMIT, 2), Err(ResponseError::ProducerFenced));
+        assert_eq!(aborted.end((7, 0), ABORT, 2), Ok(EndAction::AlreadyEnded));
     }
 
     #[test]
     fn transaction_version_2_increases_epoch_at_end() {
         let transaction = ongoing(2);
-        let complete = transaction.prepared_with_bump(true, 2, None, 12).completed(14);
+        let complete = transaction.prepared_with_bump(COMMIT, 2, None, 12).completed(14);
         assert_eq!((complete.status, complete.producer()), (TransactionStatus::CompleteCommit, (7, 1)));
-        assert_eq!(complete.end((7, 0), true, 2), Ok(EndAction::AlreadyEnded), "a retry");
-        assert_eq!(complete.end((7, 0), false, 2), Err(ResponseError::InvalidTxnState));
+        assert_eq!(complete.end((7, 0), COMMIT, 2), Ok(EndAction::AlreadyEnded), "a retry");
+        assert_eq!(complete.end((7, 0), ABORT, 2), Err(ResponseError::InvalidTxnState));
         assert_eq!(
-            complete.end((7, 1), false, 2),
+            complete.end((7, 1), ABORT, 2),
             Ok(EndAction::Prepare { needs_producer_id: false }),
             "an abort without a transaction"
         );
-        assert_eq!(complete.end((7, 1), true, 2), Err(ResponseError::InvalidTxnState));
+        assert_eq!(complete.end((7, 1), COMMIT, 2), Err(ResponseError::InvalidTxnState));
         assert_eq!(complete.add((7, 0), &parts(1), 2, 15), Err(ResponseError::ProducerFenced));
-        let nothing = complete.prepared_with_bump(false, 2, None, 16);
+        let nothing = complete.prepared_with_bump(ABORT, 2, None, 16);
         assert!(nothing.partitions.is_empty());
         assert_eq!(nothing.completed(17).producer(), (7, 2));
     }
@@ -565,12 +566,12 @@ mod tests {
     #[test]
     fn exhausted_epochs_replace_producer_id() {
         let last = Transaction { epoch: LAST_EPOCH, ..ongoing(2) };
-        assert_eq!(last.end((7, LAST_EPOCH), true, 2), Ok(EndAction::Prepare { needs_producer_id: true }));
-        let prepared = last.prepared_with_bump(true, 2, Some(70), 1);
+        assert_eq!(last.end((7, LAST_EPOCH), COMMIT, 2), Ok(EndAction::Prepare { needs_producer_id: true }));
+        let prepared = last.prepared_with_bump(COMMIT, 2, Some(70), 1);
         assert_eq!((prepared.producer(), prepared.next_producer()), ((7, i16::MAX), (70, 0)));
         let complete = prepared.completed(2);
         assert_eq!((complete.producer(), complete.previous_producer_id), ((70, 0), Some(7)));
-        assert_eq!(complete.end((7, LAST_EPOCH), true, 2), Ok(EndAction::AlreadyEnded));
+        assert_eq!(complete.end((7, LAST_EPOCH), COMMIT, 2), Ok(EndAction::AlreadyEnded));
         assert_eq!(complete.init(Some((7, LAST_EPOCH)), TIMEOUT, 3), Ok(InitAction::Unchanged));
         let idle = Transaction { epoch: LAST_EPOCH, ..initialized() };
         assert_eq!(idle.init(None, TIMEOUT, 3), Ok(InitAction::ReplaceProducerId));
@@ -587,16 +588,16 @@ mod tests {
         assert_eq!((next.epoch, next.timeout_ms, next.status), (2, 500, TransactionStatus::Empty));
         assert_eq!(next.add((7, 0), &parts(1), 1, 23), Err(ResponseError::ProducerFenced));
         assert_eq!(next.add((8, 2), &parts(1), 1, 23), Err(ResponseError::InvalidProducerIdMapping));
-        assert_eq!(next.end((7, 0), true, 1), Err(ResponseError::ProducerFenced));
+        assert_eq!(next.end((7, 0), COMMIT, 1), Err(ResponseError::ProducerFenced));
     }
 
     #[test]
     fn init_without_open_transaction_fences_producer() {
-        let complete = ongoing(2).prepared_with_bump(true, 2, None, 12).completed(14);
+        let complete = ongoing(2).prepared_with_bump(COMMIT, 2, None, 12).completed(14);
         let Ok(InitAction::Store(next)) = complete.init(None, TIMEOUT, 15) else { panic!("an incomplete end") };
         let transaction = next.add(next.producer(), &parts(1), 2, 16).expect("added").expect("a new state");
         for state in [next, transaction] {
-            for commit in [true, false] {
+            for commit in [COMMIT, ABORT] {
                 assert_eq!(state.end(complete.producer(), commit, 2), Err(ResponseError::ProducerFenced));
             }
         }
@@ -604,7 +605,7 @@ mod tests {
 
     #[test]
     fn init_with_current_epoch_is_idempotent() {
-        let complete = ongoing(1).prepared(false, 1).completed(2);
+        let complete = ongoing(1).prepared(ABORT, 1).completed(2);
         let Ok(InitAction::Store(next)) = complete.init(Some((7, 0)), TIMEOUT, 3) else { panic!("an incomplete end") };
         assert_eq!(next.producer(), (7, 1));
         assert_eq!(next.init(Some((7, 0)), TIMEOUT, 4), Ok(InitAction::Unchanged), "a retry");
@@ -619,7 +620,10 @@ mod tests {
         assert_eq!(transaction.verify((7, 0), &parts(1)), Ok(TransactionPartitions::new()));
         assert_eq!(transaction.verify((7, 0), &parts(2)), Ok(parts(2)));
         assert_eq!(transaction.verify((7, 1), &parts(1)), Err(ResponseError::ProducerFenced));
-        assert_eq!(transaction.prepared(true, 1).verify((7, 0), &parts(1)), Err(ResponseError::ConcurrentTransactions));
+        assert_eq!(
+            transaction.prepared(COMMIT, 1).verify((7, 0), &parts(1)),
+            Err(ResponseError::ConcurrentTransactions)
+        );
         assert_eq!(initialized().verify((7, 0), &parts(1)), Ok(parts(1)));
     }
 

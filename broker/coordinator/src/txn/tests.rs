@@ -18,6 +18,8 @@ use crate::runtime::{AppendFuture, Coordinator, PartitionOwnership, Requester, S
 
 const PARTITIONS: i32 = 3;
 const ID: &str = "payments";
+pub(super) const COMMIT: bool = true;
+pub(super) const ABORT: bool = false;
 
 #[derive(Default)]
 struct MemoryLog {
@@ -221,10 +223,10 @@ async fn restore_aborts_open_transactions_and_fences_all_epochs() {
     fixture.ids.1.store(producer.0 + 1, Ordering::SeqCst);
     let fixture = fixture.restart().await;
     fixture.wait_for_status(TransactionStatus::CompleteAbort).await;
-    assert_eq!(fixture.commits(), [false]);
+    assert_eq!(fixture.commits(), [ABORT]);
     for epoch in 0..3 {
         assert!(fixture.add((producer.0, epoch), 1, 1).await.is_err());
-        assert!(fixture.end((producer.0, epoch), true, 5).await.is_err());
+        assert!(fixture.end((producer.0, epoch), COMMIT, 5).await.is_err());
     }
     let next = fixture.init().await.unwrap();
     assert_ne!(next.0, producer.0);
@@ -245,7 +247,7 @@ async fn open_transactions_share_a_limit_on_memory() {
     let others = memory.take(Some("User:test"), limits::MAX_OPEN_TRANSACTION_BYTES as u64);
     assert_eq!(fixture.add(producer, 1, 1).await, Err(ResponseError::CoordinatorNotAvailable));
     fixture.add(producer, 0, 1).await.unwrap();
-    fixture.end(producer, true, 1).await.unwrap();
+    fixture.end(producer, COMMIT, 1).await.unwrap();
     fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
     drop(others);
     assert_eq!(memory.total(), 0);
@@ -266,7 +268,7 @@ async fn commit_writes_marker_to_each_partition() {
     assert_eq!(producer.1, 0);
     fixture.add(producer, 1, 1).await.unwrap();
     fixture.add(producer, 2, 1).await.unwrap();
-    assert_eq!(fixture.end(producer, true, 1).await, Ok(producer));
+    assert_eq!(fixture.end(producer, COMMIT, 1).await, Ok(producer));
     fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
     let written = fixture.markers.written.lock().clone();
     let marker = EndMarker {
@@ -278,7 +280,7 @@ async fn commit_writes_marker_to_each_partition() {
         decided_ms: Some(1_000),
     };
     assert_eq!(written, [("t".to_owned(), 1, marker), ("t".to_owned(), 2, marker)]);
-    assert_eq!(fixture.end(producer, true, 1).await, Ok(producer), "a retry");
+    assert_eq!(fixture.end(producer, COMMIT, 1).await, Ok(producer), "a retry");
     let next = fixture.init().await.unwrap();
     assert_eq!(next, (producer.0, 1));
     assert_eq!(fixture.add(producer, 1, 1).await, Err(ResponseError::ProducerFenced));
@@ -293,12 +295,12 @@ async fn deletion_of_a_topic_aborts_open_transactions_and_not_decided_ones() {
         fixture.add(producer, 0, 1).await.unwrap();
         *fixture.markers.blocked.lock() = true;
         if is_decided {
-            fixture.end(producer, true, 1).await.unwrap();
+            fixture.end(producer, COMMIT, 1).await.unwrap();
         }
         fixture.clock.advance(1);
         fixture.markers.former.lock().push((id, fixture.coordinator.now_ms()));
         if !is_decided {
-            assert_eq!(fixture.end(producer, true, 1).await, Err(ResponseError::ProducerFenced));
+            assert_eq!(fixture.end(producer, COMMIT, 1).await, Err(ResponseError::ProducerFenced));
         }
         *fixture.markers.blocked.lock() = false;
         let status = if is_decided { TransactionStatus::CompleteCommit } else { TransactionStatus::CompleteAbort };
@@ -311,9 +313,9 @@ async fn deletion_of_a_topic_aborts_open_transactions_and_not_decided_ones() {
         for (pause_ms, markers) in [(0, 2), (limits::DELETION_CLOCK_MARGIN_MS + 1, 3)] {
             fixture.clock.advance(pause_ms);
             fixture.add(producer, 0, 1).await.unwrap();
-            fixture.end(producer, true, 1).await.unwrap();
+            fixture.end(producer, COMMIT, 1).await.unwrap();
             fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
-            assert_eq!(fixture.commits(), vec![true; markers]);
+            assert_eq!(fixture.commits(), vec![COMMIT; markers]);
         }
     }
 }
@@ -324,7 +326,7 @@ async fn next_transaction_waits_for_markers_of_previous_one() {
     let producer = fixture.init().await.unwrap();
     fixture.add(producer, 1, 2).await.unwrap();
     *fixture.markers.blocked.lock() = true;
-    let next = fixture.end(producer, true, 2).await.unwrap();
+    let next = fixture.end(producer, COMMIT, 2).await.unwrap();
     assert_eq!(next, (producer.0, 1));
     assert_eq!(fixture.add(next, 1, 2).await, Err(ResponseError::ConcurrentTransactions), "after the timeout");
     *fixture.markers.blocked.lock() = false;
@@ -338,7 +340,7 @@ async fn marker_that_is_missing_at_a_stop_is_written_by_the_next_coordinator() {
     let producer = fixture.init().await.unwrap();
     fixture.add(producer, 1, 2).await.unwrap();
     *fixture.markers.blocked.lock() = true;
-    fixture.end(producer, true, 2).await.unwrap();
+    fixture.end(producer, COMMIT, 2).await.unwrap();
 
     fixture.stop.cancel();
     fixture.coordinator.runtime.tasks.wait().await;
@@ -346,7 +348,7 @@ async fn marker_that_is_missing_at_a_stop_is_written_by_the_next_coordinator() {
     *fixture.markers.blocked.lock() = false;
     let fixture = fixture.restart().await;
     fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
-    assert_eq!(fixture.commits(), [true]);
+    assert_eq!(fixture.commits(), [COMMIT]);
 }
 
 #[tokio::test]
@@ -356,9 +358,9 @@ async fn init_aborts_open_transaction_of_previous_producer() {
     fixture.add(producer, 1, 1).await.unwrap();
     let next = fixture.init().await.unwrap();
     assert_eq!(next, (producer.0, 2), "one epoch fences the previous producer, the next is for the new one");
-    assert_eq!(fixture.commits(), [false]);
+    assert_eq!(fixture.commits(), [ABORT]);
     assert_eq!(fixture.markers.written.lock()[0].2.producer_epoch, 1);
-    assert_eq!(fixture.end(producer, true, 1).await, Err(ResponseError::ProducerFenced));
+    assert_eq!(fixture.end(producer, COMMIT, 1).await, Err(ResponseError::ProducerFenced));
 }
 
 #[tokio::test]
@@ -369,7 +371,7 @@ async fn decision_survives_crash_after_any_append() {
         let outcome = async {
             let producer = fixture.init().await?;
             fixture.add(producer, 1, 1).await?;
-            fixture.end(producer, true, 1).await?;
+            fixture.end(producer, COMMIT, 1).await?;
             Ok::<_, ResponseError>(producer)
         }
         .await;
@@ -378,12 +380,12 @@ async fn decision_survives_crash_after_any_append() {
             (0..3, Err(_)) => {
                 // No decision was stored: the next producer aborts the transaction.
                 fixture.init().await.unwrap();
-                assert!(!fixture.commits().contains(&true), "{appends}");
+                assert!(!fixture.commits().contains(&COMMIT), "{appends}");
             }
             (3.., Ok(producer)) => {
                 fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
                 assert!(fixture.commits().iter().all(|commit| *commit) && !fixture.commits().is_empty(), "{appends}");
-                assert_eq!(fixture.end(producer, true, 1).await, Ok(producer));
+                assert_eq!(fixture.end(producer, COMMIT, 1).await, Ok(producer));
             }
             (_, other) => panic!("after {appends} appends: {other:?}"),
         }
@@ -414,7 +416,7 @@ async fn timed_out_transactions_are_aborted_and_unused_ids_expire() {
     tokio::time::advance(Duration::from_secs(60)).await;
     fixture.wait_for_status(TransactionStatus::CompleteAbort).await;
     assert_eq!(fixture.coordinator.timed_out_count(), 1);
-    assert_eq!(fixture.end(producer, true, 1).await, Err(ResponseError::ProducerFenced));
+    assert_eq!(fixture.end(producer, COMMIT, 1).await, Err(ResponseError::ProducerFenced));
     fixture.clock.advance(10_000);
     fixture.coordinator.remove_expired_ids().await;
     assert_eq!(fixture.coordinator.describe(ID).await, Err(ResponseError::TransactionalIdNotFound));
@@ -450,7 +452,7 @@ async fn transaction_stays_open_after_clock_is_set_forward() {
     fixture.add(producer, 1, 1).await.unwrap();
     fixture.clock.advance(3_600_000);
     tokio::time::advance(Duration::from_secs(30)).await;
-    fixture.end(producer, true, 1).await.unwrap();
+    fixture.end(producer, COMMIT, 1).await.unwrap();
     fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
 }
 
@@ -498,10 +500,10 @@ async fn only_transactions_with_a_bucket_topic_wait_for_the_bucket() {
         fixture.memory.is_outlived.store(first, Ordering::SeqCst);
         assert_eq!(waits_for_bucket(&fixture, fixture.add(producer, 1, 1)).await, first);
         fixture.memory.is_outlived.store(last, Ordering::SeqCst);
-        assert_eq!(waits_for_bucket(&fixture, fixture.end(producer, true, 1)).await, first || last);
+        assert_eq!(waits_for_bucket(&fixture, fixture.end(producer, COMMIT, 1)).await, first || last);
         fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
     }
-    assert_eq!(fixture.commits(), [true; 5]);
+    assert_eq!(fixture.commits(), [COMMIT; 5]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -511,7 +513,7 @@ async fn loaded_transactions_wait_for_the_bucket() {
     fixture.add(producer, 1, 1).await.unwrap();
     let fixture = fixture.restart().await;
     *fixture.markers.blocked.lock() = true;
-    assert!(waits_for_bucket(&fixture, fixture.end(producer, true, 1)).await);
+    assert!(waits_for_bucket(&fixture, fixture.end(producer, COMMIT, 1)).await);
 
     let stalled = fixture.memory.bucket.clone().lock_owned().await;
     fixture.stop.cancel();
@@ -523,5 +525,5 @@ async fn loaded_transactions_wait_for_the_bucket() {
     drop(stalled);
     let fixture = starting.await.unwrap();
     fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
-    assert_eq!(fixture.commits(), [true]);
+    assert_eq!(fixture.commits(), [COMMIT]);
 }

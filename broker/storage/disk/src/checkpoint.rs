@@ -85,13 +85,13 @@ impl LocalPartition {
         change: impl FnOnce(&mut PartitionState),
     ) -> io::Result<()> {
         let old_bytes = state.encode();
-        state.checkpoint = self.checkpoint_mark()?;
+        state.checkpoint = self.checkpoint_position()?;
         change(&mut state);
         self.complete_segments(purpose, state.checkpoint.offset)?;
 
         let new_bytes = state.encode();
         let was_durable = {
-            let mut status = self.stored.lock();
+            let mut status = self.checkpoint_status.lock();
             let was_durable = status.durable;
             // The file counts as not durable until the write has succeeded, so that a failed one is repeated.
             status.durable = false;
@@ -103,7 +103,7 @@ impl LocalPartition {
             self.sync_folder()?;
         }
 
-        let mut status = self.stored.lock();
+        let mut status = self.checkpoint_status.lock();
         status.checkpoint = state.checkpoint;
         status.state_end = state.state_end;
         status.durable = true;
@@ -128,8 +128,8 @@ impl LocalPartition {
     ///
     /// For example, segment 0 has 4,096 bytes and ends at offset 100. Once segment 100 exists, "offset 100, at byte 4,096
     /// of segment 0" becomes "offset 100, at byte 0 of segment 100". Segment 0 can then be deleted or replaced.
-    fn checkpoint_mark(&self) -> io::Result<LogPosition> {
-        let synced_end = *self.synced.borrow();
+    fn checkpoint_position(&self) -> io::Result<LogPosition> {
+        let synced_end = *self.synced_end.borrow();
         let is_at_segment_start = synced_end.offset == synced_end.base;
         let moves_to_next_segment = self.has_segment_at(synced_end.offset) && !is_at_segment_start;
         if !moves_to_next_segment {
@@ -204,7 +204,7 @@ impl LocalPartition {
         if log_start <= self.view.read().log_start {
             return Ok(());
         }
-        debug_assert!(log_start <= self.synced.borrow().offset, "the log start does not pass the flushed end");
+        debug_assert!(log_start <= self.synced_end.borrow().offset, "the log start does not pass the flushed end");
 
         self.roll_if_fully_trimmed(log_start)?;
 
@@ -266,8 +266,8 @@ impl LocalPartition {
     fn prepare_next_opening(&self) -> Result<(), StoreError> {
         self.cut_active_zeros().map_err(|error| self.change_error("cutting the preallocated end", &error))?;
 
-        let synced_end = *self.synced.borrow();
-        let status = *self.stored.lock();
+        let synced_end = *self.synced_end.borrow();
+        let status = *self.checkpoint_status.lock();
         let indexed_bytes = status.indexed(synced_end.base);
         let unindexed_bytes = synced_end.position - indexed_bytes;
         let index_is_old = unindexed_bytes > MAX_LEFT_FOR_START;
@@ -312,7 +312,7 @@ impl LocalPartition {
 
         let write = || write_checksummed(&*self.shared.fs, &self.folder().join(ACTIVE_INDEX_FILE), &body);
         self.shared.space.write(WritePurpose::Internal, body.len() as u64, write)?;
-        self.stored.lock().indexed = indexed_part;
+        self.checkpoint_status.lock().indexed = indexed_part;
         Ok(())
     }
 }

@@ -61,7 +61,7 @@ fn text(error: impl std::fmt::Debug) -> String {
 fn start(disk: &FaultFs, durability: Durability) -> Result<Arc<LocalStore>, StoreError> {
     let settings = LocalSettings { path: "/data".into(), durability, reserve_bytes: 0 };
     // The segments are small, so that they are used again all the time.
-    let wal = WalSettings { segment_bytes: 20 << 10, first_flush: 0 };
+    let wal = WalSettings { segment_bytes: 20 << 10, flushes_before_creation: 0 };
     LocalStore::open_with_wal(settings, Some(wal), disk.boot(), Arc::new(ManualClock::at(0)))
 }
 

@@ -65,30 +65,28 @@ pub(super) enum FlushUrgency {
 /// The files of one partition that a round has to flush, and the range of the log that becomes durable.
 pub(super) struct FlushWork {
     /// The segment files that were written since the previous flush.
-    pub(super) files: Vec<Arc<dyn DataFile>>,
+    pub(super) written_files: Vec<Arc<dyn DataFile>>,
     /// The segment file that earlier rounds left unsynced, because they copied its new bytes to the write-ahead log.
     pub(super) logged: Option<LoggedFile>,
     /// The file of the active segment.
     pub(super) active: Arc<dyn DataFile>,
-    /// End of the log at the previous flush.
-    pub(super) from: LogPosition,
-    /// Whether the folder needs a sync, because segment files were created.
-    pub(super) folder: bool,
+    pub(super) previous_end: LogPosition,
+    /// If so, the folder needs a sync.
+    pub(super) has_created_segment: bool,
     /// End of the log, which is durable after the flush.
-    pub(super) mark: LogPosition,
-    /// Whether a segment was closed since the previous flush, so that its index files have to be written.
-    pub(super) rolled: bool,
+    pub(super) end: LogPosition,
+    /// If so, the closed segment's index files have to be written.
+    pub(super) has_rolled: bool,
     /// Whether the request had [`FlushUrgency::Files`], so that the write-ahead log must not be used.
-    pub(super) sync: bool,
+    pub(super) is_sync_requested: bool,
 }
 
 impl FlushWork {
     /// Whether there is nothing to flush. That happens if a partition was queued again just before the previous round
     /// took its work.
     fn is_done(&self) -> bool {
-        let has_changes = !self.files.is_empty() || self.folder || self.rolled;
-        let is_sync_requested = self.sync;
-        !has_changes && !is_sync_requested
+        let has_changes = !self.written_files.is_empty() || self.has_created_segment || self.has_rolled;
+        !has_changes && !self.is_sync_requested
     }
 }
 
@@ -222,7 +220,7 @@ impl Flusher {
         let mut queue = self.queue.lock();
         queue.batching.add_request();
 
-        // A partition sets its `queued` flag before it calls `request`, so the queue can be empty while another thread
+        // A partition sets its `pending_request` before it calls `request`, so the queue can be empty while another thread
         // is between these two steps. An inline round would miss that partition, so the flusher thread takes this case.
         let has_few_partitions = (1..=MAX_INLINE_PARTITIONS).contains(&queue.dirty.len());
         let is_idle = !queue.flushing && !queue.stopped;
@@ -388,13 +386,13 @@ impl Flusher {
 
     /// Advances a partition's durable end after its files were synced.
     fn finish_flush(&self, PartitionFlush { partition, work }: &PartitionFlush) {
-        let flushed_end = work.mark;
+        let flushed_end = work.end;
         partition.finish_flush(flushed_end);
         if let Some(logged_file) = &work.logged {
             // This file was synced too, so the write-ahead log no longer has to keep a copy of its bytes.
             partition.release_logged(logged_file);
         }
-        if work.rolled {
+        if work.has_rolled {
             self.request_checkpoint(partition);
         }
     }
@@ -440,18 +438,18 @@ impl Flusher {
 }
 
 fn sync_files(partition: &LocalPartition, work: &FlushWork) -> io::Result<()> {
-    for file in &work.files {
+    for file in &work.written_files {
         file.sync_data()?;
     }
 
     if let Some(logged_file) = &work.logged {
-        let is_synced_already = work.files.iter().any(|file| Arc::ptr_eq(file, &logged_file.file));
+        let is_synced_already = work.written_files.iter().any(|file| Arc::ptr_eq(file, &logged_file.file));
         if !is_synced_already {
             logged_file.file.sync_data()?;
         }
     }
 
-    if work.folder {
+    if work.has_created_segment {
         partition.sync_folder()?;
     }
     Ok(())

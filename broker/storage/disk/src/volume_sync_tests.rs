@@ -20,7 +20,7 @@ const LARGE: usize = 300 << 10;
 
 fn start(disk: &FaultFs) -> Result<Arc<LocalStore>, StoreError> {
     let settings = LocalSettings { path: "/data".into(), durability: Durability::Fsync, reserve_bytes: 0 };
-    let wal = WalSettings { segment_bytes: 32 << 10, first_flush: 0 };
+    let wal = WalSettings { segment_bytes: 32 << 10, flushes_before_creation: 0 };
     LocalStore::open_with_wal(settings, Some(wal), disk.boot(), Arc::new(ManualClock::at(0)))
 }
 

@@ -166,7 +166,7 @@ impl Partition {
     /// Waits until object storage has the records below the high watermark. Until then, some may be durable only as
     /// copies on other brokers.
     pub async fn persist(&self) -> Result<(), LogError> {
-        Ok(self.handle()?.bytes.persist().await?)
+        Ok(self.handle()?.store.persist().await?)
     }
 
     /// Appends like [`Self::append_records`], as part of a transaction of this producer (id and epoch).
@@ -374,7 +374,7 @@ impl Partition {
             delta: &all_state_changes,
         };
         // `store_error` also marks the handle as failed, unless the store has merely refused the batch.
-        handle.bytes.append(batch, flush).map_err(|error| self.store_error(handle, error))?;
+        handle.store.append(batch, flush).map_err(|error| self.store_error(handle, error))?;
 
         self.traffic.count_write(header_bytes.len() + records.len());
         tail.next_offset = header.last_offset() + 1;
@@ -434,7 +434,7 @@ fn duplicate_append_info(
         duplicate: true,
         is_expired: false,
         durable: handle.durable.clone(),
-        flush: PendingFlush(needs_flush.then(|| Arc::clone(&handle.bytes))),
+        flush: PendingFlush(needs_flush.then(|| Arc::clone(&handle.store))),
     }
 }
 
@@ -443,7 +443,7 @@ fn duplicate_append_info(
 fn refuse_old_duplicate(handle: &PartitionHandle, offset_after_original: i64) -> LogError {
     let durable_end = handle.durable.borrow().end;
     if durable_end < offset_after_original {
-        handle.bytes.flush();
+        handle.store.flush();
         return LogError::NotLeader;
     }
     refusal(ResponseError::DuplicateSequenceNumber, "duplicate batch: it is already in the log")
@@ -478,7 +478,7 @@ pub(super) fn no_state_changes() -> Vec<StateEntry> {
 /// The result for a newly written batch, without a log append time.
 pub(super) fn append_info(handle: &PartitionHandle, header: &BatchHeader, flush: FlushTiming) -> LogAppendInfo {
     // A `PendingFlush` flushes this store when the caller begins to wait, or drops the result.
-    let store_to_flush = (flush == FlushTiming::Now).then(|| Arc::clone(&handle.bytes));
+    let store_to_flush = (flush == FlushTiming::Now).then(|| Arc::clone(&handle.store));
     LogAppendInfo {
         base_offset: header.base_offset,
         last_offset: header.last_offset(),

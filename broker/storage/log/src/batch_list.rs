@@ -296,7 +296,7 @@ fn parse_headers(bytes: &[u8], headers: &mut Vec<BatchHeader>) -> Result<usize, 
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::Rig;
+    use super::super::tests::LogFixture;
     use super::super::{Acks, LogConfig};
     use super::*;
     use crate::testing::plain_batch;
@@ -304,7 +304,7 @@ mod tests {
 
     #[tokio::test]
     async fn list_completes_the_last_batch_and_marks_aborted_ones() {
-        let (_rig, partition) = Rig::new(LogConfig::default()).await;
+        let (_fixture, partition) = LogFixture::new(LogConfig::default()).await;
         for (sequence, commit) in [(0, false), (1, true)] {
             write(&partition, 1, 0, sequence).unwrap();
             partition.append_marker(marker(1, 0, commit)).unwrap();

@@ -67,7 +67,7 @@ impl Partition {
     /// Starts to load up to about `max_bytes` for a consumer at `from`. Returns the size of the new load, or 0 if none
     /// was started.
     pub fn read_ahead(&self, from: Offset, max_bytes: usize, loaded: &Arc<Notify>) -> usize {
-        self.handle().map_or(0, |handle| handle.bytes.read_ahead(from, max_bytes, loaded))
+        self.handle().map_or(0, |handle| handle.store.read_ahead(from, max_bytes, loaded))
     }
 
     /// Reads the part of `request` that is visible with this isolation level. If cold batches follow and the fetch has
@@ -90,7 +90,7 @@ impl Partition {
         let read = ReadRange { until, ..request };
         // A store that needs no network has no buffered reads.
         let BufferedRead { slice: stored_slice, cold } = if let ColdBatches::Notify(loaded) = cold_batches
-            && let Some(result) = handle.bytes.read_buffered(read, loaded)
+            && let Some(result) = handle.store.read_buffered(read, loaded)
         {
             self.check_read(&handle, from, result)?
         } else {
@@ -125,7 +125,7 @@ impl Partition {
     }
 
     pub(super) async fn read(&self, handle: &Arc<PartitionHandle>, read: ReadRange) -> Result<BatchSlice, LogError> {
-        let result = handle.bytes.read(read).await;
+        let result = handle.store.read(read).await;
         self.check_read(handle, read.from, result)
     }
 
@@ -162,7 +162,7 @@ impl Partition {
     pub async fn offset_for_time(&self, timestamp: i64) -> Result<Option<TimestampOffset>, LogError> {
         let handle = self.handle()?;
         // The store's index only tells where to start the scan.
-        let start = handle.bytes.seek_time(timestamp).await.map_err(|error| self.read_error(&handle, error))?;
+        let start = handle.store.seek_time(timestamp).await.map_err(|error| self.read_error(&handle, error))?;
         let Some(start) = start else { return Ok(None) };
         self.find_timestamp(&handle, start, timestamp).await
     }
@@ -188,7 +188,7 @@ impl Partition {
     /// The record with the largest timestamp (timestamp -3 in ListOffsets).
     pub async fn offset_of_max_timestamp(&self) -> Result<Option<TimestampOffset>, LogError> {
         let handle = self.handle()?;
-        let segments = handle.bytes.segments();
+        let segments = handle.store.segments();
         let Some(max_timestamp) = segments.iter().map(|segment| segment.max_timestamp).max() else { return Ok(None) };
         if let Some(record) = self.offset_for_time(max_timestamp).await? {
             return Ok(Some(record));

@@ -11,7 +11,7 @@ use crate::store::{MissingOffsets, Offset, PartitionId};
 impl Partition {
     /// The offsets of the closed segments that are too small for a record. Skipped offsets have such a segment.
     pub fn empty_segments(&self) -> Vec<Range<Offset>> {
-        let segments = self.handle().map(|handle| handle.bytes.segments()).unwrap_or_default();
+        let segments = self.handle().map(|handle| handle.store.segments()).unwrap_or_default();
         let empty_segments =
             segments.into_iter().filter(|segment| segment.closed && segment.bytes <= HEADER_LEN as u64);
         empty_segments.map(|segment| segment.offsets).collect()

@@ -45,7 +45,7 @@ pub fn was_compacted(state: &[StateEntry]) -> bool {
 }
 
 pub(super) struct PartitionHandle {
-    pub(super) bytes: Arc<dyn PartitionStore>,
+    pub(super) store: Arc<dyn PartitionStore>,
     /// The offset below which all records survive a crash. It is the high watermark.
     pub(super) durable: watch::Receiver<DurableEnd>,
     pub(super) leader_epoch: i32,
@@ -197,7 +197,7 @@ impl PartitionHandle {
             transactions: Mutex::new(transactions),
             has_unstable: AtomicBool::new(has_unstable),
             durable: partition_store.durable_end(),
-            bytes: partition_store,
+            store: partition_store,
             leader_epoch: loaded_log.leader_epoch,
             opening_id: OPENINGS.fetch_add(1, Ordering::Relaxed),
             opened_at: Instant::now(),

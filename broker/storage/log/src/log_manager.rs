@@ -70,7 +70,7 @@ impl LogManager {
     pub fn is_short_of_load_memory(&self) -> bool {
         // All partitions share that memory, so any open one can tell.
         let handle = self.partitions.read().values().find_map(|partition| partition.handle().ok());
-        handle.is_some_and(|handle| handle.bytes.is_short_of_load_memory())
+        handle.is_some_and(|handle| handle.store.is_short_of_load_memory())
     }
 
     /// Runs a change to its end even if the caller is dropped, so that no topic is created without its partitions.
@@ -260,7 +260,7 @@ impl LogManager {
         let mut sizes = HashMap::new();
         for partition in self.all_partitions() {
             if let Ok(handle) = partition.handle() {
-                sizes.insert(partition.id(), handle.bytes.segments().iter().map(|segment| segment.bytes).sum());
+                sizes.insert(partition.id(), handle.store.segments().iter().map(|segment| segment.bytes).sum());
             }
         }
         sizes
@@ -303,7 +303,7 @@ pub(super) async fn close_deleted(partition: &Partition) {
     // Waits for a running compaction.
     let _maintenance = partition.maintenance.lock().await;
     if let Some(handle) = handle
-        && let Err(error) = handle.bytes.close().await
+        && let Err(error) = handle.store.close().await
     {
         tracing::debug!(topic = %id.topic, partition = id.index, %error, "deleted partition did not close cleanly");
     }
@@ -313,14 +313,14 @@ pub(super) async fn close_deleted(partition: &Partition) {
 async fn close_partition(partition: &Partition) {
     let mut maintenance = partition.maintenance.lock().await;
     let needs_checkpoint =
-        partition.handle().is_ok_and(|handle| handle.bytes.replay_bytes() > MAX_REPLAY_BYTES_AT_START);
+        partition.handle().is_ok_and(|handle| handle.store.replay_bytes() > MAX_REPLAY_BYTES_AT_START);
     if needs_checkpoint && let Err(error) = partition.checkpoint(&mut maintenance).await {
         let id = partition.id();
         tracing::warn!(topic = %id.topic, partition = id.index, %error, "checkpoint at shutdown failed: the next start replays more batches");
     }
 
     let Some(handle) = partition.close() else { return };
-    if let Err(error) = handle.bytes.close().await {
+    if let Err(error) = handle.store.close().await {
         let id = partition.id();
         tracing::warn!(topic = %id.topic, partition = id.index, %error, "partition did not close cleanly");
     }

@@ -204,7 +204,7 @@ impl Partition {
         let has_new_batches = handle.bounds().log_end > log_end_at_checkpoint;
 
         let active_segment_start_at_checkpoint = maintenance.segment_start;
-        let segments = handle.bytes.segments();
+        let segments = handle.store.segments();
         let has_new_segment =
             segments.last().is_some_and(|active| active.offsets.start > active_segment_start_at_checkpoint);
 

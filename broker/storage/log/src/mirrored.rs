@@ -118,11 +118,11 @@ impl Partition {
 
     /// Waits until the log is durable up to `end`, and closes the active segment, so that it can be deleted.
     async fn close_segment_at(&self, handle: &Arc<PartitionHandle>, end: Offset) -> Result<(), LogError> {
-        handle.bytes.flush();
+        handle.store.flush();
         handle.wait_until_durable(end).await?;
 
         let _append_lock = handle.tail.lock();
-        handle.bytes.roll().map_err(|error| self.store_error(handle, error))
+        handle.store.roll().map_err(|error| self.store_error(handle, error))
     }
 
     /// Moves the log start of a mirrored partition to `start`, at most to the high watermark, and returns the new one. Unlike
@@ -155,9 +155,9 @@ impl Partition {
             tail.next_offset
         };
 
-        handle.bytes.flush();
+        handle.store.flush();
         handle.wait_until_durable(end).await?;
-        handle.bytes.persist().await?;
+        handle.store.persist().await?;
         Ok(Some(end))
     }
 
@@ -228,5 +228,5 @@ impl LogContent {
 
 /// Whether the log stores at most one empty batch, which consists of only a header.
 fn has_only_gap(handle: &PartitionHandle) -> bool {
-    handle.bytes.segments().iter().map(|segment| segment.bytes).sum::<u64>() <= HEADER_LEN as u64
+    handle.store.segments().iter().map(|segment| segment.bytes).sum::<u64>() <= HEADER_LEN as u64
 }

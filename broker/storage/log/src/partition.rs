@@ -230,13 +230,13 @@ impl Partition {
     /// Applies back pressure to a produce request with this many bytes for the shard. Returns a future to await before
     /// the append, or `None` if the request need not wait. Keep polling the future: later requests queue behind it.
     pub fn throttle(&self, bytes: usize) -> Option<BoxFuture<'static, ()>> {
-        self.handle().ok()?.bytes.throttle(bytes)
+        self.handle().ok()?.store.throttle(bytes)
     }
 
     /// Sets whether the next appends bypass the journal. Such appends are acknowledged only when the bucket has them.
     pub fn bypass_journal(&self, bypasses: bool) {
         if let Ok(handle) = self.handle() {
-            handle.bytes.bypass_journal(bypasses);
+            handle.store.bypass_journal(bypasses);
         }
     }
 
@@ -339,7 +339,7 @@ impl Partition {
 
     pub(super) fn configure(&self, config: Arc<LogConfig>) {
         if let Ok(handle) = self.handle() {
-            handle.bytes.set_options(partition_options(self.id, &config));
+            handle.store.set_options(partition_options(self.id, &config));
         }
         self.config.store(config);
     }
@@ -416,13 +416,13 @@ impl Partition {
 
         // The state must not be ahead of the durable log: after a crash, batches that were lost would count as
         // duplicates.
-        handle.bytes.flush();
+        handle.store.flush();
         handle.wait_until_durable(end).await?;
-        handle.bytes.checkpoint(end, state).await.map_err(|error| self.store_error(&handle, error))?;
+        handle.store.checkpoint(end, state).await.map_err(|error| self.store_error(&handle, error))?;
 
         maintenance.checkpointed = end;
         maintenance.checkpointed_at = self.clock.now_ms();
-        maintenance.segment_start = handle.bytes.segments().last().map_or(end, |segment| segment.offsets.start);
+        maintenance.segment_start = handle.store.segments().last().map_or(end, |segment| segment.offsets.start);
         Ok(())
     }
 }

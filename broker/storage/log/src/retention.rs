@@ -51,7 +51,7 @@ impl Partition {
         }
 
         // A segment is deleted once the segments after it add up to `retention.bytes`.
-        let segments = self.handle().map(|handle| handle.bytes.segments()).unwrap_or_default();
+        let segments = self.handle().map(|handle| handle.store.segments()).unwrap_or_default();
         let later_bytes =
             segments.iter().filter(|segment| segment.offsets.start > offset).map(|segment| segment.bytes).sum();
         share_of_limit(later_bytes, config.retention_bytes).max(share_of_limit(age_ms, config.retention_ms))
@@ -65,7 +65,7 @@ impl Partition {
         }
 
         let handle = self.handle()?;
-        let segments = handle.bytes.segments();
+        let segments = handle.store.segments();
         let high_watermark = handle.bounds().high_watermark;
         // The earlier of this machine's and the cluster's time, so that a clock that is ahead deletes nothing too soon.
         let now_ms = self.clock.expiry_now_ms();
@@ -76,10 +76,10 @@ impl Partition {
         if !last_segment.closed {
             let _append_lock = handle.tail.lock();
             // If a batch was appended meanwhile, the segment no longer counts as expired.
-            if handle.bytes.segments().last() != Some(last_segment) {
+            if handle.store.segments().last() != Some(last_segment) {
                 return Ok(());
             }
-            match handle.bytes.roll() {
+            match handle.store.roll() {
                 // On a full volume, the trim closes the segment, because only a trim may use emergency space for that.
                 Ok(()) | Err(StoreError::Full(_)) => {}
                 Err(error) => return Err(self.store_error(&handle, error)),
@@ -110,7 +110,7 @@ impl Partition {
 
         // Announce the deletion first, so that a concurrent read of these records fails instead of skipping them.
         handle.pending_log_start.store(new_start, Ordering::Release);
-        if let Err(error) = handle.bytes.trim(new_start).await {
+        if let Err(error) = handle.store.trim(new_start).await {
             handle.pending_log_start.store(old_start, Ordering::Release);
             return Err(self.store_error(handle, error));
         }
@@ -135,7 +135,7 @@ impl Partition {
                 return result;
             }
 
-            let has_freed_space = handle.bytes.make_room().await;
+            let has_freed_space = handle.store.make_room().await;
             if !has_freed_space {
                 return result;
             }
@@ -196,7 +196,7 @@ fn expired_by_size(segments: &[LogSegment], retention_bytes: i64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::super::codec::Codec;
-    use super::super::tests::Rig;
+    use super::super::tests::LogFixture;
     use super::super::{Acks, CleanupPolicy, IsolationLevel};
     use super::*;
     use crate::testing::{NOW, batch_of, plain_batch, record};
@@ -234,33 +234,33 @@ mod tests {
     async fn retention_ms_deletes_active_segment_when_all_records_expired() {
         let len = plain_batch(1).len() as u64;
         let config = LogConfig { retention_ms: 1_000, segment_bytes: 2 * len, ..LogConfig::default() };
-        let (mut rig, partition) = Rig::new(config).await;
+        let (mut fixture, partition) = LogFixture::new(config).await;
         for _ in 0..3 {
             partition.append(plain_batch(1), Acks::All).unwrap();
         }
         partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
         assert_eq!(partition.bounds().log_start, 0);
-        rig.clock.advance(1_001);
+        fixture.clock.advance(1_001);
         partition.append(batch_of(&[record("k", "recent", NOW + 1_001)], Codec::None, |_| {}), Acks::All).unwrap();
         partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
         assert_eq!(partition.bounds().log_start, 2, "a recent record keeps its segment");
-        rig.clock.advance(1_001);
+        fixture.clock.advance(1_001);
         partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
         assert_eq!(partition.bounds().log_start, 4);
-        let partition = rig.restart().await;
+        let partition = fixture.restart().await;
         assert_eq!(partition.append(plain_batch(1), Acks::All).unwrap().base_offset, 4);
     }
 
     #[tokio::test]
     async fn fetch_during_deletion_returns_offset_out_of_range() {
         let len = plain_batch(2).len() as u64;
-        let (_rig, partition) = Rig::new(LogConfig { segment_bytes: len, ..LogConfig::default() }).await;
+        let (_fixture, partition) = LogFixture::new(LogConfig { segment_bytes: len, ..LogConfig::default() }).await;
         for _ in 0..3 {
             partition.append(plain_batch(2), Acks::All).unwrap();
         }
         let handle = partition.handle().unwrap();
         handle.pending_log_start.store(4, Ordering::Release);
-        handle.bytes.trim(4).await.unwrap();
+        handle.store.trim(4).await.unwrap();
         assert_eq!(partition.bounds().log_start, 0, "the log start has not moved yet");
         let error = partition.fetch(0, 1, true, IsolationLevel::ReadUncommitted).await.unwrap_err();
         assert!(matches!(error, LogError::OffsetOutOfRange { wanted: 0, start: 4, end: 6 }), "{error}");
@@ -269,10 +269,10 @@ mod tests {
 
     #[tokio::test]
     async fn retention_keeps_records_that_are_not_durable() {
-        let (rig, partition) = Rig::new(LogConfig { retention_ms: 1_000, ..LogConfig::default() }).await;
-        rig.store.hold_flushes();
+        let (fixture, partition) = LogFixture::new(LogConfig { retention_ms: 1_000, ..LogConfig::default() }).await;
+        fixture.store.hold_flushes();
         partition.append(plain_batch(1), Acks::None).unwrap();
-        rig.clock.advance(2_000);
+        fixture.clock.advance(2_000);
         partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
         assert_eq!(partition.bounds().log_start, 0);
     }
@@ -280,9 +280,10 @@ mod tests {
     #[tokio::test]
     async fn retention_and_delete_records_do_not_apply_to_compacted_topics() {
         let cleanup = CleanupPolicy { delete: false, compact: true };
-        let (rig, partition) = Rig::new(LogConfig { cleanup, retention_ms: 1, ..LogConfig::default() }).await;
+        let (fixture, partition) =
+            LogFixture::new(LogConfig { cleanup, retention_ms: 1, ..LogConfig::default() }).await;
         partition.append(plain_batch(1), Acks::All).unwrap();
-        rig.clock.advance(2_000);
+        fixture.clock.advance(2_000);
         partition.delete_old_segments(&mut *partition.maintenance.lock().await).await.unwrap();
         assert_eq!(partition.bounds().log_start, 0);
         let error = partition.delete_records(1).await.unwrap_err();

@@ -16,7 +16,7 @@ use super::*;
 use crate::store::{PartitionId, Store};
 use crate::testing::{NOW, batch_of, plain_batch, produced, record};
 
-pub(super) struct Rig {
+pub(super) struct LogFixture {
     pub(super) store: Arc<MemoryStore>,
     pub(super) clock: Arc<ManualClock>,
     pub(super) logs: Arc<LogManager>,
@@ -24,15 +24,15 @@ pub(super) struct Rig {
     pub(super) config: Arc<LogConfig>,
 }
 
-impl Rig {
+impl LogFixture {
     pub(super) async fn new(config: LogConfig) -> (Self, Arc<Partition>) {
         let store = Arc::new(MemoryStore::default());
         let clock = Arc::new(ManualClock::at(NOW));
         let logs = LogManager::new(Arc::clone(&store) as Arc<dyn Store>, Arc::clone(&clock) as Arc<dyn Clock>);
         let id = PartitionId { topic: Uuid::from_u128(1), index: 0 };
-        let rig = Self { store, clock, logs, id, config: Arc::new(config) };
-        let partition = rig.logs.open(id, Arc::clone(&rig.config), true).await.unwrap();
-        (rig, partition)
+        let fixture = Self { store, clock, logs, id, config: Arc::new(config) };
+        let partition = fixture.logs.open(id, Arc::clone(&fixture.config), true).await.unwrap();
+        (fixture, partition)
     }
 
     /// Simulates a crash: opens the partition again with what the store has kept.
@@ -55,7 +55,7 @@ async fn values(partition: &Partition, from: i64) -> Vec<String> {
 
 #[tokio::test]
 async fn fetch_returns_appended_records_with_offsets() {
-    let (_, partition) = Rig::new(LogConfig::default()).await;
+    let (_, partition) = LogFixture::new(LogConfig::default()).await;
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let batch = batch_of(&[record("a", "1", NOW), record("b", "2", NOW)], codec, |_| {});
         let mut appended = partition.append(batch, Acks::All).unwrap();
@@ -71,7 +71,7 @@ async fn fetch_returns_appended_records_with_offsets() {
 
 #[tokio::test]
 async fn acks_all_requests_flush_when_waiting_begins_or_is_dropped() {
-    let (_, partition) = Rig::new(LogConfig::default()).await;
+    let (_, partition) = LogFixture::new(LogConfig::default()).await;
     let mut first = partition.append(plain_batch(1), Acks::All).unwrap();
     let second = partition.append(plain_batch(1), Acks::All).unwrap();
     assert_eq!(partition.bounds().high_watermark, 0, "both share the flush");
@@ -84,9 +84,9 @@ async fn acks_all_requests_flush_when_waiting_begins_or_is_dropped() {
 
 #[tokio::test]
 async fn fetch_returns_only_durable_records() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(plain_batch(2), Acks::All).unwrap();
-    rig.store.hold_flushes();
+    fixture.store.hold_flushes();
     partition.append(plain_batch(3), Acks::None).unwrap();
     assert_eq!(values(&partition, 0).await.len(), 2);
     assert_eq!(values(&partition, 2).await.len(), 0);
@@ -98,14 +98,14 @@ async fn fetch_returns_only_durable_records() {
         ResponseError::OffsetOutOfRange
     );
     let mut watch = partition.watch();
-    rig.store.release_flushes();
+    fixture.store.release_flushes();
     watch.changed().await.unwrap();
     assert_eq!(values(&partition, 2).await.len(), 3);
 }
 
 #[tokio::test]
 async fn fetch_respects_max_bytes_except_for_first_batch() {
-    let (_, partition) = Rig::new(LogConfig::default()).await;
+    let (_, partition) = LogFixture::new(LogConfig::default()).await;
     let len = plain_batch(1).len();
     for _ in 0..3 {
         partition.append(plain_batch(1), Acks::All).unwrap();
@@ -118,29 +118,29 @@ async fn fetch_respects_max_bytes_except_for_first_batch() {
 
 #[tokio::test]
 async fn reopening_after_failure_does_not_reuse_durable_offsets() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
     let mut kept = partition.append(plain_batch(2), Acks::All).unwrap();
     kept.wait_until_durable().await.unwrap();
-    rig.store.hold_flushes();
+    fixture.store.hold_flushes();
     let mut lost = partition.append(plain_batch(3), Acks::All).unwrap();
     let epoch = partition.leader_epoch();
-    rig.store.fail_opens(2);
-    rig.store.fail_handle(rig.id);
+    fixture.store.fail_opens(2);
+    fixture.store.fail_handle(fixture.id);
     assert_eq!(code(lost.wait_until_durable().await), ResponseError::NotLeaderOrFollower);
     assert_eq!(code(partition.append(plain_batch(1), Acks::All)), ResponseError::NotLeaderOrFollower);
-    assert!(matches!(rig.logs.get(rig.id), Err(LogError::NotLeader)));
+    assert!(matches!(fixture.logs.get(fixture.id), Err(LogError::NotLeader)));
     let stop = tokio_util::sync::CancellationToken::new();
-    let maintenance = tokio::spawn(Arc::clone(&rig.logs).run_maintenance(
+    let maintenance = tokio::spawn(Arc::clone(&fixture.logs).run_maintenance(
         std::time::Duration::from_secs(1),
         Box::new(|| false),
         stop.clone(),
     ));
-    while rig.logs.get(rig.id).is_err() {
+    while fixture.logs.get(fixture.id).is_err() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     stop.cancel();
     maintenance.await.unwrap();
-    rig.store.release_flushes();
+    fixture.store.release_flushes();
     assert!(partition.leader_epoch() > epoch);
     assert_eq!(partition.append(plain_batch(1), Acks::All).unwrap().base_offset, 2);
     assert_eq!(partition.epoch_end(epoch), Some(EpochEnd { leader_epoch: epoch, end_offset: 2 }));
@@ -150,37 +150,37 @@ async fn reopening_after_failure_does_not_reuse_durable_offsets() {
 
 #[tokio::test]
 async fn append_survives_full_disk_but_not_unknown_outcome() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
-    rig.store.refuse_next_append(StoreError::Full(Arc::from("full")));
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
+    fixture.store.refuse_next_append(StoreError::Full(Arc::from("full")));
     assert_eq!(code(partition.append(plain_batch(1), Acks::All)), ResponseError::KafkaStorageError);
     assert_eq!(partition.append(plain_batch(1), Acks::All).unwrap().base_offset, 0);
-    rig.store.refuse_next_append(StoreError::Unknown(Arc::from("outcome unknown")));
+    fixture.store.refuse_next_append(StoreError::Unknown(Arc::from("outcome unknown")));
     assert_eq!(code(partition.append(plain_batch(1), Acks::All)), ResponseError::NotLeaderOrFollower);
     assert_eq!(code(partition.append(plain_batch(1), Acks::All)), ResponseError::NotLeaderOrFollower);
 }
 
 #[tokio::test]
 async fn duplicate_gets_original_offset_when_original_is_durable() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(plain_batch(1), Acks::All).unwrap();
-    rig.store.hold_flushes();
+    fixture.store.hold_flushes();
     partition.append(produced(7, 0, 0, 3), Acks::None).unwrap();
     let mut retry = partition.append(produced(7, 0, 0, 3), Acks::None).unwrap();
     assert!(retry.duplicate);
     assert_eq!((retry.base_offset, retry.last_offset), (1, 3));
     assert!(retry.wait_until_durable().now_or_never().is_none());
-    rig.store.fail_handle(rig.id);
+    fixture.store.fail_handle(fixture.id);
     assert_eq!(code(retry.wait_until_durable().await), ResponseError::NotLeaderOrFollower);
 }
 
 #[tokio::test]
 async fn producer_state_survives_checkpoint_and_replay() {
-    let (mut rig, partition) = Rig::new(LogConfig::default()).await;
+    let (mut fixture, partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(produced(7, 0, 0, 3), Acks::All).unwrap();
     partition.checkpoint(&mut *partition.maintenance.lock().await).await.unwrap();
     partition.append(produced(7, 0, 3, 2), Acks::All).unwrap();
-    let before = rig.store.deltas();
-    let partition = rig.restart().await;
+    let before = fixture.store.deltas();
+    let partition = fixture.restart().await;
     assert!(partition.append(produced(7, 0, 0, 3), Acks::All).unwrap().duplicate);
     let second = partition.append(produced(7, 0, 3, 2), Acks::All).unwrap();
     assert!(second.duplicate);
@@ -194,12 +194,12 @@ async fn producer_state_survives_checkpoint_and_replay() {
 
 #[tokio::test]
 async fn crash_removes_producer_state_of_lost_batches() {
-    let (mut rig, partition) = Rig::new(LogConfig::default()).await;
+    let (mut fixture, partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(produced(7, 0, 0, 3), Acks::All).unwrap();
-    rig.store.hold_flushes();
+    fixture.store.hold_flushes();
     partition.append(produced(7, 0, 3, 3), Acks::None).unwrap();
-    let partition = rig.restart().await;
-    rig.store.release_flushes();
+    let partition = fixture.restart().await;
+    fixture.store.release_flushes();
     let again = partition.append(produced(7, 0, 3, 3), Acks::All).unwrap();
     assert!(!again.duplicate);
     assert_eq!(again.base_offset, 3);
@@ -207,19 +207,19 @@ async fn crash_removes_producer_state_of_lost_batches() {
 
 #[tokio::test]
 async fn old_duplicate_is_acknowledged_only_when_durable() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
-    rig.store.hold_flushes();
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
+    fixture.store.hold_flushes();
     for sequence in 0..7 {
         partition.append(produced(7, 0, sequence, 1), Acks::None).unwrap();
     }
     assert_eq!(code(partition.append(produced(7, 0, 0, 1), Acks::All)), ResponseError::NotLeaderOrFollower);
-    rig.store.release_flushes();
+    fixture.store.release_flushes();
     assert_eq!(code(partition.append(produced(7, 0, 0, 1), Acks::All)), ResponseError::DuplicateSequenceNumber);
 }
 
 #[tokio::test]
 async fn only_the_broker_appends_to_internal_topics() {
-    let (_, partition) = Rig::new(LogConfig { internal: true, ..LogConfig::default() }).await;
+    let (_, partition) = LogFixture::new(LogConfig { internal: true, ..LogConfig::default() }).await;
     assert_eq!(code(partition.append(plain_batch(1), Acks::All)), ResponseError::InvalidTopicException);
     let mut appended = partition.append_records(&[record("k", "v", NOW), record("k", "w", NOW)]).unwrap();
     appended.wait_until_durable().await.unwrap();
@@ -229,7 +229,7 @@ async fn only_the_broker_appends_to_internal_topics() {
 
 #[tokio::test]
 async fn check_epoch_refuses_old_and_future_epochs() {
-    let (_, partition) = Rig::new(LogConfig::default()).await;
+    let (_, partition) = LogFixture::new(LogConfig::default()).await;
     let epoch = partition.leader_epoch();
     partition.check_epoch(-1).unwrap();
     partition.check_epoch(epoch).unwrap();
@@ -240,7 +240,7 @@ async fn check_epoch_refuses_old_and_future_epochs() {
 
 #[tokio::test]
 async fn offset_for_time_finds_exact_record() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
     let at = |times: [i64; 2]| times.map(|time| record("k", "v", NOW + time));
     partition.append(batch_of(&at([0, 10]), Codec::Gzip, |_| {}), Acks::All).unwrap();
     partition.append(batch_of(&at([30, 20]), Codec::None, |_| {}), Acks::All).unwrap();
@@ -251,27 +251,28 @@ async fn offset_for_time_finds_exact_record() {
     assert_eq!(find(30).await, Some(2));
     assert_eq!(find(31).await, None);
     assert_eq!(partition.offset_of_max_timestamp().await.unwrap().unwrap().offset, 2);
-    rig.store.hold_flushes();
+    fixture.store.hold_flushes();
     partition.append(batch_of(&at([50, 60]), Codec::None, |_| {}), Acks::All).unwrap();
     assert_eq!(find(31).await, None);
     assert_eq!(partition.offset_of_max_timestamp().await.unwrap().unwrap().timestamp, NOW + 30);
-    rig.store.release_flushes();
+    fixture.store.release_flushes();
     partition.delete_records(1).await.unwrap();
     assert_eq!(find(-5).await, Some(1));
 }
 
 #[tokio::test]
 async fn load_sets_unknown_partitions_aside_and_keeps_damaged_ones_offline() {
-    let (rig, _) = Rig::new(LogConfig::default()).await;
+    let (fixture, _) = LogFixture::new(LogConfig::default()).await;
     let other = |index| PartitionId { topic: Uuid::from_u128(2), index };
     for index in 0..4 {
-        rig.logs.open(other(index), Arc::clone(&rig.config), true).await.unwrap();
+        fixture.logs.open(other(index), Arc::clone(&fixture.config), true).await.unwrap();
     }
-    rig.store.corrupt(other(0));
-    let logs = LogManager::new(Arc::clone(&rig.store) as Arc<dyn Store>, Arc::clone(&rig.clock) as Arc<dyn Clock>);
-    let known = [other(0), other(1), other(9)].map(|id| (id, Arc::clone(&rig.config)));
+    fixture.store.corrupt(other(0));
+    let logs =
+        LogManager::new(Arc::clone(&fixture.store) as Arc<dyn Store>, Arc::clone(&fixture.clock) as Arc<dyn Clock>);
+    let known = [other(0), other(1), other(9)].map(|id| (id, Arc::clone(&fixture.config)));
     logs.load(known.to_vec(), &[other(2)]).await.unwrap();
-    assert_eq!(*rig.store.strays.lock(), [rig.id, other(3)]);
+    assert_eq!(*fixture.store.strays.lock(), [fixture.id, other(3)]);
     assert_eq!(code(logs.get(other(0)).map(drop)), ResponseError::KafkaStorageError);
     assert_eq!(code(logs.get(other(9)).map(drop)), ResponseError::KafkaStorageError);
     assert!(logs.get(other(1)).is_ok());
@@ -280,43 +281,44 @@ async fn load_sets_unknown_partitions_aside_and_keeps_damaged_ones_offline() {
 
 #[tokio::test]
 async fn partition_that_failed_to_open_is_opened_by_maintenance() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(plain_batch(2), Acks::All).unwrap().wait_until_durable().await.unwrap();
-    let logs = LogManager::new(Arc::clone(&rig.store) as Arc<dyn Store>, Arc::clone(&rig.clock) as Arc<dyn Clock>);
-    rig.store.fail_opens(3);
-    logs.load(vec![(rig.id, Arc::clone(&rig.config))], &[]).await.unwrap();
-    assert_eq!(code(logs.get(rig.id).map(drop)), ResponseError::KafkaStorageError);
+    let logs =
+        LogManager::new(Arc::clone(&fixture.store) as Arc<dyn Store>, Arc::clone(&fixture.clock) as Arc<dyn Clock>);
+    fixture.store.fail_opens(3);
+    logs.load(vec![(fixture.id, Arc::clone(&fixture.config))], &[]).await.unwrap();
+    assert_eq!(code(logs.get(fixture.id).map(drop)), ResponseError::KafkaStorageError);
     let stop = tokio_util::sync::CancellationToken::new();
     let maintenance = tokio::spawn(Arc::clone(&logs).run_maintenance(
         std::time::Duration::from_secs(1),
         Box::new(|| false),
         stop.clone(),
     ));
-    while logs.get(rig.id).is_err() {
+    while logs.get(fixture.id).is_err() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     stop.cancel();
     maintenance.await.unwrap();
-    assert_eq!(logs.get(rig.id).unwrap().append(plain_batch(1), Acks::All).unwrap().base_offset, 2);
+    assert_eq!(logs.get(fixture.id).unwrap().append(plain_batch(1), Acks::All).unwrap().base_offset, 2);
 }
 
 #[tokio::test]
 async fn delete_wakes_waiting_consumers() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
     let mut watch = partition.watch();
-    rig.logs.delete(&[rig.id]).await.unwrap();
+    fixture.logs.delete(&[fixture.id]).await.unwrap();
     _ = watch.changed().await;
     assert_eq!(
         code(partition.fetch(0, 1, true, IsolationLevel::ReadUncommitted).await),
         ResponseError::UnknownTopicOrPartition
     );
-    assert!(matches!(rig.logs.get(rig.id), Err(LogError::UnknownPartition)));
-    rig.logs.delete(&[rig.id]).await.unwrap();
+    assert!(matches!(fixture.logs.get(fixture.id), Err(LogError::UnknownPartition)));
+    fixture.logs.delete(&[fixture.id]).await.unwrap();
 }
 
 #[tokio::test]
 async fn delete_records_moves_log_start_up_to_high_watermark() {
-    let (mut rig, partition) = Rig::new(LogConfig::default()).await;
+    let (mut fixture, partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(plain_batch(4), Acks::All).unwrap();
     assert_eq!(partition.delete_records(3).await.unwrap(), 3);
     assert_eq!(partition.delete_records(1).await.unwrap(), 3);
@@ -326,18 +328,18 @@ async fn delete_records_moves_log_start_up_to_high_watermark() {
         ResponseError::OffsetOutOfRange
     );
     assert_eq!(partition.delete_records(-1).await.unwrap(), 4);
-    let partition = rig.restart().await;
+    let partition = fixture.restart().await;
     assert_eq!(partition.bounds().log_start, 4);
     assert_eq!(partition.append(plain_batch(1), Acks::All).unwrap().base_offset, 4);
 }
 
 #[tokio::test]
 async fn close_stores_checkpoint() {
-    let (mut rig, partition) = Rig::new(LogConfig::default()).await;
+    let (mut fixture, partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(produced(7, 0, 0, 3), Acks::All).unwrap();
-    rig.logs.close().await.unwrap();
-    assert_eq!(rig.store.state(rig.id).0, 3);
-    let partition = rig.restart().await;
+    fixture.logs.close().await.unwrap();
+    assert_eq!(fixture.store.state(fixture.id).0, 3);
+    let partition = fixture.restart().await;
     assert!(partition.append(produced(7, 0, 0, 3), Acks::All).unwrap().duplicate);
 }
 
@@ -347,7 +349,7 @@ async fn close_stores_checkpoint() {
 async fn idempotent_producer_keeps_order_through_stalls_failures_and_restarts() {
     for seed in 0..60 {
         let mut rng = lockgate_seed::rng(seed);
-        let (mut rig, mut partition) = Rig::new(LogConfig::default()).await;
+        let (mut fixture, mut partition) = LogFixture::new(LogConfig::default()).await;
         let batch = |sequence: i32| {
             batch_of(&[record("k", &sequence.to_string(), NOW)], Codec::None, |header| {
                 header.producer_id = 7;
@@ -359,15 +361,15 @@ async fn idempotent_producer_keeps_order_through_stalls_failures_and_restarts() 
         let mut acknowledged = 0;
         while acknowledged < 60 {
             match rng.random_range(0..10) {
-                0 => rig.store.hold_flushes(),
-                1..4 => rig.store.release_flushes(),
-                4 => rig.store.fail_handle(rig.id),
-                5 => partition = rig.restart().await,
+                0 => fixture.store.hold_flushes(),
+                1..4 => fixture.store.release_flushes(),
+                4 => fixture.store.fail_handle(fixture.id),
+                5 => partition = fixture.restart().await,
                 _ => {}
             }
             if rng.random_bool(0.05) && !partition.needs_reopening() {
                 // A checkpoint would wait for held flushes.
-                rig.store.release_flushes();
+                fixture.store.release_flushes();
                 partition.checkpoint(&mut *partition.maintenance.lock().await).await.unwrap();
             }
             if partition.needs_reopening() && rng.random_bool(0.5) {
@@ -394,8 +396,8 @@ async fn idempotent_producer_keeps_order_through_stalls_failures_and_restarts() 
                 }
             }
         }
-        rig.store.release_flushes();
-        let partition = rig.restart().await;
+        fixture.store.release_flushes();
+        let partition = fixture.restart().await;
         let found = values(&partition, 0).await;
         let expected: Vec<_> = (0..found.len()).map(|sequence| sequence.to_string()).collect();
         assert_eq!(found, expected, "seed {seed}");
@@ -407,10 +409,10 @@ async fn idempotent_producer_keeps_order_through_stalls_failures_and_restarts() 
 /// not detected.
 #[tokio::test]
 async fn batches_behind_a_refused_one_get_retriable_error() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(produced(7, 0, 0, 1), Acks::All).unwrap();
     assert_eq!(code(partition.append(produced(7, 0, 2, 1), Acks::All)), ResponseError::OutOfOrderSequenceNumber);
-    rig.store.fail_handle(rig.id);
+    fixture.store.fail_handle(fixture.id);
     assert_eq!(code(partition.append(produced(7, 0, 1, 1), Acks::All)), ResponseError::NotLeaderOrFollower);
     partition.reopen().await.unwrap();
     for (producer, sequence) in [(7, 2), (8, 1)] {
@@ -429,8 +431,8 @@ async fn batches_behind_a_refused_one_get_retriable_error() {
 /// The next batch may fit where a larger one did not. Its success would acknowledge both.
 #[tokio::test]
 async fn batches_behind_one_that_did_not_fit_get_retriable_error() {
-    let (rig, partition) = Rig::new(LogConfig::default()).await;
-    rig.store.refuse_next_append(StoreError::Full(Arc::from("no room")));
+    let (fixture, partition) = LogFixture::new(LogConfig::default()).await;
+    fixture.store.refuse_next_append(StoreError::Full(Arc::from("no room")));
     assert_eq!(code(partition.append(produced(7, 0, 0, 2), Acks::All)), ResponseError::KafkaStorageError);
     let behind = partition.append_verified(produced(7, 0, 2, 1), Acks::All, None, EarlierBatches::Pending);
     assert_eq!(code(behind), ResponseError::NotLeaderOrFollower);
@@ -483,12 +485,12 @@ fn batches_are_compatible_with_kafka_protocol() {
 #[tokio::test]
 async fn pause_holds_compaction_until_it_ends() {
     let cleanup = CleanupPolicy { compact: true, delete: false };
-    let (rig, partition) = Rig::new(LogConfig { cleanup, segment_bytes: 1, ..LogConfig::default() }).await;
+    let (fixture, partition) = LogFixture::new(LogConfig { cleanup, segment_bytes: 1, ..LogConfig::default() }).await;
     for (key, value) in [("a", "old"), ("a", "new"), ("b", "last")] {
         let batch = batch_of(&[record(key, value, NOW)], Codec::None, |_| {});
         partition.append(batch, Acks::All).unwrap().wait_until_durable().await.unwrap();
     }
-    rig.clock.advance(1_000);
+    fixture.clock.advance(1_000);
 
     let interval = std::time::Duration::from_millis(1);
     let stop = tokio_util::sync::CancellationToken::new();
@@ -499,7 +501,7 @@ async fn pause_holds_compaction_until_it_ends() {
         _ = asked.send(());
         pause.load(std::sync::atomic::Ordering::SeqCst)
     };
-    let maintenance = tokio::spawn(Arc::clone(&rig.logs).run_maintenance(interval, Box::new(answer), stop.clone()));
+    let maintenance = tokio::spawn(Arc::clone(&fixture.logs).run_maintenance(interval, Box::new(answer), stop.clone()));
     for _round in 0..100 {
         questions.recv().await.unwrap();
     }

@@ -8,7 +8,7 @@ use rand::RngExt;
 use tokio_util::sync::CancellationToken;
 
 use super::codec::Codec;
-use super::tests::Rig;
+use super::tests::LogFixture;
 use super::*;
 use crate::testing::{NOW, batch_of, plain_batch, produced, record};
 use crate::testing::{committed, marker, transactional, write};
@@ -19,18 +19,18 @@ fn code<T: std::fmt::Debug>(result: Result<T, LogError>) -> ResponseError {
 
 #[tokio::test]
 async fn last_stable_offset_waits_for_durable_marker() {
-    let (mut rig, mut partition) = Rig::new(LogConfig::default()).await;
+    let (mut fixture, mut partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(plain_batch(2), Acks::All).unwrap();
     write(&partition, 1, 0, 0).unwrap();
     partition.append(plain_batch(1), Acks::All).unwrap();
     for _ in 0..2 {
         assert_eq!(partition.bounds(), LogBounds { log_start: 0, last_stable: 2, high_watermark: 4, log_end: 4 });
-        partition = rig.restart().await;
+        partition = fixture.restart().await;
     }
-    rig.store.hold_flushes();
+    fixture.store.hold_flushes();
     partition.append_marker(marker(1, 0, false)).unwrap();
     assert_eq!(partition.bounds().last_stable, 2, "the marker is not durable");
-    rig.store.release_flushes();
+    fixture.store.release_flushes();
     for _ in 0..2 {
         assert_eq!(partition.bounds().last_stable, 5);
         assert_eq!(committed(&partition).await.len(), 3);
@@ -38,13 +38,13 @@ async fn last_stable_offset_waits_for_durable_marker() {
         assert_eq!(fetched.aborted, [(1, 2)]);
         let fetched = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
         assert!(fetched.aborted.is_empty());
-        partition = rig.restart().await;
+        partition = fixture.restart().await;
     }
 }
 
 #[tokio::test]
 async fn only_verified_batch_begins_transaction() {
-    let (_, partition) = Rig::new(LogConfig::default()).await;
+    let (_, partition) = LogFixture::new(LogConfig::default()).await;
     let batch = || transactional(1, 0, 0, &[("k", "v")]);
     assert_eq!(code(partition.append(batch(), Acks::All)), ResponseError::InvalidTxnState);
     let late = partition.begin_verification(1, 0).unwrap();
@@ -64,7 +64,7 @@ async fn only_verified_batch_begins_transaction() {
 
 #[tokio::test]
 async fn markers_fence_old_producers_and_coordinators() {
-    let (_, partition) = Rig::new(LogConfig::default()).await;
+    let (_, partition) = LogFixture::new(LogConfig::default()).await;
     write(&partition, 1, 3, 0).unwrap();
     assert_eq!(code(partition.append_marker(marker(1, 2, true))), ResponseError::InvalidProducerEpoch);
     partition.append_marker(EndMarker { coordinator_epoch: 5, ..marker(1, 4, true) }).unwrap();
@@ -80,7 +80,7 @@ async fn markers_fence_old_producers_and_coordinators() {
 /// Before transaction version 2, a producer uses one epoch for all its transactions.
 #[tokio::test]
 async fn late_copy_of_marker_is_refused() {
-    let (_, partition) = Rig::new(LogConfig::default()).await;
+    let (_, partition) = LogFixture::new(LogConfig::default()).await;
     let sent = |attempt| EndMarker { attempt, ..marker(1, 3, true) };
     write(&partition, 1, 3, 0).unwrap();
     partition.append_marker(sent(7)).unwrap();
@@ -106,7 +106,7 @@ async fn compaction_removes_aborted_records_and_keeps_older_committed_ones() {
         segment_bytes: 1,
         ..LogConfig::default()
     };
-    let (mut rig, partition) = Rig::new(config).await;
+    let (mut fixture, partition) = LogFixture::new(config).await;
     let append = |producer: i64, sequence: i32, records: &[(&str, &str)]| {
         let guard = partition.begin_verification(producer, 0).unwrap();
         partition
@@ -131,11 +131,11 @@ async fn compaction_removes_aborted_records_and_keeps_older_committed_ones() {
     for _ in 0..4 {
         partition.maintain(&stop).await;
         assert_eq!(committed(&partition).await, ["old", "new"]);
-        rig.clock.advance(2_000);
+        fixture.clock.advance(2_000);
         // Without a dirty segment there would be no pass.
         partition.append(batch_of(&[record("c", "plain", NOW)], Codec::None, |_| {}), Acks::All).unwrap();
     }
-    let partition = rig.restart().await;
+    let partition = fixture.restart().await;
     assert_eq!(committed(&partition).await, ["old", "new"]);
     partition.append_marker(marker(3, 0, false)).unwrap();
     assert_eq!(committed(&partition).await[..2], ["old", "new"]);
@@ -154,7 +154,7 @@ async fn interrupted_compactions_keep_what_a_producer_commits_after_an_abort() {
         segment_bytes: 1,
         ..LogConfig::default()
     };
-    let (rig, partition) = Rig::new(config).await;
+    let (fixture, partition) = LogFixture::new(config).await;
     for (sequence, value) in [(0, "aborted"), (1, "committed")] {
         let guard = partition.begin_verification(1, 0).unwrap();
         let batch = transactional(1, 0, sequence, &[(value, value)]);
@@ -164,7 +164,7 @@ async fn interrupted_compactions_keep_what_a_producer_commits_after_an_abort() {
     let compact = async || {
         partition.append(batch_of(&[record("c", "plain", NOW)], Codec::None, |_| {}), Acks::All).unwrap();
         partition.maintain(&CancellationToken::new()).await;
-        rig.clock.advance(2_000);
+        fixture.clock.advance(2_000);
         assert_eq!(committed(&partition).await[0], "committed");
     };
     for _ in 0..5 {
@@ -193,7 +193,7 @@ struct ModelProducer {
 async fn random_histories_with_restarts_agree_with_a_model() {
     for seed in 0..60 {
         let mut rng = lockgate_seed::rng(seed);
-        let (mut rig, mut partition) = Rig::new(LogConfig::default()).await;
+        let (mut fixture, mut partition) = LogFixture::new(LogConfig::default()).await;
         let mut model: BTreeMap<i64, ModelProducer> = BTreeMap::new();
         let mut committed_values: Vec<(i64, String)> = Vec::new();
         for step in 0..80 {
@@ -229,7 +229,7 @@ async fn random_histories_with_restarts_agree_with_a_model() {
                     }
                 }
                 8 => partition.checkpoint(&mut *partition.maintenance.lock().await).await.unwrap(),
-                _ => partition = rig.restart().await,
+                _ => partition = fixture.restart().await,
             }
             let bounds = partition.bounds();
             let first_unstable = model.values().filter(|p| !p.open.is_empty()).map(|p| p.first).min();

@@ -73,7 +73,8 @@ async fn authority_created_at_wrong_time_is_valid_at_right_time() {
     const YEAR_MS: i64 = 365 * 86_400_000;
     for wrong_ms in [0, i64::MIN, 946_684_800_000, NOW_MS - YEAR_MS, NOW_MS + YEAR_MS, NOW_MS + 15 * YEAR_MS] {
         let folder = TempDir::new().expect("a folder");
-        let trust = open_in_folder(folder.path(), &[], Arc::new(ManualClock::at(wrong_ms))).await.expect("a layout");
+        let trust =
+            open_in_folder(folder.path(), &[], Arc::new(ManualClock::at(wrong_ms))).await.expect("the trust files");
         let (from, until) = trust.authority_validity();
         for clock_ms in [wrong_ms.max(0), NOW_MS, NOW_MS + 9 * YEAR_MS] {
             let clock = clock_ms / 1_000;
@@ -110,7 +111,7 @@ async fn first_start_continues_after_interruption_at_any_step() {
         let mut files = TrustFolder::new(folder.path());
         files.steps_left = Some(AtomicUsize::new(steps));
         let interrupted = async {
-            let trust = open_layout(TrustStorage::Folder(Arc::new(files)), &[], clock()).await?;
+            let trust = open_storage(TrustStorage::Folder(Arc::new(files)), &[], clock()).await?;
             trust.publish_listeners(&[PublishedListener::with_defaults(&["localhost:1".to_owned()])]).await
         };
         let interrupted = interrupted.await;
@@ -257,7 +258,7 @@ async fn install_users_adds_missing_users_only() {
 
 /// Whether the catalog has the password from the file.
 async fn password_matches(trust: &ClusterTrust, catalog: &Catalog) -> bool {
-    let admin = read_or_create_user(&trust.layout, "admin").await.expect("it is there");
+    let admin = read_or_create_user(&trust.storage, "admin").await.expect("it is there");
     let stored = &catalog.image().users["admin"][&ScramMechanism::Sha256];
     let salted =
         ScramMechanism::Sha256.salted_password(admin.current.password.as_bytes(), &stored.salt, stored.iterations);

@@ -32,7 +32,7 @@ async fn rotate_everything(trust: &ClusterTrust, clock: &ManualClock, catalog: &
 
 /// Whether the catalog has the password from the file, for both mechanisms.
 async fn password_is_in_catalog(trust: &ClusterTrust, catalog: &Catalog, user: &str) -> bool {
-    let credential = read_or_create_user(&trust.layout, user).await.expect("it is there");
+    let credential = read_or_create_user(&trust.storage, user).await.expect("it is there");
     let image = catalog.image();
     assert!(credential.next.is_none(), "it is still being replaced");
     image.users[user].iter().all(|(mechanism, stored)| {
@@ -95,7 +95,8 @@ async fn rotation_interrupted_at_any_step_can_be_repeated() {
         let mut files = TrustFolder::new(folder.path());
         files.steps_left = Some(AtomicUsize::new(usize::MAX));
         let files = Arc::new(files);
-        let trust = open_layout(TrustStorage::Folder(files.clone()), &[], clock.clone()).await.expect("a layout");
+        let trust =
+            open_storage(TrustStorage::Folder(files.clone()), &[], clock.clone()).await.expect("the trust files");
         trust
             .publish_listeners(&[PublishedListener::with_defaults(&["localhost:1".to_owned()])])
             .await
@@ -133,8 +134,8 @@ async fn rotation_reaches_other_brokers_even_if_store_loses_answers() {
         let clock = Arc::new(ManualClock::at(NOW_MS));
         let brokers = [(); 2].map(|()| open_in_bucket(&bucket, &[], clock.clone()));
         let [one, other] = brokers;
-        let one = one.await.expect("a layout");
-        let other = other.await.expect("a layout");
+        let one = one.await.expect("the trust files");
+        let other = other.await.expect("the trust files");
         let catalog = catalog_of(&one).await;
         let first = other.authority_certificate();
         step(&one, &clock, AuthorityStep::Begin).await.expect("begun");

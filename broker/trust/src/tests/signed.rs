@@ -220,7 +220,7 @@ async fn earliest_end_of_issuers_counts() {
     let issue = |days_left: i64| {
         fixture.clock.advance(end_ms - days_left * DAY_MS - fixture.clock.now_ms());
         let issued = fixture.trust.issue_server_certificate().expect("issued");
-        let expiry = certificate::parse_certificate(&issued.certificate).expect("readable").0.validity().not_after;
+        let expiry = certificate::parse_certificate(&issued.certificate).expect("readable").x509.validity().not_after;
         (expiry.timestamp() * 1_000, issued.use_ms)
     };
     let (expires_ms, use_ms) = issue(20);

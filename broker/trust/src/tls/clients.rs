@@ -207,7 +207,7 @@ impl ClientCertificateVerifier {
     /// since those are not checked here.
     fn signed_by_listed(&self, client: &ParsedCertificate<'_>) -> bool {
         self.parsed_listed_certificates().any(|signer| {
-            let has_no_name_constraints = matches!(signer.0.name_constraints(), Ok(None));
+            let has_no_name_constraints = matches!(signer.x509.name_constraints(), Ok(None));
             signer.may_sign()
                 && has_no_name_constraints
                 && client.names_as_issuer(&signer)
@@ -245,7 +245,7 @@ impl ClientCertificateVerifier {
 
     /// Names the first fault of a refused certificate, and what to do about it.
     fn reason_and_remedy(&self, client: &ParsedCertificate<'_>, now: UnixTime, error: &Error) -> String {
-        let issuer = shortened(&client.0.issuer().to_string());
+        let issuer = shortened(&client.x509.issuer().to_string());
         let file = self.file.display();
         let remedy = format!("make one with `{OPENSSL_REQ} -CA ca.pem -CAkey ca.key`");
 
@@ -256,7 +256,7 @@ impl ClientCertificateVerifier {
             return format!("it or its issuer {issuer:?} is revoked");
         }
         if !client.is_valid_at(now) {
-            let validity = client.0.validity();
+            let validity = client.x509.validity();
             return format!("it is valid from {} to {}; {remedy}", validity.not_before, validity.not_after);
         }
 
@@ -275,7 +275,7 @@ impl ClientCertificateVerifier {
 
         if has_format_refused_by_rustls(client) && !self.signed_by_listed(client) {
             let form =
-                if client.0.version() == X509Version::V3 { "marked as an authority" } else { "of X.509 version 1" };
+                if client.x509.version() == X509Version::V3 { "marked as an authority" } else { "of X.509 version 1" };
             return format!(
                 "it is {form}, which is accepted only when its issuer {issuer:?} itself is in {file}; add that, or {remedy}"
             );
@@ -334,7 +334,7 @@ impl ClientCertVerifier for ClientCertificateVerifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         // rustls's usual function does not parse certificates of version 1, so only the key is passed.
         let client = parse_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
-        let key = SubjectPublicKeyInfoDer::from(client.0.public_key().raw);
+        let key = SubjectPublicKeyInfoDer::from(client.x509.public_key().raw);
         verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
             .map_err(|error| record_refusal(signature_refusal(certificate), error))
     }

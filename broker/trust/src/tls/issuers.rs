@@ -34,7 +34,7 @@ impl ListenerTlsSettings {
 
         let authorities = match (&self.ca_file, path.last()) {
             (Some(ca_file), _) => read_authorities(ca_file, &path, certificate_file)?,
-            (None, Some(last)) if last.names_as_issuer(last) => vec![CertificateDer::from(last.0.as_raw().to_vec())],
+            (None, Some(last)) if last.names_as_issuer(last) => vec![CertificateDer::from(last.x509.as_raw().to_vec())],
             (None, _) => return Ok(ListenerTrust::of_system()),
         };
         let certificates = authorities.chunks(1).map(pem::certificate_text).collect();

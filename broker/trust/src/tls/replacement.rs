@@ -34,7 +34,7 @@ pub(super) fn refusal(
 
 /// Start of a certificate's validity, milliseconds since 1970. It is 0 for a certificate that cannot be parsed.
 pub(super) fn valid_from_ms(certificate: &CertificateDer<'_>) -> i64 {
-    parse_certificate(certificate).map_or(0, |parsed| parsed.0.validity().not_before.timestamp() * 1000)
+    parse_certificate(certificate).map_or(0, |parsed| parsed.x509.validity().not_before.timestamp() * 1000)
 }
 
 fn names(certificate: &CertificateDer<'_>, host: &str) -> bool {

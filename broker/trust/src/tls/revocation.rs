@@ -129,9 +129,9 @@ impl Revocations {
 
     /// Whether the certificate or its issuer is revoked.
     fn contains(&self, certificate: &ParsedCertificate<'_>) -> bool {
-        let issuer = comparable(certificate.0.issuer());
+        let issuer = comparable(certificate.x509.issuer());
         self.authorities.contains(&issuer)
-            || self.serials.get(&issuer).is_some_and(|serials| serials.contains(certificate.0.raw_serial()))
+            || self.serials.get(&issuer).is_some_and(|serials| serials.contains(certificate.x509.raw_serial()))
     }
 }
 

@@ -65,7 +65,7 @@ impl UserAuthority {
     fn revoke(&self, certificate: &rcgen::Certificate) -> String {
         let parsed = crate::certificate::parse_certificate(certificate.der()).expect("a certificate");
         let revoked = rcgen::RevokedCertParams {
-            serial_number: rcgen::SerialNumber::from_slice(parsed.0.raw_serial()),
+            serial_number: rcgen::SerialNumber::from_slice(parsed.x509.raw_serial()),
             revocation_time: rcgen::date_time_ymd(2020, 1, 1),
             reason_code: None,
             invalidity_date: None,

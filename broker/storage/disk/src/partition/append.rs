@@ -86,7 +86,7 @@ impl LocalPartition {
     /// Writes a block of zeros ahead of an append of `size` bytes, if that saves time.
     fn preallocate(&self, writer: &mut LogWriter, size: u64) -> io::Result<()> {
         let synced_len = || {
-            let synced_end = *self.synced.borrow();
+            let synced_end = *self.synced_end.borrow();
             if synced_end.base == writer.base { synced_end.position } else { 0 }
         };
         let preallocation = self.shared.fs.preallocation();

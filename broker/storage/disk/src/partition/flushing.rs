@@ -52,7 +52,7 @@ impl PendingRequest {
 impl LocalPartition {
     /// Queues this partition for a flush, or raises the urgency of its pending request.
     pub(crate) fn request_flush(&self, urgency: FlushUrgency) {
-        let newly_queued = match self.queued.raise_to(urgency) {
+        let newly_queued = match self.pending_request.raise_to(urgency) {
             RequestChange::Queued => true,
             RequestChange::Raised => false,
             RequestChange::Unchanged => return,
@@ -62,22 +62,22 @@ impl LocalPartition {
 
     /// Hands the unflushed changes over to a flush, and clears the pending request. Later appends request another one.
     pub(crate) fn take_flush_work(&self) -> FlushWork {
-        let is_sync_requested = self.queued.clear();
+        let is_sync_requested = self.pending_request.clear();
         let mut writer = self.writer.lock();
         let changes = std::mem::take(&mut writer.changes);
         let log_end = LogPosition { offset: writer.end, base: writer.base, position: writer.len };
-        let previous_flush_end = writer.taken;
-        writer.taken = log_end;
+        let previous_end = writer.previous_flush_end;
+        writer.previous_flush_end = log_end;
 
         FlushWork {
-            files: changes.unsynced,
+            written_files: changes.written_files,
             logged: writer.logged.clone(),
             active: writer.file.clone(),
-            from: previous_flush_end,
-            folder: changes.folder_unsynced,
-            mark: log_end,
-            rolled: changes.rolled,
-            sync: is_sync_requested,
+            previous_end,
+            has_created_segment: changes.has_created_segment,
+            end: log_end,
+            has_rolled: changes.has_rolled,
+            is_sync_requested,
         }
     }
 
@@ -105,7 +105,7 @@ impl LocalPartition {
             return;
         }
 
-        self.synced.send_if_modified(|synced_end| {
+        self.synced_end.send_if_modified(|synced_end| {
             // A roll moves the end to a new segment without changing its offset.
             let has_only_rolled = new_end.offset == synced_end.offset && new_end.base > synced_end.base;
             let advances = new_end.offset > synced_end.offset || has_only_rolled;
@@ -118,7 +118,7 @@ impl LocalPartition {
 
     /// Requests syncs of the partition's files, and waits until the synced end has reached `end`.
     pub(crate) async fn wait_synced(&self, end: Offset) -> Result<(), StoreError> {
-        let mut synced_end = self.synced.subscribe();
+        let mut synced_end = self.synced_end.subscribe();
         loop {
             self.check_usable()?;
             if synced_end.borrow_and_update().offset >= end {

@@ -56,18 +56,17 @@ pub(super) struct LocalPartition {
     /// Held exclusively while compaction replaces files, until `view` matches them again. A read that may open the
     /// files of a closed segment holds it shared. It is taken before `view`.
     pub(super) segment_files: RwLock<()>,
-    /// The synced end.
-    pub(super) synced: watch::Sender<LogPosition>,
+    pub(super) synced_end: watch::Sender<LogPosition>,
     /// The durable end, and the reason if the handle has failed.
     pub(super) durable: watch::Sender<DurableEnd>,
-    /// A summary of the checkpoint files. It changes only under the lock [`PartitionEntry::structure`].
-    pub(super) stored: Mutex<CheckpointStatus>,
+    /// It changes only under the lock [`PartitionEntry::structure`].
+    pub(super) checkpoint_status: Mutex<CheckpointStatus>,
     /// Allows one sync of this partition's files at a time, until its result is recorded. Of two concurrent syncs, the
     /// kernel would report an error to only one, and the other would take lost bytes for durable.
     pub(super) syncing: Mutex<()>,
     /// Whether [`close`](lockgate_log::store::PartitionStore::close) has succeeded.
     closed: AtomicBool,
-    queued: PendingRequest,
+    pending_request: PendingRequest,
 }
 
 /// A summary of two files: `state`, which has the checkpoint, and `active-index`, the index of the active segment.
@@ -122,7 +121,7 @@ impl LocalPartition {
         let writer = LogWriter {
             options,
             failure: None,
-            closing: false,
+            is_closing: false,
             file: active.file.clone(),
             base: active.base,
             len: active.len,
@@ -130,7 +129,7 @@ impl LocalPartition {
             end,
             first_append_ms,
             changes: UnflushedChanges::default(),
-            taken: synced_end,
+            previous_flush_end: synced_end,
             logged: None,
         };
 
@@ -143,12 +142,12 @@ impl LocalPartition {
             writer: AppendLock::new(writer),
             view: RwLock::new(LogView { log_start, end, closed, active }),
             segment_files: RwLock::default(),
-            synced: watch::Sender::new(synced_end),
+            synced_end: watch::Sender::new(synced_end),
             durable: watch::Sender::new(DurableEnd { end, failed: None }),
-            stored: Mutex::new(stored),
+            checkpoint_status: Mutex::new(stored),
             syncing: Mutex::default(),
             closed: AtomicBool::new(false),
-            queued: PendingRequest::none(),
+            pending_request: PendingRequest::none(),
         })
     }
 
@@ -181,7 +180,7 @@ impl LocalPartition {
 
     /// Wakes the callers of [`Self::wait_synced`] without moving the synced end, so that they check for a failure.
     fn wake_sync_waiters(&self) {
-        self.synced.send_modify(|_| {});
+        self.synced_end.send_modify(|_| {});
     }
 
     pub(super) fn is_closed(&self) -> bool {

@@ -50,7 +50,7 @@ impl PartitionStore for LocalPartition {
             return;
         }
 
-        if self.queued.exists() {
+        if self.pending_request.exists() {
             self.shared.flusher.flush_now(&self.shared);
         }
     }
@@ -78,7 +78,7 @@ impl PartitionStore for LocalPartition {
     /// Estimates the size of the batches that are newer than the stored state entries. Closed segments count as a
     /// whole.
     fn replay_bytes(&self) -> u64 {
-        let state_end = self.stored.lock().state_end;
+        let state_end = self.checkpoint_status.lock().state_end;
         let view = self.view.read();
         if state_end >= view.end {
             return 0;
@@ -179,7 +179,7 @@ impl PartitionStore for LocalPartition {
         async move {
             let end = {
                 let mut writer = partition.writer.lock();
-                writer.closing = true;
+                writer.is_closing = true;
                 writer.end
             };
             partition.wait_synced(end).await?;
@@ -188,7 +188,7 @@ impl PartitionStore for LocalPartition {
             let result = run_blocking(move || handle.close_blocking()).await;
             if result.is_err() {
                 // The partition stays open, so it accepts appends again unless the handle has failed.
-                partition.writer.lock().closing = false;
+                partition.writer.lock().is_closing = false;
             }
             result
         }

@@ -15,7 +15,7 @@ pub(crate) struct LogWriter {
     /// Why the handle no longer works.
     pub(crate) failure: Option<Arc<str>>,
     /// The partition is being closed. That would not flush further appends, so they are refused.
-    pub(super) closing: bool,
+    pub(super) is_closing: bool,
     /// The file of the active segment.
     pub(super) file: Arc<dyn DataFile>,
     /// The base offset of the active segment.
@@ -30,7 +30,7 @@ pub(crate) struct LogWriter {
     pub(super) first_append_ms: Option<i64>,
     pub(super) changes: UnflushedChanges,
     /// The log end when the last flush began. The next flush covers the bytes from here on.
-    pub(super) taken: LogPosition,
+    pub(super) previous_flush_end: LogPosition,
     /// The file that still needs a sync, because flushes have only copied its new bytes to the write-ahead log.
     pub(crate) logged: Option<LoggedFile>,
 }
@@ -38,14 +38,13 @@ pub(crate) struct LogWriter {
 /// What has changed since the last flush began.
 #[derive(Default)]
 pub(super) struct UnflushedChanges {
-    /// The files that were written.
-    pub(super) unsynced: Vec<Arc<dyn DataFile>>,
-    /// The active segment's file is in `unsynced`.
-    dirty: bool,
-    /// A segment file was created, so the folder needs a sync.
-    pub(super) folder_unsynced: bool,
-    /// A segment was closed, so it needs index files.
-    pub(super) rolled: bool,
+    pub(super) written_files: Vec<Arc<dyn DataFile>>,
+    /// The active segment's file is in `written_files`.
+    has_active_file: bool,
+    /// If so, the folder needs a sync.
+    pub(super) has_created_segment: bool,
+    /// If so, the closed segment needs index files.
+    pub(super) has_rolled: bool,
 }
 
 /// A file with bytes that only the write-ahead log has made durable.
@@ -55,7 +54,7 @@ pub(crate) struct LoggedFile {
     /// The sequence number of the write-ahead log's last entry with bytes of this file.
     pub(crate) sequence: u64,
     /// The position up to which the write-ahead log has this file's bytes.
-    pub(crate) mark: LogPosition,
+    pub(crate) end: LogPosition,
 }
 
 impl LogWriter {
@@ -68,7 +67,7 @@ impl LogWriter {
 
     pub(super) fn check_open(&self) -> Result<(), StoreError> {
         self.check_usable()?;
-        if self.closing {
+        if self.is_closing {
             return Err(rejected("the partition is being closed"));
         }
         Ok(())
@@ -94,9 +93,9 @@ impl LogWriter {
         self.first_append_ms.get_or_insert(now_ms);
         self.len += size;
         self.end = last_offset + 1;
-        if !self.changes.dirty {
-            self.changes.dirty = true;
-            self.changes.unsynced.push(self.file.clone());
+        if !self.changes.has_active_file {
+            self.changes.has_active_file = true;
+            self.changes.written_files.push(self.file.clone());
         }
     }
 
@@ -107,9 +106,9 @@ impl LogWriter {
         self.len = 0;
         self.is_preallocated = false;
         self.first_append_ms = None;
-        self.changes.dirty = false;
-        self.changes.folder_unsynced = true;
-        self.changes.rolled = true;
+        self.changes.has_active_file = false;
+        self.changes.has_created_segment = true;
+        self.changes.has_rolled = true;
     }
 
     /// Whether a batch of `size` bytes does not fit into the active segment. An empty segment takes any batch.

@@ -35,7 +35,7 @@ fn space_with(free_bytes: u64) -> (FaultFs, VolumeSpace) {
 /// A store without a write-ahead log, whose allocation would take space in the background.
 fn on_disk(disk: &FaultFs, reserve_bytes: u64) -> Arc<LocalStore> {
     let settings = LocalSettings { path: "/data".into(), durability: Durability::Fsync, reserve_bytes };
-    let wal = WalSettings { segment_bytes: 0, first_flush: u64::MAX };
+    let wal = WalSettings { segment_bytes: 0, flushes_before_creation: u64::MAX };
     LocalStore::open_with_wal(settings, Some(wal), disk.boot(), Arc::new(ManualClock::at(0))).unwrap()
 }
 

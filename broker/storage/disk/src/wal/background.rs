@@ -45,7 +45,7 @@ fn flush_partitions_up_to(shared: &StoreContext, state: &mut MutexGuard<'_, WalS
 
 /// Flushes the files of partitions. On a fast disk they take turns, because writes to the log would wait for all
 /// concurrent flushes together. On a slow disk they run concurrently, so that they share a commit of the file system.
-fn flush_partitions(partitions: &[Arc<LocalPartition>], is_disk_slow: bool) {
+pub(super) fn flush_partitions(partitions: &[Arc<LocalPartition>], is_disk_slow: bool) {
     let next_index = AtomicUsize::new(0);
 
     let helpers = if is_disk_slow { SLOW_DISK_HELPERS.min(partitions.len().saturating_sub(1)) } else { 0 };

@@ -3,19 +3,19 @@
 
 use std::sync::Arc;
 
-use super::super::fs::DataFile;
-use super::super::partition::{LocalPartition, LoggedFile};
-use super::super::state::LogPosition;
+use crate::fs::DataFile;
+use crate::partition::{LocalPartition, LoggedFile};
+use crate::state::LogPosition;
 
 impl LocalPartition {
-    /// Advances the durable end to `mark`, after the entry `sequence` of the write-ahead log has stored the new bytes
+    /// Advances the durable end to `end`, after the entry `sequence` of the write-ahead log has stored the new bytes
     /// of `file`.
-    pub(in super::super) fn finish_logged(&self, file: Arc<dyn DataFile>, mark: LogPosition, sequence: u64) {
-        debug_assert!(mark.offset <= self.view.read().end, "the durable end is not above the log end");
-        self.writer.lock().logged = Some(LoggedFile { file, sequence, mark });
+    pub(crate) fn finish_logged(&self, file: Arc<dyn DataFile>, end: LogPosition, sequence: u64) {
+        debug_assert!(end.offset <= self.view.read().end, "the durable end is not above the log end");
+        self.writer.lock().logged = Some(LoggedFile { file, sequence, end });
         self.durable.send_if_modified(|durable| {
             if durable.failed.is_none() {
-                durable.end = durable.end.max(mark.offset);
+                durable.end = durable.end.max(end.offset);
             }
             // Report no change, so that waiting requests sleep on until `announce_durable_end`.
             false
@@ -23,17 +23,17 @@ impl LocalPartition {
     }
 
     /// Wakes the requests that wait for the durable end, which [`Self::finish_logged`] has advanced silently.
-    pub(in super::super) fn announce_durable_end(&self) {
+    pub(crate) fn announce_durable_end(&self) {
         self.durable.send_modify(|_| {});
     }
 
     /// Flushes the file with bytes that only the write-ahead log has made durable.
-    pub(in super::super) fn sync_logged(&self) {
+    pub(crate) fn sync_logged(&self) {
         let _syncing = self.syncing.lock();
         let Some(logged_file) = self.logged() else { return };
         match logged_file.file.sync_data() {
             Ok(()) => {
-                self.advance_synced(logged_file.mark);
+                self.advance_synced(logged_file.end);
                 self.release_logged(&logged_file);
             }
             Err(error) => self.fail(&format!("flushing {} failed: {error}", self.folder().display())),
@@ -51,7 +51,7 @@ impl LocalPartition {
     }
 
     /// Records that a file was synced, so that the write-ahead log no longer has to keep its bytes.
-    pub(in super::super) fn release_logged(&self, synced_file: &LoggedFile) {
+    pub(crate) fn release_logged(&self, synced_file: &LoggedFile) {
         {
             let mut writer = self.writer.lock();
             if writer.failure.is_some() {

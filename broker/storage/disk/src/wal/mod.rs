@@ -78,33 +78,32 @@ const FLUSH_BYTES: u64 = 4 << 20;
 const MIN_FLUSH_BYTES_PER_PARTITION: u64 = 8 << 10;
 /// Bytes per write while a segment is allocated. Writes to the log would wait behind larger ones.
 const FILL_BYTES: usize = 512 << 10;
-/// Every this many bytes count as one more flush towards [`WalSettings::first_flush`], because a slow disk handles the
+/// Every this many bytes count as one more flush towards [`WalSettings::flushes_before_creation`], because a slow disk handles the
 /// same load with fewer and larger flushes.
 const BYTES_PER_COUNTED_FLUSH: u64 = 8 << 10;
-/// The default of [`WalSettings::first_flush`].
-const FLUSHES_BEFORE_LOG: u64 = 200;
+const FLUSHES_BEFORE_CREATION: u64 = 200;
 
 /// Sizes of the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WalSettings {
     pub(super) segment_bytes: u64,
-    /// Flushes before the log is created: a broker with little to flush does not need it. 0 creates it at the start.
-    pub(super) first_flush: u64,
+    /// A broker with little to flush does not need the log. 0 creates it at the start.
+    pub(super) flushes_before_creation: u64,
 }
 
 impl WalSettings {
     /// Settings with which the log is never created.
-    const DISABLED: Self = Self { segment_bytes: 0, first_flush: u64::MAX };
+    const DISABLED: Self = Self { segment_bytes: 0, flushes_before_creation: u64::MAX };
 
     pub(super) fn for_volume(total_bytes: u64) -> Self {
         let wanted_bytes = (total_bytes / VOLUME_PART).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end());
         // Round down to a multiple of `FILL_BYTES`.
         let segment_bytes = wanted_bytes - wanted_bytes % FILL_BYTES as u64;
-        Self { segment_bytes, first_flush: FLUSHES_BEFORE_LOG }
+        Self { segment_bytes, flushes_before_creation: FLUSHES_BEFORE_CREATION }
     }
 
     fn allocates_at_start(&self) -> bool {
-        self.first_flush == 0
+        self.flushes_before_creation == 0
     }
 }
 
@@ -235,7 +234,7 @@ pub(super) struct WriteAheadLog {
     wake: Condvar,
     /// This lock is held from the reservation of an entry to the end of its write.
     writer: Mutex<EntryWriter>,
-    /// The number of flushes so far, as they count towards [`WalSettings::first_flush`].
+    /// The number of flushes so far, as they count towards [`WalSettings::flushes_before_creation`].
     flushes: AtomicU64,
 }
 
@@ -267,7 +266,7 @@ impl WriteAheadLog {
     pub(super) fn write(&self, flushes: Vec<PartitionFlush>) -> Vec<PartitionFlush> {
         let mut plan = RoundPlan::new(flushes);
         let new_bytes: usize = extent_lens(&plan.wal_flushes).sum();
-        let is_busy_enough = self.count_round(new_bytes) >= self.settings.first_flush;
+        let is_busy_enough = self.count_round(new_bytes) >= self.settings.flushes_before_creation;
         let are_appends_small = new_bytes <= plan.wal_flushes.len() * MAX_BYTES_PER_PARTITION;
         let is_worthwhile = is_busy_enough && are_appends_small;
 
@@ -291,7 +290,7 @@ impl WriteAheadLog {
         plan.file_flushes
     }
 
-    /// Counts a round towards [`WalSettings::first_flush`], and returns the count before it. A round of 100 bytes counts
+    /// Counts a round towards [`WalSettings::flushes_before_creation`], and returns the count before it. A round of 100 bytes counts
     /// as one flush, and one of 80 KiB as eleven.
     fn count_round(&self, new_bytes: usize) -> u64 {
         let counted_flushes = 1 + new_bytes as u64 / BYTES_PER_COUNTED_FLUSH;

@@ -54,22 +54,18 @@ impl PartitionFlush {
     /// write-ahead log cannot replace a flush of the partition's own files.
     pub(super) fn place(&self) -> Option<ExtentPlace> {
         let work = &self.work;
-        let old_end = work.from;
-        let new_end = work.mark;
 
         // The log can only stand in for bytes that were appended to one existing file.
-        let has_created_segment = work.folder;
-        let has_new_file = has_created_segment || work.rolled || old_end.base != new_end.base;
-        let is_file_flush_requested = work.sync;
-        if has_new_file || is_file_flush_requested {
+        let has_new_file = work.has_created_segment || work.has_rolled || work.previous_end.base != work.end.base;
+        if has_new_file || work.is_sync_requested {
             return None;
         }
-        if new_end.position <= old_end.position {
+        if work.end.position <= work.previous_end.position {
             return None;
         }
 
-        let len = (new_end.position - old_end.position) as usize;
-        Some(ExtentPlace { id: self.partition.id, base: new_end.base, position: old_end.position, len })
+        let len = (work.end.position - work.previous_end.position) as usize;
+        Some(ExtentPlace { id: self.partition.id, base: work.end.base, position: work.previous_end.position, len })
     }
 
     fn fits_into_entry(&self) -> bool {
@@ -78,6 +74,6 @@ impl PartitionFlush {
 
     /// Advances the partition's durable end, without waking the requests that wait for it.
     fn finish_logged(&self, sequence: u64) {
-        self.partition.finish_logged(self.work.active.clone(), self.work.mark, sequence);
+        self.partition.finish_logged(self.work.active.clone(), self.work.end, sequence);
     }
 }

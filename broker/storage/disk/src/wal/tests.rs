@@ -12,9 +12,10 @@ use super::super::fs::{FileSystem, RealFs};
 use super::super::segment::{LOG_EXTENSION, file_path};
 use super::super::tests::{created, settings, temp};
 use super::super::{Durability, LocalSettings, LocalStore, folder_name};
-use super::{BackgroundFlush, WAL_FOLDER, WalSettings, flush_partitions};
+use super::background::flush_partitions;
+use super::{BackgroundFlush, WAL_FOLDER, WalSettings};
 
-const WAL: WalSettings = WalSettings { segment_bytes: 32 << 10, first_flush: 0 };
+const WAL: WalSettings = WalSettings { segment_bytes: 32 << 10, flushes_before_creation: 0 };
 
 fn start(disk: &FaultFs) -> Arc<LocalStore> {
     let settings = LocalSettings { path: "/data".into(), durability: Durability::Fsync, reserve_bytes: 0 };
@@ -89,7 +90,7 @@ async fn data_folder_is_marked_as_needing_the_log_until_a_clean_stop() {
 #[tokio::test(flavor = "multi_thread")]
 async fn log_is_created_after_some_flushes_unless_space_is_short() {
     let folder = temp();
-    let later = Some(WalSettings { first_flush: 3, ..WAL });
+    let later = Some(WalSettings { flushes_before_creation: 3, ..WAL });
     for (reserve_bytes, is_created) in [(0, true), (u64::MAX / 2, false)] {
         let settings = LocalSettings { path: folder.path().join(format!("{is_created}")), ..settings(&folder) };
         let wal = settings.path.join(WAL_FOLDER);
@@ -165,9 +166,9 @@ async fn log_is_created_after_few_flushes_with_many_bytes() {
 #[tokio::test]
 async fn whole_log_is_replayed_on_a_volume_that_was_filled_after_a_power_cut() {
     const BATCHES: Offset = 50;
-    let start = |disk: &FaultFs, first_flush| {
+    let start = |disk: &FaultFs, flushes_before_creation| {
         let settings = LocalSettings { path: "/data".into(), durability: Durability::Fsync, reserve_bytes: 8 << 20 };
-        let wal = WalSettings { segment_bytes: 6 << 20, first_flush };
+        let wal = WalSettings { segment_bytes: 6 << 20, flushes_before_creation };
         LocalStore::open_with_wal(settings, Some(wal), disk.boot(), Arc::new(ManualClock::at(0))).expect("started")
     };
     let disk = FaultFs::new(1 << 30);

@@ -57,7 +57,7 @@ impl Partition {
         }
 
         let handle = self.handle()?;
-        let space = handle.bytes.compaction_space();
+        let space = handle.store.compaction_space();
         // A ratio of 1 says that the topic is not to be compacted before `max.compaction.lag.ms`.
         let is_urgent = space.is_full && config.min_cleanable_dirty_ratio < 1.0;
         if is_urgent {
@@ -95,7 +95,7 @@ impl Partition {
         let log_start = handle.bounds().log_start;
         let mut transaction_metadata =
             CleanedTransactionMetadata::new(handle.transactions.lock().aborted_transactions_from(log_start));
-        let max_group_bytes = handle.bytes.max_segment_bytes().min(space.usable_bytes);
+        let max_group_bytes = handle.store.max_segment_bytes().min(space.usable_bytes);
         let mut skipped_sizes = Vec::new();
         for group in group_segments(&log.segments[..segment_count], &config, max_group_bytes) {
             if stop.is_cancelled() {
@@ -186,7 +186,7 @@ impl Partition {
         let DryRunResult { has_changes, kept_bytes, metadata_at_end } =
             run_blocking(move || dry_run.finish_dry_run()).await?;
 
-        let space = handle.bytes.compaction_space();
+        let space = handle.store.compaction_space();
         if kept_bytes > space.usable_bytes {
             return Ok(CleanedGroup { metadata_at_end, skipped_bytes: has_changes.then_some(kept_bytes) });
         }
@@ -194,11 +194,11 @@ impl Partition {
         // Unchanged segments are rewritten too: to merge them, or if they are *foreign*. Foreign segments are still in
         // the database that had the partition before it moved, and the rewrite frees their space there.
         let should_merge = group.len() > 1 && !space.is_full;
-        if has_changes || should_merge || handle.bytes.is_foreign(offsets.clone()) {
+        if has_changes || should_merge || handle.store.is_foreign(offsets.clone()) {
             // Compaction may leave empty batches. Fetches look for those only below this offset, so raise it first.
             handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
             let batches = Box::new(CleanedBatches::new(slices, Arc::clone(rules), transaction_metadata));
-            let replacement = handle.bytes.replace_sized(offsets, kept_bytes, batches);
+            let replacement = handle.store.replace_sized(offsets, kept_bytes, batches);
             replacement.await.map_err(|error| self.store_error(handle, error))?;
         }
         Ok(CleanedGroup { metadata_at_end, skipped_bytes: None })

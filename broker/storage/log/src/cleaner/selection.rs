@@ -21,13 +21,13 @@ const MIN_BYTES_TO_ROLL_WHEN_FULL: u64 = 1 << 20;
 impl Partition {
     /// Closes the active segment of a full volume, since no append would ever close it.
     pub(super) fn roll_large_segment(&self, handle: &Arc<PartitionHandle>) -> Result<(), LogError> {
-        let is_large = handle.bytes.segments().pop().is_some_and(|active| active.bytes >= MIN_BYTES_TO_ROLL_WHEN_FULL);
+        let is_large = handle.store.segments().pop().is_some_and(|active| active.bytes >= MIN_BYTES_TO_ROLL_WHEN_FULL);
         if is_large { self.roll_for_compaction(handle) } else { Ok(()) }
     }
 
     fn roll_for_compaction(&self, handle: &Arc<PartitionHandle>) -> Result<(), LogError> {
         let _append_lock = handle.tail.lock();
-        handle.bytes.roll().map_err(|error| self.store_error(handle, error))
+        handle.store.roll().map_err(|error| self.store_error(handle, error))
     }
 
     /// Closes the active segment when `max.compaction.lag.ms` requires its compaction.
@@ -37,7 +37,7 @@ impl Partition {
         config: &LogConfig,
     ) -> Result<(), LogError> {
         let now_ms = self.clock.expiry_now_ms();
-        let Some(active_segment) = handle.bytes.segments().pop() else { return Ok(()) };
+        let Some(active_segment) = handle.store.segments().pop() else { return Ok(()) };
         let Some(cutoff_ms) = overdue_before_ms(config, now_ms) else { return Ok(()) };
         if active_segment.bytes == 0 {
             return Ok(());
@@ -72,7 +72,7 @@ impl Partition {
         let bounds = handle.bounds();
         let first_dirty = handle.tail.lock().cleaned.max(bounds.log_start);
         let now = self.clock.expiry_now_ms();
-        let Some(log) = LogToClean::find(handle.bytes.segments(), first_dirty, bounds.last_stable, config, now) else {
+        let Some(log) = LogToClean::find(handle.store.segments(), first_dirty, bounds.last_stable, config, now) else {
             return Ok(None);
         };
 

@@ -8,7 +8,7 @@ use crate::config::LogConfig;
 use crate::header::{BatchHeader, NO_TIMESTAMP};
 use crate::records::{NewRecord, Record, read_records};
 use crate::testing::{NOW, batch_of, produced, record};
-use crate::tests::Rig;
+use crate::tests::LogFixture;
 use crate::{Acks, CleanupPolicy, IsolationLevel, read_slice};
 
 fn compacted() -> LogConfig {
@@ -43,13 +43,13 @@ fn tombstone(key: &str) -> NewRecord {
 }
 
 fn roll(partition: &Partition) {
-    partition.handle().unwrap().bytes.roll().unwrap();
+    partition.handle().unwrap().store.roll().unwrap();
 }
 
 #[tokio::test]
 async fn compaction_keeps_newest_record_per_key_at_its_offset() {
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        let (mut rig, partition) = Rig::new(compacted()).await;
+        let (mut fixture, partition) = LogFixture::new(compacted()).await;
         let append = |records: &[NewRecord]| {
             partition.append(batch_of(records, codec, |_| {}), Acks::All).unwrap();
         };
@@ -68,14 +68,14 @@ async fn compaction_keeps_newest_record_per_key_at_its_offset() {
         assert_eq!((header.base_offset, header.last_offset(), header.max_timestamp), (0, 2, NOW));
         assert_eq!(header.attributes.codec(), Some(codec));
         // The cleaned offset survives a restart.
-        let partition = rig.restart().await;
+        let partition = fixture.restart().await;
         assert_eq!(partition.handle().unwrap().tail.lock().cleaned, 5);
     }
 }
 
 #[tokio::test]
 async fn tombstones_are_kept_for_delete_retention_ms() {
-    let (rig, partition) = Rig::new(LogConfig { delete_retention_ms: 1_000, ..compacted() }).await;
+    let (fixture, partition) = LogFixture::new(LogConfig { delete_retention_ms: 1_000, ..compacted() }).await;
     let append = |records: &[NewRecord]| {
         partition.append(batch_of(records, Codec::None, |_| {}), Acks::All).unwrap();
         roll(&partition);
@@ -89,7 +89,7 @@ async fn tombstones_are_kept_for_delete_retention_ms() {
     append(&[record("c", "1", NOW)]);
     clean(&partition).await;
     assert_eq!(shown(&read_everything(&partition).await)[..2], with_tombstone);
-    rig.clock.advance(1_000);
+    fixture.clock.advance(1_000);
     append(&[record("d", "1", NOW)]);
     clean(&partition).await;
     assert_eq!(read_everything(&partition).await.iter().map(|record| record.offset).collect::<Vec<_>>(), [1, 3, 4]);
@@ -97,7 +97,7 @@ async fn tombstones_are_kept_for_delete_retention_ms() {
 
 #[tokio::test]
 async fn compaction_keeps_last_sequence_number_of_producer() {
-    let (_, partition) = Rig::new(compacted()).await;
+    let (_, partition) = LogFixture::new(compacted()).await;
     partition.append(produced(7, 0, 0, 2), Acks::All).unwrap();
     partition.append(produced(7, 0, 2, 2), Acks::All).unwrap();
     partition.append(batch_of(&[record("key", "last", NOW)], Codec::None, |_| {}), Acks::All).unwrap();
@@ -114,20 +114,21 @@ async fn compaction_keeps_last_sequence_number_of_producer() {
 
 #[tokio::test]
 async fn compaction_skips_recent_and_undurable_segments() {
-    let (rig, partition) = Rig::new(LogConfig { min_compaction_lag_ms: 1_000, ..compacted() }).await;
+    let (fixture, partition) = LogFixture::new(LogConfig { min_compaction_lag_ms: 1_000, ..compacted() }).await;
     for _ in 0..2 {
         partition.append(batch_of(&[record("a", "1", NOW)], Codec::None, |_| {}), Acks::All).unwrap();
         roll(&partition);
     }
     clean(&partition).await;
     assert_eq!(read_everything(&partition).await.len(), 2);
-    rig.clock.advance(2_000);
-    rig.store.hold_flushes();
+    fixture.clock.advance(2_000);
+    fixture.store.hold_flushes();
     partition.append(batch_of(&[record("a", "2", NOW)], Codec::None, |_| {}), Acks::None).unwrap();
     roll(&partition);
-    let log = LogToClean::find(partition.handle().unwrap().bytes.segments(), 0, 2, &rig.config, NOW + 2_000).unwrap();
+    let log =
+        LogToClean::find(partition.handle().unwrap().store.segments(), 0, 2, &fixture.config, NOW + 2_000).unwrap();
     assert_eq!(log.end, 2);
-    rig.store.release_flushes();
+    fixture.store.release_flushes();
     clean(&partition).await;
     assert_eq!(shown(&read_everything(&partition).await), [(2, "a".to_owned(), Some("2".to_owned()))]);
 }
@@ -135,7 +136,7 @@ async fn compaction_skips_recent_and_undurable_segments() {
 #[tokio::test]
 async fn compaction_runs_at_dirty_ratio_or_max_lag() {
     let config = LogConfig { min_cleanable_dirty_ratio: 0.9, max_compaction_lag_ms: 5_000, ..compacted() };
-    let (rig, partition) = Rig::new(config).await;
+    let (fixture, partition) = LogFixture::new(config).await;
     let append = |value: &str| {
         partition.append(batch_of(&[record("a", value, NOW)], Codec::None, |_| {}), Acks::All).unwrap();
         roll(&partition);
@@ -147,7 +148,7 @@ async fn compaction_runs_at_dirty_ratio_or_max_lag() {
     append("3");
     clean(&partition).await;
     assert_eq!(read_everything(&partition).await.len(), 2, "half is clean");
-    rig.clock.advance(6_000);
+    fixture.clock.advance(6_000);
     clean(&partition).await;
     assert_eq!(read_everything(&partition).await.len(), 1);
 }
@@ -156,7 +157,7 @@ async fn compaction_runs_at_dirty_ratio_or_max_lag() {
 async fn compaction_runs_only_above_dirty_ratio() {
     for (ratio, left) in [(0.5, 2), (0.49, 1)] {
         let config = LogConfig { min_cleanable_dirty_ratio: ratio, ..compacted() };
-        let (_rig, partition) = Rig::new(config).await;
+        let (_fixture, partition) = LogFixture::new(config).await;
         let append = |value: &str| {
             partition.append(batch_of(&[record("a", value, NOW)], Codec::None, |_| {}), Acks::All).unwrap();
             roll(&partition);
@@ -174,7 +175,7 @@ async fn compaction_runs_only_above_dirty_ratio() {
 #[tokio::test]
 async fn max_lag_applies_to_any_dirty_segment_with_timestamp() {
     let config = LogConfig { min_cleanable_dirty_ratio: 1.0, max_compaction_lag_ms: 5_000, ..compacted() };
-    let (rig, partition) = Rig::new(config).await;
+    let (fixture, partition) = LogFixture::new(config).await;
     let append = |value: &str, timestamp| {
         partition.append(batch_of(&[record("a", value, timestamp)], Codec::None, |_| {}), Acks::All).unwrap();
         roll(&partition);
@@ -184,10 +185,10 @@ async fn max_lag_applies_to_any_dirty_segment_with_timestamp() {
     clean(&partition).await;
     assert_eq!(read_everything(&partition).await.len(), 2, "none is old");
     append("3", NOW);
-    rig.clock.advance(5_000);
+    fixture.clock.advance(5_000);
     clean(&partition).await;
     assert_eq!(read_everything(&partition).await.len(), 3);
-    rig.clock.advance(1);
+    fixture.clock.advance(1);
     clean(&partition).await;
     assert_eq!(read_everything(&partition).await.len(), 1);
 }
@@ -200,14 +201,14 @@ async fn max_lag_applies_to_active_segment() {
         segment_bytes: 1 << 20,
         ..compacted()
     };
-    let (rig, partition) = Rig::new(config).await;
+    let (fixture, partition) = LogFixture::new(config).await;
     for timestamp in [NOW, NOW + 4_000] {
         partition.append(batch_of(&[record("a", "1", timestamp)], Codec::None, |_| {}), Acks::All).unwrap();
     }
-    rig.clock.advance(5_000);
+    fixture.clock.advance(5_000);
     clean(&partition).await;
     assert_eq!(read_everything(&partition).await.len(), 2);
-    rig.clock.advance(1);
+    fixture.clock.advance(1);
     clean(&partition).await;
     assert_eq!(
         read_everything(&partition).await.len(),
@@ -250,7 +251,7 @@ async fn last_readable_offset(partition: &Partition) -> Offset {
 
 #[tokio::test]
 async fn consumer_reaches_log_end_after_compaction_removed_last_records() {
-    let (_rig, partition) = Rig::new(LogConfig { delete_retention_ms: 0, ..compacted() }).await;
+    let (_fixture, partition) = LogFixture::new(LogConfig { delete_retention_ms: 0, ..compacted() }).await;
     let append = |records: &[NewRecord]| {
         partition.append(batch_of(records, Codec::None, |_| {}), Acks::All).unwrap();
         roll(&partition);
@@ -275,7 +276,7 @@ async fn random_histories_agree_with_a_map() {
     use rand::RngExt;
     for seed in 0..30 {
         let mut rng = lockgate_seed::rng(seed);
-        let (mut rig, mut partition) = Rig::new(LogConfig { delete_retention_ms: 0, ..compacted() }).await;
+        let (mut fixture, mut partition) = LogFixture::new(LogConfig { delete_retention_ms: 0, ..compacted() }).await;
         let mut newest = std::collections::BTreeMap::new();
         let mut offset = 0;
         for step in 0..60 {
@@ -291,12 +292,12 @@ async fn random_histories_agree_with_a_map() {
             }
             let codec = Codec::from_id(rng.random_range(0..5)).unwrap();
             partition.append(batch_of(&records, codec, |_| {}), Acks::All).unwrap();
-            rig.clock.advance(1);
+            fixture.clock.advance(1);
             if rng.random_bool(0.2) {
                 clean(&partition).await;
             }
             if rng.random_bool(0.1) {
-                partition = rig.restart().await;
+                partition = fixture.restart().await;
             }
         }
         let mut left = std::collections::BTreeMap::new();

@@ -67,7 +67,7 @@ async fn invalid_batches_are_refused_with_the_reason_and_leave_no_gap() {
         Bytes::from(batch)
     };
     let gzip = BatchHeader::parse(&changed(|_| {})).unwrap();
-    let (_, partition) = Rig::new(LogConfig { cleanup: COMPACT, ..mirrored() }).await;
+    let (_, partition) = LogFixture::new(LogConfig { cleanup: COMPACT, ..mirrored() }).await;
     for (batch, reason) in [
         (patched(16, 1), "before Kafka 0.11"),
         (patched(HEADER_LEN + 3, 9), "CRC"),

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::codec::Codec;
 use super::header::{Attributes, BatchHeader, RecordBatches};
 use super::testing::mirroring::*;
-use super::tests::Rig;
+use super::tests::LogFixture;
 use super::*;
 use crate::limits::MAX_MIRRORED_OFFSET;
 use crate::testing::{NOW, plain_batch, produced, record};
@@ -31,7 +31,7 @@ fn plain(base_offset: Offset, deltas: &[i32]) -> Bytes {
 
 #[tokio::test]
 async fn batch_keeps_its_records_and_loses_its_producer() {
-    let (_, partition) = Rig::new(LogConfig { max_message_bytes: 1, ..mirrored() }).await;
+    let (_, partition) = LogFixture::new(LogConfig { max_message_bytes: 1, ..mirrored() }).await;
     let batch = source_batch(10, &[0, 4], Codec::Zstd, |header| header.last_offset_delta = 6);
     assert_eq!(mirror(&partition, &batch).unwrap().unwrap().last_offset, 16);
     let stored = consume(&partition).await;
@@ -48,11 +48,11 @@ async fn batch_keeps_its_records_and_loses_its_producer() {
 
 #[tokio::test]
 async fn records_that_a_reopening_lost_do_not_become_a_gap() {
-    let (mut rig, partition) = Rig::new(mirrored()).await;
+    let (mut fixture, partition) = LogFixture::new(mirrored()).await;
     mirror(&partition, &plain(0, &[0])).unwrap();
-    rig.store.hold_flushes();
+    fixture.store.hold_flushes();
     mirror(&partition, &plain(1, &[0])).unwrap();
-    let partition = rig.restart().await;
+    let partition = fixture.restart().await;
     assert!(matches!(partition.append_mirrored(2, &plain(2, &[0]), Offset::MAX), Err(LogError::NotLeader)));
     assert!(matches!(partition.advance_to(2, 9), Err(LogError::NotLeader)));
     assert_eq!(partition.bounds().log_end, 1);
@@ -60,7 +60,7 @@ async fn records_that_a_reopening_lost_do_not_become_a_gap() {
 
 #[tokio::test]
 async fn each_mode_refuses_the_other_writers() {
-    let (_, partition) = Rig::new(LogConfig::default()).await;
+    let (_, partition) = LogFixture::new(LogConfig::default()).await;
     partition.append(produced(1, 0, 0, 2), Acks::All).unwrap();
     assert!(matches!(mirror(&partition, &plain(2, &[0])), Err(LogError::NotLeader)));
     assert!(matches!(partition.follow_log_start(1).await, Err(LogError::NotLeader)));
@@ -90,7 +90,7 @@ async fn each_mode_refuses_the_other_writers() {
 
 #[tokio::test]
 async fn markers_never_take_an_offset_of_a_mirrored_partition() {
-    let (_, partition) = Rig::new(LogConfig::default()).await;
+    let (_, partition) = LogFixture::new(LogConfig::default()).await;
     write(&partition, 1, 0, 0).unwrap();
     partition.configure(sealed());
     assert!(matches!(partition.append_marker(marker(1, 0, false)), Err(LogError::NotLeader)));
@@ -102,23 +102,23 @@ async fn markers_never_take_an_offset_of_a_mirrored_partition() {
 
 #[tokio::test]
 async fn sealed_end_waits_until_it_is_durable() {
-    let (rig, partition) = Rig::new(mirrored()).await;
-    rig.store.hold_flushes();
+    let (fixture, partition) = LogFixture::new(mirrored()).await;
+    fixture.store.hold_flushes();
     mirror(&partition, &plain(3, &[0])).unwrap();
     assert_eq!(partition.sealed_end().await.unwrap(), None);
     partition.configure(sealed());
     let mut end = std::pin::pin!(partition.sealed_end());
     assert!(futures_util::FutureExt::now_or_never(end.as_mut()).is_none());
-    rig.store.release_flushes();
+    fixture.store.release_flushes();
     assert_eq!(end.await.unwrap(), Some(4));
 }
 
 #[tokio::test]
 async fn only_a_partition_without_records_starts_elsewhere() {
-    let (mut rig, partition) = Rig::new(LogConfig { cleanup: COMPACT, ..mirrored() }).await;
+    let (mut fixture, partition) = LogFixture::new(LogConfig { cleanup: COMPACT, ..mirrored() }).await;
     // This is the state that a crash between the two steps leaves.
     partition.advance_to(0, 50).unwrap();
-    let partition = rig.restart().await;
+    let partition = fixture.restart().await;
     assert_eq!(partition.start_at(1 << 40).await.unwrap(), 1 << 40);
     assert_eq!(partition.bounds().readable(), 1 << 40..1 << 40);
     mirror(&partition, &plain(1 << 40, &[0, 1])).unwrap();
@@ -131,19 +131,19 @@ async fn only_a_partition_without_records_starts_elsewhere() {
 
 #[tokio::test]
 async fn leader_epoch_begins_with_its_gap_also_after_a_replay() {
-    let (mut rig, partition) = Rig::new(mirrored()).await;
+    let (mut fixture, partition) = LogFixture::new(mirrored()).await;
     mirror(&partition, &plain(0, &[0])).unwrap();
     let first = partition.leader_epoch();
-    mirror(&*rig.restart().await, &plain(1 << 40, &[0])).unwrap();
-    let partition = rig.restart().await;
+    mirror(&*fixture.restart().await, &plain(1 << 40, &[0])).unwrap();
+    let partition = fixture.restart().await;
     assert_eq!(partition.epoch_end(first), Some(EpochEnd { leader_epoch: first, end_offset: 1 }));
     assert_eq!(partition.epoch_of(5), first + 1);
 }
 
 #[tokio::test]
 async fn gaps_do_not_delay_retention() {
-    let (rig, partition) = Rig::new(LogConfig { retention_ms: 1_000, ..mirrored() }).await;
-    rig.clock.advance(5_000);
+    let (fixture, partition) = LogFixture::new(LogConfig { retention_ms: 1_000, ..mirrored() }).await;
+    fixture.clock.advance(5_000);
     mirror(&partition, &plain(5, &[0])).unwrap();
     partition.advance_to(6, 9).unwrap();
     partition.maintain(&CancellationToken::new()).await;
@@ -152,10 +152,11 @@ async fn gaps_do_not_delay_retention() {
 
 #[tokio::test]
 async fn max_compaction_lag_counts_from_the_first_record_after_a_gap() {
-    let (rig, partition) = Rig::new(LogConfig { cleanup: COMPACT, max_compaction_lag_ms: 1_000, ..mirrored() }).await;
+    let (fixture, partition) =
+        LogFixture::new(LogConfig { cleanup: COMPACT, max_compaction_lag_ms: 1_000, ..mirrored() }).await;
     mirror(&partition, &plain(5, &[0])).unwrap();
     mirror(&partition, &plain(6, &[3_000])).unwrap();
-    rig.clock.advance(2_000);
+    fixture.clock.advance(2_000);
     partition.maintain(&CancellationToken::new()).await;
     assert_eq!(offsets(&partition).await, [3_006]);
 }
@@ -165,14 +166,14 @@ async fn nonsense_that_was_not_decompressed_costs_no_other_record() {
     let header = BatchHeader::parse(&source_batch(1, &[0], Codec::Lz4, |_| {})).unwrap();
     let outside = source_batch(1, &[-3], Codec::Lz4, |header| header.last_offset_delta = 0);
     for nonsense in [outside, with_body(header, b"?")] {
-        let (mut rig, partition) = Rig::new(LogConfig { segment_bytes: 1, ..mirrored() }).await;
+        let (mut fixture, partition) = LogFixture::new(LogConfig { segment_bytes: 1, ..mirrored() }).await;
         let batches = [plain(0, &[0]), nonsense, plain(2, &[1]), plain(4, &[2])];
         for batch in &batches {
             mirror(&partition, batch).unwrap();
         }
         let before = consume(&partition).await;
-        rig.config = Arc::new(LogConfig { cleanup: COMPACT, ..mirrored() });
-        let partition = rig.restart().await;
+        fixture.config = Arc::new(LogConfig { cleanup: COMPACT, ..mirrored() });
+        let partition = fixture.restart().await;
         partition.maintain(&CancellationToken::new()).await;
         assert!(consume(&partition).await == before);
         assert_eq!(partition.offset_of_max_timestamp().await.unwrap().map(|found| found.offset), Some(6));
@@ -183,7 +184,7 @@ async fn nonsense_that_was_not_decompressed_costs_no_other_record() {
 async fn consumer_that_ignores_empty_batches_gets_all_records() {
     // Each bit says whether an offset has a record or an empty batch.
     for pattern in 0..128 {
-        let (mut rig, mut partition) = Rig::new(mirrored()).await;
+        let (mut fixture, mut partition) = LogFixture::new(mirrored()).await;
         for offset in 0..7 {
             if pattern & (1 << offset) == 0 {
                 partition.advance_to(offset, offset + 1).unwrap();
@@ -212,7 +213,7 @@ async fn consumer_that_ignores_empty_batches_gets_all_records() {
                 from = found.last().unwrap() + 1;
             }
             assert_eq!(found, expected, "{pattern:b}");
-            partition = rig.restart().await;
+            partition = fixture.restart().await;
         }
     }
 }
