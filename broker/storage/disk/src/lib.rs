@@ -309,7 +309,6 @@ impl LocalStore {
         }
         self.shared.flusher.stop();
         self.shared.wal.stop();
-        self.shared.worker_calls.stop();
     }
 
     /// The folder that contains the folders of all partitions.
@@ -339,7 +338,6 @@ fn start_threads(shared: &Arc<StoreContext>) -> io::Result<Vec<thread::JoinHandl
         start_thread(shared, "flush", |shared| shared.flusher.run(shared))?,
         start_thread(shared, "checkpoint", |shared| shared.flusher.run_checkpoints())?,
         start_thread(shared, "wal", |shared| shared.wal.run(shared))?,
-        start_thread(shared, "worker-calls", |shared| shared.worker_calls.run())?,
     ];
     for _ in 0..FLUSH_WORKERS {
         threads.push(start_thread(shared, "flush-worker", run_flush_worker)?);

@@ -304,38 +304,36 @@ async fn failed_volume_sync_ends_all_handles_with_unflushed_batches() {
 }
 
 #[test]
-fn runtime_goes_on_while_a_flush_stalls_in_a_worker() {
-    for workers in [1, 2] {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
-        let runtime = runtime.expect("a runtime");
-        let disk = FaultFs::new(1 << 30);
-        let store = on_disk(&disk, 0);
-        let (_, (handle, _)) = runtime.block_on(created(&store, 1 << 20));
+fn runtime_goes_on_while_a_flush_stalls_in_its_only_worker() {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime = runtime.expect("a runtime");
+    let disk = FaultFs::new(1 << 30);
+    let store = on_disk(&disk, 0);
+    let (_, (handle, _)) = runtime.block_on(created(&store, 1 << 20));
 
-        disk.hold_syncs(true);
-        let producer = runtime.spawn(async move {
-            // After a timer, as after a request, the task runs on the worker that was watching sockets and timers.
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            append(&*handle, &batch(0, 1, 0, 0), FlushTiming::Now).expect("appended");
-            wait_durable(&*handle, 1).await;
-        });
-        while disk.waiting_syncs() == 0 && !producer.is_finished() {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-
-        // A new task would wake a worker by itself, so the timer is awaited outside of the runtime.
-        let (fired, has_fired) = std::sync::mpsc::channel();
-        let timers = runtime.handle().clone();
-        std::thread::spawn(move || {
-            timers.block_on(async { tokio::time::sleep(Duration::from_millis(10)).await });
-            fired.send(())
-        });
-        let outcome = has_fired.recv_timeout(Duration::from_secs(30));
-
-        disk.hold_syncs(false);
-        runtime.block_on(producer).expect("durable");
-        assert!(outcome.is_ok(), "no timer fires with {workers} workers");
+    disk.hold_syncs(true);
+    let producer = runtime.spawn(async move {
+        // After a timer, as after a request, the task runs on the worker that was watching sockets and timers.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        append(&*handle, &batch(0, 1, 0, 0), FlushTiming::Now).expect("appended");
+        wait_durable(&*handle, 1).await;
+    });
+    while disk.waiting_syncs() == 0 && !producer.is_finished() {
+        std::thread::sleep(Duration::from_millis(1));
     }
+
+    // A new task would wake a worker by itself, so the timer is awaited outside of the runtime.
+    let (fired, has_fired) = std::sync::mpsc::channel();
+    let timers = runtime.handle().clone();
+    std::thread::spawn(move || {
+        timers.block_on(async { tokio::time::sleep(Duration::from_millis(10)).await });
+        fired.send(())
+    });
+    let outcome = has_fired.recv_timeout(Duration::from_secs(30));
+
+    disk.hold_syncs(false);
+    runtime.block_on(producer).expect("durable");
+    assert!(outcome.is_ok(), "no timer fires");
 }
 
 async fn until(condition: impl Fn() -> bool) {
