@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use lockgate_catalog::{Catalog, CatalogError};
+use lockgate_catalog::CatalogError;
 use lockgate_common::clock::Clock;
 use lockgate_common::listeners::PublishedListener;
 use rustls::pki_types::CertificateDer;
@@ -50,13 +50,13 @@ use thiserror::Error;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use self::users::new_password;
 pub use authority::{CERTIFICATE_LIFE, EARLIEST_CLOCK_SECONDS, IssuedCertificate};
 use authority::{ClusterAuthority, is_cluster_authority};
 use files::FileAccess;
 pub use lockgate_common::names::FIRST_USERS;
 pub use opening::{open_in_bucket, open_in_folder};
 use storage::TrustStorage;
+use users::new_password;
 
 const CLUSTER: &str = "public/cluster.json";
 const CA_BUNDLE: &str = "public/ca.pem";

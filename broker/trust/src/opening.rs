@@ -45,7 +45,7 @@ pub async fn open_in_bucket(
     open_storage(TrustStorage::bucket(bucket), names, clock).await
 }
 
-async fn open_storage(
+pub(super) async fn open_storage(
     storage: TrustStorage,
     names: &[String],
     clock: Arc<dyn Clock>,
@@ -104,7 +104,7 @@ async fn read_or_create_description(storage: &TrustStorage) -> Result<ClusterDes
 
 /// A random UUID as 22 characters, like Kafka's cluster ids. As in Kafka it never begins with a dash, which a command
 /// line would take for an option.
-fn new_cluster_id() -> String {
+pub(super) fn new_cluster_id() -> String {
     loop {
         let id = BASE64_URL_SAFE_NO_PAD.encode(Uuid::new_v4().as_bytes());
         if !id.starts_with('-') {
@@ -182,7 +182,7 @@ async fn create_authority(storage: &TrustStorage, cluster_id: &str, now_ms: i64)
 }
 
 /// The local names, this machine's host name, and `extra_names`, without names that a certificate cannot contain.
-fn certificate_names(extra_names: &[String]) -> BTreeSet<String> {
+pub(super) fn certificate_names(extra_names: &[String]) -> BTreeSet<String> {
     let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let names = local.into_iter().chain([hostname]).chain(extra_names.iter().cloned());

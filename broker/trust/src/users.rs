@@ -17,7 +17,7 @@ use super::files::FileAccess;
 use super::storage::TrustStorage;
 use super::{ClusterTrust, FIRST_USERS, TrustError, parse_json, to_json};
 
-const PASSWORD_CHARACTERS: usize = 32;
+pub(super) const PASSWORD_CHARACTERS: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredPassword {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::{io, thread};
 
-use lockgate_log::store::{StoreError, unknown};
+use lockgate_log::store::{PartitionStore, StoreError, unknown};
 
 use super::space::{WritePurpose, is_out_of_space};
 use super::{CLEAN_SHUTDOWN_FILE, LEADER_EPOCH_FILE, PartitionEntry, StoreContext};

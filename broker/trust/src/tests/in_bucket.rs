@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use lockgate_bucket::ClusterUrl;
+use lockgate_bucket::{Bucket, ClusterUrl};
 use lockgate_store_bucket::testing::{ConditionalWrites, TestStore};
 use object_store::memory::InMemory;
 use object_store::path::Path as Key;

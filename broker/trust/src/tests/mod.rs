@@ -8,10 +8,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::AtomicUsize;
 
 use lockgate_catalog::memory_log::MemoryCatalogLog;
+use lockgate_catalog::{Catalog, ScramCredential, ScramMechanism};
 use lockgate_common::clock::ManualClock;
+use lockgate_common::pem::certificate_text;
 use tempfile::TempDir;
 
 use super::files::TrustFolder;
+use super::opening::{certificate_names, new_cluster_id, open_storage};
+use super::users::{PASSWORD_CHARACTERS, read_or_create_user};
 use super::*;
 
 /// A time in 2026, when the certificates are valid.

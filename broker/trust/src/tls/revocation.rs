@@ -75,7 +75,7 @@ impl Revocations {
     /// authorities that it has signed, so the search starts again after each find.
     fn add_revoked_authorities(&mut self, mut candidates: Vec<ParsedCertificate<'_>>) {
         while let Some(index) = candidates.iter().position(|authority| self.contains(authority)) {
-            let ParsedCertificate(authority) = candidates.remove(index);
+            let ParsedCertificate { x509: authority } = candidates.remove(index);
             self.authorities.insert(comparable(authority.subject()));
         }
     }
@@ -143,7 +143,7 @@ fn parse_all<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<ParsedCertificat
 /// A root that is not in the file can revoke an authority that is in it.
 fn expected_list_issuers(authorities: &[ParsedCertificate<'_>]) -> HashSet<Name> {
     let mut expected_issuers = HashSet::new();
-    for ParsedCertificate(authority) in authorities {
+    for ParsedCertificate { x509: authority } in authorities {
         expected_issuers.insert(comparable(authority.subject()));
         expected_issuers.insert(comparable(authority.issuer()));
     }

@@ -12,7 +12,9 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
 use super::FaultDisk;
-use super::state::{DiskState, FileChange, FileContent, Insertion, NameChange, NodeContent, NodeId, SyncScope, check};
+use super::state::{
+    DiskState, FileChange, FileContent, Insertion, NameChange, NodeContent, NodeId, SyncScope, check_generation,
+};
 use crate::fs::{DataFile, FileSystem, Preallocation, ReadFile, ReadMode, Volume};
 
 /// The disk as a running machine sees it, until the next crash.
@@ -24,7 +26,7 @@ pub(super) struct BootedFs {
 impl BootedFs {
     pub(super) fn lock(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.disk.state.lock();
-        check(&state, self.generation)?;
+        check_generation(&state, self.generation)?;
         Ok(state)
     }
 
@@ -200,7 +202,7 @@ impl FaultFile {
     /// Runs `work` with the locked disk and this file's node. Fails after a crash.
     fn with<T>(&self, work: impl FnOnce(&mut DiskState, NodeId) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.disk.state.lock();
-        check(&state, self.generation)?;
+        check_generation(&state, self.generation)?;
         work(&mut state, self.node)
     }
 }

@@ -22,7 +22,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use self::handles::BootedFs;
-use self::state::{DiskState, NAME_SURVIVAL_RATES, NodeContent, ROOT, SyncScope, check, not_found};
+use self::state::{DiskState, NAME_SURVIVAL_RATES, NodeContent, ROOT, SyncScope, check_generation, not_found};
 use super::fs::FileSystem;
 
 thread_local! {
@@ -216,7 +216,7 @@ impl FaultDisk {
     /// Syncs one file or all. Waits while syncs are delayed. Only changes before the call become durable.
     fn sync(&self, generation: u64, scope: SyncScope) -> io::Result<()> {
         let mut guard = self.state.lock();
-        check(&guard, generation)?;
+        check_generation(&guard, generation)?;
         let pending_counts = guard.pending_counts(scope);
 
         guard.waiting_syncs += 1;
@@ -226,7 +226,7 @@ impl FaultDisk {
         guard.waiting_syncs -= 1;
 
         // The wait may have ended because of a crash.
-        check(&guard, generation)?;
+        check_generation(&guard, generation)?;
         guard.count_operation()?;
         guard.finish_sync(scope, pending_counts)
     }

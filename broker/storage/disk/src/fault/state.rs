@@ -7,8 +7,7 @@ use std::path::{Component, Path};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::SkippedSyncs;
-use crate::fs::Volume;
+use super::{ADMISSIONS, SkippedSyncs};
 
 pub(super) type NodeId = u64;
 pub(super) const ROOT: NodeId = 0;
@@ -85,9 +84,9 @@ pub(super) struct NameChange {
 
 /// A name in a folder.
 #[derive(Clone)]
-struct FolderEntry {
-    folder: NodeId,
-    name: String,
+pub(super) struct FolderEntry {
+    pub(super) folder: NodeId,
+    pub(super) name: String,
 }
 
 /// Gives `node` the name in `entry`.
@@ -372,7 +371,7 @@ impl DiskState {
 }
 
 /// Fails if there was a crash since a handle of this `generation` was opened.
-pub(super) fn check(state: &DiskState, generation: u64) -> io::Result<()> {
+pub(super) fn check_generation(state: &DiskState, generation: u64) -> io::Result<()> {
     if state.generation != generation {
         return Err(io::Error::other("the power was cut"));
     }
