@@ -112,7 +112,7 @@ impl TransactionCoordinator {
         );
         let result = self.decide(entry, latest, decision).await;
         if result.is_ok() {
-            self.timed_out.fetch_add(1, Ordering::Relaxed);
+            self.timed_out_count.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -167,11 +167,10 @@ impl TransactionCoordinator {
         idle_ms: i64,
     ) -> Result<bool, ResponseError> {
         let coordinator = Arc::clone(self);
-        self.run_detached(async move { coordinator.remove_now_if_idle(&entry, idle_ms).await }).await
+        self.run_detached(async move { coordinator.remove_if_idle_detached(&entry, idle_ms).await }).await
     }
 
-    /// The part of [`Self::remove_if_idle`] that runs in its own task, so that it finishes even if the caller is cancelled.
-    async fn remove_now_if_idle(
+    async fn remove_if_idle_detached(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
         idle_ms: i64,

@@ -81,8 +81,8 @@ impl TransactionCoordinator {
             return None;
         }
         if source == DecisionSource::Load {
-            // The loaded decision may so far exist only in temporary copies on other brokers. Wait until the object store has
-            // it too, or the loss of those copies would leave markers without their decision.
+            // The loaded decision may so far exist only in a journal. Wait until the bucket has it too, or the loss of the
+            // journal would leave markers without their decision.
             latest.durable = self.persist_after(entry, latest.durable.clone());
         }
         let transaction = latest.transaction.clone();

@@ -1,8 +1,7 @@
 //! The transaction coordinator's requests. Each finds its transactional id, changes the transaction under its lock and
 //! returns when the new state is durable.
 //!
-//! The lock guards the latest state, which is appended but may not be durable yet. A request releases the lock before it
-//! waits, so that the next state can share the flush.
+//! A request releases the lock before it waits, so that the next state can share the flush.
 //!
 //! The part of a request that changes the state is *detached*: it runs in its own task, and finishes even if the client disconnects.
 //!
@@ -62,8 +61,7 @@ pub struct TransactionCoordinator {
     pub(super) runtime: CoordinatorRuntime<TransactionHandle>,
     pub(super) markers: Arc<dyn MarkerWriter>,
     pub(super) producer_ids: Arc<dyn ProducerIdGenerator>,
-    /// The number of transactions that were aborted by their timeout.
-    pub(super) timed_out: AtomicUsize,
+    pub(super) timed_out_count: AtomicUsize,
     /// Notified when a transactional id is created or loaded. The periodic check for timeouts starts only then.
     pub(super) id_added: tokio::sync::Notify,
     /// Matches the patterns of listings.
@@ -93,7 +91,7 @@ impl TransactionCoordinator {
             runtime: CoordinatorRuntime::new(log, ResourceType::TransactionalId, MAX_TRANSACTIONAL_IDS),
             markers,
             producer_ids,
-            timed_out: AtomicUsize::new(0),
+            timed_out_count: AtomicUsize::new(0),
             id_added: tokio::sync::Notify::new(),
             patterns: WorkQueue::default(),
             memory: Arc::default(),
@@ -120,13 +118,13 @@ impl TransactionCoordinator {
         let requester = requester.clone();
         self.run_detached(async move {
             let entry = coordinator.find_or_create(&id, timeout_ms, requester).await?;
-            coordinator.init_now(entry, timeout_ms, current).await
+            coordinator.init_detached(entry, timeout_ms, current).await
         })
         .await
     }
 
-    /// The detached part of [`Self::init_producer_id`]. If a transaction is open, it aborts that and starts over.
-    async fn init_now(
+    /// If a transaction is open, this aborts it and starts over.
+    async fn init_detached(
         self: &Arc<Self>,
         entry: Arc<TransactionEntry>,
         timeout_ms: i32,
@@ -183,11 +181,11 @@ impl TransactionCoordinator {
         }
 
         let coordinator = Arc::clone(self);
-        self.run_detached(async move { coordinator.add_now(&entry, producer, &partitions, client_version).await }).await
+        self.run_detached(async move { coordinator.add_detached(&entry, producer, &partitions, client_version).await })
+            .await
     }
 
-    /// The detached part of [`Self::add_partitions`].
-    async fn add_now(
+    async fn add_detached(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
         producer: ProducerIdAndEpoch,
@@ -263,11 +261,10 @@ impl TransactionCoordinator {
     ) -> Result<ProducerIdAndEpoch, ResponseError> {
         let entry = self.find(id)?;
         let coordinator = Arc::clone(self);
-        self.run_detached(async move { coordinator.end_now(&entry, producer, commit, client_version).await }).await
+        self.run_detached(async move { coordinator.end_detached(&entry, producer, commit, client_version).await }).await
     }
 
-    /// The detached part of [`Self::end_transaction`].
-    async fn end_now(
+    async fn end_detached(
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
         producer: ProducerIdAndEpoch,
@@ -497,7 +494,7 @@ impl TransactionCoordinator {
 
     /// Number of transactions that were aborted by their timeout since the start.
     pub fn timed_out_count(&self) -> usize {
-        self.timed_out.load(Ordering::Relaxed)
+        self.timed_out_count.load(Ordering::Relaxed)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Checkpoints, trims and the clean close of a partition.
 //!
 //! The *checkpoint* is the position in the `state` file up to which the log is known to be durable. Recovery scans from
-//! there. The same file has the log start offset, and the *state entries* that the layer above stores, such as its
+//! there. The same file has the log start offset, and the state entries that the layer above stores, such as its
 //! producers' state. A *trim* advances the log start offset, and deletes the segments below it.
 //!
 //! Each update of that file moves the checkpoint to the [synced end](crate::partition).
@@ -175,9 +175,9 @@ impl LocalPartition {
             }
 
             self.sync_folder()?;
-            // The files are durable now, so the segments can drop their indexes from memory.
+            // The index files are durable now.
             for segment in &indexed_segments {
-                segment.index_is_written();
+                segment.drop_index_from_memory();
             }
         }
         Ok(())
@@ -186,8 +186,7 @@ impl LocalPartition {
     /// Stores the state entries, which reflect the records below `end`, with a new checkpoint. Entries without a value
     /// are dropped.
     pub(super) fn checkpoint_blocking(&self, end: Offset, mut entries: Vec<StateEntry>) -> Result<(), StoreError> {
-        // The ballast is a file that is shortened to free space on a full volume. Checkpoints happen regularly, so they
-        // also refill it.
+        // Checkpoints happen regularly, so they also refill the ballast.
         self.shared.space.refill_ballast();
 
         entries.retain(|entry| !entry.value.is_empty());

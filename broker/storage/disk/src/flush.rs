@@ -99,15 +99,14 @@ pub(super) struct PartitionFlush {
 #[derive(Default)]
 struct FlushQueue {
     /// The partitions that the next round flushes.
-    dirty: Vec<Arc<LocalPartition>>,
+    partitions: Vec<Arc<LocalPartition>>,
     /// Partitions with closed segments that need index files and a new checkpoint.
     checkpoints: Vec<Arc<LocalPartition>>,
     /// When the next round should start. `None` if none is scheduled.
     due: Option<Instant>,
     /// Decides whether a due round waits a little for more producers.
     batching: FlushBatching,
-    /// A round is running.
-    flushing: bool,
+    is_round_running: bool,
     stopped: bool,
 }
 
@@ -121,7 +120,7 @@ enum RoundStart {
 
 impl FlushQueue {
     fn next_start(&self) -> RoundStart {
-        if self.flushing {
+        if self.is_round_running {
             return RoundStart::Unknown;
         }
         let Some(due) = self.due else { return RoundStart::Unknown };
@@ -139,7 +138,7 @@ impl FlushQueue {
 
     fn begin_round(&mut self) {
         self.due = None;
-        self.flushing = true;
+        self.is_round_running = true;
         self.batching.begin_round();
     }
 }
@@ -148,16 +147,14 @@ impl FlushQueue {
 #[derive(Default)]
 pub(super) struct Flusher {
     queue: Mutex<FlushQueue>,
-    /// Wakes the flusher thread.
-    wake: Condvar,
-    /// Wakes the checkpoint thread.
+    wake_flusher: Condvar,
     wake_checkpoints: Condvar,
     /// The threads that help in rounds with more than one partition.
     pub(super) workers: FlushWorkers<PartitionFlush>,
     pub(super) times: FlushTimes,
     /// Whether a sync of the whole volume has ever failed. Later ones succeed although a file may still lack its bytes.
     has_volume_sync_failed: AtomicBool,
-    /// The observer, which is called with the duration of each round.
+    /// Called with the duration of each round.
     observer: OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
 
@@ -181,7 +178,7 @@ impl Flusher {
         }
 
         if newly_queued {
-            queue.dirty.push(partition.clone());
+            queue.partitions.push(partition.clone());
         }
         if let Some(due) = due {
             self.set_due(&mut queue, due);
@@ -192,8 +189,8 @@ impl Flusher {
     fn set_due(&self, queue: &mut FlushQueue, due: Instant) {
         if queue.due.is_none_or(|scheduled| due < scheduled) {
             queue.due = Some(due);
-            if !queue.flushing {
-                self.wake.notify_one();
+            if !queue.is_round_running {
+                self.wake_flusher.notify_one();
             }
         }
     }
@@ -209,8 +206,8 @@ impl Flusher {
 
         // The flusher thread may be delaying the due round for more producers. The last of them ends that wait.
         let expects_more_producers = queue.batching.wait_deadline(now).is_some();
-        if !queue.flushing && !expects_more_producers {
-            self.wake.notify_one();
+        if !queue.is_round_running && !expects_more_producers {
+            self.wake_flusher.notify_one();
         }
     }
 
@@ -222,15 +219,15 @@ impl Flusher {
 
         // A partition sets its `pending_request` before it calls `request`, so the queue can be empty while another thread
         // is between these two steps. An inline round would miss that partition, so the flusher thread takes this case.
-        let has_few_partitions = (1..=MAX_INLINE_PARTITIONS).contains(&queue.dirty.len());
-        let is_idle = !queue.flushing && !queue.stopped;
+        let has_few_partitions = (1..=MAX_INLINE_PARTITIONS).contains(&queue.partitions.len());
+        let is_idle = !queue.is_round_running && !queue.stopped;
         let runs_inline = is_idle && has_few_partitions && self.can_flush_inline();
         if !runs_inline {
             self.set_due_now(&mut queue);
             return;
         }
 
-        let partitions = std::mem::take(&mut queue.dirty);
+        let partitions = std::mem::take(&mut queue.partitions);
         queue.begin_round();
         drop(queue);
         shared.worker_calls.call(|| self.run_round(shared, &partitions));
@@ -272,10 +269,10 @@ impl Flusher {
         let average_unless_fast = if self.times.is_disk_fast() { None } else { Some(self.times.average()) };
 
         let mut queue = self.queue.lock();
-        queue.flushing = false;
+        queue.is_round_running = false;
         queue.batching.end_round(Instant::now(), average_unless_fast);
         if queue.due.is_some() || queue.stopped {
-            self.wake.notify_one();
+            self.wake_flusher.notify_one();
         }
     }
 
@@ -283,9 +280,9 @@ impl Flusher {
     pub(super) fn stop(&self) {
         let mut queue = self.queue.lock();
         queue.stopped = true;
-        let unflushed_partitions = std::mem::take(&mut queue.dirty);
+        let unflushed_partitions = std::mem::take(&mut queue.partitions);
         queue.checkpoints.clear();
-        self.wake.notify_all();
+        self.wake_flusher.notify_all();
         self.wake_checkpoints.notify_all();
         drop(queue);
 
@@ -306,7 +303,7 @@ impl Flusher {
         let mut partitions = Vec::new();
         while let Some(mut queue) = self.next_round() {
             queue.begin_round();
-            std::mem::swap(&mut queue.dirty, &mut partitions);
+            std::mem::swap(&mut queue.partitions, &mut partitions);
             drop(queue);
 
             self.run_round(shared, &partitions);
@@ -322,9 +319,9 @@ impl Flusher {
             match queue.next_start() {
                 RoundStart::Now => return Some(queue),
                 RoundStart::NotBefore(time) => {
-                    self.wake.wait_until(&mut queue, time);
+                    self.wake_flusher.wait_until(&mut queue, time);
                 }
-                RoundStart::Unknown => self.wake.wait(&mut queue),
+                RoundStart::Unknown => self.wake_flusher.wait(&mut queue),
             }
         }
         None
@@ -364,7 +361,7 @@ impl Flusher {
                 // The kernel reports an error only once, and it may concern any file. So all partitions with unflushed
                 // bytes fail.
                 let reason = format!("flushing the data volume failed: {error}");
-                let queued_partitions = self.queue.lock().dirty.clone();
+                let queued_partitions = self.queue.lock().partitions.clone();
                 for partition in round_partitions.iter().chain(&queued_partitions) {
                     partition.fail(&reason);
                 }
@@ -386,8 +383,7 @@ impl Flusher {
 
     /// Advances a partition's durable end after its files were synced.
     fn finish_flush(&self, PartitionFlush { partition, work }: &PartitionFlush) {
-        let flushed_end = work.end;
-        partition.finish_flush(flushed_end);
+        partition.finish_flush(work.end);
         if let Some(logged_file) = &work.logged {
             // This file was synced too, so the write-ahead log no longer has to keep a copy of its bytes.
             partition.release_logged(logged_file);

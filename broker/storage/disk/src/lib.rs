@@ -164,7 +164,7 @@ struct StoreContext {
 struct PartitionEntry {
     /// This lock is held while the partition's files are changed, except by appends. Old and new handles share it.
     structure: Mutex<()>,
-    opened: AppendLock<LastOpening>,
+    last_opening: AppendLock<LastOpening>,
 }
 
 /// The result of the latest attempt to open a partition.
@@ -461,7 +461,7 @@ impl Store for LocalStore {
         let entries = Vec::from_iter(self.table.lock().iter().map(|(id, entry)| (*id, entry.clone())));
         let mut all_missing = Vec::new();
         for (id, entry) in entries {
-            let missing = entry.opened.lock().missing.clone();
+            let missing = entry.last_opening.lock().missing.clone();
             all_missing.extend(missing.into_iter().map(|offsets| MissingOffsets { id, offsets }));
         }
         all_missing.sort_unstable_by_key(|missing| (missing.id, missing.offsets.start));
@@ -499,7 +499,7 @@ impl Drop for LocalStore {
     fn drop(&mut self) {
         self.stop_threads();
         for entry in self.table.lock().values() {
-            if let Some(handle) = entry.opened.lock().handle.take() {
+            if let Some(handle) = entry.last_opening.lock().handle.take() {
                 handle.fail("the store is closed");
             }
         }

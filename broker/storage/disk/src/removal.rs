@@ -29,7 +29,7 @@ pub(super) fn move_to_strays(
 ) -> Result<PathBuf, StoreError> {
     // A replay of the write-ahead log would not find the moved folder. So first sync the bytes that are durable only in
     // that log.
-    let handle = entry.opened.lock().handle.clone();
+    let handle = entry.last_opening.lock().handle.clone();
     if let Some(handle) = &handle {
         handle.sync_logged();
     }

@@ -40,7 +40,6 @@ impl LocalPartition {
         bytes: u64,
         batches: Batches,
     ) -> Result<(), StoreError> {
-        // This lock excludes all other changes of the partition's files, except appends.
         let _structure = self.entry.structure.lock();
         self.check_usable()?;
         let old_segments = self.segments_spanning(&offsets)?;
@@ -122,8 +121,8 @@ impl LocalPartition {
 
             let segment =
                 LocalSegment::closed(self.folder(), end, replacement.len, Arc::new(replacement.index.clone()));
-            // The index files are written, so the segment can drop its index from memory.
-            segment.index_is_written();
+            // The index files are written already.
+            segment.drop_index_from_memory();
             segments.push(segment);
         }
 

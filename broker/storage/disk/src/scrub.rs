@@ -334,7 +334,7 @@ fn is_next_round_due(last_round: &ScrubRound, now_ms: i64) -> bool {
 /// Closed segments of a partition; none if it is not open.
 fn closed_segments(table: &PartitionTable, id: PartitionId) -> Vec<Arc<LocalSegment>> {
     let entry = table.lock().get(&id).cloned();
-    let handle = entry.and_then(|entry| entry.opened.lock().handle.clone());
+    let handle = entry.and_then(|entry| entry.last_opening.lock().handle.clone());
     handle.map(|handle| handle.view.read().closed.clone()).unwrap_or_default()
 }
 
@@ -342,7 +342,7 @@ fn closed_segments(table: &PartitionTable, id: PartitionId) -> Vec<Arc<LocalSegm
 /// result is true for it.
 fn is_stored(table: &PartitionTable, damage: &DamagedSegment) -> bool {
     let Some(entry) = table.lock().get(&damage.id).cloned() else { return false };
-    let Some(handle) = entry.opened.lock().handle.clone() else { return true };
+    let Some(handle) = entry.last_opening.lock().handle.clone() else { return true };
     let view = handle.view.read();
     view.closed
         .iter()

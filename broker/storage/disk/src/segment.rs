@@ -167,8 +167,8 @@ impl LocalSegment {
         self.memory.lock().clone()
     }
 
-    /// Drops the index from memory, now that its files are durable.
-    pub(super) fn index_is_written(&self) {
+    /// The index files have to be durable.
+    pub(super) fn drop_index_from_memory(&self) {
         self.memory.lock().take();
     }
 

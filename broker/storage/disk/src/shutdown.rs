@@ -10,8 +10,8 @@ use super::{CLEAN_SHUTDOWN_FILE, LEADER_EPOCH_FILE, PartitionEntry, StoreContext
 
 /// Closes all open partitions concurrently. Returns the first reason why the shutdown is not clean, if there is one.
 pub(super) async fn close_partitions(entries: &[Arc<PartitionEntry>]) -> Result<(), StoreError> {
-    let handles: Vec<_> = entries.iter().filter_map(|entry| entry.opened.lock().handle.clone()).collect();
-    let has_broken_partition = entries.iter().any(|entry| entry.opened.lock().is_broken());
+    let handles: Vec<_> = entries.iter().filter_map(|entry| entry.last_opening.lock().handle.clone()).collect();
+    let has_broken_partition = entries.iter().any(|entry| entry.last_opening.lock().is_broken());
 
     let open_handles = handles.iter().filter(|handle| !handle.is_closed());
     let close_results = futures_util::future::join_all(open_handles.map(|handle| handle.close())).await;

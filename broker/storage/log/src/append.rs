@@ -136,7 +136,6 @@ impl Partition {
         {
             body = compressed;
             header.attributes = header.attributes.with_codec(Codec::Zstd);
-            // Sealing updates the header's length and CRC.
             header.seal(&body);
         }
 
@@ -163,8 +162,7 @@ impl Partition {
         Ok(Some(append_info(&handle, &header, FlushTiming::Now)))
     }
 
-    /// Waits until object storage has the records below the high watermark. Until then, some may be durable only as
-    /// copies on other brokers.
+    /// Waits until the bucket has the records below the high watermark. Until then, some may be only in a journal.
     pub async fn persist(&self) -> Result<(), LogError> {
         Ok(self.handle()?.store.persist().await?)
     }
@@ -181,14 +179,12 @@ impl Partition {
         header.producer_id = producer_id;
         header.producer_epoch = producer_epoch;
         header.attributes = header.attributes.with_transactional();
-        // This updates the header's CRC.
         header.seal(&body);
 
         let context = ProducerContext { guard, earlier: EarlierBatches::Completed };
         self.append_broker_batch(&handle, header, &body, context)
     }
 
-    /// Appends a batch that the broker has built.
     fn append_broker_batch(
         &self,
         handle: &Arc<PartitionHandle>,
@@ -215,7 +211,7 @@ impl Partition {
                 header.base_offset = handle.bounds().high_watermark - 1;
                 return Ok(append_info(&handle, &header, FlushTiming::Soon));
             }
-            // `Sealed` means that not even the mirror may append. The coordinator retries: the partition may become writable.
+            // The coordinator retries: the partition may become writable.
             WriteMode::Mirrored { .. } | WriteMode::Sealed { .. } => return Err(LogError::NotLeader),
         }
 
@@ -319,8 +315,7 @@ impl Partition {
         let transaction_start = update.as_ref().and_then(|update| update.begun_transaction);
         if let Some(first_offset) = transaction_start {
             handle.transactions.lock().begin(header.producer_id, first_offset);
-            // The flag tells readers that a transaction may be open.
-            handle.has_unstable.store(true, Ordering::Release);
+            handle.may_have_unstable_transaction.store(true, Ordering::Release);
         }
 
         // The entries are built on demand, because only some stores write them together with the batch.
@@ -373,8 +368,7 @@ impl Partition {
             parts: [&header_bytes, records],
             delta: &all_state_changes,
         };
-        // `store_error` also marks the handle as failed, unless the store has merely refused the batch.
-        handle.store.append(batch, flush).map_err(|error| self.store_error(handle, error))?;
+        handle.store.append(batch, flush).map_err(|error| self.handle_write_error(handle, error))?;
 
         self.traffic.count_write(header_bytes.len() + records.len());
         tail.next_offset = header.last_offset() + 1;

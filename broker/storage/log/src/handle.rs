@@ -76,8 +76,8 @@ pub(super) struct PartitionHandle {
     pub(super) tail: AppendLock<LogTail>,
     /// A task that needs both locks takes `tail` first, and then this one.
     pub(super) transactions: Mutex<PartitionTransactions>,
-    /// Whether a transaction may be [unstable](crate::transactions). Only then do readers lock `transactions`.
-    pub(super) has_unstable: AtomicBool,
+    /// Readers lock `transactions` only while this is set.
+    pub(super) may_have_unstable_transaction: AtomicBool,
 }
 
 /// The state at the end of the log, which each append checks and updates.
@@ -192,10 +192,10 @@ impl PartitionHandle {
         let (tail, mut transactions) = rebuild_state(&*partition_store, &loaded_log, location, now_ms).await?;
         // All of a log that has just been opened is durable.
         let high_watermark = loaded_log.end;
-        let has_unstable = transactions.first_unstable(high_watermark).is_some();
+        let may_have_unstable_transaction = transactions.first_unstable(high_watermark).is_some();
         Ok(Self {
             transactions: Mutex::new(transactions),
-            has_unstable: AtomicBool::new(has_unstable),
+            may_have_unstable_transaction: AtomicBool::new(may_have_unstable_transaction),
             durable: partition_store.durable_end(),
             store: partition_store,
             leader_epoch: loaded_log.leader_epoch,
@@ -244,9 +244,9 @@ impl PartitionHandle {
         durable.end
     }
 
-    /// Returns the last stable offset. Clears `has_unstable` if no transaction holds that offset back any more.
+    /// Returns the last stable offset. Clears `may_have_unstable_transaction` if no transaction holds that offset back any more.
     fn last_stable(&self, high_watermark: Offset) -> Offset {
-        if !self.has_unstable.load(Ordering::Acquire) {
+        if !self.may_have_unstable_transaction.load(Ordering::Acquire) {
             return high_watermark;
         }
 
@@ -254,7 +254,7 @@ impl PartitionHandle {
         match transactions.first_unstable(high_watermark) {
             Some(first_offset) => first_offset.min(high_watermark),
             None => {
-                self.has_unstable.store(false, Ordering::Release);
+                self.may_have_unstable_transaction.store(false, Ordering::Release);
                 high_watermark
             }
         }

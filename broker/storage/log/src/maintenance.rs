@@ -200,7 +200,7 @@ impl Partition {
     }
 
     fn is_checkpoint_due(&self, handle: &PartitionHandle, maintenance: &MaintenanceState) -> bool {
-        let log_end_at_checkpoint = maintenance.checkpointed;
+        let log_end_at_checkpoint = maintenance.checkpoint_end;
         let has_new_batches = handle.bounds().log_end > log_end_at_checkpoint;
 
         let active_segment_start_at_checkpoint = maintenance.segment_start;
@@ -209,7 +209,7 @@ impl Partition {
             segments.last().is_some_and(|active| active.offsets.start > active_segment_start_at_checkpoint);
 
         // The difference is absolute, so that a clock that was set back does not stop checkpoints.
-        let is_overdue = self.clock.now_ms().abs_diff(maintenance.checkpointed_at) >= CHECKPOINT_MS;
+        let is_overdue = self.clock.now_ms().abs_diff(maintenance.checkpoint_time_ms) >= CHECKPOINT_MS;
         has_new_batches && (has_new_segment || is_overdue)
     }
 

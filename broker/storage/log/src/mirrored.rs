@@ -122,7 +122,7 @@ impl Partition {
         handle.wait_until_durable(end).await?;
 
         let _append_lock = handle.tail.lock();
-        handle.store.roll().map_err(|error| self.store_error(handle, error))
+        handle.store.roll().map_err(|error| self.handle_write_error(handle, error))
     }
 
     /// Moves the log start of a mirrored partition to `start`, at most to the high watermark, and returns the new one. Unlike

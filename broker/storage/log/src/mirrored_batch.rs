@@ -1,7 +1,7 @@
 //! Turns a batch of another cluster into the one that is stored here: a pure function of its bytes and the wanted offsets.
 //!
 //! Unlike a client's batch, it may have been compacted. So it may have fewer records than offsets, or no records. Its base
-//! timestamp may also be a [delete horizon](crate::compact).
+//! timestamp may also be a delete horizon.
 //!
 //! A batch is *cut* if only some of its offsets are wanted.
 

@@ -112,9 +112,8 @@ fn phase_after_open_error(id: PartitionId, error: &StoreError) -> PartitionPhase
 #[derive(Debug, Default)]
 pub(super) struct MaintenanceState {
     /// The log end at the last checkpoint. The stored state covers all batches below this offset.
-    pub(super) checkpointed: Offset,
-    /// Time of the last checkpoint on the broker's clock (ms).
-    pub(super) checkpointed_at: i64,
+    pub(super) checkpoint_end: Offset,
+    pub(super) checkpoint_time_ms: i64,
     /// The first offset of the segment that was active at the last checkpoint.
     pub(super) segment_start: Offset,
     pub(super) reopen: ReopenBackoff,
@@ -171,7 +170,7 @@ impl Partition {
         failure_signal: Arc<Notify>,
     ) -> Self {
         let open_result = PartitionHandle::open(&*store, location.as_ref(), id, &config, clock.now_ms()).await;
-        let maintenance = MaintenanceState { checkpointed_at: clock.now_ms(), ..MaintenanceState::default() };
+        let maintenance = MaintenanceState { checkpoint_time_ms: clock.now_ms(), ..MaintenanceState::default() };
         let phase = match open_result {
             Ok(handle) => PartitionPhase::Open(Arc::new(handle)),
             Err(error) => phase_after_open_error(id, &error),
@@ -254,7 +253,7 @@ impl Partition {
     }
 
     /// Converts the store's error for a write. Unless the store has merely refused it, this marks the handle as failed.
-    pub(super) fn store_error(&self, handle: &Arc<PartitionHandle>, error: StoreError) -> LogError {
+    pub(super) fn handle_write_error(&self, handle: &Arc<PartitionHandle>, error: StoreError) -> LogError {
         match error {
             StoreError::Rejected(_) | StoreError::Full(_) => LogError::Store(error),
             StoreError::Unknown(_) | StoreError::NotOwner(_) | StoreError::NotFound | StoreError::Corrupt(_) => {
@@ -418,10 +417,10 @@ impl Partition {
         // duplicates.
         handle.store.flush();
         handle.wait_until_durable(end).await?;
-        handle.store.checkpoint(end, state).await.map_err(|error| self.store_error(&handle, error))?;
+        handle.store.checkpoint(end, state).await.map_err(|error| self.handle_write_error(&handle, error))?;
 
-        maintenance.checkpointed = end;
-        maintenance.checkpointed_at = self.clock.now_ms();
+        maintenance.checkpoint_end = end;
+        maintenance.checkpoint_time_ms = self.clock.now_ms();
         maintenance.segment_start = handle.store.segments().last().map_or(end, |segment| segment.offsets.start);
         Ok(())
     }

@@ -82,7 +82,7 @@ impl Partition {
             match handle.store.roll() {
                 // On a full volume, the trim closes the segment, because only a trim may use emergency space for that.
                 Ok(()) | Err(StoreError::Full(_)) => {}
-                Err(error) => return Err(self.store_error(&handle, error)),
+                Err(error) => return Err(self.handle_write_error(&handle, error)),
             }
         }
 
@@ -103,7 +103,7 @@ impl Partition {
         }
 
         // Deleted batches cannot be replayed, so the producer state that was made from them is stored first.
-        let log_end_at_checkpoint = maintenance.checkpointed;
+        let log_end_at_checkpoint = maintenance.checkpoint_end;
         if new_start > log_end_at_checkpoint {
             self.checkpoint_before_trim(maintenance, handle).await?;
         }
@@ -112,7 +112,7 @@ impl Partition {
         handle.pending_log_start.store(new_start, Ordering::Release);
         if let Err(error) = handle.store.trim(new_start).await {
             handle.pending_log_start.store(old_start, Ordering::Release);
-            return Err(self.store_error(handle, error));
+            return Err(self.handle_write_error(handle, error));
         }
 
         debug_assert!(new_start <= handle.durable.borrow().end, "the log start does not pass the high watermark");

@@ -53,7 +53,7 @@ impl CompactedTopic {
 
     /// Leaves only the reserve free, after the checkpoint has been stored.
     async fn fill_volume(&self) {
-        let handle = self.store.entry(self.partition.id()).opened.lock().handle.clone().unwrap();
+        let handle = self.store.entry(self.partition.id()).last_opening.lock().handle.clone().unwrap();
         handle.wait_synced(self.partition.bounds().log_end).await.unwrap();
         handle.advance_checkpoint().unwrap();
         self.disk.leave_free(RESERVE_BYTES);

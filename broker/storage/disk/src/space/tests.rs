@@ -215,7 +215,7 @@ async fn failed_partition_is_reopened_on_a_full_volume() {
     let store = on_disk(&disk, 0);
     let (id, (handle, first)) = created(&store, 1 << 30).await;
     fill(&*handle, 0..2).await;
-    store.entry(id).opened.lock().handle.as_ref().unwrap().fail("a flush has failed");
+    store.entry(id).last_opening.lock().handle.as_ref().unwrap().fail("a flush has failed");
     disk.leave_free(0);
 
     let (_, loaded) = store.open(id, options(1 << 30)).await.unwrap();

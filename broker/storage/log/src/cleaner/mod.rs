@@ -199,7 +199,7 @@ impl Partition {
             handle.empty_batches_end.fetch_max(offsets.end, Ordering::AcqRel);
             let batches = Box::new(CleanedBatches::new(slices, Arc::clone(rules), transaction_metadata));
             let replacement = handle.store.replace_sized(offsets, kept_bytes, batches);
-            replacement.await.map_err(|error| self.store_error(handle, error))?;
+            replacement.await.map_err(|error| self.handle_write_error(handle, error))?;
         }
         Ok(CleanedGroup { metadata_at_end, skipped_bytes: None })
     }

@@ -27,7 +27,7 @@ impl Partition {
 
     fn roll_for_compaction(&self, handle: &Arc<PartitionHandle>) -> Result<(), LogError> {
         let _append_lock = handle.tail.lock();
-        handle.store.roll().map_err(|error| self.store_error(handle, error))
+        handle.store.roll().map_err(|error| self.handle_write_error(handle, error))
     }
 
     /// Closes the active segment when `max.compaction.lag.ms` requires its compaction.
