@@ -54,7 +54,6 @@ impl CgroupMemory {
     }
 }
 
-/// Reads a file that contains a single number.
 fn read_number(folder: &Path, file: &str) -> Option<u64> {
     let text = fs::read_to_string(folder.join(file)).ok()?;
     text.trim().parse().ok()

@@ -146,7 +146,6 @@ impl ClusterAuthority {
         (from, until)
     }
 
-    /// The id of the authority's cluster.
     pub(super) fn cluster_id(&self) -> Option<String> {
         let (_, parsed) = X509Certificate::from_der(self.certificate()).ok()?;
         common_name(parsed.subject())?.strip_prefix(NAME).map(str::to_owned)

@@ -12,7 +12,6 @@ use lockgate_common::text;
 
 use super::TrustError;
 
-/// The suffix of temporary files.
 const TEMPORARY: &str = ".tmp";
 /// The permission bits for users who are neither the owner nor in the group.
 const OTHERS_BITS: u32 = 0o007;
@@ -39,7 +38,6 @@ impl FileAccess {
     }
 }
 
-/// The folder with the trust files.
 #[derive(Debug)]
 pub(super) struct TrustFolder {
     root: PathBuf,

@@ -138,7 +138,6 @@ impl ClusterTrust {
         self.storage.path(CLIENT_PROPERTIES)
     }
 
-    /// Creates a server certificate for this broker's listeners.
     pub fn issue_server_certificate(&self) -> Result<IssuedCertificate, TrustError> {
         Ok(self.authority.load().issue_server_certificate(&self.names, self.clock.now_ms())?)
     }

@@ -30,7 +30,6 @@ impl TrustBucket {
         Self { bucket, created: AtomicBool::new(false) }
     }
 
-    /// Whether this process has created any object.
     pub(super) fn created(&self) -> bool {
         self.created.load(Ordering::Relaxed)
     }

@@ -125,7 +125,6 @@ async fn read_or_create_authority(
     parse_signing_authority(storage, &pem)
 }
 
-/// Parses the text of `private/ca.pem`, and returns the authority that signs now.
 pub(super) fn parse_signing_authority(storage: &TrustStorage, text: &str) -> Result<ClusterAuthority, TrustError> {
     AuthorityFile::read(text).signing(&storage.place(AUTHORITY))
 }

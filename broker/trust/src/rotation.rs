@@ -45,7 +45,6 @@ const SIGNED_BY_PKI: &str = "your PKI has signed the current CA, and clients tha
      self-signed one: have the output of `lockgate cluster rotate-ca request` signed, and pass it with --certificate \
      (Ansible: broker_rotation_chain), or leave the PKI with --self-signed (Ansible: broker_rotation_self_signed=true)";
 
-/// The state of a rotation.
 struct AuthorityRotation {
     stage: AuthorityStage,
     /// The time of the last begin or switch (milliseconds since 1970).

@@ -170,7 +170,6 @@ fn check_link(
     ))
 }
 
-/// Checks that the last certificate of the chain is self-signed.
 fn check_root(
     last: &ParsedCertificate<'_>,
     path: &[ParsedCertificate<'_>],

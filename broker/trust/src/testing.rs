@@ -20,7 +20,6 @@ impl Default for CompanyPki {
 }
 
 impl CompanyPki {
-    /// Creates the PKI, with a change to the intermediate certificate.
     pub fn with(change: impl FnOnce(&mut CertificateParams)) -> Self {
         let root_key = KeyPair::generate().expect("a key");
         let key = KeyPair::generate().expect("a key");

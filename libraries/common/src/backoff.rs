@@ -14,7 +14,6 @@ impl<const FIRST_MS: u64, const LONGEST_MS: u64> Backoff<FIRST_MS, LONGEST_MS> {
     pub const FIRST: Duration = Duration::from_millis(FIRST_MS);
     pub const LONGEST: Duration = Duration::from_millis(LONGEST_MS);
 
-    /// Counts a failure, and returns the pause after it.
     pub fn next_delay(&mut self) -> Duration {
         let delay = Self::FIRST.saturating_mul(2u32.saturating_pow(self.failures));
         self.failures = self.failures.saturating_add(1);

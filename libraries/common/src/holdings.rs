@@ -53,7 +53,6 @@ impl SharedLimit {
         (self.0 / LITTLE_DIVISOR).max(LEAST_LITTLE)
     }
 
-    /// Whether a principal that holds `amount` is a small holder.
     fn is_small(self, amount: u64) -> bool {
         amount <= self.little()
     }

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 /// The name of a broker's listener, unless its config has another.
 pub const DEFAULT_LISTENER_NAME: &str = "clients";
-/// The name of the listener for health checks and metrics.
 pub const HTTP_LISTENER_NAME: &str = "http";
 const SASL_SSL: &str = "SASL_SSL";
 
@@ -92,7 +91,6 @@ impl ListenerTrust {
 }
 
 impl PublishedListener {
-    /// A listener with the default settings.
     pub fn with_defaults(addresses: &[String]) -> Self {
         Self {
             name: DEFAULT_LISTENER_NAME.to_owned(),

@@ -27,7 +27,6 @@ pub fn is_mirror_principal(principal: &str) -> bool {
 /// The media type of the schema registry's REST API.
 pub const REGISTRY_MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
-/// Why a topic name is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InvalidTopicName {
     #[error("a topic name must not be empty")]

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-/// A password or private key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 

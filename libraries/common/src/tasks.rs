@@ -37,7 +37,6 @@ pub fn essential<F: Future>(name: &'static str, task: F) -> impl Future<Output =
     poll_fn(move |context| run_essential(name, || task.as_mut().poll(context)))
 }
 
-/// Runs the work of an essential thread.
 pub fn run_essential<T>(name: &'static str, work: impl FnOnce() -> T) -> T {
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
         panic_in_test(name);

@@ -7,7 +7,6 @@
 //! closures, because records are also read from a decompressor. A reader fails with the error of `next_byte`, or with that
 //! of `overflow` if the varint has more bytes or bits than its type.
 
-/// The bits of a byte that belong to the number.
 const VALUE_BITS: u8 = 0x7f;
 /// The bit that is set in every byte except the last.
 const CONTINUATION_BIT: u8 = 0x80;
@@ -72,7 +71,6 @@ pub fn take_i64(rest: &mut &[u8]) -> Option<i64> {
     read_i64(|| rest.split_off_first().copied().ok_or(()), || ()).ok()
 }
 
-/// Writes an unsigned varint.
 #[inline]
 pub fn write_unsigned(mut value: u64, mut put_byte: impl FnMut(u8)) {
     while value > u64::from(VALUE_BITS) {

@@ -71,7 +71,6 @@ pub struct TransactionCoordinator {
     memory_logged_at: parking_lot::Mutex<Option<Instant>>,
 }
 
-/// The outcome of one attempt to initialize a producer.
 enum InitOutcome {
     Initialized(ProducerIdAndEpoch),
     AbortedOpenTransaction,

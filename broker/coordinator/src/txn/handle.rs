@@ -40,7 +40,6 @@ pub(super) struct LatestTransaction {
     pub(super) transaction: Transaction,
     /// Deadline of an open transaction. Monotonic, since the wall clock can be changed.
     pub(super) times_out_at: Instant,
-    /// Resolves when `transaction` is durable.
     pub(super) durable: DurableFuture,
     /// Whether the transaction includes a topic whose writes wait for the bucket, and not just for a journal. Its own states
     /// then wait for the bucket too.

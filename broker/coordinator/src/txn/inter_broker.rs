@@ -15,7 +15,6 @@ pub struct MarkerRequest {
     pub marker: EndMarker,
 }
 
-/// The answer to a [`MarkerRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MarkerOutcome {
     /// The marker is durable, or not needed because the partition was deleted.
@@ -29,7 +28,6 @@ pub enum MarkerOutcome {
 /// Asks a transaction's coordinator which partitions do not belong to the producer's open transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifyPartitionsRequest {
-    /// The transactional id.
     pub id: Arc<str>,
     pub producer: ProducerIdAndEpoch,
     pub partitions: TransactionPartitions,

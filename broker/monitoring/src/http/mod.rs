@@ -44,7 +44,6 @@ pub type HttpResponse = Response<Full<Bytes>>;
 /// Returns the TLS configuration for the next connection.
 pub type TlsConfigSource = Arc<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
-/// The bound listener.
 pub struct OperationsListener(TcpListener);
 
 impl OperationsListener {

@@ -24,7 +24,6 @@ pub struct OperationsSources {
     pub authorities: Box<dyn Fn() -> String + Send + Sync>,
     /// Why the broker is not ready. `None` if it is.
     pub not_ready: Box<dyn Fn() -> Option<String> + Send + Sync>,
-    /// Whether the broker has its share of the cluster's shards.
     pub has_share_of_shards: Box<dyn Fn() -> bool + Send + Sync>,
     /// Whether a shard is offline until journal members return. Only the controller knows that.
     pub shard_waits_for_journal: Box<dyn Fn() -> bool + Send + Sync>,

@@ -12,7 +12,6 @@ use subtle::ConstantTimeEq;
 
 /// The bearer token for reading metrics.
 pub enum MetricsToken {
-    /// No token is needed.
     None,
     /// No token is known, so requests are refused.
     Unknown,

@@ -110,7 +110,6 @@ struct DroppedEntries {
     total: u64,
     /// The number of entries dropped since the last notice about them in the log.
     unreported: u64,
-    /// The time of the last dropped entry.
     last_ms: i64,
 }
 
@@ -119,7 +118,6 @@ struct BufferState {
     batches: Vec<Batch>,
     /// The number in the name of the next batch's object.
     next_number: u64,
-    /// The current minute, counted from 1970.
     minute: i64,
     /// The bytes that were accepted in the current minute.
     in_minute: BytesByKind,

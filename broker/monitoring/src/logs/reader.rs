@@ -149,7 +149,6 @@ impl LogReader {
     }
 }
 
-/// The result of reading a listed object.
 enum ObjectContent {
     Lines(Vec<u8>),
     /// The object is larger than any that a broker writes, and counts as damaged.
@@ -158,7 +157,6 @@ enum ObjectContent {
     Deleted,
 }
 
-/// The objects to read for one page.
 struct PageObjects {
     /// Sorted by the time of their first entry.
     names: Vec<ObjectName>,
@@ -218,7 +216,6 @@ impl CandidateObjects {
 /// The oldest matching entries that fit into a page.
 struct PageEntries {
     entries: BTreeMap<LogPosition, SizedEntry>,
-    /// The total size of `entries`.
     bytes: usize,
     /// The position before which the page ends. `None` while all remaining entries fit.
     end: Option<LogPosition>,

@@ -28,7 +28,6 @@ use crate::logs::object::{LogSource, encode_line};
 /// Time after an early upload in which no other one starts, since a client may be able to cause many panics.
 const EARLY_UPLOAD_PAUSE: Duration = Duration::from_secs(1);
 
-/// Returns the broker's current id, or `None` while it has none.
 type BrokerIdSource = Box<dyn Fn() -> Option<i32> + Send + Sync>;
 
 /// The state that the uploader's thread shares with the rest of the process.
@@ -89,7 +88,6 @@ impl UploadContext {
     }
 }
 
-/// The reason for an upload.
 #[derive(Clone, Copy, PartialEq)]
 enum Trigger {
     Interval,
@@ -97,7 +95,6 @@ enum Trigger {
     Panic,
 }
 
-/// The handle of the uploader's thread.
 pub struct LogUploader {
     context: Arc<UploadContext>,
     /// Disconnects when the thread ends. Unlike a `JoinHandle`, it allows a wait with a timeout.
@@ -167,17 +164,14 @@ impl LogUploader {
     }
 }
 
-/// The loop that runs on the uploader's thread.
 pub(crate) struct UploadTask<O> {
     context: Arc<UploadContext>,
-    /// Opens the bucket.
     open: O,
     /// `None` until `open` has succeeded.
     bucket: Option<Bucket>,
     /// The batches that were taken from the buffer and are not uploaded yet. A retry writes a batch under the same
     /// name, so it makes no duplicates.
     queue: VecDeque<Batch>,
-    /// Whether the last upload failed.
     is_failing: bool,
 }
 

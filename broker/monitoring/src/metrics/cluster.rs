@@ -7,7 +7,6 @@ use lockgate_extensions::{JournalCopies, NoticedDamage};
 use super::moves::ObservedMoves;
 use super::scrape::Scrape;
 
-/// The cluster as this broker knows it.
 #[derive(Clone, Debug)]
 pub struct ObservedCluster {
     /// Registered brokers.
@@ -56,7 +55,6 @@ impl ObservedCluster {
     }
 }
 
-/// The gauge that counts one kind of damage.
 struct DamageGauge {
     kind: &'static str,
     name: &'static str,

@@ -7,7 +7,6 @@
 /// The quality `q=1`, which is also the default. Qualities have three decimals, and are kept in thousandths.
 const FULL_QUALITY: u16 = 1_000;
 
-/// A text format for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricsFormat {
     /// OpenMetrics 1.0.0.
@@ -85,7 +84,6 @@ impl MetricsFormat {
     }
 }
 
-/// One media range of an `Accept` header.
 struct MediaRange<'a> {
     media: &'a str,
     version: Option<&'a str>,

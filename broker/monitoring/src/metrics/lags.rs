@@ -40,7 +40,6 @@ pub struct PartitionLag {
     /// The number of records in the whole topic that were deleted before the group had committed them. `None` before
     /// the first check.
     pub lost: Option<i64>,
-    /// Whether a member of the group reads the partition.
     pub has_member: bool,
     /// Whether the group has committed recently, and is not getting closer to the retention limit.
     pub is_catching_up: bool,

@@ -65,7 +65,6 @@ impl EncodeLabelValue for ApiLabel {
     }
 }
 
-/// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RequestOutcome {
     /// The client got a response, which may contain errors.
@@ -134,7 +133,6 @@ impl ListenerTraffic {
     }
 }
 
-/// All metrics of a broker.
 pub struct Metrics {
     registry: Registry,
     requests: Family<RequestLabels, Counter>,
@@ -159,7 +157,6 @@ pub struct Metrics {
     expired_records: Family<TopicLabels, Counter>,
     zone_bytes: zones::ZoneBytes,
     zone_traffic: OnceLock<ZoneTraffic>,
-    /// Requests to the schema registry.
     registry_requests: Family<StatusLabels, Counter>,
     /// The topics that have counters. A scrape removes the counters of those that were deleted.
     topics: Mutex<HashSet<String>>,
@@ -317,7 +314,6 @@ impl Metrics {
         self.registry.register("process_start_time_seconds", "Start of the process, seconds since 1970", start_time);
     }
 
-    /// Counts a finished request.
     pub fn record_request(&self, api: i16, outcome: RequestOutcome, took: Duration) {
         if outcome == RequestOutcome::Failed {
             self.counters.failures.inc();
@@ -331,7 +327,6 @@ impl Metrics {
         self.request_seconds.get_or_create(&ApiLabels { api }).observe(took.as_secs_f64());
     }
 
-    /// The counters for the connections of a listener.
     pub fn traffic(&self, listener: &str) -> ListenerTraffic {
         let labels = ListenerLabels { listener: listener.to_owned() };
         // Adding 0 creates the series before the first refusal, so that Prometheus sees it increase from 0.

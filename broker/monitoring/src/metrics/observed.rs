@@ -30,7 +30,6 @@ pub struct AutoChoice {
     pub uses_bucket: bool,
 }
 
-/// The broker's state at a scrape.
 #[derive(Clone, Debug, Default)]
 pub struct ObservedState {
     /// All topics with their stored bytes. The size is `None` if this broker leads no partition of the topic.
@@ -86,7 +85,6 @@ pub struct ObservedState {
     pub bucket_requests: Vec<ObservedRequests>,
     /// Start and end of the certificate authority's validity, seconds since 1970.
     pub authority_validity: (i64, i64),
-    /// The broker's clock, milliseconds since 1970.
     pub clock_ms: i64,
 }
 

@@ -13,7 +13,6 @@ pub struct ObservedRequests {
     pub failed: u64,
     /// Transferred bytes of objects.
     pub bytes: u64,
-    /// Total duration.
     pub took: Duration,
 }
 

@@ -23,7 +23,6 @@ impl Scrape {
         self.current = ObservedFamily { name, help, samples: Vec::new() };
     }
 
-    /// Adds a sample to the current family.
     pub(super) fn sample(&mut self, labels: &[(&'static str, &dyn Display)], value: impl Into<Value>) {
         let labels = labels.iter().map(|(label, text)| (*label, text.to_string())).collect();
         self.current.samples.push(Sample { labels, value: value.into() });

@@ -38,7 +38,6 @@ pub struct ZoneTraffic {
 }
 
 impl ZoneTraffic {
-    /// The counters of a broker in this zone.
     pub(super) fn new(bytes: ZoneBytes, broker_zone: &str) -> Self {
         let traffic = Self { bytes, broker_zone: broker_zone.into(), other: "other".into(), unknown: "unknown".into() };
         // Counting 0 bytes creates the series before the first record, so that Prometheus sees them increase from 0.

@@ -284,7 +284,6 @@ impl LocalPartition {
         Ok(())
     }
 
-    /// Cuts the preallocated zeros off the active segment.
     fn cut_active_zeros(&self) -> io::Result<()> {
         // The lock is held throughout, so that no append is cut off.
         let writer = self.writer.lock();
@@ -298,7 +297,6 @@ impl LocalPartition {
         self.view.read().closed.iter().any(|segment| segment.unwritten_index().is_some())
     }
 
-    /// Writes the [`ACTIVE_INDEX_FILE`].
     fn write_active_index(&self) -> io::Result<()> {
         let view = self.view.read();
         let EncodedIndex { offsets, times } = view.active.index.encode();

@@ -68,7 +68,6 @@ pub(super) struct FlushWork {
     pub(super) written_files: Vec<Arc<dyn DataFile>>,
     /// The segment file that earlier rounds left unsynced, because they copied its new bytes to the write-ahead log.
     pub(super) logged: Option<LoggedFile>,
-    /// The file of the active segment.
     pub(super) active: Arc<dyn DataFile>,
     pub(super) previous_end: LogPosition,
     /// If so, the folder needs a sync.
@@ -90,7 +89,6 @@ impl FlushWork {
     }
 }
 
-/// One partition in a round.
 pub(super) struct PartitionFlush {
     pub(super) partition: Arc<LocalPartition>,
     pub(super) work: FlushWork,
@@ -297,7 +295,6 @@ impl Flusher {
         _ = self.observer.set(observer);
     }
 
-    /// Runs the flusher thread.
     pub(super) fn run(&self, shared: &StoreContext) {
         // This list and the queue's are swapped in each round, so that their memory is reused.
         let mut partitions = Vec::new();

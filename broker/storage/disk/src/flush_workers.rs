@@ -53,7 +53,6 @@ impl<T> FlushWorkers<T> {
         }
     }
 
-    /// Runs a worker thread.
     pub(super) fn run(&self, work: impl Fn(T)) {
         while let Some(task) = self.wait_and_take() {
             work(task);

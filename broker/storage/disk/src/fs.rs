@@ -80,7 +80,6 @@ pub enum ReadMode {
     CacheOnly,
 }
 
-/// A file that is open for reading.
 pub trait ReadFile: Send + Sync {
     /// Length in bytes.
     fn size(&self) -> io::Result<u64>;
@@ -88,11 +87,9 @@ pub trait ReadFile: Send + Sync {
     fn read_at(&self, position: u64, buffer: &mut [u8], mode: ReadMode) -> io::Result<usize>;
 }
 
-/// A file that is open for reading and writing.
 pub trait DataFile: ReadFile + 'static {
     /// Writes both parts, one after the other, from `position` on.
     fn write_at(&self, position: u64, parts: [&[u8]; 2]) -> io::Result<()>;
-    /// Writes a single slice at `position`.
     fn write_bytes_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_at(position, [bytes, &[]])
     }

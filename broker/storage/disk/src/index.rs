@@ -44,7 +44,6 @@ impl TimeEntry {
     }
 }
 
-/// The content of a segment's index files.
 pub(super) struct EncodedIndex {
     /// The `.index` file.
     pub(super) offsets: Vec<u8>,
@@ -52,7 +51,6 @@ pub(super) struct EncodedIndex {
     pub(super) times: Vec<u8>,
 }
 
-/// The indexes of a segment in memory.
 #[derive(Clone, Debug)]
 pub(super) struct SegmentIndex {
     /// The segment's base offset.
@@ -182,10 +180,8 @@ fn time_entry(bytes: &[u8]) -> TimeEntry {
 pub(super) struct IndexFiles {
     base: Offset,
     offsets: Arc<dyn DataFile>,
-    /// The number of entries in `offsets`.
     offset_entries: usize,
     times: Arc<dyn DataFile>,
-    /// The number of entries in `times`.
     time_entries: usize,
 }
 

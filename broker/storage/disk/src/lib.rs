@@ -130,7 +130,6 @@ pub enum Durability {
     PageCache,
 }
 
-/// Settings of a local store.
 #[derive(Clone, Debug)]
 pub struct LocalSettings {
     /// The data folder. Created if it is missing.
@@ -142,7 +141,6 @@ pub struct LocalSettings {
 
 /// The state that the store, its partitions and its threads share.
 struct StoreContext {
-    /// The path of the data folder.
     data: PathBuf,
     fs: Arc<dyn FileSystem>,
     volume: Arc<dyn Volume>,
@@ -187,7 +185,6 @@ impl LastOpening {
 
 type PartitionTable = Mutex<HashMap<PartitionId, Arc<PartitionEntry>>>;
 
-/// The store in a data folder.
 pub struct LocalStore {
     shared: Arc<StoreContext>,
     table: Arc<PartitionTable>,
@@ -285,7 +282,6 @@ impl LocalStore {
         self.shared.space.make_room();
     }
 
-    /// Calls `observer` with the duration of each flush.
     pub fn observe_flushes(&self, observer: impl Fn(Duration) + Send + Sync + 'static) {
         self.shared.flusher.observe(Box::new(observer));
     }

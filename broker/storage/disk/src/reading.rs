@@ -28,7 +28,6 @@ pub(super) fn read_error(error: io::Error) -> StoreError {
     }
 }
 
-/// The result of a search in one segment.
 struct SegmentSearch {
     file: Arc<dyn DataFile>,
     found: SearchResult,
@@ -48,7 +47,6 @@ fn position_of(entry: Option<OffsetEntry>) -> u64 {
     entry.map_or(0, |entry| u64::from(entry.position))
 }
 
-/// Searches the active segment for the batches from the offset `from` on.
 fn search_active(
     view: RwLockReadGuard<'_, LogView>,
     read: &ReadRange,

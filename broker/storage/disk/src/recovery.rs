@@ -40,7 +40,6 @@ use super::{StoreContext, unknown};
 /// After an unclean stop, only this much of the log before the checkpoint is checked (bytes). Damage by a crash is near
 /// the end, and reading everything would delay the start by minutes.
 const VERIFIED_BYTES_BELOW_CHECKPOINT: u64 = 1 << 20;
-/// The number of `.cut` files that are kept per partition.
 const MAX_CUT_FILES: usize = 8;
 /// Largest valid `active-index` file (bytes), in which a clean stop stores the index of the last segment.
 const MAX_ACTIVE_INDEX: usize = 128 << 20;
@@ -67,7 +66,6 @@ impl FileTrust {
     }
 }
 
-/// Recovery of one partition.
 struct PartitionRecovery<'a> {
     fs: &'a dyn FileSystem,
     space: &'a VolumeSpace,
@@ -109,7 +107,6 @@ struct PartialIndex {
     indexed_bytes: u64,
 }
 
-/// The result of [`recover`].
 pub(super) struct Recovery {
     pub(super) log: RecoveredLog,
     pub(super) state: PartitionState,

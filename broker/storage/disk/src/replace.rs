@@ -207,7 +207,6 @@ fn valid_header(batch: &[u8], allowed_offsets: Range<Offset>) -> Option<StoredBa
     if is_intact && is_in_range { Some(header) } else { None }
 }
 
-/// A new segment that is being written.
 pub(super) struct ReplacementSegment {
     pub(super) base: Offset,
     /// The offset after the last batch.

@@ -23,7 +23,6 @@ use super::{PartitionTable, SCRUB_FILE, StoreContext};
 
 /// Minimum time between the starts of two rounds.
 const ROUND_INTERVAL_MS: i64 = 7 * 86_400_000;
-/// Interval of checks whether the next round is due.
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Interval at which progress is stored. A crash loses at most this much of it.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(300);
@@ -37,7 +36,6 @@ const FIRST_SEGMENT: SegmentId = (PartitionId { topic: Uuid::nil(), index: 0 }, 
 /// The store is being closed.
 struct ScrubStopped;
 
-/// Result of reading one segment.
 enum ScrubResult {
     Intact,
     Damaged(BadBatch),
@@ -252,7 +250,6 @@ impl Scrubber {
         self.store_progress(shared);
     }
 
-    /// Reads and checks a whole segment.
     fn read_segment(&self, shared: &StoreContext, segment: &LocalSegment) -> Result<ScrubResult, ScrubStopped> {
         let mut position = 0;
         let mut next_offset = segment.base;

@@ -273,7 +273,6 @@ pub(super) struct SearchSpan<'a> {
     pub(super) hint: u64,
 }
 
-/// Result of [`locate`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SearchResult {
     /// The read gets `len` bytes from `position` on, and the next read starts at `next_offset`.
@@ -312,7 +311,6 @@ fn find_first_batch(
     Ok(None)
 }
 
-/// Where the batches of a read end.
 struct ReadEnd {
     position: u64,
     /// The offset at which the next read starts.

@@ -21,7 +21,6 @@ const MAGIC: &[u8; 4] = b"LGS1";
 /// A file begins with [`MAGIC`] and the CRC-32C of its body.
 const HEAD_LEN: usize = 8;
 
-/// A position in a partition's segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogPosition {
     pub(super) offset: Offset,

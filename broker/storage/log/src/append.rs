@@ -444,7 +444,6 @@ fn refuse_old_duplicate(handle: &PartitionHandle, offset_after_original: i64) ->
 }
 
 impl VerificationGuard {
-    /// Whether the guard allows this batch to begin a transaction.
     fn allows(self, handle: &PartitionHandle, tail: &LogTail, header: &BatchHeader) -> Result<bool, LogError> {
         // The partition was reopened since the guard was taken, so its count of ended transactions has restarted at 0.
         // The leader epoch would not show that, because two openings may have the same one.

@@ -23,7 +23,6 @@ use crate::store::{BatchSlice, ByteSource, ColdRead, FileRange, Offset, ReadRang
 const SMALL_BATCH_BYTES: usize = 2 << 10;
 const HEADER_BUFFER_BYTES: usize = 16 << 10;
 
-/// One batch of a [`BatchList`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedBatch {
     /// The batch's base offset.
@@ -36,7 +35,6 @@ pub struct ListedBatch {
     bytes: Range<usize>,
 }
 
-/// Consecutive batches.
 #[derive(Debug, Default)]
 pub struct BatchList {
     pub batches: Vec<ListedBatch>,

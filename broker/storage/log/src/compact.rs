@@ -129,7 +129,6 @@ pub(super) struct CompactionRules {
     pub(super) has_skipped_segment: AtomicBool,
 }
 
-/// What compaction does with a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum BatchRetention {
     Retain,

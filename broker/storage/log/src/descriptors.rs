@@ -30,18 +30,14 @@ const GUARANTEED_CONNECTIONS_DIVISOR: u64 = 16;
 static FILES: AtomicU64 = AtomicU64::new(0);
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 
-/// What an additional descriptor is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DescriptorPurpose {
-    /// A client's connection.
     Connection,
-    /// A new partition.
     Partition,
     /// A new segment that is not necessary yet, because the next batch fits into the active one.
     Segment,
 }
 
-/// Used and available descriptors.
 #[derive(Clone, Copy, Debug)]
 pub struct Descriptors {
     /// Limit of the process.

@@ -349,7 +349,6 @@ fn visit_batches<S: BatchSearch>(bytes: &[u8], log_start: Offset, mut search: S)
     Ok(search)
 }
 
-/// Whether a batch belongs to an aborted transaction.
 fn is_aborted(handle: &PartitionHandle, header: &BatchHeader) -> bool {
     if !header.attributes.transactional() {
         return false;

@@ -36,7 +36,6 @@ use crate::store::{
 const REPLAY_READ_BYTES: usize = 1 << 20;
 /// The key of the state entry that stores [`LogTail::cleaned`].
 const CLEANED_KEY: &[u8] = b"c";
-/// Number of handles that this process has opened.
 static OPENINGS: AtomicU64 = AtomicU64::new(0);
 
 /// Whether a partition's stored state says that it has ever been compacted.

@@ -39,7 +39,6 @@ const DELETE_HORIZON_BIT: i16 = 1 << 6;
 pub const NO_PRODUCER: i64 = -1;
 pub const NO_TIMESTAMP: i64 = -1;
 
-/// Why bytes are not a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BatchHeaderError {
     #[error("truncated record batch: only {0} bytes")]
@@ -50,7 +49,6 @@ pub enum BatchHeaderError {
     Magic(i8),
 }
 
-/// Bits of the attributes field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attributes(pub i16);
 
@@ -110,7 +108,6 @@ impl Attributes {
     }
 }
 
-/// All fields of the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     pub base_offset: i64,
@@ -169,7 +166,6 @@ impl BatchHeader {
         })
     }
 
-    /// The header's bytes.
     pub fn encode(&self) -> [u8; HEADER_LEN] {
         let mut head = [0; HEADER_LEN];
         put(&mut head, 0, self.base_offset.to_be_bytes());

@@ -15,7 +15,6 @@ pub(super) struct LeaderEpochCache {
     starts: Vec<EpochStart>,
 }
 
-/// A leader epoch and its first offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct EpochStart {
     epoch: i32,

@@ -103,7 +103,6 @@ impl LogError {
         self.code() == ResponseError::NotLeaderOrFollower
     }
 
-    /// The Kafka error for a client.
     pub fn code(&self) -> ResponseError {
         match self {
             LogError::Refused { code, .. } => *code,

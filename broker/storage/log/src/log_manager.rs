@@ -213,7 +213,6 @@ impl LogManager {
         self.partitions.read().values().cloned().collect()
     }
 
-    /// Changes the settings of a topic's partitions.
     pub fn configure(&self, topic: Uuid, config: Arc<LogConfig>) {
         for partition in self.all_partitions().iter().filter(|partition| partition.id().topic == topic) {
             partition.configure(Arc::clone(&config));

@@ -70,7 +70,6 @@ pub(super) struct MemoryStore {
 #[derive(Default)]
 struct StoreControls {
     holds_flushes: Mutex<bool>,
-    /// The error of the next append.
     next_append_error: Mutex<Option<StoreError>>,
     /// How many of the next openings fail.
     opens_failing: Mutex<u32>,

@@ -206,7 +206,6 @@ pub(crate) fn gap_batch(offsets: Range<Offset>) -> BatchHeader {
         }
     }
 
-    // Sets the length and CRC.
     header.seal(&[]);
     header
 }

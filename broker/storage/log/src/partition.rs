@@ -328,7 +328,6 @@ impl Partition {
         self.replace_phase(PartitionPhase::Closed)
     }
 
-    /// Sets the phase, and returns the handle of the previous phase.
     fn replace_phase(&self, new_phase: PartitionPhase) -> Option<Arc<PartitionHandle>> {
         let mut phase = self.phase.write();
         let old_handle = phase.last_handle().cloned();

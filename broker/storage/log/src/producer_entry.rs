@@ -82,7 +82,6 @@ impl BatchMetadata {
     }
 }
 
-/// The state of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProducerStateEntry {
     pub(super) epoch: i16,

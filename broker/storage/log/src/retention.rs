@@ -158,7 +158,6 @@ fn expired_count(segments: &[LogSegment], config: &LogConfig, now_ms: i64) -> us
     expired_by_time(segments, config.retention_ms, now_ms).max(expired_by_size(segments, config.retention_bytes))
 }
 
-/// Number of the oldest segments that are older than `retention_ms`.
 fn expired_by_time(segments: &[LogSegment], retention_ms: i64, now_ms: i64) -> usize {
     if retention_ms < 0 {
         return 0;

@@ -20,7 +20,6 @@ use crate::store::{PartitionMove, PartitionPlacement, ShardStore};
 pub(super) struct ShardLocation {
     /// The reference is weak, so that a partition does not keep its shard open.
     shard: Weak<dyn ShardStore>,
-    /// The shard's number.
     number: u32,
     placement: PartitionPlacement,
 }

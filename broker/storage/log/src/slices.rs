@@ -7,7 +7,6 @@ use bytes::{Bytes, BytesMut};
 
 use crate::store::{BatchSlice, ByteSource, StoreError};
 
-/// All bytes of a slice in one buffer.
 pub async fn read_slice(slice: BatchSlice) -> Result<Bytes, StoreError> {
     match slice.pieces.as_slice() {
         [] => Ok(Bytes::new()),

@@ -180,7 +180,6 @@ async fn interrupted_compactions_keep_what_a_producer_commits_after_an_abort() {
     assert_eq!(markers.count(), 1, "complete passes remove the abort marker");
 }
 
-/// The model's state of a producer.
 #[derive(Clone, Default)]
 struct ModelProducer {
     epoch: i16,

@@ -34,7 +34,6 @@ pub struct BadRecord {
     pub fault: RecordFault,
 }
 
-/// Why a record is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordFault {
     #[error("records of a compacted topic must have a key")]
@@ -94,7 +93,6 @@ pub(super) fn validate_within<'a>(
     Ok(validated)
 }
 
-/// Whether the topic stores this batch in another codec.
 pub(super) fn is_recompressed(batch: &[u8], config: &LogConfig) -> bool {
     let Some(codec) = stored_codec(config.compression) else { return false };
     BatchHeader::parse(batch).is_ok_and(|header| header.attributes.codec() != Some(codec))
@@ -230,7 +228,6 @@ fn check_records(
     }
 }
 
-/// The topic's rules for each record.
 struct RecordRules {
     requires_key: bool,
     /// The range of valid timestamps. It is `None` with LogAppendTime, which accepts any.

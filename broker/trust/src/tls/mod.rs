@@ -189,7 +189,6 @@ impl CertificateRenewal {
     }
 }
 
-/// TLS of one listener.
 pub struct ListenerTls {
     settings: ListenerTlsSettings,
     trust: Arc<ClusterTrust>,

@@ -119,7 +119,6 @@ impl Revocations {
         }
     }
 
-    /// Whether any certificate of the chain is revoked.
     pub(super) fn contains_any(&self, chain: &[CertificateDer<'_>]) -> bool {
         if self.serials.is_empty() {
             return false;

@@ -11,7 +11,6 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 
 pub use labels::labels;
 
-/// The value of an attribute.
 #[derive(Debug)]
 pub enum HclExpression {
     /// A number, reference or call, written as it is.
@@ -85,7 +84,6 @@ fn format_expression(value: &HclExpression, depth: usize) -> String {
     }
 }
 
-/// A string literal for the text.
 pub fn quoted(text: &str) -> String {
     let mut literal = String::from("\"");
     let mut letters = text.chars().peekable();

@@ -67,7 +67,6 @@ struct FaultDisk {
 }
 
 impl FaultFs {
-    /// An empty disk of `total` bytes.
     pub fn new(total: u64) -> Self {
         let root = NodeContent::Folder { seen: BTreeMap::new(), durable: BTreeMap::new() };
         let state = DiskState {
@@ -123,7 +122,6 @@ impl FaultFs {
         self.0.state.lock().grown_bytes
     }
 
-    /// All bytes that were read from files.
     pub fn read_bytes(&self) -> u64 {
         self.0.state.lock().read_bytes
     }
@@ -144,7 +142,6 @@ impl FaultFs {
         self.0.released.notify_all();
     }
 
-    /// Number of delayed syncs.
     pub fn waiting_syncs(&self) -> usize {
         self.0.state.lock().waiting_syncs
     }

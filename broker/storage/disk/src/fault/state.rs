@@ -27,14 +27,12 @@ pub(super) struct DiskState {
     pub(super) names: Vec<NameChange>,
     /// The number of crashes and kills so far. Handles of earlier generations fail.
     pub(super) generation: u64,
-    /// Whether a store has locked the volume.
     pub(super) locked: bool,
     /// The size of the disk (bytes).
     pub(super) total: u64,
     /// Upper limit of the used space. The exact value is only determined when it matters.
     pub(super) used_at_most: u64,
     pub(super) skipped_syncs: SkippedSyncs,
-    /// Number of syncs that will fail.
     pub(super) failing_syncs: usize,
     /// Whether syncs are delayed.
     pub(super) held: bool,
@@ -47,7 +45,6 @@ pub(super) struct DiskState {
     pub(super) is_volume_sync_reliable: bool,
     /// The number of new names and growing writes on the locked volume that were not admitted.
     pub(super) unadmitted_writes: usize,
-    /// All bytes by which files have grown.
     pub(super) grown_bytes: u64,
     pub(super) read_bytes: u64,
 }
@@ -82,7 +79,6 @@ pub(super) struct NameChange {
     pub(super) insert: Option<Insertion>,
 }
 
-/// A name in a folder.
 #[derive(Clone)]
 pub(super) struct FolderEntry {
     pub(super) folder: NodeId,
@@ -96,7 +92,6 @@ pub(super) struct Insertion {
     pub(super) node: NodeId,
 }
 
-/// Which nodes a sync makes durable.
 #[derive(Clone, Copy)]
 pub(super) enum SyncScope {
     Volume,
@@ -188,7 +183,6 @@ pub(super) fn not_found() -> io::Error {
 }
 
 impl DiskState {
-    /// Counts an operation. Fails after a power failure.
     pub(super) fn count_operation(&mut self) -> io::Result<()> {
         match &mut self.operations_left {
             Some(0) => Err(io::Error::other("the power is off")),
@@ -207,7 +201,6 @@ impl DiskState {
         }
     }
 
-    /// The seen content of a folder.
     pub(super) fn seen(&mut self, folder: NodeId) -> io::Result<&mut BTreeMap<String, NodeId>> {
         match self.nodes.get_mut(&folder) {
             Some(NodeContent::Folder { seen, .. }) => Ok(seen),
@@ -239,7 +232,6 @@ impl DiskState {
         self.file(node).map(|_| node)
     }
 
-    /// The folder of a path, and its last name.
     pub(super) fn parent_and_name(&mut self, path: &Path) -> io::Result<FolderEntry> {
         let name = path.file_name().ok_or_else(not_found)?.to_string_lossy().into_owned();
         let parent = path.parent().ok_or_else(not_found)?;

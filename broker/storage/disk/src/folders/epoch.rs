@@ -70,7 +70,6 @@ pub(super) fn next_epoch(previous_epoch: i32, now_ms: i64) -> Option<i32> {
     Some(incremented_epoch.max(min_epoch))
 }
 
-/// Reads the epoch file. Returns `None` if it is missing.
 pub(super) fn read_epoch(fs: &dyn FileSystem, data: &Path) -> Result<Option<StoredEpoch>, StoreError> {
     match read_checksummed(fs, &data.join(LEADER_EPOCH_FILE)) {
         Ok(Some(bytes)) => StoredEpoch::parse(&bytes).map(Some).ok_or_else(|| damaged_epoch_error(data)),

@@ -29,7 +29,6 @@ const NEW_PARTITION_BYTES: u64 = 2 * BLOCK_BYTES;
 
 pub(super) struct PreparedFolder {
     pub(super) started_clean: bool,
-    /// The leader epoch of this start.
     pub(super) leader_epoch: StoredEpoch,
 }
 

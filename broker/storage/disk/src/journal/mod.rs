@@ -196,7 +196,6 @@ impl JournalLog {
         self.shared.state.lock().failure.clone()
     }
 
-    /// The number of failed writes.
     pub fn failures(&self) -> u64 {
         self.shared.state.lock().failures
     }

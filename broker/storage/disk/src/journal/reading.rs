@@ -19,7 +19,6 @@ use crate::fs::{FileSystem, read_whole};
 /// A file of the log is never larger (bytes).
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
-/// The content of a log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct StoredLog {
     /// Names the cluster and the bucket.
@@ -39,7 +38,6 @@ pub struct StoredTail {
     pub writes: BTreeMap<u64, Bytes>,
 }
 
-/// The entry with the highest number so far.
 #[derive(Default)]
 struct NewestEntry {
     sequence: u64,

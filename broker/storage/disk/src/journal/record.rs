@@ -36,7 +36,6 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// The number of the record's last write, if it has any.
     pub(super) fn last_write(&self) -> Option<u64> {
         self.writes.last().map(|(sequence, _)| *sequence)
     }

@@ -12,7 +12,6 @@ use crate::unknown;
 /// The urgency of a partition's pending flush request, as an atomic value.
 pub(super) struct PendingRequest(AtomicU8);
 
-/// What a new flush request has changed.
 enum RequestChange {
     /// No request was pending.
     Queued,

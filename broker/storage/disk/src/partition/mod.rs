@@ -97,7 +97,6 @@ impl CheckpointStatus {
     }
 }
 
-/// The recovered log of a partition that is being opened.
 pub(super) struct RecoveredLog {
     pub(super) log_start: Offset,
     pub(super) end: Offset,

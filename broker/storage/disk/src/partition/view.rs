@@ -22,7 +22,6 @@ pub(crate) struct LogView {
     pub(crate) active: ActiveSegment,
 }
 
-/// The segment to which batches are appended.
 pub(crate) struct ActiveSegment {
     pub(crate) base: Offset,
     pub(crate) file: Arc<dyn DataFile>,

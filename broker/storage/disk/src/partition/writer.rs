@@ -16,7 +16,6 @@ pub(crate) struct LogWriter {
     pub(crate) failure: Option<Arc<str>>,
     /// The partition is being closed. That would not flush further appends, so they are refused.
     pub(super) is_closing: bool,
-    /// The file of the active segment.
     pub(super) file: Arc<dyn DataFile>,
     /// The base offset of the active segment.
     pub(crate) base: Offset,

@@ -57,7 +57,6 @@ pub(super) fn segment_file_bytes(batch_bytes: u64) -> u64 {
     batch_bytes + batch_bytes / BATCH_BYTES_PER_INDEX_BYTE + SEGMENT_ROUNDING_BYTES
 }
 
-/// Why the store writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WritePurpose {
     /// The records of clients.

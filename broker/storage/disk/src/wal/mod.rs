@@ -83,7 +83,6 @@ const FILL_BYTES: usize = 512 << 10;
 const BYTES_PER_COUNTED_FLUSH: u64 = 8 << 10;
 const FLUSHES_BEFORE_CREATION: u64 = 200;
 
-/// Sizes of the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WalSettings {
     pub(super) segment_bytes: u64,
@@ -186,7 +185,6 @@ impl WalState {
         Some(BackgroundJob::FlushPartitions { up_to })
     }
 
-    /// Whether enough bytes were logged for the next background flush of partitions.
     fn is_background_flush_due(&self) -> bool {
         let threshold = FLUSH_BYTES.max(self.logged.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION);
         self.unflushed_bytes >= threshold

@@ -22,7 +22,6 @@ use super::entry::{EntryHeader, ExtentPlace, extents};
 use super::{MAX_ENTRY_BYTES, WAL_FOLDER, log_id_of};
 use crate::block_entry::BLOCK;
 
-/// The partitions to which the log is applied.
 #[derive(Clone, Copy)]
 pub(in super::super) enum ReplayScope {
     AllPartitions,

@@ -22,7 +22,6 @@ pub(super) struct DryRunResult {
     pub(super) metadata_at_end: CleanedTransactionMetadata,
 }
 
-/// A stored batch, and the decision of compaction on it.
 struct BatchDecision {
     batch: Bytes,
     retention: BatchRetention,

@@ -36,7 +36,6 @@ use super::partition::{MaintenanceState, Partition};
 use super::slices::{read_slice_blocking, run_blocking};
 use crate::store::{BatchSlice, LogSegment, Offset, ReadRange, StoreError};
 
-/// Bytes that are read at a time.
 const READ_BYTES: usize = 4 << 20;
 /// On a full volume, `min.cleanable.dirty.ratio` is divided by this. Without any ratio, the whole log would be rewritten again
 /// and again for the few records that the previous pass has made room for.

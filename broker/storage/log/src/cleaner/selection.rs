@@ -167,7 +167,6 @@ fn overdue_before_ms(config: &LogConfig, now_ms: i64) -> Option<i64> {
 pub(super) struct LogToClean {
     /// The segments that are closed, durable, and older than `min.compaction.lag.ms`.
     pub(super) segments: Vec<LogSegment>,
-    /// The offset at which the dirty part begins.
     pub(super) first_dirty: Offset,
     /// The end offset of the last cleanable segment.
     pub(super) end: Offset,

@@ -242,7 +242,6 @@ fn min_lag_applies_only_to_dirty_segments() {
     assert_eq!(LogToClean::find(segments(), 0, 4, &config, NOW), None);
 }
 
-/// Last offset that a consumer can read.
 async fn last_readable_offset(partition: &Partition) -> Offset {
     let fetched = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
     let bytes = read_slice(fetched.slice).await.unwrap();

@@ -18,7 +18,6 @@ const MIN_DECOMPRESSED_LIMIT: usize = 64 << 20;
 /// Larger batches, which need a higher `max.message.bytes`, may decompress to this multiple of their size.
 const DECOMPRESSED_RATIO: usize = 16;
 
-/// The codec of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Codec {
     None,
@@ -83,7 +82,6 @@ impl<'a> Decoder<'a> {
         Ok(Self { inner, left: decompressed_limit(bytes.len()) })
     }
 
-    /// Lowers the limit on the decompressed size.
     pub(crate) fn limited_to(self, max_bytes: usize) -> Self {
         Self { left: self.left.min(max_bytes), ..self }
     }

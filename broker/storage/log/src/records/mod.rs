@@ -34,7 +34,6 @@ pub struct NewRecord {
     pub timestamp: i64,
 }
 
-/// A record that was read from a batch.
 #[derive(Clone, Debug)]
 pub struct Record {
     pub offset: i64,
@@ -118,7 +117,6 @@ pub fn views(plain: &[u8], count: i32) -> impl Iterator<Item = Result<RecordView
     RecordViews { rest: plain, expected_count: count, read_count: 0, has_failed: false }
 }
 
-/// The iterator of [`views`].
 struct RecordViews<'a> {
     rest: &'a [u8],
     expected_count: i32,
@@ -203,7 +201,6 @@ pub(super) fn read_batch(header: &BatchHeader, batch: &Bytes) -> Result<Vec<Reco
     Ok(records)
 }
 
-/// Appends an encoded record to `out`.
 pub fn encode(out: &mut Vec<u8>, record: &RecordView<'_>) {
     let attributes_len = 1;
     let body_len = attributes_len
@@ -251,7 +248,6 @@ pub fn build_batch(records: &[NewRecord]) -> (BatchHeader, Vec<u8>) {
         base_sequence: -1,
         count: records.len() as i32,
     };
-    // Fills in the length and CRC.
     header.seal(&body);
     (header, body)
 }

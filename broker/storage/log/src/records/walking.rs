@@ -25,7 +25,6 @@ use super::RecordError;
 use super::encoding::{take_byte, take_bytes, varint, varlong};
 use crate::codec::{Codec, Decoder};
 
-/// Size of the buffer for decompressed records in [`walk`].
 const WALK_BUFFER_BYTES: usize = 64 * 1024;
 
 /// The fields of a record that validation needs.

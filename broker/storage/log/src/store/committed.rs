@@ -25,7 +25,6 @@ struct TransactionStart {
 
 #[derive(PartialEq, Eq)]
 struct TransactionEnd {
-    /// The offset of the abort marker.
     marker_offset: Offset,
 }
 
@@ -137,7 +136,6 @@ impl BatchBuilder {
         let mut header = BatchHeader { producer_id, producer_epoch: 0, base_sequence, ..self.header };
         let codec = header.attributes.codec().ok_or(RecordError::UnknownCodec)?;
         let records = codec::compress(codec, &self.records)?;
-        // Sets the length and CRC.
         header.seal(&records);
         Ok([&header.encode()[..], &records].concat())
     }

@@ -43,7 +43,6 @@ pub fn skipped_offsets(count: i32, has_delete_horizon: bool, base_timestamp: i64
     if is_wide_gap { base_timestamp.saturating_neg() } else { 0 }
 }
 
-/// Whether the bytes of a batch match its CRC-32C.
 pub fn crc_matches(batch: &[u8]) -> bool {
     let Some(head) = batch.first_chunk() else { return false };
     stored_crc(head) == crc_of(batch)

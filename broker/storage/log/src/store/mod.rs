@@ -240,7 +240,6 @@ pub struct LogSegment {
     pub closed: bool,
 }
 
-/// Space for records, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StorageSpace {
     pub free: u64,
@@ -275,7 +274,6 @@ pub struct MissingOffsets {
 /// The handle of an open partition, and its log.
 pub type OpenPartition = (Arc<dyn PartitionStore>, LoadedLog);
 
-/// The storage of all partitions.
 pub trait Store: Send + Sync + 'static {
     /// Creates an empty partition, durably. `Rejected` if it exists.
     fn create(&self, id: PartitionId, options: PartitionOptions) -> BoxFuture<'_, Result<(), StoreError>>;
