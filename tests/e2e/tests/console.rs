@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use lockgate_client::admin::NewTopic;
+use lockgate_harness::arguments::{APPLY, BrokerIndex, Brokers, LifetimeSeconds};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};
@@ -76,7 +77,7 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
          console_token_url = 'http://127.0.0.1:{issuer_port}/token'\n[schema_registry]\nenabled = true\nbind = '127.0.0.1:0'",
         issuer.settings().join("\n")
     );
-    let cluster = Cluster::of(3, |index| Options {
+    let cluster = Cluster::of(Brokers(3), |index| Options {
         plaintext: true,
         listener: vec!["mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER']".to_owned()],
         tables: vec![tables.clone(), console.clone()],
@@ -102,7 +103,7 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
         ("LAST_BROKER", cluster.brokers[2].process_id()?.to_string()),
         ("SSH_HOST", sshd.address()),
         ("ISSUER_PORT", issuer_port.to_string()),
-        ("TOKEN", issuer.sign(&issuer.claims(900))?),
+        ("TOKEN", issuer.sign(&issuer.claims(LifetimeSeconds(900)))?),
     ];
     let mut node = browser_test("console.js")?;
     node.envs(environment).current_dir(terraform.path());
@@ -125,7 +126,7 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
 fn pages_stay_true_while_brokers_fail() -> Result<()> {
     let tables = vec!["[console]\ncluster_name = 'production'".to_owned()];
     let options = Options { plaintext: true, tables, ..Options::default() };
-    let mut cluster = Cluster::start(3, &options)?;
+    let mut cluster = Cluster::start(Brokers(3), &options)?;
     cluster.settled()?;
     // All pages need a controller, so that broker serves the console, and is the last to fail.
     let controller = cluster.controller()?;
@@ -183,8 +184,8 @@ fn control(cluster: &mut Cluster, options: &Options, command: &str) -> Result<()
         "stop" => cluster.brokers[number].stop().map(drop),
         "pause" => cluster.brokers[number].pause(),
         "resume" => cluster.brokers[number].resume(),
-        "start" => cluster.brokers[number].start_again().and_then(|_| cluster.settled_with(0, 3)),
-        "join" => cluster.join(options).and_then(|()| cluster.settled_with(0, 3)),
+        "start" => cluster.brokers[number].start_again().and_then(|_| cluster.settled_with(BrokerIndex(0), Brokers(3))),
+        "join" => cluster.join(options).and_then(|()| cluster.settled_with(BrokerIndex(0), Brokers(3))),
         _ => bail!("unknown command"),
     }
 }
@@ -211,7 +212,7 @@ fn pages_with_ten_thousand_topics_take_about_as_long_as_listing_them() -> Result
         configs: Default::default(),
     };
     for topics in (0..10_000).map(topic).collect::<Vec<_>>().chunks(250) {
-        assert!(operator.wait(operator.admin().create_topics(topics, false))?.values().all(Result::is_ok));
+        assert!(operator.wait(operator.admin().create_topics(topics, APPLY))?.values().all(Result::is_ok));
     }
     let timed = |command: &mut Command| {
         let began = Instant::now();

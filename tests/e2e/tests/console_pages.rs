@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{ApiVersion, Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::console::ask;
@@ -22,7 +23,7 @@ fn page(broker: &Broker, path: &str, fields: Value) -> Result<String> {
 fn streams_group_is_shown_with_its_state_and_members() -> Result<()> {
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     let join = streams::join("counting", "first-thread", streams::counting("missing"));
-    check(Connection::plain(broker.plaintext_address())?.call(&join, 1)?.error_code, "joined")?;
+    check(Connection::plain(broker.plaintext_address())?.call(&join, ApiVersion(1))?.error_code, "joined")?;
     for (path, text) in [("groups", "counting"), ("group", "first-thread")] {
         let shown = page(&broker, path, json!({"group": "counting"}))?;
         ensure!([text, "streams", "NotReady"].iter().all(|text| shown.contains(text)), "{shown}");
@@ -33,7 +34,11 @@ fn streams_group_is_shown_with_its_state_and_members() -> Result<()> {
 #[test]
 fn preview_names_a_later_loss_and_keys_that_move() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
-    Operator::of(&broker)?.topic("kept", 1, &[("cleanup.policy", "compact,delete"), ("retention.ms", "-1")])?;
+    Operator::of(&broker)?.create_topic(
+        "kept",
+        Partitions(1),
+        &[("cleanup.policy", "compact,delete"), ("retention.ms", "-1")],
+    )?;
     shell(broker.data(), "echo key:value | lockgate --cluster file://$PWD produce kept -K :")?;
     for (kind, warning) in [("configure-topic", "loses records sooner"), ("add-partitions", "move its keys for good")] {
         let form = json!({"kind": kind, "topic": "kept", "config": "retention.ms", "partitions": "2", "preview": "1"});
@@ -73,12 +78,12 @@ fn dead_letters_that_wait_or_would_wait_are_shown_and_offsets_link_to_records() 
 
 #[test]
 fn groups_and_details_show_what_is_left_while_a_broker_hangs() -> Result<()> {
-    let cluster = Cluster::start(3, &Options::default())?;
+    let cluster = Cluster::start(Brokers(3), &Options::default())?;
     cluster.settled()?;
     let controller = cluster.controller()?;
     let healthy = &cluster.brokers[controller];
     let lost = &cluster.brokers[(controller + 1) % 3];
-    Operator::of(healthy)?.topic("orders", 12, &[])?;
+    Operator::of(healthy)?.create_topic("orders", Partitions(12), &[])?;
     let reset = "for n in $(seq 0 11); do
         lockgate --cluster file://$PWD group reset-offsets billing-$n --topic orders --partition $n --to-latest
     done";

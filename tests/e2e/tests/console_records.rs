@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use lockgate_harness::arguments::{Brokers, Partitions};
 use lockgate_harness::availability::leaders;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
@@ -126,11 +127,11 @@ fn internal_topics_have_no_preview_of_a_write_or_a_deletion() -> Result<()> {
 
 #[test]
 fn record_is_sent_once_through_any_broker_and_across_a_failover() -> Result<()> {
-    let mut cluster = Cluster::start(3, &Options { plaintext: true, ..Options::default() })?;
+    let mut cluster = Cluster::start(Brokers(3), &Options { plaintext: true, ..Options::default() })?;
     cluster.settled()?;
     let survivor = cluster.controller()?;
     let victim = (survivor + 1) % 3;
-    Operator::of(&cluster.brokers[survivor])?.topic("orders", 12, &[])?;
+    Operator::of(&cluster.brokers[survivor])?.create_topic("orders", Partitions(12), &[])?;
     let victim_port = cluster.brokers[victim].plaintext_address().port();
     let partition = until(Duration::from_secs(60), "the victim leads a partition", || {
         let leaders = leaders(cluster.brokers[victim].plaintext_address(), "orders").ok()?;

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use lockgate_client::admin::ScramMechanism;
 use lockgate_client::{Admin, Settings, TlsSettings};
+use lockgate_harness::arguments::{ApiVersion, Brokers, LifetimeSeconds};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
@@ -40,11 +41,11 @@ fn sessions_end_with_their_password() -> Result<()> {
     let operator = Operator::of(&broker)?;
     let link = json!("LoginLink");
     let login = |password: &str| Login { user: "alice".to_owned(), password: password.to_owned() };
-    operator.user("alice", "old")?;
+    operator.create_user("alice", "old")?;
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &login("old"))?;
     let session = LinkSession::open(&ask(&mut connection, &link)?)?;
 
-    operator.user("alice", "new")?;
+    operator.create_user("alice", "new")?;
     assert_eq!(session.status()?, "401");
     for request in [&link, &page_request()] {
         assert_ended(&ask(&mut connection, request)?, "the password was changed");
@@ -57,7 +58,7 @@ fn sessions_end_with_their_password() -> Result<()> {
     assert_ended(&ask(&mut connection, &page_request())?, "the user was deleted");
 
     // A user of this name does not make an anonymous connection a login.
-    operator.user("ANONYMOUS", "secret")?;
+    operator.create_user("ANONYMOUS", "secret")?;
     let mut anonymous = Connection::plain(broker.plaintext_address())?;
     assert_eq!(ask(&mut anonymous, &link)?["Err"]["status"], 400);
     assert_eq!(ask(&mut anonymous, &page_request())?["Ok"]["Html"]["status"], 200);
@@ -67,10 +68,10 @@ fn sessions_end_with_their_password() -> Result<()> {
 fn token_connection(broker: &Broker, token: &str) -> Result<Connection> {
     let mut connection = Connection::tls(broker.address(), tls_config(&broker.ca_path())?)?;
     let handshake = SaslHandshakeRequest::default().with_mechanism("OAUTHBEARER".into());
-    check(connection.call(&handshake, 1)?.error_code, "the handshake")?;
+    check(connection.call(&handshake, ApiVersion(1))?.error_code, "the handshake")?;
     let message = format!("n,,\x01auth=Bearer {token}\x01\x01");
     check(
-        connection.call(&SaslAuthenticateRequest::default().with_auth_bytes(message.into()), 1)?.error_code,
+        connection.call(&SaslAuthenticateRequest::default().with_auth_bytes(message.into()), ApiVersion(1))?.error_code,
         "the token",
     )?;
     Ok(connection)
@@ -118,7 +119,7 @@ fn sessions_end_with_their_token_or_certificate() -> Result<()> {
     // The password of a user with the same name must not extend the sessions.
     let operator = Operator::of(&broker)?;
     let link = json!("LoginLink");
-    operator.user("app", "secret")?;
+    operator.create_user("app", "secret")?;
 
     let mut connection = token_connection(&broker, &issuer.sign(&issuer.claims(LIFETIME))?)?;
     let by_token = LinkSession::open(&ask(&mut connection, &link)?)?;
@@ -145,7 +146,7 @@ fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<(
     let listener = vec!["mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER']".to_owned()];
     let broker = Broker::start(&Options { listener, tables: vec![tables], ..Options::default() })?;
     let timeout = Duration::from_secs(150);
-    let token = issuer.sign(&issuer.claims(3_600))?;
+    let token = issuer.sign(&issuer.claims(LifetimeSeconds(3_600)))?;
     until(timeout, "the keys are read", || token_connection(&broker, &token).ok())?;
     let answers = [
         ("code=granted", "200 OK", "refresh-one"),
@@ -160,7 +161,9 @@ fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<(
             ensure!(form.contains(expected) && form.contains("client_id=console"), "{form}");
             let answer = match refresh_token {
                 "" => json!({"error": "invalid_grant"}),
-                _ => json!({"access_token": issuer.sign(&issuer.claims(2))?, "refresh_token": refresh_token}),
+                _ => {
+                    json!({"access_token": issuer.sign(&issuer.claims(LifetimeSeconds(2)))?, "refresh_token": refresh_token})
+                }
             };
             reply(&stream, status, answer.to_string().as_bytes())?;
         }
@@ -237,12 +240,12 @@ fn only_trusted_proxies_name_the_address_and_none_names_a_user() -> Result<()> {
 fn a_link_works_once_at_any_broker_behind_a_proxy() -> Result<()> {
     step("start the cluster");
     let tables = vec!["[console]\npublic_url = 'https://ops.example/kafka'".to_owned()];
-    let mut cluster = Cluster::start(2, &Options { tables, ..Options::default() })?;
+    let mut cluster = Cluster::start(Brokers(2), &Options { tables, ..Options::default() })?;
     let maker = &cluster.brokers[1];
     let other = &cluster.brokers[0];
     let operator = Operator::of(other)?;
     let link_of = |password: &str| {
-        operator.user("alice", password)?;
+        operator.create_user("alice", password)?;
         let login = Login { user: "alice".to_owned(), password: password.to_owned() };
         let connect = |broker: &Broker| {
             until(Duration::from_secs(60), "the password is known", || {

@@ -7,6 +7,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{DescribeClusterRequest, InitProducerIdRequest};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_extensions::DELETED_TOPICS_TAG;
+use lockgate_harness::arguments::{ApiVersion, BrokerIndex, Brokers, COMMIT, Offset, PartitionIndex, Partitions};
 use lockgate_harness::batch::{Batch, now_ms};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
@@ -15,7 +16,7 @@ use lockgate_harness::kcat::Kcat;
 use lockgate_harness::moves::move_and_wait;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::{
-    add_to_transaction, commit, committed, end_transaction, produce_request, produced, transactional_id,
+    ACKS_ALL, add_to_transaction, commit, committed, end_transaction, produce_request, produced, transactional_id,
 };
 use lockgate_harness::segments::{segment_files, stored_batches};
 use lockgate_harness::terraform::Terraform;
@@ -45,8 +46,9 @@ fn ask<T>(brokers: &[Broker], request: impl Fn(&mut Connection) -> Result<T>) ->
 
 fn write(brokers: &[Broker], topic: &str, batch: &Batch) -> Result<()> {
     let id = (batch.attributes == TRANSACTIONAL).then(|| transactional_id("writer"));
-    let request = produce_request(topic, 0, -1, batch.encode().freeze()).with_transactional_id(id);
-    ask(brokers, |connection| check(produced(&connection.call(&request, 9)?)?.0, "Produce"))
+    let request =
+        produce_request(topic, PartitionIndex(0), ACKS_ALL, batch.encode().freeze()).with_transactional_id(id);
+    ask(brokers, |connection| check(produced(&connection.call(&request, ApiVersion(9))?)?.0, "Produce"))
 }
 
 /// Waits until `read_committed` returns these values. A repeated write may have stored one twice.
@@ -98,12 +100,12 @@ fn delete_and_replace(brokers: &[Broker]) -> Result<Value> {
         "lockgate topic create orders --partitions 2 --config segment.ms=3600000; lockgate topic create other",
     )?;
     write(brokers, "orders", &Batch::of(["old"]))?;
-    ask(brokers, |connection| commit(connection, "readers", "orders", 1))?;
+    ask(brokers, |connection| commit(connection, "readers", "orders", Offset(1)))?;
     // The timeout is longer than the test, so only the deletion can abort the transaction.
     let init = InitProducerIdRequest::default().with_transactional_id(Some(transactional_id("writer")));
     let init = init.with_transaction_timeout_ms(900_000);
     let producer = ask(brokers, |connection| {
-        let answer = connection.call(&init, 2)?;
+        let answer = connection.call(&init, ApiVersion(2))?;
         check(answer.error_code, "InitProducerId").map(|()| (answer.producer_id.0, answer.producer_epoch))
     })?;
     for topic in ["orders", "other"] {
@@ -118,13 +120,13 @@ fn delete_and_replace(brokers: &[Broker]) -> Result<Value> {
     run(&brokers[0], "lockgate topic delete orders; lockgate topic create orders")?;
     has_values(&brokers[0], "other", &["later"]).context("the whole transaction is aborted")?;
     ask(brokers, |connection| {
-        let code = end_transaction(connection, "writer", producer, true)?;
+        let code = end_transaction(connection, "writer", producer, COMMIT)?;
         ensure!(code == ResponseError::ProducerFenced.code(), "the commit has returned {code}");
         Ok(())
     })?;
     ensure!(ask(brokers, |connection| committed(connection, "readers", "orders"))? == -1, "an inherited offset");
     write(brokers, "orders", &Batch::of(["new"]))?;
-    ask(brokers, |connection| commit(connection, "readers", "orders", 70))?;
+    ask(brokers, |connection| commit(connection, "readers", "orders", Offset(70)))?;
     Ok(described[0].clone())
 }
 
@@ -161,20 +163,20 @@ fn single_broker_restores_a_topic_after_a_crash() -> Result<()> {
 #[test]
 fn cluster_restores_a_moved_topic_after_a_failover() -> Result<()> {
     let settings = ["shards = 3", "balance = false"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::start(2, &Options { cluster: settings, ..options() })?;
+    let mut cluster = Cluster::start(Brokers(2), &Options { cluster: settings, ..options() })?;
     cluster.settled()?;
     fail_over_and_restore(&mut cluster).with_context(|| cluster.log_tails())
 }
 
 fn fail_over_and_restore(cluster: &mut Cluster) -> Result<()> {
-    Operator::of(&cluster.brokers[0])?.topic("moved", 1, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic("moved", Partitions(1), &[])?;
     write(&cluster.brokers, "moved", &Batch::of(["lent"]))?;
-    move_and_wait(&mut cluster.connect(0)?, &("moved".to_owned(), 0))?;
+    move_and_wait(&mut cluster.connect(BrokerIndex(0))?, &("moved".to_owned(), 0))?;
     run(&cluster.brokers[0], "lockgate topic delete moved")?;
     let before = delete_and_replace(&cluster.brokers)?;
     let controller = cluster.controller()?;
     cluster.brokers[controller].kill()?;
-    cluster.settled_with(1 - controller, 1)?;
+    cluster.settled_with(1 - controller, Brokers(1))?;
     let survivor = &cluster.brokers[1 - controller];
     run(survivor, "lockgate topic restore moved")?;
     has_values(survivor, "moved", &["lent"])?;
@@ -195,7 +197,7 @@ fn retention_and_the_grace_period_remove_the_data_but_a_full_disk_does_not() -> 
     let mut broker = Broker::start(&options())?;
     let operator = Operator::plain(broker.plaintext_address())?;
     let create = |broker: &Broker, name: &str, retention: &[(&str, &str)]| -> Result<_> {
-        let id = operator.topic(name, 1, retention)?;
+        let id = operator.create_topic(name, Partitions(1), retention)?;
         write(std::slice::from_ref(broker), name, &Batch { timestamp: now_ms() - 600_000, ..Batch::of(["record"]) })?;
         Ok(id)
     };
@@ -205,8 +207,9 @@ fn retention_and_the_grace_period_remove_the_data_but_a_full_disk_does_not() -> 
     let expiring = create(&broker, "expiring", &forever)?;
     let live = create(&broker, "live", &forever)?;
     run(&broker, "lockgate topic delete aging kept")?;
-    let batches = |broker: &Broker, id| stored_batches(broker.data(), id, 0).ok().map(|batches| batches.len());
-    let is_gone = |broker: &Broker, id| segment_files(broker.data(), id, 0).is_err().then_some(());
+    let batches =
+        |broker: &Broker, id| stored_batches(broker.data(), id, PartitionIndex(0)).ok().map(|batches| batches.len());
+    let is_gone = |broker: &Broker, id| segment_files(broker.data(), id, PartitionIndex(0)).is_err().then_some(());
     ensure!(batches(&broker, aging) == Some(1), "the deletion has removed the record");
 
     let short_times = "topic_deletion_grace_ms = 1\ntopic_defaults.\"retention.ms\" = \"1000\"";
@@ -233,10 +236,10 @@ fn page_works_as_written_and_only_for_administrators() -> Result<()> {
     let top = vec![page.block("toml")?];
     let broker = Broker::start(&Options { top, ..options() })?;
     let operator = Operator::of(&broker)?;
-    operator.user("guest", PASSWORD)?;
+    operator.create_user("guest", PASSWORD)?;
     operator.allow("guest", AclResourceType::Topic, "orders-", &[AclOperation::All])?;
     operator.allow("guest", AclResourceType::Topic, "payments", &[AclOperation::All])?;
-    operator.topic("orders", 1, &[])?;
+    operator.create_topic("orders", Partitions(1), &[])?;
     let mut printed = String::new();
     for heading in ["## Restore a topic", "## If the name is taken", "## Purge a topic"] {
         printed += &run(&broker, &page.section(heading)?.block("sh")?)?;
@@ -247,7 +250,7 @@ fn page_works_as_written_and_only_for_administrators() -> Result<()> {
     run(&broker, "for i in 1 2; do lockgate topic create payments; lockgate topic delete payments; done")?;
     is_refused(&broker, "lockgate topic purge payments", "Choose one with --id")?;
     let id = json(&broker, "topic list --deleted")?[0]["id"].as_str().context("no id")?.to_owned();
-    operator.topic("a.b", 1, &[])?;
+    operator.create_topic("a.b", Partitions(1), &[])?;
     is_refused(&broker, &format!("lockgate topic restore --id {id} --as a_b"), "collides with 'a.b'")?;
     let planned = json(&broker, &format!("topic restore --id {id} --dry-run"))?;
     ensure!(planned["acls"][0]["resource_name"] == "payments" && planned["acls"][1].is_null(), "{planned}");
@@ -259,17 +262,17 @@ fn page_works_as_written_and_only_for_administrators() -> Result<()> {
     for field in [json!({"restore": {"id": id}}), json!({"purge": {"id": id}})] {
         let field = field.to_string().into();
         let request = DescribeClusterRequest::default().with_unknown_tagged_field(DELETED_TOPICS_TAG, field);
-        let code = guest.call(&request, 1)?.error_code;
+        let code = guest.call(&request, ApiVersion(1))?.error_code;
         ensure!(code == ResponseError::ClusterAuthorizationFailed.code(), "{request:?} has returned {code}");
     }
     ensure!(deleted_names(&operator).is_some_and(|names| names == ["payments"; 2]), "a deleted topic has changed");
 
     step("list only the topics that the user may describe");
     let list = DescribeClusterRequest::default().with_unknown_tagged_field(DELETED_TOPICS_TAG, "\"list\"".into());
-    let listing = format!("{:?}", guest.call(&list, 1)?);
+    let listing = format!("{:?}", guest.call(&list, ApiVersion(1))?);
     ensure!(listing.contains("payments"), "{listing}");
     run(&broker, "lockgate acl create --principal User:guest --topic payments --operation Describe --deny")?;
-    let listing = guest.call(&list, 1)?;
+    let listing = guest.call(&list, ApiVersion(1))?;
     ensure!(listing.unknown_tagged_fields.values().any(|field| field.as_ref() == b"[]"), "{listing:?}");
 
     step("check the audit log");

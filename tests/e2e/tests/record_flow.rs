@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -104,7 +105,7 @@ fn most_bytes_in_flight(broker: &Broker, prompt: &Prompt, command: &str, topic: 
 fn partition_that_waits_for_the_bucket_has_many_batches_in_flight() -> Result<()> {
     let cluster = ["shards = 1", "flush_interval_ms = 2000"].map(str::to_owned).to_vec();
     let options = Options { cluster, ..Options::default() };
-    let cluster = Cluster::of_folder(1, |_| options.clone())?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options.clone())?;
     let broker = &cluster.brokers[0];
     let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", cluster.bucket().display()))?;
     prompt.run("lockgate topic create orders; lockgate topic create load; printf '%010000d\\n' $(seq 1600) >input")?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{Admin, OffsetSpec, TopicPartition};
+use lockgate_harness::arguments::{Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -48,7 +49,7 @@ fn within<T>(limit: u64, brokers: &[Broker], work: impl FnOnce() -> Result<T>) -
 }
 
 fn settled_cluster(options: impl Fn(usize) -> Options) -> Result<Cluster> {
-    let cluster = Cluster::of(3, options)?;
+    let cluster = Cluster::of(Brokers(3), options)?;
     cluster.settled()?;
     Ok(cluster)
 }
@@ -109,7 +110,7 @@ fn cached_leaders_and_coordinators_follow_a_failover() -> Result<()> {
     let controller = cluster.controller()?;
     let operator = Operator::of(&cluster.brokers[controller])?;
     let admin = operator.admin();
-    operator.topic("orders", 24, &[])?;
+    operator.create_topic("orders", Partitions(24), &[])?;
     let partitions = Vec::from_iter((0..24).map(|index| TopicPartition::new("orders", index)));
     let groups = Vec::from_iter((0..24).map(|number| format!("group-{number}")));
     let groups = Vec::from_iter(groups.iter().map(String::as_str));

@@ -1,6 +1,7 @@
 //! The command line's tables on a terminal and in a pipe, with names like those of Kafka Streams.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{ApiVersion, MaxBytes, Offset, PartitionIndex, WaitMs};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::Prompt;
 use lockgate_harness::requests::fetch_request;
@@ -99,7 +100,8 @@ fn clients_are_filtered_and_begin_with_the_sorted_column() -> Result<()> {
     let prompt = prompt(&broker)?;
     prompt.run(&format!("lockgate topic create {TOPIC}"))?;
     let mut connection = Connection::plain(broker.plaintext_address())?;
-    connection.call(&fetch_request(TOPIC, 0, 99, 0, 1_000), 11)?;
+    connection
+        .call(&fetch_request(TOPIC, PartitionIndex(0), Offset(99), WaitMs(0), MaxBytes(1_000)), ApiVersion(11))?;
 
     fits_and_prints(&prompt, "client list --sort throttled_ms", "CLIENT_ID THROTTLED_MS PRINCIPAL")?;
     fits_and_prints(&prompt, "client list --sort errors", "Fetch OFFSET_OUT_OF_RANGE")?;

@@ -12,9 +12,10 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
+use crate::arguments::ApiVersion;
 use crate::batch::Batch;
 use crate::cluster::Cluster;
-use crate::requests::{PRODUCE, produce_request, produced, topic_name};
+use crate::requests::{ACKS_ALL, PRODUCE, produce_request, produced, topic_name};
 use crate::wire::Connection;
 
 /// Delay before a producer retries after an error.
@@ -29,7 +30,7 @@ pub type Leaders = BTreeMap<i32, u16>;
 pub fn leaders(broker: SocketAddr, topic: &str) -> Result<Leaders> {
     let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
     let request = MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
-    let answer = Connection::plain(broker)?.call(&request, 12)?;
+    let answer = Connection::plain(broker)?.call(&request, ApiVersion(12))?;
     let ports: BTreeMap<i32, u16> =
         answer.brokers.iter().map(|broker| Ok((broker.node_id.0, broker.port.try_into()?))).collect::<Result<_>>()?;
     let partitions = &answer.topics.first().context("no topic")?.partitions;
@@ -49,7 +50,7 @@ struct ProducerProgress {
 
 /// Producers that run until this is dropped.
 pub struct AvailabilityProbe {
-    beats: Vec<Arc<Mutex<ProducerProgress>>>,
+    partitions_progress: Vec<Arc<Mutex<ProducerProgress>>>,
     stop: Arc<AtomicBool>,
     producers: Vec<JoinHandle<Result<()>>>,
 }
@@ -59,12 +60,13 @@ impl AvailabilityProbe {
     pub fn start(cluster: &Cluster, topic: &'static str, partitions: i32) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let seeds: Vec<_> = cluster.brokers.iter().map(|broker| broker.plaintext_address()).collect();
-        let mut availability = Self { beats: Vec::new(), stop, producers: Vec::new() };
+        let mut availability = Self { partitions_progress: Vec::new(), stop, producers: Vec::new() };
         for partition in 0..partitions {
-            let beat = Arc::new(Mutex::new(ProducerProgress { last: Instant::now(), longest: Duration::ZERO }));
-            let producer = Producer { topic, partition, seeds: seeds.clone(), beat: beat.clone(), leader: None };
+            let progress = Arc::new(Mutex::new(ProducerProgress { last: Instant::now(), longest: Duration::ZERO }));
+            let producer =
+                Producer { topic, partition, seeds: seeds.clone(), progress: progress.clone(), leader: None };
             let stop = availability.stop.clone();
-            availability.beats.push(beat);
+            availability.partitions_progress.push(progress);
             availability.producers.push(thread::spawn(move || producer.run(&stop)));
         }
         availability.wait_for_all()?;
@@ -76,7 +78,7 @@ impl AvailabilityProbe {
     pub fn wait_for_all(&self) -> Result<()> {
         let began = Instant::now();
         crate::until(Duration::from_secs(120), "every partition accepts records", || {
-            self.beats.iter().all(|beat| lock(beat).last > began).then_some(())
+            self.partitions_progress.iter().all(|progress| lock(progress).last > began).then_some(())
         })
     }
 
@@ -84,12 +86,12 @@ impl AvailabilityProbe {
     /// going on.
     pub fn longest(&self) -> Result<Vec<Duration>> {
         ensure!(!self.producers.iter().any(JoinHandle::is_finished), "a producer has failed");
-        let read = |beat: &Arc<Mutex<ProducerProgress>>| {
-            let mut beat = lock(beat);
-            let going_on = beat.last.elapsed();
-            std::mem::take(&mut beat.longest).max(going_on)
+        let read = |progress: &Arc<Mutex<ProducerProgress>>| {
+            let mut progress = lock(progress);
+            let current_pause = progress.last.elapsed();
+            std::mem::take(&mut progress.longest).max(current_pause)
         };
-        Ok(self.beats.iter().map(read).collect())
+        Ok(self.partitions_progress.iter().map(read).collect())
     }
 
     /// Stops the producers, and returns the error of a failed one.
@@ -111,7 +113,7 @@ struct Producer {
     partition: i32,
     /// Brokers to request metadata from.
     seeds: Vec<SocketAddr>,
-    beat: Arc<Mutex<ProducerProgress>>,
+    progress: Arc<Mutex<ProducerProgress>>,
     leader: Option<Connection>,
 }
 
@@ -121,19 +123,19 @@ impl Producer {
             if self.leader.is_none() {
                 self.leader = self.find();
             }
-            let taken = match &mut self.leader {
+            let is_acknowledged = match &mut self.leader {
                 Some(leader) => send(leader, self.topic, self.partition)?,
                 None => false,
             };
-            if taken {
-                let mut beat = lock(&self.beat);
-                let waited = beat.last.elapsed();
-                beat.longest = beat.longest.max(waited);
-                beat.last = Instant::now();
+            if is_acknowledged {
+                let mut progress = lock(&self.progress);
+                let waited = progress.last.elapsed();
+                progress.longest = progress.longest.max(waited);
+                progress.last = Instant::now();
             } else {
                 self.leader = None;
             }
-            thread::sleep(if taken { PAUSE } else { RETRY });
+            thread::sleep(if is_acknowledged { PAUSE } else { RETRY });
         }
         Ok(())
     }
@@ -149,7 +151,9 @@ impl Producer {
 /// Whether a record was acknowledged. Errors that clients do not retry are returned.
 fn send(leader: &mut Connection, topic: &str, partition: i32) -> Result<bool> {
     let batch = Batch::of([vec![7; 100]]).encode().freeze();
-    let Ok(answer) = leader.call(&produce_request(topic, partition, -1, batch), PRODUCE) else { return Ok(false) };
+    let Ok(answer) = leader.call(&produce_request(topic, partition, ACKS_ALL, batch), PRODUCE) else {
+        return Ok(false);
+    };
     let (code, _) = produced(&answer)?;
     match ResponseError::try_from_code(code) {
         None => Ok(true),
@@ -158,6 +162,6 @@ fn send(leader: &mut Connection, topic: &str, partition: i32) -> Result<bool> {
     }
 }
 
-fn lock(beat: &Mutex<ProducerProgress>) -> MutexGuard<'_, ProducerProgress> {
-    beat.lock().expect("no producer panics under the lock")
+fn lock(progress: &Mutex<ProducerProgress>) -> MutexGuard<'_, ProducerProgress> {
+    progress.lock().expect("no producer panics under the lock")
 }

@@ -23,17 +23,17 @@ impl Balancer {
         let address = SocketAddr::from((host, port));
         let listener = TcpListener::bind(address)?;
         let ended = Arc::new(AtomicBool::new(false));
-        let over = ended.clone();
+        let is_dropped = ended.clone();
         let machines = machines.to_vec();
         thread::spawn(move || {
             for (turn, client) in listener.incoming().flatten().enumerate() {
-                if over.load(Ordering::Relaxed) {
+                if is_dropped.load(Ordering::Relaxed) {
                     break;
                 }
                 let mut machines = machines.clone();
                 let first = turn % machines.len();
                 machines.rotate_left(first);
-                thread::spawn(move || lead(client, port, &machines));
+                thread::spawn(move || forward(client, port, &machines));
             }
         });
         Ok(Self { address, ended })
@@ -48,10 +48,10 @@ impl Drop for Balancer {
     }
 }
 
-fn lead(client: TcpStream, port: u16, machines: &[Ipv4Addr]) {
+fn forward(client: TcpStream, port: u16, machines: &[Ipv4Addr]) {
     let reach = |machine: &Ipv4Addr| TcpStream::connect_timeout(&SocketAddr::from((*machine, port)), TIMEOUT).ok();
     let Some(server) = machines.iter().find_map(reach) else { return };
-    let (Ok(questions), Ok(answers)) = (client.try_clone(), server.try_clone()) else { return };
-    thread::spawn(move || pump(questions, server));
-    pump(answers, client);
+    let (Ok(client_reader), Ok(server_reader)) = (client.try_clone(), server.try_clone()) else { return };
+    thread::spawn(move || pump(client_reader, server));
+    pump(server_reader, client);
 }

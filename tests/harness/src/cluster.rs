@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
+use crate::arguments::{BrokerIndex, Brokers, PartitionIndex, WaitMs};
 use crate::azure_store::AzureStore;
 use crate::batch::{StoredBatch, parse};
 use crate::broker::{Broker, Options, binary, free_ports};
@@ -26,7 +27,7 @@ use crate::wire::{Connection, check, tls_config};
 /// Prefix of a cluster in a store.
 const PREFIX: &str = "cluster";
 /// The prefixes that a broker may use. It must not need others.
-const BROKER: [&str; 9] =
+const BROKER_PREFIXES: [&str; 9] =
     ["public/", "admin/", "private/", "controller/", "shards/", "floors/", "probe/", "logs/", "set-aside/"];
 
 /// How many brokers the tests with third-party clients run against: `LOCKGATE_BROKERS`, or one (see `make test-cluster`).
@@ -54,7 +55,8 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a single broker when `count` is one, and otherwise a cluster on a folder or, with `LOCKGATE_ON_STORE`, on an
     /// S3-compatible store. `options` returns the options of the broker with a number.
-    pub fn of(count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
+    pub fn of(count: impl Into<Brokers>, options: impl Fn(usize) -> Options) -> Result<Self> {
+        let Brokers(count) = count.into();
         match count {
             1 => Ok(Self { brokers: vec![Broker::start(&options(0))?], ..Self::empty() }),
             _ if std::env::var_os("LOCKGATE_ON_STORE").is_some() => Self::of_store(count, options),
@@ -63,50 +65,67 @@ impl Cluster {
     }
 
     /// A cluster whose bucket is a folder, also if it has one broker.
-    pub fn of_folder(count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
+    pub fn of_folder(count: impl Into<Brokers>, options: impl Fn(usize) -> Options) -> Result<Self> {
+        let Brokers(count) = count.into();
         Self::in_folder(folder()?, count, options)
     }
 
     /// Starts a cluster on the objects that are in `bucket` below this folder.
-    pub fn in_folder(folder: tempfile::TempDir, count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
-        Self { folder: Some(folder), ..Self::empty() }.filled(count, options)
+    pub fn in_folder(
+        folder: tempfile::TempDir,
+        count: impl Into<Brokers>,
+        options: impl Fn(usize) -> Options,
+    ) -> Result<Self> {
+        let Brokers(count) = count.into();
+        Self { folder: Some(folder), ..Self::empty() }.start_brokers(count, options)
     }
 
     /// Starts the brokers at the same time on an empty bucket, each in its own zone, and waits until all are ready.
-    pub fn start(count: usize, options: &Options) -> Result<Self> {
+    pub fn start(count: impl Into<Brokers>, options: &Options) -> Result<Self> {
+        let Brokers(count) = count.into();
         Self::of(count, |_| options.clone())
     }
 
     /// Starts a cluster on an S3-compatible store, and waits until all brokers are ready.
-    pub fn start_on_store(count: usize, options: &Options) -> Result<Self> {
+    pub fn start_on_store(count: impl Into<Brokers>, options: &Options) -> Result<Self> {
+        let Brokers(count) = count.into();
         Self::of_store(count, |_| options.clone())
     }
 
     /// Starts a cluster on an S3-compatible store that adds this latency to every request.
-    pub fn start_with_latency(count: usize, latency: Duration, options: &Options) -> Result<Self> {
+    pub fn start_with_latency(count: impl Into<Brokers>, latency: Duration, options: &Options) -> Result<Self> {
+        let Brokers(count) = count.into();
         Self::start_with_faults(count, Faults { latency, ..Faults::default() }, options)
     }
 
     /// Starts a cluster on an S3-compatible store that has these faults from the beginning.
-    pub fn start_with_faults(count: usize, faults: Faults, options: &Options) -> Result<Self> {
-        Self { faults, ..Self::on_store()? }.filled(count, |_| options.clone())
+    pub fn start_with_faults(count: impl Into<Brokers>, faults: Faults, options: &Options) -> Result<Self> {
+        let Brokers(count) = count.into();
+        Self { faults, ..Self::on_store()? }.start_brokers(count, |_| options.clone())
     }
 
     /// Starts a cluster on a stand-in for Azure.
-    pub fn start_on_azure(count: usize, options: &Options) -> Result<Self> {
+    pub fn start_on_azure(count: impl Into<Brokers>, options: &Options) -> Result<Self> {
+        let Brokers(count) = count.into();
         let folder = folder()?;
         let azure = Some(AzureStore::start(folder.path())?);
-        Self { azure, folder: Some(folder), ..Self::empty() }.filled(count, |_| options.clone())
+        Self { azure, folder: Some(folder), ..Self::empty() }.start_brokers(count, |_| options.clone())
     }
 
     /// Starts a cluster on an S3-compatible store. `options` returns the options of the broker with a number.
-    pub fn of_store(count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
-        Self::on_store()?.filled(count, options)
+    pub fn of_store(count: impl Into<Brokers>, options: impl Fn(usize) -> Options) -> Result<Self> {
+        let Brokers(count) = count.into();
+        Self::on_store()?.start_brokers(count, options)
     }
 
     /// Starts a cluster on a store that already runs at this address.
-    pub fn of_store_at(store: SocketAddr, count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
-        Self::on_bucket(Bucket::of(store)?)?.filled(count, options)
+    pub fn of_store_at(
+        store: SocketAddr,
+        count: impl Into<Brokers>,
+        options: impl Fn(usize) -> Options,
+    ) -> Result<Self> {
+        let Brokers(count) = count.into();
+        Self::on_bucket(Bucket::of(store)?)?.start_brokers(count, options)
     }
 
     fn on_store() -> Result<Self> {
@@ -125,8 +144,8 @@ impl Cluster {
         Self { brokers, proxies, faults: Faults::default(), azure: None, network: None, store: None, folder: None }
     }
 
-    fn filled(mut self, count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
-        let members = (0..count).map(|index| self.member(index, options(index))).collect::<Result<Vec<_>>>()?;
+    fn start_brokers(mut self, count: usize, options: impl Fn(usize) -> Options) -> Result<Self> {
+        let members = (0..count).map(|index| self.member_options(index, options(index))).collect::<Result<Vec<_>>>()?;
         let starting: Vec<_> =
             members.into_iter().map(|options| thread::spawn(move || Broker::start(&options))).collect();
         let brokers = starting.into_iter().map(|starting| starting.join().map_err(|_| anyhow::anyhow!("panicked"))?);
@@ -137,19 +156,19 @@ impl Cluster {
 
     /// Adds a broker to the cluster, and waits until it is ready.
     pub fn join(&mut self, options: &Options) -> Result<()> {
-        let options = self.member(self.brokers.len(), options.clone())?;
+        let options = self.member_options(self.brokers.len(), options.clone())?;
         self.brokers.push(Broker::start(&options)?);
         Ok(())
     }
 
     /// Adds a broker to the cluster without waiting until it is ready.
     pub fn launch_another(&mut self, options: &Options) -> Result<()> {
-        let options = self.member(self.brokers.len(), options.clone())?;
+        let options = self.member_options(self.brokers.len(), options.clone())?;
         self.brokers.push(Broker::launched(&options)?);
         Ok(())
     }
 
-    fn member(&mut self, index: usize, mut options: Options) -> Result<Options> {
+    fn member_options(&mut self, index: usize, mut options: Options) -> Result<Options> {
         let bucket = self.folder.as_ref().context("cannot add brokers to a single broker")?.path().join("bucket");
         let [port] = free_ports();
         options.process = Arc::default();
@@ -161,7 +180,7 @@ impl Cluster {
                 azure.url("bucket")
             }
             (Some(_), _) => {
-                let (proxy, url) = self.restricted_proxy(&BROKER)?;
+                let (proxy, url) = self.restricted_proxy(&BROKER_PREFIXES)?;
                 proxy.set(self.faults.clone());
                 self.proxies.push(proxy);
                 let login = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|name| (name, "test".to_owned()));
@@ -169,7 +188,7 @@ impl Cluster {
                 url
             }
         };
-        let reached = match &self.network {
+        let advertised_port = match &self.network {
             Some(network) => network.join(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), options.process.clone())?,
             None => port,
         };
@@ -233,11 +252,13 @@ impl Cluster {
     /// Waits until every broker has its share and nothing has to move. Some clients do not retry when a partition has
     /// no leader for a moment.
     pub fn settled(&self) -> Result<()> {
-        self.settled_with(0, self.brokers.len())
+        self.settled_with(BrokerIndex(0), self.brokers.len())
     }
 
     /// Waits until the cluster has settled with `count` running brokers. `through` is the number of one of them.
-    pub fn settled_with(&self, through: usize, count: usize) -> Result<()> {
+    pub fn settled_with(&self, through: impl Into<BrokerIndex>, count: impl Into<Brokers>) -> Result<()> {
+        let BrokerIndex(through) = through.into();
+        let Brokers(count) = count.into();
         let through = &self.brokers[through];
         let count = count.to_string();
         let admin = admin_login(through)?;
@@ -276,13 +297,15 @@ impl Cluster {
     }
 
     /// A connection of the administrator to the broker with this number.
-    pub fn connect(&self, number: usize) -> Result<Connection> {
+    pub fn connect(&self, number: impl Into<BrokerIndex>) -> Result<Connection> {
+        let BrokerIndex(number) = number.into();
         let broker = &self.brokers[number];
         Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)
     }
 
     /// All batches of a partition, read from its leader. Some brokers may have ended.
-    pub fn batches(&self, topic: &str, partition: i32) -> Result<Vec<StoredBatch>> {
+    pub fn batches(&self, topic: &str, partition: impl Into<PartitionIndex>) -> Result<Vec<StoredBatch>> {
+        let PartitionIndex(partition) = partition.into();
         let login = admin_login(&self.brokers[0])?;
         let tls = tls_config(&self.brokers[0].ca_path())?;
         for broker in &self.brokers {
@@ -290,7 +313,7 @@ impl Cluster {
             let mut found = Vec::new();
             let mut next = 0;
             loop {
-                let fetched = fetch(&mut connection, topic, partition, next, 0)?;
+                let fetched = fetch(&mut connection, topic, partition, next, WaitMs(0))?;
                 if fetched.code == ResponseError::NotLeaderOrFollower.code() {
                     break;
                 }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::DescribeClusterRequest;
 use serde_json::{Value, json};
 
+use crate::arguments::ApiVersion;
 use crate::broker::Broker;
 use crate::command::stdout_of;
 use crate::operator::admin_login;
@@ -17,8 +18,14 @@ const RESULT_TAG: i32 = 10_000;
 /// Sends a request of `lockgate console`.
 pub fn ask(connection: &mut Connection, request: &Value) -> Result<Value> {
     let request = DescribeClusterRequest::default().with_unknown_tagged_field(CONSOLE_TAG, request.to_string().into());
-    let response = connection.call(&request, 0)?;
+    let response = connection.call(&request, ApiVersion(0))?;
     Ok(serde_json::from_slice(response.unknown_tagged_fields.get(&RESULT_TAG).context("no result")?)?)
+}
+
+#[derive(PartialEq)]
+enum Method {
+    Get,
+    Post,
 }
 
 /// Opens pages and sends their forms, as a browser does through `lockgate console`.
@@ -35,12 +42,12 @@ impl Console {
     }
 
     pub fn get(&mut self, path: &str, fields: &Value) -> Result<String> {
-        self.request(/* is_post */ false, path, fields)
+        self.request(Method::Get, path, fields)
     }
 
     /// Returns the link that a change redirects to, or else the page.
     pub fn post(&mut self, path: &str, fields: &Value) -> Result<String> {
-        self.request(/* is_post */ true, path, fields)
+        self.request(Method::Post, path, fields)
     }
 
     /// Opens the preview of a change, and returns the form that confirms it: `fields`, and the page's hidden fields.
@@ -58,7 +65,8 @@ impl Console {
         Ok(response)
     }
 
-    fn request(&mut self, is_post: bool, path: &str, fields: &Value) -> Result<String> {
+    fn request(&mut self, method: Method, path: &str, fields: &Value) -> Result<String> {
+        let is_post = method == Method::Post;
         let response = ask(&mut self.0, &json!({"Page": {"is_post": is_post, "path": path, "fields": fields}}))?;
         let text = response["Ok"]["Redirect"].as_str().or(response["Ok"]["Html"]["body"].as_str());
         Ok(text.with_context(|| format!("no page: {response}"))?.to_owned())

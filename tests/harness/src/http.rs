@@ -4,8 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 
 use anyhow::{Context, Result, ensure};
 
-/// Size limit of a request body.
-const LONGEST: usize = 256 << 20;
+const MAX_BODY_BYTES: usize = 256 << 20;
 
 pub struct Request {
     pub method: String,
@@ -33,7 +32,7 @@ impl Request {
         }
         let mut request = Self { method, path, headers, body: Vec::new() };
         let length = request.header("content-length").map_or(Ok(0), str::parse)?;
-        ensure!(length <= LONGEST, "a body of {length} bytes");
+        ensure!(length <= MAX_BODY_BYTES, "a body of {length} bytes");
         request.body.resize(length, 0);
         reader.read_exact(&mut request.body)?;
         Ok(request)

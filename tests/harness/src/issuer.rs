@@ -20,6 +20,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
+use crate::arguments::LifetimeSeconds;
 use crate::http::{Request, reply};
 
 /// Issuer and audience of the tokens.
@@ -220,7 +221,8 @@ impl Issuer {
     }
 
     /// The claims of a valid token.
-    pub fn claims(&self, lifetime: i64) -> Value {
+    pub fn claims(&self, lifetime: impl Into<LifetimeSeconds>) -> Value {
+        let LifetimeSeconds(lifetime) = lifetime.into();
         json!({
             "iss": ISSUER, "aud": AUDIENCE, "sub": "app", "scope": format!("openid {SCOPE}"),
             "iat": now(), "exp": now() + lifetime,
@@ -233,7 +235,7 @@ impl Issuer {
 
     /// A token with one claim changed.
     pub fn with(&self, name: &str, value: Value) -> Result<String> {
-        let mut claims = self.claims(300);
+        let mut claims = self.claims(LifetimeSeconds(300));
         claims[name] = value;
         self.sign(&claims)
     }
@@ -263,7 +265,7 @@ impl Issuer {
 
     /// A token that another issuer signed, with the same key id.
     pub fn forged(&self) -> Result<String> {
-        Key::new(self.state().key.id.clone(), Algorithm::Es256)?.sign(&self.claims(300))
+        Key::new(self.state().key.id.clone(), Algorithm::Es256)?.sign(&self.claims(LifetimeSeconds(300)))
     }
 
     /// The config tables that make a broker accept these tokens.

@@ -8,6 +8,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
+use crate::arguments::PartitionIndex;
+
 /// kcat with the connection settings of one cluster.
 #[derive(Clone, Debug)]
 pub struct Kcat(Vec<String>);
@@ -58,8 +60,8 @@ impl Kcat {
     }
 
     /// Writes lines of `key:value` to a partition, in batches of one codec.
-    pub fn produce(&self, topic: &str, partition: i32, codec: &str, lines: &str) -> Result<()> {
-        let partition = partition.to_string();
+    pub fn produce(&self, topic: &str, partition: impl Into<PartitionIndex>, codec: &str, lines: &str) -> Result<()> {
+        let PartitionIndex(partition) = partition.into();
         let partition = partition.to_string();
         let header = format!("codec={codec}");
         let record = ["-K", ":", "-H", &header, "-H", "empty="];
@@ -69,13 +71,13 @@ impl Kcat {
 
     /// All current records of a topic, by partition and offset.
     pub fn read(&self, topic: &str) -> Result<Vec<KcatRecord>> {
-        shown(&self.run(&["-C", "-t", topic, "-o", "beginning", "-e", "-q", "-J"], "")?)
+        parse_records(&self.run(&["-C", "-t", topic, "-o", "beginning", "-e", "-q", "-J"], "")?)
     }
 
     /// Reads the topic to its end as a member of the group, and commits the offsets.
     pub fn read_as(&self, group: &str, topic: &str) -> Result<Vec<KcatRecord>> {
         let settings = "auto.offset.reset=earliest";
-        shown(&self.run(&["-G", group, "-X", settings, "-e", "-q", "-J", topic], "")?)
+        parse_records(&self.run(&["-G", group, "-X", settings, "-e", "-q", "-J", topic], "")?)
     }
 
     /// A copy with one more setting of librdkafka, given as `name=value`.
@@ -107,7 +109,7 @@ impl Kcat {
     }
 }
 
-fn shown(lines: &str) -> Result<Vec<KcatRecord>> {
+fn parse_records(lines: &str) -> Result<Vec<KcatRecord>> {
     let parsed = lines.lines().map(|line| serde_json::from_str(line).with_context(|| line.to_owned()));
     let mut records = parsed.collect::<Result<Vec<KcatRecord>>>()?;
     records.sort_by_key(|record| (record.partition, record.offset));

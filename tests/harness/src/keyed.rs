@@ -11,10 +11,12 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use crate::arguments::PartitionIndex;
 use crate::batch::now_ms;
 use crate::records::{Record, Sender, encode};
 use crate::requests::{
-    PRODUCE, add_to_transaction, end_transaction, init_producer_id, init_transactions, produce_request, produced,
+    ACKS_ALL, PRODUCE, add_to_transaction, end_transaction, init_producer_id, init_transactions, produce_request,
+    produced,
 };
 use crate::wire::Connection;
 use crate::workload::{ProduceError, Target};
@@ -63,8 +65,8 @@ pub struct TopicHistory {
 
 pub type Shared = Arc<Mutex<TopicHistory>>;
 
-pub fn lock(account: &Shared) -> MutexGuard<'_, TopicHistory> {
-    account.lock().expect("no load thread panics")
+pub fn lock(history: &Shared) -> MutexGuard<'_, TopicHistory> {
+    history.lock().expect("no load thread panics")
 }
 
 /// Starts a producer that writes until `draining`, and then completes its last batch or transaction.
@@ -72,7 +74,7 @@ pub fn start(
     target: &Target,
     topic: &str,
     kind: Kind,
-    account: &Shared,
+    history: &Shared,
     rng: StdRng,
     number: usize,
     draining: &Arc<AtomicBool>,
@@ -82,7 +84,7 @@ pub fn start(
         topic: topic.to_owned(),
         name: format!("{topic}-{number}"),
         kind,
-        account: account.clone(),
+        history: history.clone(),
         rng,
         draining: draining.clone(),
         id: None,
@@ -122,7 +124,7 @@ struct Producer {
     topic: String,
     name: String,
     kind: Kind,
-    account: Shared,
+    history: Shared,
     rng: StdRng,
     draining: Arc<AtomicBool>,
     id: Option<(i64, i16)>,
@@ -140,7 +142,7 @@ impl Producer {
                 Ok(()) => return,
                 Err(ProduceError::Broken) => thread::sleep(Duration::from_millis(5)),
                 Err(ProduceError::Wrong(fault)) => {
-                    lock(&self.account).faults.push(format!("{}: {fault}", self.name));
+                    lock(&self.history).faults.push(format!("{}: {fault}", self.name));
                     return;
                 }
             }
@@ -174,17 +176,17 @@ impl Producer {
     }
 
     fn transact(&mut self, connection: &mut Connection) -> Result<(), ProduceError> {
-        let mut under_way = match self.transaction.take() {
-            Some(under_way) => under_way,
+        let mut open_transaction = match self.transaction.take() {
+            Some(open_transaction) => open_transaction,
             None => self.begin(),
         };
-        let done = self.resume(connection, &mut under_way);
+        let done = self.resume(connection, &mut open_transaction);
         if done.is_err() {
-            self.transaction = Some(under_way);
+            self.transaction = Some(open_transaction);
             return done;
         }
-        if under_way.end == End::Commit {
-            lock(&self.account).latest.extend(under_way.placed);
+        if open_transaction.end == End::Commit {
+            lock(&self.history).latest.extend(open_transaction.placed);
         }
         Ok(())
     }
@@ -198,26 +200,26 @@ impl Producer {
         Transaction { end, added: false, batches_left: self.rng.random_range(1..4), placed: Vec::new() }
     }
 
-    fn resume(&mut self, connection: &mut Connection, under_way: &mut Transaction) -> Result<(), ProduceError> {
+    fn resume(&mut self, connection: &mut Connection, open_transaction: &mut Transaction) -> Result<(), ProduceError> {
         let id = self.id.unwrap_or((-1, -1));
-        if !under_way.added {
+        if !open_transaction.added {
             let code = add_to_transaction(connection, &self.name, id, &self.topic).map_err(|_| ProduceError::Broken)?;
             ProduceError::check(code, "AddPartitionsToTxn")?;
-            under_way.added = true;
+            open_transaction.added = true;
         }
-        let doomed = under_way.end != End::Commit;
-        while under_way.batches_left > 0 {
+        let doomed = open_transaction.end != End::Commit;
+        while open_transaction.batches_left > 0 {
             if self.pending.is_none() {
                 self.make_batch(doomed);
             }
             let placed = self.send(connection)?;
             if doomed {
-                lock(&self.account).doomed.extend(placed.iter().map(|(_, offset)| *offset));
+                lock(&self.history).doomed.extend(placed.iter().map(|(_, offset)| *offset));
             }
-            under_way.placed.extend(placed);
-            under_way.batches_left -= 1;
+            open_transaction.placed.extend(placed);
+            open_transaction.batches_left -= 1;
         }
-        match under_way.end {
+        match open_transaction.end {
             End::Abandon => {
                 self.id = Some(self.init(connection)?);
                 self.next_sequence = 0;
@@ -235,7 +237,7 @@ impl Producer {
             self.make_batch(false);
         }
         let placed = self.send(connection)?;
-        lock(&self.account).latest.extend(placed);
+        lock(&self.history).latest.extend(placed);
         Ok(())
     }
 
@@ -273,20 +275,20 @@ impl Producer {
     /// Retries the pending batch until it is acknowledged. Returns keys and offsets.
     fn send(&mut self, connection: &mut Connection) -> Result<Vec<(Bytes, i64)>, ProduceError> {
         let Some(pending) = &self.pending else { return Ok(Vec::new()) };
-        let mut request = produce_request(&self.topic, 0, -1, pending.bytes.clone());
+        let mut request = produce_request(&self.topic, PartitionIndex(0), ACKS_ALL, pending.bytes.clone());
         request.transactional_id =
             (self.kind == Kind::Transactional).then(|| crate::requests::transactional_id(&self.name));
         let answer = connection.call(&request, PRODUCE).map_err(|_| ProduceError::Broken)?;
         let (code, base) = produced(&answer).map_err(|error| ProduceError::Wrong(error.to_string()))?;
         ProduceError::check(code, "Produce")?;
         let Some(PendingBatch { records, bytes, sent }) = self.pending.take() else { return Ok(Vec::new()) };
-        let mut account = lock(&self.account);
-        account.written += bytes.len() as u64;
+        let mut history = lock(&self.history);
+        history.written += bytes.len() as u64;
         let mut keys = Vec::new();
         for (record, offset) in records.into_iter().zip(base..) {
             keys.extend(record.key.clone().map(|key| (key, offset)));
-            if let Some(other) = account.placed.insert(offset, AcknowledgedRecord { record, sent }) {
-                account.faults.push(format!("offset {offset} was given twice, first to {:?}", other.record));
+            if let Some(other) = history.placed.insert(offset, AcknowledgedRecord { record, sent }) {
+                history.faults.push(format!("offset {offset} was given twice, first to {:?}", other.record));
             }
         }
         Ok(keys)

@@ -23,8 +23,8 @@ const BRIDGE: &str = "lockgate0";
 pub const HOST: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 /// Prefix of the names of the labs' locks, folders and control groups.
 const PREFIX: &str = "lockgate-lab-";
-const BOOT: Duration = Duration::from_secs(60);
-const SHUTDOWN: Duration = Duration::from_secs(20);
+const BOOT_TIMEOUT: Duration = Duration::from_secs(60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Lab {
     machines: Vec<Machine>,
@@ -244,7 +244,7 @@ impl Drop for Lab {
 
 impl Machine {
     fn wait(&self) -> Result<()> {
-        let answers = until(BOOT, &format!("{} answers", self.name), || self.run("true").ok());
+        let answers = until(BOOT_TIMEOUT, &format!("{} answers", self.name), || self.run("true").ok());
         answers.map(drop).with_context(|| std::fs::read_to_string(&self.console).unwrap_or_default())
     }
 
@@ -279,9 +279,13 @@ impl Machine {
         self.wait()
     }
 
-    /// Disconnects the machine from the network, or connects it again.
-    pub fn connect(&self, connected: bool) -> Result<()> {
-        ip(&["link", "set", &format!("vb-{}", self.name), if connected { "up" } else { "down" }])
+    /// Disconnects the machine from the network.
+    pub fn disconnect(&self) -> Result<()> {
+        ip(&["link", "set", &format!("vb-{}", self.name), "down"])
+    }
+
+    pub fn reconnect(&self) -> Result<()> {
+        ip(&["link", "set", &format!("vb-{}", self.name), "up"])
     }
 
     fn power_off(&self) {
@@ -294,7 +298,7 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         self.power_off();
-        let gone = until(SHUTDOWN, "the machine is off", || self.system.try_wait().ok().flatten());
+        let gone = until(SHUTDOWN_TIMEOUT, "the machine is off", || self.system.try_wait().ok().flatten());
         if gone.is_err() {
             let _ = self.system.kill();
             let _ = self.system.wait();

@@ -16,8 +16,7 @@ use crate::sequence::{SequenceProducer, each_once};
 /// The user of the clients.
 pub const USER: &str = "billing";
 const PASSWORD: &str = "billing's own secret";
-/// The port of brokers for clients.
-const CLIENTS: u16 = 9093;
+const CLIENT_PORT: u16 = 9093;
 /// The topic of the clients.
 const TOPIC: &str = "orders";
 /// The bucket accepts all credentials.
@@ -71,7 +70,7 @@ impl LabCluster {
         for resource in [["--topic", TOPIC], ["--group", USER]] {
             self.done(&[&["acl", "create", "--principal", &principal, "--operation", "All"], &resource[..]].concat())?;
         }
-        let servers = Self::BROKERS.map(|name| format!("{}:{CLIENTS}", self.lab.machine(name).address));
+        let servers = Self::BROKERS.map(|name| format!("{}:{CLIENT_PORT}", self.lab.machine(name).address));
         Ok(Kcat::login(&servers.join(","), &self.authority()?, USER, PASSWORD))
     }
 

@@ -1,6 +1,7 @@
 //! The harness of the end-to-end tests: a real broker process, a client that sends raw frames, a proxy that cuts
 //! connections, and readers of the broker's files. Everything is synchronous and has time limits.
 
+pub mod arguments;
 pub mod authority;
 pub mod availability;
 pub mod azure_store;

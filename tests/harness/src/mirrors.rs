@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorSource, MirrorSpec, MirrorState, MirrorStatus};
 
+use crate::arguments::{Offset, PartitionIndex};
 use crate::operator::Operator;
 use crate::until;
 
@@ -64,7 +65,14 @@ impl MirrorHandle<'_> {
     }
 
     /// Waits until a partition of this topic has reached an offset.
-    pub fn reaches(&self, topic: &str, partition: i32, end: i64) -> Result<MirrorStatus> {
+    pub fn reaches(
+        &self,
+        topic: &str,
+        partition: impl Into<PartitionIndex>,
+        end: impl Into<Offset>,
+    ) -> Result<MirrorStatus> {
+        let PartitionIndex(partition) = partition.into();
+        let Offset(end) = end.into();
         self.until(&format!("{topic}-{partition} reaches offset {end}"), |status| {
             let partitions =
                 status.topics.iter().filter(|found| found.name == topic).flat_map(|found| &found.partitions);

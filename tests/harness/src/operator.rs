@@ -13,6 +13,7 @@ use lockgate_client::admin::{
 use lockgate_client::{Admin, Profile, Settings};
 use uuid::Uuid;
 
+use crate::arguments::{APPLY, Partitions, RecordCount};
 use crate::broker::Broker;
 use crate::until;
 use crate::wire::Login;
@@ -52,8 +53,19 @@ impl Operator {
         self.runtime.block_on(future)
     }
 
-    /// Makes a topic and returns its id.
+    /// Another name of [`Self::create_topic`].
     pub fn topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<Uuid> {
+        self.create_topic(name, partitions, configs)
+    }
+
+    /// Returns the new topic's id.
+    pub fn create_topic(
+        &self,
+        name: &str,
+        partitions: impl Into<Partitions>,
+        configs: &[(&str, &str)],
+    ) -> Result<Uuid> {
+        let Partitions(partitions) = partitions.into();
         let topic = NewTopic {
             name: name.to_owned(),
             partitions: Some(partitions),
@@ -63,7 +75,7 @@ impl Operator {
                 .map(|(key, value)| (key.to_string(), value.to_string()))
                 .collect::<BTreeMap<_, _>>(),
         };
-        let made = self.wait(self.admin.create_topics(&[topic], false))?;
+        let made = self.wait(self.admin.create_topics(&[topic], APPLY))?;
         let id = made.into_values().next().context("the response lacks the topic")??.topic_id;
         Ok(Uuid::from_bytes(id.context("no topic id")?.0))
     }
@@ -85,7 +97,8 @@ impl Operator {
     }
 
     /// Waits until all partitions of the topic have a leader, and then until a producer has added this many records.
-    pub fn await_new_records(&self, topic: &str, count: i64) -> Result<()> {
+    pub fn await_new_records(&self, topic: &str, count: impl Into<RecordCount<i64>>) -> Result<()> {
+        let RecordCount(count) = count.into();
         let mut first = None;
         until(Duration::from_secs(120), &format!("{topic} gets {count} more records"), || {
             let now = self.wait(self.end_offset_sum(topic)).ok()?;
@@ -110,14 +123,14 @@ impl Operator {
     pub fn configure_group(&self, group: &str, configs: &[(&str, &str)]) -> Result<()> {
         let changes = configs.iter().map(|(key, value)| (key.to_string(), ConfigChange::Set(value.to_string())));
         let alteration = Alteration { resource: ConfigResource::Group(group.to_owned()), changes: changes.collect() };
-        for (_, result) in self.wait(self.admin.alter_configs(&[alteration], false))? {
+        for (_, result) in self.wait(self.admin.alter_configs(&[alteration], APPLY))? {
             result?;
         }
         Ok(())
     }
 
     /// Makes a user with both SCRAM mechanisms.
-    pub fn user(&self, name: &str, password: &str) -> Result<()> {
+    pub fn create_user(&self, name: &str, password: &str) -> Result<()> {
         for mechanism in [ScramMechanism::Sha256, ScramMechanism::Sha512] {
             let upsert = ScramUpsert { user: name.to_owned(), mechanism, iterations: 4096, password: password.into() };
             for (_, result) in self.wait(self.admin.alter_users(vec![upsert], &[]))? {

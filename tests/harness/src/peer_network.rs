@@ -37,7 +37,7 @@ impl PeerNetwork {
     }
 
     /// Adds a broker with this address and process id. Returns the port where the other brokers reach it.
-    pub fn join(&self, listens: SocketAddr, process: Arc<AtomicU32>) -> Result<u16> {
+    pub fn join(&self, broker_address: SocketAddr, process: Arc<AtomicU32>) -> Result<u16> {
         let runtime = self.runtime.as_ref().expect("set until dropped");
         let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
         let port = listener.local_addr()?.port();
@@ -46,13 +46,13 @@ impl PeerNetwork {
             processes.push(process);
             processes.len() - 1
         };
-        runtime.spawn(accept(listener, listens, number, self.shared.clone()));
+        runtime.spawn(accept(listener, broker_address, number, self.shared.clone()));
         Ok(port)
     }
 
     /// Blocks these links and opens all others.
-    pub fn cut(&self, ways: impl IntoIterator<Item = PeerLink>) {
-        self.shared.cut.send_replace(ways.into_iter().collect());
+    pub fn cut(&self, links: impl IntoIterator<Item = PeerLink>) {
+        self.shared.cut.send_replace(links.into_iter().collect());
     }
 }
 
@@ -64,14 +64,14 @@ impl Drop for PeerNetwork {
     }
 }
 
-async fn accept(listener: TcpListener, listens: SocketAddr, to: usize, shared: Arc<Shared>) {
+async fn accept(listener: TcpListener, broker_address: SocketAddr, to: usize, shared: Arc<Shared>) {
     let Ok(port) = listener.local_addr().map(|address| address.port()) else { return };
     loop {
         let Ok((client, address)) = listener.accept().await else { continue };
         let shared = shared.clone();
         tokio::spawn(async move {
             let Some(from) = shared.connecting_broker(address.port(), port) else { return };
-            let Ok(server) = TcpStream::connect(listens).await else { return };
+            let Ok(server) = TcpStream::connect(broker_address).await else { return };
             let _ = (client.set_nodelay(true), server.set_nodelay(true));
             let (client_reads, client_writes) = client.into_split();
             let (server_reads, server_writes) = server.into_split();
@@ -87,14 +87,14 @@ async fn accept(listener: TcpListener, listens: SocketAddr, to: usize, shared: A
 async fn pump(
     mut from: tokio::net::tcp::OwnedReadHalf,
     mut to: tokio::net::tcp::OwnedWriteHalf,
-    way: PeerLink,
+    link: PeerLink,
     shared: &Shared,
 ) {
     let mut buffer = vec![0; 64 << 10];
     let mut cut = shared.cut.subscribe();
     loop {
         let read = from.read(&mut buffer).await;
-        if cut.wait_for(|cut| !cut.contains(&way)).await.is_err() {
+        if cut.wait_for(|cut| !cut.contains(&link)).await.is_err() {
             return;
         }
         match read {

@@ -118,9 +118,9 @@ pub fn delaying_proxy(target: SocketAddr, delay: Duration) -> Result<SocketAddr>
         for client in listener.incoming().flatten() {
             thread::sleep(delay);
             let Ok(server) = TcpStream::connect(target) else { continue };
-            let (Ok(client2), Ok(server2)) = (client.try_clone(), server.try_clone()) else { continue };
-            thread::spawn(move || pump(client, server2));
-            thread::spawn(move || pump(server, client2));
+            let (Ok(client_writer), Ok(server_writer)) = (client.try_clone(), server.try_clone()) else { continue };
+            thread::spawn(move || pump(client, server_writer));
+            thread::spawn(move || pump(server, client_writer));
         }
     });
     Ok(address)
@@ -144,12 +144,12 @@ fn accept(listener: &TcpListener, target: SocketAddr, shared: &Arc<Shared>) {
 
         let Ok(server) = TcpStream::connect(target) else { continue };
         let _ = (client.set_nodelay(true), server.set_nodelay(true));
-        let (Ok(client2), Ok(server2)) = (client.try_clone(), server.try_clone()) else { continue };
+        let (Ok(client_writer), Ok(server_writer)) = (client.try_clone(), server.try_clone()) else { continue };
         if let (Ok(a), Ok(b)) = (client.try_clone(), server.try_clone()) {
             shared.open.lock().expect("no panic under the lock").extend([a, b]);
         }
-        thread::spawn(move || pump(client, server2));
-        thread::spawn(move || pump(server, client2));
+        thread::spawn(move || pump(client, server_writer));
+        thread::spawn(move || pump(server, client_writer));
     }
 }
 

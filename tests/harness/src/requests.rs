@@ -19,6 +19,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use crate::arguments::{ApiVersion, MaxBytes, Offset, PartitionIndex, WaitMs};
 use crate::until;
 use crate::wire::{Connection, check};
 
@@ -26,6 +27,10 @@ use crate::wire::{Connection, check};
 pub const PRODUCE: i16 = 11;
 /// The newest version with topic names instead of ids.
 pub const FETCH: i16 = 12;
+
+pub const ACKS_ALL: i16 = -1;
+pub const ACKS_NONE: i16 = 0;
+pub const ACKS_LEADER: i16 = 1;
 
 pub fn topic_name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_owned()))
@@ -43,13 +48,14 @@ pub fn when_loaded<A>(mut ask: impl FnMut() -> Result<A>, code: impl Fn(&A) -> i
 /// A new producer id and its epoch.
 pub fn init_producer_id(connection: &mut Connection) -> Result<(i64, i16)> {
     let request = InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(60_000);
-    let answer = when_loaded(|| connection.call(&request, 4), |answer| answer.error_code)?;
+    let answer = when_loaded(|| connection.call(&request, ApiVersion(4)), |answer| answer.error_code)?;
     check(answer.error_code, "InitProducerId")?;
     Ok((answer.producer_id.0, answer.producer_epoch))
 }
 
 /// One batch for one partition.
-pub fn produce_request(topic: &str, partition: i32, acks: i16, batch: Bytes) -> ProduceRequest {
+pub fn produce_request(topic: &str, partition: impl Into<PartitionIndex>, acks: i16, batch: Bytes) -> ProduceRequest {
+    let PartitionIndex(partition) = partition.into();
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch));
     let topic = TopicProduceData::default().with_name(topic_name(topic)).with_partition_data(vec![data]);
     ProduceRequest::default().with_acks(acks).with_timeout_ms(30_000).with_topic_data(vec![topic])
@@ -63,19 +69,26 @@ pub fn produced(answer: &ProduceResponse) -> Result<(i16, i64)> {
 }
 
 /// Produces one batch with acks=all and returns its base offset.
-pub fn produce(connection: &mut Connection, topic: &str, partition: i32, batch: Bytes) -> Result<i64> {
-    let answer = connection.call(&produce_request(topic, partition, -1, batch), PRODUCE)?;
+pub fn produce(
+    connection: &mut Connection,
+    topic: &str,
+    partition: impl Into<PartitionIndex>,
+    batch: Bytes,
+) -> Result<i64> {
+    let PartitionIndex(partition) = partition.into();
+    let answer = connection.call(&produce_request(topic, partition, ACKS_ALL, batch), PRODUCE)?;
     let (code, offset) = produced(&answer)?;
     check(code, "Produce")?;
     Ok(offset)
 }
 
 /// Deletes the records of partition 0 before an offset.
-pub fn delete_records(connection: &mut Connection, topic: &str, before: i64) -> Result<()> {
+pub fn delete_records(connection: &mut Connection, topic: &str, before: impl Into<Offset>) -> Result<()> {
+    let Offset(before) = before.into();
     let wanted = DeleteRecordsPartition::default().with_offset(before);
     let topic = DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(vec![wanted]);
     let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000);
-    let answer = connection.call(&request, 2)?;
+    let answer = connection.call(&request, ApiVersion(2))?;
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first()).context("no partition")?;
     check(partition.error_code, "DeleteRecords")
 }
@@ -93,7 +106,17 @@ pub struct FetchResult {
     pub records: Bytes,
 }
 
-pub fn fetch_request(topic: &str, partition: i32, offset: i64, wait_ms: i32, max_bytes: i32) -> FetchRequest {
+pub fn fetch_request(
+    topic: &str,
+    partition: impl Into<PartitionIndex>,
+    offset: impl Into<Offset>,
+    wait_ms: impl Into<WaitMs>,
+    max_bytes: impl Into<MaxBytes>,
+) -> FetchRequest {
+    let PartitionIndex(partition) = partition.into();
+    let Offset(offset) = offset.into();
+    let WaitMs(wait_ms) = wait_ms.into();
+    let MaxBytes(max_bytes) = max_bytes.into();
     let wanted = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(offset)
@@ -111,11 +134,14 @@ pub fn fetch_request(topic: &str, partition: i32, offset: i64, wait_ms: i32, max
 pub fn fetch(
     connection: &mut Connection,
     topic: &str,
-    partition: i32,
-    offset: i64,
-    wait_ms: i32,
+    partition: impl Into<PartitionIndex>,
+    offset: impl Into<Offset>,
+    wait_ms: impl Into<WaitMs>,
 ) -> Result<FetchResult> {
-    let request = fetch_request(topic, partition, offset, wait_ms, 8 << 20);
+    let PartitionIndex(partition) = partition.into();
+    let Offset(offset) = offset.into();
+    let WaitMs(wait_ms) = wait_ms.into();
+    let request = fetch_request(topic, partition, offset, wait_ms, MaxBytes(8 << 20));
     fetch_with(connection, &request)
 }
 
@@ -143,7 +169,7 @@ pub fn log_start(connection: &mut Connection, topic: &str) -> Result<i64> {
     let wanted = ListOffsetsPartition::default().with_current_leader_epoch(-1).with_timestamp(EARLIEST);
     let topic = ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![wanted]);
     let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-    let answer = connection.call(&request, 6)?;
+    let answer = connection.call(&request, ApiVersion(6))?;
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition.context("ListOffsets response without a partition")?;
     check(partition.error_code, "ListOffsets")?;
@@ -155,7 +181,7 @@ pub fn init_transactions(connection: &mut Connection, id: &str) -> Result<(i16, 
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(transactional_id(id)))
         .with_transaction_timeout_ms(60_000);
-    let answer = connection.call(&request, 2)?;
+    let answer = connection.call(&request, ApiVersion(2))?;
     Ok((answer.error_code, (answer.producer_id.0, answer.producer_epoch)))
 }
 
@@ -167,7 +193,7 @@ pub fn add_to_transaction(connection: &mut Connection, id: &str, producer: (i64,
         .with_v3_and_below_producer_id(producer.0.into())
         .with_v3_and_below_producer_epoch(producer.1)
         .with_v3_and_below_topics(vec![topic]);
-    let answer = connection.call(&request, 3)?;
+    let answer = connection.call(&request, ApiVersion(3))?;
     let topic = answer.results_by_topic_v3_and_below.first();
     let partition = topic.and_then(|topic| topic.results_by_partition.first());
     Ok(partition.context("response without a partition")?.partition_error_code)
@@ -180,7 +206,7 @@ pub fn end_transaction(connection: &mut Connection, id: &str, producer: (i64, i1
         .with_producer_id(producer.0.into())
         .with_producer_epoch(producer.1)
         .with_committed(commit);
-    Ok(connection.call(&request, 3)?.error_code)
+    Ok(connection.call(&request, ApiVersion(3))?.error_code)
 }
 
 pub fn transactional_id(id: &str) -> TransactionalId {
@@ -188,7 +214,8 @@ pub fn transactional_id(id: &str) -> TransactionalId {
 }
 
 /// Commits an offset without being a member of the group.
-pub fn commit(connection: &mut Connection, group: &str, topic: &str, offset: i64) -> Result<()> {
+pub fn commit(connection: &mut Connection, group: &str, topic: &str, offset: impl Into<Offset>) -> Result<()> {
+    let Offset(offset) = offset.into();
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(0)
         .with_committed_offset(offset)
@@ -200,7 +227,7 @@ pub fn commit(connection: &mut Connection, group: &str, topic: &str, offset: i64
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     let commit = || {
-        let answer = connection.call(&request, 8)?;
+        let answer = connection.call(&request, ApiVersion(8))?;
         let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
         Ok(partition.context("OffsetCommit response without a partition")?.error_code)
     };
@@ -213,7 +240,7 @@ pub fn committed(connection: &mut Connection, group: &str, topic: &str) -> Resul
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
         .with_topics(Some(vec![topic]));
-    let answer = when_loaded(|| connection.call(&request, 7), |answer| answer.error_code)?;
+    let answer = when_loaded(|| connection.call(&request, ApiVersion(7)), |answer| answer.error_code)?;
     check(answer.error_code, "OffsetFetch")?;
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
     let partition = partition.context("OffsetFetch response without a partition")?;

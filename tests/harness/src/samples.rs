@@ -10,8 +10,9 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Request, StrBytes};
 
+use crate::arguments::{NodeId, PartitionIndex};
 use crate::batch::Batch;
-use crate::requests::{produce_request, topic_name};
+use crate::requests::{ACKS_ALL, produce_request, topic_name};
 use crate::wire::{expected_broker, frame};
 
 /// Topic of the samples. It does not have to exist.
@@ -23,143 +24,151 @@ pub fn samples(key: i16, version: i16) -> Vec<BytesMut> {
     match api {
         ApiKey::Produce => {
             let batch = Batch::of(["one", "two"]).encode().freeze();
-            both(&produce_request(TOPIC, 0, -1, batch), version)
+            filled_and_empty(&produce_request(TOPIC, PartitionIndex(0), ACKS_ALL, batch), version)
         }
-        ApiKey::Fetch => both(&fetch(), version),
-        ApiKey::ListOffsets => both(&list_offsets(), version),
+        ApiKey::Fetch => filled_and_empty(&fetch(), version),
+        ApiKey::ListOffsets => filled_and_empty(&list_offsets(), version),
         ApiKey::Metadata => {
             let topic = MetadataRequestTopic::default().with_name(Some(topic_name(TOPIC)));
-            both(&MetadataRequest::default().with_topics(Some(vec![topic])), version)
+            filled_and_empty(&MetadataRequest::default().with_topics(Some(vec![topic])), version)
         }
         ApiKey::CreateTopics => {
             let topic = CreatableTopic::default().with_name(topic_name("created")).with_num_partitions(-1);
             let topic = topic.with_replication_factor(-1);
-            both(&CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(1000), version)
+            filled_and_empty(&CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(1000), version)
         }
         ApiKey::DescribeConfigs => {
             let resource = DescribeConfigsResource::default()
                 .with_resource_type(2)
                 .with_resource_name(StrBytes::from_static_str(TOPIC))
                 .with_configuration_keys(Some(vec![StrBytes::from_static_str("retention.ms")]));
-            both(&DescribeConfigsRequest::default().with_resources(vec![resource]), version)
+            filled_and_empty(&DescribeConfigsRequest::default().with_resources(vec![resource]), version)
         }
-        ApiKey::JoinGroup => both(&join_group(), version),
-        ApiKey::SaslAuthenticate => {
-            both(&SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"n,,n=x,r=y")), version)
-        }
-        ApiKey::SaslHandshake => {
-            both(&SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN")), version)
-        }
-        ApiKey::OffsetCommit => plain::<OffsetCommitRequest>(version),
-        ApiKey::OffsetFetch => plain::<OffsetFetchRequest>(version),
-        ApiKey::FindCoordinator => plain::<FindCoordinatorRequest>(version),
-        ApiKey::Heartbeat => plain::<HeartbeatRequest>(version),
-        ApiKey::LeaveGroup => plain::<LeaveGroupRequest>(version),
-        ApiKey::SyncGroup => plain::<SyncGroupRequest>(version),
-        ApiKey::DescribeGroups => plain::<DescribeGroupsRequest>(version),
-        ApiKey::ListGroups => plain::<ListGroupsRequest>(version),
-        ApiKey::ApiVersions if version == 5 => both(&expected_broker(Some("sample"), 1), version),
-        ApiKey::ApiVersions => plain::<ApiVersionsRequest>(version),
-        ApiKey::DeleteTopics => plain::<DeleteTopicsRequest>(version),
-        ApiKey::DeleteRecords => plain::<DeleteRecordsRequest>(version),
-        ApiKey::InitProducerId => plain::<InitProducerIdRequest>(version),
-        ApiKey::OffsetForLeaderEpoch => plain::<OffsetForLeaderEpochRequest>(version),
-        ApiKey::DescribeAcls => plain::<DescribeAclsRequest>(version),
-        ApiKey::CreateAcls => plain::<CreateAclsRequest>(version),
-        ApiKey::DeleteAcls => plain::<DeleteAclsRequest>(version),
-        ApiKey::AlterConfigs => plain::<AlterConfigsRequest>(version),
-        ApiKey::CreatePartitions => plain::<CreatePartitionsRequest>(version),
-        ApiKey::DeleteGroups => plain::<DeleteGroupsRequest>(version),
-        ApiKey::IncrementalAlterConfigs => plain::<IncrementalAlterConfigsRequest>(version),
-        ApiKey::OffsetDelete => plain::<OffsetDeleteRequest>(version),
-        ApiKey::DescribeClientQuotas => both(&describe_quotas(), version),
-        ApiKey::AlterClientQuotas => both(&alter_quotas(), version),
-        ApiKey::DescribeUserScramCredentials => plain::<DescribeUserScramCredentialsRequest>(version),
-        ApiKey::AlterUserScramCredentials => plain::<AlterUserScramCredentialsRequest>(version),
-        ApiKey::DescribeCluster => plain::<DescribeClusterRequest>(version),
-        ApiKey::ConsumerGroupHeartbeat => both(&consumer_group_heartbeat(), version),
+        ApiKey::JoinGroup => filled_and_empty(&join_group(), version),
+        ApiKey::SaslAuthenticate => filled_and_empty(
+            &SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"n,,n=x,r=y")),
+            version,
+        ),
+        ApiKey::SaslHandshake => filled_and_empty(
+            &SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN")),
+            version,
+        ),
+        ApiKey::OffsetCommit => empty::<OffsetCommitRequest>(version),
+        ApiKey::OffsetFetch => empty::<OffsetFetchRequest>(version),
+        ApiKey::FindCoordinator => empty::<FindCoordinatorRequest>(version),
+        ApiKey::Heartbeat => empty::<HeartbeatRequest>(version),
+        ApiKey::LeaveGroup => empty::<LeaveGroupRequest>(version),
+        ApiKey::SyncGroup => empty::<SyncGroupRequest>(version),
+        ApiKey::DescribeGroups => empty::<DescribeGroupsRequest>(version),
+        ApiKey::ListGroups => empty::<ListGroupsRequest>(version),
+        ApiKey::ApiVersions if version == 5 => filled_and_empty(&expected_broker(Some("sample"), NodeId(1)), version),
+        ApiKey::ApiVersions => empty::<ApiVersionsRequest>(version),
+        ApiKey::DeleteTopics => empty::<DeleteTopicsRequest>(version),
+        ApiKey::DeleteRecords => empty::<DeleteRecordsRequest>(version),
+        ApiKey::InitProducerId => empty::<InitProducerIdRequest>(version),
+        ApiKey::OffsetForLeaderEpoch => empty::<OffsetForLeaderEpochRequest>(version),
+        ApiKey::DescribeAcls => empty::<DescribeAclsRequest>(version),
+        ApiKey::CreateAcls => empty::<CreateAclsRequest>(version),
+        ApiKey::DeleteAcls => empty::<DeleteAclsRequest>(version),
+        ApiKey::AlterConfigs => empty::<AlterConfigsRequest>(version),
+        ApiKey::CreatePartitions => empty::<CreatePartitionsRequest>(version),
+        ApiKey::DeleteGroups => empty::<DeleteGroupsRequest>(version),
+        ApiKey::IncrementalAlterConfigs => empty::<IncrementalAlterConfigsRequest>(version),
+        ApiKey::OffsetDelete => empty::<OffsetDeleteRequest>(version),
+        ApiKey::DescribeClientQuotas => filled_and_empty(&describe_quotas(), version),
+        ApiKey::AlterClientQuotas => filled_and_empty(&alter_quotas(), version),
+        ApiKey::DescribeUserScramCredentials => empty::<DescribeUserScramCredentialsRequest>(version),
+        ApiKey::AlterUserScramCredentials => empty::<AlterUserScramCredentialsRequest>(version),
+        ApiKey::DescribeCluster => empty::<DescribeClusterRequest>(version),
+        ApiKey::ConsumerGroupHeartbeat => filled_and_empty(&consumer_group_heartbeat(), version),
         ApiKey::ConsumerGroupDescribe => {
             let group = GroupId(StrBytes::from_static_str("sample"));
-            both(&ConsumerGroupDescribeRequest::default().with_group_ids(vec![group]), version)
+            filled_and_empty(&ConsumerGroupDescribeRequest::default().with_group_ids(vec![group]), version)
         }
         ApiKey::ShareGroupHeartbeat => {
             let request = ShareGroupHeartbeatRequest::default().with_group_id(share_group()).with_member_id("m".into());
-            both(&request.with_subscribed_topic_names(Some(vec![topic_name(TOPIC)])), version)
+            filled_and_empty(&request.with_subscribed_topic_names(Some(vec![topic_name(TOPIC)])), version)
         }
         ApiKey::ShareGroupDescribe => {
-            both(&ShareGroupDescribeRequest::default().with_group_ids(vec![share_group()]), version)
+            filled_and_empty(&ShareGroupDescribeRequest::default().with_group_ids(vec![share_group()]), version)
         }
-        ApiKey::ShareFetch => both(&share_fetch(), version),
-        ApiKey::ShareAcknowledge => both(&share_acknowledge(), version),
+        ApiKey::ShareFetch => filled_and_empty(&share_fetch(), version),
+        ApiKey::ShareAcknowledge => filled_and_empty(&share_acknowledge(), version),
         ApiKey::DescribeShareGroupOffsets => {
             use describe_share_group_offsets_request::*;
             let topic = DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(TOPIC));
             let group = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(share_group());
             let groups = vec![group.with_topics(Some(vec![topic.with_partitions(vec![0, 1])]))];
-            both(&DescribeShareGroupOffsetsRequest::default().with_groups(groups), version)
+            filled_and_empty(&DescribeShareGroupOffsetsRequest::default().with_groups(groups), version)
         }
         ApiKey::AlterShareGroupOffsets => {
             use alter_share_group_offsets_request::*;
             let topic = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(TOPIC));
             let topics = vec![topic.with_partitions(vec![Default::default()])];
-            both(&AlterShareGroupOffsetsRequest::default().with_group_id(share_group()).with_topics(topics), version)
+            filled_and_empty(
+                &AlterShareGroupOffsetsRequest::default().with_group_id(share_group()).with_topics(topics),
+                version,
+            )
         }
         ApiKey::DeleteShareGroupOffsets => {
             use delete_share_group_offsets_request::*;
             let topics = vec![DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(TOPIC))];
-            both(&DeleteShareGroupOffsetsRequest::default().with_group_id(share_group()).with_topics(topics), version)
+            filled_and_empty(
+                &DeleteShareGroupOffsetsRequest::default().with_group_id(share_group()).with_topics(topics),
+                version,
+            )
         }
-        ApiKey::DescribeTopicPartitions => both(&describe_topic_partitions(), version),
+        ApiKey::DescribeTopicPartitions => filled_and_empty(&describe_topic_partitions(), version),
         ApiKey::DescribeLogDirs => {
             use describe_log_dirs_request::DescribableLogDirTopic;
             let topic = DescribableLogDirTopic::default().with_topic(topic_name(TOPIC)).with_partitions(vec![0, 1]);
-            both(&DescribeLogDirsRequest::default().with_topics(Some(vec![topic])), version)
+            filled_and_empty(&DescribeLogDirsRequest::default().with_topics(Some(vec![topic])), version)
         }
         ApiKey::ElectLeaders => {
             use elect_leaders_request::TopicPartitions;
             let topic = TopicPartitions::default().with_topic(topic_name(TOPIC)).with_partitions(vec![0, 1]);
-            both(&ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic])), version)
+            filled_and_empty(&ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic])), version)
         }
         ApiKey::ListConfigResources => {
-            both(&ListConfigResourcesRequest::default().with_resource_types(vec![2, 4]), version)
+            filled_and_empty(&ListConfigResourcesRequest::default().with_resource_types(vec![2, 4]), version)
         }
         ApiKey::AlterPartitionReassignments => {
             use alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
             let partitions = vec![ReassignablePartition::default().with_replicas(Some(vec![BrokerId(1)]))];
             let topic = ReassignableTopic::default().with_name(topic_name(TOPIC)).with_partitions(partitions);
-            both(&AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]), version)
+            filled_and_empty(&AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]), version)
         }
         ApiKey::ListPartitionReassignments => {
             use list_partition_reassignments_request::ListPartitionReassignmentsTopics as Topic;
             let topic = Topic::default().with_name(topic_name(TOPIC)).with_partition_indexes(vec![0, 1]);
-            both(&ListPartitionReassignmentsRequest::default().with_topics(Some(vec![topic])), version)
+            filled_and_empty(&ListPartitionReassignmentsRequest::default().with_topics(Some(vec![topic])), version)
         }
-        ApiKey::AddPartitionsToTxn => both(&add_partitions_to_txn(version), version),
-        ApiKey::AddOffsetsToTxn => plain::<AddOffsetsToTxnRequest>(version),
-        ApiKey::EndTxn => plain::<EndTxnRequest>(version),
-        ApiKey::WriteTxnMarkers => both(&write_txn_markers(), version),
-        ApiKey::TxnOffsetCommit => both(&txn_offset_commit(), version),
+        ApiKey::AddPartitionsToTxn => filled_and_empty(&add_partitions_to_txn(version), version),
+        ApiKey::AddOffsetsToTxn => empty::<AddOffsetsToTxnRequest>(version),
+        ApiKey::EndTxn => empty::<EndTxnRequest>(version),
+        ApiKey::WriteTxnMarkers => filled_and_empty(&write_txn_markers(), version),
+        ApiKey::TxnOffsetCommit => filled_and_empty(&txn_offset_commit(), version),
         ApiKey::DescribeProducers => {
             use describe_producers_request::TopicRequest;
             let topic = TopicRequest::default().with_name(topic_name(TOPIC)).with_partition_indexes(vec![0, 1]);
-            both(&DescribeProducersRequest::default().with_topics(vec![topic]), version)
+            filled_and_empty(&DescribeProducersRequest::default().with_topics(vec![topic]), version)
         }
         ApiKey::DescribeTransactions => {
             let ids = vec![TransactionalId(StrBytes::from_static_str("sample"))];
-            both(&DescribeTransactionsRequest::default().with_transactional_ids(ids), version)
+            filled_and_empty(&DescribeTransactionsRequest::default().with_transactional_ids(ids), version)
         }
         ApiKey::ListTransactions => {
             let states = vec![StrBytes::from_static_str("Ongoing"), StrBytes::from_static_str("no state")];
             let request = ListTransactionsRequest::default().with_state_filters(states);
-            both(&request.with_producer_id_filters(vec![ProducerId(1)]), version)
+            filled_and_empty(&request.with_producer_id_filters(vec![ProducerId(1)]), version)
         }
-        ApiKey::StreamsGroupHeartbeat => both(&streams_group_heartbeat(), version),
+        ApiKey::StreamsGroupHeartbeat => filled_and_empty(&streams_group_heartbeat(), version),
         ApiKey::StreamsGroupDescribe => {
-            both(&StreamsGroupDescribeRequest::default().with_group_ids(vec![share_group()]), version)
+            filled_and_empty(&StreamsGroupDescribeRequest::default().with_group_ids(vec![share_group()]), version)
         }
         ApiKey::UpdateFeatures => {
             let update = update_features_request::FeatureUpdateKey::default().with_feature("group.version".into());
-            both(&UpdateFeaturesRequest::default().with_feature_updates(vec![update]), version)
+            filled_and_empty(&UpdateFeaturesRequest::default().with_feature_updates(vec![update]), version)
         }
         _ => Vec::new(),
     }
@@ -199,13 +208,13 @@ fn txn_offset_commit() -> TxnOffsetCommitRequest {
     TxnOffsetCommitRequest::default().with_topics(vec![topic])
 }
 
-fn plain<R: Request + Default>(version: i16) -> Vec<BytesMut> {
+fn empty<R: Request + Default>(version: i16) -> Vec<BytesMut> {
     frame(&R::default(), version, 1).into_iter().collect()
 }
 
 /// The filled request if this version can encode it, and the empty one.
-fn both<R: Request + Default>(request: &R, version: i16) -> Vec<BytesMut> {
-    frame(request, version, 1).into_iter().chain(plain::<R>(version)).collect()
+fn filled_and_empty<R: Request + Default>(request: &R, version: i16) -> Vec<BytesMut> {
+    frame(request, version, 1).into_iter().chain(empty::<R>(version)).collect()
 }
 
 fn fetch() -> FetchRequest {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
 
+use crate::arguments::{PartitionIndex, WaitMs};
 use crate::batch::{now_ms, parse};
 use crate::records::{Record, decode};
 use crate::requests::{FetchResult, fetch_request, fetch_with, log_start};
@@ -17,6 +18,9 @@ use crate::workload::ProduceError;
 const FETCH_BYTES: i32 = 256 << 10;
 /// Time limit for reaching the end offset.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// `committed` of a [`scan`] that also returns the records of open and aborted transactions.
+pub const READ_UNCOMMITTED: bool = false;
 
 /// The result of reading a partition once.
 #[derive(Debug)]
@@ -45,7 +49,7 @@ pub fn scan(connection: &mut Connection, topic: &str, committed: bool) -> Result
     let mut aborting = HashSet::new();
     let mut moved = Instant::now();
     while end.is_none_or(|end| next < end) {
-        let mut request = fetch_request(topic, 0, next, 0, FETCH_BYTES);
+        let mut request = fetch_request(topic, PartitionIndex(0), next, WaitMs(0), FETCH_BYTES);
         request.isolation_level = i8::from(committed);
         let fetched = fetch_with(connection, &request).map_err(|_| ProduceError::Broken)?;
         if fetched.code == ResponseError::OffsetOutOfRange.code() {

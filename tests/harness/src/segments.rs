@@ -6,10 +6,12 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use uuid::Uuid;
 
+use crate::arguments::PartitionIndex;
 use crate::batch::{StoredBatch, parse};
 
 /// Segment files of a partition, oldest first.
-pub fn segment_files(data: &Path, topic: Uuid, partition: i32) -> Result<Vec<PathBuf>> {
+pub fn segment_files(data: &Path, topic: Uuid, partition: impl Into<PartitionIndex>) -> Result<Vec<PathBuf>> {
+    let PartitionIndex(partition) = partition.into();
     let folder = data.join("partitions").join(format!("{topic}-{partition}"));
     let mut files = Vec::new();
     for entry in std::fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
@@ -25,7 +27,8 @@ pub fn segment_files(data: &Path, topic: Uuid, partition: i32) -> Result<Vec<Pat
 
 /// Every stored batch of a partition. Fails unless the files contain complete, valid batches in order. Preallocated
 /// zeroes after the last batch are ignored.
-pub fn stored_batches(data: &Path, topic: Uuid, partition: i32) -> Result<Vec<StoredBatch>> {
+pub fn stored_batches(data: &Path, topic: Uuid, partition: impl Into<PartitionIndex>) -> Result<Vec<StoredBatch>> {
+    let PartitionIndex(partition) = partition.into();
     let mut all: Vec<StoredBatch> = Vec::new();
     for path in segment_files(data, topic, partition)? {
         let bytes = Bytes::from(std::fs::read(&path)?);

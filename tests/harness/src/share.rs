@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
+use crate::arguments::{ApiVersion, WaitMs};
 use crate::requests::{topic_name, when_loaded};
 use crate::wire::{Connection, check};
 
@@ -42,7 +43,7 @@ pub type Acknowledgements = [(Delivery, AcknowledgeType)];
 /// Connects to the coordinator of a group. `connection` is to a plaintext listener.
 pub fn connect_to_coordinator(connection: &mut Connection, group: &str) -> Result<Connection> {
     let request = FindCoordinatorRequest::default().with_key(group.to_owned().into());
-    let found = when_loaded(|| connection.call(&request, 3), |found| found.error_code)?;
+    let found = when_loaded(|| connection.call(&request, ApiVersion(3)), |found| found.error_code)?;
     check(found.error_code, "FindCoordinator")?;
     Connection::plain((Ipv4Addr::LOCALHOST, u16::try_from(found.port)?).into())
 }
@@ -75,7 +76,7 @@ impl ShareMember {
             .with_member_id(self.id.clone().into())
             .with_member_epoch(epoch)
             .with_subscribed_topic_names(Some(vec![topic_name(&self.topic)]));
-        let response = when_loaded(|| coordinator.call(&request, 1), |response| response.error_code)?;
+        let response = when_loaded(|| coordinator.call(&request, ApiVersion(1)), |response| response.error_code)?;
         check(response.error_code, "ShareGroupHeartbeat")
     }
 
@@ -96,7 +97,8 @@ pub struct ShareSession {
 
 impl ShareSession {
     /// The next request of the session. It has to be sent.
-    pub fn next_fetch(&mut self, acknowledgements: &Acknowledgements, wait_ms: i32) -> ShareFetchRequest {
+    pub fn next_fetch(&mut self, acknowledgements: &Acknowledgements, wait_ms: impl Into<WaitMs>) -> ShareFetchRequest {
+        let WaitMs(wait_ms) = wait_ms.into();
         let mut batches = by_partition(acknowledgements, |offset, types| {
             let batch = share_fetch_request::AcknowledgementBatch::default();
             batch.with_first_offset(offset).with_last_offset(offset).with_acknowledge_types(types)
@@ -128,7 +130,8 @@ impl ShareSession {
     }
 
     /// Fetches without acknowledgements, and fails on any error.
-    pub fn poll(&mut self, wait_ms: i32) -> Result<Vec<Delivery>> {
+    pub fn poll(&mut self, wait_ms: impl Into<WaitMs>) -> Result<Vec<Delivery>> {
+        let WaitMs(wait_ms) = wait_ms.into();
         let response = self.fetch(&[], wait_ms)?;
         check(response.error_code, "ShareFetch")?;
         partitions_of(&response).try_for_each(|partition| check(partition.error_code, "ShareFetch"))?;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::ClientConfig;
 
+use crate::arguments::{PartitionIndex, WaitMs};
 use crate::batch::Batch;
 use crate::requests::{fetch, produce};
 use crate::wire::{Connection, Login};
@@ -48,37 +49,37 @@ impl ConnectionKind {
 pub struct ClaimLoad {
     stop: Arc<AtomicBool>,
     claims: Arc<AtomicU64>,
-    doors: Vec<JoinHandle<()>>,
+    listeners: Vec<JoinHandle<()>>,
 }
 
 impl ClaimLoad {
     /// Opens this many connections to each listener. Returns once each has been tried.
-    pub fn begin(doors: &[(ConnectionKind, usize)]) -> Result<Self> {
+    pub fn begin(listeners: &[(ConnectionKind, usize)]) -> Result<Self> {
         let limits = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: limits.maximum, maximum: limits.maximum })?;
         let stop = Arc::new(AtomicBool::new(false));
         let claims = Arc::new(AtomicU64::new(0));
-        let attack = |(door, count): &(ConnectionKind, usize)| {
-            let door = door.clone();
+        let spawn_for_listener = |(listener, count): &(ConnectionKind, usize)| {
+            let listener = listener.clone();
             let count = *count;
             let stop = stop.clone();
             let claims = claims.clone();
             let (ready, first) = std::sync::mpsc::channel();
             let thread = thread::spawn(move || {
-                let mut connections: Vec<_> = (0..count).map(|_| claim(&door, &claims)).collect();
+                let mut connections: Vec<_> = (0..count).map(|_| claim(&listener, &claims)).collect();
                 let _ = ready.send(());
                 while !stop.load(Ordering::Relaxed) {
                     thread::sleep(BYTE_INTERVAL);
-                    drip(&door, &mut connections, &claims);
+                    send_next_bytes(&listener, &mut connections, &claims);
                 }
             });
             (thread, first)
         };
-        let (doors, ready): (Vec<_>, Vec<_>) = doors.iter().map(attack).unzip();
+        let (listeners, ready): (Vec<_>, Vec<_>) = listeners.iter().map(spawn_for_listener).unzip();
         for first in ready {
             first.recv()?;
         }
-        Ok(Self { stop, claims, doors })
+        Ok(Self { stop, claims, listeners })
     }
 
     /// The number of requests announced so far.
@@ -89,19 +90,19 @@ impl ClaimLoad {
     /// Closes all connections.
     pub fn end(self) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
-        self.doors.into_iter().try_for_each(|door| door.join().map_err(|_| anyhow!("an attacker panicked")))
+        self.listeners.into_iter().try_for_each(|listener| listener.join().map_err(|_| anyhow!("an attacker panicked")))
     }
 }
 
 /// Opens a connection and announces a request. Whether the broker accepts it shows later.
-fn claim(door: &ConnectionKind, claims: &AtomicU64) -> Option<Connection> {
-    let mut connection = door.open().ok()?;
+fn claim(listener: &ConnectionKind, claims: &AtomicU64) -> Option<Connection> {
+    let mut connection = listener.open().ok()?;
     connection.send_raw(&[&CLAIM.to_be_bytes()[..], &[0, 0, 0, 9]].concat()).ok()?;
     claims.fetch_add(1, Ordering::Relaxed);
     Some(connection)
 }
 
-fn drip(door: &ConnectionKind, connections: &mut [Option<Connection>], claims: &AtomicU64) {
+fn send_next_bytes(listener: &ConnectionKind, connections: &mut [Option<Connection>], claims: &AtomicU64) {
     let mut reopened = 0;
     for slot in connections {
         if slot.as_mut().is_some_and(|connection| connection.send_raw(&[0]).is_ok()) {
@@ -109,7 +110,7 @@ fn drip(door: &ConnectionKind, connections: &mut [Option<Connection>], claims: &
         }
         *slot = None;
         if reopened < REOPENED {
-            *slot = claim(door, claims);
+            *slot = claim(listener, claims);
             reopened += 1;
         }
     }
@@ -141,18 +142,19 @@ pub struct NormalClient {
 
 impl NormalClient {
     /// Starts the producer and the consumer on partition 0 of a topic.
-    pub fn begin(door: &ConnectionKind, topic: &'static str) -> Result<Self> {
+    pub fn begin(listener: &ConnectionKind, topic: &'static str) -> Result<Self> {
         let stop = Arc::new(AtomicBool::new(false));
         let counted = Arc::new(ClaimCounters::default());
-        let mut producer = door.open()?;
-        let mut consumer = door.open()?;
+        let mut producer = listener.open()?;
+        let mut consumer = listener.open()?;
         let stopping = stop.clone();
         let count = counted.clone();
         let writes = thread::spawn(move || {
             let value = Bytes::from(vec![7; BATCH]);
             while !stopping.load(Ordering::Relaxed) {
                 let began = Instant::now();
-                produce(&mut producer, topic, 0, Batch::of([value.clone()]).encode().freeze()).context("producing")?;
+                produce(&mut producer, topic, PartitionIndex(0), Batch::of([value.clone()]).encode().freeze())
+                    .context("producing")?;
                 count.acknowledged.lock().map_err(|_| anyhow!("the measuring thread panicked"))?.push(began.elapsed());
             }
             Ok(())
@@ -162,7 +164,7 @@ impl NormalClient {
         let reads = thread::spawn(move || {
             let mut next = 0;
             while !stopping.load(Ordering::Relaxed) {
-                let fetched = fetch(&mut consumer, topic, 0, next, 100).context("consuming")?;
+                let fetched = fetch(&mut consumer, topic, PartitionIndex(0), next, WaitMs(100)).context("consuming")?;
                 ensure!(fetched.code == 0, "consuming: error {}", fetched.code);
                 count.read.fetch_add(fetched.records.len() as u64, Ordering::Relaxed);
                 next += crate::batch::parse(fetched.records).0.len() as i64;

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::streams_group_heartbeat_request::{KeyValue, Subtopology, TopicInfo, Topology};
 use kafka_protocol::messages::{GroupId, StreamsGroupHeartbeatRequest};
 
+use crate::arguments::Epoch;
 use crate::command::Process;
 use crate::kcat::KcatRecord;
 use crate::program::{QUICK_JVM, installed};
@@ -77,7 +78,8 @@ pub fn counting(topic: &str) -> Topology {
 }
 
 /// A heartbeat that says nothing new.
-pub fn beat(group: &str, member: &str, member_epoch: i32) -> StreamsGroupHeartbeatRequest {
+pub fn beat(group: &str, member: &str, member_epoch: impl Into<Epoch>) -> StreamsGroupHeartbeatRequest {
+    let Epoch(member_epoch) = member_epoch.into();
     let group_id = GroupId(group.to_owned().into());
     let member_id = member.to_owned().into();
     StreamsGroupHeartbeatRequest::default()
@@ -88,7 +90,7 @@ pub fn beat(group: &str, member: &str, member_epoch: i32) -> StreamsGroupHeartbe
 
 /// The first heartbeat of a member in its own process.
 pub fn join(group: &str, member: &str, topology: Topology) -> StreamsGroupHeartbeatRequest {
-    beat(group, member, 0)
+    beat(group, member, Epoch(0))
         .with_rebalance_timeout_ms(30_000)
         .with_topology(Some(topology))
         .with_process_id(Some(format!("process-{member}").into()))

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
+use crate::arguments::ErrorCount;
 use crate::broker::binary;
 use crate::state_server::StateServer;
 use crate::until;
@@ -51,7 +52,8 @@ impl CommandOutput {
     }
 
     /// Fails unless the command has this number of errors and one of them contains the text.
-    pub fn refused(&self, errors: usize, sentence: &str) -> Result<()> {
+    pub fn refused(&self, errors: impl Into<ErrorCount>, sentence: &str) -> Result<()> {
+        let ErrorCount(errors) = errors.into();
         let found = self.text.lines().filter(|line| line.contains("Error: ")).count();
         ensure!(self.code == 1 && found == errors, "{found} errors, exit code {}\n{}", self.code, self.text);
         self.includes(sentence)

@@ -19,6 +19,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
+use crate::arguments::{ApiVersion, NodeId};
 use crate::scram::Exchange;
 
 /// Timeout of every read and write, so that a broker without a response fails a test instead of blocking it.
@@ -97,7 +98,7 @@ impl Connection {
 
     pub fn authenticate(&mut self, login: &Login) -> Result<()> {
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("SCRAM-SHA-256"));
-        let answer = self.call(&handshake, 1)?;
+        let answer = self.call(&handshake, ApiVersion(1))?;
         check(answer.error_code, "SaslHandshake")?;
         let (mut exchange, first) = Exchange::begin(&login.user, &login.password);
         let challenge = self.sasl(first)?;
@@ -107,19 +108,21 @@ impl Connection {
 
     fn sasl(&mut self, message: String) -> Result<String> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(message));
-        let answer = self.call(&request, 2)?;
+        let answer = self.call(&request, ApiVersion(2))?;
         check(answer.error_code, answer.error_message.as_deref().unwrap_or("SaslAuthenticate"))?;
         Ok(String::from_utf8(answer.auth_bytes.to_vec())?)
     }
 
     /// Sends a request and waits for its response.
-    pub fn call<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response> {
+    pub fn call<R: Request>(&mut self, request: &R, version: impl Into<ApiVersion>) -> Result<R::Response> {
+        let ApiVersion(version) = version.into();
         let correlation = self.send(request, version)?;
         self.answer::<R>(version, correlation)
     }
 
     /// Sends a request without waiting; returns its correlation id.
-    pub fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<i32> {
+    pub fn send<R: Request>(&mut self, request: &R, version: impl Into<ApiVersion>) -> Result<i32> {
+        let ApiVersion(version) = version.into();
         self.correlation += 1;
         let frame = frame(request, version, self.correlation)?;
         self.send_raw(&frame)?;
@@ -178,20 +181,26 @@ impl Connection {
     }
 
     /// Sends ApiVersions 5 with the broker that the client expects.
-    pub fn expect_broker(&mut self, cluster_id: Option<&str>, node_id: i32) -> Result<ApiVersionsResponse> {
-        self.call(&expected_broker(cluster_id, node_id), 5)
+    pub fn expect_broker(
+        &mut self,
+        cluster_id: Option<&str>,
+        node_id: impl Into<NodeId>,
+    ) -> Result<ApiVersionsResponse> {
+        let NodeId(node_id) = node_id.into();
+        self.call(&expected_broker(cluster_id, node_id), ApiVersion(5))
     }
 
     /// Every API that the broker offers, with its lowest and highest version.
     pub fn api_versions(&mut self) -> Result<Vec<(i16, i16, i16)>> {
-        let answer: ApiVersionsResponse = self.call(&ApiVersionsRequest::default(), 0)?;
+        let answer: ApiVersionsResponse = self.call(&ApiVersionsRequest::default(), ApiVersion(0))?;
         check(answer.error_code, "ApiVersions")?;
         Ok(answer.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)).collect())
     }
 }
 
 /// ApiVersions with the broker that the client expects, which version 5 has.
-pub fn expected_broker(cluster_id: Option<&str>, node_id: i32) -> ApiVersionsRequest {
+pub fn expected_broker(cluster_id: Option<&str>, node_id: impl Into<NodeId>) -> ApiVersionsRequest {
+    let NodeId(node_id) = node_id.into();
     ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("tests"))
         .with_client_software_version(StrBytes::from_static_str("1.0"))

@@ -16,8 +16,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustls::ClientConfig;
 
+use crate::arguments::{PartitionIndex, WaitMs};
 use crate::batch::{Batch, StoredBatch, parse};
-use crate::requests::{PRODUCE, commit, fetch, init_producer_id, produce_request, produced};
+use crate::requests::{ACKS_ALL, PRODUCE, commit, fetch, init_producer_id, produce_request, produced};
 use crate::wire::{Connection, Login};
 
 pub const TOPIC: &str = "ledger";
@@ -106,7 +107,7 @@ impl Load {
             })
             .collect();
         let mut others = Vec::new();
-        for job in [consume as fn(&Target, &AtomicBool, &Mutex<WorkloadHistory>), commit_on] {
+        for job in [consume as fn(&Target, &AtomicBool, &Mutex<WorkloadHistory>), commit_offsets] {
             let target = target.clone();
             let running = running.clone();
             let history = history.clone();
@@ -184,17 +185,17 @@ impl Producer {
         if self.id.is_none() {
             self.id = Some(init_producer_id(connection).map_err(|_| ProduceError::Broken)?);
         }
-        let mut under_way = VecDeque::new();
+        let mut in_flight = VecDeque::new();
         loop {
             let more = !self.draining.load(Ordering::Relaxed);
-            while under_way.len() < IN_FLIGHT && (under_way.len() < self.pending.len() || more) {
-                if under_way.len() == self.pending.len() {
+            while in_flight.len() < IN_FLIGHT && (in_flight.len() < self.pending.len() || more) {
+                if in_flight.len() == self.pending.len() {
                     self.make_batch();
                 }
-                let request = self.request(&self.pending[under_way.len()]);
-                under_way.push_back(connection.send(&request, PRODUCE).map_err(|_| ProduceError::Broken)?);
+                let request = self.request(&self.pending[in_flight.len()]);
+                in_flight.push_back(connection.send(&request, PRODUCE).map_err(|_| ProduceError::Broken)?);
             }
-            let Some(correlation) = under_way.pop_front() else { return Ok(()) };
+            let Some(correlation) = in_flight.pop_front() else { return Ok(()) };
             let answer = connection.answer::<ProduceRequest>(PRODUCE, correlation).map_err(|_| ProduceError::Broken)?;
             let (code, offset) = produced(&answer).map_err(|error| ProduceError::Wrong(error.to_string()))?;
             // Later batches on this connection may be refused as out of order. Then all are sent again from the first.
@@ -219,7 +220,7 @@ impl Producer {
     }
 
     fn request(&self, pending: &PendingBatch) -> ProduceRequest {
-        produce_request(TOPIC, self.partition(), -1, pending.bytes.clone())
+        produce_request(TOPIC, self.partition(), ACKS_ALL, pending.bytes.clone())
     }
 
     fn acknowledge(&mut self, offset: i64) {
@@ -265,7 +266,9 @@ fn consume(target: &Target, running: &AtomicBool, history: &Mutex<WorkloadHistor
         while running.load(Ordering::Relaxed) {
             turn = (turn + 1) % PARTITIONS;
             let partition = turn;
-            let Ok(fetched) = fetch(&mut connection, TOPIC, partition, next[partition as usize], 20) else { break };
+            let Ok(fetched) = fetch(&mut connection, TOPIC, partition, next[partition as usize], WaitMs(20)) else {
+                break;
+            };
             if fetched.code != 0 {
                 thread::sleep(Duration::from_millis(5));
                 break;
@@ -281,7 +284,7 @@ fn consume(target: &Target, running: &AtomicBool, history: &Mutex<WorkloadHistor
     }
 }
 
-fn commit_on(target: &Target, running: &AtomicBool, history: &Mutex<WorkloadHistory>) {
+fn commit_offsets(target: &Target, running: &AtomicBool, history: &Mutex<WorkloadHistory>) {
     let mut offset = 0;
     while let Some(mut connection) = target.connect_while(running) {
         while running.load(Ordering::Relaxed) && commit(&mut connection, GROUP, TOPIC, offset + 1).is_ok() {
@@ -306,11 +309,16 @@ pub fn records(batches: &[StoredBatch]) -> Result<Vec<(i64, Bytes)>> {
 }
 
 /// All records of a partition, read as by a consumer.
-pub fn read_all(connection: &mut Connection, topic: &str, partition: i32) -> Result<Vec<StoredBatch>> {
+pub fn read_all(
+    connection: &mut Connection,
+    topic: &str,
+    partition: impl Into<PartitionIndex>,
+) -> Result<Vec<StoredBatch>> {
+    let PartitionIndex(partition) = partition.into();
     let mut all: Vec<StoredBatch> = Vec::new();
     let mut next = 0;
     loop {
-        let fetched = fetch(connection, topic, partition, next, 0)?;
+        let fetched = fetch(connection, topic, partition, next, WaitMs(0))?;
         ensure!(fetched.code == 0, "fetch at {next}: {:?}", ResponseError::try_from_code(fetched.code));
         let (batches, _) = parse(fetched.records);
         match batches.last() {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
@@ -59,7 +60,7 @@ pub fn run(duration: Duration) -> Result<()> {
     let kdc = Kdc::start()?;
     issuer.set_lifetime(TOKEN_LIFETIME_SECONDS);
     kdc.add_principal(APPLICATION)?;
-    let mut cluster = Cluster::of_store_at(store.address(), 3, |_| options(&issuer, &kdc))?;
+    let mut cluster = Cluster::of_store_at(store.address(), Brokers(3), |_| options(&issuer, &kdc))?;
     cluster.settled()?;
     let source = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     prepare(&cluster, &source)?;
@@ -148,11 +149,11 @@ fn prepare(cluster: &Cluster, source: &Broker) -> Result<()> {
     lockgate(broker, "quota set --default-user producer_byte_rate=104857600")?;
     let operator = Operator::of(broker)?;
     for (topic, partitions, config) in TOPICS {
-        operator.topic(topic, partitions, &[RETENTION[0], RETENTION[1], config])?;
+        operator.create_topic(topic, partitions, &[RETENTION[0], RETENTION[1], config])?;
     }
     operator.allow(APPLICATION, AclResourceType::Topic, "soak.", &[AclOperation::Write])?;
     operator.configure_group("soak.workers", &[("share.auto.offset.reset", "earliest")])?;
-    Operator::of(source)?.topic(MIRRORED, 2, &RETENTION)?;
+    Operator::of(source)?.create_topic(MIRRORED, Partitions(2), &RETENTION)?;
     let address = source.plaintext_address();
     lockgate(broker, &format!("mirror create source --topic {MIRRORED} --source-bootstrap-servers {address}"))?;
     fs::write(&schema, r#"{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}"#)?;

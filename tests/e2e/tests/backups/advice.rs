@@ -1,6 +1,7 @@
 //! The commands that messages of `lockgate backup` advise run as printed, and mend what was named.
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::step;
 
@@ -94,7 +95,7 @@ fn advice_repairs_the_restored_cluster() -> Result<()> {
 #[test]
 #[ignore = "make test-backups"]
 fn advice_shows_why_no_point_is_created() -> Result<()> {
-    let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 2"]))?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 2"]))?;
     let prompt = prompt_of(&cluster)?;
     cluster.brokers[0].kill()?;
     std::fs::remove_dir_all(cluster.bucket().join("shards/1/manifest"))?;

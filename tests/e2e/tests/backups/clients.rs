@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::admin_login;
@@ -14,7 +15,7 @@ use super::{options, prompt_of, restored};
 #[test]
 fn clients_that_outlive_a_restore_lose_nothing_that_is_acknowledged() -> Result<()> {
     let options = Options { port: Some(free_ports::<1>()[0]), ..options(&["shards = 2"]) };
-    let mut cluster = Cluster::of_folder(1, |_| options.clone())?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| options.clone())?;
     let prompt = prompt_of(&cluster)?;
     prompt.run("lockgate topic create plain ledger")?;
     let steps = prompt.folder.path();

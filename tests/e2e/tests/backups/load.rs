@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{OffsetSpec, TopicPartition};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
@@ -51,7 +52,7 @@ struct Acknowledged {
 fn each_point_under_load_is_restored_complete_and_consistent() -> Result<()> {
     let lines = ["shards = 4", "garbage_age_ms = 2000", "balance = false", "acknowledge = 'journal'"];
     let busy = Options { top: vec!["maintenance_interval_ms = 500".into()], ..options(&lines) };
-    let mut cluster = Cluster::of_folder(3, |_| busy.clone())?;
+    let mut cluster = Cluster::of_folder(Brokers(3), |_| busy.clone())?;
     cluster.settled()?;
     let prompt = prompt_of(&cluster)?;
     let points = create_points(&mut cluster, &prompt).with_context(|| cluster.log_tails())?;

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -35,7 +36,7 @@ fn start_empty(broker: &mut Broker) -> Result<()> {
 
 #[test]
 fn broker_creates_no_second_cluster_at_the_url_of_its_first() -> Result<()> {
-    let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1"]))?;
     let bucket = cluster.bucket();
     let broker = &mut cluster.brokers[0];
     broker.kill()?;
@@ -124,7 +125,7 @@ fn no_empty_cluster_begins_where_a_catalog_has_existed() -> Result<()> {
 
 #[test]
 fn first_start_continues_after_an_interruption_before_the_catalog() -> Result<()> {
-    let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1"]))?;
     cluster.brokers[0].stop()?;
     prompt_of(&cluster)?.run(&format!(
         "cd {}; rm -r shards floors controller; touch admin/create-permit public/jump_host.pub
@@ -175,7 +176,7 @@ fn upgrade_and_rollback_keep_the_origin_and_the_backups() -> Result<()> {
     let current = binary("lockgate")?.display().to_string();
     let top = vec!["hold_features = true".to_owned()];
     let held = Options { program: Some(earlier.clone()), top, ..options(&["shards = 2"]) };
-    let mut cluster = Cluster::of_folder(2, |_| held.clone())?;
+    let mut cluster = Cluster::of_folder(Brokers(2), |_| held.clone())?;
     let store = new_store()?;
     let mut prompt = prompt_with_store(&cluster)?;
     prompt.setup += &format!(" BACKUP='{}'", url(&store, "backup"));
@@ -219,7 +220,7 @@ fn wait_until_unready(broker: &Broker, reason: &str) -> Result<String> {
 #[test]
 fn bucket_that_is_emptied_under_a_running_broker_is_named() -> Result<()> {
     const GONE: &str = "objects are gone";
-    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1", "garbage_age_ms = 1000"]))?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1", "garbage_age_ms = 1000"]))?;
     let broker = &cluster.brokers[0];
     let prompt = prompt_of(&cluster)?;
     let bucket = cluster.bucket().display().to_string();
@@ -248,7 +249,7 @@ fn bucket_that_is_emptied_under_a_running_broker_is_named() -> Result<()> {
 fn broker_that_has_lost_its_bucket_does_not_damage_a_restore_there() -> Result<()> {
     let options =
         Options { limits: vec!["stop_seconds = 1".to_owned()], ..options(&["shards = 1", "garbage_age_ms = 1000"]) };
-    let mut cluster = Cluster::of_folder(1, |_| options.clone())?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| options.clone())?;
     let mut prompt = prompt_of(&cluster)?;
     prompt.setup += " BACKUP=file://$PWD/backup";
     let bucket = cluster.bucket().display().to_string();
@@ -279,7 +280,7 @@ fn broker_that_has_lost_its_bucket_does_not_damage_a_restore_there() -> Result<(
 
 #[test]
 fn restore_to_the_old_url_lets_a_running_broker_notice_the_loss_first() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1"]))?;
     let mut prompt = prompt_of(&cluster)?;
     prompt.setup += " BACKUP=file://$PWD/backup";
     let bucket = cluster.bucket().display().to_string();
@@ -294,7 +295,7 @@ fn restore_to_the_old_url_lets_a_running_broker_notice_the_loss_first() -> Resul
 
 #[test]
 fn running_broker_begins_no_empty_catalog() -> Result<()> {
-    let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1"]))?;
     cluster.brokers[0].stop()?;
     let prompt = prompt_of(&cluster)?;
     let bucket = cluster.bucket().display().to_string();
@@ -344,7 +345,7 @@ fn restored_cluster_keeps_records_that_are_past_their_retention() -> Result<()> 
     let hasty = Options { top: vec!["maintenance_interval_ms = 100".to_owned()], ..options(&["shards = 1"]) };
     // The original deletes nothing, because its maintenance never comes.
     let idle = Options { top: vec!["maintenance_interval_ms = 3600000".to_owned()], ..hasty.clone() };
-    let cluster = Cluster::of_folder(1, |_| idle.clone())?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| idle.clone())?;
     let prompt = prompt_of(&cluster)?;
     prompt.run(
         "lockgate topic create orders -c retention.ms=1; seq 100 | lockgate produce orders; lockgate backup create",
@@ -378,7 +379,7 @@ fn broker_starts_neither_on_a_backup_nor_before_the_end_of_a_restore() -> Result
     std::fs::remove_file(new.join("public"))?;
     refuses_start(&new, "", "has not finished")?;
     prompt.prints(&restore, "Restored")?;
-    let restored = Cluster::in_folder(folder, 1, |_| options(&["create = false"]))?;
+    let restored = Cluster::in_folder(folder, Brokers(1), |_| options(&["create = false"]))?;
     prompt.prints(&restore, "Nothing was written")?;
     prompt.fails(&format!("{restore} --disable-retention"), "without --disable-retention")?;
     prompt_of(&restored)?.prints(COUNT, "20").map(drop)
@@ -408,7 +409,7 @@ fn restore_saves(damage: &str, loss: &str, records: &str) -> Result<()> {
     for _ in 0..2 {
         prompt.fails(&restore, loss)?;
     }
-    let new = Cluster::in_folder(folder, 1, |_| options(&["shards = 2"]))?;
+    let new = Cluster::in_folder(folder, Brokers(1), |_| options(&["shards = 2"]))?;
     new.settled()?;
     let at_new = prompt_of(&new)?;
     at_new.prints(COUNT, records)?;
@@ -479,7 +480,7 @@ fn missing_key_of_the_ca_fails_each_command() -> Result<()> {
 #[test]
 fn last_scheduled_point_stays_while_a_shard_is_offline() -> Result<()> {
     let schedule = options(&["shards = 2", "backup_interval_ms = 1000", "backup_retention_ms = 2000"]);
-    let mut cluster = Cluster::of_folder(1, |_| schedule.clone())?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| schedule.clone())?;
     let prompt = prompt_of(&cluster)?;
     let list = "lockgate --json backup list --from $LOCKGATE_CLUSTER";
     prompt.until(&format!("{list} | jq 'length > 0'"), "true")?;
@@ -499,7 +500,8 @@ fn last_scheduled_point_stays_while_a_shard_is_offline() -> Result<()> {
 
 #[test]
 fn controller_reports_the_age_of_the_last_copy() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| options(&["backup_copy_max_age_ms = 60000", "garbage_age_ms = 1000"]))?;
+    let cluster =
+        Cluster::of_folder(Brokers(1), |_| options(&["backup_copy_max_age_ms = 60000", "garbage_age_ms = 1000"]))?;
     let prompt = prompt_of(&cluster)?;
     let wait_for =
         |series: &str| until(TIMEOUT, series, || cluster.brokers[0].metrics().ok().filter(|it| it.contains(series)));

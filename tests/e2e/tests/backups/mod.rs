@@ -10,6 +10,7 @@ mod page;
 mod stores;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -24,7 +25,7 @@ fn prompt_of(cluster: &Cluster) -> Result<Prompt> {
 
 /// A cluster with 10 records in each of two shards, whose point is copied to `BACKUP`.
 fn copied_cluster() -> Result<(Cluster, Prompt)> {
-    let cluster = Cluster::of_folder(1, |_| options(&["shards = 2", "balance = false"]))?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 2", "balance = false"]))?;
     let mut prompt = prompt_of(&cluster)?;
     prompt.setup += &format!(" BACKUP=file://$PWD/backup BUCKET={}", cluster.bucket().display());
     prompt.run(
@@ -46,6 +47,6 @@ fn follow_advice(prompt: &Prompt, message: &str) -> Result<String> {
 fn restored(prompt: &Prompt, commands: &str, options: &Options) -> Result<Cluster> {
     let folder = tempfile::tempdir()?;
     prompt.run(&format!("NEW=file://{}/bucket\n{commands}", folder.path().display()))?;
-    let cluster = Cluster::in_folder(folder, 1, |_| options.clone())?;
+    let cluster = Cluster::in_folder(folder, Brokers(1), |_| options.clone())?;
     cluster.settled().map(|()| cluster)
 }

@@ -1,6 +1,7 @@
 //! Brokers of a lost cluster that outlive a restore to its URL.
 
 use anyhow::Result;
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::mirrors::TIMEOUT;
 use lockgate_harness::{step, until};
@@ -9,7 +10,7 @@ use super::{options, prompt_of};
 
 #[test]
 fn suspended_broker_does_not_change_a_restore_at_its_url() -> Result<()> {
-    let mut cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1"]))?;
     let prompt = prompt_of(&cluster)?;
     let bucket = cluster.bucket().display().to_string();
     prompt.run("lockgate topic create orders; seq 20 | lockgate produce orders; lockgate backup create")?;

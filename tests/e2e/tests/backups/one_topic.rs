@@ -1,6 +1,7 @@
 //! `lockgate backup restore-topic`.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{BrokerIndex, Brokers, RecordCount};
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
@@ -22,7 +23,7 @@ pub(super) fn content(prompt: &Prompt, topic: &str) -> Result<String> {
 
 #[test]
 fn committed_records_come_back_with_partitions_headers_and_timestamps() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| Options { plaintext: true, ..options(&["shards = 2"]) })?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| Options { plaintext: true, ..options(&["shards = 2"]) })?;
     let address = cluster.brokers[0].plaintext_address();
     let prompt = prompt_of(&cluster)?;
 
@@ -36,13 +37,13 @@ fn committed_records_come_back_with_partitions_headers_and_timestamps() -> Resul
         lockgate topic delete-records orders -p 1 --before-offset 3 --yes
         printf '%02000000d\n' 1 2 3 | lockgate produce orders -p 2"#,
     )?;
-    let aborted = Transaction::open(address, "one", "orders", 2)?;
-    Transaction::open(address, "two", "orders", 4)?.end(true)?;
-    aborted.end(false)?;
-    Transaction::open(address, "one", "orders", 5)?.end(true)?;
-    let open = Transaction::open(address, "two", "orders", 7)?;
+    let aborted = Transaction::open(address, "one", "orders", RecordCount(2))?;
+    Transaction::open(address, "two", "orders", RecordCount(4))?.commit()?;
+    aborted.abort()?;
+    Transaction::open(address, "one", "orders", RecordCount(5))?.commit()?;
+    let open = Transaction::open(address, "two", "orders", RecordCount(7))?;
     prompt.run("echo behind | lockgate produce orders -p 0; lockgate backup create; lockgate backup copy --to file://$PWD/backup")?;
-    open.end(false)?;
+    open.abort()?;
     prompt.until("lockgate consume orders -b -e --isolation-level read_committed | wc -l", "60")?;
     let expected = content(&prompt, "orders")?;
 
@@ -73,7 +74,7 @@ fn committed_records_come_back_with_partitions_headers_and_timestamps() -> Resul
 
 #[test]
 fn time_of_the_append_becomes_the_timestamp() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1"]))?;
     let prompt = prompt_of(&cluster)?;
     let before_ms = now_ms();
     prompt.run(
@@ -92,11 +93,11 @@ fn time_of_the_append_becomes_the_timestamp() -> Result<()> {
 fn commit_that_lacks_its_markers_counts_as_in_a_restored_cluster() -> Result<()> {
     // The markers wait for the next flush of the decision, which mostly is that of the point.
     let slow = Options { plaintext: true, ..options(&["shards = 1", "flush_interval_ms = 700"]) };
-    let cluster = Cluster::of_folder(1, |_| slow.clone())?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| slow.clone())?;
     let prompt = prompt_of(&cluster)?;
     prompt.run("lockgate topic create orders; lockgate backup create")?;
-    let transaction = Transaction::open(cluster.brokers[0].plaintext_address(), "one", "orders", 3)?;
-    let committing = std::thread::spawn(|| transaction.end(true));
+    let transaction = Transaction::open(cluster.brokers[0].plaintext_address(), "one", "orders", RecordCount(3))?;
+    let committing = std::thread::spawn(|| transaction.commit());
     prompt.run("lockgate backup create")?;
     committing.join().expect("no panic")?;
 
@@ -114,7 +115,7 @@ fn commit_that_lacks_its_markers_counts_as_in_a_restored_cluster() -> Result<()>
 fn moved_and_compacted_partitions_come_back() -> Result<()> {
     let top = vec!["maintenance_interval_ms = 200".to_owned()];
     let quick = Options { top, ..options(&["shards = 2", "balance = false"]) };
-    let cluster = Cluster::of_folder(2, |_| quick.clone())?;
+    let cluster = Cluster::of_folder(Brokers(2), |_| quick.clone())?;
     cluster.settled()?;
     let prompt = prompt_of(&cluster)?;
     prompt.run(
@@ -122,7 +123,7 @@ fn moved_and_compacted_partitions_come_back() -> Result<()> {
         printf 'a:first\nb:old\nc:kept\nb:new\n' | lockgate produce state -K :",
     )?;
     prompt.until("date +%s%N:x | lockgate produce state -K :; lockgate consume state -b -e", "first kept new")?;
-    move_and_wait(&mut cluster.connect(0)?, &("state".to_owned(), 0))?;
+    move_and_wait(&mut cluster.connect(BrokerIndex(0))?, &("state".to_owned(), 0))?;
 
     prompt.run(
         "echo d:moved | lockgate produce state -K :; lockgate backup create; lockgate backup restore-topic state",
@@ -133,7 +134,7 @@ fn moved_and_compacted_partitions_come_back() -> Result<()> {
 
 #[test]
 fn killed_restore_continues_with_its_point() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1"]))?;
     let prompt = prompt_of(&cluster)?;
     prompt.run("lockgate topic create orders; printf '%010000d\n' $(seq 900) | lockgate produce orders; lockgate backup create")?;
     let expected = content(&prompt, "orders")?;
@@ -218,7 +219,7 @@ fn damage_stops_only_its_partition_until_it_is_mended() -> Result<()> {
 
 #[test]
 fn topics_with_the_longest_names_get_names_of_their_own() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1"]))?;
     let commands = "topics=$(printf '%0249d ' 1 2)
         lockgate topic create $topics
         for topic in $topics; do echo $topic | lockgate produce $topic; done

@@ -1,6 +1,7 @@
 //! `lockgate backup`, with the commands of docs/backup.md, and the schedule.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Guide;
@@ -18,7 +19,7 @@ fn with_registry() -> Options {
 #[test]
 fn commands_of_the_page_restore_a_cluster_beside_the_original() -> Result<()> {
     step("start the cluster and fill it");
-    let cluster = Cluster::of_folder(2, |_| with_registry())?;
+    let cluster = Cluster::of_folder(Brokers(2), |_| with_registry())?;
     let source = Broker::start(&Options::default())?;
     cluster.settled()?;
     let mut prompt = prompt_of(&cluster)?;
@@ -104,7 +105,8 @@ fn commands_of_the_page_restore_a_cluster_beside_the_original() -> Result<()> {
 
 #[test]
 fn schedule_creates_points_and_lets_them_expire() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| options(&["backup_interval_ms = 1000", "backup_retention_ms = 3000"]))?;
+    let cluster =
+        Cluster::of_folder(Brokers(1), |_| options(&["backup_interval_ms = 1000", "backup_retention_ms = 3000"]))?;
     let prompt = prompt_of(&cluster)?;
     let first = prompt.until("lockgate --json backup list | jq -j '.[0].id'", "-")?;
     prompt.until(
@@ -123,7 +125,7 @@ fn rollout_begins_with_a_point() -> Result<()> {
         top: vec![format!("revision = '{revision}'")],
         ..options(&["backup_interval_ms = 3600000"])
     };
-    let mut cluster = Cluster::of_folder(1, |_| of("old"))?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| of("old"))?;
     let prompt = prompt_of(&cluster)?;
     let reasons = "lockgate --json backup list | jq -c '[.[].reason]'";
     prompt.until(reasons, r#"["schedule"]"#)?;

@@ -7,6 +7,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lockgate_bucket::Bucket;
+use lockgate_harness::arguments::{Brokers, ByteCount};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::emulator::Emulator;
 use lockgate_harness::guide::Prompt;
@@ -40,7 +41,8 @@ pub(super) fn prompt_with_store(cluster: &Cluster) -> Result<Prompt> {
 }
 
 /// A store with a point below `cluster/`.
-fn store_with_point(objects: u32, object_bytes: usize, file_bytes: &[usize]) -> Result<MeteredStore> {
+fn store_with_point(objects: u32, object_bytes: impl Into<ByteCount>, file_bytes: &[usize]) -> Result<MeteredStore> {
+    let ByteCount(object_bytes) = object_bytes.into();
     let store = new_store()?;
     let memory =
         Bucket { store: Arc::new(InMemory::new()), prefix: "cluster".into(), url: String::new(), local: false };
@@ -82,7 +84,7 @@ fn store_copies_by_itself_and_the_result_is_read() -> Result<()> {
 #[test]
 fn restore_reads_only_the_objects_without_a_matching_checksum() -> Result<()> {
     const BYTES: u64 = 20 * 900_000;
-    let cluster = Cluster::of_folder(1, |_| options(&["shards = 1"]))?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1"]))?;
     let store = new_store()?;
     let prompt = prompt_with_store(&cluster)?;
     let first = url(&store, "first");
@@ -135,7 +137,7 @@ fn restore_reads_only_the_objects_without_a_matching_checksum() -> Result<()> {
 #[test]
 #[ignore = "make test-backups"]
 fn point_travels_through_all_clouds() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| options(&[]))?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options(&[]))?;
     let s3 = lockgate_harness::bucket::Bucket::start()?;
     let azure = Emulator::of_azure(Ipv4Addr::LOCALHOST)?;
     let google = Emulator::of_google(Ipv4Addr::LOCALHOST)?;
@@ -194,7 +196,7 @@ fn slow_link_carries_each_byte_once() -> Result<()> {
 fn second_copy_lists_each_side_once_in_little_memory() -> Result<()> {
     let mut memory = Vec::new();
     for objects in [100_000, 1_000_000] {
-        let store = store_with_point(objects, 1, &[])?;
+        let store = store_with_point(objects, ByteCount(1), &[])?;
         // This is the backup that a first copy leaves.
         store.copy_prefix("cluster/shards/", "backup/private/backup/clusters/00000000/shards/");
         let (key, json) = store.last_object("cluster/private/points/")?;

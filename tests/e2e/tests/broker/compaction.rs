@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
+use lockgate_harness::arguments::{PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::keyed::{self, ABORTED_PREFIX, AcknowledgedRecord, Kind, Shared, TopicHistory, lock};
 use lockgate_harness::longer;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::records::{Record, Sender, decode, encode};
 use lockgate_harness::requests::produce;
-use lockgate_harness::scan::{Scan, scan};
+use lockgate_harness::scan::{READ_UNCOMMITTED, Scan, scan};
 use lockgate_harness::segments::{segment_files, stored_batches};
 use lockgate_harness::wire::{Connection, tls_config};
 use lockgate_harness::workload::{ProduceError, Target};
@@ -296,7 +297,7 @@ impl Fixture {
         let operator = Operator::of(&broker)?;
         let mut topics = Vec::new();
         for topic in TOPICS {
-            topics.push((topic, operator.topic(topic.name, 1, topic.configs)?, Shared::default()));
+            topics.push((topic, operator.create_topic(topic.name, Partitions(1), topic.configs)?, Shared::default()));
         }
         let target =
             Target { address: broker.address(), tls: tls_config(&broker.ca_path())?, login: admin_login(&broker)? };
@@ -338,7 +339,7 @@ impl Fixture {
 
     fn size(&self, topic: Uuid) -> Result<u64> {
         let mut size = 0;
-        for path in segment_files(self.broker.data(), topic, 0)? {
+        for path in segment_files(self.broker.data(), topic, PartitionIndex(0))? {
             size += std::fs::metadata(path)?.len();
         }
         Ok(size)
@@ -352,7 +353,8 @@ impl Fixture {
             loop {
                 let unsettled = {
                     let promised = promised(&lock(account));
-                    let scan = scan(&mut connection, topic.name, false).map_err(|error| anyhow!("{error:?}"))?;
+                    let scan =
+                        scan(&mut connection, topic.name, READ_UNCOMMITTED).map_err(|error| anyhow!("{error:?}"))?;
                     scan.context("the log start moved").and_then(|scan| {
                         topic.check(&scan, &promised, &mut lock(account), false)?;
                         topic.is_settled(&scan, &lock(account), self.size(*id)?)
@@ -373,7 +375,7 @@ impl Fixture {
             let key = Some(Bytes::from_static(NUDGE));
             let value = Some(Bytes::from_static(b"now"));
             let record = Record { timestamp: lockgate_harness::batch::now_ms(), key, value, headers: Vec::new() };
-            produce(connection, topic.name, 0, encode(&[record], Sender::default()))?;
+            produce(connection, topic.name, PartitionIndex(0), encode(&[record], Sender::default()))?;
         }
         Ok(())
     }
@@ -384,7 +386,7 @@ impl Fixture {
         ensure!(status.success(), "the broker stopped with {status}");
         for (topic, id, account) in &self.topics {
             let account = lock(account);
-            let stored = stored_batches(self.broker.data(), *id, 0)?;
+            let stored = stored_batches(self.broker.data(), *id, PartitionIndex(0))?;
             let stored: Vec<_> =
                 stored.iter().filter(|batch| !batch.is_control()).map(decode).collect::<Result<_>>()?;
             let found = stored.iter().flatten().map(|(offset, record)| (offset, record));

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::{Guide, Prompt};
 use lockgate_harness::operator::Operator;
@@ -14,7 +15,7 @@ fn prompt(broker: &Broker) -> Result<Prompt> {
 #[test]
 fn missing_segment_is_an_error_until_its_gap_is_accepted() -> Result<()> {
     let mut broker = Broker::start(&Options::default())?;
-    let id = Operator::of(&broker)?.topic("orders", 1, &[("segment.bytes", "1048576")])?;
+    let id = Operator::of(&broker)?.create_topic("orders", Partitions(1), &[("segment.bytes", "1048576")])?;
     let prompt = prompt(&broker)?;
     prompt.run("for record in 0 1 2 3; do printf '%600000s\\n' $record | lockgate produce orders; done")?;
     broker.stop()?;
@@ -36,7 +37,7 @@ fn missing_segment_is_an_error_until_its_gap_is_accepted() -> Result<()> {
 #[test]
 fn full_disk_is_named_by_the_status_and_by_a_waiting_producer() -> Result<()> {
     let broker = Broker::start(&Options { reserve_bytes: Some(1 << 60), ..Options::default() })?;
-    Operator::of(&broker)?.topic("orders", 1, &[])?;
+    Operator::of(&broker)?.create_topic("orders", Partitions(1), &[])?;
     let prompt = prompt(&broker)?;
 
     let status = prompt.fails("lockgate cluster status", "serving(!)")?;

@@ -5,6 +5,7 @@ use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::guide::Prompt;
 use lockgate_harness::operator::Operator;
@@ -26,13 +27,13 @@ impl Fixture {
         let broker = Broker::start(&Options::default())?;
         let operator = Operator::of(&broker)?;
         let login = Login { user: "txn-app".to_owned(), password: "correct horse battery staple".to_owned() };
-        operator.user(&login.user, &login.password)?;
+        operator.create_user(&login.user, &login.password)?;
         let all = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
         operator.allow(&login.user, AclResourceType::Topic, PREFIX, &all)?;
         operator.allow(&login.user, AclResourceType::Group, PREFIX, &[AclOperation::Read])?;
         operator.allow(&login.user, AclResourceType::TransactionalId, PREFIX, &all[1..])?;
         for topic in [TOPIC, "txn-aiokafka"] {
-            operator.topic(topic, 1, &[])?;
+            operator.create_topic(topic, Partitions(1), &[])?;
         }
         let environment = ProgramEnvironment::of(&broker, login, "SCRAM-SHA-512", PREFIX);
         Ok(Self { broker, environment })

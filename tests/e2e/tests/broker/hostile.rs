@@ -12,10 +12,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use lockgate_harness::arguments::{ApiVersion, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::{Batch, HEAD, seal};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
-use lockgate_harness::requests::{PRODUCE, fetch, produce, produce_request, produced, topic_name};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, fetch, produce, produce_request, produced, topic_name};
 use lockgate_harness::samples::samples;
 use lockgate_harness::wire::{Connection, check, tls_config};
 use rand::rngs::StdRng;
@@ -53,7 +54,7 @@ impl AttackedBroker {
         limits.current = limits.maximum;
         setrlimit(Resource::Nofile, Rlimit { current: limits.current, maximum: limits.maximum })?;
         let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
-        Operator::of(&broker)?.topic("honest", 1, &[])?;
+        Operator::of(&broker)?.create_topic("honest", Partitions(1), &[])?;
         let mut connection =
             Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
         let stop = Arc::new(AtomicBool::new(false));
@@ -64,9 +65,14 @@ impl AttackedBroker {
             let mut next = 0;
             while !stopping.load(Ordering::Relaxed) {
                 let value = format!("honest {next}");
-                let offset = produce(&mut connection, "honest", 0, Batch::of([value.clone()]).encode().freeze())?;
+                let offset = produce(
+                    &mut connection,
+                    "honest",
+                    PartitionIndex(0),
+                    Batch::of([value.clone()]).encode().freeze(),
+                )?;
                 ensure!(offset == next, "offset {offset} instead of {next}");
-                let fetched = fetch(&mut connection, "honest", 0, offset, 1000)?;
+                let fetched = fetch(&mut connection, "honest", PartitionIndex(0), offset, WaitMs(1000))?;
                 let batches = lockgate_harness::batch::parse(fetched.records).0;
                 let values = batches.first().and_then(|batch| batch.values()).unwrap_or_default();
                 ensure!(values == [Bytes::from(value)], "offset {offset} has {values:?}");
@@ -316,12 +322,12 @@ fn announced_requests_do_not_occupy_memory() -> Result<()> {
         claimants.push(stream);
     }
     attacked.look()?;
-    Operator::of(&attacked.broker)?.topic("large", 1, &[("max.message.bytes", "33554432")])?;
+    Operator::of(&attacked.broker)?.create_topic("large", Partitions(1), &[("max.message.bytes", "33554432")])?;
     let mut honest = Connection::plain(address)?;
     let value = Bytes::from(vec![7; 16 << 20]);
     // Behind the announced requests, these would wait for hours.
     for next in 0..4 {
-        let offset = produce(&mut honest, "large", 0, Batch::of([value.clone()]).encode().freeze())?;
+        let offset = produce(&mut honest, "large", PartitionIndex(0), Batch::of([value.clone()]).encode().freeze())?;
         ensure!(offset == next, "offset {offset} instead of {next}");
         attacked.look()?;
     }
@@ -360,16 +366,23 @@ fn thousands_of_idle_connections_do_not_block_client() -> Result<()> {
 }
 
 /// Produces one record to each partition, in one request.
-fn produce_to_all(connection: &mut Connection, topic: &str, partitions: i32) -> Result<()> {
+fn produce_to_all(connection: &mut Connection, topic: &str, partitions: impl Into<Partitions>) -> Result<()> {
+    let Partitions(partitions) = partitions.into();
     let batch = Batch::of(["something"]).encode().freeze();
-    let mut request = produce_request(topic, 0, -1, batch);
+    let mut request = produce_request(topic, PartitionIndex(0), ACKS_ALL, batch);
     let data = request.topic_data[0].partition_data[0].clone();
     request.topic_data[0].partition_data = (0..partitions).map(|index| data.clone().with_index(index)).collect();
     let answer = connection.call(&request, PRODUCE)?;
     answer.responses[0].partition_responses.iter().try_for_each(|partition| check(partition.error_code, "Produce"))
 }
 
-fn create_topic(connection: &mut Connection, name: &str, partitions: i32, segment_ms: &str) -> Result<i16> {
+fn create_topic(
+    connection: &mut Connection,
+    name: &str,
+    partitions: impl Into<Partitions>,
+    segment_ms: &str,
+) -> Result<i16> {
+    let Partitions(partitions) = partitions.into();
     let config =
         CreatableTopicConfig::default().with_name("segment.ms".into()).with_value(Some(segment_ms.to_owned().into()));
     let topic = CreatableTopic::default()
@@ -378,7 +391,7 @@ fn create_topic(connection: &mut Connection, name: &str, partitions: i32, segmen
         .with_replication_factor(1)
         .with_configs(vec![config]);
     let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
-    Ok(connection.call(&request, 7)?.topics.first().context("the response lacks the topic")?.error_code)
+    Ok(connection.call(&request, ApiVersion(7))?.topics.first().context("the response lacks the topic")?.error_code)
 }
 
 /// Connections leave some file descriptors free, and a topic that would need too many is refused.
@@ -402,15 +415,18 @@ fn storage_keeps_file_descriptors_with_many_connections() -> Result<()> {
         produce_to_all(&mut honest, "rolling", PARTITIONS)?;
     }
     let open = broker.open_files()?;
-    let refused = create_topic(&mut honest, "large", 500, "604800000")?;
+    let refused = create_topic(&mut honest, "large", Partitions(500), "604800000")?;
     ensure!(
         refused == ResponseError::KafkaStorageError.code(),
         "a topic with too many files is answered with {refused}"
     );
     let left = broker.open_files()?;
     ensure!(left <= open + 5, "{open} files were open, and {left} after a topic was refused");
-    ensure!(create_topic(&mut honest, "small", 2, "604800000")? == 0, "cannot create a topic after one was refused");
-    produce_to_all(&mut honest, "small", 2)?;
+    ensure!(
+        create_topic(&mut honest, "small", Partitions(2), "604800000")? == 0,
+        "cannot create a topic after one was refused"
+    );
+    produce_to_all(&mut honest, "small", Partitions(2))?;
     drop(crowd);
     lockgate_harness::until(Duration::from_secs(60), "new connections are served again", || {
         let produced = Connection::plain(address).and_then(|mut new| produce_to_all(&mut new, "rolling", PARTITIONS));
@@ -495,15 +511,17 @@ fn bomb() -> BytesMut {
 #[test]
 fn batches_with_wrong_headers_are_refused() -> Result<()> {
     let mut attacked = AttackedBroker::begin()?;
-    Operator::of(&attacked.broker)?.topic("lies", 1, &[])?;
+    Operator::of(&attacked.broker)?.create_topic("lies", Partitions(1), &[])?;
     let mut connection = Connection::plain(attacked.broker.plaintext_address())?;
     for (stored, (corruption, batch)) in corrupted_batches().into_iter().enumerate() {
-        let answer = connection.call(&produce_request("lies", 0, -1, batch.freeze()), PRODUCE).context(corruption)?;
+        let answer = connection
+            .call(&produce_request("lies", PartitionIndex(0), ACKS_ALL, batch.freeze()), PRODUCE)
+            .context(corruption)?;
         let (code, _) = produced(&answer)?;
         let error = ResponseError::try_from_code(code).with_context(|| format!("{corruption} was accepted"))?;
         ensure!(REFUSALS.contains(&error), "{corruption} is answered with {error:?}");
         // The next valid batch gets the next offset, so the invalid one was not stored.
-        let offset = produce(&mut connection, "lies", 0, Batch::of(["truth"]).encode().freeze())?;
+        let offset = produce(&mut connection, "lies", PartitionIndex(0), Batch::of(["truth"]).encode().freeze())?;
         ensure!(offset == stored as i64, "after {corruption}: offset {offset} instead of {stored}");
         attacked.look()?;
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_common::limits::{FRAME_BEFORE_AUTHENTICATION, FRAME_WITH_TOKEN};
+use lockgate_harness::arguments::{Offset, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::{Kafka, KafkaOptions};
 use lockgate_harness::operator::{Operator, admin_login};
@@ -50,7 +51,7 @@ fn ensure_unmoved(quiet: [Measure; 2], attacked: Measure) -> Result<()> {
 #[test]
 fn announced_requests_do_not_delay_clients_or_occupy_memory() -> Result<()> {
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
-    Operator::of(&broker)?.topic("honest", 1, &[])?;
+    Operator::of(&broker)?.create_topic("honest", Partitions(1), &[])?;
     let tls = tls_config(&broker.ca_path())?;
     let known = ConnectionKind::LoggedIn(broker.address(), tls.clone(), admin_login(&broker)?);
     let mut honest = NormalClient::begin(&known, "honest")?;
@@ -108,11 +109,13 @@ fn requests_use_the_memory_budget_if_their_limit_equals_one_before_authenticatio
 fn announced_requests_exhaust_memory_of_apache_kafka() -> Result<()> {
     // The heap of Kafka's own start script.
     let kafka = Kafka::start(&KafkaOptions { heap: "1G", ..KafkaOptions::default() })?;
-    Operator::plain(kafka.plaintext_address())?.topic("honest", 1, &[])?;
+    Operator::plain(kafka.plaintext_address())?.create_topic("honest", Partitions(1), &[])?;
     let door = ConnectionKind::Plain(kafka.plaintext_address());
     let mut reader = door.open()?;
     until(Duration::from_secs(30), "the topic is served", || {
-        fetch(&mut reader, "honest", 0, 0, 0).is_ok_and(|fetched| fetched.code == 0).then_some(())
+        fetch(&mut reader, "honest", PartitionIndex(0), Offset(0), WaitMs(0))
+            .is_ok_and(|fetched| fetched.code == 0)
+            .then_some(())
     })?;
     let mut honest = NormalClient::begin(&door, "honest")?;
     println!("before {:?}", honest.measure(WINDOW)?);

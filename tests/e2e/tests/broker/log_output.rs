@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::admin_login;
@@ -94,7 +95,7 @@ fn panic_ends_the_broker_only_in_an_essential_task() -> Result<()> {
 #[test]
 fn broker_of_a_cluster_exits_after_its_driver_has_panicked() -> Result<()> {
     let panics = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_folder(1, |_| with_panics(panics.path()))?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| with_panics(panics.path()))?;
     File::create(panics.path().join("driver"))?;
     let broker = &mut cluster.brokers[0];
     wait_for_failure(broker)?;

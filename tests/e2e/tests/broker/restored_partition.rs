@@ -1,6 +1,7 @@
 //! A partition that is put back from a copy, by the steps of docs/disks.md.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::{Guide, Prompt};
 use lockgate_harness::kcat::Kcat;
@@ -10,7 +11,7 @@ use lockgate_harness::operator::Operator;
 fn groups_miss_no_new_record_of_a_restored_partition() -> Result<()> {
     let groups = vec!["initial_rebalance_delay_ms = 0".to_owned()];
     let mut broker = Broker::start(&Options { plaintext: true, groups, ..Options::default() })?;
-    let id = Operator::of(&broker)?.topic("orders", 2, &[])?;
+    let id = Operator::of(&broker)?.create_topic("orders", Partitions(2), &[])?;
     let kcat = Kcat::plain(broker.plaintext_address());
     let read = |group: &str| -> Result<Vec<String>> {
         Ok(kcat.read_as(group, "orders")?.iter().map(|record| record.value().to_owned()).collect())

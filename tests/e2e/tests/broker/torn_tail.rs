@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
+use lockgate_harness::arguments::{PartitionIndex, Partitions};
 use lockgate_harness::batch::{Batch, parse};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
-use lockgate_harness::requests::{PRODUCE, init_producer_id, produce, produce_request, produced};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, init_producer_id, produce, produce_request, produced};
 use lockgate_harness::segments::segment_files;
 use lockgate_harness::wire::{Connection, tls_config};
 use lockgate_harness::workload::{read_all, records};
@@ -60,7 +61,7 @@ impl IdempotentWriter {
 
     fn check(&self, connection: &mut Connection) -> Result<()> {
         let stored: Vec<Bytes> =
-            records(&read_all(connection, TOPIC, 0)?)?.into_iter().map(|(_, value)| value).collect();
+            records(&read_all(connection, TOPIC, PartitionIndex(0))?)?.into_iter().map(|(_, value)| value).collect();
         let sent: Vec<&Bytes> = self.log.iter().flat_map(|sent| &sent.values).collect();
         ensure!(stored.iter().eq(sent.iter().copied()), "{} records are stored, not {}", stored.len(), sent.len());
         Ok(())
@@ -68,13 +69,14 @@ impl IdempotentWriter {
 }
 
 fn send(connection: &mut Connection, sent: &SentBatch) -> Result<()> {
-    let offset = produce(connection, TOPIC, 0, sent.bytes.clone())?;
+    let offset = produce(connection, TOPIC, PartitionIndex(0), sent.bytes.clone())?;
     ensure!(offset == sent.offset, "the batch of {} has offset {offset}", sent.offset);
     Ok(())
 }
 
 fn error_of(connection: &mut Connection, sent: &SentBatch) -> Result<Option<ResponseError>> {
-    let response = connection.call(&produce_request(TOPIC, 0, -1, sent.bytes.clone()), PRODUCE)?;
+    let response =
+        connection.call(&produce_request(TOPIC, PartitionIndex(0), ACKS_ALL, sent.bytes.clone()), PRODUCE)?;
     Ok(ResponseError::try_from_code(produced(&response)?.0))
 }
 
@@ -89,7 +91,7 @@ fn stop(broker: &mut Broker) -> Result<()> {
 }
 
 fn last_segment(broker: &Broker, topic: Uuid) -> Result<PathBuf> {
-    segment_files(broker.data(), topic, 0)?.pop().context("no segment file")
+    segment_files(broker.data(), topic, PartitionIndex(0))?.pop().context("no segment file")
 }
 
 /// Possible states of the bytes after `at` when the system has crashed.
@@ -113,7 +115,7 @@ fn tear(path: &Path, at: u64, rng: &mut StdRng) -> Result<()> {
 fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
     let mut rng = lockgate_seed::rng(0);
     let mut broker = Broker::start(&Options::default())?;
-    let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
+    let topic = Operator::of(&broker)?.create_topic(TOPIC, Partitions(1), &[])?;
     let mut connection = connect(&broker)?;
     let mut writer = IdempotentWriter { id: init_producer_id(&mut connection)?, log: Vec::new() };
     let mut cut_in_all = 0;
@@ -163,7 +165,7 @@ fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
 #[test]
 fn second_batch_waits_for_the_first_when_no_batch_is_left() -> Result<()> {
     let mut broker = Broker::start(&Options::default())?;
-    let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
+    let topic = Operator::of(&broker)?.create_topic(TOPIC, Partitions(1), &[])?;
     let mut connection = connect(&broker)?;
     let mut writer = IdempotentWriter { id: init_producer_id(&mut connection)?, log: Vec::new() };
     let mut rng = lockgate_seed::rng(2);
@@ -173,7 +175,7 @@ fn second_batch_waits_for_the_first_when_no_batch_is_left() -> Result<()> {
 
     broker.start_again()?;
     let mut connection = connect(&broker)?;
-    ensure!(read_all(&mut connection, TOPIC, 0)?.is_empty(), "a batch has survived");
+    ensure!(read_all(&mut connection, TOPIC, PartitionIndex(0))?.is_empty(), "a batch has survived");
     assert_eq!(error_of(&mut connection, &writer.log[1])?, Some(ResponseError::NotLeaderOrFollower));
     writer.log.iter().try_for_each(|sent| send(&mut connection, sent))?;
     writer.check(&mut connection)
@@ -182,7 +184,7 @@ fn second_batch_waits_for_the_first_when_no_batch_is_left() -> Result<()> {
 #[test]
 fn damage_below_checkpoint_is_reported_and_not_cut() -> Result<()> {
     let mut broker = Broker::start(&Options::default())?;
-    let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
+    let topic = Operator::of(&broker)?.create_topic(TOPIC, Partitions(1), &[])?;
     let mut connection = connect(&broker)?;
     let mut writer = IdempotentWriter { id: init_producer_id(&mut connection)?, log: Vec::new() };
     let mut rng = lockgate_seed::rng(1);
@@ -196,7 +198,7 @@ fn damage_below_checkpoint_is_reported_and_not_cut() -> Result<()> {
 
     broker.start_again()?;
     let mut connection = connect(&broker)?;
-    let request = produce_request(TOPIC, 0, -1, Batch::of(["lost?"]).encode().freeze());
+    let request = produce_request(TOPIC, PartitionIndex(0), ACKS_ALL, Batch::of(["lost?"]).encode().freeze());
     let (code, _) = produced(&connection.call(&request, PRODUCE)?)?;
     let error = ResponseError::try_from_code(code);
     ensure!(error == Some(ResponseError::KafkaStorageError), "producing to a damaged partition is {error:?}");

@@ -4,6 +4,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Result;
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::Process;
@@ -58,7 +59,7 @@ fn until_logged(cluster: &Cluster, parts: &[&str]) -> Result<()> {
 
 #[test]
 fn list_names_each_client_and_its_fault() -> Result<()> {
-    let cluster = Cluster::start(2, &Options::default())?;
+    let cluster = Cluster::start(Brokers(2), &Options::default())?;
     let prompt = prompt(&cluster)?;
     prompt.run("lockgate quota set --client-id throttled producer_byte_rate=1000")?;
     let _clients = misbehave(
@@ -123,7 +124,7 @@ fn list_names_each_client_and_its_fault() -> Result<()> {
 
 #[test]
 fn rebalances_name_the_member_and_its_reason() -> Result<()> {
-    let cluster = Cluster::start(2, &Options::default())?;
+    let cluster = Cluster::start(Brokers(2), &Options::default())?;
     let prompt = prompt(&cluster)?;
     let _clients = [slow_consumer(&prompt)?, misbehave(&prompt, "restarts")?];
     prompt.until("lockgate group describe restarts 2>&1", "(client restarts at 127.0.0.1) left or timed out")?;

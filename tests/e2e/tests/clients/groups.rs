@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::{self, Cluster};
 use lockgate_harness::operator::Operator;
@@ -33,12 +34,12 @@ impl GroupFixture {
         cluster.settled()?;
         let operator = Operator::of(&cluster.brokers[0])?;
         let login = Login { user: "kip848-app".to_owned(), password: "correct horse battery staple".to_owned() };
-        operator.user(&login.user, &login.password)?;
+        operator.create_user(&login.user, &login.password)?;
         let topic = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
         operator.allow(&login.user, AclResourceType::Topic, PREFIX, &topic)?;
         operator.allow(&login.user, AclResourceType::Group, PREFIX, &[AclOperation::Read, AclOperation::Delete])?;
         for (name, partitions) in topics {
-            operator.topic(name, *partitions, &[])?;
+            operator.create_topic(name, *partitions, &[])?;
         }
         let environment = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
         Ok(Self { cluster, operator, environment })
@@ -80,9 +81,10 @@ fn regex_subscription_finds_new_topics_and_no_hidden_ones() -> Result<()> {
     let mut fixture = GroupFixture::start(&[("kip848-re-1", 1), ("hidden-re-9", 5)])?;
     fixture.play("regex", |fixture| {
         // The client writes a record when it has been assigned the first topic.
-        let has_record = || fixture.cluster.batches("kip848-re-1", 0).is_ok_and(|batches| !batches.is_empty());
+        let has_record =
+            || fixture.cluster.batches("kip848-re-1", PartitionIndex(0)).is_ok_and(|batches| !batches.is_empty());
         until(TIMEOUT, "the first topic is found", || has_record().then_some(()))?;
-        fixture.operator.topic("kip848-re-2", 2, &[]).map(drop)
+        fixture.operator.create_topic("kip848-re-2", Partitions(2), &[]).map(drop)
     })
 }
 
@@ -100,7 +102,7 @@ fn members_are_not_fenced_after_broker_is_killed() -> Result<()> {
         let broker = &mut fixture.cluster.brokers[coordinator];
         broker.kill()?;
         broker.start_again()?;
-        Operator::of(broker)?.topic("kip848-back", 1, &[]).map(drop)
+        Operator::of(broker)?.create_topic("kip848-back", Partitions(1), &[]).map(drop)
     })
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use kafka_protocol::ResponseError;
 use lockgate_client::admin::{AclOperation, AclResourceType, TopicId};
+use lockgate_harness::arguments::{Brokers, PartitionIndex, Partitions};
 use lockgate_harness::authority::Authority;
 use lockgate_harness::batch::{Batch, HEAD, seal};
 use lockgate_harness::broker::{Options, free_ports};
@@ -14,7 +15,7 @@ use lockgate_harness::cluster::{self, Cluster};
 use lockgate_harness::issuer::Issuer;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{ProgramEnvironment, java_client, run, workspace};
-use lockgate_harness::requests::{PRODUCE, produce_request, produced};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, produce_request, produced};
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login, tls_config};
 use lockgate_tools::bench::zones;
@@ -38,11 +39,12 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn start(brokers: usize, options: &Options) -> Result<Self> {
+    fn start(brokers: impl Into<Brokers>, options: &Options) -> Result<Self> {
+        let Brokers(brokers) = brokers.into();
         let cluster = Cluster::start(brokers, options)?;
         let operator = Operator::of(&cluster.brokers[0])?;
         let login = Login { user: "java-app".to_owned(), password: "correct horse battery staple".to_owned() };
-        operator.user(&login.user, &login.password)?;
+        operator.create_user(&login.user, &login.password)?;
         let all = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
         for user in [login.user.as_str(), "app", "machine-7"] {
             operator.allow(user, AclResourceType::Topic, PREFIX, &all)?;
@@ -58,7 +60,7 @@ impl Fixture {
             ("tokens", 1),
             ("forms", 1),
         ] {
-            operator.topic(&format!("{PREFIX}{topic}"), partitions, &[])?;
+            operator.create_topic(&format!("{PREFIX}{topic}"), partitions, &[])?;
         }
         let environment = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
         Ok(Self { cluster, environment, extra: vec![format!("LG_SECONDS={PRODUCE_SECONDS}")] })
@@ -102,7 +104,7 @@ fn send_forms(cluster: &Cluster) -> Result<usize> {
         let length = batch.len() as i32 - 12;
         batch[8..12].copy_from_slice(&length.to_be_bytes());
         seal(&mut batch);
-        let request = produce_request(&format!("{PREFIX}forms"), 0, -1, batch.freeze());
+        let request = produce_request(&format!("{PREFIX}forms"), PartitionIndex(0), ACKS_ALL, batch.freeze());
         // Any broker may lead the partition, and none does while the shard moves.
         let code = until(Duration::from_secs(30), "a broker leads the partition", || {
             let mut codes = connections
@@ -129,7 +131,7 @@ fn share_consumers_divide_a_partition_and_get_released_records_again() -> Result
     let fixture = Fixture::start(cluster::size(), &Options::default())?;
     let name = format!("{PREFIX}jobs");
     let operator = Operator::of(&fixture.cluster.brokers[0])?;
-    operator.topic(&name, 1, &[])?;
+    operator.create_topic(&name, Partitions(1), &[])?;
     operator.configure_group(&name, &[("share.auto.offset.reset", "earliest")])?;
     let mut command = java_client(NEWEST)?;
     // The source file replaces the main class, which is the last argument.
@@ -145,7 +147,8 @@ fn share_consumers_divide_a_partition_and_get_released_records_again() -> Result
 #[test]
 fn topics_are_described_by_id_and_subscribed_by_pattern() -> Result<()> {
     let fixture = Fixture::start(cluster::size(), &Options::default())?;
-    let hidden = Operator::of(&fixture.cluster.brokers[0])?.topic("plans-of-another-team", 1, &[])?;
+    let hidden =
+        Operator::of(&fixture.cluster.brokers[0])?.create_topic("plans-of-another-team", Partitions(1), &[])?;
     let mut command = vec!["/usr/bin/env".into(), format!("LG_HIDDEN_ID={}", TopicId(hidden.into_bytes())).into()];
     command.extend(java_client(NEWEST)?);
     command.pop();
@@ -216,7 +219,7 @@ fn client_certificate_is_mapped_to_principal() -> Result<()> {
         authority.certificate_path()
     );
     // The listener has a fixed port, which brokers on one machine cannot share.
-    let mut fixture = Fixture::start(1, &Options { listener: vec![listener], ..Options::default() })?;
+    let mut fixture = Fixture::start(Brokers(1), &Options { listener: vec![listener], ..Options::default() })?;
     fixture.environment.bootstrap = format!("localhost:{port}");
     let of = |store: &std::path::Path| vec![format!("LG_KEYSTORE={}", store.display()), "LG_SECONDS=1".to_owned()];
     let known = authority.client("Machine-7")?;

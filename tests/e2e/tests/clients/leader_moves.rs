@@ -7,6 +7,7 @@ use std::process::{ChildStdout, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{BrokerIndex, Brokers, PartitionIndex, Partitions};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::Process;
@@ -21,11 +22,11 @@ const TOPIC: &str = "orders";
 /// Two brokers, each of which leads one partition of the topic.
 fn cluster_with_topic() -> Result<Cluster> {
     let options = Options { cluster: vec!["balance = false".to_owned()], ..Options::default() };
-    let cluster = Cluster::start(2, &options)?;
+    let cluster = Cluster::start(Brokers(2), &options)?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 2, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(2), &[])?;
 
-    let mut connection = cluster.connect(0)?;
+    let mut connection = cluster.connect(BrokerIndex(0))?;
     let [first, second] = [0, 1].map(|index| (TOPIC.to_owned(), index));
     let is_on_one_broker = until(TIMEOUT, "both partitions have leaders", || {
         let leaders = ClusterMetadata::of(&mut connection).ok()?.leaders;
@@ -68,7 +69,9 @@ impl Producers {
         }
         self.process.succeeds(TIMEOUT, "all records are acknowledged")?;
 
-        for batch in [cluster.batches(TOPIC, 0)?, cluster.batches(TOPIC, 1)?].iter().flatten() {
+        for batch in
+            [cluster.batches(TOPIC, PartitionIndex(0))?, cluster.batches(TOPIC, PartitionIndex(1))?].iter().flatten()
+        {
             for value in records::decode(batch)?.into_iter().filter_map(|(_, record)| record.value) {
                 // The markers of transactions are no acknowledged values.
                 if let Some(count) = copies.get_mut(&*String::from_utf8_lossy(&value)) {
@@ -86,7 +89,7 @@ fn kafkajs_stores_each_record_once_while_partitions_move() -> Result<()> {
     let producers = Producers::start(&cluster, &["defaults", "concurrent", "keyless", "idempotent", "transactional"])?;
 
     // The first move is to the leader of the other partition, and the last one back.
-    let mut connection = cluster.connect(0)?;
+    let mut connection = cluster.connect(BrokerIndex(0))?;
     for index in [0, 1, 0] {
         move_and_wait(&mut connection, &(TOPIC.to_owned(), index))?;
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::{self, Cluster};
 use lockgate_harness::operator::{Operator, admin_login};
@@ -46,7 +47,7 @@ impl ClientFixture {
         let operator = Operator::of(&cluster.brokers[0])?;
         let prefix = format!("{name}-");
         let user = Login { user: format!("{name}-app"), password: "correct horse battery staple".to_owned() };
-        operator.user(&user.user, &user.password)?;
+        operator.create_user(&user.user, &user.password)?;
         operator.allow(
             &user.user,
             AclResourceType::Topic,
@@ -55,10 +56,10 @@ impl ClientFixture {
         )?;
         operator.allow(&user.user, AclResourceType::Group, &prefix, &[AclOperation::Read])?;
         for codec in CODECS {
-            operator.topic(&format!("{prefix}codec-{codec}"), 1, &[])?;
+            operator.create_topic(&format!("{prefix}codec-{codec}"), Partitions(1), &[])?;
         }
-        operator.topic(&format!("{prefix}group"), 4, &[])?;
-        operator.topic(&format!("{prefix}idempotent"), 1, &[])?;
+        operator.create_topic(&format!("{prefix}group"), Partitions(4), &[])?;
+        operator.create_topic(&format!("{prefix}idempotent"), Partitions(1), &[])?;
         Ok(Self { cluster, proxies, prefix, user })
     }
 
@@ -71,7 +72,7 @@ impl ClientFixture {
     /// Checks that every batch in the codec's topic has that codec, so the broker has not recompressed it.
     fn check_codecs(&self, client: &Client) -> Result<()> {
         for (number, codec) in CODECS.iter().enumerate().filter(|(_, codec)| client.codecs.contains(codec)) {
-            let batches = self.cluster.batches(&format!("{}codec-{codec}", self.prefix), 0)?;
+            let batches = self.cluster.batches(&format!("{}codec-{codec}", self.prefix), PartitionIndex(0))?;
             let records: i32 = batches.iter().map(|batch| batch.count).sum();
             ensure!(records == 200, "{records} records of {codec} are stored");
             for batch in batches {

@@ -13,12 +13,15 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest, ProduceRequest};
 use lockgate_client::admin::{AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_harness::arguments::{
+    APPLY, ApiVersion, Brokers, ByteCount, MaxBytes, NO_OTHER_PARTS, Offset, PartitionIndex, Partitions, WaitMs,
+};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
-use lockgate_harness::requests::{FETCH, PRODUCE, fetch_request, produce_request, produced, topic_name};
+use lockgate_harness::requests::{ACKS_ALL, FETCH, PRODUCE, fetch_request, produce_request, produced, topic_name};
 use lockgate_harness::step;
 use lockgate_harness::wire::{Connection, Login, tls_config};
 
@@ -40,7 +43,7 @@ fn client() -> QuotaEntity {
 
 fn set(operator: &Operator, entity: QuotaEntity, key: &str, rate: Option<f64>) -> Result<()> {
     let changes = BTreeMap::from([(key.to_owned(), rate)]);
-    for (_, result) in operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], false))? {
+    for (_, result) in operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], APPLY))? {
         result?;
     }
     Ok(())
@@ -55,9 +58,9 @@ fn byte_rates_limit_producers_and_consumers() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
     let operator = Operator::of(&broker)?;
     let app = Login { user: "quota-app".to_owned(), password: "correct horse battery staple".to_owned() };
-    operator.user(&app.user, &app.password)?;
-    operator.topic("quota-full", 1, &[])?;
-    operator.topic("quota-empty", 1, &[])?;
+    operator.create_user(&app.user, &app.password)?;
+    operator.create_topic("quota-full", Partitions(1), &[])?;
+    operator.create_topic("quota-empty", Partitions(1), &[])?;
     let operations = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
     operator.allow(&app.user, AclResourceType::Topic, "quota-", &operations)?;
     operator.allow(&app.user, AclResourceType::Group, "quota-", &[AclOperation::Read])?;
@@ -89,11 +92,11 @@ fn byte_rates_limit_producers_and_consumers() -> Result<()> {
 
 #[test]
 fn byte_rate_holds_for_all_brokers_together() -> Result<()> {
-    let cluster = Cluster::start(3, &Options::default())?;
+    let cluster = Cluster::start(Brokers(3), &Options::default())?;
     let operator = Operator::of(&cluster.brokers[0])?;
     let app = Login { user: "quota-app".to_owned(), password: "correct horse battery staple".to_owned() };
-    operator.user(&app.user, &app.password)?;
-    operator.topic("quota-empty", 8, &[])?;
+    operator.create_user(&app.user, &app.password)?;
+    operator.create_topic("quota-empty", Partitions(8), &[])?;
     let operations = [AclOperation::Write, AclOperation::Describe];
     operator.allow(&app.user, AclResourceType::Topic, "quota-", &operations)?;
     set(&operator, user(&app.user), "producer_byte_rate", Some(MIB))?;
@@ -109,9 +112,9 @@ fn byte_rate_holds_for_all_brokers_together() -> Result<()> {
 }
 
 /// Produces this many bytes. Returns how long the connection is muted (ms).
-fn throttle(connection: &mut Connection, bytes: usize) -> Result<i32> {
+fn throttle(connection: &mut Connection, ByteCount(bytes): ByteCount) -> Result<i32> {
     let batch = Batch::of([Bytes::from(vec![7; bytes])]).encode().freeze();
-    let answer = connection.call(&produce_request("limited", 0, -1, batch), PRODUCE)?;
+    let answer = connection.call(&produce_request("limited", PartitionIndex(0), ACKS_ALL, batch), PRODUCE)?;
     ensure!(produced(&answer)?.0 == 0, "{:?}", ResponseError::try_from_code(produced(&answer)?.0));
     Ok(answer.throttle_time_ms)
 }
@@ -121,17 +124,17 @@ fn throttled_client_gets_throttle_time_and_changes_apply_at_once() -> Result<()>
     step("set a producer quota");
     let broker = Broker::start(&Options::default())?;
     let operator = Operator::of(&broker)?;
-    operator.topic("limited", 1, &[])?;
+    operator.create_topic("limited", Partitions(1), &[])?;
     let mut connection = login(&broker)?;
-    ensure!(throttle(&mut connection, 400_000)? == 0, "muted without a quota");
+    ensure!(throttle(&mut connection, ByteCount(400_000))? == 0, "muted without a quota");
     set(&operator, client(), "producer_byte_rate", Some(100_000.0))?;
-    let listed = operator.wait(operator.admin().list_quotas(&client(), true))?;
+    let listed = operator.wait(operator.admin().list_quotas(&client(), NO_OTHER_PARTS))?;
     ensure!(listed.len() == 1 && listed[0].values.get("producer_byte_rate") == Some(&100_000.0), "{listed:?}");
 
     step("exceed the producer quota");
     // Sends three requests at once. The responses to the later ones arrive after the mute of the first.
     let batch = Batch::of([Bytes::from(vec![7; 200_000])]).encode().freeze();
-    let request = produce_request("limited", 0, -1, batch);
+    let request = produce_request("limited", PartitionIndex(0), ACKS_ALL, batch);
     let began = Instant::now();
     let sent = (0..3).map(|_| connection.send(&request, PRODUCE)).collect::<Result<Vec<_>>>()?;
     let mut waits = Vec::new();
@@ -145,12 +148,12 @@ fn throttled_client_gets_throttle_time_and_changes_apply_at_once() -> Result<()>
 
     step("raise the producer quota");
     set(&operator, client(), "producer_byte_rate", Some(100_000_000.0))?;
-    ensure!(throttle(&mut connection, 200_000)? == 0, "the higher quota was not applied");
+    ensure!(throttle(&mut connection, ByteCount(200_000))? == 0, "the higher quota was not applied");
     set(&operator, client(), "producer_byte_rate", None)?;
 
     step("exceed a consumer quota");
     set(&operator, client(), "consumer_byte_rate", Some(100_000.0))?;
-    let read = fetch_request("limited", 0, 0, 500, 8 << 20);
+    let read = fetch_request("limited", PartitionIndex(0), Offset(0), WaitMs(500), MaxBytes(8 << 20));
     let mut other = login(&broker)?;
     let first = connection.call(&read, FETCH)?;
     let bytes = first.responses[0].partitions[0].records.as_ref().map_or(0, Bytes::len);
@@ -176,7 +179,7 @@ fn request_mutation_and_connection_rates_are_enforced() -> Result<()> {
     set(&operator, client(), "request_percentage", Some(0.001))?;
     let mut throttled = 0;
     for _ in 0..3 {
-        throttled = throttled.max(connection.call(&MetadataRequest::default(), 9)?.throttle_time_ms);
+        throttled = throttled.max(connection.call(&MetadataRequest::default(), ApiVersion(9))?.throttle_time_ms);
     }
     ensure!((1..=1000).contains(&throttled), "{throttled} ms for processor time");
     set(&operator, client(), "request_percentage", None)?;

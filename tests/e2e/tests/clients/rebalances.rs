@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
+use lockgate_harness::arguments::{APPLY, ApiVersion, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::{self, Cluster};
 use lockgate_harness::operator::Operator;
@@ -22,7 +23,7 @@ fn run(program: &str, scenario: &str, settings: &[&str], configs: &[(&str, &str)
     let heartbeats = [("consumer.heartbeat.interval.ms", "200"), ("streams.heartbeat.interval.ms", "200")];
     operator.configure_group(GROUP, &[&heartbeats, configs].concat())?;
     for (topic, partitions) in [("a", 1), ("b", 1), ("c", 1), ("wide", 6)] {
-        operator.topic(topic, partitions, &[])?;
+        operator.create_topic(topic, partitions, &[])?;
     }
     let folder = tempfile::tempdir()?;
     let state = folder.path().join("state").display().to_string();
@@ -69,7 +70,7 @@ fn instances_that_restart_together_get_the_tasks_on_their_disks() -> Result<()> 
 fn set_for_all_brokers(operator: &Operator, name: &str, value: &str) -> Result<()> {
     let changes = [(format!("group.streams.{name}"), ConfigChange::Set(value.to_owned()))];
     let alteration = Alteration { resource: ConfigResource::Broker(None), changes: changes.into_iter().collect() };
-    for (_, result) in operator.wait(operator.admin().alter_configs(&[alteration], false))? {
+    for (_, result) in operator.wait(operator.admin().alter_configs(&[alteration], APPLY))? {
         result?;
     }
     Ok(())
@@ -79,7 +80,7 @@ fn set_for_all_brokers(operator: &Operator, name: &str, value: &str) -> Result<(
 fn streams_groups_have_the_defaults_of_the_cluster() -> Result<()> {
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     let operator = Operator::of(&broker)?;
-    operator.topic("in", 1, &[])?;
+    operator.create_topic("in", Partitions(1), &[])?;
     for (name, value) in [
         ("num.standby.replicas", "1"),
         ("initial.rebalance.delay.ms", "0"),
@@ -111,7 +112,8 @@ fn streams_groups_have_the_defaults_of_the_cluster() -> Result<()> {
     let mut connection = Connection::plain(broker.plaintext_address())?;
     for (group, interval) in [(GROUP, 700), ("own", 90_000)] {
         let mut standby = || {
-            let responses = ["a", "b"].map(|member| connection.call(&join(group, member, counting("in")), 0).ok());
+            let responses =
+                ["a", "b"].map(|member| connection.call(&join(group, member, counting("in")), ApiVersion(0)).ok());
             responses.into_iter().flatten().find(|it| it.standby_tasks.as_ref().is_some_and(|ids| !ids.is_empty()))
         };
         let response = until(TIMEOUT, "a member has a standby task", &mut standby)?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use kafka_protocol::messages::ApiVersionsRequest;
+use lockgate_harness::arguments::{ApiVersion, Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
@@ -18,7 +19,7 @@ use super::steps::{Client, TOPIC};
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn is_reset(connection: Result<Connection>) -> bool {
-    let response = connection.and_then(|mut connection| connection.call(&ApiVersionsRequest::default(), 0));
+    let response = connection.and_then(|mut connection| connection.call(&ApiVersionsRequest::default(), ApiVersion(0)));
     let Err(error) = response else { return false };
     error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == ErrorKind::ConnectionReset)
 }
@@ -33,9 +34,9 @@ fn refused_connections(broker: &Broker) -> Result<u64> {
 
 #[test]
 fn producers_that_start_during_an_outage_of_the_bucket_give_up_no_record() -> Result<()> {
-    let cluster = Cluster::start_on_store(1, &Options { plaintext: true, ..Options::default() })?;
+    let cluster = Cluster::start_on_store(Brokers(1), &Options { plaintext: true, ..Options::default() })?;
     let broker = &cluster.brokers[0];
-    Operator::of(broker)?.topic(TOPIC, 1, &[])?;
+    Operator::of(broker)?.create_topic(TOPIC, Partitions(1), &[])?;
 
     cluster.proxies[0].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
     until(TIMEOUT, "the broker blames the bucket, and resets connections", || {

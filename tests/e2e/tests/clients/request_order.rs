@@ -14,6 +14,9 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetFetchRequest,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
+use lockgate_harness::arguments::{
+    ApiVersion, BrokerIndex, Epoch, MaxBytes, Offset, PartitionIndex, Partitions, WaitMs,
+};
 use lockgate_harness::batch::{Batch, parse};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::{self, Cluster};
@@ -48,7 +51,7 @@ fn streams_task_continues_after_one_record_in_its_quiet_topic() -> Result<()> {
     let cluster = start(cluster::size())?;
     let operator = Operator::of(&cluster.brokers[0])?;
     for topic in ["quiet", "busy", "warm-up"] {
-        operator.topic(topic, 1, &[])?;
+        operator.create_topic(topic, Partitions(1), &[])?;
     }
     let folder = tempfile::tempdir()?;
     let state = folder.path().join("state").display().to_string();
@@ -68,8 +71,8 @@ struct Leader {
 impl Leader {
     fn start() -> Result<Self> {
         let cluster = start(cluster::size())?;
-        Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
-        let metadata = ClusterMetadata::of(&mut cluster.connect(0)?)?;
+        Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[])?;
+        let metadata = ClusterMetadata::of(&mut cluster.connect(BrokerIndex(0))?)?;
         let leader_of = |partition| metadata.leaders.get(&partition).map(|leader| leader.broker);
         let leader = leader_of((TOPIC.to_owned(), 0)).context("the topic has no leader")?;
         let index = cluster.brokers.iter().position(|broker| broker.address().port() == metadata.ports[&leader]);
@@ -100,7 +103,8 @@ struct Sent<R> {
     correlation: i32,
 }
 
-fn send<R: Request>(connection: &mut Connection, request: R, version: i16) -> Result<Sent<R>> {
+fn send<R: Request>(connection: &mut Connection, request: R, version: impl Into<ApiVersion>) -> Result<Sent<R>> {
+    let ApiVersion(version) = version.into();
     Ok(Sent { correlation: connection.send(&request, version)?, request, version })
 }
 
@@ -127,7 +131,12 @@ fn listed_end(connection: &mut Connection, sent: &Sent<ListOffsetsRequest>) -> R
     Ok(partition.offset)
 }
 
-fn send_commit(connection: &mut Connection, group: &str, offset: i64) -> Result<Sent<OffsetCommitRequest>> {
+fn send_commit(
+    connection: &mut Connection,
+    group: &str,
+    offset: impl Into<Offset>,
+) -> Result<Sent<OffsetCommitRequest>> {
+    let Offset(offset) = offset.into();
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
     let topic = OffsetCommitRequestTopic::default().with_name(topic_name(TOPIC)).with_partitions(vec![partition]);
     let request = OffsetCommitRequest::default().with_group_id(group_id(group)).with_topics(vec![topic]);
@@ -224,7 +233,8 @@ fn read_in_bursts(mut connection: Connection, groups: &[String], is_writing: &At
             requests.push(match random.random_range(0..6) {
                 0 | 1 => {
                     let offset = (known.end - random.random_range(0..2)).max(0);
-                    let request = fetch_request(TOPIC, 0, offset, random.random_range(0..40), 1 << 20);
+                    let request =
+                        fetch_request(TOPIC, PartitionIndex(0), offset, random.random_range(0..40), MaxBytes(1 << 20));
                     // Half of them wait until their time is up, and the others for one record.
                     let min_bytes = if random.random() { 1 << 20 } else { 1 };
                     Pipelined::Fetch(send(connection, request.with_min_bytes(min_bytes), FETCH)?)
@@ -256,7 +266,7 @@ fn pipelined_answers_never_go_back_while_another_connection_writes() -> Result<(
         let reader = scope.spawn(|| read_in_bursts(reading, groups, &is_writing));
         let written = (1..).take_while(|_| !reader.is_finished()).try_for_each(|number| {
             commit(&mut connection, &groups[0], TOPIC, number)?;
-            produce(&mut connection, TOPIC, 0, Batch::of(["record"]).encode().freeze()).map(drop)
+            produce(&mut connection, TOPIC, PartitionIndex(0), Batch::of(["record"]).encode().freeze()).map(drop)
         });
         is_writing.store(false, Ordering::Relaxed);
         written.and(reader.join().expect("the reader does not panic"))
@@ -281,22 +291,23 @@ fn group_requests_pass_waiting_reads_and_keep_their_own_order() -> Result<()> {
     let other = &mut leader.connect()?;
 
     step("commit and send a heartbeat behind a fetch that waits");
-    let fetch = send(shared, fetch_request(TOPIC, 0, 0, 300_000, 1 << 20), FETCH)?;
-    let commit = send_commit(shared, &groups[0], 7)?;
+    let fetch =
+        send(shared, fetch_request(TOPIC, PartitionIndex(0), Offset(0), WaitMs(300_000), MaxBytes(1 << 20)), FETCH)?;
+    let commit = send_commit(shared, &groups[0], Offset(7))?;
     let list = send_list_offsets(shared)?;
     let heartbeat = ConsumerGroupHeartbeatRequest::default()
         .with_group_id(group_id(&groups[1]))
         .with_rebalance_timeout_ms(300_000)
         .with_subscribed_topic_names(Some(vec![topic_name(TOPIC)]))
         .with_topic_partitions(Some(Vec::new()));
-    let heartbeat = send(shared, heartbeat, 0)?;
+    let heartbeat = send(shared, heartbeat, ApiVersion(0))?;
     until(TIMEOUT, "the commit takes effect", || (committed(other, &groups[0], TOPIC).ok()? == 7).then_some(()))?;
     let operator = Operator::of(&leader.cluster.brokers[0])?;
     until(TIMEOUT, "the heartbeat takes effect", || {
         let mut described = operator.wait(operator.admin().describe_groups(&[&groups[1]])).ok()?;
         described.remove(&groups[1])?.ok().filter(|group| group.members.len() == 1)
     })?;
-    produce(other, TOPIC, 0, Batch::of(["record"]).encode().freeze())?;
+    produce(other, TOPIC, PartitionIndex(0), Batch::of(["record"]).encode().freeze())?;
     ensure!(fetch.answer(shared)?.responses[0].partitions[0].high_watermark == 1, "the fetch has not waited");
     commit.answer(shared)?;
     ensure!(listed_end(shared, &list)? == 1, "ListOffsets shows an older end than the fetch");
@@ -316,8 +327,8 @@ fn group_requests_pass_waiting_reads_and_keep_their_own_order() -> Result<()> {
     ensure!(generations == [first.generation_id + 1; 2], "{generations:?}");
 
     step("join and leave a streams group without waiting in between");
-    let joined = send(shared, join(&groups[3], "member", counting(TOPIC)), 0)?;
-    let left = send(shared, beat(&groups[3], "member", -1), 0)?;
+    let joined = send(shared, join(&groups[3], "member", counting(TOPIC)), ApiVersion(0))?;
+    let left = send(shared, beat(&groups[3], "member", Epoch(-1)), ApiVersion(0))?;
     check(joined.answer(shared)?.error_code, "joining")?;
     check(left.answer(shared)?.error_code, "leaving")
 }

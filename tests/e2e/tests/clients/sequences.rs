@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use kafka_protocol::ResponseError;
+use lockgate_harness::arguments::{BrokerIndex, Brokers, Offset, PartitionIndex, Partitions, Sequence, WaitMs};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::moves::move_and_wait;
 use lockgate_harness::operator::Operator;
-use lockgate_harness::requests::{PRODUCE, fetch, init_producer_id, produce_request, produced};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, fetch, init_producer_id, produce_request, produced};
 use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
 use lockgate_harness::workload::records;
@@ -25,7 +26,8 @@ fn options() -> Options {
     Options { plaintext: true, cluster: vec!["balance = false".to_owned()], ..Options::default() }
 }
 
-fn start(brokers: usize) -> Result<Cluster> {
+fn start(brokers: impl Into<Brokers>) -> Result<Cluster> {
+    let Brokers(brokers) = brokers.into();
     let cluster = Cluster::start(brokers, &options())?;
     if brokers > 1 {
         cluster.settled()?;
@@ -38,25 +40,34 @@ fn connect(broker: &Broker) -> Result<Connection> {
 }
 
 fn leader(cluster: &Cluster) -> Result<usize> {
-    let leads =
-        |broker| connect(broker).and_then(|mut to| fetch(&mut to, TOPIC, 0, 0, 0)).is_ok_and(|read| read.code == 0);
+    let leads = |broker| {
+        connect(broker)
+            .and_then(|mut to| fetch(&mut to, TOPIC, PartitionIndex(0), Offset(0), WaitMs(0)))
+            .is_ok_and(|read| read.code == 0)
+    };
     until(TIMEOUT, "the partition has a leader", || cluster.brokers.iter().position(leads))
 }
 
 fn create_topic(cluster: &Cluster) -> Result<usize> {
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[])?;
     leader(cluster)
 }
 
 fn values(cluster: &Cluster) -> Result<Vec<String>> {
-    let records = records(&cluster.batches(TOPIC, 0)?)?;
+    let records = records(&cluster.batches(TOPIC, PartitionIndex(0))?)?;
     Ok(records.iter().map(|(_, value)| String::from_utf8_lossy(value).into_owned()).collect())
 }
 
-fn send(connection: &mut Connection, producer: (i64, i16), base_sequence: i32) -> Result<Option<ResponseError>> {
+fn send(
+    connection: &mut Connection,
+    producer: (i64, i16),
+    base_sequence: impl Into<Sequence>,
+) -> Result<Option<ResponseError>> {
+    let Sequence(base_sequence) = base_sequence.into();
     let (producer_id, producer_epoch) = producer;
     let batch = Batch { producer_id, producer_epoch, base_sequence, ..Batch::of([base_sequence.to_string()]) };
-    let response = connection.call(&produce_request(TOPIC, 0, -1, batch.encode().freeze()), PRODUCE)?;
+    let response =
+        connection.call(&produce_request(TOPIC, PartitionIndex(0), ACKS_ALL, batch.encode().freeze()), PRODUCE)?;
     Ok(ResponseError::try_from_code(produced(&response)?.0))
 }
 
@@ -69,7 +80,7 @@ fn batch_does_not_overtake_a_refused_first_one() -> Result<()> {
         for (broker, reconnects) in (0..brokers).flat_map(|broker| [(broker, false), (broker, true)]) {
             let mut connection = connect(&cluster.brokers[broker])?;
             let producer = init_producer_id(&mut connection)?;
-            assert_eq!(send(&mut connection, producer, 0)?, Some(ResponseError::UnknownTopicOrPartition));
+            assert_eq!(send(&mut connection, producer, Sequence(0))?, Some(ResponseError::UnknownTopicOrPartition));
             producers.push((producer, connection, broker, reconnects));
         }
         let leader = create_topic(&cluster)?;
@@ -126,14 +137,18 @@ fn producers_continue_in_a_recreated_topic_of_a_single_broker() -> Result<()> {
         cluster.brokers[0].kill()?;
         cluster.brokers[0].start_again().map(drop)
     });
-    produce_to_recreated_topic(start(1)?, &[("recreated", |_, _| Ok(())), restart])
+    produce_to_recreated_topic(start(Brokers(1))?, &[("recreated", |_, _| Ok(())), restart])
 }
 
 #[test]
 fn producers_continue_in_a_recreated_topic_of_a_cluster() -> Result<()> {
-    let moved: Event = ("moved", |cluster, _| move_and_wait(&mut cluster.connect(0)?, &(TOPIC.to_owned(), 0)));
+    let moved: Event =
+        ("moved", |cluster, _| move_and_wait(&mut cluster.connect(BrokerIndex(0))?, &(TOPIC.to_owned(), 0)));
     // After the move, librdkafka would ignore another leader, whose epoch is lower.
-    produce_to_recreated_topic(start(3)?, &[("recreated", |_, _| Ok(())), moved, ("recreated again", |_, _| Ok(()))])
+    produce_to_recreated_topic(
+        start(Brokers(3))?,
+        &[("recreated", |_, _| Ok(())), moved, ("recreated again", |_, _| Ok(()))],
+    )
 }
 
 /// These clients have seen no move, because librdkafka ignores leaders whose epoch is below that of the deleted topic.
@@ -141,9 +156,9 @@ fn producers_continue_in_a_recreated_topic_of_a_cluster() -> Result<()> {
 fn producers_continue_in_a_recreated_topic_after_a_failover() -> Result<()> {
     let failover: Event = ("failed over", |cluster, leader| {
         cluster.brokers[leader].kill()?;
-        cluster.settled_with((leader + 1) % 3, 2)
+        cluster.settled_with((leader + 1) % 3, Brokers(2))
     });
-    produce_to_recreated_topic(start(3)?, &[failover])
+    produce_to_recreated_topic(start(Brokers(3))?, &[failover])
 }
 
 fn copy_while_stopped(cluster: &mut Cluster, from: &Path, to: &Path) -> Result<()> {
@@ -154,7 +169,14 @@ fn copy_while_stopped(cluster: &mut Cluster, from: &Path, to: &Path) -> Result<(
     leader(cluster).map(drop)
 }
 
-fn restore_under_running_clients(mut cluster: Cluster, has_consumer: bool) -> Result<()> {
+#[derive(Clone, Copy, PartialEq)]
+enum RunningClients {
+    WithConsumer,
+    WithoutConsumer,
+}
+
+fn restore_under_running_clients(mut cluster: Cluster, clients: RunningClients) -> Result<()> {
+    let has_consumer = clients == RunningClients::WithConsumer;
     let data = cluster.bucket();
     let backup = tempfile::tempdir()?;
     create_topic(&cluster)?;
@@ -179,10 +201,10 @@ fn restore_under_running_clients(mut cluster: Cluster, has_consumer: bool) -> Re
 
 #[test]
 fn restored_broker_repeats_no_producer_id_or_leader_epoch() -> Result<()> {
-    restore_under_running_clients(start(1)?, true)
+    restore_under_running_clients(start(Brokers(1))?, RunningClients::WithConsumer)
 }
 
 #[test]
 fn restored_cluster_repeats_no_producer_id() -> Result<()> {
-    restore_under_running_clients(Cluster::of_folder(1, |_| options())?, false)
+    restore_under_running_clients(Cluster::of_folder(Brokers(1), |_| options())?, RunningClients::WithoutConsumer)
 }

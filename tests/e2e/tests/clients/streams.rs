@@ -145,7 +145,7 @@ fn with_cluster(brokers: usize, count: fn(&mut Cluster, &str, &Path) -> Result<(
 
 fn prepare(cluster: &Cluster) -> Result<()> {
     let operator = Operator::of(&cluster.brokers[0])?;
-    operator.user(USER, PASSWORD)?;
+    operator.create_user(USER, PASSWORD)?;
     let topics = [
         AclOperation::Create,
         AclOperation::Delete,
@@ -159,7 +159,7 @@ fn prepare(cluster: &Cluster) -> Result<()> {
     let transactions = [AclOperation::Write, AclOperation::Describe];
     operator.allow(USER, AclResourceType::TransactionalId, PREFIX, &transactions)?;
     for topic in ["counted-in", "counted-out"] {
-        operator.topic(&format!("{PREFIX}{topic}"), PARTITIONS, &[])?;
+        operator.create_topic(&format!("{PREFIX}{topic}"), PARTITIONS, &[])?;
     }
     let timeouts = [("streams.session.timeout.ms", "6000"), ("streams.heartbeat.interval.ms", "500")];
     operator.configure_group(GROUP, &[timeouts[0], timeouts[1], ("streams.num.standby.replicas", "1")])

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType, OffsetSpec, TopicPartition};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::{self, Cluster};
 use lockgate_harness::command::Process;
@@ -37,13 +38,13 @@ impl Setup {
         let groups = vec!["initial_rebalance_delay_ms = 0".to_owned()];
         let cluster = Cluster::start(cluster::size(), &Options { groups, ..Options::default() })?;
         let operator = Operator::of(&cluster.brokers[0])?;
-        operator.user(USER, PASSWORD)?;
+        operator.create_user(USER, PASSWORD)?;
         let url = cluster.bucket().display().to_string();
         let servers = cluster.bootstrap();
         let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{url} LOCKGATE_BOOTSTRAP_SERVERS={servers}"))?;
         prompt.run(&Guide::read("docs/namespaces.md")?.blocks("sh")[0])?;
         for topic in [ORDERS, CUSTOMERS, INVOICES] {
-            operator.topic(topic, 1, &[])?;
+            operator.create_topic(topic, Partitions(1), &[])?;
         }
         Ok(Self { operator, prompt, cluster })
     }
@@ -99,7 +100,7 @@ fn foreign_key_joins_run_and_purge_with_the_rights_and_patterns_of_the_pages() -
     let rights = Guide::read("docs/streams-groups.md")?.section("## Rights")?.block("sh")?;
     let classic = "payments.classic";
     let classic_output = "payments.classic.v1";
-    setup.operator.topic(classic_output, 1, &[])?;
+    setup.operator.create_topic(classic_output, Partitions(1), &[])?;
     setup.prompt.run(&rights)?;
     setup.prompt.run(&rights.replace(APPLICATION, classic).replace(INVOICES, classic_output))?;
     setup.prompt.run(&format!("echo 7:Ada | lockgate produce {CUSTOMERS} -K :"))?;
@@ -150,8 +151,8 @@ fn application_without_tasks_fails_or_waits_as_the_page_says() -> Result<()> {
     operator.allow(USER, AclResourceType::Topic, "payments.", &[AclOperation::Read, AclOperation::Write])?;
     operator.allow(USER, AclResourceType::Group, "payments.", &[AclOperation::Read])?;
     operator.allow(USER, AclResourceType::TransactionalId, "payments.", &[AclOperation::Write])?;
-    operator.topic("payments.wide.v1", 2, &[])?;
-    operator.topic("payments.grown-named-repartition", 2, &[])?;
+    operator.create_topic("payments.wide.v1", Partitions(2), &[])?;
+    operator.create_topic("payments.grown-named-repartition", Partitions(2), &[])?;
     let _program = setup.run(&[
         setup.application("streams", APPLICATION, CUSTOMERS, INVOICES)?,
         setup.application("streams", "payments.missing", "payments.missing.v1", INVOICES)?,

@@ -8,13 +8,14 @@ use anyhow::{Result, anyhow, ensure};
 use kafka_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProduceRequest, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::{self, Cluster};
 use lockgate_harness::longer;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
-use lockgate_harness::requests::{produce_request, produced, when_loaded};
+use lockgate_harness::requests::{ACKS_ALL, produce_request, produced, when_loaded};
 use lockgate_harness::wire::{Connection, Login, check};
 use rand::RngExt;
 
@@ -24,14 +25,14 @@ fn start(topics: &[&str]) -> Result<(Cluster, ProgramEnvironment)> {
     let cluster = Cluster::start(cluster::size(), &Options::default())?;
     let operator = Operator::of(&cluster.brokers[0])?;
     let login = Login { user: "txn-app".to_owned(), password: "correct horse battery staple".to_owned() };
-    operator.user(&login.user, &login.password)?;
+    operator.create_user(&login.user, &login.password)?;
     let all = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
     operator.allow(&login.user, AclResourceType::Topic, PREFIX, &all)?;
     operator.allow(&login.user, AclResourceType::Group, PREFIX, &[AclOperation::Read])?;
     let write = [AclOperation::Write, AclOperation::Describe];
     operator.allow(&login.user, AclResourceType::TransactionalId, PREFIX, &write)?;
     for topic in topics {
-        operator.topic(&format!("{PREFIX}{topic}"), 3, &[])?;
+        operator.create_topic(&format!("{PREFIX}{topic}"), Partitions(3), &[])?;
     }
     let environment = ProgramEnvironment::of_cluster(&cluster, login, "SCRAM-SHA-512", PREFIX);
     Ok((cluster, environment))
@@ -58,12 +59,12 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
     // The first version whose clients let the broker add partitions.
     const PRODUCE: i16 = 12;
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
-    Operator::of(&broker)?.topic("txn-pipelined", 1, &[])?;
+    Operator::of(&broker)?.create_topic("txn-pipelined", Partitions(1), &[])?;
     let mut connection = Connection::plain(broker.plaintext_address())?;
     let id = TransactionalId(StrBytes::from_static_str("txn-pipelined"));
     let init = InitProducerIdRequest::default().with_transaction_timeout_ms(60_000);
     let init = init.with_transactional_id(Some(id.clone()));
-    let producer = when_loaded(|| connection.call(&init, 5), |answer| answer.error_code)?;
+    let producer = when_loaded(|| connection.call(&init, ApiVersion(5)), |answer| answer.error_code)?;
     check(producer.error_code, "InitProducerId")?;
     let mut producer_id = producer.producer_id;
     let mut epoch = producer.producer_epoch;
@@ -77,7 +78,7 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
                 attributes: TRANSACTIONAL,
                 ..Batch::of([format!("{transaction}-{sequence}")])
             };
-            let request = produce_request("txn-pipelined", 0, -1, batch.encode().freeze());
+            let request = produce_request("txn-pipelined", PartitionIndex(0), ACKS_ALL, batch.encode().freeze());
             sent.push(connection.send(&request.with_transactional_id(Some(id.clone())), PRODUCE)?);
         }
         let mut offsets = Vec::new();
@@ -92,7 +93,7 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
             .with_producer_id(producer_id)
             .with_producer_epoch(epoch)
             .with_committed(true);
-        let ended = connection.call(&end, 5)?;
+        let ended = connection.call(&end, ApiVersion(5))?;
         check(ended.error_code, "EndTxn")?;
         producer_id = ended.producer_id;
         epoch = ended.producer_epoch;

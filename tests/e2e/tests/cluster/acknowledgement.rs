@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
+use lockgate_harness::arguments::{APPLY, Brokers, ByteCount, PartitionIndex, Partitions};
 use lockgate_harness::availability::leaders;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
-use lockgate_harness::requests::{PRODUCE, produce, produce_request};
+use lockgate_harness::requests::{ACKS_NONE, PRODUCE, produce, produce_request};
 use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
 
@@ -20,7 +21,8 @@ const STORE_LATENCY: Duration = Duration::from_millis(150);
 /// A record of this size is large enough for a data object.
 const LARGE_BYTES: usize = 1_200_000;
 
-fn batch(bytes: usize) -> Bytes {
+fn batch(bytes: impl Into<ByteCount>) -> Bytes {
+    let ByteCount(bytes) = bytes.into();
     Batch::of([vec![b'x'; bytes]]).encode().freeze()
 }
 
@@ -32,17 +34,17 @@ fn metric(broker: &Broker, series: &str) -> Result<usize> {
 fn choose(operator: &Operator, topic: &str, value: &str) -> Result<()> {
     let changes = vec![("acknowledge".to_owned(), ConfigChange::Set(value.to_owned()))];
     let alteration = Alteration { resource: ConfigResource::Topic(topic.to_owned()), changes };
-    Ok(operator.wait(operator.admin().alter_configs(&[alteration], false))?.remove(0).1?)
+    Ok(operator.wait(operator.admin().alter_configs(&[alteration], APPLY))?.remove(0).1?)
 }
 
 /// Sends a large record, and a small one behind it. Returns what the journal member keeps when the small one is acknowledged.
 fn copied_bytes(owner: &Broker, member: &Broker) -> Result<usize> {
     let mut connection = Connection::plain(owner.plaintext_address())?;
-    connection.send(&produce_request("large", 0, 0, batch(LARGE_BYTES)), PRODUCE)?;
-    produce(&mut connection, "small", 0, batch(10))?;
+    connection.send(&produce_request("large", PartitionIndex(0), ACKS_NONE, batch(LARGE_BYTES)), PRODUCE)?;
+    produce(&mut connection, "small", PartitionIndex(0), batch(ByteCount(10)))?;
     let copied = metric(member, "lockgate_journal_bytes");
     // Waits for the bucket, so that records do not pile up.
-    produce(&mut connection, "default", 0, batch(10))?;
+    produce(&mut connection, "default", PartitionIndex(0), batch(ByteCount(10)))?;
     copied
 }
 
@@ -50,12 +52,12 @@ fn copied_bytes(owner: &Broker, member: &Broker) -> Result<usize> {
 fn only_records_of_journal_topics_travel_between_brokers() -> Result<()> {
     let settings = vec!["shards = 1".to_owned()];
     let options = Options { plaintext: true, cluster: settings, ..Options::default() };
-    let mut cluster = Cluster::start_with_latency(2, STORE_LATENCY, &options)?;
+    let mut cluster = Cluster::start_with_latency(Brokers(2), STORE_LATENCY, &options)?;
     cluster.settled()?;
     let operator = Operator::of(&cluster.brokers[0])?;
-    operator.topic("default", 1, &[])?;
-    operator.topic("large", 1, &[("acknowledge", "bucket"), ("max.message.bytes", "2000000")])?;
-    operator.topic("small", 1, &[("acknowledge", "journal")])?;
+    operator.create_topic("default", Partitions(1), &[])?;
+    operator.create_topic("large", Partitions(1), &[("acknowledge", "bucket"), ("max.message.bytes", "2000000")])?;
+    operator.create_topic("small", Partitions(1), &[("acknowledge", "journal")])?;
     let leader = || leaders(cluster.brokers[0].plaintext_address(), "small").ok()?.get(&0).copied();
     let port = until(TIMEOUT, "the shard has an owner", leader)?;
     let owner = usize::from(cluster.brokers[1].plaintext_address().port() == port);
@@ -77,10 +79,10 @@ fn only_records_of_journal_topics_travel_between_brokers() -> Result<()> {
     choose(&operator, "large", "bucket")?;
     choose(&operator, "small", "bucket")?;
     until(TIMEOUT, "nothing is copied", || copied_bytes(owner, member).ok().filter(|bytes| *bytes == 0))?;
-    let stored = cluster.batches("small", 0)?.len();
+    let stored = cluster.batches("small", PartitionIndex(0))?.len();
     cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
     cluster.brokers.iter_mut().try_for_each(|broker| broker.launch())?;
-    let small = until(TIMEOUT, "the shard is open again", || cluster.batches("small", 0).ok())?;
+    let small = until(TIMEOUT, "the shard is open again", || cluster.batches("small", PartitionIndex(0)).ok())?;
     ensure!(small.len() == stored, "{} of {stored} small records are stored", small.len());
     ensure!(
         cluster.brokers.iter().all(|broker| !broker.log_text().contains("journal lost")),
@@ -94,23 +96,25 @@ fn only_records_of_journal_topics_travel_between_brokers() -> Result<()> {
 fn auto_goes_to_the_bucket_and_back_and_loses_nothing() -> Result<()> {
     let settings = ["shards = 1", "acknowledge = 'auto'"].map(str::to_owned).into();
     let options = Options { plaintext: true, cluster: settings, ..Options::default() };
-    let mut cluster = Cluster::start_with_latency(2, STORE_LATENCY, &options)?;
+    let mut cluster = Cluster::start_with_latency(Brokers(2), STORE_LATENCY, &options)?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic("auto", 1, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic("auto", Partitions(1), &[])?;
     let leader = || leaders(cluster.brokers[0].plaintext_address(), "auto").ok()?.get(&0).copied();
     let port = until(TIMEOUT, "the shard has an owner", leader)?;
     let at = usize::from(cluster.brokers[1].plaintext_address().port() == port);
     let owner = &cluster.brokers[at];
     let mut acknowledged = 0;
     let mut connection = Connection::plain(owner.plaintext_address())?;
-    until(TIMEOUT, "the partition is open", || produce(&mut connection, "auto", 0, batch(10)).ok())?;
+    until(TIMEOUT, "the partition is open", || {
+        produce(&mut connection, "auto", PartitionIndex(0), batch(ByteCount(10))).ok()
+    })?;
     let switches = || owner.log_text().matches("acknowledgement switched").count();
     // Few large batches are cheaper in the bucket, and a program that waits for each small record is held back by it.
     for (count, bytes, pause_ms, uses_bucket) in [(1, 600_000, 400, 1), (2, 10, 0, 0)] {
         let deadline = Instant::now() + 2 * TIMEOUT;
         while switches() < count {
             ensure!(Instant::now() < deadline, "no switch {count}: {}", owner.log_tail());
-            produce(&mut connection, "auto", 0, batch(bytes))?;
+            produce(&mut connection, "auto", PartitionIndex(0), batch(bytes))?;
             acknowledged += 1;
             std::thread::sleep(Duration::from_millis(pause_ms));
         }
@@ -118,14 +122,14 @@ fn auto_goes_to_the_bucket_and_back_and_loses_nothing() -> Result<()> {
         let is_copied =
             || metric(&cluster.brokers[1 - at], "lockgate_journal_bytes").is_ok_and(|bytes| bytes > 100_000);
         until(TIMEOUT, "records are copied only in the journal", || {
-            produce(&mut connection, "auto", 0, batch(200_000)).ok()?;
+            produce(&mut connection, "auto", PartitionIndex(0), batch(ByteCount(200_000))).ok()?;
             acknowledged += 1;
             (is_copied() == (uses_bucket == 0)).then_some(())
         })?;
     }
     cluster.brokers[at].kill()?;
     cluster.brokers[at].launch()?;
-    let stored = until(TIMEOUT, "the shard is open again", || cluster.batches("auto", 0).ok())?.len();
+    let stored = until(TIMEOUT, "the shard is open again", || cluster.batches("auto", PartitionIndex(0)).ok())?.len();
     ensure!(stored > acknowledged, "{stored} of {} records are stored", acknowledged + 1);
     Ok(())
 }

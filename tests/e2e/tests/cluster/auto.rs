@@ -5,6 +5,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, Partitions};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::Kcat;
@@ -25,9 +26,9 @@ fn start(environment: Vec<(&'static str, String)>) -> Result<Cluster> {
     let settings = ["shards = 1", "acknowledge = 'auto'", "auto_average_ms = 5000", "flush_interval_ms = 100"];
     let cluster = settings.map(str::to_owned).into();
     let options = Options { plaintext: true, cluster, environment, ..Options::default() };
-    let cluster = Cluster::start(3, &options)?;
+    let cluster = Cluster::start(Brokers(3), &options)?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[])?;
     Ok(cluster)
 }
 
@@ -81,7 +82,7 @@ fn librdkafka_gets_the_bucket_only_while_its_load_is_high() -> Result<()> {
 #[ignore = "needs a machine that keeps up with the load: make test-cluster"]
 fn topic_in_one_zone_gets_the_bucket_only_while_another_fills_the_disks() -> Result<()> {
     let cluster = start(vec![("LOCKGATE_CLUSTER__ZONE", "only".to_owned())])?;
-    Operator::of(&cluster.brokers[0])?.topic("fixed", 1, &[("acknowledge", "journal")])?;
+    Operator::of(&cluster.brokers[0])?.create_topic("fixed", Partitions(1), &[("acknowledge", "journal")])?;
     let mut producer = Producer::start(&cluster, TOPIC)?;
     let mut other = Producer::start(&cluster, "fixed")?;
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{BalancerStatus, ClusterStatus, RebalancePlan};
+use lockgate_harness::arguments::{Brokers, Offset, Partitions, WaitMs};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::Process;
@@ -27,7 +28,7 @@ const ROUND: Duration = Duration::from_millis(300);
 fn new_brokers_get_partitions_by_command_and_by_load() -> Result<()> {
     let environment = vec![("LOCKGATE_TEST_BALANCER_SCALE", "0.1".to_owned())];
     let options = Options { cluster: vec!["shards = 3".to_owned()], environment, ..Options::default() };
-    let mut cluster = Cluster::start(2, &options)?;
+    let mut cluster = Cluster::start(Brokers(2), &options)?;
     grow(&mut cluster, &options).with_context(|| cluster.log_tails())
 }
 
@@ -37,9 +38,9 @@ fn new_brokers_get_their_share_of_small_records() -> Result<()> {
     let environment = vec![("LOCKGATE_TEST_BALANCER_SCALE", "0.1".to_owned())];
     let settings = vec!["shards = 3\nacknowledge = 'journal'".to_owned()];
     let options = Options { cluster: settings, environment, real_timing: true, ..Options::default() };
-    let mut cluster = Cluster::start(3, &options)?;
+    let mut cluster = Cluster::start(Brokers(3), &options)?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic("orders", 60, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic("orders", Partitions(60), &[])?;
 
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let mut producer = Process(kcat.command(&["-P", "-K:", "-t", "orders"]).stdin(Stdio::piped()).spawn()?);
@@ -69,7 +70,7 @@ fn new_brokers_get_their_share_of_small_records() -> Result<()> {
 fn grow(cluster: &mut Cluster, options: &Options) -> Result<()> {
     step("create a topic on two brokers");
     cluster.settled()?;
-    Operator::of(&cluster.brokers[cluster.controller()?])?.topic("orders", PARTITIONS, &[])?;
+    Operator::of(&cluster.brokers[cluster.controller()?])?.create_topic("orders", PARTITIONS, &[])?;
     expect_leaders(cluster, &[6, 6])?;
 
     step("add a third broker and rebalance");
@@ -120,9 +121,9 @@ fn read_until_moved(cluster: &Cluster, controller: &Broker) -> Result<()> {
         let began = Instant::now();
         for partition in 0..PARTITIONS {
             // Only the leader has records.
-            connections
-                .iter_mut()
-                .any(|connection| fetch(connection, "orders", partition, 0, 100).is_ok_and(|read| read.code == 0));
+            connections.iter_mut().any(|connection| {
+                fetch(connection, "orders", partition, Offset(0), WaitMs(100)).is_ok_and(|read| read.code == 0)
+            });
         }
         std::thread::sleep(ROUND.saturating_sub(began.elapsed()));
         let metrics = controller.metrics().ok()?;

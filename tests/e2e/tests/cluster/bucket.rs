@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
+use lockgate_harness::arguments::{APPLY, BrokerIndex, Brokers, PartitionIndex, Partitions, RecordCount};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::{Kcat, KcatRecord};
@@ -35,12 +36,12 @@ fn until_ready(broker: &Broker, wanted: u16, reason: &str) -> Result<()> {
 
 #[test]
 fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
-    let mut cluster = Cluster::start_on_store(2, &Options::default())?;
+    let mut cluster = Cluster::start_on_store(Brokers(2), &Options::default())?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 4, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(4), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let flow = SequenceProducer::start(&kcat, TOPIC)?;
-    Operator::of(&cluster.brokers[0])?.await_new_records(TOPIC, 200)?;
+    Operator::of(&cluster.brokers[0])?.await_new_records(TOPIC, RecordCount(200))?;
 
     let set = |faults: Faults| {
         for proxy in &cluster.proxies {
@@ -79,12 +80,12 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
 #[ignore = "eleven minutes: make test-long"]
 fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
     const OUTAGE: Duration = Duration::from_secs(600);
-    let mut cluster = Cluster::start_on_store(3, &Options::default())?;
+    let mut cluster = Cluster::start_on_store(Brokers(3), &Options::default())?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 12, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(12), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let flow = SequenceProducer::start(&kcat, TOPIC)?;
-    Operator::of(&cluster.brokers[0])?.await_new_records(TOPIC, 200)?;
+    Operator::of(&cluster.brokers[0])?.await_new_records(TOPIC, RecordCount(200))?;
     for (proxy, cut) in cluster.proxies.iter().zip([StoreOutage::Refuse, StoreOutage::Swallow, StoreOutage::Refuse]) {
         proxy.set(Faults { cut: Some(cut), ..Faults::default() });
     }
@@ -113,8 +114,8 @@ fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
 #[test]
 fn refused_deletions_are_logged_and_counted() -> Result<()> {
     let options = Options { cluster: vec!["garbage_age_ms = 1000".to_owned()], ..Options::default() };
-    let mut cluster = Cluster::start_on_store(1, &options)?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[("min.insync.replicas", "2")])?;
+    let mut cluster = Cluster::start_on_store(Brokers(1), &options)?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[("min.insync.replicas", "2")])?;
     cluster.proxies[0].set(Faults { refuses_deletes: true, ..Faults::default() });
     let broker = &mut cluster.brokers[0];
     broker.stop()?;
@@ -139,8 +140,10 @@ fn refused_deletions_are_logged_and_counted() -> Result<()> {
 
 #[test]
 fn space_of_deleted_topic_is_freed() -> Result<()> {
-    let cluster =
-        Cluster::start(2, &Options { cluster: vec!["garbage_age_ms = 2000".to_owned()], ..Options::default() })?;
+    let cluster = Cluster::start(
+        Brokers(2),
+        &Options { cluster: vec!["garbage_age_ms = 2000".to_owned()], ..Options::default() },
+    )?;
     let shards = cluster.bucket().join("shards");
     // An owner fences the previous one with an empty file in the write-ahead log.
     let mut fences = files_below(&shards, "wal")?;
@@ -148,10 +151,10 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
     ensure!(!fences.is_empty(), "there is no shard");
     let operator = Operator::of(&cluster.brokers[0])?;
     // Records with similar retention times share files, which are deleted when all their records have expired.
-    operator.topic(TOPIC, 4, &[("retention.ms", "3600000")])?;
-    operator.topic("kept", 4, &[])?;
+    operator.create_topic(TOPIC, Partitions(4), &[("retention.ms", "3600000")])?;
+    operator.create_topic("kept", Partitions(4), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    kcat.produce("kept", 0, "none", "key:what stays\n")?;
+    kcat.produce("kept", PartitionIndex(0), "none", "key:what stays\n")?;
     let full = fill(&kcat, &shards)?;
     move_half(&cluster, &kcat)?;
 
@@ -180,7 +183,7 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
 #[test]
 fn space_of_expired_records_is_freed() -> Result<()> {
     let cluster = Cluster::start(
-        2,
+        Brokers(2),
         &Options {
             top: vec!["maintenance_interval_ms = 500".to_owned()],
             cluster: vec!["garbage_age_ms = 2000".to_owned()],
@@ -188,8 +191,8 @@ fn space_of_expired_records_is_freed() -> Result<()> {
         },
     )?;
     let operator = Operator::of(&cluster.brokers[0])?;
-    operator.topic(TOPIC, 4, &[("retention.ms", "3600000")])?;
-    operator.topic("kept", 4, &[])?;
+    operator.create_topic(TOPIC, Partitions(4), &[("retention.ms", "3600000")])?;
+    operator.create_topic("kept", Partitions(4), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let shards = cluster.bucket().join("shards");
     let full = fill(&kcat, &shards)?;
@@ -197,7 +200,7 @@ fn space_of_expired_records_is_freed() -> Result<()> {
     let set_retention = |milliseconds: &str| -> Result<()> {
         let changes = vec![("retention.ms".to_owned(), ConfigChange::Set(milliseconds.to_owned()))];
         let alteration = Alteration { resource: ConfigResource::Topic(TOPIC.to_owned()), changes };
-        Ok(operator.wait(operator.admin().alter_configs(&[alteration], false))?.remove(0).1?)
+        Ok(operator.wait(operator.admin().alter_configs(&[alteration], APPLY))?.remove(0).1?)
     };
     // The retention is shortened only now, so that the records expire after the moves on a slow machine too.
     set_retention("1000")?;
@@ -205,7 +208,7 @@ fn space_of_expired_records_is_freed() -> Result<()> {
     let left = kcat.read(TOPIC)?;
     ensure!(left.is_empty(), "{} expired records were not deleted", left.len());
     set_retention("3600000")?;
-    kcat.produce(TOPIC, 0, "none", "key:new\n")?;
+    kcat.produce(TOPIC, PartitionIndex(0), "none", "key:new\n")?;
     let offset = kcat.read(TOPIC)?.first().context("the unexpired record is missing")?.offset;
     ensure!(end > 0 && offset == end, "the partition ended at {end}, and its next record got offset {offset}");
     Ok(())
@@ -230,7 +233,7 @@ fn fill(kcat: &Kcat, shards: &Path) -> Result<u64> {
 /// Moves one of the topic's four partitions, and another one away and back. Their records stay where they were written.
 /// Returns the end offset of the first.
 fn move_half(cluster: &Cluster, kcat: &Kcat) -> Result<i64> {
-    let mut connection = cluster.connect(0)?;
+    let mut connection = cluster.connect(BrokerIndex(0))?;
     for index in [0, 1, 1] {
         move_and_wait(&mut connection, &(TOPIC.to_owned(), index)).with_context(|| cluster.log_tails())?;
     }
@@ -257,9 +260,9 @@ fn compaction_in_cluster_keeps_newest_record_of_each_key() -> Result<()> {
     const KEYS: usize = 40;
     const RECORDS: usize = 16_000;
     let cluster_settings = ["garbage_age_ms = 2000", "replay_bytes = 1048576"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::start(2, &Options { cluster: cluster_settings, ..Options::default() })?;
+    let mut cluster = Cluster::start(Brokers(2), &Options { cluster: cluster_settings, ..Options::default() })?;
     let configs = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "0"), ("segment.bytes", "1048576")];
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &configs)?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &configs)?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let mut newest = vec![String::new(); KEYS];
     for broker in &mut cluster.brokers[..2] {
@@ -268,7 +271,7 @@ fn compaction_in_cluster_keeps_newest_record_of_each_key() -> Result<()> {
             newest[number % KEYS] = random_line();
             lines += &format!("{}:{}\n", number % KEYS, newest[number % KEYS]);
         }
-        kcat.produce(TOPIC, 0, "none", &lines)?;
+        kcat.produce(TOPIC, PartitionIndex(0), "none", &lines)?;
         broker.kill()?;
         broker.start_again()?;
     }
@@ -295,10 +298,10 @@ fn compaction_in_cluster_keeps_newest_record_of_each_key() -> Result<()> {
 #[test]
 fn shards_can_be_added_later() -> Result<()> {
     let options = Options { cluster: vec!["shards = 2".to_owned()], ..Options::default() };
-    let mut cluster = Cluster::start(2, &options)?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 4, &[])?;
+    let mut cluster = Cluster::start(Brokers(2), &options)?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(4), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    kcat.produce(TOPIC, 3, "none", "key:what was there\n")?;
+    kcat.produce(TOPIC, PartitionIndex(3), "none", "key:what was there\n")?;
     for broker in &mut cluster.brokers {
         broker.stop()?;
         let config = std::fs::read_to_string(broker.config_path())?.replace("shards = 2", "shards = 5");
@@ -316,8 +319,8 @@ fn shards_can_be_added_later() -> Result<()> {
     };
     let all = served(&cluster.brokers[0])? + served(&cluster.brokers[1])?;
     ensure!(all == 6, "{all} shards are served");
-    Operator::of(&cluster.brokers[1])?.topic("later", 12, &[])?;
-    kcat.produce("later", 11, "none", "key:new\n")?;
+    Operator::of(&cluster.brokers[1])?.create_topic("later", Partitions(12), &[])?;
+    kcat.produce("later", PartitionIndex(11), "none", "key:new\n")?;
     ensure!(kcat.read(TOPIC)?.len() == 1 && kcat.read("later")?.len() == 1);
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::azure_store::{AzureFaults, AzureStore};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
@@ -23,7 +24,7 @@ fn azure(cluster: &Cluster) -> Result<&AzureStore> {
 }
 
 fn write_each_partition(cluster: &Cluster) -> Result<()> {
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, PARTITIONS, &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?.with("enable.idempotence=true");
     for partition in 0..PARTITIONS {
         kcat.produce(TOPIC, partition, "none", "key:value\n").with_context(|| cluster.log_tails())?;
@@ -59,7 +60,7 @@ fn kill_controller_and_read(cluster: &mut Cluster) -> Result<()> {
 #[test]
 #[ignore = "takes three minutes: make test-damage"]
 fn controller_is_replaced_while_azure_lists_empty_pages() -> Result<()> {
-    let mut cluster = Cluster::start_on_azure(3, &Options { real_timing: true, ..Options::default() })?;
+    let mut cluster = Cluster::start_on_azure(Brokers(3), &Options { real_timing: true, ..Options::default() })?;
     cluster.settled()?;
     write_each_partition(&cluster)?;
 
@@ -75,7 +76,7 @@ fn controller_is_replaced_while_azure_lists_empty_pages() -> Result<()> {
 fn cluster_starts_and_fails_over_while_s3_misses_new_objects() -> Result<()> {
     let faults = Faults { missed_objects: 0.25, ..Faults::default() };
     let options = Options { real_timing: true, ..Options::default() };
-    let mut cluster = Cluster::start_with_faults(2, faults, &options)?;
+    let mut cluster = Cluster::start_with_faults(Brokers(2), faults, &options)?;
     cluster.settled()?;
     write_each_partition(&cluster)?;
     kill_controller_and_read(&mut cluster)?;
@@ -92,7 +93,7 @@ fn cluster_starts_and_fails_over_while_s3_misses_new_objects() -> Result<()> {
 
 #[test]
 fn check_finds_only_real_losses_while_s3_misses_new_objects() -> Result<()> {
-    let mut cluster = Cluster::start_on_store(1, &Options::default())?;
+    let mut cluster = Cluster::start_on_store(Brokers(1), &Options::default())?;
     cluster.brokers[0].kill()?;
     let (proxy, url) = cluster.restricted_proxy(&[""])?;
     proxy.set(Faults { missed_objects: 0.5, ..Faults::default() });
@@ -108,7 +109,7 @@ fn check_finds_only_real_losses_while_s3_misses_new_objects() -> Result<()> {
 
 #[test]
 fn new_broker_waits_for_its_role_and_not_for_a_wrong_key() -> Result<()> {
-    let mut cluster = Cluster::start_on_azure(0, &Options::default())?;
+    let mut cluster = Cluster::start_on_azure(Brokers(0), &Options::default())?;
     azure(&cluster)?.set(WRONG_KEY);
     let error = cluster.join(&Options::default()).err().context("it starts with a wrong key")?.to_string();
     ensure!(error.contains("the broker exited") && error.contains("AuthenticationFailed"), "{error}");
@@ -129,7 +130,7 @@ fn new_broker_waits_for_its_role_and_not_for_a_wrong_key() -> Result<()> {
 
 #[test]
 fn waiting_command_waits_for_its_role_and_others_name_the_delay() -> Result<()> {
-    let cluster = Cluster::start_on_azure(1, &Options::default())?;
+    let cluster = Cluster::start_on_azure(Brokers(1), &Options::default())?;
     // The broker keeps its own access.
     let store = AzureStore::start(cluster.bucket().parent().context("the bucket has no parent")?)?;
     let (variable, token) = AzureStore::LOGIN;

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::bucket::{BUCKET, Bucket};
 use lockgate_harness::cluster::Cluster;
@@ -40,9 +41,9 @@ fn broker_uses_rewritten_credentials_file_without_restart() -> Result<()> {
         environment,
         ..Options::default()
     })?;
-    Operator::plain(broker.plaintext_address())?.topic("orders", 1, &[])?;
+    Operator::plain(broker.plaintext_address())?.create_topic("orders", Partitions(1), &[])?;
     let kcat = Kcat::plain(broker.plaintext_address()).with("enable.idempotence=true");
-    kcat.produce("orders", 0, "none", "key:first\n")?;
+    kcat.produce("orders", PartitionIndex(0), "none", "key:first\n")?;
 
     step("the file gets a key that cannot write");
     proxy.set(Faults { read_only_key: Some("READER"), ..Faults::default() });
@@ -51,18 +52,18 @@ fn broker_uses_rewritten_credentials_file_without_restart() -> Result<()> {
         Some(broker.log_text()).filter(|log| log.contains("bucket credentials"))
     })?;
     ensure!(log.contains("cannot write cluster/probe/") && !log.contains("bucket credentials reloaded"), "{log}");
-    kcat.produce("orders", 0, "none", "key:kept\n")?;
+    kcat.produce("orders", PartitionIndex(0), "none", "key:kept\n")?;
 
     step("the key expires, and is replaced");
     proxy.set(Faults { refused_key: Some("OLD"), read_only_key: Some("READER"), ..Faults::default() });
     write_key("NEW")?;
-    kcat.produce("orders", 0, "none", "key:second\n").with_context(|| broker.log_tail())?;
+    kcat.produce("orders", PartitionIndex(0), "none", "key:second\n").with_context(|| broker.log_tail())?;
 
     step("the file is deleted");
     fs::remove_file(&file)?;
     let has_warned = || broker.log_text().contains("no credentials").then_some(());
     until(Duration::from_secs(90), "the broker warns", has_warned)?;
-    kcat.produce("orders", 0, "none", "key:third\n")?;
+    kcat.produce("orders", PartitionIndex(0), "none", "key:third\n")?;
     let records = kcat.read("orders")?;
     ensure!(records.iter().map(|record| record.value()).eq(["first", "kept", "second", "third"]));
     let log = broker.log_text();
@@ -72,7 +73,7 @@ fn broker_uses_rewritten_credentials_file_without_restart() -> Result<()> {
 
 #[test]
 fn point_travels_between_two_stores_with_different_keys() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| Options::default())?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| Options::default())?;
     let bucket = Bucket::start()?;
     let minio = StoreProxy::start(bucket.address(), BUCKET, "minio")?;
     minio.set(Faults { refused_key: Some("AMAZON"), ..Faults::default() });

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::MetadataRequest;
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, BrokerIndex, Brokers, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
@@ -31,20 +32,20 @@ fn total(broker: &Broker, name: &str) -> Option<i64> {
 #[test]
 fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
     step("create and fill the topics");
-    let cluster = Cluster::start(2, &Options::default())?;
+    let cluster = Cluster::start(Brokers(2), &Options::default())?;
     cluster.settled()?;
     let through = &cluster.brokers[0];
     let operator = Operator::of(&cluster.brokers[0])?;
     let run = |line: &str| done(through, &line.split(' ').collect::<Vec<_>>());
     let guest = Login { user: "guest".to_owned(), password: "guest's own secret".to_owned() };
-    operator.user(&guest.user, &guest.password)?;
+    operator.create_user(&guest.user, &guest.password)?;
     operator.allow("guest", AclResourceType::Group, "jobs", &[AclOperation::AlterConfigs])?;
     operator.allow("guest", AclResourceType::Topic, "dlq.", &[AclOperation::Write])?;
     run(&format!("config set --group jobs errors.deadletterqueue.topic.name=dlq.jobs {COPIES}"))?;
-    operator.topic("dlq.jobs", 3, &[])?;
+    operator.create_topic("dlq.jobs", Partitions(3), &[])?;
     // This topic is created last, so that a broker that knows it also knows all of the above.
-    operator.topic("orders", PARTITIONS, &[])?;
-    let mut connections = [cluster.connect(0)?, cluster.connect(1)?];
+    operator.create_topic("orders", PARTITIONS, &[])?;
+    let mut connections = [cluster.connect(BrokerIndex(0))?, cluster.connect(BrokerIndex(1))?];
     let mut expected = BTreeSet::new();
     for partition in 0..PARTITIONS {
         let values: Vec<_> = (0..=partition).map(|offset| format!("{partition}-{offset}")).collect();
@@ -89,7 +90,7 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
     }
 
     step("drain and resume a broker");
-    let listed = connections[1].call(&MetadataRequest::default(), 12)?.brokers;
+    let listed = connections[1].call(&MetadataRequest::default(), ApiVersion(12))?.brokers;
     let second = listed.iter().find(|broker| broker.port == i32::from(cluster.brokers[1].address().port()));
     let id = second.context("the second broker is not listed")?.node_id.0;
     run(&format!("broker drain {id} --wait --timeout 90"))?;

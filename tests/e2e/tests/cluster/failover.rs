@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{BrokerIndex, Brokers, RecordCount};
 use lockgate_harness::broker::{Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
@@ -19,8 +20,8 @@ const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 8;
 const BATCH_HEADER_BYTES: usize = 61;
 
-fn create_test_topic(cluster: &Cluster, by: usize) -> Result<()> {
-    Operator::of(&cluster.brokers[by])?.topic(TOPIC, PARTITIONS, &[])?;
+fn create_test_topic(cluster: &Cluster, BrokerIndex(by): BrokerIndex) -> Result<()> {
+    Operator::of(&cluster.brokers[by])?.create_topic(TOPIC, PARTITIONS, &[])?;
     Ok(())
 }
 
@@ -28,8 +29,8 @@ fn create_test_topic(cluster: &Cluster, by: usize) -> Result<()> {
 #[test]
 fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
     let options = Options { real_timing: true, ..Options::default() };
-    let mut cluster = Cluster::start(3, &options)?;
-    create_test_topic(&cluster, 0)?;
+    let mut cluster = Cluster::start(Brokers(3), &options)?;
+    create_test_topic(&cluster, BrokerIndex(0))?;
     for broker in &cluster.brokers {
         let seen = Operator::of(broker)?;
         let topics = seen.wait(seen.admin().list_topics())?;
@@ -38,7 +39,7 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
     let all = cluster.bootstrap();
     let kcat = cluster.kcat(&all)?;
     let flow = SequenceProducer::start(&kcat, TOPIC)?;
-    Operator::of(&cluster.brokers[0])?.await_new_records(TOPIC, 200)?;
+    Operator::of(&cluster.brokers[0])?.await_new_records(TOPIC, RecordCount(200))?;
 
     let controller = cluster.controller()?;
     cluster.brokers[controller].kill()?;
@@ -47,7 +48,7 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
         cluster.controller().ok().filter(|now| *now != controller)
     })?;
     println!("another controller after {:.1} s", killed.elapsed().as_secs_f64());
-    Operator::of(&cluster.brokers[(controller + 1) % 3])?.await_new_records(TOPIC, 200)?;
+    Operator::of(&cluster.brokers[(controller + 1) % 3])?.await_new_records(TOPIC, RecordCount(200))?;
     cluster.brokers[controller].start_again()?;
 
     let leaving = (controller + 1) % 3;
@@ -56,7 +57,7 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
     ensure!(status.success(), "a broker exited with {status} after SIGTERM");
     println!("drained and stopped in {:.1} s", stopping.elapsed().as_secs_f64());
     cluster.join(&options)?;
-    Operator::of(&cluster.brokers[controller])?.await_new_records(TOPIC, 200)?;
+    Operator::of(&cluster.brokers[controller])?.await_new_records(TOPIC, RecordCount(200))?;
 
     let count = flow.finish()?;
     ensure!(count > 0, "no record was sent");
@@ -75,9 +76,9 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
 
 #[test]
 fn consume_waits_for_a_failover() -> Result<()> {
-    let mut cluster = Cluster::start(3, &Options { real_timing: true, ..Options::default() })?;
+    let mut cluster = Cluster::start(Brokers(3), &Options { real_timing: true, ..Options::default() })?;
     cluster.settled()?;
-    create_test_topic(&cluster, 0)?;
+    create_test_topic(&cluster, BrokerIndex(0))?;
     let url = format!("file://{}", cluster.bucket().display());
     let lockgate = |args: &[&str]| {
         Command::new(binary("lockgate")?).args(["--cluster", &url]).args(args).output().context("no process")
@@ -113,15 +114,15 @@ fn wait_until_all_partitions_are_open(cluster: &Cluster) -> Result<()> {
 
 #[test]
 fn takeover_from_a_paused_broker_is_not_logged_as_an_error() -> Result<()> {
-    let cluster = Cluster::start(3, &Options::default())?;
+    let cluster = Cluster::start(Brokers(3), &Options::default())?;
     cluster.settled()?;
-    create_test_topic(&cluster, 0)?;
+    create_test_topic(&cluster, BrokerIndex(0))?;
     wait_until_all_partitions_are_open(&cluster)?;
     let flow = SequenceProducer::start(&cluster.kcat(&cluster.bootstrap())?, TOPIC)?;
     let controller = cluster.controller()?;
     let paused = &cluster.brokers[(controller + 1) % 3];
     paused.pause()?;
-    cluster.settled_with(controller, 2)?;
+    cluster.settled_with(controller, Brokers(2))?;
     paused.resume()?;
     cluster.settled()?;
     flow.finish()?;
@@ -193,17 +194,17 @@ fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
 #[test]
 fn transactions_span_all_brokers_while_one_is_killed() -> Result<()> {
     const PREFIX: &str = "txn-";
-    let mut cluster = Cluster::start(3, &Options::default())?;
+    let mut cluster = Cluster::start(Brokers(3), &Options::default())?;
     let operator = Operator::of(&cluster.brokers[0])?;
     let login = Login { user: "txn-app".to_owned(), password: "correct horse battery staple".to_owned() };
-    operator.user(&login.user, &login.password)?;
+    operator.create_user(&login.user, &login.password)?;
     let all = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
     operator.allow(&login.user, AclResourceType::Topic, PREFIX, &all)?;
     operator.allow(&login.user, AclResourceType::Group, PREFIX, &[AclOperation::Read])?;
     let write = [AclOperation::Write, AclOperation::Describe];
     operator.allow(&login.user, AclResourceType::TransactionalId, PREFIX, &write)?;
     for topic in ["spread", "eos-in", "eos-out"] {
-        operator.topic(&format!("{PREFIX}{topic}"), PARTITIONS, &[])?;
+        operator.create_topic(&format!("{PREFIX}{topic}"), PARTITIONS, &[])?;
     }
     let environment = ProgramEnvironment::of(&cluster.brokers[0], login, "SCRAM-SHA-512", PREFIX);
     let environment = ProgramEnvironment { bootstrap: cluster.bootstrap(), ..environment };
@@ -217,7 +218,7 @@ fn transactions_span_all_brokers_while_one_is_killed() -> Result<()> {
     operator.await_new_records(&format!("{PREFIX}spread"), 10 * i64::from(PARTITIONS))?;
     let victim = (cluster.controller()? + 1) % 3;
     cluster.brokers[victim].kill()?;
-    cluster.settled_with((victim + 1) % 3, 2)?;
+    cluster.settled_with((victim + 1) % 3, Brokers(2))?;
     cluster.brokers[victim].start_again()?;
     let logs = || cluster.brokers.iter().map(|broker| broker.log_tail()).collect::<Vec<_>>().join("\n---\n");
     for played in playing {

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, ByteCount, ExitsWith};
 use lockgate_harness::until;
 
 use super::damage::{TIMEOUT, files, find, offsets, produce, run, start};
@@ -12,8 +13,8 @@ const RECORDS: i64 = 20;
 
 /// `choose` returns what to remove and what the error has to name, given the folder of the shard with the records.
 fn lose(choose: impl Fn(&Path) -> (Vec<PathBuf>, String)) -> Result<()> {
-    let (mut cluster, kcat) = start(1, &["shards = 1"])?;
-    produce(&kcat, 0..RECORDS, 10)?;
+    let (mut cluster, kcat) = start(Brokers(1), &["shards = 1"])?;
+    produce(&kcat, 0..RECORDS, ByteCount(10))?;
     cluster.brokers[0].kill()?;
     let bucket = cluster.bucket();
     let aside = tempfile::tempdir()?;
@@ -29,7 +30,7 @@ fn lose(choose: impl Fn(&Path) -> (Vec<PathBuf>, String)) -> Result<()> {
     until(TIMEOUT, &format!("the log has '{named}'"), || broker.log_text().contains(&named).then_some(()))?;
     broker.kill()?;
     ensure!(files(shard) == before && removed.iter().all(|path| !path.exists()), "the shard was changed");
-    run(&bucket, "check", 1)?;
+    run(&bucket, "check", ExitsWith(1))?;
 
     places().try_for_each(|(path, aside)| fs::rename(aside, path))?;
     broker.start_again()?;

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::Kcat;
@@ -53,9 +54,9 @@ fn controllers(cluster: &Cluster) -> Result<usize> {
 
 #[test]
 fn copy_of_the_bucket_is_a_separate_cluster_and_a_moved_bucket_works() -> Result<()> {
-    let mut live = Cluster::start(2, &Options { cluster: vec![JOURNAL.to_owned()], ..Options::default() })?;
+    let mut live = Cluster::start(Brokers(2), &Options { cluster: vec![JOURNAL.to_owned()], ..Options::default() })?;
     live.settled()?;
-    Operator::of(&live.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
+    Operator::of(&live.brokers[0])?.create_topic(TOPIC, PARTITIONS, &[])?;
     let kcat = live.kcat(&live.bootstrap())?;
     let folder = tempfile::tempdir()?;
     produce_1024(&kcat)?;
@@ -93,9 +94,9 @@ fn copy_of_the_bucket_is_a_separate_cluster_and_a_moved_bucket_works() -> Result
 
 #[test]
 fn broker_with_a_wrong_address_stays_out_and_says_why() -> Result<()> {
-    let cluster = Cluster::start(2, &Options::default())?;
+    let cluster = Cluster::start(Brokers(2), &Options::default())?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, PARTITIONS, &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let flow = SequenceProducer::start(&kcat, TOPIC)?;
     let before = controllers(&cluster)?;
@@ -129,7 +130,7 @@ fn broker_with_a_wrong_address_stays_out_and_says_why() -> Result<()> {
 
 #[test]
 fn new_broker_has_its_shards_when_a_rollout_may_go_on() -> Result<()> {
-    let mut cluster = Cluster::of_folder(2, |_| Options::default())?;
+    let mut cluster = Cluster::of_folder(Brokers(2), |_| Options::default())?;
     cluster.settled()?;
     let operator = Operator::of(&cluster.brokers[0])?;
     cluster.launch_another(&Options::default())?;

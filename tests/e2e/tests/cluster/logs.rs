@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
@@ -26,7 +27,7 @@ fn login(user: &str, password: &str) -> Login {
 }
 
 /// Starts a broker that has to fail. Returns its exit status and what it left under `admin/`.
-fn failed_start(cluster: &mut Cluster, number: usize) -> Result<(Option<i32>, Value)> {
+fn failed_start(cluster: &mut Cluster, BrokerIndex(number): BrokerIndex) -> Result<(Option<i32>, Value)> {
     let broker = &mut cluster.brokers[number];
     broker.launch()?;
     let status = until(TIMEOUT, "the broker fails", || broker.ended().ok().flatten())?;
@@ -39,10 +40,11 @@ fn failed_start(cluster: &mut Cluster, number: usize) -> Result<(Option<i32>, Va
 fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result<()> {
     step("write log and audit entries");
     let environment = vec![("LOCKGATE_REVISION", "r7".to_owned())];
-    let mut cluster = Cluster::start_on_store(2, &Options { environment, log_in_bucket: true, ..Options::default() })?;
+    let mut cluster =
+        Cluster::start_on_store(Brokers(2), &Options { environment, log_in_bucket: true, ..Options::default() })?;
     let victim = &cluster.brokers[1];
     let operator = Operator::of(victim)?;
-    operator.user("viewer", "password")?;
+    operator.create_user("viewer", "password")?;
     operator.allow("viewer", AclResourceType::Cluster, "kafka-cluster", &[AclOperation::Describe])?;
     for command in ["logs", "audit"] {
         let error = refused(victim, &login("viewer", "password"), &[command])?;
@@ -58,7 +60,7 @@ fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result
 
     step("kill a broker and read its logs");
     cluster.brokers[1].kill()?;
-    cluster.settled_with(0, 1)?;
+    cluster.settled_with(BrokerIndex(0), Brokers(1))?;
 
     let survivor = &cluster.brokers[0];
     let changes = entries(survivor, &["audit", "--changes", "--principal", "admin"])?;
@@ -74,7 +76,7 @@ fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result
     let path = cluster.brokers[1].config_path();
     let config = std::fs::read_to_string(&path)?;
     std::fs::write(&path, format!("node_id = \n{config}"))?;
-    let (status, failure) = failed_start(&mut cluster, 1)?;
+    let (status, failure) = failed_start(&mut cluster, BrokerIndex(1))?;
     let has_reason = |failure: &Value, part| failure["reason"].as_str().is_some_and(|reason| reason.contains(part));
     ensure!(status == Some(64) && has_reason(&failure, "line 1: invalid TOML"), "{status:?} {failure}");
     ensure!(failure["is_bad_setting"] == true && failure["is_repeated"] == false, "{failure}");
@@ -83,7 +85,7 @@ fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result
     step("fail to start with a port in use");
     std::fs::write(&path, config)?;
     let taken_port = TcpListener::bind(cluster.brokers[1].http_address())?;
-    let (status, failure) = failed_start(&mut cluster, 1)?;
+    let (status, failure) = failed_start(&mut cluster, BrokerIndex(1))?;
     ensure!(status == Some(1) && has_reason(&failure, "in use"), "{status:?} {failure}");
     ensure!(failure["is_bad_setting"] == false && failure["is_repeated"] == true, "{failure}");
     drop(taken_port);
@@ -95,7 +97,7 @@ fn log_outlives_a_killed_broker_and_a_failed_start_leaves_its_reason() -> Result
     let starts = || cluster.brokers[1].log_text().matches("broker ready").count();
     until(TIMEOUT, "the second start is logged", || (starts() == 2).then_some(()))?;
     ensure!(cluster.brokers[1].stop()?.success());
-    cluster.settled_with(0, 1)?;
+    cluster.settled_with(BrokerIndex(0), Brokers(1))?;
     let log = done(&cluster.brokers[0], &["logs"])?;
     let has_error = log.lines().any(|line| line.contains("ERROR") && line.contains("/- ") && line.contains("in use"));
     ensure!(has_error && log.contains("broker stopped") && log.matches("broker ready").count() == 3, "{log}");

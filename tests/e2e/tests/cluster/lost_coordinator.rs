@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use lockgate_harness::arguments::{Brokers, Partitions};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::{Operator, admin_login};
@@ -12,10 +13,10 @@ use lockgate_harness::until;
 
 #[test]
 fn librdkafka_sends_offsets_after_the_group_coordinator_is_killed() -> Result<()> {
-    let mut cluster = Cluster::start(3, &Options::default())?;
+    let mut cluster = Cluster::start(Brokers(3), &Options::default())?;
     cluster.settled()?;
     let operator = Operator::of(&cluster.brokers[0])?;
-    operator.topic("output", 8, &[])?;
+    operator.create_topic("output", Partitions(8), &[])?;
     let environment = ProgramEnvironment::of_cluster(&cluster, admin_login(&cluster.brokers[0])?, "SCRAM-SHA-512", "");
     let program = [installed("venv/bin/python")?, workspace().join("tests/clients/python/lost_coordinator_client.py")];
     let client = thread::spawn(move || run(&program, &["offsets"], &environment));

@@ -1,11 +1,12 @@
 //! Work that must not grow with the number of partitions or topics.
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
 
-fn start(brokers: usize) -> Result<(Cluster, Prompt)> {
+fn start(Brokers(brokers): Brokers) -> Result<(Cluster, Prompt)> {
     let options = Options {
         top: vec!["maintenance_interval_ms = 500".to_owned()],
         cluster: vec!["flush_interval_ms = 250".to_owned()],
@@ -29,7 +30,7 @@ fn puts(cluster: &Cluster) -> Result<u64> {
 
 #[test]
 fn deletions_of_records_share_flushes() -> Result<()> {
-    let (cluster, prompt) = start(1)?;
+    let (cluster, prompt) = start(Brokers(1))?;
     prompt.run("lockgate topic create orders --partitions 200; seq -f %g:value 2000 | lockgate produce orders -K :")?;
 
     let before = puts(&cluster)?;
@@ -42,7 +43,7 @@ fn deletions_of_records_share_flushes() -> Result<()> {
 
 #[test]
 fn new_partitions_and_deleted_topics_share_flushes() -> Result<()> {
-    let (cluster, prompt) = start(1)?;
+    let (cluster, prompt) = start(Brokers(1))?;
 
     let before = puts(&cluster)?;
     prompt.run("lockgate topic create $(seq -f orders-%g 100) --partitions 10")?;
@@ -59,7 +60,7 @@ fn new_partitions_and_deleted_topics_share_flushes() -> Result<()> {
 
 #[test]
 fn retention_does_not_wait_for_the_compaction_of_other_topics() -> Result<()> {
-    let (_cluster, prompt) = start(1)?;
+    let (_cluster, prompt) = start(Brokers(1))?;
     let count = "$(lockgate consume changelog -b -e | wc -l)";
     prompt.run(
         "lockgate topic create changelog --partitions 200
@@ -78,7 +79,7 @@ fn retention_does_not_wait_for_the_compaction_of_other_topics() -> Result<()> {
 
 #[test]
 fn only_the_leader_reports_the_size_of_a_topic() -> Result<()> {
-    let (cluster, prompt) = start(2)?;
+    let (cluster, prompt) = start(Brokers(2))?;
     prompt.run("lockgate topic create orders --partitions 1; seq 10 | lockgate produce orders")?;
 
     let metrics = cluster.brokers[0].metrics()? + &cluster.brokers[1].metrics()?;

@@ -7,6 +7,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, PartitionIndex};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::Kcat;
@@ -36,11 +37,11 @@ fn clients_lose_nothing_while_partitions_move_and_brokers_are_killed() -> Result
     // Kafka's tool refuses to start while the balancer moves a partition.
     let settings = ["shards = 2", "balance = false"].map(str::to_owned).to_vec();
     let options = Options { plaintext: true, cluster: settings, ..Options::default() };
-    let mut cluster = Cluster::start(3, &options)?;
+    let mut cluster = Cluster::start(Brokers(3), &options)?;
     cluster.settled()?;
     let operator = Operator::of(&cluster.brokers[0])?;
     for (topic, partitions) in [(ORDERS, 4), (PAYMENTS, 1), (ARCHIVE, 1)] {
-        operator.topic(topic, partitions, &[])?;
+        operator.create_topic(topic, partitions, &[])?;
     }
     move_under_load(&mut cluster).with_context(|| cluster.log_tails())
 }
@@ -50,7 +51,7 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     // The small batch is stored in a row, and the large one in a data object.
     for size in [1, 20_000] {
-        kcat.produce(ARCHIVE, 0, "none", &format!("key:{}\n", ARCHIVED.repeat(size)))?;
+        kcat.produce(ARCHIVE, PartitionIndex(0), "none", &format!("key:{}\n", ARCHIVED.repeat(size)))?;
     }
     let home = shards_with_archive(cluster)?;
     let mut partitions: Vec<Partition> = (0..4).map(|index| (ORDERS.to_owned(), index)).collect();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::ClusterStatus;
 use lockgate_common::format::Format;
+use lockgate_harness::arguments::{Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::{Operator, admin_login};
@@ -67,9 +68,9 @@ fn balanced(through: &Broker, brokers: &str) -> Result<ClusterStatus> {
 #[test]
 fn status_and_drain_work_through_any_broker() -> Result<()> {
     step("read the status");
-    let cluster = Cluster::start(3, &Options::default())?;
+    let cluster = Cluster::start(Brokers(3), &Options::default())?;
     let operator = Operator::of(&cluster.brokers[0])?;
-    operator.topic("orders", 8, &[])?;
+    operator.create_topic("orders", Partitions(8), &[])?;
     let before = balanced(&cluster.brokers[0], "3")?;
     let zones: Vec<_> = before.brokers.iter().map(|broker| broker.zone.as_str()).collect();
     ensure!(zones.len() == 3 && (0..3).all(|zone| zones.contains(&&*format!("zone-{zone}"))), "{before:?}");
@@ -97,7 +98,7 @@ fn status_and_drain_work_through_any_broker() -> Result<()> {
     let unknown = refused(through, &admin, &["broker", "drain", "77"])?;
     ensure!(unknown.contains("no broker 77 is registered"), "{unknown}");
     let guest = Login { user: "guest".to_owned(), password: "guest's own secret".to_owned() };
-    operator.user(&guest.user, &guest.password)?;
+    operator.create_user(&guest.user, &guest.password)?;
     for args in [&["cluster", "status"][..], &["broker", "drain", "0"], &["cluster", "rebalance", "--dry-run"]] {
         let sentence = refused(through, &guest, args)?;
         ensure!(sentence.contains("CLUSTER_AUTHORIZATION_FAILED"), "{args:?}: {sentence}");
@@ -109,8 +110,8 @@ fn status_and_drain_work_through_any_broker() -> Result<()> {
 #[test]
 fn group_describe_shows_lag_of_all_partitions() -> Result<()> {
     const PARTITIONS: i32 = 8;
-    let cluster = Cluster::start(3, &Options::default())?;
-    Operator::of(&cluster.brokers[0])?.topic("orders", PARTITIONS, &[])?;
+    let cluster = Cluster::start(Brokers(3), &Options::default())?;
+    Operator::of(&cluster.brokers[0])?.create_topic("orders", PARTITIONS, &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let write =
         |lines: &str| (0..PARTITIONS).try_for_each(|partition| kcat.produce("orders", partition, "none", lines));
@@ -129,8 +130,8 @@ fn group_describe_shows_lag_of_all_partitions() -> Result<()> {
 #[test]
 fn group_commands_work_through_single_port() -> Result<()> {
     let [nowhere] = free_ports();
-    let cluster = Cluster::start(3, &Options { cut_advertised: Some(nowhere), ..Options::default() })?;
-    Operator::of(&cluster.brokers[0])?.topic("orders", 8, &[])?;
+    let cluster = Cluster::start(Brokers(3), &Options { cut_advertised: Some(nowhere), ..Options::default() })?;
+    Operator::of(&cluster.brokers[0])?.create_topic("orders", Partitions(8), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     (0..8).try_for_each(|partition| kcat.produce("orders", partition, "none", "k:read\n"))?;
     for group in ["billing", "shipping", "returns"] {

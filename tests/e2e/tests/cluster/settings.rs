@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_common::format::Format;
+use lockgate_harness::arguments::{BrokerIndex, Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
@@ -49,18 +50,20 @@ fn write_old_records(cluster: &Cluster, topic: &str) -> Result<()> {
     Ok(())
 }
 
-fn count(cluster: &Cluster, through: usize, topic: &str) -> Result<usize> {
+fn count(cluster: &Cluster, through: impl Into<BrokerIndex>, topic: &str) -> Result<usize> {
+    let BrokerIndex(through) = through.into();
     Ok(cluster.kcat(&cluster.brokers[through].bootstrap())?.read(topic)?.len())
 }
 
-fn wait_until_deleted(cluster: &Cluster, through: usize, topic: &str) -> Result<()> {
+fn wait_until_deleted(cluster: &Cluster, through: impl Into<BrokerIndex>, topic: &str) -> Result<()> {
+    let BrokerIndex(through) = through.into();
     let what = format!("the records of {topic} are deleted");
     until(TIMEOUT, &what, || (count(cluster, through, topic).ok()? == 0).then_some(()))
 }
 
 /// Returns when all leaders have finished a whole round of retention and compaction: two rounds have deleted records of
 /// a topic that depends on no default.
-fn wait_for_maintenance(cluster: &Cluster, through: usize) -> Result<()> {
+fn wait_for_maintenance(cluster: &Cluster, BrokerIndex(through): BrokerIndex) -> Result<()> {
     for _ in 0..2 {
         write_old_records(cluster, "short")?;
         wait_until_deleted(cluster, through, "short")?;
@@ -70,8 +73,8 @@ fn wait_for_maintenance(cluster: &Cluster, through: usize) -> Result<()> {
 
 fn create_topics(cluster: &Cluster) -> Result<()> {
     let operator = Operator::of(&cluster.brokers[0])?;
-    operator.topic("short", PARTITIONS, &[("retention.ms", "1000"), ("cleanup.policy", "delete")])?;
-    operator.topic("old", PARTITIONS, &[("max.compaction.lag.ms", "1000")])?;
+    operator.create_topic("short", PARTITIONS, &[("retention.ms", "1000"), ("cleanup.policy", "delete")])?;
+    operator.create_topic("old", PARTITIONS, &[("max.compaction.lag.ms", "1000")])?;
     Ok(())
 }
 
@@ -85,7 +88,7 @@ fn remove_lines(broker: &Broker, lines: &[&str]) -> Result<()> {
 
 #[test]
 fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
-    let mut cluster = Cluster::of_folder(2, |_| options(&[KEEP_FOREVER, GRACE_PERIOD]))?;
+    let mut cluster = Cluster::of_folder(Brokers(2), |_| options(&[KEEP_FOREVER, GRACE_PERIOD]))?;
     cluster.settled()?;
     create_topics(&cluster)?;
     write_old_records(&cluster, "old")?;
@@ -96,8 +99,8 @@ fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
     remove_lines(&cluster.brokers[1], &[KEEP_FOREVER, GRACE_PERIOD])?;
     cluster.brokers[1].start_again()?;
     cluster.settled()?;
-    wait_for_maintenance(&cluster, 1)?;
-    let left = count(&cluster, 1, "old")?;
+    wait_for_maintenance(&cluster, BrokerIndex(1))?;
+    let left = count(&cluster, BrokerIndex(1), "old")?;
     ensure!(left == RECORDS, "{left} of {RECORDS} records are left");
 
     step("find the difference");
@@ -113,7 +116,7 @@ fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
     ensure!(metrics.matches("lockgate_setting_differs{").count() == 2, "{status}");
 
     step("delete a topic through the broker with the shorter grace period");
-    Operator::of(&cluster.brokers[1])?.topic("deleted", 1, &[])?;
+    Operator::of(&cluster.brokers[1])?.create_topic("deleted", Partitions(1), &[])?;
     done(&cluster.brokers[1], &["topic", "delete", "deleted", "--yes"])?;
     let operator = Operator::of(&cluster.brokers[1])?;
     let deleted = operator.wait(operator.admin().list_deleted_topics())?.remove(0);
@@ -124,9 +127,9 @@ fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
     cluster.brokers[0].stop()?;
     cluster.brokers[1].stop()?;
     cluster.brokers[1].start_again()?;
-    cluster.settled_with(1, 1)?;
-    wait_for_maintenance(&cluster, 1)?;
-    let left = count(&cluster, 1, "old")?;
+    cluster.settled_with(BrokerIndex(1), Brokers(1))?;
+    wait_for_maintenance(&cluster, BrokerIndex(1))?;
+    let left = count(&cluster, BrokerIndex(1), "old")?;
     ensure!(left == RECORDS, "{left} of {RECORDS} records are left");
     ensure!(done(&cluster.brokers[1], &["cluster", "status"])?.contains("(absent)"));
 
@@ -144,14 +147,14 @@ fn broker_that_lacks_a_default_deletes_nothing_and_is_named() -> Result<()> {
     let to = format!("file://{}/bucket", folder.path().display());
     done(&cluster.brokers[0], &["backup", "restore", "--from", &from, "--to", &to])?;
     // Retention is paused after a restore, so the records would be there in any case.
-    check_that_remembered_default_is_named(&Cluster::in_folder(folder, 1, |_| options(&[]))?)?;
+    check_that_remembered_default_is_named(&Cluster::in_folder(folder, Brokers(1), |_| options(&[]))?)?;
 
     end_remembered_default(&mut cluster)
 }
 
 #[test]
 fn single_broker_remembers_a_removed_default() -> Result<()> {
-    let mut cluster = Cluster::start(1, &options(&[KEEP_FOREVER]))?;
+    let mut cluster = Cluster::start(Brokers(1), &options(&[KEEP_FOREVER]))?;
     create_topics(&cluster)?;
     write_old_records(&cluster, "old")?;
     ensure!(!done(&cluster.brokers[0], &["cluster", "status"])?.contains("Remembered"));
@@ -167,8 +170,8 @@ fn single_broker_remembers_a_removed_default() -> Result<()> {
 }
 
 fn check_that_default_is_remembered(cluster: &Cluster) -> Result<()> {
-    wait_for_maintenance(cluster, 0)?;
-    let left = count(cluster, 0, "old")?;
+    wait_for_maintenance(cluster, BrokerIndex(0))?;
+    let left = count(cluster, BrokerIndex(0), "old")?;
     ensure!(left == RECORDS, "{left} of {RECORDS} records are left");
 
     check_that_remembered_default_is_named(cluster)
@@ -194,7 +197,7 @@ fn end_remembered_default(cluster: &mut Cluster) -> Result<()> {
         std::fs::write(broker.config_path(), format!("{KEEP_A_WEEK}\n{config}"))?;
         broker.start_again()?;
     }
-    wait_until_deleted(cluster, 0, "old")?;
+    wait_until_deleted(cluster, BrokerIndex(0), "old")?;
 
     let broker = &cluster.brokers[0];
     ensure!(!done(broker, &["cluster", "status"])?.contains("Remembered"));
@@ -210,16 +213,17 @@ fn end_remembered_default(cluster: &mut Cluster) -> Result<()> {
 fn different_policies_neither_delete_nor_compact_until_one_broker_is_gone_for_long() -> Result<()> {
     let environment = vec![("LOCKGATE_TEST_ABSENCE_MS", "10000".to_owned())];
     let policies: [&[&str]; 2] = [&[DELETE], &[COMPACT]];
-    let mut cluster = Cluster::of(2, |index| Options { environment: environment.clone(), ..options(policies[index]) })?;
+    let mut cluster =
+        Cluster::of(Brokers(2), |index| Options { environment: environment.clone(), ..options(policies[index]) })?;
     cluster.settled()?;
     create_topics(&cluster)?;
     write_old_records(&cluster, "old")?;
-    wait_for_maintenance(&cluster, 0)?;
-    let left = count(&cluster, 0, "old")?;
+    wait_for_maintenance(&cluster, BrokerIndex(0))?;
+    let left = count(&cluster, BrokerIndex(0), "old")?;
     ensure!(left == RECORDS, "{left} of {RECORDS} records are left");
 
     cluster.brokers[1].stop()?;
-    wait_until_deleted(&cluster, 0, "old")?;
+    wait_until_deleted(&cluster, BrokerIndex(0), "old")?;
     ensure!(!done(&cluster.brokers[0], &["cluster", "status"])?.contains("DIFFERING"));
     Ok(())
 }
@@ -238,7 +242,7 @@ fn cluster_of_format_5(options: &Options) -> Result<Cluster> {
     let archive = format.join("0.2.0-objects/cluster.tar.zst");
     stdout_of(Command::new(format.join("tools")).arg("unpack").arg(archive).arg(bucket))?;
 
-    let cluster = Cluster::in_folder(folder, 1, |_| options.clone())?;
+    let cluster = Cluster::in_folder(folder, Brokers(1), |_| options.clone())?;
     cluster.settled()?;
     Ok(cluster)
 }
@@ -269,7 +273,7 @@ fn held_format_waits_until_the_upgrade_is_finalized() -> Result<()> {
     ensure!(broker.metrics()?.contains("\nlockgate_features_held 1\n"));
 
     step("finalize");
-    Operator::of(broker)?.user("reader", "a-long-password")?;
+    Operator::of(broker)?.create_user("reader", "a-long-password")?;
     let reader = Login { user: "reader".into(), password: "a-long-password".into() };
     refused(broker, &reader, &["cluster", "finalize"])?;
     ensure!(format_of(broker)? == Format::BASE.number());
@@ -291,7 +295,7 @@ fn held_format_waits_until_the_upgrade_is_finalized() -> Result<()> {
 
 #[test]
 fn new_cluster_holds_no_format_back() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| holding())?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| holding())?;
     cluster.settled()?;
     ensure!(format_of(&cluster.brokers[0])? == Format::NEWEST.number());
     ensure!(!done(&cluster.brokers[0], &["cluster", "status"])?.contains("finalize"));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{Brokers, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
@@ -20,15 +21,17 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[test]
 fn share_group_continues_in_the_bucket_after_a_crash() -> Result<()> {
-    let mut cluster = Cluster::of_folder(1, |_| Options { plaintext: true, ..Options::default() })?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| Options { plaintext: true, ..Options::default() })?;
     let operator = Operator::of(&cluster.brokers[0])?;
-    let member = ShareMember::new(NAME, NAME, operator.topic(NAME, 1, &[])?);
+    let member = ShareMember::new(NAME, NAME, operator.create_topic(NAME, Partitions(1), &[])?);
     operator.configure_group(NAME, &[("share.auto.offset.reset", "earliest")])?;
     let connect = |cluster: &Cluster| Connection::plain(cluster.brokers[0].plaintext_address());
     let mut connection = connect(&cluster)?;
     for _ in 0..BATCHES {
         let batch = Batch::of(std::iter::repeat_n(vec![b'x'; 200], BATCH_RECORDS)).encode().freeze();
-        until(TIMEOUT, "the batch is stored", || produce(&mut connection, NAME, 0, batch.clone()).ok())?;
+        until(TIMEOUT, "the batch is stored", || {
+            produce(&mut connection, NAME, PartitionIndex(0), batch.clone()).ok()
+        })?;
     }
     member.join(&mut connection)?;
 
@@ -36,7 +39,8 @@ fn share_group_continues_in_the_bucket_after_a_crash() -> Result<()> {
     let mut work = |cluster: &Cluster, count: usize| -> Result<()> {
         let mut session = member.session(connect(cluster)?, [0]);
         while accepted.len() < count {
-            let records = until(TIMEOUT, "records arrive", || session.poll(500).ok().filter(|all| !all.is_empty()))?;
+            let records =
+                until(TIMEOUT, "records arrive", || session.poll(WaitMs(500)).ok().filter(|all| !all.is_empty()))?;
             session.acknowledge_all(&records, AcknowledgeType::Accept)?;
             accepted.extend(records.iter().map(|record| record.offset));
         }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_common::clock::{Clock, SystemClock};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
@@ -24,10 +25,11 @@ fn options() -> Options {
     Options { real_timing: true, cluster: vec!["shards = 5".to_owned()], ..Options::default() }
 }
 
-fn start(brokers: usize) -> Result<Cluster> {
+fn start(brokers: impl Into<Brokers>) -> Result<Cluster> {
+    let Brokers(brokers) = brokers.into();
     let cluster = Cluster::start_on_store(brokers, &options())?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS as i32, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, PARTITIONS as i32, &[])?;
     Ok(cluster)
 }
 
@@ -79,7 +81,7 @@ impl Drop for Consumer {
 
 #[test]
 fn clients_connect_produce_and_consume_with_2_s_per_request() -> Result<()> {
-    let cluster = start(2)?;
+    let cluster = start(Brokers(2))?;
     let controller = cluster.controller()?;
     set_latency(&cluster, 2_000);
     // Waits until the leases that were granted without latency have expired.
@@ -100,7 +102,7 @@ fn clients_connect_produce_and_consume_with_2_s_per_request() -> Result<()> {
 
 /// Kills a broker, starts it again, and kills the controller.
 fn fail_over(latency_ms: u64) -> Result<()> {
-    let mut cluster = start(3)?;
+    let mut cluster = start(Brokers(3))?;
     set_latency(&cluster, latency_ms);
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let producer = start_producer(&cluster)?;
@@ -145,7 +147,7 @@ fn failovers_end_with_2_s_per_request() -> Result<()> {
 #[test]
 #[ignore = "takes 4 minutes; `make test-damage` runs it"]
 fn stopped_cluster_starts_with_2_s_per_request() -> Result<()> {
-    let mut cluster = start(3)?;
+    let mut cluster = start(Brokers(3))?;
     cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
     set_latency(&cluster, 2_000);
     let began = Instant::now();
@@ -163,7 +165,7 @@ fn stopped_cluster_starts_with_2_s_per_request() -> Result<()> {
 #[test]
 #[ignore = "measures time, and takes 2 minutes; `make test-damage` runs it"]
 fn repeated_kills_on_a_fast_store_are_all_noticed_at_once() -> Result<()> {
-    let mut cluster = start(3)?;
+    let mut cluster = start(Brokers(3))?;
     let producer = start_producer(&cluster)?;
     let consumer = Consumer::start(&cluster)?;
     let controller = cluster.controller()?;
@@ -217,7 +219,7 @@ impl Drop for CpuLimit {
 fn failovers_end_with_a_twentieth_of_a_core() -> Result<()> {
     let limit = CpuLimit::new()?;
     for (after_controller, when) in [(1, "after a broker is killed"), (0, "after the controller is killed")] {
-        let mut cluster = start(3)?;
+        let mut cluster = start(Brokers(3))?;
         limit.set_percent(5)?;
         for broker in &cluster.brokers {
             std::fs::write(limit.folder.join("cgroup.procs"), broker.process_id()?.to_string())?;

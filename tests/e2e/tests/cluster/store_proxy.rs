@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::bucket::{BUCKET, Bucket};
 use lockgate_harness::cluster::Cluster;
@@ -70,10 +71,10 @@ fn proxy_enforces_roles_counts_requests_and_injects_faults() -> Result<()> {
 
 #[test]
 fn cluster_works_with_store_behind_proxies() -> Result<()> {
-    let cluster = Cluster::start_on_store(2, &Options::default())?;
-    Operator::of(&cluster.brokers[1])?.topic("orders", 4, &[])?;
+    let cluster = Cluster::start_on_store(Brokers(2), &Options::default())?;
+    Operator::of(&cluster.brokers[1])?.create_topic("orders", Partitions(4), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
-    kcat.produce("orders", 0, "none", "key:value\n")?;
+    kcat.produce("orders", PartitionIndex(0), "none", "key:value\n")?;
     ensure!(kcat.read("orders")?.len() == 1);
     let controller = cluster.controller()?;
     let counted = cluster.proxies[controller].take_counted();

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{Brokers, ErrorCount};
 use lockgate_harness::broker::{Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::store_proxy::StoreProxy;
@@ -51,7 +52,7 @@ fn only_read(proxy: &StoreProxy) -> Result<()> {
 
 #[test]
 fn cluster_url_needs_access_to_two_folders_only() -> Result<()> {
-    let mut cluster = Cluster::start_on_store(2, &Options::default())?;
+    let mut cluster = Cluster::start_on_store(Brokers(2), &Options::default())?;
     let (proxy, url) = cluster.restricted_proxy(&OPERATOR)?;
     let (made, text) = topic(&url, &["create", "by-hand"])?;
     ensure!(made, "{text}");
@@ -79,11 +80,11 @@ fn cluster_url_needs_access_to_two_folders_only() -> Result<()> {
 
 #[test]
 fn topic_is_planned_without_bucket_and_apply_names_missing_file() -> Result<()> {
-    let cluster = Cluster::start_on_store(1, &Options::default())?;
+    let cluster = Cluster::start_on_store(Brokers(1), &Options::default())?;
     let (_proxy, url) = cluster.restricted_proxy(&[""])?;
     let endpoint = url.split('?').nth(1).unwrap_or_default();
     let terraform = terraform(&format!("s3://not-made-yet/prod?{endpoint}"), "ready = \"3s\"")?;
     terraform.plans("1 to add, 0 to change, 0 to destroy")?;
     let output = terraform.run(&["apply", "-auto-approve"])?;
-    output.refused(1, "There is no cluster description at s3://not-made-yet/prod/public/cluster.json")
+    output.refused(ErrorCount(1), "There is no cluster description at s3://not-made-yet/prod/public/cluster.json")
 }

@@ -1,6 +1,7 @@
 //! A part of `make conformance`: quick tests of every suite that are expected to pass.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_tools::conformance::expectations::Expectations;
 use lockgate_tools::conformance::kafka_python::KafkaPython;
 use lockgate_tools::conformance::librdkafka::{GroupProtocol, Librdkafka};
@@ -48,7 +49,7 @@ const KAFKA_PYTHON: &[&str] = &[
     "test_ssl_handshake",
 ];
 
-fn check_subset(suite: &dyn Suite, brokers: usize, patterns: &[&str]) -> Result<()> {
+fn check_subset(suite: &dyn Suite, Brokers(brokers): Brokers, patterns: &[&str]) -> Result<()> {
     let list = Expectations::read(&list_path(suite.name(), brokers))?;
     for pattern in patterns {
         let listed = list.passed().any(|test| is_match(test, pattern));
@@ -77,12 +78,12 @@ const CLUSTER: &[&str] = &[
 
 #[test]
 fn kafka_python_suite_passes() -> Result<()> {
-    check_subset(&KafkaPython::built()?, 1, KAFKA_PYTHON)?;
-    check_subset(&KafkaPython::built()?, 3, CLUSTER)
+    check_subset(&KafkaPython::built()?, Brokers(1), KAFKA_PYTHON)?;
+    check_subset(&KafkaPython::built()?, Brokers(3), CLUSTER)
 }
 
 #[test]
 fn librdkafka_suite_passes() -> Result<()> {
-    check_subset(&Librdkafka::built(GroupProtocol::Classic)?, 1, LIBRDKAFKA)?;
-    check_subset(&Librdkafka::built(GroupProtocol::Consumer)?, 1, CONSUMER_PROTOCOL)
+    check_subset(&Librdkafka::built(GroupProtocol::Classic)?, Brokers(1), LIBRDKAFKA)?;
+    check_subset(&Librdkafka::built(GroupProtocol::Consumer)?, Brokers(1), CONSUMER_PROTOCOL)
 }

@@ -1,6 +1,7 @@
 //! Every method of Kafka's Java clients, with the broker and with Apache Kafka. `make java-calls` runs the comparisons.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_tools::java_calls::{compare, exempt_methods, reasons, uncalled_methods};
 
 #[test]
@@ -22,16 +23,16 @@ fn every_difference_is_documented() -> Result<()> {
 #[test]
 #[ignore = "takes minutes: make java-calls"]
 fn results_of_a_single_broker_equal_kafkas_except_listed_differences() -> Result<()> {
-    results_are_as_listed(1)
+    results_are_as_listed(Brokers(1))
 }
 
 #[test]
 #[ignore = "takes minutes: make java-calls"]
 fn results_of_three_brokers_equal_kafkas_except_listed_differences() -> Result<()> {
-    results_are_as_listed(3)
+    results_are_as_listed(Brokers(3))
 }
 
-fn results_are_as_listed(brokers: usize) -> Result<()> {
+fn results_are_as_listed(Brokers(brokers): Brokers) -> Result<()> {
     let report = compare(brokers)?;
     println!("{} runs, {} fields, {} listed differences", report.steps, report.fields, report.meant.len());
     report.check()?;

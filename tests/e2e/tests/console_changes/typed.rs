@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclFilter, AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
 use lockgate_client::registry::SchemaDefinition;
+use lockgate_harness::arguments::{ANY_OTHER_PARTS, APPLY};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::step;
 use serde_json::json;
@@ -19,7 +20,7 @@ fn stored_names(operator: &Operator) -> Result<Vec<String>> {
     for acl in operator.wait(admin.list_acls(&AclFilter::default()))? {
         names.push(format!("acl {:?} {:?} {:?}", acl.principal, acl.resource_name, acl.host));
     }
-    for quota in operator.wait(admin.list_quotas(&QuotaEntity::default(), false))? {
+    for quota in operator.wait(admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS))? {
         names.push(format!("quota {:?} {:?}", quota.entity.to_string(), Vec::from_iter(quota.values.into_values())));
     }
     Ok(names)
@@ -29,13 +30,13 @@ const MEANT: [&str; 3] = [r#"user "app""#, r#"acl "User:app" "orders" "10.0.0.1"
 
 /// Stores names as a tool of Kafka's would, beside those that were meant.
 fn store_mistakes(operator: &Operator) -> Result<()> {
-    operator.user("app ", "a-password")?;
+    operator.create_user("app ", "a-password")?;
     operator.allow("app ", AclResourceType::Topic, " orders", &[AclOperation::Read])?;
     let entity = QuotaEntity { user: Some(QuotaName::Named("User:app".to_owned())), ..QuotaEntity::default() };
     let alteration = QuotaAlteration { entity, changes: [("producer_byte_rate".to_owned(), Some(5.0))].into() };
     ensure!(
         operator
-            .wait(operator.admin().alter_quotas(&[alteration], false))?
+            .wait(operator.admin().alter_quotas(&[alteration], APPLY))?
             .into_iter()
             .all(|(_, result)| result.is_ok())
     );

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::binary;
 use lockgate_harness::program::workspace;
 use lockgate_harness::terraform::Terraform;
@@ -198,7 +199,7 @@ fn terraform_installs_release_from_packed_and_unpacked_mirror() -> Result<()> {
         // The provider starts and validates a configuration.
         terraform.run(&["validate"])?.succeeded()?.includes("Success! The configuration is valid.")?;
         terraform.write("main.tf", "resource \"lockgate_topic\" \"t\" {\n  name = \"no spaces\"\n}\n")?;
-        terraform.run(&["validate"])?.refused(1, "A topic name has only letters")?;
+        terraform.run(&["validate"])?.refused(ErrorCount(1), "A topic name has only letters")?;
     }
     Ok(())
 }

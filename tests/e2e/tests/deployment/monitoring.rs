@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, PartitionIndex};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
@@ -214,7 +215,7 @@ fn load(servers: &str, through: &Broker) -> Result<()> {
     lockgate(&["quota", "set", "--default-user", "producer_byte_rate=100000"])?;
     let kcat = Kcat::login(servers, &through.ca_path(), &admin.user, &admin.password);
     for _ in 0..3 {
-        kcat.produce("orders", 0, "none", &format!("1:{}\n", "x".repeat(300_000)))?;
+        kcat.produce("orders", PartitionIndex(0), "none", &format!("1:{}\n", "x".repeat(300_000)))?;
     }
     lockgate(&["consume", "orders", "--group", "workers", "--share", "-b", "-n", "1"])?;
     kcat.read_as("billing", "orders").map(drop)
@@ -223,7 +224,7 @@ fn load(servers: &str, through: &Broker) -> Result<()> {
 #[test]
 fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
     let tables = vec!["[schema_registry]\nenabled = true\nbind = \"127.0.0.1:0\"".to_owned()];
-    let cluster = Cluster::start(2, &Options::default())?;
+    let cluster = Cluster::start(Brokers(2), &Options::default())?;
     let alone = Broker::start(&Options { tables, ..Options::default() })?;
     shell(alone.data(), &format!("lockgate --cluster file://{} schema list", alone.data().display()))?;
     let prometheus = Prometheus::start(cluster.brokers.iter().chain([&alone]))?;

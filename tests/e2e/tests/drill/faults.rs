@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::Result;
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::store_proxy::Faults;
 use lockgate_harness::until;
 
@@ -65,7 +66,7 @@ impl Fault {
             }
             Self::BrokerIsDown => {
                 drill.cluster.brokers[victim].kill()?;
-                drill.cluster.settled_with(drill.in_service[0], 2)
+                drill.cluster.settled_with(drill.in_service[0], Brokers(2))
             }
             // Permissions do not stop root, but a file in the folder's place does. The release before has its folder elsewhere.
             Self::FolderIsUnwritable if drill.began_with_previous_release() => {
@@ -87,7 +88,7 @@ impl Fault {
                     let (_, reason) = drill.cluster.brokers[victim].health("/readyz").ok()?;
                     reason.contains("clock is wrong").then_some(())
                 })?;
-                drill.cluster.settled_with(drill.in_service[0], 2)
+                drill.cluster.settled_with(drill.in_service[0], Brokers(2))
             }
         }
     }

@@ -149,7 +149,7 @@ impl Drill {
         let store = MeteredStore::start(delays, DataObjects::Keep)?;
         let cluster = Cluster::of_store_at(store.address(), BROKERS, |number| machines[number].clone())?;
         cluster.settled()?;
-        Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[("retention.ms", "3600000")])?;
+        Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, PARTITIONS, &[("retention.ms", "3600000")])?;
         let mut environment =
             ProgramEnvironment::of_cluster(&cluster, admin_login(&cluster.brokers[0])?, "SCRAM-SHA-512", "");
         // As through a load balancer, the client also finds the machines that come later.

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
@@ -80,7 +81,7 @@ fn one_broker_loses_the_bucket_beside_the_last_release() -> Result<()> {
     let earlier = std::env::var("LOCKGATE_BASELINE").context("LOCKGATE_BASELINE is not set")?;
     // The last release cannot join a cluster that this one has created.
     let options = Options { real_timing: true, ..Options::default() };
-    let mut cluster = Cluster::of_store(1, |_| Options { program: Some(earlier.clone()), ..options.clone() })?;
+    let mut cluster = Cluster::of_store(Brokers(1), |_| Options { program: Some(earlier.clone()), ..options.clone() })?;
     for _ in 0..2 {
         cluster.join(&options)?;
     }

@@ -1,6 +1,7 @@
 //! One client is at fault.
 
 use anyhow::{Context, Result};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 
@@ -51,7 +52,8 @@ fn endless_rebalances() -> Result<()> {
 #[ignore = "make test-incidents"]
 fn brokers_of_this_and_the_earlier_release_list_each_others_clients() -> Result<()> {
     let earlier = std::env::var("LOCKGATE_BASELINE").context("LOCKGATE_BASELINE must name the release before")?;
-    let mut cluster = Cluster::of_folder(1, |_| Options { program: Some(earlier.clone()), ..Options::default() })?;
+    let mut cluster =
+        Cluster::of_folder(Brokers(1), |_| Options { program: Some(earlier.clone()), ..Options::default() })?;
     cluster.join(&Options::default())?;
     cluster.brokers.reverse();
     let prompt = prompt(&cluster)?;
@@ -64,7 +66,7 @@ fn brokers_of_this_and_the_earlier_release_list_each_others_clients() -> Result<
 
 #[test]
 fn denials_are_errors_with_the_name_of_their_resource() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| Options::default())?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| Options::default())?;
     let prompt = prompt(&cluster)?;
     prompt.run("echo a-strangers-password >password; lockgate user create stranger --password-file password")?;
     let stranger = format!(

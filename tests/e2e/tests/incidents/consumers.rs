@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_extensions::{BACKLOG_TAG, LOCKGATE_TAG};
+use lockgate_harness::arguments::{AgeMs, ApiVersion, PartitionIndex, Partitions, RecordCount};
 use lockgate_harness::batch::{Batch, now_ms};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::command::Process;
@@ -22,7 +23,14 @@ use super::fixture::{Console, TIMEOUT, WatchedCluster};
 const HOUR_MS: i64 = 3_600_000;
 
 /// Appends records of 100 bytes to a partition of `orders`.
-fn write(watched: &WatchedCluster, partition: i32, count: usize, age_ms: i64) -> Result<()> {
+fn write(
+    watched: &WatchedCluster,
+    partition: impl Into<PartitionIndex>,
+    RecordCount(count): RecordCount,
+    age_ms: impl Into<AgeMs>,
+) -> Result<()> {
+    let PartitionIndex(partition) = partition.into();
+    let AgeMs(age_ms) = age_ms.into();
     let batch = Batch { timestamp: now_ms() - age_ms, ..Batch::of(vec![vec![b'x'; 100]; count]) }.encode().freeze();
     let send = |number| produce(&mut watched.cluster.connect(number)?, "orders", partition, batch.clone());
     until(TIMEOUT, "the leader takes the batch", || (0..3).find_map(|number| send(number).ok())).map(drop)
@@ -56,7 +64,7 @@ fn with_group(topic_options: &str) -> Result<WatchedCluster> {
 fn consumers_never_commit() -> Result<()> {
     let watched = WatchedCluster::start(|_| Options::default())?;
     watched.prompt.run("lockgate topic create orders --partitions 1")?;
-    write(&watched, 0, 5_000, 2 * HOUR_MS + 10_000)?;
+    write(&watched, PartitionIndex(0), RecordCount(5_000), 2 * HOUR_MS + 10_000)?;
     let mut consumers = Vec::new();
     for protocol in ["classic", "consumer"] {
         let program = format!(
@@ -86,7 +94,7 @@ fn consumers_never_commit() -> Result<()> {
 fn retention_by_time_overtakes_a_group() -> Result<()> {
     let watched = with_group(&format!("--partitions 6 --config retention.ms={}", 10 * HOUR_MS))?;
     for partition in 0..6 {
-        write(&watched, partition, 50, 9 * HOUR_MS)?;
+        write(&watched, partition, RecordCount(50), 9 * HOUR_MS)?;
     }
     watched.runbook_prints(&watched.first_alert("LockgateGroupNearRetention")?, "orders 5 0 50 50 - 0 9h")?;
 
@@ -110,7 +118,7 @@ fn retention_by_time_overtakes_a_group() -> Result<()> {
 fn retention_by_size_comes_near_a_group() -> Result<()> {
     let watched = with_group("--partitions 1 --config segment.bytes=1048576 --config retention.bytes=2000000")?;
     for _ in 0..3 {
-        write(&watched, 0, 8_000, 0)?;
+        write(&watched, PartitionIndex(0), RecordCount(8_000), AgeMs(0))?;
     }
     // The lag has grown too, so LockgateGroupLags may come first here.
     watched.runbook_prints(&watched.alert("LockgateGroupNearRetention")?, "orders 0 0 24000 24000 - 0").map(drop)
@@ -156,7 +164,7 @@ fn record_of_a_backfill_has_its_age_only_after_it_has_waited() -> Result<()> {
     produce(
         &mut connection,
         "orders",
-        0,
+        PartitionIndex(0),
         Batch { timestamp: now_ms() - 144 * HOUR_MS, ..Batch::of(["x"]) }.encode().freeze(),
     )?;
 
@@ -171,14 +179,14 @@ fn record_of_a_backfill_has_its_age_only_after_it_has_waited() -> Result<()> {
 fn lag_in_seconds_is_the_age_of_the_next_record_and_needs_describe() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
     let operator = Operator::of(&broker)?;
-    operator.topic("idle", 1, &[])?;
-    operator.topic("hidden", 1, &[])?;
-    operator.user("team", "password")?;
+    operator.create_topic("idle", Partitions(1), &[])?;
+    operator.create_topic("hidden", Partitions(1), &[])?;
+    operator.create_user("team", "password")?;
     operator.allow("team", AclResourceType::Topic, "idle", &[AclOperation::Write])?;
     let login = Login { user: "team".to_owned(), password: "password".to_owned() };
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &login)?;
     for timestamp in [now_ms() - 5 * HOUR_MS, now_ms(), -1] {
-        produce(&mut connection, "idle", 0, Batch { timestamp, ..Batch::of(["x"]) }.encode().freeze())?;
+        produce(&mut connection, "idle", PartitionIndex(0), Batch { timestamp, ..Batch::of(["x"]) }.encode().freeze())?;
     }
     for (topic, partition, offset, hours) in [
         ("idle", 0, i64::MIN, Some(5)),
@@ -191,7 +199,8 @@ fn lag_in_seconds_is_the_age_of_the_next_record_and_needs_describe() -> Result<(
         let query = json!({"positions": [{"topic": topic, "partition": partition, "offset": offset}]});
         let request =
             DescribeClusterRequest::default().with_unknown_tagged_field(BACKLOG_TAG, query.to_string().into());
-        let found: Value = serde_json::from_slice(&connection.call(&request, 0)?.unknown_tagged_fields[&LOCKGATE_TAG])?;
+        let found: Value =
+            serde_json::from_slice(&connection.call(&request, ApiVersion(0))?.unknown_tagged_fields[&LOCKGATE_TAG])?;
         ensure!(found[0]["seconds"].as_u64().map(|seconds| seconds / 3_600) == hours, "{query}: {found}");
     }
     Ok(())

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::broker::{Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};
@@ -51,12 +52,18 @@ pub(super) struct WatchedCluster {
 impl WatchedCluster {
     /// Returns when Prometheus has scraped all brokers. `options` returns those of the broker with a number.
     pub(super) fn start(options: impl Fn(usize) -> Options) -> Result<Self> {
-        Self::watch(Cluster::of_folder(3, |number| Options { real_timing: true, ..options(number) })?, Waits::Shortened)
+        Self::watch(
+            Cluster::of_folder(Brokers(3), |number| Options { real_timing: true, ..options(number) })?,
+            Waits::Shortened,
+        )
     }
 
     /// The same on an S3-compatible store, with a proxy for each broker.
     pub(super) fn start_on_store(options: impl Fn(usize) -> Options) -> Result<Self> {
-        Self::watch(Cluster::of_store(3, |number| Options { real_timing: true, ..options(number) })?, Waits::Shortened)
+        Self::watch(
+            Cluster::of_store(Brokers(3), |number| Options { real_timing: true, ..options(number) })?,
+            Waits::Shortened,
+        )
     }
 
     /// There is an Alertmanager only with [`Waits::Shortened`]. Other tests ask [`Self::fired`].
@@ -141,7 +148,7 @@ pub(super) struct Console(LinkSession);
 
 impl Console {
     pub(super) fn open(cluster: &Cluster) -> Result<Self> {
-        LinkSession::open(&ask(&mut cluster.connect(0)?, &"LoginLink".into())?).map(Self)
+        LinkSession::open(&ask(&mut cluster.connect(BrokerIndex(0))?, &"LoginLink".into())?).map(Self)
     }
 
     /// The page has this text, apart from tags and white space.

@@ -7,6 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};
@@ -35,7 +36,7 @@ fn options() -> Options {
 }
 
 fn start(waits: Waits) -> Result<(WatchedCluster, Streams)> {
-    let watched = WatchedCluster::watch(Cluster::of_folder(3, |_| options())?, waits)?;
+    let watched = WatchedCluster::watch(Cluster::of_folder(Brokers(3), |_| options())?, waits)?;
     let broker = &watched.cluster.brokers[0];
     let clients =
         Streams { bootstrap: watched.cluster.bootstrap(), login: Some((broker.ca_path(), admin_login(broker)?)) };

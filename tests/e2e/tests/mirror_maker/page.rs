@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_harness::arguments::{APPLY, PartitionIndex, Partitions};
 use lockgate_harness::guide::shell;
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::{Operator, login_of};
@@ -20,15 +21,15 @@ const NEW_PASSWORD: &str = "a new password";
 /// Kafka before the migration: a producer, a consumer that has read everything, and a quota.
 fn populate(fixture: &MirrorFixture) -> Result<()> {
     let operator = &fixture.at_kafka;
-    operator.topic(TOPIC, 2, &[("retention.ms", "-1")])?;
-    operator.user("billing", PASSWORD)?;
-    operator.user("shop", PASSWORD)?;
+    operator.create_topic(TOPIC, Partitions(2), &[("retention.ms", "-1")])?;
+    operator.create_user("billing", PASSWORD)?;
+    operator.create_user("shop", PASSWORD)?;
     operator.allow("billing", AclResourceType::Topic, TOPIC, &[AclOperation::Read])?;
     operator.allow("billing", AclResourceType::Group, "billing", &[AclOperation::Read])?;
     operator.allow("shop", AclResourceType::Topic, TOPIC, &[AclOperation::Write])?;
     let entity = QuotaEntity { user: Some(QuotaName::Named("shop".into())), ..QuotaEntity::default() };
     let changes = [("producer_byte_rate".to_owned(), Some(1e9))].into();
-    for (_, result) in operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], false))? {
+    for (_, result) in operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], APPLY))? {
         result?;
     }
     Ok(())
@@ -91,7 +92,7 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     let folder = folder.path();
     let before = ["one", "two", "three"];
     for value in before {
-        fixture.from.produce(TOPIC, 0, "gzip", &format!("key:{value}\n"))?;
+        fixture.from.produce(TOPIC, PartitionIndex(0), "gzip", &format!("key:{value}\n"))?;
     }
     let read = fixture.from.read_as("billing", TOPIC)?;
     ensure!(read.len() == before.len(), "{read:?}");
@@ -111,7 +112,7 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     shell(folder, &fixture.guide.section("## 3. Consumers")?.block("shell")?)?;
     let consumer = at_lockgate(&fixture, "billing");
     ensure!(consumer.read_as("billing", TOPIC)?.is_empty(), "duplicate records");
-    fixture.from.produce(TOPIC, 0, "gzip", "key:four\n")?;
+    fixture.from.produce(TOPIC, PartitionIndex(0), "gzip", "key:four\n")?;
     let read = fixture.until(&mut mirror, "the consumer gets the new record", || {
         consumer.read_as("billing", TOPIC).ok().filter(|read| !read.is_empty())
     })?;
@@ -134,7 +135,7 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     mirror.wait_for_output("previously uncommitted partitions")?;
     // The page tells its reader to wait ten seconds after this line of the log.
     std::thread::sleep(std::time::Duration::from_secs(10));
-    at_lockgate(&fixture, "shop").produce(TOPIC, 0, "gzip", "key:five\n")?;
+    at_lockgate(&fixture, "shop").produce(TOPIC, PartitionIndex(0), "gzip", "key:five\n")?;
     let back = fixture.until(&mut mirror, "the record is mirrored back to Kafka", || {
         fixture.from.read(TOPIC).ok().filter(|records| count(records, "five") > 0)
     })?;

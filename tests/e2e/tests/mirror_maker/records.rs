@@ -77,8 +77,8 @@ fn read(kcat: &Kcat, wanted: usize) -> Option<Vec<KcatRecord>> {
 fn migration_keeps_all_records_and_group_offsets() -> Result<()> {
     step("start both clusters and fill Kafka");
     let fixture = MirrorFixture::start()?;
-    fixture.at_kafka.topic(TOPIC, PARTITIONS, &[])?;
-    fixture.at_lockgate.topic(TOPIC, PARTITIONS, &[])?;
+    fixture.at_kafka.create_topic(TOPIC, PARTITIONS, &[])?;
+    fixture.at_lockgate.create_topic(TOPIC, PARTITIONS, &[])?;
     fill(&fixture)?;
     fixture.admit_at_kafka(fixture.folder()?.path())?;
     fixture.admit_at_lockgate()?;

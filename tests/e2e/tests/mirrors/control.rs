@@ -6,6 +6,7 @@ use lockgate_client::{Admin, Profile, SaslSettings, Settings, TlsSettings};
 use lockgate_extensions::{
     MirrorRequest, MirrorSasl, MirrorSecrets, MirrorSource, MirrorSpec, MirrorState, MirrorStatus, MirrorTls,
 };
+use lockgate_harness::arguments::{Brokers, Offset, PartitionIndex, Partitions, RecordCount};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::Kcat;
@@ -41,10 +42,14 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
     let broker = Broker::start(&plaintext())?;
     let operator = Operator::plain(broker.plaintext_address())?;
     let kcat = Kcat::plain(broker.plaintext_address());
-    operator.topic("orders", 1, &[])?;
-    operator.topic("orders-by-key", 1, &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")])?;
-    kcat.produce("orders", 0, "none", "a:1\nb:2\n")?;
-    operator.user("reader", PASSWORD)?;
+    operator.create_topic("orders", Partitions(1), &[])?;
+    operator.create_topic(
+        "orders-by-key",
+        Partitions(1),
+        &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")],
+    )?;
+    kcat.produce("orders", PartitionIndex(0), "none", "a:1\nb:2\n")?;
+    operator.create_user("reader", PASSWORD)?;
     operator.allow("reader", AclResourceType::Topic, "orders", &[AclOperation::Read, AclOperation::DescribeConfigs])?;
     let source = MirrorSource {
         credential: None,
@@ -89,8 +94,11 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
     ensure!(operator.create_mirror("own", spec.clone(), secrets("wrong")).is_err(), "a wrong password is accepted");
     let mirror = operator.create_mirror("own", spec.clone(), secrets(PASSWORD))?;
     refusal(operator.create_mirror("own", spec.clone(), secrets(PASSWORD)).map(drop), "already exists")?;
-    mirror.reaches("copy-orders", 0, 2).with_context(|| broker.log_tail())?;
-    ensure!(kcat.produce("copy-orders", 0, "none", "c:3\n").is_err(), "a mirrored topic accepts a producer");
+    mirror.reaches("copy-orders", PartitionIndex(0), Offset(2)).with_context(|| broker.log_tail())?;
+    ensure!(
+        kcat.produce("copy-orders", PartitionIndex(0), "none", "c:3\n").is_err(),
+        "a mirrored topic accepts a producer"
+    );
     ensure!(
         operator.wait(reader.mirror_request(&MirrorRequest::Origins))?.is_empty(),
         "the copies are not the reader's"
@@ -112,9 +120,9 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
 
     mirror.until("both topics exist", |status| status.topics.len() == 2)?;
     mirror.send(|name| MirrorRequest::Pause { name })?;
-    kcat.produce("orders", 0, "none", "c:3\n")?;
+    kcat.produce("orders", PartitionIndex(0), "none", "c:3\n")?;
     mirror.send(|name| MirrorRequest::Resume { name })?;
-    let status = mirror.reaches("copy-orders", 0, 3)?;
+    let status = mirror.reaches("copy-orders", PartitionIndex(0), Offset(3))?;
     ensure!(state(&status, "copy-orders-by-key") == Some(MirrorState::Stopped), "{status:#?}");
 
     step("delete the mirror");
@@ -127,7 +135,7 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
     let has_ended = |origin: &MirrorStatus| origin.topics.iter().all(|topic| topic.state == MirrorState::FailedOver);
     let origin = until(TIMEOUT, "the topics are writable", || origins().filter(has_ended))?;
     ensure!(ends(&origin, "copy-orders") == [Some(3)], "{origin:#?}");
-    until(TIMEOUT, "a record is accepted", || kcat.produce("copy-orders", 0, "none", "d:4\n").ok())?;
+    until(TIMEOUT, "a record is accepted", || kcat.produce("copy-orders", PartitionIndex(0), "none", "d:4\n").ok())?;
     ensure!(kcat.read("copy-orders")?.len() == 4);
 
     step("check the audit log");
@@ -145,7 +153,7 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
 #[ignore = "kills controllers: make test-mirrors"]
 fn promotion_and_failover_outlive_the_controller() -> Result<()> {
     let mut source = Broker::start(&plaintext())?;
-    let mut cluster = Cluster::start(3, &plaintext())?;
+    let mut cluster = Cluster::start(Brokers(3), &plaintext())?;
     cluster.settled()?;
     promote_and_fail_over(&mut source, &mut cluster).with_context(|| cluster.log_tails())
 }
@@ -156,7 +164,7 @@ fn promote_and_fail_over(source: &mut Broker, cluster: &mut Cluster) -> Result<(
     let from = Kcat::plain(address);
     let at_source = Operator::plain(address)?;
     for topic in ["orders", "payments"] {
-        at_source.topic(topic, PARTITIONS, &[])?;
+        at_source.create_topic(topic, PARTITIONS, &[])?;
         (0..PARTITIONS).try_for_each(|partition| from.produce(topic, partition, "none", "a:1\nb:2\n"))?;
     }
     let restart_controller = |cluster: &mut Cluster| {
@@ -172,7 +180,7 @@ fn promote_and_fail_over(source: &mut Broker, cluster: &mut Cluster) -> Result<(
         ["orders", "payments"].iter().all(|topic| ends(status, topic) == [Some(2); 4])
     })?;
 
-    let open = Transaction::open(address, "open", "orders", 3)?;
+    let open = Transaction::open(address, "open", "orders", RecordCount(3))?;
     mirror.send(|name| MirrorRequest::Promote {
         name,
         topics: vec!["orders".to_owned()],
@@ -183,11 +191,11 @@ fn promote_and_fail_over(source: &mut Broker, cluster: &mut Cluster) -> Result<(
     mirror.until("the promotion waits for the transaction", |status| {
         status.topics.iter().filter_map(|topic| topic.reason.as_ref()).any(|reason| reason.contains("open transaction"))
     })?;
-    open.end(true)?;
+    open.commit()?;
     let status = mirror.until("orders is promoted", |status| state(status, "orders") == Some(MirrorState::Promoted))?;
     ensure!(ends(&status, "orders") == [6, 2, 2, 2].map(Some), "the end is not behind the marker: {status:#?}");
     ensure!(state(&status, "payments") == Some(MirrorState::Mirroring), "{status:#?}");
-    until(TIMEOUT, "a record is accepted", || to.produce("orders", 0, "none", "c:3\n").ok())?;
+    until(TIMEOUT, "a record is accepted", || to.produce("orders", PartitionIndex(0), "none", "c:3\n").ok())?;
 
     // A source that neither answers nor closes its connections.
     source.pause()?;
@@ -195,6 +203,6 @@ fn promote_and_fail_over(source: &mut Broker, cluster: &mut Cluster) -> Result<(
     restart_controller(cluster)?;
     let status = mirror.until("the mirror has failed over", |status| status.state == MirrorState::FailedOver)?;
     ensure!(ends(&status, "payments") == [Some(2); 4] && ends(&status, "orders")[0] == Some(6), "{status:#?}");
-    until(TIMEOUT, "a record is accepted", || to.produce("payments", 3, "none", "c:3\n").ok())?;
+    until(TIMEOUT, "a record is accepted", || to.produce("payments", PartitionIndex(3), "none", "c:3\n").ok())?;
     refusal(mirror.send(|name| MirrorRequest::Resume { name }), "its state is failed-over")
 }

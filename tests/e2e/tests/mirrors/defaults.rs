@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_extensions::{MirrorSecrets, MirrorSpec};
+use lockgate_harness::arguments::{Brokers, Offset, PartitionIndex};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -58,7 +59,7 @@ fn groups_are_left_behind_only_if_the_user_says_so() -> Result<()> {
     )?;
     let spec = MirrorSpec { groups: Vec::new(), ..plain_spec(&[source.plaintext_address()], &["old"]) };
     let operator = Operator::of(&target)?;
-    operator.create_mirror("old", spec, MirrorSecrets::default())?.reaches("old", 0, 0)?;
+    operator.create_mirror("old", spec, MirrorSecrets::default())?.reaches("old", PartitionIndex(0), Offset(0))?;
 
     prompt.fails("dst mirror promote old --yes", "would leave behind the offsets of 'of-old';")?;
     prompt.run(
@@ -103,7 +104,8 @@ fn followed_deletion_never_overtakes_a_copied_offset() -> Result<()> {
 
 #[test]
 fn all_brokers_follow_deletions_once_the_controller_has_copied_the_offsets() -> Result<()> {
-    let cluster = Cluster::of_folder(2, |_| Options { cluster: vec!["shards = 2".to_owned()], ..Options::default() })?;
+    let cluster =
+        Cluster::of_folder(Brokers(2), |_| Options { cluster: vec!["shards = 2".to_owned()], ..Options::default() })?;
     cluster.settled()?;
     let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", cluster.bucket().display()))?;
     prompt.run(

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_extensions::MirrorRequest;
+use lockgate_harness::arguments::{Brokers, CodeBlock, Offset, PartitionIndex, Partitions, RecordCount};
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
@@ -28,7 +29,7 @@ struct Region {
 }
 
 impl Region {
-    fn start(brokers: usize) -> Result<Self> {
+    fn start(Brokers(brokers): Brokers) -> Result<Self> {
         let top = vec!["topic_deletion_grace_ms = 86400000".to_owned()];
         let options = Options { plaintext: true, top, cluster: vec!["shards = 2".to_owned()], ..Options::default() };
         let cluster = Cluster::of_folder(brokers, |_| options.clone())?;
@@ -39,7 +40,7 @@ impl Region {
     }
 
     fn write(&self, topic: &str, value: &str) -> Result<()> {
-        self.kcat.produce(topic, 0, "zstd", &format!("key:{value}\n"))
+        self.kcat.produce(topic, PartitionIndex(0), "zstd", &format!("key:{value}\n"))
     }
 
     /// The consumer reads these records and no others, and commits.
@@ -64,7 +65,7 @@ struct Drill {
 fn drill_fails_over_goes_back_and_undoes_mistakes() -> Result<()> {
     let page = Guide::read("docs/disaster-recovery.md")?;
     let folder = tempfile::tempdir()?;
-    let mut drill = Drill { primary: Region::start(2)?, standby: Region::start(1)?, page, folder };
+    let mut drill = Drill { primary: Region::start(Brokers(2))?, standby: Region::start(Brokers(1))?, page, folder };
     let result = drill.set_up().and_then(|()| drill.fail_over()).and_then(|()| drill.go_back());
     result.and_then(|()| drill.undo_mistakes()).with_context(|| {
         format!("primary: {}\nstandby: {}", drill.primary.cluster.log_tails(), drill.standby.cluster.log_tails())
@@ -73,7 +74,7 @@ fn drill_fails_over_goes_back_and_undoes_mistakes() -> Result<()> {
 
 impl Drill {
     /// Runs one block of a section, and returns its output.
-    fn run(&self, heading: &str, block: usize) -> Result<String> {
+    fn run(&self, heading: &str, CodeBlock(block): CodeBlock) -> Result<String> {
         let blocks = self.page.section(heading)?.blocks("shell");
         self.shell(blocks.get(block).with_context(|| format!("{heading} has no block {block}"))?)
     }
@@ -91,23 +92,23 @@ impl Drill {
         let primary = &self.primary;
         let standby = &self.standby;
         for topic in [ORDERS, PAYMENTS] {
-            primary.operator.topic(topic, 2, &[])?;
+            primary.operator.create_topic(topic, Partitions(2), &[])?;
             primary.write(topic, "one")?;
             primary.write(topic, "two")?;
         }
         primary.consumes(&["one", "two"])?;
         primary.write(ORDERS, "three")?;
-        self.run("## A machine or a zone", 0)?;
-        self.run("### Set up a standby", 0)?;
+        self.run("## A machine or a zone", CodeBlock(0))?;
+        self.run("### Set up a standby", CodeBlock(0))?;
 
         let mirror = standby.operator.mirror("standby");
-        mirror.reaches(ORDERS, 0, 3)?;
-        mirror.reaches(PAYMENTS, 0, 2)?;
+        mirror.reaches(ORDERS, PartitionIndex(0), Offset(3))?;
+        mirror.reaches(PAYMENTS, PartitionIndex(0), Offset(2))?;
         let expected = committed(&primary.operator, GROUP)?;
         let has_offsets = || committed(&standby.operator, GROUP).ok().filter(|found| *found == expected);
         until(TIMEOUT, "the offsets are copied", has_offsets)?;
         ensure!(standby.write(ORDERS, "early").is_err(), "a mirrored topic accepts a producer");
-        self.run("### Set up a standby", 1).map(drop)
+        self.run("### Set up a standby", CodeBlock(1)).map(drop)
     }
 
     fn fail_over(&mut self) -> Result<()> {
@@ -120,24 +121,25 @@ impl Drill {
 
         step("fail over");
         let began = Instant::now();
-        let report = self.run("### Fail over", 0)?;
+        let report = self.run("### Fail over", CodeBlock(0))?;
         println!("the failover took {:?}:\n{report}", began.elapsed());
         let standby = &self.standby;
         standby.write(ORDERS, "four")?;
         standby.consumes(&["three", "four"])?;
         // Its aborted record and its marker are offsets that the way back has to skip.
-        Transaction::open(standby.cluster.brokers[0].plaintext_address(), "aborted", ORDERS, 1)?.end(false)?;
+        Transaction::open(standby.cluster.brokers[0].plaintext_address(), "aborted", ORDERS, RecordCount(1))?
+            .abort()?;
         standby.write(PAYMENTS, "three")?;
 
         step("an open transaction keeps the recipe from deleting the topic");
         // The standby stands in for the primary, because a `Transaction` needs a cluster of one broker.
-        let open = Transaction::open(standby.cluster.brokers[0].plaintext_address(), "open", PAYMENTS, 1)?;
+        let open = Transaction::open(standby.cluster.brokers[0].plaintext_address(), "open", PAYMENTS, RecordCount(1))?;
         let recipe = self.page.section("### Check the primary")?.blocks("shell").pop().context("no recipe")?;
         let result = self.shell(&format!("set +e; PRIMARY=$STANDBY\n{recipe}"));
         ensure!(result.is_err(), "the recipe has passed an open transaction: {result:?}");
-        open.end(false)?;
+        open.abort()?;
 
-        standby.operator.topic("returns", 1, &[])?;
+        standby.operator.create_topic("returns", Partitions(1), &[])?;
         standby.write("returns", "one")
     }
 
@@ -151,17 +153,17 @@ impl Drill {
         let old_topics = primary.topics()?;
         let standby_topics = standby.topics()?;
 
-        let plan = self.run("### Check the primary", 0)?;
+        let plan = self.run("### Check the primary", CodeBlock(0))?;
         ensure!(plan.contains("payments-back") && !plan.contains("orders-back"), "{plan}");
-        self.run("### Check the primary", 1)?;
+        self.run("### Check the primary", CodeBlock(1))?;
 
         step("go back to the primary");
-        self.run("### Go back", 0)?;
+        self.run("### Go back", CodeBlock(0))?;
         ensure!(primary.write(ORDERS, "early").is_err(), "a topic that continues in place accepts a producer");
         standby.write(ORDERS, "five")?;
         standby.consumes(&["five"])?;
         standby.write(ORDERS, "six")?;
-        self.run("### Go back", 1)?;
+        self.run("### Go back", CodeBlock(1))?;
 
         let topics = primary.topics()?;
         ensure!(topics.len() == 3 && topics[0] == old_topics[0], "orders was not continued in place: {topics:?}");
@@ -174,9 +176,9 @@ impl Drill {
         step("make the standby follow again");
         let resumed = standby.operator.mirror("standby").send(|name| MirrorRequest::Resume { name });
         ensure!(resumed.is_err(), "a mirror that has failed over was resumed: {resumed:?}");
-        self.run("### Go back", 2)?;
+        self.run("### Go back", CodeBlock(2))?;
         let end = primary.kcat.read(ORDERS)?.last().context("no records")?.offset + 1;
-        standby.operator.mirror("standby").reaches(ORDERS, 0, end)?;
+        standby.operator.mirror("standby").reaches(ORDERS, PartitionIndex(0), end)?;
         same_records(&primary.kcat, &standby.kcat, ORDERS)?;
         ensure!(standby.topics()? == standby_topics, "the standby has other topics: {:?}", standby.topics());
         let expected = committed(&primary.operator, GROUP)?;
@@ -195,15 +197,15 @@ impl Drill {
 
         self.shell("lockgate --cluster $PRIMARY topic delete orders --yes")?;
         ensure!(standby.kcat.read(ORDERS)? == good, "the standby has lost the deleted topic");
-        self.run("### A deleted topic", 0)?;
+        self.run("### A deleted topic", CodeBlock(0))?;
         primary.write(ORDERS, "wrong")?;
         primary.consumes(&["wrong"])?;
         let all = primary.kcat.read(ORDERS)?;
         let end = all.last().context("no records")?.offset + 1;
-        standby.operator.mirror("standby").reaches(ORDERS, 0, end)?;
+        standby.operator.mirror("standby").reaches(ORDERS, PartitionIndex(0), end)?;
 
         step("undo wrong records");
-        self.run("### Wrong records", 0)?;
+        self.run("### Wrong records", CodeBlock(0))?;
         has_records(&primary.kcat, "orders-restored", &good)?;
         primary.write("orders-restored", "right")?;
 
@@ -213,8 +215,8 @@ impl Drill {
             connections.iter_mut().find_map(|connection| delete_records(connection, ORDERS, end).ok())
         })?;
         primary.write(ORDERS, "eight")?;
-        standby.operator.mirror("standby").reaches(ORDERS, 0, end + 1)?;
-        self.run("### Deleted records", 0)?;
+        standby.operator.mirror("standby").reaches(ORDERS, PartitionIndex(0), end + 1)?;
+        self.run("### Deleted records", CodeBlock(0))?;
         has_records(&primary.kcat, "orders-recovered", &[all, primary.kcat.read(ORDERS)?].concat())
     }
 }

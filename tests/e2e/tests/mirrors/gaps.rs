@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use lockgate_harness::arguments::{Brokers, RecordCount};
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -40,7 +41,8 @@ fn other_clients_read_topics_with_gaps() -> Result<()> {
 fn read_all_topics(clients: &[Vec<PathBuf>]) -> Result<()> {
     let options = Options { plaintext: true, top: vec!["maintenance_interval_ms = 200".into()], ..Options::default() };
     let source = Broker::start(&options)?;
-    let mut target = Cluster::of_folder(1, |_| Options { cluster: vec!["shards = 1".into()], ..Options::default() })?;
+    let mut target =
+        Cluster::of_folder(Brokers(1), |_| Options { cluster: vec!["shards = 1".into()], ..Options::default() })?;
     let prompt = Prompt::new(format!(
         r#"export SRC=file://{} LOCKGATE_CLUSTER=file://{}
         src() {{ lockgate --cluster $SRC "$@"; }}"#,
@@ -63,8 +65,8 @@ fn read_all_topics(clients: &[Vec<PathBuf>]) -> Result<()> {
     step("read a mirrored topic with committed and aborted transactions");
     prompt.run("src topic create mirrored-gaps; lockgate mirror create m --from $SRC --topic mirrored-gaps")?;
     for index in 0..10 {
-        Transaction::open(source.plaintext_address(), "aborted", "mirrored-gaps", 1)?.end(false)?;
-        Transaction::open(source.plaintext_address(), &index.to_string(), "mirrored-gaps", 1)?.end(true)?;
+        Transaction::open(source.plaintext_address(), "aborted", "mirrored-gaps", RecordCount(1))?.abort()?;
+        Transaction::open(source.plaintext_address(), &index.to_string(), "mirrored-gaps", RecordCount(1))?.commit()?;
     }
     prompt.run("lockgate mirror wait m --until caught-up")?;
     read(clients, &target.brokers[0], "mirrored-")?;

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use lockgate_extensions::MirrorSecrets;
+use lockgate_harness::arguments::{ApiVersion, Brokers, Offset, PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::Kcat;
@@ -21,7 +22,7 @@ const GROUPS: usize = 24;
 fn groups_follow_their_source_until_they_commit_here_also_after_a_failover() -> Result<()> {
     let options = Options { plaintext: true, ..Options::default() };
     let source = Broker::start(&options)?;
-    let mut cluster = Cluster::start(3, &options)?;
+    let mut cluster = Cluster::start(Brokers(3), &options)?;
     cluster.settled()?;
     copy_offsets(&source, &mut cluster).with_context(|| cluster.log_tails())
 }
@@ -32,11 +33,11 @@ fn offsets_of_a_streams_group_are_copied() -> Result<()> {
     let source = Broker::start(&options)?;
     let target = Broker::start(&options)?;
     let address = source.plaintext_address();
-    Operator::plain(address)?.topic(TOPIC, 1, &[])?;
-    Kcat::plain(address).produce(TOPIC, 0, "none", "a:1\nb:2\n")?;
+    Operator::plain(address)?.create_topic(TOPIC, Partitions(1), &[])?;
+    Kcat::plain(address).produce(TOPIC, PartitionIndex(0), "none", "a:1\nb:2\n")?;
     let mut member = Connection::plain(address)?;
-    commit(&mut member, "counting", TOPIC, 1)?;
-    check(member.call(&streams::join("counting", "a", streams::counting(TOPIC)), 1)?.error_code, "joined")?;
+    commit(&mut member, "counting", TOPIC, Offset(1))?;
+    check(member.call(&streams::join("counting", "a", streams::counting(TOPIC)), ApiVersion(1))?.error_code, "joined")?;
     let operator = Operator::plain(target.plaintext_address())?;
     let _mirror = operator.create_mirror("old", plain_spec(&[address], &[TOPIC]), MirrorSecrets::default())?;
     until(TIMEOUT, "the offset is copied", || {
@@ -47,8 +48,8 @@ fn offsets_of_a_streams_group_are_copied() -> Result<()> {
 
 fn copy_offsets(source: &Broker, cluster: &mut Cluster) -> Result<()> {
     let address = source.plaintext_address();
-    Operator::plain(address)?.topic(TOPIC, 1, &[])?;
-    Kcat::plain(address).produce(TOPIC, 0, "none", "a:1\nb:2\nc:3\nd:4\n")?;
+    Operator::plain(address)?.create_topic(TOPIC, Partitions(1), &[])?;
+    Kcat::plain(address).produce(TOPIC, PartitionIndex(0), "none", "a:1\nb:2\nc:3\nd:4\n")?;
     let groups: Vec<_> = (0..GROUPS).map(|number| format!("group-{number}")).collect();
     let commit_at_source =
         |offset| groups.iter().try_for_each(|group| commit(&mut Connection::plain(address)?, group, TOPIC, offset));
@@ -65,8 +66,9 @@ fn copy_offsets(source: &Broker, cluster: &mut Cluster) -> Result<()> {
     have(&groups, 1)?;
     let (moved, waiting) = groups.split_at(GROUPS / 2);
     for group in moved {
-        let commit_at =
-            |broker: &Broker| commit(&mut Connection::plain(broker.plaintext_address()).ok()?, group, TOPIC, 2).ok();
+        let commit_at = |broker: &Broker| {
+            commit(&mut Connection::plain(broker.plaintext_address()).ok()?, group, TOPIC, Offset(2)).ok()
+        };
         until(TIMEOUT, "the coordinator takes the commit", || cluster.brokers.iter().find_map(commit_at))?;
     }
     cluster.brokers[controller].kill()?;

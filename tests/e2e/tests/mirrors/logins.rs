@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_extensions::{MirrorSasl, MirrorSecrets, MirrorSource, MirrorSpec, MirrorTls};
+use lockgate_harness::arguments::{Offset, PartitionIndex, Partitions};
 use lockgate_harness::authority::Authority;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::issuer::{Issuer, SCOPE};
@@ -41,10 +42,10 @@ impl Target {
     }
 
     /// Writes the record of this offset at the source, and waits until all mirrors have it.
-    fn gets(&self, source: SocketAddr, offset: i64) -> Result<()> {
-        Kcat::plain(source).produce(TOPIC, 0, "none", "key:value\n")?;
+    fn gets(&self, source: SocketAddr, Offset(offset): Offset) -> Result<()> {
+        Kcat::plain(source).produce(TOPIC, PartitionIndex(0), "none", "key:value\n")?;
         for name in &self.mirrors {
-            self.operator.mirror(name).reaches(&format!("{name}.{TOPIC}"), 0, offset + 1)?;
+            self.operator.mirror(name).reaches(&format!("{name}.{TOPIC}"), PartitionIndex(0), offset + 1)?;
         }
         ensure!(!self.broker.log_text().contains(PASSWORD), "the log contains the password");
         Ok(())
@@ -53,8 +54,8 @@ impl Target {
 
 fn prepare(source: SocketAddr) -> Result<()> {
     let operator = Operator::plain(source)?;
-    operator.topic(TOPIC, 1, &[])?;
-    operator.user(USER, PASSWORD)?;
+    operator.create_topic(TOPIC, Partitions(1), &[])?;
+    operator.create_user(USER, PASSWORD)?;
     operator.allow(USER, AclResourceType::Topic, TOPIC, &[AclOperation::Read, AclOperation::DescribeConfigs])
 }
 
@@ -109,11 +110,11 @@ fn mirrors_log_in_with_a_certificate_and_with_tokens_that_expire() -> Result<()>
     let secrets = MirrorSecrets { password: None, client_key: Some(identity.key.serialize_pem().as_str().into()) };
     target.add("certificate", source(port, &tls, None), secrets)?;
 
-    target.gets(broker.plaintext_address(), 0)?;
+    target.gets(broker.plaintext_address(), Offset(0))?;
     let issued = issuer.tokens_issued();
     let expiry = lockgate_harness::issuer::now() + 10;
     until(TIMEOUT, "the first tokens have expired", || (lockgate_harness::issuer::now() > expiry).then_some(()))?;
-    target.gets(broker.plaintext_address(), 1)?;
+    target.gets(broker.plaintext_address(), Offset(1))?;
     ensure!(issuer.tokens_issued() > issued, "the mirror reads with an expired token");
     Ok(())
 }
@@ -147,10 +148,10 @@ fn mirrors_log_in_at_kafka_with_tls_and_passwords() -> Result<()> {
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         target.add(mechanism, source(kafka.tls_address().port(), &tls, Some(sasl(mechanism))), secrets.clone())?;
     }
-    target.gets(kafka.plaintext_address(), 0)?;
+    target.gets(kafka.plaintext_address(), Offset(0))?;
     // The mirrors' sessions expire during this time.
     std::thread::sleep(std::time::Duration::from_secs(6));
-    target.gets(kafka.plaintext_address(), 1)?;
+    target.gets(kafka.plaintext_address(), Offset(1))?;
     kafka.crash()?;
-    target.gets(kafka.plaintext_address(), 2)
+    target.gets(kafka.plaintext_address(), Offset(2))
 }

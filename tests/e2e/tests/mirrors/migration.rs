@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::PartitionIndex;
 use lockgate_harness::authority::Authority;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::guide::{Guide, Prompt, shell};
@@ -75,7 +76,7 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
     at_kafka.allow(GROUP, AclResourceType::Group, GROUP, &[AclOperation::Read])?;
     fill(kafka.plaintext_address())?;
     from.read_as(GROUP, TOPIC)?;
-    from.produce(TOPIC, 1, "none", "key:unread\n")?;
+    from.produce(TOPIC, PartitionIndex(1), "none", "key:unread\n")?;
 
     step("start the mirror");
     let commands = guide.section("## 1. Start the mirror")?.blocks("shell");
@@ -118,13 +119,16 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
     let client = Kcat::login(&lockgate.bootstrap(), &lockgate.ca_path(), GROUP, NEW_PASSWORD);
     let read = client.read_as(GROUP, TOPIC)?;
     ensure!(values(&read) == ["unread"], "{read:?}");
-    ensure!(client.produce(TOPIC, 1, "none", "key:early\n").is_err(), "a mirrored topic accepts a producer");
+    ensure!(
+        client.produce(TOPIC, PartitionIndex(1), "none", "key:early\n").is_err(),
+        "a mirrored topic accepts a producer"
+    );
 
     step("move the producer");
-    from.produce(TOPIC, 1, "none", "key:last\n")?;
+    from.produce(TOPIC, PartitionIndex(1), "none", "key:last\n")?;
     shell(folder, &guide.section("## 4. Producers")?.block("shell")?)?;
     same_records(&from, &to, TOPIC)?;
-    client.produce(TOPIC, 1, "none", "key:first\n")?;
+    client.produce(TOPIC, PartitionIndex(1), "none", "key:first\n")?;
     // The promotion must not have copied Kafka's older offsets again.
     let read = client.read_as(GROUP, TOPIC)?;
     ensure!(values(&read) == ["last", "first"], "{read:?}");

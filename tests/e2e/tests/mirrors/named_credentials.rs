@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_extensions::{MirrorSecrets, MirrorSource, MirrorSpec};
+use lockgate_harness::arguments::{Offset, PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::Operator;
@@ -13,10 +14,10 @@ const PASSWORD: &str = "correct horse battery staple";
 fn named_credential_is_bound_to_its_source_and_its_password_file_can_be_replaced() -> Result<()> {
     let source = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     let at_source = Operator::plain(source.plaintext_address())?;
-    at_source.topic("orders", 1, &[])?;
-    at_source.user("app", PASSWORD)?;
+    at_source.create_topic("orders", Partitions(1), &[])?;
+    at_source.create_user("app", PASSWORD)?;
     at_source.allow("app", AclResourceType::Topic, "orders", &[AclOperation::Read, AclOperation::DescribeConfigs])?;
-    Kcat::plain(source.plaintext_address()).produce("orders", 0, "none", "key:value\n")?;
+    Kcat::plain(source.plaintext_address()).produce("orders", PartitionIndex(0), "none", "key:value\n")?;
 
     let password_file = tempfile::NamedTempFile::new()?;
     std::fs::write(password_file.path(), "outdated\n")?;
@@ -43,7 +44,7 @@ fn named_credential_is_bound_to_its_source_and_its_password_file_can_be_replaced
     }
 
     std::fs::write(password_file.path(), format!("{PASSWORD}\n"))?;
-    let status = create(Vec::new())?.reaches("orders", 0, 1)?;
+    let status = create(Vec::new())?.reaches("orders", PartitionIndex(0), Offset(1))?;
     ensure!(!format!("{status:?}{}", target.log_text()).contains(PASSWORD), "the password is shown");
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_extensions::MirrorSecrets;
+use lockgate_harness::arguments::{Offset, PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::OldestKafka;
 use lockgate_harness::kcat::Kcat;
@@ -22,7 +23,11 @@ fn mirror_copies_messages_of_old_formats() -> Result<()> {
     let source = Operator::plain(kafka.address())?;
     let from = Kcat::plain(kafka.address());
     for (topic, format, timestamps) in TOPICS {
-        source.topic(topic, 1, &[("message.format.version", format), ("message.timestamp.type", timestamps)])?;
+        source.create_topic(
+            topic,
+            Partitions(1),
+            &[("message.format.version", format), ("message.timestamp.type", timestamps)],
+        )?;
         for codec in ["none", "gzip", "snappy", "lz4"] {
             let lines: String = (0..20).map(|index| format!("key-{index}:{codec} record number {index}\n")).collect();
             let mut kcat = from.command(&["-P", "-K:", "-t", topic, "-z", codec]);
@@ -35,7 +40,7 @@ fn mirror_copies_messages_of_old_formats() -> Result<()> {
     let target = Operator::plain(broker.plaintext_address())?;
     let mirror = target.create_mirror("kafka", plain_spec(&[kafka.address()], &["*"]), MirrorSecrets::default())?;
     for (topic, ..) in TOPICS {
-        mirror.reaches(topic, 0, 80)?;
+        mirror.reaches(topic, PartitionIndex(0), Offset(80))?;
         let expected = read(&from, topic)?;
         let found = read(&Kcat::plain(broker.plaintext_address()), topic)?;
         // Format 0 has no timestamps. kcat shows 0 for that, and Kafka's value is -1.

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType, MirrorState, MirrorStatus};
+use lockgate_harness::arguments::{PartitionIndex, Partitions, RecordCount};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::kcat::Kcat;
@@ -25,16 +26,16 @@ fn commands_of_the_page_create_change_and_end_mirrors() -> Result<()> {
     let target = Broker::start(&options)?;
     let [source_kcat, target_kcat] = [&source, &target].map(|broker| Kcat::plain(broker.plaintext_address()));
     let operator = Operator::of(&source)?;
-    operator.user("mirror", PASSWORD)?;
+    operator.create_user("mirror", PASSWORD)?;
     for topic in ["orders", "payments-eu", "payments-us"] {
-        operator.topic(topic, 1, &[])?;
+        operator.create_topic(topic, Partitions(1), &[])?;
         operator.allow(
             "mirror",
             AclResourceType::Topic,
             topic,
             &[AclOperation::Read, AclOperation::DescribeConfigs],
         )?;
-        source_kcat.produce(topic, 0, "none", "a:1\nb:2\n")?;
+        source_kcat.produce(topic, PartitionIndex(0), "none", "a:1\nb:2\n")?;
     }
     let folder = tempfile::tempdir()?;
     std::fs::copy(source.ca_path(), folder.path().join("source-ca.pem"))?;
@@ -70,17 +71,17 @@ fn commands_of_the_page_create_change_and_end_mirrors() -> Result<()> {
 
     step("fail over a topic with an open transaction");
     // An open transaction holds a promotion back, but not a failover.
-    let open = Transaction::open(source.plaintext_address(), "open", "payments-eu", 1)?;
+    let open = Transaction::open(source.plaintext_address(), "open", "payments-eu", RecordCount(1))?;
     let timed_out = fails("lockgate mirror promote old-cluster --topic payments-eu --timeout 1", 1)?;
     includes(&timed_out, "The promotion goes on")?;
     includes(&run("lockgate mirror failover old-cluster --topic payments-eu")?, "payments-eu 0 2 ")?;
     includes(&fails("lockgate mirror promote old-cluster --topic payments-eu", 1)?, "Not promoted but failed over")?;
-    open.end(false)?;
+    open.abort()?;
 
     step("make the topics writable");
-    source_kcat.produce("orders", 0, "none", "c:3\n")?;
+    source_kcat.produce("orders", PartitionIndex(0), "none", "c:3\n")?;
     includes(&follow("## Make the topics writable")?, "orders 0 3 ")?;
-    target_kcat.produce("orders", 0, "none", "d:4\n")?;
+    target_kcat.produce("orders", PartitionIndex(0), "none", "d:4\n")?;
 
     step("restore to a point in time");
     let restore = page.section("## Restore to a point in time")?.block("shell")?;

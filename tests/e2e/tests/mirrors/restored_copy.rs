@@ -1,6 +1,7 @@
 //! Mirrors from a restored copy of their own cluster, which has the same id, CA and users.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -10,7 +11,7 @@ const REFUSAL: &str = "leads to this cluster's own brokers";
 
 #[test]
 fn url_of_a_copy_that_leads_to_the_original_is_refused() -> Result<()> {
-    let original = Cluster::of_folder(1, |_| Options { plaintext: true, ..Options::default() })?;
+    let original = Cluster::of_folder(Brokers(1), |_| Options { plaintext: true, ..Options::default() })?;
     original.settled()?;
     let folder = tempfile::tempdir()?;
     let prompt = Prompt::new(format!(
@@ -28,7 +29,7 @@ fn url_of_a_copy_that_leads_to_the_original_is_refused() -> Result<()> {
 
     step("the copy's broker has the original's bootstrap servers");
     let cluster = vec![format!("bootstrap_servers = [{:?}]", original.bootstrap())];
-    let copy = Cluster::in_folder(folder, 1, |_| Options { cluster: cluster.clone(), ..Options::default() })?;
+    let copy = Cluster::in_folder(folder, Brokers(1), |_| Options { cluster: cluster.clone(), ..Options::default() })?;
     prompt.until(&format!("cat {}/public/cluster.json", copy.bucket().display()), &original.bootstrap())?;
     let create = "mirror create rescue --topic orders --topic-prefix restored.";
     for lockgate in ["by_url", "by_other_listener"] {

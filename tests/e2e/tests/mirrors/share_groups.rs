@@ -4,6 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_extensions::MirrorSecrets;
+use lockgate_harness::arguments::{Brokers, Groups, PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
@@ -22,16 +23,16 @@ fn plaintext() -> Options {
 fn workers_continue_at_the_copied_start_offset() -> Result<()> {
     let source = Broker::start(&plaintext())?;
     let target = Broker::start(&plaintext())?;
-    move_workers(&source, &target, 1).with_context(|| target.log_text())
+    move_workers(&source, &target, Groups(1)).with_context(|| target.log_text())
 }
 
 #[test]
 #[ignore = "starts four brokers: make test-mirrors"]
 fn start_offsets_reach_the_coordinators_on_all_brokers() -> Result<()> {
     let source = Broker::start(&plaintext())?;
-    let cluster = Cluster::start(3, &plaintext())?;
+    let cluster = Cluster::start(Brokers(3), &plaintext())?;
     cluster.settled()?;
-    move_workers(&source, &cluster.brokers[0], 12).with_context(|| cluster.log_tails())
+    move_workers(&source, &cluster.brokers[0], Groups(12)).with_context(|| cluster.log_tails())
 }
 
 fn run(broker: &Broker, arguments: &str) -> Result<String> {
@@ -41,11 +42,11 @@ fn run(broker: &Broker, arguments: &str) -> Result<String> {
 }
 
 /// Mirrors the group `workers`, which consumes, and some idle groups.
-fn move_workers(source: &Broker, target: &Broker, idle_groups: usize) -> Result<()> {
+fn move_workers(source: &Broker, target: &Broker, Groups(idle_groups): Groups) -> Result<()> {
     let address = source.plaintext_address();
     let operator = Operator::plain(target.plaintext_address())?;
-    Operator::plain(address)?.topic(TOPIC, 1, &[])?;
-    Kcat::plain(address).produce(TOPIC, 0, "none", "a:1\nb:2\nc:3\nd:4\ne:5\n")?;
+    Operator::plain(address)?.create_topic(TOPIC, Partitions(1), &[])?;
+    Kcat::plain(address).produce(TOPIC, PartitionIndex(0), "none", "a:1\nb:2\nc:3\nd:4\ne:5\n")?;
     let work = |broker, flags: &str| run(broker, &format!("consume {TOPIC} -g workers --share -f %k {flags}"));
     let starts_at = |group: &str, expected: i64| {
         until(TIMEOUT, &format!("{group} starts at {expected}"), || {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewPartitions};
 use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
+use lockgate_harness::arguments::{APPLY, Offset, PartitionIndex, Partitions, RecordCount};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::{Kafka, OldestKafka};
 use lockgate_harness::kcat::Kcat;
@@ -30,13 +31,13 @@ const RECREATED: &str = "recreated";
 /// Creates a topic whose partition 0 begins above offset 0, has batches of all codecs and transactions of both outcomes,
 /// and ends with an aborted one.
 pub(super) fn fill(kafka: SocketAddr) -> Result<()> {
-    Operator::plain(kafka)?.topic(TOPIC, 2, &[("retention.ms", "-1")])?;
+    Operator::plain(kafka)?.create_topic(TOPIC, Partitions(2), &[("retention.ms", "-1")])?;
     for codec in CODECS {
         let lines: String = (0..20).map(|index| format!("key-{}:{codec} record number {index}\n", index % 7)).collect();
-        Kcat::plain(kafka).produce(TOPIC, 0, codec, &lines)?;
+        Kcat::plain(kafka).produce(TOPIC, PartitionIndex(0), codec, &lines)?;
     }
     for (round, commit) in [false, true, false].into_iter().enumerate() {
-        Transaction::open(kafka, &format!("mirrored-{round}"), TOPIC, 5)?.end(commit)?;
+        Transaction::open(kafka, &format!("mirrored-{round}"), TOPIC, RecordCount(5))?.end(commit)?;
     }
     delete_records(&mut Connection::plain(kafka)?, TOPIC, LOG_START)?;
     // Kafka writes the markers after its response.
@@ -84,8 +85,8 @@ impl Pair {
     fn copies_records(&self) -> Result<()> {
         fill(self.kafka)?;
         for (topic, configs) in [(STAMPED, &[("message.timestamp.type", "LogAppendTime")][..]), (RECREATED, &[])] {
-            self.source.topic(topic, 1, configs)?;
-            self.from.produce(topic, 0, "lz4", "a:1\nb:2\n")?;
+            self.source.create_topic(topic, Partitions(1), configs)?;
+            self.from.produce(topic, PartitionIndex(0), "lz4", "a:1\nb:2\n")?;
         }
         let spec = MirrorSpec { follow_retention: true, ..plain_spec(&[self.kafka], &["*"]) };
         self.target.create_mirror("kafka", spec, MirrorSecrets::default())?;
@@ -99,19 +100,21 @@ impl Pair {
     fn follows_changes(&self) -> Result<()> {
         let source = &self.source;
         let mirror = self.target.mirror("kafka");
-        source.topic(LATE, 1, &[])?;
-        self.from.produce(LATE, 0, "none", "a:1\n")?;
+        source.create_topic(LATE, Partitions(1), &[])?;
+        self.from.produce(LATE, PartitionIndex(0), "none", "a:1\n")?;
         let more = [NewPartitions { topic: TOPIC.to_owned(), total: 3 }];
-        source.wait(source.admin().create_partitions(&more, false))?.into_values().collect::<Result<(), _>>()?;
-        until(TIMEOUT, "the partition is added", || self.from.produce(TOPIC, 2, "none", "a:added\n").ok())?;
+        source.wait(source.admin().create_partitions(&more, APPLY))?.into_values().collect::<Result<(), _>>()?;
+        until(TIMEOUT, "the partition is added", || {
+            self.from.produce(TOPIC, PartitionIndex(2), "none", "a:added\n").ok()
+        })?;
         let resource = ConfigResource::Topic(TOPIC.to_owned());
         let changes = vec![("max.message.bytes".to_owned(), ConfigChange::Set("2000000".to_owned()))];
         let alteration = [Alteration { resource: resource.clone(), changes }];
         source
-            .wait(source.admin().alter_configs(&alteration, false))?
+            .wait(source.admin().alter_configs(&alteration, APPLY))?
             .into_iter()
             .try_for_each(|(_, result)| result)?;
-        delete_records(&mut Connection::plain(self.kafka)?, TOPIC, 50)?;
+        delete_records(&mut Connection::plain(self.kafka)?, TOPIC, Offset(50))?;
 
         self.has_same_records(LATE)?;
         self.has_same_records(TOPIC)?;
@@ -125,8 +128,8 @@ impl Pair {
         // The new topic is longer, and the mirror does not see it missing: only its id tells it from the old one.
         mirror.send(|name| MirrorRequest::Pause { name })?;
         source.wait(source.admin().delete_topics(&[RECREATED]))?.into_values().collect::<Result<(), _>>()?;
-        until(TIMEOUT, "the topic is created again", || source.topic(RECREATED, 1, &[]).ok())?;
-        self.from.produce(RECREATED, 0, "none", "a:3\nb:4\nc:5\n")?;
+        until(TIMEOUT, "the topic is created again", || source.create_topic(RECREATED, Partitions(1), &[]).ok())?;
+        self.from.produce(RECREATED, PartitionIndex(0), "none", "a:3\nb:4\nc:5\n")?;
         mirror.send(|name| MirrorRequest::Resume { name })?;
         let status = mirror.until("the topic is stopped", |status| state(status, RECREATED) == MirrorState::Stopped)?;
         let kept = self.to.read(RECREATED)?;
@@ -137,20 +140,20 @@ impl Pair {
     fn promotes(&self) -> Result<()> {
         let mirror = self.target.mirror("kafka");
         self.from.read_as(GROUP, TOPIC)?;
-        let open = Transaction::open(self.kafka, "mirrored-open", TOPIC, 5)?;
+        let open = Transaction::open(self.kafka, "mirrored-open", TOPIC, RecordCount(5))?;
         mirror.send(|name| MirrorRequest::Promote { name, topics: Vec::new(), dry_run: false, force: false })?;
         let status = mirror.until("the promotion waits for the transaction", |status| {
             status.topics.iter().any(|topic| topic.reason.as_ref().is_some_and(|reason| reason.contains("transaction")))
         })?;
         ensure!(state(&status, TOPIC) == MirrorState::Promoting, "{status:#?}");
-        open.end(true)?;
+        open.commit()?;
         mirror.until("the mirror has ended", |status| status.state.is_final())?;
 
         same_records(&self.from, &self.to, TOPIC)?;
         let expected = committed(&self.source, GROUP)?;
         let found = committed(&self.target, GROUP)?;
         ensure!(!expected.is_empty() && expected == found, "the group has the offsets {found:?}, not {expected:?}");
-        Transaction::open(self.lockgate, "mirrored-open", TOPIC, 1)?.end(true)?;
+        Transaction::open(self.lockgate, "mirrored-open", TOPIC, RecordCount(1))?.commit()?;
         let read = self.to.read_as(GROUP, TOPIC)?;
         ensure!(read.len() == 6, "the group does not get the last two transactions: {read:?}");
         Ok(())

@@ -1,6 +1,7 @@
 //! Mirrors that stop at a time or at offsets.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::RecordCount;
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::transaction::Transaction;
 
@@ -10,13 +11,13 @@ use super::pair::pair;
 fn stop_leaves_out_all_of_a_transaction_that_commits_later() -> Result<()> {
     let (source, _target, prompt) = pair()?;
     prompt.run("src topic create debits credits")?;
-    let mut early = Transaction::open(source.plaintext_address(), "early", "debits", 1)?;
-    early.write("credits", 1)?;
-    early.end(true)?;
-    let mut late = Transaction::open(source.plaintext_address(), "late", "debits", 1)?;
+    let mut early = Transaction::open(source.plaintext_address(), "early", "debits", RecordCount(1))?;
+    early.write("credits", RecordCount(1))?;
+    early.commit()?;
+    let mut late = Transaction::open(source.plaintext_address(), "late", "debits", RecordCount(1))?;
     prompt.run("echo plain | src produce debits; date -u +%FT%T.%3NZ >time; sleep 0.1")?;
-    late.write("credits", 1)?;
-    late.end(true)?;
+    late.write("credits", RecordCount(1))?;
+    late.commit()?;
     let create = "dst mirror create m --from $SRC --topic '*' --stop-at $(cat time)";
     prompt.prints(&format!("{create} --dry-run"), "'debits' omits at least 1 transactions")?;
     prompt.run(&format!("{create}; dst mirror wait m --until writable"))?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use lockgate_client::admin::{NewTopic, OffsetSpec, TopicPartition};
 use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorState};
+use lockgate_harness::arguments::{APPLY, Brokers, KafkaNodes};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};
@@ -57,23 +58,23 @@ enum Stop {
 #[test]
 #[ignore = "minutes: make test-mirrors"]
 fn streams_application_moves_to_a_single_broker() -> Result<()> {
-    migrate(1, 1, Stop::Clean)
+    migrate(KafkaNodes(1), Brokers(1), Stop::Clean)
 }
 
 #[test]
 #[ignore = "minutes: make test-mirrors"]
 fn streams_application_moves_to_a_cluster() -> Result<()> {
-    migrate(1, 3, Stop::Kill)
+    migrate(KafkaNodes(1), Brokers(3), Stop::Kill)
 }
 
 #[test]
 #[ignore = "minutes: make test-mirrors"]
 fn streams_application_moves_from_three_nodes() -> Result<()> {
-    migrate(3, 1, Stop::Kill)
+    migrate(KafkaNodes(3), Brokers(1), Stop::Kill)
 }
 
 /// Begins again if the application has failed on Apache Kafka. No other failure is repeated.
-fn migrate(kafka_nodes: usize, brokers: usize, stop: Stop) -> Result<()> {
+fn migrate(KafkaNodes(kafka_nodes): KafkaNodes, Brokers(brokers): Brokers, stop: Stop) -> Result<()> {
     for _ in 1..ATTEMPTS {
         match Migration::start(kafka_nodes, brokers)?.run(stop) {
             Err(error) if error.is::<FailedOnKafka>() => println!("beginning again: {}", error.root_cause()),
@@ -297,7 +298,7 @@ impl Migration {
             configs: configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
         }];
         let operator = &self.source.operator;
-        let create = || operator.wait(operator.admin().create_topics(&topic, false)).ok()?.remove(name)?.ok();
+        let create = || operator.wait(operator.admin().create_topics(&topic, APPLY)).ok()?.remove(name)?.ok();
         until(TIMEOUT, "all nodes have joined", create).map(drop)
     }
 

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use lockgate_harness::arguments::{BrokerIndex, Brokers, Offset, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Options, free_ports};
 use lockgate_harness::cluster::Cluster;
@@ -18,7 +19,7 @@ use lockgate_harness::requests::{fetch, produce};
 use lockgate_harness::streams::{PREFIX, Streams, output_tail};
 use lockgate_harness::{step, until};
 
-use super::{DOMAIN, connect, forwarded_bytes, id_of, listener, proxy_header};
+use super::{DOMAIN, Front, connect, forwarded_bytes, id_of, listener, proxy_header};
 
 /// Runs this test again with its own /etc/hosts, which has the brokers' names. Returns whether this is that run.
 pub(super) fn has_own_hosts(test: &str) -> Result<bool> {
@@ -52,9 +53,11 @@ fn consumer_leaves_a_frozen_broker_before_its_own_timeouts() -> Result<()> {
     }
     let [front, ports @ ..] = free_ports::<3>();
     let folder = tempfile::tempdir()?;
-    let options =
-        |index: usize| Options { tables: vec![listener("one", ports[index], front, true)], ..Options::default() };
-    let cluster = Cluster::of_folder(2, options)?;
+    let options = |index: usize| Options {
+        tables: vec![listener("one", ports[index], front, Front::LoadBalancer)],
+        ..Options::default()
+    };
+    let cluster = Cluster::of_folder(Brokers(2), options)?;
     cluster.settled()?;
     // All connections pass the second broker until it is down.
     let mut servers = String::new();
@@ -63,17 +66,22 @@ fn consumer_leaves_a_frozen_broker_before_its_own_timeouts() -> Result<()> {
         servers += &format!("  server b{index} 127.0.0.1:{} send-proxy-v2 check port {health} {role}\n", ports[index]);
     }
     let _haproxy = start_haproxy(folder.path(), front, &servers)?;
-    Operator::of(&cluster.brokers[0])?.topic("orders", 1, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic("orders", Partitions(1), &[])?;
     let output = folder.path().join("read");
     let kcat = cluster.kcat(&format!("{DOMAIN}:{front}"))?.with("socket.timeout.ms=300000");
     let _consumer = Process(kcat.command(&["-CEuq", "-t", "orders"]).stdout(std::fs::File::create(&output)?).spawn()?);
     let write_and_read = |value: &str| {
-        cluster.kcat(&cluster.brokers[0].bootstrap())?.produce("orders", 0, "none", &format!("key:{value}\n"))?;
+        cluster.kcat(&cluster.brokers[0].bootstrap())?.produce(
+            "orders",
+            PartitionIndex(0),
+            "none",
+            &format!("key:{value}\n"),
+        )?;
         until(Duration::from_secs(60), value, || std::fs::read_to_string(&output).ok()?.contains(value).then_some(()))
     };
     write_and_read("before")?;
     cluster.brokers[1].pause()?;
-    cluster.settled_with(0, 1)?;
+    cluster.settled_with(BrokerIndex(0), Brokers(1))?;
     write_and_read("after")
 }
 
@@ -88,9 +96,11 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
     let [front] = free_ports();
     let ports = free_ports::<4>();
     let folder = tempfile::tempdir()?;
-    let options =
-        |index: usize| Options { tables: vec![listener("one", ports[index], front, true)], ..Options::default() };
-    let mut cluster = Cluster::of_folder(3, options)?;
+    let options = |index: usize| Options {
+        tables: vec![listener("one", ports[index], front, Front::LoadBalancer)],
+        ..Options::default()
+    };
+    let mut cluster = Cluster::of_folder(Brokers(3), options)?;
     cluster.settled()?;
     // The broker that joins later has no port for /readyz yet, so the checks only connect. Both versions of the header are used.
     let headers = ["send-proxy", "send-proxy-v2"].into_iter().cycle();
@@ -110,7 +120,7 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
         &format!("{PREFIX}counted-in"),
         &format!("{PREFIX}counted-out"),
     ] {
-        operator.topic(topic, 6, &[])?;
+        operator.create_topic(topic, Partitions(6), &[])?;
     }
     let bootstrap = format!("{DOMAIN}:{front}");
     let login = admin_login(first)?;
@@ -171,14 +181,16 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
 fn forwarding_a_byte_costs_at_most_half_as_much_as_serving_it() -> Result<()> {
     const FETCHES: usize = 4_000;
     let ports = free_ports::<2>();
-    let options =
-        |index: usize| Options { tables: vec![listener("one", ports[index], 9095, true)], ..Options::default() };
-    let cluster = Cluster::of_folder(2, options)?;
+    let options = |index: usize| Options {
+        tables: vec![listener("one", ports[index], 9095, Front::LoadBalancer)],
+        ..Options::default()
+    };
+    let cluster = Cluster::of_folder(Brokers(2), options)?;
     cluster.settled()?;
     let near = &cluster.brokers[0];
-    let other = id_of(&cluster, 1)?;
-    Operator::of(near)?.topic("orders", 8, &[])?;
-    let leaders = ClusterMetadata::of(&mut cluster.connect(0)?)?.leaders;
+    let other = id_of(&cluster, BrokerIndex(1))?;
+    Operator::of(near)?.create_topic("orders", Partitions(8), &[])?;
+    let leaders = ClusterMetadata::of(&mut cluster.connect(BrokerIndex(0))?)?.leaders;
     let partition =
         leaders.iter().find(|(at, leader)| at.0 == "orders" && leader.broker == other).context("no partition")?.0.1;
     let mut connection = connect(near, ports[0], &proxy_header(7, &[]), &format!("b{other}.{DOMAIN}"))?;
@@ -187,7 +199,7 @@ fn forwarding_a_byte_costs_at_most_half_as_much_as_serving_it() -> Result<()> {
     let cpu = || Ok::<_, anyhow::Error>([near.usage()?.cpu_seconds, cluster.brokers[1].usage()?.cpu_seconds]);
     let before = cpu()?;
     for _ in 0..FETCHES {
-        ensure!(fetch(&mut connection, "orders", partition, 0, 0)?.records.len() > 1_000_000);
+        ensure!(fetch(&mut connection, "orders", partition, Offset(0), WaitMs(0))?.records.len() > 1_000_000);
     }
     let after = cpu()?;
     let gib = forwarded_bytes(near, "one")? / f64::from(1 << 30);

@@ -4,6 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{Brokers, Partitions};
 use lockgate_harness::broker::{Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -12,7 +13,7 @@ use lockgate_harness::operator::Operator;
 use lockgate_harness::step;
 
 use super::haproxy::has_own_hosts;
-use super::{DOMAIN, forwarded_bytes, listener};
+use super::{DOMAIN, Front, forwarded_bytes, listener};
 
 const PKI: &str = "
 new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
@@ -43,9 +44,9 @@ fn kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate() -> Result<()>
     step("start the cluster");
     // All names lead to the first broker.
     let ports = [free_ports::<2>(), free_ports::<2>()];
-    let cluster = Cluster::of_folder(2, |index| {
+    let cluster = Cluster::of_folder(Brokers(2), |index| {
         let [tickets, certificates] = [(0, "tickets"), (1, "certificates")]
-            .map(|(at, name)| listener(name, ports[index][at], ports[0][at], false));
+            .map(|(at, name)| listener(name, ports[index][at], ports[0][at], Front::Direct));
         let ca = folder.join("ca.pem");
         let keytab = folder.join("keytab");
         let tables = vec![
@@ -70,7 +71,7 @@ fn kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate() -> Result<()>
         [("tickets", "alice", Kdc::kcat_config(&tickets, &ca)), ("certificates", "CN=bob", with_certificate)]
     {
         step(&format!("produce and consume with {name}"));
-        operator.topic(name, 8, &[])?;
+        operator.create_topic(name, Partitions(8), &[])?;
         operator.allow(user, AclResourceType::Topic, name, &[AclOperation::Read, AclOperation::Write])?;
         fs::write(folder.join("kcat.conf"), config)?;
         let kcat = format!("timeout 60 kcat -F kcat.conf -m 30 -t {name}");

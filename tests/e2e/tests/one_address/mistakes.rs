@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::broker::{Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -12,7 +13,7 @@ use lockgate_harness::operator::admin_login;
 use lockgate_harness::program::installed;
 use lockgate_harness::until;
 
-use super::{DOMAIN, connect, id_of, listener, proxy_header};
+use super::{DOMAIN, Front, connect, id_of, listener, proxy_header};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -44,10 +45,10 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn start(first_has_proxy: bool) -> Result<Self> {
+    fn start(front_of_first: Front) -> Result<Self> {
         let ports = free_ports();
-        let cluster = Cluster::of_folder(2, |index| Options {
-            tables: vec![listener("one", ports[index], 9095, first_has_proxy && index == 0)],
+        let cluster = Cluster::of_folder(Brokers(2), |index| Options {
+            tables: vec![listener("one", ports[index], 9095, if index == 0 { front_of_first } else { Front::Direct })],
             limits: vec!["connections_per_address = 20".to_owned()],
             ..Options::default()
         })?;
@@ -61,7 +62,7 @@ impl Fixture {
             admin_login(&cluster.brokers[0])?.password
         ))?;
         std::fs::write(prompt.folder.path().join("list.js"), KAFKAJS)?;
-        Ok(Self { far_name: format!("b{}.{DOMAIN}", id_of(&cluster, 1)?), cluster, ports, prompt })
+        Ok(Self { far_name: format!("b{}.{DOMAIN}", id_of(&cluster, BrokerIndex(1))?), cluster, ports, prompt })
     }
 
     fn has_metric(&self, line: &str) -> Result<()> {
@@ -69,7 +70,7 @@ impl Fixture {
         Ok(())
     }
 
-    fn wait_for_log(&self, broker: usize, parts: &[&str]) -> Result<()> {
+    fn wait_for_log(&self, BrokerIndex(broker): BrokerIndex, parts: &[&str]) -> Result<()> {
         let is_wanted = |line: &str| parts.iter().all(|part| line.contains(part));
         until(TIMEOUT, parts[0], || self.cluster.brokers[broker].log_text().lines().any(is_wanted).then_some(()))
     }
@@ -83,24 +84,24 @@ impl Fixture {
 
 #[test]
 fn client_with_a_fixed_server_name_is_logged_and_counted() -> Result<()> {
-    let fixture = Fixture::start(false)?;
+    let fixture = Fixture::start(Front::Direct)?;
     fixture.prompt.run("node list.js")?;
     fixture.has_metric("lockgate_wrong_server_name_connections_total 0")?;
     fixture.prompt.run(&format!("FIXED={DOMAIN} node list.js"))?;
     fixture.has_metric("lockgate_wrong_server_name_connections_total 2")?;
-    fixture.wait_for_log(0, &["(SNI) names no broker", "billing", "User:admin"])
+    fixture.wait_for_log(BrokerIndex(0), &["(SNI) names no broker", "billing", "User:admin"])
 }
 
 #[test]
 fn header_of_version_1_names_the_client() -> Result<()> {
-    let fixture = Fixture::start(true)?;
+    let fixture = Fixture::start(Front::LoadBalancer)?;
     fixture.prompt.run("HEADER='PROXY TCP4 192.0.2.7 10.0.0.1 4000 9095' node list.js")?;
-    fixture.wait_for_log(1, &["logged in", "host=192.0.2.7"])
+    fixture.wait_for_log(BrokerIndex(1), &["logged in", "host=192.0.2.7"])
 }
 
 #[test]
 fn tcp_probe_is_no_failed_login() -> Result<()> {
-    let fixture = Fixture::start(true)?;
+    let fixture = Fixture::start(Front::LoadBalancer)?;
     let mut probe = TcpStream::connect(("127.0.0.1", fixture.ports[0]))?;
     probe.shutdown(Shutdown::Write)?;
     probe.read_to_end(&mut Vec::new())?;
@@ -109,7 +110,7 @@ fn tcp_probe_is_no_failed_login() -> Result<()> {
 
 #[test]
 fn quota_of_an_address_is_charged_only_by_the_first_broker() -> Result<()> {
-    let fixture = Fixture::start(false)?;
+    let fixture = Fixture::start(Front::Direct)?;
     let [near, far] = fixture.ports;
     let open = |port| connect(&fixture.cluster.brokers[0], port, &[], &fixture.far_name);
     fixture.prompt.run("lockgate quota set --ip 127.0.0.1 connection_creation_rate=1")?;
@@ -122,7 +123,7 @@ fn quota_of_an_address_is_charged_only_by_the_first_broker() -> Result<()> {
 
 #[test]
 fn forwarded_connection_does_not_count_for_the_brokers_address() -> Result<()> {
-    let fixture = Fixture::start(true)?;
+    let fixture = Fixture::start(Front::LoadBalancer)?;
     until(TIMEOUT, "a client is forwarded while the broker's address is at its limit", || {
         let mut held = Vec::new();
         while let Ok(connection) = connect(&fixture.cluster.brokers[1], fixture.ports[1], &[], DOMAIN) {
@@ -135,7 +136,7 @@ fn forwarded_connection_does_not_count_for_the_brokers_address() -> Result<()> {
 
 #[test]
 fn connections_to_a_frozen_broker_end_when_it_has_left() -> Result<()> {
-    let fixture = Fixture::start(true)?;
+    let fixture = Fixture::start(Front::LoadBalancer)?;
     fixture
         .prompt
         .run(&format!("touch output; (STAY=1 {}; echo closed) >output 2>&1 &", fixture.forwarded_client()))?;
@@ -148,9 +149,10 @@ fn connections_to_a_frozen_broker_end_when_it_has_left() -> Result<()> {
 #[test]
 fn status_names_brokers_that_lack_the_listener_or_cannot_be_reached() -> Result<()> {
     let [first, second] = free_ports();
-    let elsewhere = listener("one", second, 9095, false).replace("127.0.0.1", "127.0.0.2");
-    let tables = [vec![listener("one", first, 9095, false)], vec![elsewhere], Vec::new()];
-    let mut cluster = Cluster::of_folder(3, |index| Options { tables: tables[index].clone(), ..Options::default() })?;
+    let elsewhere = listener("one", second, 9095, Front::Direct).replace("127.0.0.1", "127.0.0.2");
+    let tables = [vec![listener("one", first, 9095, Front::Direct)], vec![elsewhere], Vec::new()];
+    let mut cluster =
+        Cluster::of_folder(Brokers(3), |index| Options { tables: tables[index].clone(), ..Options::default() })?;
     cluster.settled()?;
     let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", cluster.bucket().display()))?;
     for (index, cause) in

@@ -8,6 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::MetadataRequest;
+use lockgate_harness::arguments::{ApiVersion, BrokerIndex, Brokers, Offset, Partitions, WaitMs};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
@@ -21,9 +22,15 @@ use lockgate_harness::{step, until};
 
 const DOMAIN: &str = "kafka.example.com";
 
-/// A listener that advertises the port `advertised`, behind a load balancer on loopback if `has_proxy`.
-fn listener(name: &str, port: u16, advertised: u16, has_proxy: bool) -> String {
-    let proxies = if has_proxy { "'127.0.0.0/8'" } else { "" };
+/// How clients reach a listener. A load balancer is on loopback.
+#[derive(Clone, Copy, PartialEq)]
+enum Front {
+    LoadBalancer,
+    Direct,
+}
+
+fn listener(name: &str, port: u16, advertised: u16, front: Front) -> String {
+    let proxies = if front == Front::LoadBalancer { "'127.0.0.0/8'" } else { "" };
     format!(
         "[[listeners]]\nname = '{name}'\nbind = '127.0.0.1:{port}'\nadvertised = '*.{DOMAIN}:{advertised}'\n\
          proxy_protocol_from = [{proxies}]"
@@ -46,7 +53,8 @@ fn forwarded_bytes(broker: &Broker, listener: &str) -> Result<f64> {
 }
 
 /// The id of a broker, by the port of its first listener.
-fn id_of(cluster: &Cluster, index: usize) -> Result<i32> {
+fn id_of(cluster: &Cluster, index: impl Into<BrokerIndex>) -> Result<i32> {
+    let BrokerIndex(index) = index.into();
     let ports = ClusterMetadata::of(&mut cluster.connect(index)?)?.ports;
     ports
         .into_iter()
@@ -59,8 +67,11 @@ fn id_of(cluster: &Cluster, index: usize) -> Result<i32> {
 fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     step("start the cluster");
     let ports = [free_ports::<2>(), free_ports::<2>()];
-    let mut cluster = Cluster::of_folder(2, |index| Options {
-        tables: vec![listener("open", ports[index][0], 443, false), listener("proxied", ports[index][1], 9095, true)],
+    let mut cluster = Cluster::of_folder(Brokers(2), |index| Options {
+        tables: vec![
+            listener("open", ports[index][0], 443, Front::Direct),
+            listener("proxied", ports[index][1], 9095, Front::LoadBalancer),
+        ],
         limits: vec!["connections_per_address = 20".to_owned()],
         ..Options::default()
     })?;
@@ -68,14 +79,14 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     let [open, proxied] = ports[0];
     let near = &cluster.brokers[0];
     let far = &cluster.brokers[1];
-    let own = id_of(&cluster, 0)?;
-    let other = id_of(&cluster, 1)?;
+    let own = id_of(&cluster, BrokerIndex(0))?;
+    let other = id_of(&cluster, BrokerIndex(1))?;
     let name = format!("b{other}.{DOMAIN}");
     let admin = admin_login(near)?;
     let operator = Operator::of(near)?;
     let app = Login { user: "app".to_owned(), password: "correct horse".to_owned() };
-    operator.topic("orders", 8, &[])?;
-    operator.user(&app.user, &app.password)?;
+    operator.create_topic("orders", Partitions(8), &[])?;
+    operator.create_user(&app.user, &app.password)?;
     let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", cluster.bucket().display()))?;
     prompt.run("lockgate acl create -p User:app -o Read,Write -t orders --host 192.0.2.7")?;
     let published: serde_json::Value = serde_json::from_str(&cluster.object("public/cluster.json")?)?;
@@ -85,7 +96,7 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     for served in [DOMAIN, &format!("b{own}.{DOMAIN}"), "127.0.0.1"] {
         let mut connection = connect(near, open, &[], served)?;
         connection.authenticate(&admin)?;
-        let brokers = connection.call(&MetadataRequest::default(), 12)?.brokers;
+        let brokers = connection.call(&MetadataRequest::default(), ApiVersion(12))?.brokers;
         let is_named = |id: i32, host: &str, port| host == format!("b{id}.{DOMAIN}") && port == 443;
         ensure!(
             brokers.len() == 2 && brokers.iter().all(|it| is_named(it.node_id.0, &it.host, it.port)),
@@ -96,7 +107,7 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     ensure!(connect(near, open, &[], &format!("b77.{DOMAIN}")).is_err(), "an unknown id is served");
 
     step("produce and fetch through another broker");
-    let leaders = ClusterMetadata::of(&mut cluster.connect(0)?)?.leaders;
+    let leaders = ClusterMetadata::of(&mut cluster.connect(BrokerIndex(0))?)?.leaders;
     let partition =
         leaders.iter().find(|(at, leader)| at.0 == "orders" && leader.broker == other).context("no partition")?.0.1;
     let batch = || Batch::of([vec![7; 900_000]]).encode().freeze();
@@ -106,7 +117,7 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
         produce(&mut connection, "orders", partition, batch()).map(|_| connection)
     };
     let mut connection = write_from(proxied, &proxy_header(7, &[]))?;
-    ensure!(fetch(&mut connection, "orders", partition, 0, 0)?.records.len() == batch().len());
+    ensure!(fetch(&mut connection, "orders", partition, Offset(0), WaitMs(0))?.records.len() == batch().len());
     until(TIMEOUT, "the bytes are counted", || forwarded_bytes(near, "proxied").ok().filter(|bytes| *bytes > 1.8e6))?;
     ensure!(write_from(proxied, &proxy_header(8, &[])).is_err(), "the ACL's host is ignored");
     until(TIMEOUT, "the refusal is audited", || far.log_text().contains("host=192.0.2.8").then_some(()))?;
@@ -141,14 +152,14 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
 fn connection_forwarded_to_an_address_with_another_id_is_no_failed_login() -> Result<()> {
     // Both brokers register 127.0.0.1 and this port, but only the first one listens there.
     let [port] = free_ports();
-    let cluster = Cluster::of_folder(2, |index| {
-        let table = listener("one", port, 9095, false).replace("127.0.0.1", &format!("127.0.0.{}", index + 1));
+    let cluster = Cluster::of_folder(Brokers(2), |index| {
+        let table = listener("one", port, 9095, Front::Direct).replace("127.0.0.1", &format!("127.0.0.{}", index + 1));
         Options { tables: vec![table], ..Options::default() }
     })?;
     cluster.settled()?;
     let near = &cluster.brokers[0];
 
-    let other_name = format!("b{}.{DOMAIN}", id_of(&cluster, 1)?);
+    let other_name = format!("b{}.{DOMAIN}", id_of(&cluster, BrokerIndex(1))?);
     ensure!(connect(near, port, &[], &other_name).is_err(), "a broker serves the clients of another one");
 
     let metrics = near.metrics()?;
@@ -163,7 +174,7 @@ fn connection_forwarded_to_an_address_with_another_id_is_no_failed_login() -> Re
 #[test]
 fn single_broker_has_its_name_and_health_checks_may_have_a_header() -> Result<()> {
     let [port] = free_ports();
-    let tables = vec![listener("one", port, 9095, false)];
+    let tables = vec![listener("one", port, 9095, Front::Direct)];
     let environment = vec![
         ("LOCKGATE_HTTP__TLS", "true".to_owned()),
         ("LOCKGATE_CERTIFICATE_NAMES", "[\"other.example\"]".to_owned()),
@@ -171,7 +182,7 @@ fn single_broker_has_its_name_and_health_checks_may_have_a_header() -> Result<()
     let broker = Broker::launched(&Options { tables, environment, ..Options::default() })?;
     let mut connection = until(TIMEOUT, "it serves", || connect(&broker, port, &[], "other.example").ok())?;
     connection.authenticate(&admin_login(&broker)?)?;
-    let node = connection.call(&MetadataRequest::default(), 12)?.brokers.remove(0);
+    let node = connection.call(&MetadataRequest::default(), ApiVersion(12))?.brokers.remove(0);
     ensure!(*node.host == format!("b{}.{DOMAIN}", node.node_id.0), "{node:?}");
     connect(&broker, port, &[], &node.host)?;
     for first in [proxy_header(7, &[]), Vec::new()] {

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::step;
 
@@ -61,7 +62,7 @@ fn acl_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
     fixture.plans_nothing()?;
     fixture.run(&["state", "rm", "lockgate_acl.it"])?.succeeded()?;
     let ambiguous = "User:x|*|Read|Allow|Topic|*|Read|Allow|Topic|t|Literal";
-    fixture.run(&["import", "lockgate_acl.it", ambiguous])?.refused(1, "can be read in 2 ways")?;
+    fixture.run(&["import", "lockgate_acl.it", ambiguous])?.refused(ErrorCount(1), "can be read in 2 ways")?;
     fixture
         .run(&["import", "lockgate_acl.it", "User:CN=a|b|10.0.0.1|Describe,Read|Allow|Topic|orders|Prefixed"])?
         .succeeded()?;
@@ -102,7 +103,7 @@ fn acl_of_a_group_can_only_allow() -> Result<()> {
     let allowed = config(r#""Read""#).replace(PRINCIPAL, "Group:people:ops");
     fixture.applies(&allowed, "1 added, 0 changed, 0 destroyed")?;
     fixture.configure(&allowed.replace("Allow", "Deny"))?;
-    fixture.run(&["apply", "-auto-approve"])?.refused(1, "can only allow")?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), "can only allow")?;
     Ok(())
 }
 
@@ -116,7 +117,7 @@ fn deny_without_effect_fails_the_plan_and_an_existing_one_can_be_destroyed() -> 
     {
         fixture.configure(config)?;
         let plan = fixture.run(&["plan"])?;
-        plan.refused(1, "Deny without effect")?;
+        plan.refused(ErrorCount(1), "Deny without effect")?;
         plan.includes(reason)?;
     }
 

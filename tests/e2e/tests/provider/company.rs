@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{ErrorCount, PartitionIndex};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::binary;
 use lockgate_harness::broker::{Broker, Options};
@@ -154,7 +155,7 @@ impl Load {
 }
 
 fn send_order(connection: &mut Connection) -> Result<i64> {
-    produce(connection, "payments.orders", 0, Batch::of(["order"]).encode().freeze())
+    produce(connection, "payments.orders", PartitionIndex(0), Batch::of(["order"]).encode().freeze())
 }
 
 /// Follows the steps of the example's README.
@@ -207,7 +208,7 @@ fn pipeline_plans_read_only_applies_two_environments_and_rotates_a_password_unde
 
     step("plan a pull request whose retention only prod allows");
     repository.edit("teams/payments/main.tf", "259200000", "1209600000")?;
-    repository.plan(&dev, "teams/payments")?.refused(1, "rule of namespace 'payments.'")?;
+    repository.plan(&dev, "teams/payments")?.refused(ErrorCount(1), "rule of namespace 'payments.'")?;
     repository.plan(&prod, "teams/payments")?.succeeded()?.includes("0 to add, 1 to change, 0 to destroy")?;
 
     step("see what was changed by hand");

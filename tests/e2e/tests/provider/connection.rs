@@ -2,6 +2,7 @@
 //! a broker.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
@@ -81,7 +82,7 @@ resource "lockgate_acl" "a" {{
     output.includes(&format!("Warning: Cluster 127.0.0.1:{port} unreachable during plan"))?;
     output.includes(&tried)?;
     let output = terraform.run(&["apply", "-auto-approve"])?;
-    output.refused(3, "The apply waited 1s for the cluster")?;
+    output.refused(ErrorCount(3), "The apply waited 1s for the cluster")?;
     output.includes(&tried)
 }
 
@@ -104,7 +105,7 @@ resource "lockgate_topic" "t" {{
         broker.ca_path().display()
     ))?;
     let output = terraform.run(&["apply", "-auto-approve"])?;
-    output.refused(1, "the cluster refused the login")?;
+    output.refused(ErrorCount(1), "the cluster refused the login")?;
     output.includes("sasl.password begins or ends with whitespace")?;
     ensure!(!output.flat().contains("unreachable"), "{}", output.flat());
     Ok(())
@@ -183,7 +184,7 @@ data "lockgate_cluster" "this" {}
 fn connection_errors_are_reported_once() -> Result<()> {
     let mut broker = Broker::start(&Options::default())?;
     let operator = Operator::of(&broker)?;
-    operator.user("nobody", PASSWORD)?;
+    operator.create_user("nobody", PASSWORD)?;
     let topics = "resource \"lockgate_topic\" \"t\" {\n  count = 5\n  name  = \"t-${count.index}\"\n}\n";
     let terraform = Terraform::new(&with(&block(&broker), topics))?;
     terraform.apply()?;
@@ -205,7 +206,7 @@ fn connection_errors_are_reported_once() -> Result<()> {
     broker.stop()?;
     terraform.write("main.tf", &with(&servers(&ca), topics))?;
     once(&terraform, "refused")?;
-    terraform.run(&["destroy", "-auto-approve"])?.refused(1, "terraform state rm")?;
+    terraform.run(&["destroy", "-auto-approve"])?.refused(ErrorCount(1), "terraform state rm")?;
     broker.start_again()?;
     once(&terraform, "TOPIC_AUTHORIZATION_FAILED")
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::guide::Prompt;
 use lockgate_harness::program::{installed, workspace};
@@ -63,7 +64,7 @@ fn plan_refuses_a_password_in_config_without_a_worker() -> Result<()> {
     ))?;
     let output = terraform.run(&["plan"])?;
     ensure!(!output.text.contains(SECRET), "{}", output.text);
-    output.refused(1, "has a secret in: database.password. Move it to secrets_wo")
+    output.refused(ErrorCount(1), "has a secret in: database.password. Move it to secrets_wo")
 }
 
 #[test]
@@ -161,7 +162,7 @@ fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> R
         .write("main.tf", &config.replace("Source\", topic", "Sink\", topics").replace("\"a file\"", "\"sink\""))?;
     terraform.set("TF_VAR_file", &file.join("below").to_string_lossy());
     let failed = terraform.run(&["apply", "-auto-approve"])?;
-    failed.refused(1, "Task 0 has failed: org.apache.kafka.connect.errors.ConnectException")?;
+    failed.refused(ErrorCount(1), "Task 0 has failed: org.apache.kafka.connect.errors.ConnectException")?;
     ensure!(failed.text.contains("[hidden]") && !failed.text.contains(SECRET), "{}", failed.text);
     ensure!(
         !terraform.state()?.contains(SECRET) && !fs::read_to_string(trace)?.contains(SECRET),
@@ -237,7 +238,7 @@ fn connector_is_rotated_listed_and_keeps_values_that_are_not_shown() -> Result<(
     terraform.write("sink.json", PASTED)?;
 
     step("validate during the apply on request");
-    terraform.run(&["plan"])?.refused(1, "errors.retry.timeout: Invalid value")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "errors.retry.timeout: Invalid value")?;
     terraform.run(&["apply", "-auto-approve", "-var=early=false"])?.succeeded()?;
 
     step("rotate a secret together with its database");
@@ -249,7 +250,7 @@ fn connector_is_rotated_listed_and_keeps_values_that_are_not_shown() -> Result<(
     step("go back after a failed rotation");
     terraform
         .run(&["apply", "-auto-approve", "-var=generation=3", "-var=file=out/below"])?
-        .refused(1, "Task 0 has failed")?;
+        .refused(ErrorCount(1), "Task 0 has failed")?;
     terraform.apply()?;
     prompt.prints("rest /sink/status", r#""tasks":[{"id":0,"state":"RUNNING""#)?;
     terraform.plans_nothing()?;
@@ -275,5 +276,5 @@ fn connector_is_rotated_listed_and_keeps_values_that_are_not_shown() -> Result<(
     prompt.prints(values, &format!("3{SECRET}false"))?;
     terraform.plans_nothing()?;
     ensure!(!terraform.state()?.contains(SECRET));
-    terraform.run(&["plan", "-replace=lockgate_connector.all_0"])?.refused(1, "no value that could be kept")
+    terraform.run(&["plan", "-replace=lockgate_connector.all_0"])?.refused(ErrorCount(1), "no value that could be kept")
 }

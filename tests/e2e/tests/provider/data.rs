@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use lockgate_client::admin::{
     AclOperation, AclResourceType, GroupKind, QuotaAlteration, QuotaEntity, QuotaName, TopicPartition,
 };
+use lockgate_harness::arguments::{APPLY, ErrorCount, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, binary};
 use lockgate_harness::operator::{Operator, admin_login};
@@ -96,18 +97,18 @@ output "group" {
 "#;
 
 fn prepare(broker: &Broker, operator: &Operator) -> Result<()> {
-    operator.topic("orders", 2, &[("retention.ms", "86400000")])?;
-    operator.topic("other", 1, &[])?;
-    operator.user("alice", PASSWORD)?;
+    operator.create_topic("orders", Partitions(2), &[("retention.ms", "86400000")])?;
+    operator.create_topic("other", Partitions(1), &[])?;
+    operator.create_user("alice", PASSWORD)?;
     operator.allow("alice", AclResourceType::Topic, "or", &[AclOperation::Read, AclOperation::Write])?;
     let user = Some(QuotaName::Named("alice".to_owned()));
     for client_id in [None, Some(QuotaName::Default)] {
         let entity = QuotaEntity { user: user.clone(), client_id, ip: None };
         let alteration = QuotaAlteration { entity, changes: map(&[("request_percentage", Some(2.5))]) };
-        only(operator.wait(operator.admin().alter_quotas(&[alteration], false))?)?;
+        only(operator.wait(operator.admin().alter_quotas(&[alteration], APPLY))?)?;
     }
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)?;
-    produce(&mut connection, "orders", 0, Batch::of(["one", "two", "three"]).encode().freeze())?;
+    produce(&mut connection, "orders", PartitionIndex(0), Batch::of(["one", "two", "three"]).encode().freeze())?;
     let start = [(TopicPartition { topic: "orders".to_owned(), partition: 0 }, 1)].into();
     operator.wait(operator.admin().set_group_offsets("queue", GroupKind::Share, &start))?;
     Ok(())
@@ -187,7 +188,7 @@ fn data_source_error_says_what_to_do() -> Result<()> {
     let missing = "data \"lockgate_topic\" \"t\" {\n  name = \"no-such\"\n}\n\ndata \"lockgate_consumer_group\" \"g\" {\n  group_id = \"no-such\"\n}\n";
     fixture.configure(missing)?;
     let output = fixture.run(&["plan"])?;
-    output.refused(2, "Could not find the topic \"no-such\"")?;
+    output.refused(ErrorCount(2), "Could not find the topic \"no-such\"")?;
     output.includes("Could not find the consumer group \"no-such\"")?;
 
     let late = format!(
@@ -206,7 +207,7 @@ provider "lockgate" {{
     fixture.write("main.tf", &source(""))?;
     fixture
         .run(&["plan"])?
-        .refused(1, "Give the data source a depends_on that names the resource that creates the cluster")?;
+        .refused(ErrorCount(1), "Give the data source a depends_on that names the resource that creates the cluster")?;
     fixture.write("main.tf", &source("depends_on = [terraform_data.cluster]"))?;
     fixture.apply()?.includes("Resources: 1 added")?;
     fixture.plans_nothing()

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
+use lockgate_harness::arguments::{APPLY, ErrorCount};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::Guide;
 use lockgate_harness::operator::Operator;
@@ -34,7 +35,7 @@ fn config_that_was_set_by_hand_is_shown_and_removed() -> Result<()> {
     prompt.run("lockgate config set --topic orders retention.ms=-1")?;
     let page = Guide::read("docs/topic-configs.md")?.section("## Configs that were set outside Terraform")?;
     fixture.applies(&page.block("hcl")?, UNCHANGED)?;
-    fixture.applying(&orders(""))?.refused(1, STOP)
+    fixture.applying(&orders(""))?.refused(ErrorCount(1), STOP)
 }
 
 #[test]
@@ -46,13 +47,13 @@ fn plan_stops_before_it_removes_a_config_that_protects_records() -> Result<()> {
     prompt.run("lockgate config set --topic orders retention.ms=-1 min.insync.replicas=2")?;
 
     let refusal = fixture.applying(&unprotected(""))?;
-    refusal.refused(1, STOP)?;
+    refusal.refused(ErrorCount(1), STOP)?;
     let lines = "\"min.insync.replicas\" = \"2\"\n\"retention.ms\" = \"-1\"";
     refusal.includes(&format!("Add this to config: {}", lines.replace('\n', " ")))?;
 
     step("stop also when the state has the keys already");
     fixture.run(&["apply", "-refresh-only", "-auto-approve"])?.succeeded()?;
-    fixture.run(&["plan", "-refresh=false"])?.refused(1, STOP)?;
+    fixture.run(&["plan", "-refresh=false"])?.refused(ErrorCount(1), STOP)?;
     fixture.applies(&unprotected(lines), UNCHANGED)?;
 
     step("give the values up");
@@ -61,7 +62,7 @@ fn plan_stops_before_it_removes_a_config_that_protects_records() -> Result<()> {
 
     step("destroy in spite of such a key");
     prompt.run("lockgate config set --topic orders cleanup.policy=compact --yes")?;
-    fixture.run(&["plan"])?.refused(1, "\"cleanup.policy\" = \"compact\"")?;
+    fixture.run(&["plan"])?.refused(ErrorCount(1), "\"cleanup.policy\" = \"compact\"")?;
     fixture.destroys(1)
 }
 
@@ -79,7 +80,7 @@ fn plan_that_stops_at_200_topics_takes_few_requests() -> Result<()> {
             changes: vec![("retention.ms".to_owned(), ConfigChange::Set("-1".to_owned()))],
         })
         .collect();
-    operator.wait(operator.admin().alter_configs(&alterations, /* validate_only */ false))?;
+    operator.wait(operator.admin().alter_configs(&alterations, APPLY))?;
 
     let count_requests = || -> Result<f64> {
         let metrics = broker.metrics()?;
@@ -87,7 +88,7 @@ fn plan_that_stops_at_200_topics_takes_few_requests() -> Result<()> {
         Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
     };
     let before = count_requests()?;
-    terraform.run(&["plan"])?.refused(200, "\"retention.ms\" = \"-1\"")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(200), "\"retention.ms\" = \"-1\"")?;
     let requests = count_requests()? - before;
     ensure!((1.0..20.0).contains(&requests), "{requests} requests");
     Ok(())

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclFilter, AclOperation, AclResourceType, QuotaAlteration, QuotaEntity};
 use lockgate_client::registry::SchemaDefinition;
+use lockgate_harness::arguments::{ANY_OTHER_PARTS, APPLY, ErrorCount, Offset, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::operator::{Operator, login_of};
@@ -107,20 +108,20 @@ impl Fixture {
     /// Creates what the examples of data sources read: a topic, its schema, a user with an ACL, and a group that has read a part of
     /// the topic.
     fn populate(&self) -> Result<()> {
-        self.operator.topic("orders", 1, &[])?;
+        self.operator.create_topic("orders", Partitions(1), &[])?;
         let schema = SchemaDefinition {
             schema_type: Default::default(),
             schema: r#""long""#.to_owned(),
             references: Vec::new(),
         };
         self.operator.wait(self.operator.admin().schema_registry().register("orders-value", &schema))?;
-        self.operator.user("billing", SECRET)?;
+        self.operator.create_user("billing", SECRET)?;
         self.operator.allow("billing", AclResourceType::Topic, "orders", &[AclOperation::Read])?;
         let address = self.broker.address();
         let tls = tls_config(&self.broker.ca_path())?;
         let mut connection = Connection::login(address, tls, &login_of(&self.broker, "admin")?)?;
-        produce(&mut connection, "orders", 0, Batch::of(["first", "second"]).encode().freeze())?;
-        commit(&mut connection, "billing", "orders", 1)
+        produce(&mut connection, "orders", PartitionIndex(0), Batch::of(["first", "second"]).encode().freeze())?;
+        commit(&mut connection, "billing", "orders", Offset(1))
     }
 
     /// Deletes all topics, subjects, ACLs, users and quotas that examples have made.
@@ -156,12 +157,12 @@ impl Fixture {
         for result in operator.wait(admin.alter_users(Vec::new(), &deletions))?.into_values() {
             result?;
         }
-        let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), false))?;
+        let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS))?;
         let removals = quotas.into_iter().map(|quota| QuotaAlteration {
             entity: quota.entity,
             changes: quota.values.into_keys().map(|key| (key, None)).collect(),
         });
-        for (_, result) in operator.wait(admin.alter_quotas(&removals.collect::<Vec<_>>(), false))? {
+        for (_, result) in operator.wait(admin.alter_quotas(&removals.collect::<Vec<_>>(), APPLY))? {
             result?;
         }
         Ok(())
@@ -247,14 +248,14 @@ fn further(fixture: &Fixture, example: &Path) -> Result<()> {
     };
     match example.file_name().and_then(|name| name.to_str()).unwrap_or_default() {
         "adopt.tf" => {
-            let id = fixture.operator.topic("payments", 2, &[("retention.ms", "60000")])?;
+            let id = fixture.operator.create_topic("payments", Partitions(2), &[("retention.ms", "60000")])?;
             let terraform = fixture.apply(example)?;
             let state = terraform.state()?;
             ensure!(state.contains(&lockgate_client::admin::TopicId(id.into_bytes()).to_string()), "{state}");
         }
         "remove.tf" => {
             let terraform = fixture.apply(&first)?;
-            terraform.run(&["destroy", "-auto-approve"])?.refused(1, "has deletion_protection on")?;
+            terraform.run(&["destroy", "-auto-approve"])?.refused(ErrorCount(1), "has deletion_protection on")?;
             terraform.write("main.tf", &fixture.here(example)?)?;
             terraform.apply()?.includes("0 added, 1 changed, 0 destroyed")?;
             terraform.write("main.tf", "")?;

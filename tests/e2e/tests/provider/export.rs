@@ -9,6 +9,7 @@ use lockgate_client::admin::{
     Acl, AclOperation, AclPatternType, AclPermission, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName,
     ScramMechanism, ScramUpsert,
 };
+use lockgate_harness::arguments::{ANY_OTHER_PARTS, APPLY, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::kafka::Kafka;
 use lockgate_harness::operator::Operator;
@@ -26,9 +27,9 @@ const CREATED_COUNT: [u64; 4] = [5, 9, 4, 7];
 
 fn populate(operator: &Operator) -> Result<()> {
     let configs = [("cleanup.policy", "compact,delete"), ("retention.ms", "-1"), ("min.insync.replicas", "1")];
-    operator.topic("orders.eu-1", 3, &configs)?;
+    operator.create_topic("orders.eu-1", Partitions(3), &configs)?;
     for topic in ["orders-us", "orders_us", "1st", "..."] {
-        operator.topic(topic, 1, &[])?;
+        operator.create_topic(topic, Partitions(1), &[])?;
     }
     for acl in acls() {
         for result in operator.wait(operator.admin().create_acls(std::slice::from_ref(&acl)))? {
@@ -50,13 +51,13 @@ fn populate(operator: &Operator) -> Result<()> {
     }
     for alteration in quotas() {
         let entity = alteration.entity.to_string();
-        for (_, result) in operator.wait(operator.admin().alter_quotas(&[alteration], false))? {
+        for (_, result) in operator.wait(operator.admin().alter_quotas(&[alteration], APPLY))? {
             result.with_context(|| entity.clone())?;
         }
     }
     // Apache Kafka answers before its broker has applied a change, and applies changes in order.
     lockgate_harness::until(lockgate_harness::mirrors::TIMEOUT, "the last quota is listed", || {
-        let listed = operator.wait(operator.admin().list_quotas(&QuotaEntity::default(), false)).ok()?;
+        let listed = operator.wait(operator.admin().list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS)).ok()?;
         (listed.len() >= quotas().len()).then_some(())
     })
 }
@@ -140,7 +141,7 @@ fn contents(operator: &Operator) -> Result<String> {
     let topics = operator.wait(admin.list_topics())?;
     let acls = operator.wait(admin.list_acls(&Default::default()))?;
     let users = operator.wait(admin.describe_users(None))?;
-    let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), false))?;
+    let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS))?;
     Ok(format!("{topics:?}\n{acls:?}\n{users:?}\n{quotas:?}"))
 }
 
@@ -205,10 +206,10 @@ fn takes_over(operator: &Operator, connection: &[&str]) -> Result<()> {
 
 /// For a user who may only describe some topics, the export has those, and notes about the rest.
 fn exports_only_visible_objects(operator: &Operator, connection: &[&str]) -> Result<()> {
-    operator.user("guest", PASSWORD)?;
-    operator.topic("seen", 2, &[("retention.ms", "5000")])?;
-    operator.topic("half-seen", 2, &[("retention.ms", "5000")])?;
-    operator.topic("hidden", 2, &[])?;
+    operator.create_user("guest", PASSWORD)?;
+    operator.create_topic("seen", Partitions(2), &[("retention.ms", "5000")])?;
+    operator.create_topic("half-seen", Partitions(2), &[("retention.ms", "5000")])?;
+    operator.create_topic("hidden", Partitions(2), &[])?;
     operator.allow(
         "guest",
         AclResourceType::Topic,

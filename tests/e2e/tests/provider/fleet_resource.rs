@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::bucket::BUCKET;
 use lockgate_harness::lab::{Lab, Machine};
 use lockgate_harness::program::workspace;
@@ -83,7 +84,7 @@ fn use_ssh_config(terraform: &mut Terraform, key: &Path) -> Result<()> {
 fn only_fleet_works_without_cluster_in_provider_block() -> Result<()> {
     let topic = "resource \"lockgate_topic\" \"t\" {\n  count = 2\n  name = \"t-${count.index}\"\n}\n";
     let terraform = Terraform::new(&format!("provider \"lockgate\" {{}}\n\n{topic}"))?;
-    terraform.run(&["plan"])?.refused(1, "No cluster is configured. Set cluster in the provider block")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "No cluster is configured. Set cluster in the provider block")?;
     // The address is known only after apply, so the plan connects to nothing.
     terraform.write("main.tf", &local_fleet("cluster = \"s3://acme-events/prod\"", "terraform_data.address.output"))?;
     terraform.plans("2 to add, 0 to change, 0 to destroy").map(drop)
@@ -119,7 +120,7 @@ fn mistakes_are_reported_before_any_connection() -> Result<()> {
         ("version = \"99.0.0\"", "Set package to a .deb or .rpm of version 99.0.0"),
     ] {
         terraform.write("main.tf", &local_fleet(settings, "terraform_data.address.output"))?;
-        terraform.run(&["plan"])?.refused(1, sentence).context(settings)?;
+        terraform.run(&["plan"])?.refused(ErrorCount(1), sentence).context(settings)?;
     }
     Ok(())
 }
@@ -136,14 +137,14 @@ fn apply_reports_host_that_cannot_be_used_and_leaves_no_state() -> Result<()> {
     let address = format!("{:?}, advertised = \"kafka.example\"", sshd.address());
     let terraform = Terraform::new(&local_fleet(&settings(&sshd.known_hosts_file()), &address))?;
     let output = terraform.run(&["apply", "-auto-approve"])?;
-    output.refused(1, "kafka-1: ")?;
+    output.refused(ErrorCount(1), "kafka-1: ")?;
     output.includes("this server runs no commands")?;
     output.includes("Nothing was changed.")?;
     ensure!(!terraform.state()?.contains("lockgate_fleet"), "the state has a fleet that does not exist");
 
     terraform.write("main.tf", &local_fleet(&settings(&sshd.file("no_hosts")), &address))?;
     let output = terraform.run(&["apply", "-auto-approve"])?;
-    output.refused(1, "SHA256:")
+    output.refused(ErrorCount(1), "SHA256:")
 }
 
 #[test]
@@ -207,7 +208,7 @@ fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     for machine in [b1, b2, b3] {
         machine.run("systemctl disable --now lockgate && rm -r /usr/bin/lockgate /etc/lockgate /var/lib/lockgate")?;
     }
-    terraform.run(&["plan"])?.refused(1, "The cluster is unreachable")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "The cluster is unreachable")?;
     let restored = terraform.run(&["apply", "-auto-approve", "-target=lockgate_fleet.events"])?;
     restored.succeeded().with_context(|| lab.journals())?;
     terraform.plans_nothing().context("the topic has not come back")?;
@@ -215,7 +216,7 @@ fn fleet_resource_creates_and_operates_cluster() -> Result<()> {
     step("remove a host");
     machines.remove("b3");
     let unprotected = "config = { \"limits.connections\" = 5000 }\n  deletion_protection = false";
-    terraform.run(&["destroy", "-auto-approve"])?.refused(1, "The fleet is protected from deletion")?;
+    terraform.run(&["destroy", "-auto-approve"])?.refused(ErrorCount(1), "The fleet is protected from deletion")?;
     terraform.write("main.tf", &fleet(&machines, unprotected))?;
     terraform.apply().with_context(|| lab.journals())?;
     ensure!(is_running(b1)? && !is_running(b3)?, "b3 is still a broker");

@@ -1,6 +1,7 @@
 //! The provider's functions.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::ErrorCount;
 use serde_json::json;
 
 use super::fixture::ProviderFixture;
@@ -65,7 +66,7 @@ fn functions_return_acl_ids_and_acl_sets() -> Result<()> {
     ] {
         fixture.configure(&format!("output \"it\" {{\n  value = provider::lockgate::{call}\n}}\n"))?;
         let output = fixture.run(&["plan"])?;
-        output.refused(1, &format!("Invalid value for \"{parameter}\" parameter:"))?;
+        output.refused(ErrorCount(1), &format!("Invalid value for \"{parameter}\" parameter:"))?;
         output.includes(sentence)?;
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use lockgate_client::admin::{AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_harness::arguments::{APPLY, Partitions};
 
 use super::PASSWORD;
 use super::fixture::{ProviderFixture, map, only};
@@ -37,13 +38,13 @@ import {
 fn generated_configuration_imports_existing_objects_without_changes() -> Result<()> {
     let fixture = ProviderFixture::new()?;
     let operator = &fixture.operator;
-    operator.topic("legacy", 2, &[("cleanup.policy", "compact")])?;
-    operator.user("bob", PASSWORD)?;
+    operator.create_topic("legacy", Partitions(2), &[("cleanup.policy", "compact")])?;
+    operator.create_user("bob", PASSWORD)?;
     operator.allow("bob", AclResourceType::Topic, "leg", &[AclOperation::Read, AclOperation::Describe])?;
     let user = Some(QuotaName::Named("bob".to_owned()));
     let entity = QuotaEntity { user, client_id: Some(QuotaName::Default), ip: None };
     let changes = map(&[("request_percentage", Some(12.1)), ("consumer_byte_rate", Some(1e6))]);
-    only(operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], false))?)?;
+    only(operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], APPLY))?)?;
 
     fixture.write("import.tf", IMPORTS)?;
     let output = fixture.run(&["plan", "-generate-config-out=generated.tf"])?.succeeded()?;

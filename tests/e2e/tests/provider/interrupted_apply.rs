@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
@@ -107,7 +108,7 @@ fn crashed_provider_keeps_reported_resources_and_others_can_be_imported() -> Res
 
     // Topics that were being created are in the cluster and not in the state. There is at least one.
     let orphan = (0..TOPICS).map(|n| format!("t-{n}")).find(|name| !present.contains(name)).context("all are there")?;
-    fixture.operator.topic(&orphan, 1, &[])?;
+    fixture.operator.create_topic(&orphan, Partitions(1), &[])?;
     let orphans = fixture.present()?.difference(&stored).count();
     let output = terraform.run(&["apply", "-auto-approve"])?;
     output.refused(orphans, &format!("Topic \"{orphan}\" already exists. To manage it here, import it"))?;

@@ -1,6 +1,7 @@
 //! A typical use of the provider, from the first apply to the last destroy.
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{ErrorCount, Partitions, PasswordVersion};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::{Kafka, SUPER_USER};
 use lockgate_harness::operator::Operator;
@@ -13,7 +14,12 @@ use super::sharing::configured_objects_survive_changes;
 use super::{PASSWORD, with};
 
 /// A topic, a user with its password in a variable, and the user's ACLs.
-fn resources(partitions: u32, retention: &str, version: u32, operations: &str) -> String {
+fn resources(
+    Partitions(partitions): Partitions<u32>,
+    retention: &str,
+    PasswordVersion(version): PasswordVersion,
+    operations: &str,
+) -> String {
     format!(
         r#"
 variable "password" {{
@@ -53,8 +59,12 @@ output "cluster_id" {{
 /// Creates and destroys everything, on the cluster that the provider block names.
 fn lifecycle(block: &str) -> Result<()> {
     step("create");
-    let first =
-        resources(2, r#""retention.ms" = "86400000", "max.message.bytes" = "500000""#, 1, r#""Read", "Describe""#);
+    let first = resources(
+        Partitions(2),
+        r#""retention.ms" = "86400000", "max.message.bytes" = "500000""#,
+        PasswordVersion(1),
+        r#""Read", "Describe""#,
+    );
     let mut terraform = Terraform::new(&with(block, &first))?;
     terraform.set("TF_VAR_password", PASSWORD);
     terraform.apply()?.includes("Apply complete! Resources: 3 added")?;
@@ -62,7 +72,8 @@ fn lifecycle(block: &str) -> Result<()> {
     ensure!(!terraform.state()?.contains(PASSWORD), "the password is in the state");
 
     step("update");
-    let second = resources(3, r#""retention.ms" = "3600000""#, 2, r#""Describe", "Write""#);
+    let second =
+        resources(Partitions(3), r#""retention.ms" = "3600000""#, PasswordVersion(2), r#""Describe", "Write""#);
     terraform.write("main.tf", &with(block, &second))?;
     terraform.apply()?.includes("Resources: 0 added, 3 changed, 0 destroyed")?;
     terraform.plans_nothing()?;
@@ -78,11 +89,11 @@ fn lifecycle(block: &str) -> Result<()> {
 
     step("refuse to delete the protected topic");
     let protected = "has deletion_protection on";
-    terraform.run(&["destroy", "-auto-approve"])?.refused(1, protected)?;
-    terraform.run(&["apply", "-auto-approve", "-replace=lockgate_topic.orders"])?.refused(1, protected)?;
+    terraform.run(&["destroy", "-auto-approve"])?.refused(ErrorCount(1), protected)?;
+    terraform.run(&["apply", "-auto-approve", "-replace=lockgate_topic.orders"])?.refused(ErrorCount(1), protected)?;
     let renamed = second.replace("name       = \"orders\"", "name       = \"orders-2\"");
     terraform.write("main.tf", &with(block, &renamed))?;
-    terraform.run(&["plan"])?.refused(1, protected)?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), protected)?;
 
     step("destroy");
     let open = second.replace("name       = \"orders\"", "name = \"orders\"\n  deletion_protection = false");
@@ -123,7 +134,7 @@ fn lifecycle_works_on_apache_kafka() -> Result<()> {
 
     step("apply equivalent values");
     let operator = Operator::plain(kafka.plaintext_address())?;
-    operator.user(SUPER_USER, PASSWORD)?;
+    operator.create_user(SUPER_USER, PASSWORD)?;
     let server = format!("SASL_PLAINTEXT://{}", kafka.sasl_address());
     let block = format!(
         "provider \"lockgate\" {{\n  bootstrap_servers = [{server:?}]\n  sasl = {{\n    username = {SUPER_USER:?}\n    password = \
@@ -138,7 +149,7 @@ fn lifecycle_works_on_apache_kafka() -> Result<()> {
     let replicas = Terraform::new(&with(&block, topic))?;
     replicas.apply()?;
     replicas.write("main.tf", &with(&block, &topic.replace("= 1", "= 2")))?;
-    replicas.run(&["plan"])?.refused(1, "The replication factor cannot be changed in place")?;
+    replicas.run(&["plan"])?.refused(ErrorCount(1), "The replication factor cannot be changed in place")?;
     replicas.write("main.tf", &block)?;
     replicas.apply()?;
 

@@ -6,6 +6,7 @@ use lockgate_client::admin::{
     AclOperation, AclPatternType, AclPermission, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName,
     ScramMechanism, ScramUpsert,
 };
+use lockgate_harness::arguments::{ANY_OTHER_PARTS, APPLY, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::guide::Guide;
 use lockgate_harness::operator::{Operator, login_of};
@@ -108,7 +109,7 @@ fn old_state() -> Value {
 
 /// The cluster that the old state describes.
 fn populate(operator: &Operator) -> Result<()> {
-    operator.topic("orders", 6, &[("cleanup.policy", "compact"), ("retention.ms", "604800000")])?;
+    operator.create_topic("orders", Partitions(6), &[("cleanup.policy", "compact"), ("retention.ms", "604800000")])?;
     let mechanism = ScramMechanism::Sha256;
     let password = "the old password".into();
     let upsert = ScramUpsert { user: "billing".to_owned(), mechanism, iterations: 4096, password };
@@ -138,7 +139,7 @@ fn populate(operator: &Operator) -> Result<()> {
         entity: QuotaEntity { user, ..QuotaEntity::default() },
         changes: rates.into_iter().map(|(name, rate)| (name.to_owned(), Some(rate))).collect(),
     };
-    for (_, result) in operator.wait(operator.admin().alter_quotas(&[quota], false))? {
+    for (_, result) in operator.wait(operator.admin().alter_quotas(&[quota], APPLY))? {
         result?;
     }
     Ok(())
@@ -150,7 +151,7 @@ fn contents(operator: &Operator) -> Result<String> {
     let topics = operator.wait(admin.list_topics())?;
     let acls = operator.wait(admin.list_acls(&Default::default()))?;
     let users = operator.wait(admin.describe_users(None))?;
-    let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), false))?;
+    let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS))?;
     Ok(format!("{topics:?}\n{acls:?}\n{users:?}\n{quotas:?}"))
 }
 

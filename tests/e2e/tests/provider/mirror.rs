@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType, MirrorRequest, MirrorState};
+use lockgate_harness::arguments::{ErrorCount, Offset, PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::Guide;
 use lockgate_harness::kcat::Kcat;
@@ -19,10 +20,10 @@ fn mirror_resource_keeps_its_secret_and_never_resumes_after_a_failover() -> Resu
     step("start both brokers");
     let source = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     let operator = Operator::of(&source)?;
-    operator.user("mirror", PASSWORD)?;
+    operator.create_user("mirror", PASSWORD)?;
     operator.allow("mirror", AclResourceType::Topic, "orders", &[AclOperation::Read, AclOperation::DescribeConfigs])?;
-    operator.topic("orders", 1, &[])?;
-    Kcat::plain(source.plaintext_address()).produce("orders", 0, "none", "a:1\n")?;
+    operator.create_topic("orders", Partitions(1), &[])?;
+    Kcat::plain(source.plaintext_address()).produce("orders", PartitionIndex(0), "none", "a:1\n")?;
     let mut fixture = ProviderFixture::new()?;
     fixture.write("source-ca.pem", &std::fs::read_to_string(source.ca_path())?)?;
     let here = |text: String| text.replace("kafka.example:9093", &source.bootstrap()).replace("/etc/kafka/", "");
@@ -32,9 +33,9 @@ fn mirror_resource_keeps_its_secret_and_never_resumes_after_a_failover() -> Resu
     step("apply the page's configuration");
     let on_page = here(Guide::read("docs/mirrors.md")?.block("hcl")?);
     fixture.applies(&on_page, "1 added, 0 changed, 0 destroyed")?;
-    fixture.operator.mirror("old-cluster").reaches("orders", 0, 1)?;
+    fixture.operator.mirror("old-cluster").reaches("orders", PartitionIndex(0), Offset(1))?;
     ensure!(!fixture.state()?.contains(PASSWORD), "the password is in the state");
-    fixture.run(&["destroy", "-auto-approve"])?.refused(1, "has deletion_protection on")?;
+    fixture.run(&["destroy", "-auto-approve"])?.refused(ErrorCount(1), "has deletion_protection on")?;
 
     step("import with the examples");
     let config = example("resource.tf")?;
@@ -49,11 +50,11 @@ fn mirror_resource_keeps_its_secret_and_never_resumes_after_a_failover() -> Resu
 
     step("change the password and resume");
     // The source's check shows which password was sent.
-    operator.user("mirror", "the second password")?;
+    operator.create_user("mirror", "the second password")?;
     let config = config.replace("var.password", "var.password, password_wo_version = 2");
     fixture.configure(&config)?;
     fixture.set("TF_VAR_password", "a wrong password");
-    fixture.run(&["apply", "-auto-approve"])?.refused(1, "Could not update mirror")?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), "Could not update mirror")?;
     fixture.set("TF_VAR_password", "the second password");
     let config = config.replace("  groups =", "  paused = false\n  groups =");
     let mirror = fixture.operator.mirror("old-cluster");

@@ -1,6 +1,7 @@
 //! Error messages for mistakes in a configuration.
 
 use anyhow::Result;
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::terraform::Terraform;
 
@@ -50,7 +51,7 @@ resource "lockgate_acl" "a" {
         (with(&good, acls), "operation is \"Reed\", and must be one of: All, Read, Write"),
     ] {
         terraform.write("main.tf", &config)?;
-        terraform.run(&["plan"])?.refused(1, sentence)?;
+        terraform.run(&["plan"])?.refused(ErrorCount(1), sentence)?;
     }
     terraform.write("main.tf", &good)?;
     terraform.plans_nothing()

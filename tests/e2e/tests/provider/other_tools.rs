@@ -1,6 +1,7 @@
 //! Values that were written for other providers, or for Strimzi.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::Guide;
 use lockgate_harness::operator::login_of;
@@ -67,7 +68,7 @@ fn bootstrap_servers_may_have_protocols_and_commas() -> Result<()> {
         login_of(&broker, "terraform")?.password
     );
     let terraform = Terraform::new(&config.replace(" tls ", " # tls "))?;
-    terraform.run(&["apply", "-auto-approve"])?.refused(1, "begin with SASL_SSL://, but tls is not set")?;
+    terraform.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), "begin with SASL_SSL://, but tls is not set")?;
 
     terraform.write("main.tf", &config)?;
     terraform.apply()?.includes("1 added")

@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::protocol::Encodable;
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::Prompt;
 use lockgate_harness::step;
@@ -47,8 +48,8 @@ fn refusal_waits_for_the_apply_if_the_run_changes_its_cause() -> Result<()> {
 
     step("exceed the limit");
     let exceeding = TEAM.replace("= 2\n", "= 4\n");
-    fixture.applying(&exceeding.replace("User:other", "User:new"))?.refused(1, "Could not plan topic")?;
-    fixture.applying(&exceeding.replace("= 2", "= 3"))?.refused(1, "Could not update topic")?;
+    fixture.applying(&exceeding.replace("User:other", "User:new"))?.refused(ErrorCount(1), "Could not plan topic")?;
+    fixture.applying(&exceeding.replace("= 2", "= 3"))?.refused(ErrorCount(1), "Could not update topic")?;
 
     step("raise limit and rule with the topic");
     let raised = TEAM.replace("= 2", "= 4").replace("5000", "6000");
@@ -153,5 +154,5 @@ fn error_for_an_old_kafka_states_the_oldest_version() -> Result<()> {
         }
     });
     let terraform = Terraform::new(&with(&provider, "resource \"lockgate_topic\" \"t\" { name = \"t\" }"))?;
-    terraform.run(&["apply", "-auto-approve"])?.refused(1, "Apache Kafka 2.8 or later")
+    terraform.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), "Apache Kafka 2.8 or later")
 }

@@ -1,6 +1,7 @@
 //! Protection of topics: against every way of destroying them, and against another cluster or topic with the same name.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{ErrorCount, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::step;
@@ -23,18 +24,18 @@ fn exists(operator: &Operator) -> Result<bool> {
 fn protected_topic_survives_destroy_and_replace() -> Result<()> {
     let fixture = ProviderFixture::new()?;
     fixture.applies(TOPIC, "1 added, 0 changed, 0 destroyed")?;
-    fixture.run(&["destroy", "-auto-approve"])?.refused(1, PROTECTED)?;
-    fixture.run(&["plan", "-destroy"])?.refused(1, PROTECTED)?;
-    fixture.run(&["apply", "-auto-approve", "-replace=lockgate_topic.t"])?.refused(1, PROTECTED)?;
+    fixture.run(&["destroy", "-auto-approve"])?.refused(ErrorCount(1), PROTECTED)?;
+    fixture.run(&["plan", "-destroy"])?.refused(ErrorCount(1), PROTECTED)?;
+    fixture.run(&["apply", "-auto-approve", "-replace=lockgate_topic.t"])?.refused(ErrorCount(1), PROTECTED)?;
     fixture.run(&["taint", "lockgate_topic.t"])?.succeeded()?;
-    fixture.run(&["apply", "-auto-approve"])?.refused(1, PROTECTED)?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), PROTECTED)?;
     fixture.run(&["untaint", "lockgate_topic.t"])?.succeeded()?;
     for gone in ["", "removed {\n  from = lockgate_topic.t\n  lifecycle {\n    destroy = true\n  }\n}\n"] {
         fixture.configure(gone)?;
-        fixture.run(&["apply", "-auto-approve"])?.refused(1, PROTECTED)?;
+        fixture.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), PROTECTED)?;
     }
     fixture.configure(&TOPIC.replace("orders", "orders-2"))?;
-    fixture.run(&["plan"])?.refused(1, PROTECTED)?;
+    fixture.run(&["plan"])?.refused(ErrorCount(1), PROTECTED)?;
     ensure!(exists(&fixture.operator)?, "the topic is deleted");
 
     // An intended removal takes two steps: the protection is switched off first.
@@ -51,7 +52,7 @@ fn protection_is_checked_without_broker() -> Result<()> {
     let terraform = Terraform::new(&with(&super::block(&broker), TOPIC))?;
     terraform.apply()?;
     broker.kill()?;
-    terraform.run(&["plan", "-destroy", "-refresh=false"])?.refused(1, PROTECTED)?;
+    terraform.run(&["plan", "-destroy", "-refresh=false"])?.refused(ErrorCount(1), PROTECTED)?;
     broker.start_again()?;
     terraform.plans_nothing()
 }
@@ -80,7 +81,7 @@ fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
     step("recreate the topic outside Terraform");
     let operator = Operator::of(&broker)?;
     only(operator.wait(operator.admin().delete_topics(&["orders"]))?)?;
-    operator.topic("orders", 1, &[])?;
+    operator.create_topic("orders", Partitions(1), &[])?;
     let output = terraform.run(&["plan"])?.succeeded()?;
     output.includes("Topic \"orders\" was replaced outside Terraform")?;
     output.includes("restored")?;
@@ -92,11 +93,11 @@ fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
     broker.use_data(&other)?;
     broker.start_again()?;
     terraform.write("main.tf", &with(&servers(&broker)?, &all))?;
-    terraform.run(&["plan"])?.refused(1, "another cluster")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "another cluster")?;
     // Each change has to fail, and one of them has this error.
     terraform.write("main.tf", &with(&servers(&broker)?, TOPIC))?;
     let output = terraform.run(&["apply", "-auto-approve", "-refresh=false"])?;
-    output.refused(3, "see the other error for details")?;
+    output.refused(ErrorCount(3), "see the other error for details")?;
     ensure!(output.flat().matches("This resource is in the cluster").count() == 1, "{}", output.text);
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_harness::arguments::{APPLY, NO_OTHER_PARTS};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::step;
 
@@ -25,11 +26,11 @@ fn address() -> QuotaEntity {
 
 fn alter(operator: &Operator, entity: QuotaEntity, changes: &[(&str, Option<f64>)]) -> Result<()> {
     let alteration = QuotaAlteration { entity, changes: map(changes) };
-    only(operator.wait(operator.admin().alter_quotas(&[alteration], false))?)
+    only(operator.wait(operator.admin().alter_quotas(&[alteration], APPLY))?)
 }
 
 fn rates(operator: &Operator, entity: &QuotaEntity) -> Result<Vec<(String, f64)>> {
-    let found = operator.wait(operator.admin().list_quotas(entity, true))?;
+    let found = operator.wait(operator.admin().list_quotas(entity, NO_OTHER_PARTS))?;
     Ok(found.into_iter().flat_map(|quota| quota.values).collect())
 }
 

@@ -1,6 +1,7 @@
 //! Changes that delete records: the plan and the command line say so, and a protected topic refuses them until they are confirmed.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{ErrorCount, PartitionIndex};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::Prompt;
@@ -43,7 +44,12 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
     terraform.apply()?.includes("2 added, 0 changed, 0 destroyed")?;
     terraform.plans_nothing()?;
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)?;
-    produce(&mut connection, "orders", 0, Batch { timestamp: 1_000, ..Batch::of(["old", "older"]) }.encode().freeze())?;
+    produce(
+        &mut connection,
+        "orders",
+        PartitionIndex(0),
+        Batch { timestamp: 1_000, ..Batch::of(["old", "older"]) }.encode().freeze(),
+    )?;
     prompt.run(
         "echo new:1 | lockgate produce orders -K : --partition 0; seq 10 | lockgate produce plain --partition 0",
     )?;
@@ -61,7 +67,7 @@ fn plan_and_command_line_count_the_records_that_a_change_deletes() -> Result<()>
     let defaults = "resource \"lockgate_cluster_config\" \"c\" {\n  config = { \"log.retention.ms\" = 7 }\n}\n";
     configure(defaults)?;
     let refused = terraform.run(&["plan", "-target=lockgate_cluster_config.c"])?;
-    refused.refused(1, "confirm_record_loss = { \"retention.ms\" = \"7\" }")?;
+    refused.refused(ErrorCount(1), "confirm_record_loss = { \"retention.ms\" = \"7\" }")?;
     configure(&(topics(COMPACT) + &confirmed_default(defaults, "\"retention.ms\" = 7")))?;
     let plan = terraform.plans("1 to add, 0 to change, 0 to destroy")?;
     plan.includes("With retention.ms=7, topic plain loses 10 of its 10 records now.")?;
@@ -156,16 +162,18 @@ fn protected_topic_loses_records_only_by_a_confirmed_value() -> Result<()> {
     step("lower the topic's value, and the default");
     let fixture = filled(&ordered(First::Topic, "", ""))?;
     let typo = ordered(First::Topic, "\"retention.ms\" = 7", "");
-    fixture.applying(&typo)?.refused(1, "confirm_record_loss = { \"retention.ms\" = \"7\" }")?;
-    fixture.applying(&confirmed(&typo, HOUR))?.refused(1, PROTECTED)?;
+    fixture.applying(&typo)?.refused(ErrorCount(1), "confirm_record_loss = { \"retention.ms\" = \"7\" }")?;
+    fixture.applying(&confirmed(&typo, HOUR))?.refused(ErrorCount(1), PROTECTED)?;
     for first in [First::Topic, First::Defaults] {
-        fixture.applying(&confirmed_default(&ordered(first, "", DEFAULT_HOUR), HOUR))?.refused(1, PROTECTED)?;
+        fixture
+            .applying(&confirmed_default(&ordered(first, "", DEFAULT_HOUR), HOUR))?
+            .refused(ErrorCount(1), PROTECTED)?;
     }
 
     step("lower it by a value that is known only after apply");
     let late = ordered(First::Topic, "\"retention.ms\" = terraform_data.u.output", "")
         + "resource \"terraform_data\" \"u\" { input = 7 }";
-    fixture.applying(&late)?.refused(1, PROTECTED)?;
+    fixture.applying(&late)?.refused(ErrorCount(1), PROTECTED)?;
     fixture.prompt()?.prints("lockgate config describe --topic orders --all | grep retention.ms", "604800000")?;
 
     step("confirm the value");
@@ -173,14 +181,14 @@ fn protected_topic_loses_records_only_by_a_confirmed_value() -> Result<()> {
         .applying(&confirmed_default(&confirmed(&ordered(First::Defaults, "", DEFAULT_HOUR), HOUR), HOUR))?
         .succeeded()?
         .includes(HOUR_LOSS)?;
-    fixture.run(&["plan", "-destroy", "-target=lockgate_topic.t"])?.refused(1, "protected from deletion")
+    fixture.run(&["plan", "-destroy", "-target=lockgate_topic.t"])?.refused(ErrorCount(1), "protected from deletion")
 }
 
 #[test]
 fn protected_topic_loses_nothing_through_a_removed_value() -> Result<()> {
     step("remove the topic's value");
     let fixture = filled(&ordered(First::Topic, FOREVER, ""))?;
-    fixture.applying(&ordered(First::Topic, "", ""))?.refused(1, PROTECTED)?;
+    fixture.applying(&ordered(First::Topic, "", ""))?.refused(ErrorCount(1), PROTECTED)?;
 
     step("plan with unknown values");
     let plan = |topic: &str, defaults: &str| {
@@ -189,30 +197,30 @@ fn protected_topic_loses_nothing_through_a_removed_value() -> Result<()> {
         fixture.run(&["plan"])
     };
     let other = "\"segment.ms\" = terraform_data.u.output";
-    plan(other, "")?.refused(1, PROTECTED)?;
-    plan(&format!("{other}, \"retention.ms\" = 3600000"), "")?.refused(1, HOUR_LOSS)?;
+    plan(other, "")?.refused(ErrorCount(1), PROTECTED)?;
+    plan(&format!("{other}, \"retention.ms\" = 3600000"), "")?.refused(ErrorCount(1), HOUR_LOSS)?;
     plan("\"retention.ms\" = terraform_data.u.output", "")?.succeeded()?.includes("may delete records")?;
 
     step("move the value to the defaults, and remove it there");
     let moved = fixture.applying(&ordered(First::Defaults, "", DEFAULT_FOREVER))?.succeeded()?;
     ensure!(!moved.text.contains("records"), "{}", moved.text);
     for first in [First::Topic, First::Defaults] {
-        fixture.applying(&confirmed_default(&ordered(first, "", ""), WEEK))?.refused(1, PROTECTED)?;
+        fixture.applying(&confirmed_default(&ordered(first, "", ""), WEEK))?.refused(ErrorCount(1), PROTECTED)?;
     }
     fixture.applying(&confirmed_default(&ordered(First::Defaults, "", DEFAULT_FOREVER), WEEK))?.succeeded()?;
-    fixture.applying("resource \"lockgate_topic\" \"t\" { name = \"orders\" }")?.refused(1, PROTECTED)?;
+    fixture.applying("resource \"lockgate_topic\" \"t\" { name = \"orders\" }")?.refused(ErrorCount(1), PROTECTED)?;
 
     step("remove the value while the default is unknown");
     let week = confirmed(&ordered(First::Defaults, WEEK, DEFAULT_FOREVER), WEEK);
     fixture.applying(&week)?.succeeded()?.includes("deletes records")?;
-    plan("", "\"log.retention.ms\" = terraform_data.u.output")?.refused(1, "is known only after apply")
+    plan("", "\"log.retention.ms\" = terraform_data.u.output")?.refused(ErrorCount(1), "is known only after apply")
 }
 
 #[test]
 fn plan_combines_the_changes_of_topic_and_defaults_in_both_orders() -> Result<()> {
     for first in [First::Topic, First::Defaults] {
         let fixture = filled(&ordered(first, WEEK, ""))?;
-        fixture.applying(&ordered(first, "", DEFAULT_HOUR))?.refused(1, HOUR_LOSS)?;
+        fixture.applying(&ordered(first, "", DEFAULT_HOUR))?.refused(ErrorCount(1), HOUR_LOSS)?;
         fixture.configure(&unprotected(first, "", DEFAULT_HOUR))?;
         fixture.run(&["plan", "-out=saved"])?.succeeded()?.includes(HOUR_LOSS)?;
         fixture.run(&["apply", "saved"])?.succeeded()?;
@@ -232,7 +240,7 @@ fn apply_stops_before_a_loss_that_its_plan_did_not_name() -> Result<()> {
         prompt.run(meanwhile)?;
         let retention = "lockgate config describe --topic orders --all | grep retention";
         let before = prompt.run(retention)?;
-        fixture.run(&["apply", "saved"])?.refused(1, error)?;
+        fixture.run(&["apply", "saved"])?.refused(ErrorCount(1), error)?;
         ensure!(prompt.run(retention)? == before);
         Ok(())
     };

@@ -4,6 +4,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{Brokers, ErrorCount, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Options, binary};
 use lockgate_harness::cluster::Cluster;
@@ -111,30 +112,31 @@ fn cluster_status(url: &str, arguments: &[&str]) -> Result<Output> {
 #[test]
 fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
     step("apply the first revision");
-    let mut cluster = Cluster::start(2, &with_revision(FIRST))?;
+    let mut cluster = Cluster::start(Brokers(2), &with_revision(FIRST))?;
     let url = format!("file://{}", cluster.bucket().display());
     let jump_host = Sshd::start()?;
     let mut terraform = folder(&url, &jump_host)?;
     terraform.set("TF_VAR_revision", FIRST);
     terraform.write("omitted.tf", "resource \"lockgate_rollout\" \"omitted\" {}")?;
-    terraform.run(&["validate"])?.refused(1, "\"protection\" is required")?;
+    terraform.run(&["validate"])?.refused(ErrorCount(1), "\"protection\" is required")?;
     terraform.remove("omitted.tf")?;
     terraform.apply()?;
     ensure!(!jump_host.tunnels().is_empty(), "the jump host was not used");
-    Operator::of(&cluster.brokers[0])?.topic("orders", 1, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic("orders", Partitions(1), &[])?;
 
     step("roll out a broken revision");
     let apply = start_rollout(&mut terraform, "broken")?;
     cluster.launch_another(&Options { top: vec!["default_partitions = 0".to_owned()], ..with_revision("broken") })?;
-    apply.wait()?.refused(1, REASON)?;
+    apply.wait()?.refused(ErrorCount(1), REASON)?;
     has_packages(&terraform, &[FIRST, "broken"])?;
     until(TIMEOUT, "an old broker takes a record", || {
         let record = || Batch::of(["served"]).encode().freeze();
-        (0..2).find_map(|number| produce(&mut cluster.connect(number).ok()?, "orders", 0, record()).ok())
+        (0..2)
+            .find_map(|number| produce(&mut cluster.connect(number).ok()?, "orders", PartitionIndex(0), record()).ok())
     })?;
     let retry = terraform.run(&["apply", "-auto-approve"])?;
     retry.includes("Plan: 0 to add, 1 to change, 1 to destroy.")?;
-    retry.refused(1, REASON)?;
+    retry.refused(ErrorCount(1), REASON)?;
     has_packages(&terraform, &[FIRST, "broken"])?;
     let output = cluster_status(&url, &["--wait-revision", "broken"])?;
     ensure!(output.status.code() == Some(1) && String::from_utf8_lossy(&output.stderr).contains(REASON), "{output:?}");

@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD};
+use lockgate_harness::arguments::PasswordVersion;
 use lockgate_harness::wire::{Connection, Login, tls_config};
 
 use super::fixture::ProviderFixture;
@@ -15,7 +16,8 @@ const SECOND: &str = "second-secret-93b2aa";
 /// A public value, which shows that the search works.
 const CANARY: &str = "planted-secret-5e21c7";
 
-fn config(version: u32) -> String {
+fn config(version: impl Into<PasswordVersion>) -> String {
+    let PasswordVersion(version) = version.into();
     format!(
         r#"
 variable "password" {{
@@ -101,7 +103,7 @@ fn write_only_password_is_in_no_file_and_changes_with_version() -> Result<()> {
         login(&fixture, password).with_context(|| format!("with the password of version {version}"))?;
     }
     ensure!(login(&fixture, FIRST).is_err(), "the old password is still accepted");
-    fixture.configure(&config(2))?;
+    fixture.configure(&config(PasswordVersion(2)))?;
     fixture.plans_nothing()?;
 
     let canary = holders(fixture.path(), CANARY)?;

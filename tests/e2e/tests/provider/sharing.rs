@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{ANY_OTHER_PARTS, ErrorCount};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
 
@@ -81,7 +82,7 @@ fn topic(address: &str) -> String {
 fn present(operator: &Operator) -> Result<BTreeSet<(String, usize, usize, usize)>> {
     let admin = operator.admin();
     let acls = operator.wait(admin.list_acls(&Default::default()))?;
-    let quotas = operator.wait(admin.list_quotas(&Default::default(), false))?;
+    let quotas = operator.wait(admin.list_quotas(&Default::default(), ANY_OTHER_PARTS))?;
     let users = operator.wait(admin.describe_users(None))?;
     let found = names(0).into_iter().map(|name| {
         let principal = format!("User:{name}");
@@ -130,7 +131,7 @@ pub(crate) fn configured_objects_survive_changes(
     applies(&topic("old"), &[])?;
     ensure!(billing(operator)? == 0);
     terraform.write("main.tf", &with(block, &topic("new")))?;
-    terraform.run(&["plan"])?.refused(1, "The topic belongs to two resources")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "The topic belongs to two resources")?;
     let moved = "moved {\n  from = lockgate_topic.old\n  to   = lockgate_topic.new\n}\n";
     applies(&with(&topic("new"), moved), &[])
 }
@@ -142,7 +143,7 @@ fn configured_acls_exist_after_each_apply() -> Result<()> {
         // This listener has no SCRAM, so the provider cannot find out whether the passwords are the same.
         fixture.applies(&clients("old", &names(COUNT)), "3 added, 0 changed, 0 destroyed")?;
         fixture.configure(&clients("new", &names(COUNT)))?;
-        return fixture.run(&["plan"])?.refused(1, "The user belongs to two resources");
+        return fixture.run(&["plan"])?.refused(ErrorCount(1), "The user belongs to two resources");
     }
     configured_objects_survive_changes(&fixture, fixture.block(), &fixture.operator)?;
     fixture.destroys(1)
@@ -155,9 +156,9 @@ fn clusters_own_users_are_not_deleted() -> Result<()> {
     let import = "import {\n  to = lockgate_user.it\n  id = \"admin\"\n}\n";
     fixture.applies(&with(&user(""), import), "1 imported, 0 added, 0 changed, 0 destroyed")?;
     fixture.configure("")?;
-    fixture.run(&["apply", "-auto-approve"])?.refused(1, "The cluster itself created this user")?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), "The cluster itself created this user")?;
     fixture.configure(&user("").replace("\"admin\"", "\"root\"\n  password = \"x\""))?;
-    fixture.run(&["plan"])?.refused(1, "has deletion protection")?;
+    fixture.run(&["plan"])?.refused(ErrorCount(1), "has deletion protection")?;
     ensure!(fixture.operator.wait(fixture.operator.admin().describe_users(None))?.contains_key("admin"));
 
     // An intended removal takes two steps: the protection is switched off first.

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
@@ -48,7 +49,7 @@ fn hidden_topics_stay_in_state_and_deleted_ones_are_removed() -> Result<()> {
     let terraform = Terraform::new(&(as_admin(&broker) + TOPICS))?;
     terraform.apply()?.includes("4 added")?;
 
-    operator.user("half", "pencil")?;
+    operator.create_user("half", "pencil")?;
     operator.allow(
         "half",
         AclResourceType::Topic,
@@ -57,7 +58,7 @@ fn hidden_topics_stay_in_state_and_deleted_ones_are_removed() -> Result<()> {
     )?;
     terraform.write("main.tf", &(as_user(&broker, "half") + TOPICS))?;
     let output = terraform.run(&["plan"])?;
-    output.refused(1, "TOPIC_AUTHORIZATION_FAILED")?;
+    output.refused(ErrorCount(1), "TOPIC_AUTHORIZATION_FAILED")?;
     output.includes("Could not read topic \"hidden.")?;
     ensure!(terraform.state()?.contains("hidden.1"), "a hidden topic was removed from the state");
 
@@ -83,9 +84,9 @@ resource "lockgate_acl" "a" {
 "#;
     let terraform = Terraform::new(&(as_admin(&broker) + acls))?;
     terraform.apply()?.includes("5 added")?;
-    operator.user("nobody", "pencil")?;
+    operator.create_user("nobody", "pencil")?;
     terraform.write("main.tf", &(as_user(&broker, "nobody") + acls))?;
-    terraform.run(&["plan"])?.refused(1, "Could not read the list of ACLs")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "Could not read the list of ACLs")?;
     ensure!(terraform.resources()?.len() == 5, "{}", terraform.state()?);
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewPartitions};
+use lockgate_harness::arguments::{APPLY, ErrorCount, Partitions};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::step;
 
@@ -14,7 +15,7 @@ fn config(body: &str) -> String {
 fn alter(operator: &Operator, key: &str, change: ConfigChange) -> Result<()> {
     let resource = ConfigResource::Topic("orders".to_owned());
     let alteration = Alteration { resource, changes: map(&[(key, change)]).into_iter().collect() };
-    only(operator.wait(operator.admin().alter_configs(&[alteration], false))?)
+    only(operator.wait(operator.admin().alter_configs(&[alteration], APPLY))?)
 }
 
 fn set(value: &str) -> ConfigChange {
@@ -50,12 +51,12 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.drifts(changed, "a key gone", |o| alter(o, "segment.ms", ConfigChange::Delete))?;
     fixture.drifts("1 to add, 0 to change, 0 to destroy", "deleted by somebody else", delete)?;
     delete(&fixture.operator)?;
-    fixture.operator.topic("orders", 3, &[("retention.ms", "2000"), ("segment.ms", "60000")])?;
+    fixture.operator.create_topic("orders", Partitions(3), &[("retention.ms", "2000"), ("segment.ms", "60000")])?;
     fixture.run(&["plan"])?.succeeded()?.includes("was replaced outside Terraform")?;
     fixture.apply()?;
     let grown = [NewPartitions { topic: "orders".to_owned(), total: 4 }];
-    only(fixture.operator.wait(fixture.operator.admin().create_partitions(&grown, false))?)?;
-    fixture.run(&["plan"])?.refused(1, "has 4 partitions, which cannot be reduced to 3")?;
+    only(fixture.operator.wait(fixture.operator.admin().create_partitions(&grown, APPLY))?)?;
+    fixture.run(&["plan"])?.refused(ErrorCount(1), "has 4 partitions, which cannot be reduced to 3")?;
     let third = second.replace("= 3", "= 4");
     fixture.applies(&third, "0 added, 0 changed, 0 destroyed")?;
 
@@ -71,21 +72,21 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     // Changes that Kafka cannot make in place are refused while the topic is protected, and replace it afterwards.
     let renamed = third.replace("\"orders\"", "\"orders-2\"");
     fixture.configure(&renamed)?;
-    fixture.run(&["plan"])?.refused(1, "has deletion_protection on")?;
+    fixture.run(&["plan"])?.refused(ErrorCount(1), "has deletion_protection on")?;
     let open = third.replace("= 4", "= 4\n  deletion_protection = false");
     fixture.applies(&open, "0 added, 1 changed, 0 destroyed")?;
     fixture.applies(&open.replace("\"orders\"", "\"orders-2\""), "1 added, 0 changed, 1 destroyed")?;
 
     step("adopt an existing topic");
     // An existing topic is only adopted if the configuration says so.
-    fixture.operator.topic("orders", 1, &[])?;
+    fixture.operator.create_topic("orders", Partitions(1), &[])?;
     let named = "\"orders\"\n  deletion_protection = false\n  adopt_existing = true";
     let both = |adopting: &str| {
         open.replace("\"orders\"", "\"orders-2\"")
             + &config("").replace("\"it\"", "\"other\"").replace("\"orders\"", adopting)
     };
     fixture.configure(&both("\"orders\""))?;
-    fixture.run(&["apply", "-auto-approve"])?.refused(1, "Topic \"orders\" already exists")?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), "Topic \"orders\" already exists")?;
     fixture.applies(&both(named), "1 added, 0 changed, 0 destroyed")?;
 
     step("destroy");

@@ -1,6 +1,7 @@
 //! Unknown keys in objects, which Terraform itself would drop, and states in which objects still have fixed types.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::free_ports;
 use lockgate_harness::program::workspace;
 use lockgate_harness::step;
@@ -43,7 +44,8 @@ fn unknown_key_fails_the_plan_in_every_object() -> Result<()> {
     step("in resources");
     terraform.write("main.tf", MISTYPED_RESOURCES)?;
     let output = terraform.run(&["plan"])?;
-    output.refused(10, "backup has the unknown key \"kep\". Its keys are: url, host, copy_seconds, keep")?;
+    output
+        .refused(ErrorCount(10), "backup has the unknown key \"kep\". Its keys are: url, host, copy_seconds, keep")?;
     for place in ["limits", "topics.configs[\"retention.ms\"]", "references[0]", "hosts[\"a\"]", "source.sasl"] {
         output.includes(&format!(" {place} has the unknown key \"typo\""))?;
     }
@@ -66,7 +68,9 @@ fn objects_may_have_any_form_and_keys_that_are_known_late() -> Result<()> {
     };
 
     step("refuse a key that is known only in the apply");
-    fixture.applying(&namespace("terraform_data.late.output.limits"))?.refused(1, "unknown key \"grups\"")?;
+    fixture
+        .applying(&namespace("terraform_data.late.output.limits"))?
+        .refused(ErrorCount(1), "unknown key \"grups\"")?;
 
     step("write the same values in other forms");
     fixture.applies(&namespace("{ acls = terraform_data.late.output.acls }"), "1 added, 0 changed, 0 destroyed")?;

@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use lockgate_client::ErrorCode;
 use lockgate_client::admin::{ScramMechanism, ScramUpsert};
+use lockgate_harness::arguments::{Brokers, Iterations, PasswordVersion};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -13,7 +14,11 @@ use lockgate_harness::terraform::Terraform;
 use super::PASSWORD;
 use super::fixture::{ProviderFixture, only};
 
-fn config(mechanisms: &str, iterations: i32, version: i32) -> String {
+fn config(
+    mechanisms: &str,
+    Iterations(iterations): Iterations,
+    PasswordVersion(version): PasswordVersion<i32>,
+) -> String {
     format!(
         r#"
 variable "password" {{
@@ -38,7 +43,7 @@ fn delete(operator: &Operator, mechanism: ScramMechanism) -> Result<()> {
     only(operator.wait(operator.admin().alter_users(Vec::new(), &[("alice", mechanism)]))?)
 }
 
-fn set(operator: &Operator, mechanism: ScramMechanism, iterations: i32) -> Result<()> {
+fn set(operator: &Operator, mechanism: ScramMechanism, Iterations(iterations): Iterations) -> Result<()> {
     let upsert = ScramUpsert { user: "alice".to_owned(), mechanism, iterations, password: PASSWORD.into() };
     only(operator.wait(operator.admin().alter_users(vec![upsert], &[]))?)
 }
@@ -47,8 +52,8 @@ fn set(operator: &Operator, mechanism: ScramMechanism, iterations: i32) -> Resul
 fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> {
     step("create, update and import");
     let fixture = ProviderFixture::new()?;
-    fixture.applies(&config(SHA_512, 4096, 1), "1 added, 0 changed, 0 destroyed")?;
-    let second = config(r#""SCRAM-SHA-256", "SCRAM-SHA-512""#, 8192, 1);
+    fixture.applies(&config(SHA_512, Iterations(4096), PasswordVersion(1)), "1 added, 0 changed, 0 destroyed")?;
+    let second = config(r#""SCRAM-SHA-256", "SCRAM-SHA-512""#, Iterations(8192), PasswordVersion(1));
     fixture.applies(&second, "0 added, 1 changed, 0 destroyed")?;
     for id in ["alice", "alice|SCRAM-SHA-512"] {
         fixture.imports("lockgate_user.it", id)?;
@@ -62,7 +67,7 @@ fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> 
     step("correct drift");
     let changed = "0 to add, 1 to change, 0 to destroy";
     fixture.drifts(changed, "a mechanism gone", |o| delete(o, ScramMechanism::Sha256))?;
-    fixture.drifts(changed, "other iterations", |o| set(o, ScramMechanism::Sha512, 4096))?;
+    fixture.drifts(changed, "other iterations", |o| set(o, ScramMechanism::Sha512, Iterations(4096)))?;
     fixture.drifts("1 to add, 0 to change, 0 to destroy", "deleted by somebody else", |operator| {
         delete(operator, ScramMechanism::Sha256)?;
         delete(operator, ScramMechanism::Sha512)
@@ -73,8 +78,8 @@ fn user_resource_supports_create_import_update_drift_and_delete() -> Result<()> 
 
     step("destroy and keep other mechanisms");
     // Other mechanisms of the user are neither shown nor changed.
-    fixture.applies(&config(SHA_512, 8192, 1), "0 added, 1 changed, 0 destroyed")?;
-    set(&fixture.operator, ScramMechanism::Sha256, 4096)?;
+    fixture.applies(&config(SHA_512, Iterations(8192), PasswordVersion(1)), "0 added, 1 changed, 0 destroyed")?;
+    set(&fixture.operator, ScramMechanism::Sha256, Iterations(4096))?;
     fixture.plans_nothing()?;
     fixture.destroys(1)?;
     let left = only(fixture.operator.wait(fixture.operator.admin().describe_users(Some(&["alice"])))?)?;
@@ -104,11 +109,11 @@ fn plan_warns_of_a_password_that_a_restore_has_undone() -> Result<()> {
     const WARNING: &str = "User \"alice\" may have an old password";
     step("rotate the password after a restore point");
     let options = |_| Options { cluster: vec!["shards = 1".to_owned()], ..Options::default() };
-    let original = Cluster::of_folder(1, options)?;
+    let original = Cluster::of_folder(Brokers(1), options)?;
     original.settled()?;
     let url = format!("file://{}", original.bucket().display());
     let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER={url}"))?;
-    let mut terraform = Terraform::new(&config(SHA_512, 4096, 1))?;
+    let mut terraform = Terraform::new(&config(SHA_512, Iterations(4096), PasswordVersion(1)))?;
     let warns = |terraform: &Terraform, password: &str| -> Result<bool> {
         let plan = terraform.run(&["plan", "-detailed-exitcode", &format!("-var=password={password}")])?;
         Ok(plan.succeeded()?.text.contains(WARNING))
@@ -117,7 +122,7 @@ fn plan_warns_of_a_password_that_a_restore_has_undone() -> Result<()> {
     terraform.set("TF_VAR_password", "first");
     terraform.apply()?;
     prompt.run("lockgate backup create")?;
-    terraform.write("main.tf", &config(SHA_512, 4096, 2))?;
+    terraform.write("main.tf", &config(SHA_512, Iterations(4096), PasswordVersion(2)))?;
     terraform.set("TF_VAR_password", "second");
     terraform.apply()?;
     ensure!(!warns(&terraform, "differs in each run")?);
@@ -126,14 +131,14 @@ fn plan_warns_of_a_password_that_a_restore_has_undone() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let url = format!("file://{}/bucket", folder.path().display());
     prompt.run(&format!("lockgate backup restore --to {url}"))?;
-    let restored = Cluster::in_folder(folder, 1, options)?;
+    let restored = Cluster::in_folder(folder, Brokers(1), options)?;
     restored.settled()?;
     terraform.set("LOCKGATE_CLUSTER", &url);
     terraform.apply()?.includes(WARNING)?;
     ensure!(warns(&terraform, "second")? && !warns(&terraform, "first")?);
 
     step("set the password again");
-    terraform.write("main.tf", &config(SHA_512, 4096, 3))?;
+    terraform.write("main.tf", &config(SHA_512, Iterations(4096), PasswordVersion(3)))?;
     terraform.apply()?;
     ensure!(!warns(&terraform, "differs in each run")?);
     let broker = &restored.brokers[0];
@@ -150,7 +155,7 @@ fn plan_warns_of_a_password_that_a_restore_has_undone() -> Result<()> {
 #[test]
 fn plan_warns_when_the_provider_deletes_its_own_user() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
-    let users = config(SHA_512, 4096, 1)
+    let users = config(SHA_512, Iterations(4096), PasswordVersion(1))
         + "resource \"lockgate_user\" \"bob\" {\n username = \"bob\"\n password = \"other\"\n}";
     let mut terraform = Terraform::new(&super::with(&super::block(&broker), &users))?;
     terraform.set("TF_VAR_password", PASSWORD);

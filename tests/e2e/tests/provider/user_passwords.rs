@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::{ErrorCount, PasswordVersion};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::Prompt;
 use lockgate_harness::operator::Operator;
@@ -15,7 +16,8 @@ const ENDS_SESSIONS: &str = "The apply ends sessions of user \"alice\"";
 const KEEP: &str = "keep_previous_password = true";
 const IMPORT: &str = "import {\n to = lockgate_user.alice\n id = \"alice\"\n}";
 
-fn user(password: &str, version: u32, more: &str) -> String {
+fn user(password: &str, version: impl Into<PasswordVersion>, more: &str) -> String {
+    let PasswordVersion(version) = version.into();
     format!(
         r#"resource "lockgate_user" "alice" {{
           username            = "alice"
@@ -49,36 +51,36 @@ fn warnings(terraform: &Terraform, config: &str) -> Result<Vec<&'static str>> {
 fn plans_name_what_a_password_ends_and_the_previous_one_stays_on_request() -> Result<()> {
     let (broker, terraform) = start()?;
     let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", broker.data().display()))?;
-    Operator::of(&broker)?.user("alice", "first")?;
+    Operator::of(&broker)?.create_user("alice", "first")?;
     let mut first_session = log_in(&broker, "first")?;
 
     step("import");
     terraform.write("import.tf", IMPORT)?;
-    assert_eq!(warnings(&terraform, &user("other", 1, ""))?, [CHANGES, ENDS_SESSIONS]);
-    assert_eq!(warnings(&terraform, &user("other", 1, KEEP))?, [CHANGES]);
-    ensure!(warnings(&terraform, &user("first", 1, "iterations = 8192"))?.is_empty());
+    assert_eq!(warnings(&terraform, &user("other", PasswordVersion(1), ""))?, [CHANGES, ENDS_SESSIONS]);
+    assert_eq!(warnings(&terraform, &user("other", PasswordVersion(1), KEEP))?, [CHANGES]);
+    ensure!(warnings(&terraform, &user("first", PasswordVersion(1), "iterations = 8192"))?.is_empty());
     terraform.apply()?;
     terraform.remove("import.tf")?;
 
     step("keep the previous password");
-    terraform.write("main.tf", &user("second", 2, &format!("{KEEP}\niterations = 4096")))?;
-    terraform.run(&["plan"])?.refused(1, "The iterations cannot change")?;
-    assert_eq!(warnings(&terraform, &user("second", 2, ""))?, [ENDS_SESSIONS]);
-    ensure!(warnings(&terraform, &user("second", 2, KEEP))?.is_empty());
+    terraform.write("main.tf", &user("second", PasswordVersion(2), &format!("{KEEP}\niterations = 4096")))?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "The iterations cannot change")?;
+    assert_eq!(warnings(&terraform, &user("second", PasswordVersion(2), ""))?, [ENDS_SESSIONS]);
+    ensure!(warnings(&terraform, &user("second", PasswordVersion(2), KEEP))?.is_empty());
     terraform.apply()?;
     terraform.plans_nothing()?;
     let mut second_session = log_in(&broker, "second")?;
     log_in(&broker, "first")?;
 
     step("refuse to create the user with its previous password");
-    let mut other = Terraform::new(&user("first", 1, ""))?;
+    let mut other = Terraform::new(&user("first", PasswordVersion(1), ""))?;
     other.set("LOCKGATE_CLUSTER", &format!("file://{}", broker.data().display()));
-    other.run(&["apply", "-auto-approve"])?.refused(1, "The user already exists")?;
+    other.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), "The user already exists")?;
     ensure!(!broker.log_text().contains("authentication failed"), "{}", broker.log_tail());
     first_session.api_versions()?;
 
     step("remove the previous password");
-    assert_eq!(warnings(&terraform, &user("second", 2, ""))?, [ENDS_SESSIONS]);
+    assert_eq!(warnings(&terraform, &user("second", PasswordVersion(2), ""))?, [ENDS_SESSIONS]);
     terraform.apply()?;
     until(Duration::from_secs(30), "the session ends", || first_session.api_versions().err())?;
     ensure!(log_in(&broker, "first").is_err());

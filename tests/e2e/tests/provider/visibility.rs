@@ -3,6 +3,7 @@
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::step;
 use serde_json::json;
 
@@ -25,7 +26,7 @@ fn hidden_topic_is_an_error_and_stays_in_state() -> Result<()> {
     step("create the topics and the user");
     let fixture = ProviderFixture::new()?;
     fixture.applies(TOPICS, "2 added, 0 changed, 0 destroyed")?;
-    fixture.operator.user("half", PASSWORD)?;
+    fixture.operator.create_user("half", PASSWORD)?;
     let allowed = [AclOperation::Describe, AclOperation::DescribeConfigs];
     fixture.operator.allow("half", AclResourceType::Topic, "seen", &allowed)?;
     let half = format!(
@@ -38,10 +39,10 @@ fn hidden_topic_is_an_error_and_stays_in_state() -> Result<()> {
     step("plan as a user who sees one topic");
     fixture.write("main.tf", &with(&half, TOPICS))?;
     let refused = "TOPIC_AUTHORIZATION_FAILED";
-    fixture.run(&["plan"])?.refused(1, refused)?;
+    fixture.run(&["plan"])?.refused(ErrorCount(1), refused)?;
     // This user cannot find out whether the topic exists.
     only(fixture.operator.wait(fixture.operator.admin().delete_topics(&["hidden"]))?)?;
-    fixture.run(&["apply", "-auto-approve"])?.refused(1, refused)?;
+    fixture.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), refused)?;
     ensure!(
         fixture.run(&["state", "list"])?.text.contains("lockgate_topic.topics[\"hidden\"]"),
         "the resource was removed from the state"
@@ -69,6 +70,6 @@ fn hidden_topic_is_an_error_and_stays_in_state() -> Result<()> {
     ensure!(fixture.outputs()?["names"] == json!(["seen"]), "{}", fixture.outputs()?);
     fixture.write("main.tf", &with(&half, "data \"lockgate_topic\" \"it\" {\n  name = \"hidden\"\n}\n"))?;
     let output = fixture.run(&["plan"])?;
-    output.refused(1, "Could not read the topic \"hidden\"")?;
+    output.refused(ErrorCount(1), "Could not read the topic \"hidden\"")?;
     output.includes(refused)
 }

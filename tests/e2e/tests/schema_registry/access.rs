@@ -5,12 +5,13 @@ use std::process::Command;
 
 use anyhow::Result;
 use kafka_protocol::messages::DescribeAclsRequest;
+use lockgate_harness::arguments::{ApiVersion, BrokerIndex, Brokers, LifetimeSeconds, PartitionIndex, Partitions};
 use lockgate_harness::authority::Authority;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::issuer::Issuer;
-use lockgate_harness::requests::{PRODUCE, produce_request, produced};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, produce_request, produced};
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, Login};
 use lockgate_schema_formats::framing::frame;
@@ -42,10 +43,13 @@ fn broken_body_is_a_bad_request_and_only_a_long_one_is_too_large() -> Result<()>
 
 #[test]
 fn access_follows_acls_of_topics_and_subjects() -> Result<()> {
-    let fixture = Fixture::start(1, "")?;
-    let app = fixture.client(0, fixture.user("app")?)?;
-    assert_fails(fixture.client(0, Login { user: "app".into(), password: "wrong".into() })?.get("/subjects"), "401");
-    let secret = fixture.admin(0)?.register("secret", "Secret")?;
+    let fixture = Fixture::start(Brokers(1), "")?;
+    let app = fixture.client(BrokerIndex(0), fixture.user("app")?)?;
+    assert_fails(
+        fixture.client(BrokerIndex(0), Login { user: "app".into(), password: "wrong".into() })?.get("/subjects"),
+        "401",
+    );
+    let secret = fixture.admin(BrokerIndex(0))?.register("secret", "Secret")?;
     assert_fails(app.register("orders-value", "Order"), "needs Write on Subject 'orders-value' or Topic 'orders'");
 
     for acl in ["--topic orders", "--subject shared. --prefixed", "--subject orders-key --deny"] {
@@ -66,7 +70,7 @@ fn access_follows_acls_of_topics_and_subjects() -> Result<()> {
         .with_operation(1)
         .with_permission_type(1);
     let any = any.with_resource_name_filter(None).with_principal_filter(None).with_host_filter(None);
-    let for_kafka_tools = Connection::plain(broker.plaintext_address())?.call(&any, 3)?.resources;
+    let for_kafka_tools = Connection::plain(broker.plaintext_address())?.call(&any, ApiVersion(3))?.resources;
     assert_eq!(for_kafka_tools.iter().map(|resource| resource.resource_name.as_str()).collect::<Vec<_>>(), ["orders"]);
     assert!(fixture.lockgate("acl list")?.contains("shared."));
 
@@ -87,15 +91,15 @@ fn access_follows_acls_of_topics_and_subjects() -> Result<()> {
 #[test]
 fn validated_topic_takes_only_its_own_schemas() -> Result<()> {
     const INVALID_RECORD: i16 = 87;
-    let fixture = Fixture::start(1, "")?;
-    fixture.operator.topic("orders", 1, &[("confluent.value.schema.validation", "true")])?;
-    let admin = fixture.admin(0)?;
+    let fixture = Fixture::start(Brokers(1), "")?;
+    fixture.operator.create_topic("orders", Partitions(1), &[("confluent.value.schema.validation", "true")])?;
+    let admin = fixture.admin(BrokerIndex(0))?;
     let [own, other] =
         [admin.register("orders-value", "Order")?, admin.register("other", "Other")?].map(|id| frame(id as i32, &[]));
     let mut connection = Connection::plain(fixture.cluster.brokers[0].plaintext_address())?;
     let mut send = |second: &[u8]| {
         let batch = Batch::of([own.clone(), second.to_vec()]).encode().freeze();
-        produced(&connection.call(&produce_request("orders", 0, -1, batch), PRODUCE)?)
+        produced(&connection.call(&produce_request("orders", PartitionIndex(0), ACKS_ALL, batch), PRODUCE)?)
     };
     for refused in [&other[..], &frame(99, &[]), b"text", b""] {
         assert_eq!(send(refused)?.0, INVALID_RECORD);
@@ -122,7 +126,7 @@ fn change_with_curl(settings: &str) -> Result<impl Fn(&[&str]) -> Result<String>
 fn tokens_and_certificates_name_the_principal() -> Result<()> {
     let issuer = Issuer::start()?;
     let change = change_with_curl(&format!("mechanisms = ['OAUTHBEARER']\n{}", issuer.settings().join("\n")))?;
-    let token = issuer.sign(&issuer.claims(300))?;
+    let token = issuer.sign(&issuer.claims(LifetimeSeconds(300)))?;
     until(TIMEOUT, "the token determines the principal", || {
         change(&["--oauth2-bearer", &token]).ok()?.find("User:app")
     })?;

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::moves::move_and_wait;
 use lockgate_harness::{longer, until};
 use rand::prelude::*;
@@ -20,7 +21,7 @@ type Acknowledged = Mutex<Vec<(i64, String)>>;
 
 #[test]
 fn two_schemas_never_get_one_id() -> Result<()> {
-    let mut fixture = Fixture::start(3, "acknowledge = \"journal\"")?;
+    let mut fixture = Fixture::start(Brokers(3), "acknowledge = \"journal\"")?;
     let clients = (0..6).map(|number| fixture.admin(number % 3)).collect::<Result<Vec<_>>>()?;
     let acknowledged = &Acknowledged::default();
     let is_over = &AtomicBool::new(false);
@@ -64,7 +65,7 @@ fn fail(fixture: &mut Fixture, seed: u64, acknowledged: &Acknowledged) -> Result
     };
     progress()?;
     if seed == 0 {
-        move_and_wait(&mut fixture.cluster.connect(0)?, &("_schemas".to_owned(), 0))?;
+        move_and_wait(&mut fixture.cluster.connect(BrokerIndex(0))?, &("_schemas".to_owned(), 0))?;
         progress()?;
     }
     let leader = fixture.leader()?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::registry::MEDIA_TYPE;
+use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::availability::leaders;
 use lockgate_harness::broker::{Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
@@ -25,7 +26,7 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     /// One to three brokers, with these lines in `[cluster]`.
-    pub(crate) fn start(brokers: usize, settings: &str) -> Result<Self> {
+    pub(crate) fn start(Brokers(brokers): Brokers, settings: &str) -> Result<Self> {
         let ports: [u16; 3] = free_ports();
         let cluster = Cluster::of(brokers, |index| Options {
             plaintext: true,
@@ -37,11 +38,13 @@ impl Fixture {
         Ok(Self { operator: Operator::of(&cluster.brokers[0])?, cluster, urls })
     }
 
-    pub(crate) fn admin(&self, broker: usize) -> Result<RestClient> {
+    pub(crate) fn admin(&self, broker: impl Into<BrokerIndex>) -> Result<RestClient> {
+        let BrokerIndex(broker) = broker.into();
         self.client(broker, admin_login(&self.cluster.brokers[0])?)
     }
 
-    pub(crate) fn client(&self, broker: usize, login: Login) -> Result<RestClient> {
+    pub(crate) fn client(&self, broker: impl Into<BrokerIndex>, login: Login) -> Result<RestClient> {
+        let BrokerIndex(broker) = broker.into();
         let tls = rustls::ClientConfig::clone(&*tls_config(&self.cluster.brokers[0].ca_path())?);
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
@@ -55,7 +58,7 @@ impl Fixture {
 
     pub(crate) fn user(&self, name: &str) -> Result<Login> {
         let login = Login { user: name.to_owned(), password: "correct-horse-battery-staple".to_owned() };
-        self.operator.user(name, &login.password).map(|()| login)
+        self.operator.create_user(name, &login.password).map(|()| login)
     }
 
     /// The broker that leads `_schemas`.

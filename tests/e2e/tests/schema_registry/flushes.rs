@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_client::registry::SchemaDefinition;
+use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
@@ -23,7 +24,7 @@ const SCHEMAS: usize = 200;
 /// Three brokers with registries, on a bucket that takes this long for each request.
 fn cluster_on_bucket(latency: Duration) -> Result<Cluster> {
     let ports: [u16; 3] = free_ports();
-    let cluster = Cluster::of_store(3, |index| Options {
+    let cluster = Cluster::of_store(Brokers(3), |index| Options {
         tables: vec![format!("[schema_registry]\nenabled = true\nbind = \"127.0.0.1:{}\"", ports[index])],
         ..Options::default()
     })?;
@@ -121,9 +122,9 @@ fn count_requests<T>(broker: &Broker, work: impl FnOnce() -> Result<T>) -> Resul
 
 #[test]
 fn plan_of_many_schemas_takes_few_requests() -> Result<()> {
-    let fixture = Fixture::start(1, "")?;
+    let fixture = Fixture::start(Brokers(1), "")?;
     let broker = &fixture.cluster.brokers[0];
-    let admin = fixture.admin(0)?;
+    let admin = fixture.admin(BrokerIndex(0))?;
     let mut terraform = Terraform::new(&schemas(SCHEMAS, ""))?;
     terraform.set("LOCKGATE_CLUSTER", &fixture.cluster_url());
 
@@ -156,11 +157,11 @@ fn plan_of_many_schemas_takes_few_requests() -> Result<()> {
 
 #[test]
 fn summaries_tell_missing_subjects_from_hidden_ones() -> Result<()> {
-    let fixture = Fixture::start(1, "")?;
-    let admin = fixture.admin(0)?;
+    let fixture = Fixture::start(Brokers(1), "")?;
+    let admin = fixture.admin(BrokerIndex(0))?;
     let id = admin.register("team.orders", "Order")?;
     admin.register("other", "Other")?;
-    let member = fixture.client(0, fixture.user("member")?)?;
+    let member = fixture.client(BrokerIndex(0), fixture.user("member")?)?;
     for prefix in ["team.", "team.more."] {
         fixture.operator.allow("member", AclResourceType::Subject, prefix, &[AclOperation::Describe])?;
     }

@@ -1,6 +1,7 @@
 //! Follows the example in `docs/schema-registry.md`.
 
 use anyhow::{Context, Result};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::binary;
 use lockgate_harness::guide::Guide;
 use lockgate_harness::terraform::Terraform;
@@ -9,7 +10,7 @@ use super::fixture::Fixture;
 
 #[test]
 fn example_works_as_written() -> Result<()> {
-    let fixture = Fixture::start(1, "")?;
+    let fixture = Fixture::start(Brokers(1), "")?;
     let example = Guide::read("docs/schema-registry.md")?.section("## Example")?;
     let data = fixture.cluster.bucket().display().to_string();
     let here =

@@ -1,6 +1,7 @@
 //! `produce` and `consume` with schemas, and with files as people save them.
 
 use anyhow::Result;
+use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::command::stdout_of;
 use serde_json::json;
 
@@ -8,14 +9,14 @@ use super::fixture::{Fixture, assert_fails};
 
 #[test]
 fn produce_and_consume_keep_the_data() -> Result<()> {
-    let fixture = Fixture::start(1, "")?;
+    let fixture = Fixture::start(Brokers(1), "")?;
     let fields = json!([
         {"name": "größe", "type": ["null", "float", "long"], "default": null},
         {"name": "price", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
         {"name": "day", "type": {"type": "int", "logicalType": "date"}, "default": 0},
     ]);
     let avro = json!({"type": "record", "name": "Order", "namespace": "db.2024_orders", "fields": fields});
-    let admin = fixture.admin(0)?;
+    let admin = fixture.admin(BrokerIndex(0))?;
     admin.send("POST /subjects/avro-value/versions", &json!({"schema": avro.to_string()}))?;
     admin.send(
         "POST /subjects/json-value/versions",

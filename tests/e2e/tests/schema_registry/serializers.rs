@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{installed, workspace};
 use serde::Deserialize;
@@ -52,11 +53,11 @@ impl Drop for Program {
 
 #[test]
 fn serializers_continue_when_their_broker_is_killed() -> Result<()> {
-    let mut fixture = Fixture::start(3, "")?;
+    let mut fixture = Fixture::start(Brokers(3), "")?;
     let login = fixture.user("app")?;
     fixture.lockgate("acl create --principal User:app --operation Write --topic app- --prefixed")?;
     fixture.lockgate("acl create --principal User:app --operation Read --subject first")?;
-    fixture.admin(0)?.register("first", "First")?;
+    fixture.admin(BrokerIndex(0))?.register("first", "First")?;
     let leader = fixture.leader()?;
     let mut urls = fixture.urls.clone();
     urls.rotate_left(leader);

@@ -1,6 +1,7 @@
 //! `lockgate_schema`, and the export of a registry.
 
 use anyhow::Result;
+use lockgate_harness::arguments::{BrokerIndex, Brokers, ErrorCount};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::step;
@@ -30,8 +31,8 @@ resource "lockgate_schema" "order" {
 #[test]
 fn schemas_are_planned_changed_exported_and_deleted() -> Result<()> {
     step("create the schemas");
-    let fixture = Fixture::start(1, "")?;
-    let admin = fixture.admin(0)?;
+    let fixture = Fixture::start(Brokers(1), "")?;
+    let admin = fixture.admin(BrokerIndex(0))?;
     let mut terraform = Terraform::new(CONFIG)?;
     terraform.set("LOCKGATE_CLUSTER", &fixture.cluster_url());
     terraform.apply()?.includes("2 added")?;
@@ -40,10 +41,10 @@ fn schemas_are_planned_changed_exported_and_deleted() -> Result<()> {
     terraform.write("main.tf", &CONFIG.replace("{ Money", "{ /* net */ .Money"))?;
     terraform.plans_nothing()?;
     terraform.write("main.tf", &CONFIG.replace("int64 cents", "int65 cents"))?;
-    terraform.run(&["plan"])?.refused(1, "int65")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "int65")?;
     let incompatible = CONFIG.replace("Money price", "string price");
     terraform.write("main.tf", &incompatible)?;
-    terraform.run(&["plan"])?.refused(1, "Order.price: field 1")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "Order.price: field 1")?;
     terraform.write("main.tf", &incompatible.replace("FULL", "NONE"))?;
     terraform.plans("0 to add, 1 to change, 0 to destroy")?;
 
@@ -72,7 +73,7 @@ fn schemas_are_planned_changed_exported_and_deleted() -> Result<()> {
 /// Takes over a subject that has a level, goes back to an older version, and replaces and destroys it with incompatible schemas.
 fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
     step("take over an existing subject");
-    let admin = fixture.admin(0)?;
+    let admin = fixture.admin(BrokerIndex(0))?;
     let configure = |kind: &str, more: &str| {
         let attributes =
             format!("subject = \"count\"\nschema = jsonencode(\"{kind}\")\ndeletion_protection = false\n{more}");
@@ -81,7 +82,7 @@ fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
     admin.send("POST /subjects/count/versions", &json!({"schema": "\"int\""}))?;
     admin.send("PUT /config/count", &json!({"compatibility": "FULL", "normalize": true}))?;
     configure("long", "")?;
-    terraform.run(&["plan"])?.refused(1, "compatibility level: FULL")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "compatibility level: FULL")?;
     configure("long", "compatibility = \"BACKWARD\"")?;
     terraform
         .plans("1 to add, 0 to change, 0 to destroy")?
@@ -110,7 +111,7 @@ fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
 
     step("replace and destroy with incompatible schemas");
     configure("string", "")?;
-    terraform.run(&["plan"])?.refused(1, "-replace=ADDRESS")?;
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "-replace=ADDRESS")?;
     terraform.run(&["apply", "-auto-approve", "-replace=lockgate_schema.count"])?.succeeded()?;
     assert_eq!(admin.get("/subjects/count/versions")?, json!([3]));
     configure("boolean", "")?;

@@ -11,6 +11,7 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{
     AlterConfigsRequest, CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, TopicName,
 };
+use lockgate_harness::arguments::{ApiVersion, BrokerIndex, Brokers, PartitionIndex, Partitions};
 use lockgate_harness::wire::Connection;
 use lockgate_harness::{step, until};
 use serde_json::json;
@@ -31,14 +32,14 @@ fn write_versions(fixture: &Fixture, versions: impl IntoIterator<Item = (String,
 #[test]
 fn topic_of_another_registry_is_read_only_until_it_is_taken_over() -> Result<()> {
     step("read the topic of another registry");
-    let mut fixture = Fixture::start(1, "")?;
-    let admin = fixture.admin(0)?;
-    fixture.operator.topic("_schemas", 1, &[])?;
+    let mut fixture = Fixture::start(Brokers(1), "")?;
+    let admin = fixture.admin(BrokerIndex(0))?;
+    fixture.operator.create_topic("_schemas", Partitions(1), &[])?;
     write_versions(&fixture, [("old".to_owned(), 3, 41, record_schema("Old"))])?;
     assert_eq!(admin.register("old", "Old")?, 41);
     assert_fails(admin.register("new", "New"), "lockgate schema take-over");
     assert_fails(fixture.lockgate("schema take-over --yes"), "cleanup.policy=compact");
-    assert_eq!(fixture.cluster.batches("_schemas", 0)?.len(), 1, "nothing was written");
+    assert_eq!(fixture.cluster.batches("_schemas", PartitionIndex(0))?.len(), 1, "nothing was written");
 
     step("take the topic over");
     fixture.lockgate("config set --topic _schemas cleanup.policy=compact")?;
@@ -57,15 +58,22 @@ fn topic_of_another_registry_is_read_only_until_it_is_taken_over() -> Result<()>
     fixture.lockgate("schema take-over --yes")?;
 
     step("delete the topic");
-    restart_with_registry(&mut fixture, false)?;
+    restart_with_registry(&mut fixture, SchemaRegistry::Disabled)?;
     fixture.lockgate("topic delete _schemas --yes")?;
-    restart_with_registry(&mut fixture, true)?;
+    restart_with_registry(&mut fixture, SchemaRegistry::Enabled)?;
     assert_eq!(admin.get("/subjects")?, json!([]));
     assert_eq!(admin.register("after", "After")?, 45, "the ids of the deleted topic are not used again");
     assert_topic_is_protected(&fixture)
 }
 
-fn restart_with_registry(fixture: &mut Fixture, enabled: bool) -> Result<()> {
+#[derive(Clone, Copy, PartialEq)]
+enum SchemaRegistry {
+    Enabled,
+    Disabled,
+}
+
+fn restart_with_registry(fixture: &mut Fixture, registry: SchemaRegistry) -> Result<()> {
+    let enabled = registry == SchemaRegistry::Enabled;
     let broker = &mut fixture.cluster.brokers[0];
     let setting = |enabled| format!("[schema_registry]\nenabled = {enabled}");
     let config = std::fs::read_to_string(broker.config_path())?.replace(&setting(!enabled), &setting(enabled));
@@ -82,13 +90,21 @@ pub(super) fn assert_topic_is_protected(fixture: &Fixture) -> Result<()> {
     for broker in &fixture.cluster.brokers {
         let mut connection = Connection::plain(broker.plaintext_address())?;
         let topic = DeleteTopicState::default().with_name(Some(name()));
-        let deleted = connection.call(&DeleteTopicsRequest::default().with_topics(vec![topic]), 6)?.responses.remove(0);
+        let deleted = connection
+            .call(&DeleteTopicsRequest::default().with_topics(vec![topic]), ApiVersion(6))?
+            .responses
+            .remove(0);
         let topic = CreatePartitionsTopic::default().with_name(name()).with_count(2).with_assignments(None);
-        let grown = connection.call(&CreatePartitionsRequest::default().with_topics(vec![topic]), 3)?.results.remove(0);
+        let grown = connection
+            .call(&CreatePartitionsRequest::default().with_topics(vec![topic]), ApiVersion(3))?
+            .results
+            .remove(0);
         // Without configs, the topic would get the default policy.
         let topic = AlterConfigsResource::default().with_resource_type(TOPIC).with_resource_name(name().0);
-        let reset =
-            connection.call(&AlterConfigsRequest::default().with_resources(vec![topic]), 2)?.responses.remove(0);
+        let reset = connection
+            .call(&AlterConfigsRequest::default().with_resources(vec![topic]), ApiVersion(2))?
+            .responses
+            .remove(0);
         for (code, message) in [
             (deleted.error_code, deleted.error_message),
             (grown.error_code, grown.error_message),
@@ -99,7 +115,7 @@ pub(super) fn assert_topic_is_protected(fixture: &Fixture) -> Result<()> {
         }
         let partition = DeleteRecordsPartition::default().with_offset(-1);
         let topic = DeleteRecordsTopic::default().with_name(name()).with_partitions(vec![partition]);
-        let emptied = connection.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2)?;
+        let emptied = connection.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), ApiVersion(2))?;
         assert_eq!(emptied.topics[0].partitions[0].error_code, POLICY_VIOLATION);
     }
     for policy in ["delete", "compact,delete"] {
@@ -111,8 +127,8 @@ pub(super) fn assert_topic_is_protected(fixture: &Fixture) -> Result<()> {
 
 #[test]
 fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()> {
-    let mut fixture = Fixture::start(1, "")?;
-    fixture.operator.topic("_schemas", 1, &[("cleanup.policy", "compact")])?;
+    let mut fixture = Fixture::start(Brokers(1), "")?;
+    fixture.operator.create_topic("_schemas", Partitions(1), &[("cleanup.policy", "compact")])?;
     let names = "id customer created_at currency amount status country channel discount note carrier weight coupon source region";
     let fields: Vec<_> = names
         .split(' ')
@@ -129,7 +145,7 @@ fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()
             (format!("events-{subject}-value"), version, number + 1, schema)
         }),
     )?;
-    let admin = fixture.admin(0)?;
+    let admin = fixture.admin(BrokerIndex(0))?;
     let broker = &mut fixture.cluster.brokers[0];
     broker.stop()?;
     let began = Instant::now();

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use lockgate_harness::arguments::{BrokerIndex, Brokers, Partitions};
 use lockgate_harness::broker::Broker;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::until;
@@ -30,7 +31,7 @@ fn store_slow_subject(fixture: &Fixture) -> Result<()> {
         let schema = json!({"type": "array", "items": "Large", "revision": version}).to_string();
         write("slow", version, json!({"id": version + 1, "schema": schema, "references": references}))?;
     }
-    fixture.operator.topic("_schemas", 1, &[("cleanup.policy", "compact")])?;
+    fixture.operator.create_topic("_schemas", Partitions(1), &[("cleanup.policy", "compact")])?;
     fixture.lockgate(&format!("produce _schemas --key-separator \\t --file {}", file.path().display()))?;
     fixture.lockgate("schema take-over --yes").map(drop)
 }
@@ -43,9 +44,9 @@ fn does_large_work(broker: &Broker) -> bool {
 
 #[test]
 fn long_request_blocks_nothing_and_is_cancelled() -> Result<()> {
-    let mut fixture = Fixture::start(1, "")?;
+    let mut fixture = Fixture::start(Brokers(1), "")?;
     store_slow_subject(&fixture)?;
-    let admin = fixture.admin(0)?;
+    let admin = fixture.admin(BrokerIndex(0))?;
     let broker = &fixture.cluster.brokers[0];
     let schema = r#"{"type": "array", "items": "Large"}"#;
     let mut file = tempfile::Builder::new().suffix(".avsc").tempfile()?;

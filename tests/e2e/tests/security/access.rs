@@ -13,10 +13,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, Offset, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
-use lockgate_harness::requests::{PRODUCE, commit, fetch, produce, produce_request, produced, topic_name};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, commit, fetch, produce, produce_request, produced, topic_name};
 use lockgate_harness::wire::{Connection, Login, tls_config};
 
 const PASSWORD: &str = "mallory's own secret";
@@ -31,8 +32,8 @@ impl Fixture {
     fn start() -> Result<Self> {
         let broker = Broker::start(&Options::default())?;
         let operator = Operator::of(&broker)?;
-        operator.topic("secrets", 1, &[])?;
-        operator.user("mallory", PASSWORD)?;
+        operator.create_topic("secrets", Partitions(1), &[])?;
+        operator.create_user("mallory", PASSWORD)?;
         Ok(Self { broker, operator })
     }
 
@@ -86,9 +87,10 @@ fn wrong_password_and_unknown_user_get_same_error() -> Result<()> {
     for (user, password) in [("mallory", "guess"), ("nobody", "guess")] {
         let mut connection = fixture.tls()?;
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
-        code_ok(connection.call(&handshake, 1)?.error_code)?;
+        code_ok(connection.call(&handshake, ApiVersion(1))?.error_code)?;
         let message = format!("\0{user}\0{password}");
-        let answer = connection.call(&SaslAuthenticateRequest::default().with_auth_bytes(message.into()), 2)?;
+        let answer =
+            connection.call(&SaslAuthenticateRequest::default().with_auth_bytes(message.into()), ApiVersion(2))?;
         code(answer.error_code, ResponseError::SaslAuthenticationFailed)?;
         ensure!(connection.read_frame().is_err(), "the connection stays open after a refusal");
     }
@@ -105,10 +107,10 @@ fn code_ok(code: i16) -> Result<()> {
 fn requests_before_authentication_are_refused() -> Result<()> {
     let fixture = Fixture::start()?;
     let mut connection = fixture.tls()?;
-    ensure!(connection.call(&MetadataRequest::default(), 9).is_err(), "metadata without a login");
+    ensure!(connection.call(&MetadataRequest::default(), ApiVersion(9)).is_err(), "metadata without a login");
     let mut connection = fixture.tls()?;
     let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("GSSAPI"));
-    let answer = connection.call(&handshake, 1)?;
+    let answer = connection.call(&handshake, ApiVersion(1))?;
     code(answer.error_code, ResponseError::UnsupportedSaslMechanism)?;
     let offered: Vec<&str> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
     ensure!(offered.contains(&"SCRAM-SHA-512") && offered.contains(&"SCRAM-SHA-256"), "{offered:?} are offered");
@@ -122,28 +124,30 @@ fn user_without_acls_is_denied_everything() -> Result<()> {
     let batch = || Batch::of(["x"]).encode().freeze();
     let topic = ResponseError::TopicAuthorizationFailed;
 
-    refused(produce(&mut connection, "secrets", 0, batch()), topic)?;
-    code(fetch(&mut connection, "secrets", 0, 0, 0)?.code, topic)?;
+    refused(produce(&mut connection, "secrets", PartitionIndex(0), batch()), topic)?;
+    code(fetch(&mut connection, "secrets", PartitionIndex(0), Offset(0), WaitMs(0))?.code, topic)?;
     // A missing topic gets the same error.
-    refused(produce(&mut connection, "no-such-topic", 0, batch()), topic)?;
+    refused(produce(&mut connection, "no-such-topic", PartitionIndex(0), batch()), topic)?;
 
     let wanted = MetadataRequestTopic::default().with_name(Some(topic_name("secrets")));
-    let answer = connection.call(&MetadataRequest::default().with_topics(Some(vec![wanted])), 9)?;
+    let answer = connection.call(&MetadataRequest::default().with_topics(Some(vec![wanted])), ApiVersion(9))?;
     code(answer.topics.first().context("an answer")?.error_code, topic)?;
-    let answer = connection.call(&MetadataRequest::default().with_topics(None), 9)?;
+    let answer = connection.call(&MetadataRequest::default().with_topics(None), ApiVersion(9))?;
     ensure!(answer.topics.is_empty(), "{:?} are visible", answer.topics);
 
     let new = CreatableTopic::default().with_name(topic_name("mine")).with_num_partitions(1).with_replication_factor(1);
-    let answer = connection.call(&CreateTopicsRequest::default().with_topics(vec![new]).with_timeout_ms(1000), 5)?;
+    let answer =
+        connection.call(&CreateTopicsRequest::default().with_topics(vec![new]).with_timeout_ms(1000), ApiVersion(5))?;
     code(answer.topics.first().context("an answer")?.error_code, topic)?;
     let gone = DeleteTopicState::default().with_name(Some(topic_name("secrets")));
-    let answer = connection.call(&DeleteTopicsRequest::default().with_topics(vec![gone]).with_timeout_ms(1000), 6)?;
+    let answer = connection
+        .call(&DeleteTopicsRequest::default().with_topics(vec![gone]).with_timeout_ms(1000), ApiVersion(6))?;
     code(answer.responses.first().context("an answer")?.error_code, topic)?;
     let resource = DescribeConfigsResource::default()
         .with_resource_type(2)
         .with_resource_name(StrBytes::from_static_str("secrets"))
         .with_configuration_keys(None);
-    let answer = connection.call(&DescribeConfigsRequest::default().with_resources(vec![resource]), 4)?;
+    let answer = connection.call(&DescribeConfigsRequest::default().with_resources(vec![resource]), ApiVersion(4))?;
     code(answer.results.first().context("an answer")?.error_code, topic)?;
 
     groups_and_cluster(&mut connection)?;
@@ -159,14 +163,14 @@ fn user_without_acls_is_denied_everything() -> Result<()> {
 fn groups_and_cluster(connection: &mut Connection) -> Result<()> {
     let group = ResponseError::GroupAuthorizationFailed;
     let cluster = ResponseError::ClusterAuthorizationFailed;
-    refused(commit(connection, "spies", "secrets", 1), group)?;
+    refused(commit(connection, "spies", "secrets", Offset(1)), group)?;
     let find = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str("spies"));
-    code(connection.call(&find, 2)?.error_code, group)?;
+    code(connection.call(&find, ApiVersion(2))?.error_code, group)?;
     let join = JoinGroupRequest::default()
         .with_group_id(GroupId(StrBytes::from_static_str("spies")))
         .with_session_timeout_ms(6000)
         .with_protocol_type(StrBytes::from_static_str("consumer"));
-    code(connection.call(&join, 5)?.error_code, group)?;
+    code(connection.call(&join, ApiVersion(5))?.error_code, group)?;
     let acl = AclCreation::default()
         .with_resource_type(2)
         .with_resource_name(StrBytes::from_static_str("secrets"))
@@ -175,30 +179,33 @@ fn groups_and_cluster(connection: &mut Connection) -> Result<()> {
         .with_host(StrBytes::from_static_str("*"))
         .with_operation(2)
         .with_permission_type(3);
-    let answer = connection.call(&CreateAclsRequest::default().with_creations(vec![acl]), 3)?;
+    let answer = connection.call(&CreateAclsRequest::default().with_creations(vec![acl]), ApiVersion(3))?;
     code(answer.results.first().context("an answer")?.error_code, cluster)?;
-    let answer = connection.call(&InitProducerIdRequest::default().with_transactional_id(None), 4)?;
+    let answer = connection.call(&InitProducerIdRequest::default().with_transactional_id(None), ApiVersion(4))?;
     code(answer.error_code, cluster)
 }
 
 #[test]
 fn acl_allows_only_its_operations_and_resources() -> Result<()> {
     let fixture = Fixture::start()?;
-    fixture.operator.topic("public-news", 1, &[])?;
+    fixture.operator.create_topic("public-news", Partitions(1), &[])?;
     fixture.operator.allow("mallory", AclResourceType::Topic, "public-", &[AclOperation::Read])?;
     let mut connection = fixture.login("mallory", PASSWORD)?;
-    code_ok(fetch(&mut connection, "public-news", 0, 0, 0)?.code)?;
+    code_ok(fetch(&mut connection, "public-news", PartitionIndex(0), Offset(0), WaitMs(0))?.code)?;
     let batch = Batch::of(["x"]).encode().freeze();
-    let answer = connection.call(&produce_request("public-news", 0, -1, batch), PRODUCE)?;
+    let answer = connection.call(&produce_request("public-news", PartitionIndex(0), ACKS_ALL, batch), PRODUCE)?;
     code(produced(&answer)?.0, ResponseError::TopicAuthorizationFailed)?;
-    code(fetch(&mut connection, "secrets", 0, 0, 0)?.code, ResponseError::TopicAuthorizationFailed)?;
+    code(
+        fetch(&mut connection, "secrets", PartitionIndex(0), Offset(0), WaitMs(0))?.code,
+        ResponseError::TopicAuthorizationFailed,
+    )?;
     Ok(())
 }
 
 #[test]
 fn new_password_replaces_old_one() -> Result<()> {
     let fixture = Fixture::start()?;
-    fixture.operator.user("mallory", "another one")?;
+    fixture.operator.create_user("mallory", "another one")?;
     ensure!(fixture.login("mallory", PASSWORD).is_err(), "the old password still works");
     ensure!(fixture.login("mallory", "another one").is_ok(), "the new password does not work");
     Ok(())

@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, decode_request_header_from_buffer};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_extensions::{MirrorSecrets, MirrorSource, MirrorSpec};
+use lockgate_harness::arguments::{LifetimeSeconds, PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::command::{Process, stdout_of};
 use lockgate_harness::http::{Request, reply};
@@ -43,7 +44,7 @@ impl Fixture {
     fn start(options: &Options, mut environment: Environment) -> Result<Self> {
         let broker = Broker::start(options)?;
         let operator = Operator::of(&broker)?;
-        operator.topic(TOPIC, 1, &[])?;
+        operator.create_topic(TOPIC, Partitions(1), &[])?;
         operator.allow(USER, AclResourceType::Topic, TOPIC, &[AclOperation::All])?;
         // The broker's CA is the system's only authority.
         environment.push(("SSL_CERT_FILE", broker.ca_path().display().to_string()));
@@ -112,7 +113,7 @@ impl Fixture {
             let spec =
                 MirrorSpec { source, topics: vec![TOPIC.into()], topic_prefix: format!("{name}."), ..<_>::default() };
             operator.create_mirror(name, spec, MirrorSecrets::default())?;
-            operator.mirror(name).reaches(&format!("{name}.{TOPIC}"), 0, self.records.try_into()?)?;
+            operator.mirror(name).reaches(&format!("{name}.{TOPIC}"), PartitionIndex(0), self.records.try_into()?)?;
         }
         Ok(())
     }
@@ -174,7 +175,7 @@ fn token_options(issuer: &Issuer) -> Options {
 fn tokens_come_from_a_file_a_command_and_the_three_clouds() -> Result<()> {
     let issuer = Issuer::start()?;
     let file = tempfile::NamedTempFile::new()?;
-    let token = issuer.sign(&issuer.claims(3600))?;
+    let token = issuer.sign(&issuer.claims(LifetimeSeconds(3600)))?;
     std::fs::write(file.path(), format!("{token}\n"))?;
     let path = file.path().to_str().context("UTF-8")?;
     let command = format!("cat {path}");

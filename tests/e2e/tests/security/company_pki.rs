@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{env, fs, thread};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
@@ -96,7 +97,7 @@ fn accepts_peer_certificate(broker: &Broker, certificate: &Path) -> Result<bool>
 
 #[test]
 fn brokers_trust_each_other_and_clients_trust_company() -> Result<()> {
-    let mut cluster = Cluster::start(2, &Options::default())?;
+    let mut cluster = Cluster::start(Brokers(2), &Options::default())?;
     adopt(&mut cluster).with_context(|| cluster.log_tails())
 }
 

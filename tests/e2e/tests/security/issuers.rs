@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, TopicName};
 use lockgate_client::admin::{Acl, AclOperation, AclPatternType, AclPermission, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, Brokers, LifetimeSeconds, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::stdout_of;
@@ -66,7 +67,7 @@ fn log_in(broker: &Broker, token: &str) -> Result<Connection> {
 
 fn may_describe(connection: &mut Connection, topic: &str) -> Result<bool> {
     let topic = MetadataRequestTopic::default().with_name(Some(TopicName(topic.to_owned().into())));
-    let response = connection.call(&MetadataRequest::default().with_topics(Some(vec![topic])), 9)?;
+    let response = connection.call(&MetadataRequest::default().with_topics(Some(vec![topic])), ApiVersion(9))?;
     Ok(response.topics[0].error_code != kafka_protocol::ResponseError::TopicAuthorizationFailed.code())
 }
 
@@ -243,10 +244,10 @@ fn check_config_accepts_the_recipes_and_warns_of_oauthbearer_with_a_public_issue
 #[test]
 fn groups_apply_on_all_brokers_and_change_with_each_authentication() -> Result<()> {
     let issuer = Issuer::start()?;
-    let cluster = Cluster::start(2, &options(vec![recipe("People", &issuer)?]))?;
+    let cluster = Cluster::start(Brokers(2), &options(vec![recipe("People", &issuer)?]))?;
     let group = "Group:people:kafka-operators";
     let operator = Operator::of(&cluster.brokers[0])?;
-    operator.topic("orders", 1, &[])?;
+    operator.create_topic("orders", Partitions(1), &[])?;
     // A slow cluster may need longer for the activation than one request waits.
     until(TIMEOUT, "groups are active", || allow(&operator, group, AclResourceType::Cluster, "kafka-cluster").ok())?;
     let folder = tempfile::tempdir()?;
@@ -304,7 +305,7 @@ fn console_signs_on_with_an_issuer_and_previews_acls_of_groups() -> Result<()> {
         stdout_of(curl.args(arguments).arg("--cookie").arg(cookies.path()).arg("--cookie-jar").arg(cookies.path()))
     };
     assert!(browse("login", &[])?.contains("Use single sign-on"));
-    let token = issuer.sign(&issuer.claims(3600))?;
+    let token = issuer.sign(&issuer.claims(LifetimeSeconds(3600)))?;
     let mut connection = until(TIMEOUT, "the keys are read", || log_in(&broker, &token).ok())?;
     let start = browse("oauth-start", &["--data", ""])?;
     let state = start.split("state=").nth(1).and_then(|rest| rest.split('&').next()).context(start.clone())?;

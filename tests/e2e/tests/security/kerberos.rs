@@ -10,6 +10,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};
@@ -37,7 +38,7 @@ fn prepare(broker: &Broker, prefix: &str) -> Result<String> {
     let topic = format!("{prefix}group");
     operator.allow(USER, AclResourceType::Topic, prefix, &[AclOperation::Read, AclOperation::Write])?;
     operator.allow(USER, AclResourceType::Group, prefix, &[AclOperation::Read])?;
-    operator.topic(&topic, 4, &[])?;
+    operator.create_topic(&topic, Partitions(4), &[])?;
     Ok(topic)
 }
 
@@ -64,9 +65,9 @@ fn round_trip(kdc: &Kdc, broker: &Broker, prefix: &str) -> Result<()> {
 fn present(broker: &Broker, token: &[u8]) -> Result<i16> {
     let mut connection = Connection::tls(broker.address(), tls_config(&broker.ca_path())?)?;
     let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("GSSAPI"));
-    check(connection.call(&handshake, 1)?.error_code, "SaslHandshake")?;
+    check(connection.call(&handshake, ApiVersion(1))?.error_code, "SaslHandshake")?;
     let request = SaslAuthenticateRequest::default().with_auth_bytes(token.to_vec().into());
-    Ok(connection.call(&request, 2)?.error_code)
+    Ok(connection.call(&request, ApiVersion(2))?.error_code)
 }
 
 /// Checks that the token is refused, and that a new line of the log has all these texts.
@@ -130,7 +131,7 @@ fn keys_of_each_encryption_type_are_replaced_without_restart() -> Result<()> {
 }
 
 /// Java and sarama use a keytab, the others the ticket cache.
-fn all_clients_produce_and_consume(brokers: usize) -> Result<()> {
+fn all_clients_produce_and_consume(Brokers(brokers): Brokers) -> Result<()> {
     let kdc = realm()?;
     let cluster = Cluster::start(brokers, &kdc.broker_options())?;
     cluster.settled()?;
@@ -167,13 +168,13 @@ fn all_clients_produce_and_consume(brokers: usize) -> Result<()> {
 #[test]
 #[ignore = "make test-kerberos"]
 fn four_clients_use_a_single_broker() -> Result<()> {
-    all_clients_produce_and_consume(1)
+    all_clients_produce_and_consume(Brokers(1))
 }
 
 #[test]
 #[ignore = "make test-kerberos"]
 fn four_clients_use_three_brokers() -> Result<()> {
-    all_clients_produce_and_consume(3)
+    all_clients_produce_and_consume(Brokers(3))
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::{Guide, Prompt};
@@ -76,7 +77,7 @@ fn only_listener_has_a_certificate_of_the_company() -> Result<()> {
 
     step("replace the certificate by one of another root, without a restart");
     let operator = Operator::of(&broker)?;
-    operator.topic("before", 1, &[])?;
+    operator.create_topic("before", Partitions(1), &[])?;
     prompt.run("issue next localhost; cp next.chain broker.pem; cp next.key broker.key")?;
     broker.reload()?;
     prompt.until("lockgate cluster ca | cmp - next.pem; lockgate topic list", "orders")?;
@@ -128,7 +129,7 @@ fn check_refuses_a_certificate_that_locks_administrators_out() -> Result<()> {
 #[test]
 fn rolling_restarts_add_a_listener_and_change_a_certificate() -> Result<()> {
     let mut prompt = company()?;
-    let mut cluster = Cluster::start(2, &Options::default())?;
+    let mut cluster = Cluster::start(Brokers(2), &Options::default())?;
     use_cluster(&mut prompt, &cluster.bucket());
     roll(&mut cluster, &prompt).with_context(|| cluster.log_tails())
 }
@@ -194,7 +195,7 @@ fn command_on_a_brokers_machine_needs_no_load_balancer() -> Result<()> {
     let balancer = std::net::TcpListener::bind("127.0.0.1:0")?;
     let servers = format!("bootstrap_servers = ['{}']", balancer.local_addr()?);
     let options = Options { cluster: vec![servers], ..Options::default() };
-    let cluster = Cluster::of_folder(1, |_| options.clone())?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options.clone())?;
 
     // The command runs in a mount namespace, where the broker's config is that of the machine.
     let prompt = Prompt::new(format!(

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::AlterUserScramCredentialsRequest;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use lockgate_harness::arguments::{ApiVersion, Brokers, PartitionIndex};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::console::{LinkSession, ask};
@@ -79,7 +80,7 @@ impl Drop for Consumer {
 #[test]
 fn previous_password_works_everywhere_until_it_is_removed() -> Result<()> {
     let registry_ports: [u16; 2] = free_ports();
-    let cluster = Cluster::of_folder(2, |index| Options {
+    let cluster = Cluster::of_folder(Brokers(2), |index| Options {
         tables: vec![format!("[schema_registry]\nenabled = true\nbind = \"127.0.0.1:{}\"", registry_ports[index])],
         cluster: vec!["shards = 2".to_owned()],
         ..Options::default()
@@ -124,7 +125,7 @@ fn previous_password_works_everywhere_until_it_is_removed() -> Result<()> {
     for password in ["old", "new"] {
         for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"] {
             let client = kcat(second, mechanism, password).with(&format!("client.id={password}-job"));
-            client.produce("orders", 0, "none", "record\n")?;
+            client.produce("orders", PartitionIndex(0), "none", "record\n")?;
         }
     }
     for password in ["new", "old"] {
@@ -207,7 +208,8 @@ fn only_another_password_ends_sessions() -> Result<()> {
         .with_salt(salt.to_vec().into())
         .with_salted_password(salted_password("third", salt, 4096.try_into()?).to_vec().into());
     let mut tool = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
-    let response = tool.call(&AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]), 0)?;
+    let response =
+        tool.call(&AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]), ApiVersion(0))?;
     check(response.results[0].error_code, "the change")?;
     wait_for_end(&mut third_session)?;
     log_in(&broker, "billing", "third").map(drop)
@@ -244,7 +246,7 @@ fn describe_on_the_cluster_allows_comparing_a_password_but_no_change() -> Result
 #[ignore = "waits for two rounds of a mirror: make test-upgrade"]
 fn backups_and_mirrors_have_the_previous_password() -> Result<()> {
     let options = |_| Options { cluster: vec!["shards = 1".to_owned()], ..Options::default() };
-    let source = Cluster::of_folder(1, options)?;
+    let source = Cluster::of_folder(Brokers(1), options)?;
     source.settled()?;
     let at_source = prompt(&source.bucket())?;
     at_source.run("set_password billing old --mechanism SCRAM-SHA-256")?;
@@ -271,7 +273,7 @@ fn backups_and_mirrors_have_the_previous_password() -> Result<()> {
     step("restore the backup");
     let folder = tempfile::tempdir()?;
     at_source.run(&format!("lockgate backup restore --to file://{}/bucket", folder.path().display()))?;
-    let restored = Cluster::in_folder(folder, 1, options)?;
+    let restored = Cluster::in_folder(folder, Brokers(1), options)?;
     restored.settled()?;
     log_in(&restored.brokers[0], "billing", "old")?;
     log_in(&restored.brokers[0], "billing", "new").map(drop)
@@ -283,7 +285,7 @@ fn previous_password_waits_for_the_end_of_an_upgrade() -> Result<()> {
     let previous = std::env::var("LOCKGATE_BASELINE").context("LOCKGATE_BASELINE must name the release before")?;
     let previous = Path::new(&previous).canonicalize()?.display().to_string();
     let options = || Options { cluster: vec!["shards = 2".to_owned()], ..Options::default() };
-    let mut cluster = Cluster::of_folder(1, |_| Options { program: Some(previous.clone()), ..options() })?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| Options { program: Some(previous.clone()), ..options() })?;
     cluster.settled()?;
     let prompt = prompt(&cluster.bucket())?;
     prompt.run("set_password billing first --mechanism SCRAM-SHA-256")?;

@@ -8,6 +8,7 @@ use std::{fs, thread};
 
 use anyhow::{Result, ensure};
 use kafka_protocol::messages::MetadataRequest;
+use lockgate_harness::arguments::{ApiVersion, Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Prompt;
@@ -25,12 +26,12 @@ fn lockgate(bucket: &Path, args: &[&str]) -> Result<()> {
 
 #[test]
 fn sessions_end_on_all_brokers_after_a_rotation_or_the_deletion_of_their_user() -> Result<()> {
-    let cluster = Cluster::start(2, &Options::default())?;
+    let cluster = Cluster::start(Brokers(2), &Options::default())?;
     let first = &cluster.brokers[0];
     let tls = tls_config(&first.ca_path())?;
     let operator = Operator::of(first)?;
     let user = |name: &str| -> Result<Login> {
-        operator.user(name, "old")?;
+        operator.create_user(name, "old")?;
         Ok(Login { user: name.to_owned(), password: "old".to_owned() })
     };
     let old_admin = admin_login(first)?;
@@ -49,10 +50,10 @@ fn sessions_end_on_all_brokers_after_a_rotation_or_the_deletion_of_their_user() 
     let mut reauthenticated = Connection::login(first.address(), tls.clone(), &old_admin)?;
 
     step("change, delete and rotate");
-    operator.user("unchanged", "old")?;
-    operator.user("changed", "new")?;
+    operator.create_user("unchanged", "old")?;
+    operator.create_user("changed", "new")?;
     lockgate(first.data(), &["user", "delete", "deleted", "recreated", "--yes"])?;
-    operator.user("recreated", "new")?;
+    operator.create_user("recreated", "new")?;
     operator.wait(operator.admin().rotate_password("admin"))?;
     reauthenticated.authenticate(&admin_login(first)?)?;
     kept.push(reauthenticated);
@@ -62,19 +63,19 @@ fn sessions_end_on_all_brokers_after_a_rotation_or_the_deletion_of_their_user() 
         until(Duration::from_secs(10), "the session ends", || connection.api_versions().err())?;
     }
     for connection in &mut kept {
-        connection.call(&MetadataRequest::default(), 12)?;
+        connection.call(&MetadataRequest::default(), ApiVersion(12))?;
     }
     ensure!(Connection::login(first.address(), tls, &old_admin).is_err(), "the old password is still accepted");
 
     step("go on with the client that has the cluster's URL");
     operator.wait(operator.admin().list_deleted_topics())?;
-    operator.topic("orders", 1, &[]).map(drop)
+    operator.create_topic("orders", Partitions(1), &[]).map(drop)
 }
 
 #[test]
 fn consume_fails_when_its_session_ends() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
-    Operator::of(&broker)?.user("app", "secret")?;
+    Operator::of(&broker)?.create_user("app", "secret")?;
     let prompt = Prompt::new(format!("url=file://{}", broker.data().display()))?;
     prompt.run(&format!(
         "admin() {{ lockgate --cluster $url \"$@\"; }}
@@ -124,12 +125,12 @@ fn rotate_ca_keeps_clients_connected() -> Result<()> {
     })?;
     let after = fs::read_to_string(broker.ca_path())?;
     ensure!(after != before && after.matches("BEGIN CERTIFICATE").count() == 1, "{after}");
-    open.call(&MetadataRequest::default(), 12).map(drop)
+    open.call(&MetadataRequest::default(), ApiVersion(12)).map(drop)
 }
 
 #[test]
 fn brokers_create_new_ca_after_files_are_deleted() -> Result<()> {
-    let mut cluster = Cluster::start(2, &Options::default())?;
+    let mut cluster = Cluster::start(Brokers(2), &Options::default())?;
     let bucket = cluster.bucket();
     lockgate(&bucket, &["topic", "create", "kept"])?;
     let before = fs::read_to_string(bucket.join("public/ca.pem"))?;

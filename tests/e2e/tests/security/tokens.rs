@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, LifetimeSeconds, Partitions};
 use lockgate_harness::authority::Authority;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::issuer::{Issuer, now};
@@ -72,7 +73,7 @@ impl Fixture {
     /// Runs scenarios of the Python clients.
     fn clients(&self, scenarios: &[&str], login: &Login) -> Result<()> {
         let operator = Operator::of(&self.broker)?;
-        operator.topic("t-tokens", 1, &[])?;
+        operator.create_topic("t-tokens", Partitions(1), &[])?;
         let operations = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
         for user in ["app", login.user.as_str()] {
             operator.allow(user, AclResourceType::Topic, "t-", &operations)?;
@@ -102,11 +103,11 @@ impl Fixture {
 
 fn handshake(connection: &mut Connection, mechanism: &'static str) -> Result<i16> {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
-    Ok(connection.call(&request, 1)?.error_code)
+    Ok(connection.call(&request, ApiVersion(1))?.error_code)
 }
 
 fn send(connection: &mut Connection, message: impl Into<Bytes>) -> Result<SaslAuthenticateResponse> {
-    connection.call(&SaslAuthenticateRequest::default().with_auth_bytes(message.into()), 2)
+    connection.call(&SaslAuthenticateRequest::default().with_auth_bytes(message.into()), ApiVersion(2))
 }
 
 pub(super) fn bearer(connection: &mut Connection, token: &str) -> Result<SaslAuthenticateResponse> {
@@ -115,7 +116,7 @@ pub(super) fn bearer(connection: &mut Connection, token: &str) -> Result<SaslAut
 }
 
 fn works(connection: &mut Connection) -> Result<()> {
-    connection.call(&MetadataRequest::default().with_topics(Some(Vec::new())), 9).map(drop)
+    connection.call(&MetadataRequest::default().with_topics(Some(Vec::new())), ApiVersion(9)).map(drop)
 }
 
 fn closed(connection: &mut Connection) -> Result<()> {
@@ -152,7 +153,7 @@ fn reasons_for_refused_tokens_are_in_audit_log_only() -> Result<()> {
 
     step("send invalid messages");
     // A valid token for another audience, and text that is not a token.
-    let good = issuer.sign(&issuer.claims(300))?;
+    let good = issuer.sign(&issuer.claims(LifetimeSeconds(300)))?;
     for message in [format!("n,a=admin,\u{1}auth=Bearer {good}\u{1}\u{1}"), format!("Bearer {good}")] {
         let mut connection = fixture.connect()?;
         handshake(&mut connection, "OAUTHBEARER")?;
@@ -176,12 +177,12 @@ fn reasons_for_refused_tokens_are_in_audit_log_only() -> Result<()> {
 #[test]
 fn token_keys_rotate_and_stay_valid_without_issuer() -> Result<()> {
     let fixture = Fixture::start(&[])?;
-    let old = fixture.issuer.sign(&fixture.issuer.claims(300))?;
+    let old = fixture.issuer.sign(&fixture.issuer.claims(LifetimeSeconds(300)))?;
     fixture.login(&old)?;
     fixture.issuer.set_down(true);
     fixture.login(&old).context("cached keys work while the issuer is down")?;
     fixture.issuer.rotate()?;
-    let new = fixture.issuer.sign(&fixture.issuer.claims(300))?;
+    let new = fixture.issuer.sign(&fixture.issuer.claims(LifetimeSeconds(300)))?;
     ensure!(fixture.login(&new).is_err(), "an unpublished key is accepted");
     fixture.login(&old).context("a failed refresh keeps the cached keys")?;
     fixture.issuer.set_down(false);
@@ -207,7 +208,7 @@ fn token_keys_are_read_over_https_with_configured_ca() -> Result<()> {
         let listener = vec!["mechanisms = [\"OAUTHBEARER\", \"SCRAM-SHA-256\"]".to_owned()];
         let broker = Broker::start(&Options { listener, tables, ..Options::default() })?;
         let mut connection = Connection::tls(broker.address(), tls_config(&broker.ca_path())?)?;
-        let answer = bearer(&mut connection, &issuer.sign(&issuer.claims(300))?)?;
+        let answer = bearer(&mut connection, &issuer.sign(&issuer.claims(LifetimeSeconds(300)))?)?;
         ensure!((answer.error_code == 0 && answer.auth_bytes.is_empty()) == trusted, "{name}: {answer:?}");
         let logged = broker.log_text().contains("certificate");
         ensure!(trusted || logged, "the log does not say why there are no keys\n{}", broker.log_tail());
@@ -224,9 +225,9 @@ fn connection_closes_when_its_last_token_expires() -> Result<()> {
     works(&mut connection)?;
     // A request is in flight when the client reauthenticates. Responses keep their order.
     let metadata = MetadataRequest::default().with_topics(Some(Vec::new()));
-    let pending = connection.send(&metadata, 9)?;
+    let pending = connection.send(&metadata, ApiVersion(9))?;
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("OAUTHBEARER"));
-    let again = connection.send(&request, 1)?;
+    let again = connection.send(&request, ApiVersion(1))?;
     connection.answer::<MetadataRequest>(9, pending)?;
     ensure!(connection.answer::<SaslHandshakeRequest>(1, again)?.error_code == 0, "not again");
     let answer = send(&mut connection, format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", token(300)?))?;
@@ -253,7 +254,7 @@ fn connection_closes_when_its_last_token_expires() -> Result<()> {
 #[test]
 fn reauthentication_needs_same_principal_and_mechanism() -> Result<()> {
     let fixture = Fixture::start(&[])?;
-    let good = fixture.issuer.sign(&fixture.issuer.claims(300))?;
+    let good = fixture.issuer.sign(&fixture.issuer.claims(LifetimeSeconds(300)))?;
     let pause = || std::thread::sleep(Duration::from_millis(1100));
 
     let (mut connection, _) = fixture.login(&good)?;
@@ -294,11 +295,11 @@ fn reauthentication_needs_same_principal_and_mechanism() -> Result<()> {
 fn session_outlasts_a_change_of_its_password_until_reauthentication() -> Result<()> {
     let fixture = Fixture::start(&["connections_max_reauth_ms = 600000"])?;
     let operator = Operator::of(&fixture.broker)?;
-    operator.user("mallory", "a password")?;
+    operator.create_user("mallory", "a password")?;
     let login = Login { user: "mallory".to_owned(), password: "a password".to_owned() };
     let mut connection = fixture.connect()?;
     connection.authenticate(&login)?;
-    operator.user("mallory", "another password")?;
+    operator.create_user("mallory", "another password")?;
     works(&mut connection).context("an open connection outlives its password, as in Kafka")?;
     let refused = connection.authenticate(&login).err().context("the old password is still accepted")?.to_string();
     ensure!(refused.contains("(58)"), "{refused}");
@@ -308,7 +309,8 @@ fn session_outlasts_a_change_of_its_password_until_reauthentication() -> Result<
 #[test]
 fn operators_limit_ends_sessions_of_tokens_with_a_longer_lifetime() -> Result<()> {
     let fixture = Fixture::start(&["connections_max_reauth_ms = 3000"])?;
-    let (mut connection, lifetime) = fixture.login(&fixture.issuer.sign(&fixture.issuer.claims(300))?)?;
+    let (mut connection, lifetime) =
+        fixture.login(&fixture.issuer.sign(&fixture.issuer.claims(LifetimeSeconds(300)))?)?;
     ensure!(lifetime == 3000, "{lifetime} ms");
     std::thread::sleep(Duration::from_millis(3200));
     ensure!(works(&mut connection).is_err(), "the connection outlives connections_max_reauth_ms");
@@ -318,7 +320,7 @@ fn operators_limit_ends_sessions_of_tokens_with_a_longer_lifetime() -> Result<()
 #[test]
 fn unknown_users_take_as_long_as_wrong_passwords() -> Result<()> {
     let fixture = Fixture::start(&[])?;
-    Operator::of(&fixture.broker)?.user("mallory", "a password")?;
+    Operator::of(&fixture.broker)?.create_user("mallory", "a password")?;
     let tls = tls_config(&fixture.broker.ca_path())?;
     let attempt = |user: &str| -> Result<Duration> {
         let mut connection = Connection::tls(fixture.broker.address(), tls.clone())?;
@@ -374,7 +376,7 @@ fn token_client(scenario: &str) -> Result<()> {
 fn confluent_kafka_reauthenticates_with_scram() -> Result<()> {
     let fixture = Fixture::start(&["connections_max_reauth_ms = 4000"])?;
     let login = Login { user: "scram-app".to_owned(), password: "a password".to_owned() };
-    Operator::of(&fixture.broker)?.user(&login.user, &login.password)?;
+    Operator::of(&fixture.broker)?.create_user(&login.user, &login.password)?;
     fixture.clients(&["scram"], &login)?;
     ensure!(
         fixture.metric("lockgate_expired_sessions_total")? == 0.0,

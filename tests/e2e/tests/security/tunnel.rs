@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::kafka::Kafka;
@@ -246,9 +247,9 @@ resource "lockgate_user" "alice" {{
     host.sshd.make_key("other", "ed25519")?;
     terraform.set("TF_VAR_key", &std::fs::read_to_string(host.sshd.file("other"))?);
     let refused = terraform.run(&["plan"])?;
-    refused.refused(1, "The brokers cannot be reached through SSH")?;
+    refused.refused(ErrorCount(1), "The brokers cannot be reached through SSH")?;
     terraform.set("TF_VAR_key", "no key");
-    terraform.run(&["plan"])?.refused(1, "private key")
+    terraform.run(&["plan"])?.refused(ErrorCount(1), "private key")
 }
 
 /// Servers wait for an acknowledgement between two small packets, and a system that delays it does so by 40 ms.

@@ -7,6 +7,7 @@ use kafka_protocol::ResponseError::{
     GroupAuthorizationFailed, InvalidRecordState, ShareSessionNotFound, TopicAuthorizationFailed,
 };
 use lockgate_client::admin::{AclFilter, AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_harness::arguments::{APPLY, Batches, ByteCount, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
@@ -30,17 +31,17 @@ struct Fixture {
 
 impl Fixture {
     /// The topic gets so many batches with one record of this size.
-    fn start(batches: usize, bytes: usize) -> Result<Self> {
+    fn start(Batches(batches): Batches, ByteCount(bytes): ByteCount) -> Result<Self> {
         let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
         let operator = Operator::of(&broker)?;
         operator.configure_group(GROUP, &[FROM_EARLIEST, ("share.record.lock.duration.ms", "60000")])?;
-        let member = ShareMember::new(GROUP, TOPIC, operator.topic(TOPIC, 1, &[])?);
+        let member = ShareMember::new(GROUP, TOPIC, operator.create_topic(TOPIC, Partitions(1), &[])?);
         let mut admin = Connection::plain(broker.plaintext_address())?;
         member.join(&mut admin)?;
         for _ in 0..batches {
-            produce(&mut admin, TOPIC, 0, Batch::of([vec![b'x'; bytes]]).encode().freeze())?;
+            produce(&mut admin, TOPIC, PartitionIndex(0), Batch::of([vec![b'x'; bytes]]).encode().freeze())?;
         }
-        operator.user("app", PASSWORD)?;
+        operator.create_user("app", PASSWORD)?;
         Ok(Self { broker, operator, member })
     }
 
@@ -78,7 +79,7 @@ fn accept_error(session: &mut ShareSession, delivery: Delivery) -> Result<i16> {
 #[test]
 fn workers_need_read_on_group_and_topic_for_each_request() -> Result<()> {
     step("grant one permission after the other");
-    let fixture = Fixture::start(1, 10)?;
+    let fixture = Fixture::start(Batches(1), ByteCount(10))?;
     assert_eq!(fetch_error(&mut fixture.session()?)?, GroupAuthorizationFailed.code());
     fixture.allow(AclResourceType::Group, GROUP)?;
     let mut session = fixture.session()?;
@@ -91,15 +92,15 @@ fn workers_need_read_on_group_and_topic_for_each_request() -> Result<()> {
     // A member id is no secret: another user gets neither its session nor its records, not even a super user.
     let connect = || Connection::plain(fixture.broker.plaintext_address());
     let mut other = fixture.member.session(connect()?, [0]);
-    other.next_fetch(&[], 0);
+    other.next_fetch(&[], WaitMs(0));
     assert_eq!(accept_error(&mut other, held)?, ShareSessionNotFound.code());
     let mut other = fixture.member.session(connect()?, [0]);
-    assert_eq!(other.poll(0)?, []);
+    assert_eq!(other.poll(WaitMs(0))?, []);
     assert_eq!(accept_error(&mut other, held)?, InvalidRecordState.code());
 
     step("revoke the permissions");
     fixture.revoke(AclResourceType::Topic)?;
-    produce(&mut connect()?, TOPIC, 0, Batch::of(["secret"]).encode().freeze())?;
+    produce(&mut connect()?, TOPIC, PartitionIndex(0), Batch::of(["secret"]).encode().freeze())?;
     assert_eq!(fetch_error(&mut session)?, TopicAuthorizationFailed.code());
     assert_eq!(accept_error(&mut session, held)?, TopicAuthorizationFailed.code());
     fixture.allow(AclResourceType::Topic, TOPIC)?;
@@ -117,13 +118,13 @@ fn workers_need_read_on_group_and_topic_for_each_request() -> Result<()> {
 
 #[test]
 fn consumer_byte_rate_throttles_workers() -> Result<()> {
-    let fixture = Fixture::start(2, 20_000)?;
+    let fixture = Fixture::start(Batches(2), ByteCount(20_000))?;
     fixture.allow(AclResourceType::Group, GROUP)?;
     fixture.allow(AclResourceType::Topic, TOPIC)?;
     // The first batch uses up the quota for minutes.
     let entity = QuotaEntity { user: Some(QuotaName::Named("app".to_owned())), ..QuotaEntity::default() };
     let quota = QuotaAlteration { entity, changes: BTreeMap::from([("consumer_byte_rate".to_owned(), Some(10.0))]) };
-    for (_, result) in fixture.operator.wait(fixture.operator.admin().alter_quotas(&[quota], false))? {
+    for (_, result) in fixture.operator.wait(fixture.operator.admin().alter_quotas(&[quota], APPLY))? {
         result?;
     }
     let mut first = fixture.session()?;

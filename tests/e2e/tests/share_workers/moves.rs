@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use kafka_protocol::ResponseError;
+use lockgate_harness::arguments::{Brokers, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::availability::leaders;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::Options;
@@ -26,7 +27,7 @@ fn delivery_state_survives_moves_and_a_failover() -> Result<()> {
     let options =
         Options { plaintext: true, cluster: settings, tables: vec![SETTINGS.to_owned()], ..Options::default() };
     // With shorter leases, a busy machine could cause a failover that ends the locks.
-    let mut cluster = Cluster::start(3, &Options { real_timing: true, ..options })?;
+    let mut cluster = Cluster::start(Brokers(3), &Options { real_timing: true, ..options })?;
     cluster.settled()?;
     move_and_kill(&mut cluster).with_context(|| cluster.log_tails())
 }
@@ -35,11 +36,12 @@ fn move_and_kill(cluster: &mut Cluster) -> Result<()> {
     step("acquire and acknowledge records");
     let operator = Operator::of(&cluster.brokers[0])?;
     operator.configure_group(GROUP, &[FROM_EARLIEST])?;
-    let member = ShareMember::new(GROUP, TOPIC, operator.topic(TOPIC, 1, &[])?);
+    let member = ShareMember::new(GROUP, TOPIC, operator.create_topic(TOPIC, Partitions(1), &[])?);
     let mut admin = Connection::plain(cluster.brokers[0].plaintext_address())?;
     until(TIMEOUT, "the member joins", || member.join(&mut connect_to_coordinator(&mut admin, GROUP).ok()?).ok())?;
     until(TIMEOUT, "the records are stored", || {
-        produce(&mut connect_to_leader(cluster)?, TOPIC, 0, Batch::of(["job"; 6]).encode().freeze()).ok()
+        produce(&mut connect_to_leader(cluster)?, TOPIC, PartitionIndex(0), Batch::of(["job"; 6]).encode().freeze())
+            .ok()
     })?;
     let (mut session, held) = acquire(cluster, &member)?;
     ensure!(summary(&held) == [(0, 1), (1, 1), (2, 1), (3, 1), (4, 1), (5, 1)], "{held:?}");
@@ -77,7 +79,7 @@ fn connect_to_leader(cluster: &Cluster) -> Option<Connection> {
 fn acquire(cluster: &Cluster, member: &ShareMember) -> Result<(ShareSession, Vec<Delivery>)> {
     until(TIMEOUT, "records are acquired", || {
         let mut session = member.session(connect_to_leader(cluster)?, [0]);
-        session.poll(500).ok().filter(|held| !held.is_empty()).map(|held| (session, held))
+        session.poll(WaitMs(500)).ok().filter(|held| !held.is_empty()).map(|held| (session, held))
     })
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::until;
@@ -59,7 +60,7 @@ fn changes_and_logins_are_logged_without_secrets() -> Result<()> {
 
 #[test]
 fn limit_free_names_the_groups_and_can_spare_those_with_offsets() -> Result<()> {
-    let cluster = Cluster::start(2, &Options::default())?;
+    let cluster = Cluster::start(Brokers(2), &Options::default())?;
     cluster.settled()?;
     let prompt = prompt(&cluster.brokers[0])?;
     prompt.run(

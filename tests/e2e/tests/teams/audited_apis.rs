@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, WriteTxnMarkersRequest};
+use lockgate_harness::arguments::{ApiVersion, Brokers};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::program::{installed, workspace};
@@ -84,11 +85,11 @@ fn send(cluster: &Cluster, broker: usize, api: &str) -> Result<()> {
     if api == "WriteTxnMarkers" {
         let topic = WritableTxnMarkerTopic::default().with_name(topic_name("a")).with_partition_indexes(vec![0]);
         let marker = WritableTxnMarker::default().with_topics(vec![topic]);
-        return connection.call(&WriteTxnMarkersRequest::default().with_markers(vec![marker]), 1).map(drop);
+        return connection.call(&WriteTxnMarkersRequest::default().with_markers(vec![marker]), ApiVersion(1)).map(drop);
     }
     let partitions = vec![ReassignablePartition::default()];
     let topic = ReassignableTopic::default().with_name(topic_name("a")).with_partitions(partitions);
-    connection.call(&AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]), 0).map(drop)
+    connection.call(&AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]), ApiVersion(0)).map(drop)
 }
 
 #[test]
@@ -108,7 +109,7 @@ fn every_api_that_changes_something_has_an_entry() -> Result<()> {
     }
 
     let top = ["auto_create_topics = true", "topic_deletion_grace_ms = 86400000"].map(str::to_owned).into();
-    let cluster = Cluster::start(2, &Options { top, plaintext: true, ..Options::default() })?;
+    let cluster = Cluster::start(Brokers(2), &Options { top, plaintext: true, ..Options::default() })?;
     cluster.settled()?;
     let broker = &cluster.brokers[0];
     let mut prompt = prompt(broker)?;

@@ -9,11 +9,12 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{FetchRequest, GroupId, OffsetCommitRequest};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, Brokers, ByteCount, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
-use lockgate_harness::requests::{PRODUCE, init_transactions, produce_request, topic_name};
+use lockgate_harness::requests::{ACKS_LEADER, PRODUCE, init_transactions, produce_request, topic_name};
 use lockgate_harness::share::ShareMember;
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, tls_config};
@@ -51,7 +52,8 @@ impl User {
         })?
     }
 
-    fn commit(&mut self, number: usize, metadata_bytes: usize) -> Result<Option<ResponseError>> {
+    fn commit(&mut self, number: usize, metadata_bytes: impl Into<ByteCount>) -> Result<Option<ResponseError>> {
+        let ByteCount(metadata_bytes) = metadata_bytes.into();
         let partition =
             OffsetCommitRequestPartition::default().with_committed_metadata(Some("x".repeat(metadata_bytes).into()));
         let topic = OffsetCommitRequestTopic::default().with_name(topic_name("shared"));
@@ -62,7 +64,7 @@ impl User {
             .with_topics(vec![
                 topic.with_partitions(partitions.take(if metadata_bytes > 0 { 4 } else { 1 }).collect()),
             ]);
-        self.ask(|connection| Ok(connection.call(&request, 8)?.topics[0].partitions[0].error_code))
+        self.ask(|connection| Ok(connection.call(&request, ApiVersion(8))?.topics[0].partitions[0].error_code))
     }
 
     fn init(&mut self, number: usize) -> Result<Option<ResponseError>> {
@@ -96,24 +98,24 @@ fn exhaust(
     })
 }
 
-fn add_users(broker: &Broker, partitions: i32) -> Result<uuid::Uuid> {
+fn add_users(broker: &Broker, Partitions(partitions): Partitions) -> Result<uuid::Uuid> {
     use AclResourceType::{Group, Topic, TransactionalId};
     let operator = Operator::of(broker)?;
     for user in ["greedy", "other"] {
-        operator.user(user, PASSWORD)?;
+        operator.create_user(user, PASSWORD)?;
         [Topic, Group, TransactionalId]
             .into_iter()
             .try_for_each(|kind| operator.allow(user, kind, user, &[AclOperation::All]))?;
         operator.allow(user, Topic, "shared", &[AclOperation::Read])?;
     }
-    operator.topic("shared", partitions, &[])
+    operator.create_topic("shared", partitions, &[])
 }
 
 fn coordinators_keep_a_reserve(brokers: &[Broker]) -> Result<()> {
     let prompt = prompt(&brokers[0])?;
     let mut other = User::new("other", brokers)?;
     until(TIMEOUT, "the coordinators are ready", || {
-        (0..3).all(|it| matches!((other.commit(it, 0), other.init(it)), (Ok(None), Ok(None)))).then_some(())
+        (0..3).all(|it| matches!((other.commit(it, ByteCount(0)), other.init(it)), (Ok(None), Ok(None)))).then_some(())
     })?;
     prompt.prints(
         "as other limit free --prefix other --idle-minutes 0 --keep-offsets=false --yes",
@@ -121,7 +123,7 @@ fn coordinators_keep_a_reserve(brokers: &[Broker]) -> Result<()> {
     )?;
 
     exhaust(brokers, InvalidCommitOffsetSize, |greedy, number| greedy.commit(number % 150, 4_000 + number / 150))?;
-    ensure!(other.commit(0, 1_000)?.is_none(), "the memory of groups has no reserve");
+    ensure!(other.commit(0, ByteCount(1_000))?.is_none(), "the memory of groups has no reserve");
     prompt.prints("lockgate limit free --holder greedy", "Deleted 0 groups")?;
     prompt.fails(
         "as other limit free --holder greedy --idle-minutes 0 --keep-offsets=false --yes",
@@ -129,9 +131,9 @@ fn coordinators_keep_a_reserve(brokers: &[Broker]) -> Result<()> {
     )?;
     prompt.run("lockgate limit free --holder greedy --idle-minutes 0 --keep-offsets=false --yes")?;
 
-    exhaust(brokers, CoordinatorNotAvailable, |greedy, number| greedy.commit(number, 0))?;
+    exhaust(brokers, CoordinatorNotAvailable, |greedy, number| greedy.commit(number, ByteCount(0)))?;
     exhaust(brokers, CoordinatorNotAvailable, User::init)?;
-    ensure!(other.commit(1, 0)?.or(other.init(1)?).is_none(), "groups or transactional ids have no reserve");
+    ensure!(other.commit(1, ByteCount(0))?.or(other.init(1)?).is_none(), "groups or transactional ids have no reserve");
     prompt.prints("lockgate limit list | grep '^groups '", "200 User:greedy=")?;
     ensure!(brokers[0].metrics()?.contains("lockgate_limit_max{limit=\"transactional_ids\"} 200\n"));
     Ok(())
@@ -144,11 +146,11 @@ fn holders_are_remembered(brokers: &[Broker], least: usize) -> Result<()> {
     prompt(&brokers[0])?
         .until(&format!("test $(as greedy group list | wc -l) -gt {least} && echo loaded"), "loaded")?;
     until(TIMEOUT, "the other user works", || {
-        other.commit(2, 0).ok()?.or(other.init(2).ok()?).is_none().then_some(())
+        other.commit(2, ByteCount(0)).ok()?.or(other.init(2).ok()?).is_none().then_some(())
     })?;
-    ensure!(greedy.commit(20_000, 0)? == Some(CoordinatorNotAvailable), "the greedy user got the reserve");
+    ensure!(greedy.commit(20_000, ByteCount(0))? == Some(CoordinatorNotAvailable), "the greedy user got the reserve");
     prompt(&brokers[0])?.run("lockgate limit free --holder greedy --idle-minutes 0 --keep-offsets=false --yes")?;
-    ensure!(greedy.commit(20_000, 0)?.or(greedy.init(20_000)?).is_none(), "nothing was freed");
+    ensure!(greedy.commit(20_000, ByteCount(0))?.or(greedy.init(20_000)?).is_none(), "nothing was freed");
     Ok(())
 }
 
@@ -177,8 +179,8 @@ fn broker_keeps_a_reserve(broker: &Broker, topic: uuid::Uuid) -> Result<()> {
     let open = |connection: &mut Connection, user: &str, partitions: i32| {
         let request = ShareMember::new(&format!("{user}.queue"), "shared", topic)
             .session(connect(broker, user)?, 0..partitions)
-            .next_fetch(&[], 0);
-        Ok::<_, anyhow::Error>(ResponseError::try_from_code(connection.call(&request, 1)?.error_code))
+            .next_fetch(&[], WaitMs(0));
+        Ok::<_, anyhow::Error>(ResponseError::try_from_code(connection.call(&request, ApiVersion(1))?.error_code))
     };
     let mut greedy = connect(broker, "greedy")?;
     let mut other = connect(broker, "other")?;
@@ -199,7 +201,7 @@ fn broker_keeps_a_reserve(broker: &Broker, topic: uuid::Uuid) -> Result<()> {
 #[test]
 fn single_broker_keeps_reserves() -> Result<()> {
     let mut brokers = [Broker::start(&options(1_000))?];
-    let topic = add_users(&brokers[0], 4)?;
+    let topic = add_users(&brokers[0], Partitions(4))?;
     coordinators_keep_a_reserve(&brokers)?;
     brokers[0].kill()?;
     brokers[0].start_again()?;
@@ -210,8 +212,8 @@ fn single_broker_keeps_reserves() -> Result<()> {
 
 #[test]
 fn cluster_keeps_reserves_also_after_a_failover() -> Result<()> {
-    let mut cluster = Cluster::start(2, &options(1_000))?;
-    let topic = add_users(&cluster.brokers[0], 4)?;
+    let mut cluster = Cluster::start(Brokers(2), &options(1_000))?;
+    let topic = add_users(&cluster.brokers[0], Partitions(4))?;
     coordinators_keep_a_reserve(&cluster.brokers)?;
     cluster.brokers[1].stop()?;
     holders_are_remembered(&cluster.brokers[..1], 395)?;
@@ -224,9 +226,9 @@ fn cluster_keeps_reserves_also_after_a_failover() -> Result<()> {
 #[test]
 fn schema_versions_have_a_reserve() -> Result<()> {
     let alone = Broker::start(&options(5_000))?;
-    let cluster = Cluster::start(2, &options(5_000))?;
+    let cluster = Cluster::start(Brokers(2), &options(5_000))?;
     for broker in [&alone, &cluster.brokers[0]] {
-        add_users(broker, 1)?;
+        add_users(broker, Partitions(1))?;
         let mut greedy = connect(broker, "greedy")?;
         let mut other = connect(broker, "other")?;
         let register = |connection: &mut Connection, topic: String| {
@@ -251,9 +253,10 @@ fn fetch_sessions_have_a_reserve(broker: &Broker) -> Result<()> {
     let request = FetchRequest::default().with_session_epoch(0).with_topics(vec![topic]);
     let mut greedy = connect(broker, "greedy")?;
     let mut other = connect(broker, "other")?;
-    let refused = (0..2_000).find(|_| greedy.call(&request, 12).is_ok_and(|response| response.session_id == 0));
+    let refused =
+        (0..2_000).find(|_| greedy.call(&request, ApiVersion(12)).is_ok_and(|response| response.session_id == 0));
     ensure!(refused == Some(1_000), "{refused:?}");
-    ensure!(other.call(&request, 12)?.session_id != 0, "fetch sessions have no reserve");
+    ensure!(other.call(&request, ApiVersion(12))?.session_id != 0, "fetch sessions have no reserve");
     Ok(())
 }
 
@@ -261,7 +264,8 @@ fn request_memory_has_a_reserve(broker: &Broker) -> Result<()> {
     let is_answered = |user, timeout| {
         let mut connection = connect(broker, user)?;
         connection.set_timeout(timeout)?;
-        let request = produce_request("shared", 0, 1, Batch::of([vec![7; 300_000]]).encode().freeze());
+        let request =
+            produce_request("shared", PartitionIndex(0), ACKS_LEADER, Batch::of([vec![7; 300_000]]).encode().freeze());
         anyhow::Ok(connection.call(&request, PRODUCE).is_ok())
     };
     // The last byte of these requests is never sent, so the broker keeps their memory.
@@ -311,9 +315,9 @@ fn memory_of_each_broker_has_reserves() -> Result<()> {
         ..Options::default()
     };
     let alone = Broker::start(&options(2))?;
-    let cluster = Cluster::of_folder(2, options)?;
+    let cluster = Cluster::of_folder(Brokers(2), options)?;
     for (broker, port) in [(&alone, ports[2]), (&cluster.brokers[0], ports[0])] {
-        add_users(broker, 1)?;
+        add_users(broker, Partitions(1))?;
         fetch_sessions_have_a_reserve(broker)?;
         request_memory_has_a_reserve(broker)?;
         registry_bodies_have_a_reserve(broker, port)?;

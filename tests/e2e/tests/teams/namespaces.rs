@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use kafka_protocol::ResponseError;
+use lockgate_harness::arguments::{Brokers, ErrorCount};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::guide::Guide;
@@ -58,11 +59,11 @@ fn team_runs_streams_and_dead_letters_with_its_own_login() -> Result<()> {
     let topic =
         |label: &str, name: &str| format!("resource \"lockgate_topic\" \"{label}\" {{\n name = \"{name}\"\n}}\n");
     team.write("more.tf", &(topic("good", "payments.good") + &topic("bad", "payments.Bad")))?;
-    team.run(&["plan"])?.refused(1, "the name does not match")?;
+    team.run(&["plan"])?.refused(ErrorCount(1), "the name does not match")?;
     team.remove("more.tf")?;
     let main = std::fs::read_to_string(team.path().join("main.tf"))?;
     team.write("main.tf", &main.replace("partitions = 1", "partitions = 600"))?;
-    team.run(&["plan"])?.refused(1, "the limit is 500")?;
+    team.run(&["plan"])?.refused(ErrorCount(1), "the limit is 500")?;
 
     prompt.run("echo key:7 | as payments-app produce payments.counted-in -K :")?;
     let read = prompt.until("as search-ci consume payments.numbered -b -e --isolation-level read_committed", "1 7");
@@ -98,7 +99,7 @@ fn rules_hold_on_every_way_to_a_topic() -> Result<()> {
     let tables = vec!["[share_groups]\nauto_create_dead_letter_topics = true".to_owned()];
     let broker = Broker::start(&Options { top, tables, plaintext: true, ..Options::default() })?;
     let prompt = prompt(&broker)?;
-    Operator::of(&broker)?.user("payments-ci", PASSWORD)?;
+    Operator::of(&broker)?.create_user("payments-ci", PASSWORD)?;
     prompt.run("lockgate topic create payments.old source -c retention.ms=-1; lockgate topic create gone")?;
     let page = Guide::read("docs/namespaces.md")?;
     let output =
@@ -171,7 +172,7 @@ fn cluster_counts_for_a_namespace_whose_owner_is_a_group() -> Result<()> {
         issuer.keys_url()
     );
     let listener = vec!["mechanisms = ['OAUTHBEARER', 'SCRAM-SHA-512', 'SCRAM-SHA-256']".to_owned()];
-    let cluster = Cluster::start(2, &Options { listener, tables: vec![section], ..Options::default() })?;
+    let cluster = Cluster::start(Brokers(2), &Options { listener, tables: vec![section], ..Options::default() })?;
     // While a coordinator's shard moves, its ids may be missing from the count.
     cluster.settled()?;
     let mut prompt = prompt(&cluster.brokers[0])?;
@@ -186,7 +187,7 @@ fn cluster_counts_for_a_namespace_whose_owner_is_a_group() -> Result<()> {
     prompt.setup += &format!(
         "\nperson() {{ env -u LOCKGATE_CLUSTER lockgate --tls-ca-file {ca:?} --sasl-token-file token \"$@\"; }}"
     );
-    Operator::of(&cluster.brokers[0])?.user("app", PASSWORD)?;
+    Operator::of(&cluster.brokers[0])?.create_user("app", PASSWORD)?;
     prompt.run("lockgate namespace create t. --owner Group:sso:team --owner User:app --limit transactional_ids=6")?;
     prompt.prints("person whoami | grep -v ^group", "principal User:sso:app super user no namespaces t. expires 20")?;
     prompt.run("person topic create t.in dlq.t.in -c errors.deadletterqueue.group.enable=true")?;

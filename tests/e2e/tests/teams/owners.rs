@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_extensions::DELETED_TOPICS_TAG;
+use lockgate_harness::arguments::ApiVersion;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::console::{LinkSession, ask};
 use lockgate_harness::guide::{Guide, Prompt};
@@ -21,7 +22,7 @@ fn start(flags: &str) -> Result<(Broker, Prompt)> {
         "[schema_registry]\nenabled = true\nbind = '127.0.0.1:0'".to_owned(),
     ];
     let broker = Broker::start(&Options { tables, ..Options::default() })?;
-    Operator::of(&broker)?.user("alice", PASSWORD)?;
+    Operator::of(&broker)?.create_user("alice", PASSWORD)?;
     let prompt = prompt(&broker)?;
     prompt.run(&format!("lockgate namespace create pay. --owner User:alice {flags}"))?;
     Ok((broker, prompt))
@@ -91,7 +92,7 @@ fn owner_lists_and_restores_its_deleted_topics_and_purges_where_allowed() -> Res
     for command in ["purge", "restore"] {
         let field = json!({command: {"id": id}}).to_string().into();
         let request = DescribeClusterRequest::default().with_unknown_tagged_field(DELETED_TOPICS_TAG, field);
-        let message = connection.call(&request, 1)?.error_message.unwrap_or_default();
+        let message = connection.call(&request, ApiVersion(1))?.error_message.unwrap_or_default();
         ensure!(message.contains("outside of your namespaces"), "{command}: {message}");
     }
     prompt.run("lockgate acl create --deny -p User:alice -o Create,Delete -t pay.a")?;

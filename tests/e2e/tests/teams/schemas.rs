@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_extensions::{LOCKGATE_TAG, REGISTRY_TAG};
+use lockgate_harness::arguments::ApiVersion;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::wire::{Connection, tls_config};
@@ -18,8 +19,8 @@ const OUTSIDE: [&str; 5] = ["common", "secret", "or-value", "pay.a", ":.other:or
 /// The status and the body of the registry's response.
 pub(super) fn send(connection: &mut Connection, method: &str, target: &str, body: &str) -> Result<(u16, String)> {
     let field = format!("{method} {target} {body}").into();
-    let response =
-        connection.call(&DescribeClusterRequest::default().with_unknown_tagged_field(REGISTRY_TAG, field), 1)?;
+    let response = connection
+        .call(&DescribeClusterRequest::default().with_unknown_tagged_field(REGISTRY_TAG, field), ApiVersion(1))?;
     let (status, body) = response
         .unknown_tagged_fields
         .get(&LOCKGATE_TAG)
@@ -51,7 +52,7 @@ fn aliases_and_references_of_an_owner_grant_nothing_outside() -> Result<()> {
     let broker = Broker::start(&Options { tables, ..Options::default() })?;
     let prompt = prompt(&broker)?;
     let operator = Operator::of(&broker)?;
-    ["owner", "reader"].into_iter().try_for_each(|user| operator.user(user, PASSWORD))?;
+    ["owner", "reader"].into_iter().try_for_each(|user| operator.create_user(user, PASSWORD))?;
     let mut admin = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
     for (index, subject) in OUTSIDE.iter().chain(&["or-old"]).enumerate() {
         let body = schema(&format!("Outside{index}"), (*subject == "or-old").then_some("secret"));

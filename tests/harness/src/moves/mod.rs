@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
 };
 
 pub use self::mover::{MoveEvent, Mover, MoverSettings};
+use crate::arguments::ApiVersion;
 use crate::requests::topic_name;
 use crate::until;
 use crate::wire::{Connection, check};
@@ -45,7 +46,7 @@ pub struct ClusterMetadata {
 impl ClusterMetadata {
     pub fn of(connection: &mut Connection) -> Result<Self> {
         let request = MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
-        let response = connection.call(&request, 12)?;
+        let response = connection.call(&request, ApiVersion(12))?;
         let ports = response.brokers.iter().map(|broker| Ok((broker.node_id.0, broker.port.try_into()?)));
         let ports: BTreeMap<_, _> = ports.collect::<Result<_>>()?;
         let mut leaders = BTreeMap::new();
@@ -79,7 +80,7 @@ pub fn reassign(connection: &mut Connection, moves: &[(Partition, Vec<i32>)]) ->
         .map(|(name, partitions)| ReassignableTopic::default().with_name(topic_name(name)).with_partitions(partitions));
     let request =
         AlterPartitionReassignmentsRequest::default().with_timeout_ms(REQUEST_TIMEOUT_MS).with_topics(topics.collect());
-    let response = connection.call(&request, 0)?;
+    let response = connection.call(&request, ApiVersion(0))?;
     if let Err(error) = check(response.error_code, response.error_message.as_deref().unwrap_or_default()) {
         return Ok(moves.iter().map(|(partition, _)| (partition.clone(), error.to_string())).collect());
     }
@@ -97,7 +98,7 @@ pub fn reassign(connection: &mut Connection, moves: &[(Partition, Vec<i32>)]) ->
 /// The partitions that ListPartitionReassignments shows.
 pub fn in_progress(connection: &mut Connection) -> Result<BTreeSet<Partition>> {
     let request = ListPartitionReassignmentsRequest::default().with_timeout_ms(REQUEST_TIMEOUT_MS).with_topics(None);
-    let response = connection.call(&request, 0)?;
+    let response = connection.call(&request, ApiVersion(0))?;
     check(response.error_code, "ListPartitionReassignments")?;
     let partitions = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (topic.name.0.to_string(), partition.partition_index))

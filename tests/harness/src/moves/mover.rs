@@ -15,6 +15,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rustls::ClientConfig;
 
 use super::{ClusterMetadata, Leader, Partition, REQUEST_TIMEOUT_MS, in_progress, reassign};
+use crate::arguments::ApiVersion;
 use crate::cluster::Cluster;
 use crate::operator::admin_login;
 use crate::requests::topic_name;
@@ -297,14 +298,14 @@ impl Client {
         if self.rounds % DELETION_ROUNDS == 1 {
             let topic = CreatableTopic::default().with_name(name).with_num_partitions(1).with_replication_factor(1);
             let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(REQUEST_TIMEOUT_MS);
-            connection.call(&request, 5)?;
+            connection.call(&request, ApiVersion(5))?;
         } else if self.rounds % DELETION_ROUNDS == DELETION_ROUNDS - 1
             && let Some(target) = metadata.next_broker(&partition)
         {
             reassign(connection, &[(partition, vec![target])])?;
             thread::sleep(Duration::from_millis(lockgate_seed::next_rng().random_range(0..500)));
             let request = DeleteTopicsRequest::default().with_topic_names(vec![name]);
-            connection.call(&request.with_timeout_ms(REQUEST_TIMEOUT_MS), 5)?;
+            connection.call(&request.with_timeout_ms(REQUEST_TIMEOUT_MS), ApiVersion(5))?;
         }
         Ok(())
     }

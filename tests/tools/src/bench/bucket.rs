@@ -12,7 +12,7 @@ use super::measure::{Cost, Latency, fill_page_cache, mib};
 use super::metered::{MeteredCluster, Setup};
 use super::store::Delays;
 use lockgate_harness::batch::Batch;
-use lockgate_harness::requests::{PRODUCE, produce, produce_request, produced};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, produce, produce_request, produced};
 use lockgate_harness::wire::{Connection, frame};
 
 const TOPIC: &str = "bench-bucket";
@@ -93,7 +93,7 @@ fn throughput(mib_wanted: usize) -> Result<()> {
 
 /// Sends batches until all are acknowledged. Returns the number of retries.
 fn send(mut connection: Connection, partition: i32, total: usize) -> Result<usize> {
-    let bytes = frame(&produce_request(TOPIC, partition, -1, records(RECORDS)), PRODUCE, 1)?;
+    let bytes = frame(&produce_request(TOPIC, partition, ACKS_ALL, records(RECORDS)), PRODUCE, 1)?;
     let mut under_way = 0;
     let mut acknowledged = 0;
     let mut refused = 0;

@@ -83,7 +83,7 @@ fn beside_single_broker(
 /// The median of three consumers, one after the other.
 fn single_broker_speed(load: Flood, partitions: usize) -> Result<f64> {
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
-    Operator::plain(broker.plaintext_address())?.topic(TOPIC, partitions as i32, &[])?;
+    Operator::plain(broker.plaintext_address())?.create_topic(TOPIC, partitions as i32, &[])?;
     let topic = Topic::when_open(broker.plaintext_address(), TOPIC, partitions)?;
     let produced = load.run(&topic)?;
     let speeds = (0..3).map(|_| Ok(speed(&consume(&topic, Until::End(&produced))?)));

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kafka::Kafka;
@@ -95,13 +96,13 @@ fn lockgate(size: &Size, acknowledge: &str) -> Result<()> {
         ..Options::default()
     };
     let store = MeteredStore::start(Delays::S3, DataObjects::Keep)?;
-    let mut cluster = Cluster::of_store_at(store.address(), 3, |_| options.clone())?;
+    let mut cluster = Cluster::of_store_at(store.address(), Brokers(3), |_| options.clone())?;
     cluster.settled()?;
 
     let broker = &cluster.brokers[0];
     let operator = Operator::of(broker)?;
-    operator.topic(small::TOPIC, small::EVERYDAY_PARTITIONS as i32, &[])?;
-    operator.topic(TOPIC, PARTITIONS, &[])?;
+    operator.create_topic(small::TOPIC, small::EVERYDAY_PARTITIONS as i32, &[])?;
+    operator.create_topic(TOPIC, PARTITIONS, &[])?;
     if acknowledge == JOURNAL {
         wait_for_journals(&cluster.brokers)?;
     }

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::until;
@@ -106,7 +107,8 @@ impl MeteredCluster {
     }
 
     /// Starts them at once, and waits until they are ready.
-    pub(super) fn add_brokers(&mut self, setup: Setup, count: usize) -> Result<()> {
+    pub(super) fn add_brokers(&mut self, setup: Setup, count: impl Into<Brokers>) -> Result<()> {
+        let Brokers(count) = count.into();
         let url = self.store.url();
         let settings = setup.settings.join("\n");
         let brokers = in_parallel(self.brokers.len()..self.brokers.len() + count, |index| {
@@ -147,9 +149,10 @@ impl MeteredCluster {
         Ok(())
     }
 
-    pub(super) fn create_topic(&self, name: &str, partitions: usize) -> Result<Topic> {
+    pub(super) fn create_topic(&self, name: &str, partitions: impl Into<Partitions<usize>>) -> Result<Topic> {
+        let Partitions(partitions) = partitions.into();
         let address = self.brokers[0].plaintext_address();
-        Operator::plain(address)?.topic(name, partitions as i32, &[])?;
+        Operator::plain(address)?.create_topic(name, partitions as i32, &[])?;
         self.wait_until_balanced()?;
         Topic::when_open(address, name, partitions)
     }

@@ -47,7 +47,7 @@ fn start_target() -> Result<Broker> {
 }
 
 fn create_topic(broker: SocketAddr, name: &str) -> Result<Topic> {
-    Operator::plain(broker)?.topic(name, PARTITIONS as i32, &[])?;
+    Operator::plain(broker)?.create_topic(name, PARTITIONS as i32, &[])?;
     Topic::when_open(broker, name, PARTITIONS)
 }
 

@@ -16,6 +16,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Decodable;
 
 use super::measure::{Cost, Latency, growth, mib};
+use lockgate_harness::arguments::PartitionIndex;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::requests::{PRODUCE, produce, topic_name};
@@ -88,7 +89,7 @@ impl TopicShape {
         let mut connection = connect(broker.plaintext_address())?;
         let batch = Batch::of([vec![7; RECORD]]).encode().freeze();
         for _ in 0..WARM_UP_FLUSHES {
-            produce(&mut connection, &Self::name(0), 0, batch.clone())?;
+            produce(&mut connection, &Self::name(0), PartitionIndex(0), batch.clone())?;
         }
         until(TIMEOUT, "the write-ahead log has a segment", || {
             let files = std::fs::read_dir(broker.data().join("wal")).ok()?;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::{ChildStdout, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::command::Process;
 use lockgate_harness::operator::Operator;
@@ -41,8 +42,8 @@ struct Side {
 
 impl Side {
     fn fill(name: &'static str, address: SocketAddr, process: u32, size: &Size) -> Result<Self> {
-        Operator::plain(address)?.topic(TOPIC, 1, &[])?;
-        let topic = Topic::when_open(address, TOPIC, 1)?;
+        Operator::plain(address)?.create_topic(TOPIC, Partitions(1), &[])?;
+        let topic = Topic::when_open(address, TOPIC, Partitions(1))?;
         let produced = Flood { bytes: size.bytes(MIB), batch_records: BATCH_RECORDS }.run(&topic)?;
         topic.check_ends(&produced)?;
 

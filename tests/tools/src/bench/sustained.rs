@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
+use lockgate_harness::arguments::{Brokers, RecordCount};
 
 use super::costs;
 use super::load::{Flood, Produced, Steady, Topic};
@@ -38,20 +39,28 @@ const ROWS: &[Row] = &[
         name: "memory-journal",
         title: "the same with a journal on three brokers",
         is_default: true,
-        run: |size| memory(size, 3, &[SMALL_CACHE, ONE_SHARD, FIXED_SHARDS, JOURNAL], FEW_PARTITIONS, 256),
+        run: |size| {
+            memory(size, Brokers(3), &[SMALL_CACHE, ONE_SHARD, FIXED_SHARDS, JOURNAL], FEW_PARTITIONS, RecordCount(256))
+        },
     },
     Row {
         name: "memory-partitions",
         title: "one shard at full speed, 1,000 partitions, batches of 16 KiB",
         is_default: true,
-        run: |size| memory(size, 1, &[SMALL_CACHE, ONE_SHARD], MANY_PARTITIONS, 16),
+        run: |size| memory(size, Brokers(1), &[SMALL_CACHE, ONE_SHARD], MANY_PARTITIONS, RecordCount(16)),
     },
     Row {
         name: "memory-both",
         title: "8 shards of one broker at full speed, 1,000 partitions, batches of 16 KiB",
         is_default: true,
         run: |size| {
-            let peak = peak_mib(size, 1, &[SMALL_CACHE, "shards = 8", FIXED_SHARDS], MANY_PARTITIONS, 16)?;
+            let peak = peak_mib(
+                size,
+                Brokers(1),
+                &[SMALL_CACHE, "shards = 8", FIXED_SHARDS],
+                MANY_PARTITIONS,
+                RecordCount(16),
+            )?;
             print_goal(PEAK, peak, AtMost(400.0));
             Ok(())
         },
@@ -88,12 +97,26 @@ fn speed(size: &Size) -> Result<()> {
     Ok(())
 }
 
-fn memory(size: &Size, brokers: usize, settings: &[&str], partitions: usize, batch_records: usize) -> Result<()> {
+fn memory(
+    size: &Size,
+    Brokers(brokers): Brokers,
+    settings: &[&str],
+    partitions: usize,
+    RecordCount(batch_records): RecordCount,
+) -> Result<()> {
     print_goal(PEAK, peak_mib(size, brokers, settings, partitions, batch_records)?, AtMost(512.0));
     Ok(())
 }
 
-fn peak_mib(size: &Size, brokers: usize, settings: &[&str], partitions: usize, batch_records: usize) -> Result<f64> {
+fn peak_mib(
+    size: &Size,
+    brokers: impl Into<Brokers>,
+    settings: &[&str],
+    partitions: usize,
+    batch_records: impl Into<RecordCount>,
+) -> Result<f64> {
+    let Brokers(brokers) = brokers.into();
+    let RecordCount(batch_records) = batch_records.into();
     let load = Flood { bytes: size.bytes(MEMORY_MIB), batch_records };
     size.fill_page_cache(load.bytes)?;
     let setup = Setup { brokers, settings, data_objects: DataObjects::Discard, ..Setup::default() };

@@ -58,7 +58,7 @@ pub fn measure() -> Result<Vec<CrossZoneShare>> {
     let cluster = Cluster::of(ZONES, |broker| options(&routes[broker]))?;
     cluster.settled()?;
     let first = &cluster.brokers[0];
-    Operator::of(first)?.topic(TOPIC, PARTITIONS as i32, &[])?;
+    Operator::of(first)?.create_topic(TOPIC, PARTITIONS as i32, &[])?;
     until(TIMEOUT, "each zone has its share of the partitions", || {
         let leaders = leaders(first.plaintext_address(), TOPIC).ok()?;
         let led = |port: u16| leaders.values().filter(|leader| **leader == port).count();

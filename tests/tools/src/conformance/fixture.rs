@@ -67,7 +67,7 @@ impl ConformanceFixture {
         }
         let user = Login { user: "suite".to_owned(), password: "correct horse battery staple".to_owned() };
         let operator = Operator::of(&cluster.brokers[0])?;
-        operator.user(&user.user, &user.password)?;
+        operator.create_user(&user.user, &user.password)?;
         if setting == BrokerSetup::AnonymousByAcl {
             let resources = [
                 (AclResourceType::Topic, "*"),

@@ -10,6 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::peer::Peer;
 use super::scenarios::topics::make;
 use super::settle;
+use lockgate_harness::arguments::{ApiVersion, Partitions};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::kafka::{Kafka, KafkaOptions};
 use lockgate_harness::operator::admin_login;
@@ -137,13 +138,13 @@ impl Pair {
 /// Kafka creates its internal topics on the first use. Lockgate always has them.
 fn prepare(address: SocketAddr) -> Result<()> {
     let mut connection = Connection::plain(address)?;
-    make(&mut connection, settle::TOPIC, 1, &[])?;
+    make(&mut connection, settle::TOPIC, Partitions(1), &[])?;
     for kind in [0, 1] {
         let request = FindCoordinatorRequest::default()
             .with_key_type(kind)
             .with_coordinator_keys(vec![StrBytes::from_static_str("prepared")]);
         until(Duration::from_secs(60), "there are coordinators", || {
-            let answer = connection.call(&request, 4).ok()?;
+            let answer = connection.call(&request, ApiVersion(4)).ok()?;
             (answer.coordinators.first()?.error_code == 0).then_some(())
         })?;
     }

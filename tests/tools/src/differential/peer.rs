@@ -17,6 +17,7 @@ use kafka_protocol::messages::ShareFetchResponse;
 use super::Step;
 use super::flatten::{Fields, flatten};
 use super::settle::Settling;
+use lockgate_harness::arguments::ApiVersion;
 use lockgate_harness::batch;
 use lockgate_harness::wire::{Connection, Login};
 
@@ -68,18 +69,31 @@ impl Peer {
     }
 
     /// Sends a request, and keeps the response for the comparison.
-    pub fn ask<R>(&mut self, connection: &mut Connection, step: &str, request: &R, version: i16) -> Result<R::Response>
+    pub fn ask<R>(
+        &mut self,
+        connection: &mut Connection,
+        step: &str,
+        request: &R,
+        version: impl Into<ApiVersion>,
+    ) -> Result<R::Response>
     where
         R: Request,
         R::Response: Debug + Clone + 'static,
     {
+        let ApiVersion(version) = version.into();
         let response = self.call(connection, request, version).with_context(|| format!("{step} v{version}"))?;
         self.keep(format!("{step} v{version}"), fields_of(&response));
         Ok(response)
     }
 
     /// Sends a request whose response the scenario checks itself.
-    pub fn call<R: Request>(&mut self, connection: &mut Connection, request: &R, version: i16) -> Result<R::Response> {
+    pub fn call<R: Request>(
+        &mut self,
+        connection: &mut Connection,
+        request: &R,
+        version: impl Into<ApiVersion>,
+    ) -> Result<R::Response> {
+        let ApiVersion(version) = version.into();
         self.settling.before(R::KEY)?;
         self.asked.insert((R::KEY, version));
         connection.call(request, version)
@@ -91,12 +105,13 @@ impl Peer {
         connection: &mut Connection,
         step: &str,
         request: &R,
-        version: i16,
+        version: impl Into<ApiVersion>,
     ) -> Result<Option<R::Response>>
     where
         R: Request,
         R::Response: Debug + Clone + 'static,
     {
+        let ApiVersion(version) = version.into();
         let (response, fields) = match self.call(connection, request, version) {
             Ok(response) => {
                 let fields = fields_of(&response);
@@ -110,11 +125,12 @@ impl Peer {
     }
 
     /// Sends a request as a super user on a new connection, which the request may close.
-    pub fn ask_once<R>(&mut self, step: &str, request: &R, version: i16) -> Result<()>
+    pub fn ask_once<R>(&mut self, step: &str, request: &R, version: impl Into<ApiVersion>) -> Result<()>
     where
         R: Request,
         R::Response: Debug + Clone + 'static,
     {
+        let ApiVersion(version) = version.into();
         let mut admin = self.admin()?;
         self.ask_or_disconnect(&mut admin, step, request, version).map(drop)
     }
@@ -124,9 +140,10 @@ impl Peer {
         &mut self,
         connection: &mut Connection,
         request: &R,
-        version: i16,
+        version: impl Into<ApiVersion>,
         wanted: impl Fn(&R::Response) -> bool,
     ) -> Result<R::Response> {
+        let ApiVersion(version) = version.into();
         self.settling.before(ApiKey::ApiVersions as i16)?;
         let timeout = Duration::from_secs(30);
         lockgate_harness::until(timeout, "the expected response arrives", || match connection.call(request, version) {
@@ -141,7 +158,8 @@ impl Peer {
     }
 
     /// Marks an API version as tested, for requests that the scenario encodes itself.
-    pub fn count(&mut self, key: i16, version: i16) {
+    pub fn count(&mut self, key: i16, version: impl Into<ApiVersion>) {
+        let ApiVersion(version) = version.into();
         self.asked.insert((key, version));
     }
 

@@ -12,6 +12,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 
+use lockgate_harness::arguments::ApiVersion;
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
 
@@ -71,7 +72,7 @@ impl Settling {
             .with_resource_name(text(TOPIC))
             .with_configs(vec![config]);
         let change = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let answer = connection.call(&change, 1)?;
+        let answer = connection.call(&change, ApiVersion(1))?;
         check(answer.responses.first().context("the response lacks the topic")?.error_code, "a config")?;
         let resource = DescribeConfigsResource::default()
             .with_resource_type(2)
@@ -79,7 +80,7 @@ impl Settling {
             .with_configuration_keys(Some(vec![text(CONFIG)]));
         let question = DescribeConfigsRequest::default().with_resources(vec![resource]);
         until(Duration::from_secs(30), "the broker has applied a change", || {
-            let answer = connection.call(&question, 4).ok()?;
+            let answer = connection.call(&question, ApiVersion(4)).ok()?;
             let shown = answer.results.first()?.configs.first()?.value.clone();
             (shown.as_ref() == Some(&value)).then_some(())
         })

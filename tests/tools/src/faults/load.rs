@@ -51,7 +51,7 @@ pub fn create_topics(cluster: &Cluster, timeout: Duration) -> Result<()> {
         }
         // On a busy machine a new cluster may still be electing its controller. A second attempt finds the topics of the first.
         let mut last = None;
-        let made = until(timeout, "a topic is created", || match operator.topic(topic, partitions, &configs) {
+        let made = until(timeout, "a topic is created", || match operator.create_topic(topic, partitions, &configs) {
             Ok(_) => Some(()),
             Err(error) if error.to_string().contains("exists") => Some(()),
             Err(error) => {

@@ -14,6 +14,7 @@ use super::{count, empty_folder, finished_moves};
 use crate::bench::store::{DataObjects, MeteredStore, ObjectKind, Traffic};
 use lockgate_common::format::Format;
 use lockgate_extensions::{BackupRequest, Namespace, NamespaceRequest};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
@@ -259,7 +260,7 @@ impl Upgrade {
         self.start_with(new[0], &self.old.clone())?;
         self.cluster.settled()?;
         new.iter().try_for_each(|broker| self.stop(*broker))?;
-        self.cluster.settled_with(old, 1)?;
+        self.cluster.settled_with(old, Brokers(1))?;
         wait_for_bursts(load)?;
         new.iter().try_for_each(|broker| self.start_with(*broker, NEW))?;
         self.report("a broker was downgraded, and an old one has served all shards alone");

@@ -29,6 +29,12 @@ pub struct ToolFixture<'a> {
     steps: Vec<Step>,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum LineOrder {
+    Sorted,
+    AsPrinted,
+}
+
 impl<'a> ToolFixture<'a> {
     pub(super) fn new(scenario: &'static str, access: &'a Access, jvm: &'a mut Jvm) -> Result<Self> {
         let folder = tempfile::tempdir()?;
@@ -66,7 +72,7 @@ impl<'a> ToolFixture<'a> {
     /// Runs a command line with this standard input.
     pub fn run_with(&mut self, command: &str, input: &str) -> Result<Run> {
         let run = self.start(command, input)?;
-        self.keep(command, &run, false);
+        self.keep(command, &run, LineOrder::AsPrinted);
         Ok(run)
     }
 
@@ -74,7 +80,7 @@ impl<'a> ToolFixture<'a> {
     pub fn run_unordered(&mut self, commands: &[&str]) -> Result<()> {
         for command in commands {
             let run = self.start(command, "")?;
-            self.keep(command, &run, true);
+            self.keep(command, &run, LineOrder::Sorted);
         }
         Ok(())
     }
@@ -82,7 +88,7 @@ impl<'a> ToolFixture<'a> {
     /// Runs a command line that prints measurements. Only its status is compared, and the test checks the rest.
     pub fn measure(&mut self, command: &str) -> Result<Run> {
         let run = self.start(command, "")?;
-        self.keep(command, &Run { out: String::new(), err: String::new(), ..run }, false);
+        self.keep(command, &Run { out: String::new(), err: String::new(), ..run }, LineOrder::AsPrinted);
         Ok(run)
     }
 
@@ -94,7 +100,7 @@ impl<'a> ToolFixture<'a> {
         Ok(run)
     }
 
-    fn keep(&mut self, command: &str, run: &Run, sorted: bool) {
+    fn keep(&mut self, command: &str, run: &Run, order: LineOrder) {
         let folder = format!("{}/", self.folder.path().display());
         let access = self.access;
         let servers = [&access.admin.bootstrap, &access.users.bootstrap];
@@ -103,7 +109,7 @@ impl<'a> ToolFixture<'a> {
         own.push((&folder, "%/"));
         let lines = |text: &str| {
             let mut lines = output::lines(text, &own);
-            if sorted {
+            if order == LineOrder::Sorted {
                 lines.sort();
             }
             lines

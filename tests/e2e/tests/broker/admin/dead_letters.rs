@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{DeliveryCount, Offset, Partitions, StartOffset};
 use lockgate_harness::broker::Options;
 use lockgate_harness::until;
 use serde_json::json;
@@ -56,7 +57,7 @@ impl Fixture {
     }
 
     /// Waits for the start offset, and then expects the letters at once.
-    fn expect_letters(&self, start: i64, expected: &[String]) -> Result<()> {
+    fn expect_letters(&self, StartOffset(start): StartOffset, expected: &[String]) -> Result<()> {
         until(TIMEOUT, "the records are archived", || (self.start_offset().ok()? == Some(start)).then_some(()))?;
         let (found, _) = self.run(r"consume dlq.jobs -b -e --null-marker - -f %k:%v,%h\n")?;
         ensure!(found.lines().eq(expected), "{found}");
@@ -64,7 +65,13 @@ impl Fixture {
     }
 }
 
-fn letter(record: &str, topic: &str, offset: i64, deliveries: i16, message: &str) -> String {
+fn letter(
+    record: &str,
+    topic: &str,
+    Offset(offset): Offset,
+    DeliveryCount(deliveries): DeliveryCount,
+    message: &str,
+) -> String {
     format!(
         "{record},__dlq.errors.topic={topic},__dlq.errors.partition=0,__dlq.errors.offset={offset},\
          __dlq.errors.group=jobs,__dlq.errors.delivery.count={deliveries},__dlq.errors.message={message}"
@@ -78,22 +85,25 @@ fn rejected_and_exhausted_records_get_dead_letters() -> Result<()> {
     fixture.run(&format!("config set --group jobs {TOPIC} share.delivery.count.limit=2"))?;
     fixture.write("open-b", "1:a\n2:b\n3:c\n")?;
     fixture.acknowledge("a", "reject")?;
-    let mut letters = vec![letter("-:-", "open-b", 0, 1, REJECTED)];
-    fixture.expect_letters(1, &letters)?;
+    let mut letters = vec![letter("-:-", "open-b", Offset(0), DeliveryCount(1), REJECTED)];
+    fixture.expect_letters(StartOffset(1), &letters)?;
 
     fixture.run(&format!("config set --group jobs {COPIES}"))?;
     for (value, how) in [("b", "accept"), ("c", "release"), ("c", "release")] {
         fixture.acknowledge(value, how)?;
     }
-    letters.push(letter("3:c", "open-b", 2, 2, EXHAUSTED));
-    fixture.expect_letters(3, &letters)?;
+    letters.push(letter("3:c", "open-b", Offset(2), DeliveryCount(2), EXHAUSTED));
+    fixture.expect_letters(StartOffset(3), &letters)?;
 
     fixture.run("config set --topic dlq.jobs max.message.bytes=1000 compression.type=zstd")?;
     fixture.run("config set --topic open-b compression.type=lz4")?;
     fixture.write("open-b", &format!("4:{}\n5:e\n", "d".repeat(1_000)))?;
     fixture.run("consume open-b -g jobs -n 2 --acknowledge reject")?;
-    letters.extend([letter("-:-", "open-b", 3, 1, REJECTED), letter("5:e", "open-b", 4, 1, REJECTED)]);
-    fixture.expect_letters(5, &letters)?;
+    letters.extend([
+        letter("-:-", "open-b", Offset(3), DeliveryCount(1), REJECTED),
+        letter("5:e", "open-b", Offset(4), DeliveryCount(1), REJECTED),
+    ]);
+    fixture.expect_letters(StartOffset(5), &letters)?;
     let counts = [("accepted_records", 1), ("rejected_records", 3), ("exhausted_records", 1), ("redeliveries", 1)];
     counts.into_iter().try_for_each(|(name, value)| fixture.await_metric(&format!("{name}_total"), value))?;
     fixture.await_metric("dead_letters_total", 4)
@@ -106,7 +116,7 @@ fn record_waits_for_its_dead_letter_also_after_a_crash() -> Result<()> {
     fixture.write("open-b", "1:a\n2:b\n")?;
     fixture.acknowledge("a", "reject")?;
     fixture.await_log("the dead letter topic does not exist")?;
-    fixture.operator.topic("dlq.jobs", 1, &[("cleanup.policy", "compact")])?;
+    fixture.operator.create_topic("dlq.jobs", Partitions(1), &[("cleanup.policy", "compact")])?;
     fixture.await_log("does not accept dead letters")?;
 
     fixture.broker.kill()?;
@@ -119,16 +129,16 @@ fn record_waits_for_its_dead_letter_also_after_a_crash() -> Result<()> {
     fixture.await_metric("dead_letters_pending", 1)?;
     let waiting = fixture.json("group describe jobs")?[0]["waiting_dead_letters"].take();
     ensure!(column(&waiting, "records") == json!([1]) && waiting.to_string().contains("is compacted"), "{waiting}");
-    fixture.expect_letters(0, &[])?;
+    fixture.expect_letters(StartOffset(0), &[])?;
     fixture.run("config set --topic dlq.jobs cleanup.policy=delete")?;
-    fixture.expect_letters(2, &[letter("-:-", "open-b", 0, 1, REJECTED)])?;
+    fixture.expect_letters(StartOffset(2), &[letter("-:-", "open-b", Offset(0), DeliveryCount(1), REJECTED)])?;
     fixture.await_metric("dead_letters_pending", 0)
 }
 
 #[test]
 fn dead_letters_end_with_their_config_offsets_or_group() -> Result<()> {
     let fixture = Fixture::start()?;
-    fixture.operator.topic("dlq.jobs", 1, &[])?;
+    fixture.operator.create_topic("dlq.jobs", Partitions(1), &[])?;
     fixture.write("open-b", "1:a\n2:b\n")?;
     let accept = |value: bool| fixture.run(&format!("config set --topic dlq.jobs {}={value}", ACCEPTS.0));
     for (value, ending) in [
@@ -146,7 +156,7 @@ fn dead_letters_end_with_their_config_offsets_or_group() -> Result<()> {
         fixture.await_metric("dead_letters_pending", 0).context(ending)?;
     }
     fixture.await_metric("discarded_records_total", 1)?;
-    fixture.expect_letters(2, &[])
+    fixture.expect_letters(StartOffset(2), &[])
 }
 
 #[test]
@@ -154,7 +164,7 @@ fn dead_letters_need_the_rights_of_the_user_who_configures_them() -> Result<()> 
     let fixture = Fixture::start()?;
     let allow = |resource, name, operation| fixture.operator.allow("guest", resource, name, &[operation]);
     let set = |config: &str| as_guest(&fixture.broker, &words(&format!("config set --group jobs {config}")));
-    fixture.operator.topic("dlq.jobs", 1, &[ACCEPTS])?;
+    fixture.operator.create_topic("dlq.jobs", Partitions(1), &[ACCEPTS])?;
     fixture.write("open-b", "1:a\n")?;
     fixture.run("group reset-offsets jobs --share -t open-b --to-earliest")?;
     allow(AclResourceType::Group, "jobs", AclOperation::AlterConfigs)?;
@@ -168,15 +178,15 @@ fn dead_letters_need_the_rights_of_the_user_who_configures_them() -> Result<()> 
         fixture.refuses(&format!("config set --group jobs errors.deadletterqueue.topic.name={topic}"), reason)?;
     }
     fixture.acknowledge("a", "reject")?;
-    let mut letters = vec![letter("1:a", "open-b", 0, 1, REJECTED)];
-    fixture.expect_letters(1, &letters)?;
+    let mut letters = vec![letter("1:a", "open-b", Offset(0), DeliveryCount(1), REJECTED)];
+    fixture.expect_letters(StartOffset(1), &letters)?;
 
     // The group subscribes to a topic that the user may not read.
-    fixture.operator.topic("salaries", 1, &[])?;
+    fixture.operator.create_topic("salaries", Partitions(1), &[])?;
     fixture.write("salaries", "alice:100\n")?;
     fixture.prints("consume salaries -g jobs -b -n 1 -f %v --acknowledge reject", "100")?;
-    letters.push(letter("-:-", "salaries", 0, 1, REJECTED));
-    fixture.expect_letters(1, &letters)?;
+    letters.push(letter("-:-", "salaries", Offset(0), DeliveryCount(1), REJECTED));
+    fixture.expect_letters(StartOffset(1), &letters)?;
     fixture.await_log("dead letters written without copies")
 }
 
@@ -191,12 +201,12 @@ fn records_without_a_dead_letter_are_reported_and_letters_get_no_letters() -> Re
     fixture.await_metric("discarded_records_total", 2)?;
     fixture.await_log("the group has no dead letter topic")?;
 
-    fixture.operator.topic("dlq.jobs", 1, &[ACCEPTS])?;
+    fixture.operator.create_topic("dlq.jobs", Partitions(1), &[ACCEPTS])?;
     fixture.run(&format!("config set --group jobs {TOPIC} {COPIES}"))?;
     fixture.acknowledge("c", "reject")?;
     fixture.prints("consume dlq.jobs -g jobs -b -n 1 -f %v --acknowledge reject", "c")?;
     fixture.await_log("the group's own dead letter topic")?;
-    fixture.expect_letters(1, &[letter("3:c", "open-b", 2, 1, REJECTED)])
+    fixture.expect_letters(StartOffset(1), &[letter("3:c", "open-b", Offset(2), DeliveryCount(1), REJECTED)])
 }
 
 #[test]
@@ -204,7 +214,7 @@ fn changes_that_make_dead_letters_wait_succeed_with_a_warning() -> Result<()> {
     let fixture = Fixture::start()?;
     fixture.warns(&format!("config set --group jobs {TOPIC} --dry-run"), "does not exist")?;
     fixture.warns(&format!("config set --group jobs {TOPIC}"), "group jobs sends its dead letters to dlq.jobs")?;
-    fixture.operator.topic("dlq.jobs", 1, &[ACCEPTS])?;
+    fixture.operator.create_topic("dlq.jobs", Partitions(1), &[ACCEPTS])?;
     for (line, warning) in [
         (&*format!("config set --group jobs {COPIES}"), ""),
         ("topic alter dlq.jobs --config cleanup.policy=compact", "is compacted"),
@@ -255,7 +265,7 @@ fn broker_configs_of_dead_letters_change_without_a_restart() -> Result<()> {
 #[test]
 fn only_copies_of_the_named_topic_and_group_are_sent_back() -> Result<()> {
     let fixture = Fixture::start()?;
-    fixture.operator.topic("dlq.jobs", 2, &[ACCEPTS])?;
+    fixture.operator.create_topic("dlq.jobs", Partitions(2), &[ACCEPTS])?;
     let resend = |flags: &str| format!("group resend-dead-letters jobs {flags}");
     fixture.refuses(&resend("-t open-a"), "Name the dead letter topic with --from")?;
     fixture.run(&format!("config set --group jobs {TOPIC}"))?;

@@ -21,6 +21,7 @@ use kafka_protocol::messages::{
     ElectLeadersRequest, ListConfigResourcesRequest,
 };
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, PartitionIndex};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
@@ -44,9 +45,9 @@ impl Fixture {
         let broker = Broker::start(options)?;
         let operator = Operator::of(&broker)?;
         for (name, partitions) in [("open-a", 3), ("open-b", 1), ("secret", 2)] {
-            operator.topic(name, partitions, &[])?;
+            operator.create_topic(name, partitions, &[])?;
         }
-        operator.user("guest", PASSWORD)?;
+        operator.create_user("guest", PASSWORD)?;
         operator.allow("guest", AclResourceType::Topic, "open-", &[AclOperation::Describe, AclOperation::Create])?;
         Ok(Self { broker, operator })
     }
@@ -74,7 +75,7 @@ fn pages(connection: &mut Connection, limit: i32) -> Result<Vec<(String, i32)>> 
     let mut rows = Vec::new();
     let mut request = DescribeTopicPartitionsRequest::default().with_response_partition_limit(limit);
     for _ in 0..100 {
-        let answer = connection.call(&request, 0)?;
+        let answer = connection.call(&request, ApiVersion(0))?;
         let before = rows.len();
         for topic in &answer.topics {
             ensure!(topic.error_code == 0 && !topic.topic_id.is_nil(), "{topic:?}");
@@ -109,7 +110,7 @@ fn describe_topic_partitions_returns_pages_of_allowed_topics() -> Result<()> {
     let name = |name| TopicRequest::default().with_name(topic_name(name));
     let asked = vec![name("secret"), name("open-b"), name("none"), name("open-missing"), name("open-b")];
     let request = DescribeTopicPartitionsRequest::default().with_topics(asked).with_response_partition_limit(100);
-    let answer = guest.call(&request, 0)?;
+    let answer = guest.call(&request, ApiVersion(0))?;
     let found: BTreeMap<String, i16> = answer
         .topics
         .iter()
@@ -126,7 +127,7 @@ fn describe_topic_partitions_returns_pages_of_allowed_topics() -> Result<()> {
     for (topic, partition) in [("open-a", -1), ("elsewhere", 0)] {
         let cursor = Cursor::default().with_topic_name(topic_name(topic)).with_partition_index(partition);
         let request = DescribeTopicPartitionsRequest::default().with_topics(vec![name("open-a")]);
-        let answer = guest.call(&request.with_response_partition_limit(5).with_cursor(Some(cursor)), 0)?;
+        let answer = guest.call(&request.with_response_partition_limit(5).with_cursor(Some(cursor)), ApiVersion(0))?;
         ensure!(answer.topics.len() == 1, "{answer:?}");
         is(answer.topics[0].error_code, ResponseError::InvalidRequest)?;
     }
@@ -137,7 +138,7 @@ fn describe_topic_partitions_returns_pages_of_allowed_topics() -> Result<()> {
 fn describe_log_dirs_needs_describe_on_cluster() -> Result<()> {
     let fixture = Fixture::start()?;
     let mut admin = fixture.admin()?;
-    produce(&mut admin, "open-a", 1, Batch::of(["a value of some length"]).encode().freeze())?;
+    produce(&mut admin, "open-a", PartitionIndex(1), Batch::of(["a value of some length"]).encode().freeze())?;
     for version in 1..=4 {
         let topic = DescribableLogDirTopic::default().with_topic(topic_name("open-a")).with_partitions(vec![0, 1, 9]);
         let some = DescribeLogDirsRequest::default().with_topics(Some(vec![topic]));
@@ -184,7 +185,8 @@ fn elect_leaders_is_not_needed_and_config_resources_are_listed() -> Result<()> {
             ResponseError::ClusterAuthorizationFailed,
         )?;
     }
-    let unknown = admin.call(&ElectLeadersRequest::default().with_election_type(7).with_topic_partitions(None), 2)?;
+    let unknown =
+        admin.call(&ElectLeadersRequest::default().with_election_type(7).with_topic_partitions(None), ApiVersion(2))?;
     is(unknown.error_code, ResponseError::InvalidRequest)?;
 
     let listed = |connection: &mut Connection, version, types: &[i8]| -> Result<(i16, Vec<(i8, String)>)> {
@@ -211,7 +213,7 @@ fn denied_resources_are_hidden() -> Result<()> {
     let made = |connection: &mut Connection, name| -> Result<_> {
         let topic = CreatableTopic::default().with_name(topic_name(name)).with_num_partitions(2);
         let request = CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(1)]);
-        let mut answer = connection.call(&request.with_timeout_ms(5000), 7)?;
+        let mut answer = connection.call(&request.with_timeout_ms(5000), ApiVersion(7))?;
         let topic = answer.topics.pop().context("an answer")?;
         ensure!(topic.error_code == 0, "{topic:?}");
         Ok(topic)
@@ -227,11 +229,17 @@ fn denied_resources_are_hidden() -> Result<()> {
 
     let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
     let operations = |connection: &mut Connection| -> Result<i32> {
-        Ok(connection.call(&request, 2)?.cluster_authorized_operations)
+        Ok(connection.call(&request, ApiVersion(2))?.cluster_authorized_operations)
     };
     ensure!(operations(&mut guest)? == 0, "no operation without Describe on the cluster");
     ensure!(operations(&mut admin)? > 0, "the admin has authorized operations");
-    is(admin.call(&request.clone().with_endpoint_type(2), 2)?.error_code, ResponseError::MismatchedEndpointType)?;
-    is(admin.call(&request.clone().with_endpoint_type(9), 1)?.error_code, ResponseError::UnsupportedEndpointType)?;
+    is(
+        admin.call(&request.clone().with_endpoint_type(2), ApiVersion(2))?.error_code,
+        ResponseError::MismatchedEndpointType,
+    )?;
+    is(
+        admin.call(&request.clone().with_endpoint_type(9), ApiVersion(1))?.error_code,
+        ResponseError::UnsupportedEndpointType,
+    )?;
     Ok(())
 }

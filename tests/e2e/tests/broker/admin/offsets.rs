@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, COMMIT, Epoch, PartitionIndex, Partitions};
 use lockgate_harness::batch::{Batch, now_ms};
 use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::requests::{
-    PRODUCE, add_to_transaction, end_transaction, init_transactions, produce, produce_request, produced,
+    ACKS_ALL, PRODUCE, add_to_transaction, end_transaction, init_transactions, produce, produce_request, produced,
     transactional_id, when_loaded,
 };
 use lockgate_harness::wire::{Connection, check, tls_config};
@@ -25,7 +26,7 @@ impl Fixture {
     /// 150, 90 and 30 minutes ago.
     pub(super) fn with_orders() -> Result<Self> {
         let fixture = Self::start()?;
-        fixture.operator.topic("orders", 3, &[])?;
+        fixture.operator.create_topic("orders", Partitions(3), &[])?;
         let mut connection = fixture.admin()?;
         for (value, age) in [("old", 150), ("mid", 90), ("new", 30)] {
             let batch = Batch { timestamp: now_ms() - age * MINUTE_MS, ..Batch::of([value]) };
@@ -114,17 +115,17 @@ fn reset_moves_single_partitions_and_takes_times() -> Result<()> {
 fn deleted_transaction_marker_is_no_lost_record() -> Result<()> {
     const TRANSACTIONAL: i16 = 1 << 4;
     let fixture = Fixture::start()?;
-    fixture.operator.topic("payments", 1, &[])?;
+    fixture.operator.create_topic("payments", Partitions(1), &[])?;
     let mut connection = fixture.admin()?;
     let (_, producer) = when_loaded(|| init_transactions(&mut connection, "pay"), |(code, _)| *code)?;
     ensure!(add_to_transaction(&mut connection, "pay", producer, "payments")? == 0);
     let (producer_id, producer_epoch) = producer;
     let batch =
         Batch { producer_id, producer_epoch, base_sequence: 0, attributes: TRANSACTIONAL, ..Batch::of(["a", "b"]) };
-    let request = produce_request("payments", 0, -1, batch.encode().freeze());
+    let request = produce_request("payments", PartitionIndex(0), ACKS_ALL, batch.encode().freeze());
     let response = connection.call(&request.with_transactional_id(Some(transactional_id("pay"))), PRODUCE)?;
     ensure!(produced(&response)? == (0, 0));
-    ensure!(end_transaction(&mut connection, "pay", producer, true)? == 0);
+    ensure!(end_transaction(&mut connection, "pay", producer, COMMIT)? == 0);
 
     // A group that has read both records stays at their marker.
     fixture.run("group reset-offsets done -t payments --to-offset 2")?;
@@ -144,12 +145,12 @@ fn deleted_transaction_marker_is_no_lost_record() -> Result<()> {
 #[test]
 fn consume_uses_the_time_of_the_broker_with_log_append_time() -> Result<()> {
     let fixture = Fixture::start()?;
-    fixture.operator.topic("stamped", 1, &[("message.timestamp.type", "LogAppendTime")])?;
+    fixture.operator.create_topic("stamped", Partitions(1), &[("message.timestamp.type", "LogAppendTime")])?;
     let began_ms = now_ms();
     let mut connection = fixture.admin()?;
     for values in [["a", "b"], ["c", "d"]] {
         let batch = Batch { timestamp: began_ms - 150 * MINUTE_MS, ..Batch::of(values) };
-        produce(&mut connection, "stamped", 0, batch.encode().freeze())?;
+        produce(&mut connection, "stamped", PartitionIndex(0), batch.encode().freeze())?;
     }
 
     fixture.prints("consume stamped --since 1h -e", "a b c d")?;
@@ -205,7 +206,7 @@ fn delete_records_moves_the_start_that_describe_shows() -> Result<()> {
     fixture.run("topic delete-records orders -p 0 --before-offset 1")?;
     starts(json!([2, 1, 1]))?;
     fixture.prints("consume orders -p 0 -b -e", "new")?;
-    fixture.operator.topic("table", 1, &[("cleanup.policy", "compact")])?;
+    fixture.operator.create_topic("table", Partitions(1), &[("cleanup.policy", "compact")])?;
     fixture.refuses("topic delete-records table --all", "the topic is compacted")?;
 
     fixture.operator.allow(
@@ -255,10 +256,13 @@ fn streams_group_is_configured_as_the_manual_says_and_its_offsets_are_reset() ->
         tls_config(&fixture.broker.ca_path())?,
         &admin_login(&fixture.broker)?,
     )?;
-    check(member.call(&streams::join("counting", "a", streams::counting("orders")), 1)?.error_code, "joined")?;
+    check(
+        member.call(&streams::join("counting", "a", streams::counting("orders")), ApiVersion(1))?.error_code,
+        "joined",
+    )?;
     let reset = "group reset-offsets counting -t orders --to-earliest";
     fixture.refuses(reset, "member")?;
-    check(member.call(&streams::beat("counting", "a", -1), 1)?.error_code, "left")?;
+    check(member.call(&streams::beat("counting", "a", Epoch(-1)), ApiVersion(1))?.error_code, "left")?;
     fixture.run(reset)?;
     let group = &fixture.json("group describe counting")?[0];
     ensure!(group["group_type"] == "streams" && column(&group["offsets"], "lag") == json!([3, 3, 3]), "{group}");

@@ -6,6 +6,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest};
 use lockgate_client::admin::ConfigResource;
+use lockgate_harness::arguments::{ApiVersion, NodeId};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::topic_name;
 use lockgate_harness::wire::{Connection, tls_config};
@@ -21,17 +22,18 @@ fn broker_checks_expected_broker_logs_missing_topics_and_masks_min_insync_replic
 }
 
 fn checks_expected_broker(fixture: &Fixture) -> Result<()> {
-    let cluster_id = fixture.admin()?.call(&MetadataRequest::default(), 12)?.cluster_id.context("no cluster id")?;
+    let cluster_id =
+        fixture.admin()?.call(&MetadataRequest::default(), ApiVersion(12))?.cluster_id.context("no cluster id")?;
     let before_login = Connection::tls(fixture.broker.address(), tls_config(&fixture.broker.ca_path())?)?;
     for mut connection in [before_login, fixture.admin()?] {
         for (cluster, node) in [(None, -1), (Some(&*cluster_id), 1)] {
             let response = connection.expect_broker(cluster, node)?;
             ensure!(response.error_code == 0 && !response.finalized_features.is_empty(), "{response:?}");
         }
-        is(connection.expect_broker(Some(&cluster_id), 2)?.error_code, ResponseError::RebootstrapRequired)?;
-        is(connection.expect_broker(Some("another"), 1)?.error_code, ResponseError::RebootstrapRequired)?;
-        is(connection.expect_broker(Some(&cluster_id), -1)?.error_code, ResponseError::InvalidRequest)?;
-        is(connection.expect_broker(None, 1)?.error_code, ResponseError::InvalidRequest)?;
+        is(connection.expect_broker(Some(&cluster_id), NodeId(2))?.error_code, ResponseError::RebootstrapRequired)?;
+        is(connection.expect_broker(Some("another"), NodeId(1))?.error_code, ResponseError::RebootstrapRequired)?;
+        is(connection.expect_broker(Some(&cluster_id), NodeId(-1))?.error_code, ResponseError::InvalidRequest)?;
+        is(connection.expect_broker(None, NodeId(1))?.error_code, ResponseError::InvalidRequest)?;
     }
     Ok(())
 }
@@ -42,7 +44,7 @@ fn logs_missing_topic_once(fixture: &Fixture) -> Result<()> {
         let topic = MetadataRequestTopic::default().with_name(Some(topic_name(name)));
         let request =
             MetadataRequest::default().with_topics(Some(vec![topic])).with_allow_auto_topic_creation(expects_creation);
-        is(admin.call(&request, 12)?.topics[0].error_code, ResponseError::UnknownTopicOrPartition)?;
+        is(admin.call(&request, ApiVersion(12))?.topics[0].error_code, ResponseError::UnknownTopicOrPartition)?;
     }
     let log = fixture.broker.log_text();
     let lines: Vec<_> = log.lines().filter(|line| line.contains("missing topic not created")).collect();
@@ -57,7 +59,7 @@ fn masks_min_insync_replicas(fixture: &mut Fixture) -> Result<()> {
     let topic = CreatableTopic::default().with_name(topic_name("replicated")).with_configs(vec![config]);
     let request =
         CreateTopicsRequest::default().with_topics(vec![topic.with_num_partitions(1).with_replication_factor(3)]);
-    let created = fixture.admin()?.call(&request, 7)?.topics.remove(0);
+    let created = fixture.admin()?.call(&request, ApiVersion(7))?.topics.remove(0);
     let value = created
         .configs
         .iter()

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, COMMIT, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::guide::Prompt;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::{
-    add_to_transaction, end_transaction, init_transactions, produce, produce_request, produced, transactional_id,
-    when_loaded,
+    ACKS_ALL, add_to_transaction, end_transaction, init_transactions, produce, produce_request, produced,
+    transactional_id, when_loaded,
 };
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check, tls_config};
@@ -128,7 +129,7 @@ fn denied_user_gets_error_at_once() -> Result<()> {
     }
 
     let mut reading = start(as_guest(&fixture.broker, &["consume", "open-b", "--from-beginning"])?, b"")?;
-    produce(&mut fixture.admin()?, "open-b", 0, Batch::of(["one"]).encode().freeze())?;
+    produce(&mut fixture.admin()?, "open-b", PartitionIndex(0), Batch::of(["one"]).encode().freeze())?;
     let mut line = String::new();
     BufReader::new(reading.stdout.as_mut().context("piped")?).read_line(&mut line)?;
     succeeds(as_admin(&fixture.broker, &["topic", "delete", "open-b", "--yes"])?, b"")?;
@@ -148,8 +149,8 @@ fn read_committed_omits_aborted_records() -> Result<()> {
         let base_sequence = i32::try_from(sequence)?;
         let batch =
             Batch { producer_id, producer_epoch, base_sequence, attributes: TRANSACTIONAL, ..Batch::of([value]) };
-        let request = produce_request("open-b", 0, -1, batch.encode().freeze());
-        let answer = connection.call(&request.with_transactional_id(Some(transactional_id("t"))), 9)?;
+        let request = produce_request("open-b", PartitionIndex(0), ACKS_ALL, batch.encode().freeze());
+        let answer = connection.call(&request.with_transactional_id(Some(transactional_id("t"))), ApiVersion(9))?;
         check(produced(&answer)?.0, "Produce")?;
         if value != "open" {
             check(end_transaction(&mut connection, "t", producer, commit)?, "EndTxn")?;
@@ -172,7 +173,7 @@ fn read_committed_omits_aborted_records() -> Result<()> {
         Ok(succeeds(as_admin(&fixture.broker, &arguments)?, b"")?.0)
     };
     ensure!(last("-1", "read_committed")? == "kept\n", "an aborted or open transaction hides the last record");
-    check(end_transaction(&mut connection, "t", producer, true)?, "EndTxn")?;
+    check(end_transaction(&mut connection, "t", producer, COMMIT)?, "EndTxn")?;
     until(RECORD_TIMEOUT, "the last record is before a marker", || {
         last("-1", "read_committed").ok().filter(|found| found == "open\n")
     })?;
@@ -192,25 +193,26 @@ fn read_committed_omits_aborted_records() -> Result<()> {
 fn error_for_too_large_record_names_limit() -> Result<()> {
     let limits = vec!["request_bytes = 2000000".to_owned()];
     let broker = Broker::start(&Options { limits, ..Options::default() })?;
-    Operator::of(&broker)?.topic("small", 1, &[])?;
-    Operator::of(&broker)?.topic("large", 1, &[("max.message.bytes", "9000000")])?;
+    Operator::of(&broker)?.create_topic("small", Partitions(1), &[])?;
+    Operator::of(&broker)?.create_topic("large", Partitions(1), &[("max.message.bytes", "9000000")])?;
     let send = |topic, size| start(as_admin(&broker, &["produce", topic])?, &vec![b'x'; size]);
     fails(send("small", 1_500_000)?, &["line 1 has 1500000 bytes", "max.message.bytes=1500"])?;
     fails(send("large", 3_000_000)?, &["line 1 has 3000000 bytes", "limits.request_bytes"])?;
     fails(send("small", 50_000_000)?, &["line 1 has 50000000 bytes", "max.message.bytes=5000"])?;
     // The connection stays usable after a refused request.
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
-    let large = produce_request("large", 0, -1, Batch::of([vec![b'x'; 3_000_000]]).encode().freeze());
-    let (code, _) = produced(&connection.call(&large, 9)?)?;
+    let large =
+        produce_request("large", PartitionIndex(0), ACKS_ALL, Batch::of([vec![b'x'; 3_000_000]]).encode().freeze());
+    let (code, _) = produced(&connection.call(&large, ApiVersion(9))?)?;
     ensure!(code == kafka_protocol::ResponseError::MessageTooLarge.code(), "{code}");
-    produce(&mut connection, "large", 0, Batch::of(["small"]).encode().freeze())?;
+    produce(&mut connection, "large", PartitionIndex(0), Batch::of(["small"]).encode().freeze())?;
     Ok(())
 }
 
 #[test]
 fn consume_ends_when_pipe_is_closed() -> Result<()> {
     let fixture = Fixture::start()?;
-    produce(&mut fixture.admin()?, "open-b", 0, Batch::of(["one"]).encode().freeze())?;
+    produce(&mut fixture.admin()?, "open-b", PartitionIndex(0), Batch::of(["one"]).encode().freeze())?;
     let mut consume = Command::new(binary("lockgate")?)
         .args(["--cluster", &format!("file://{}", fixture.broker.data().display())])
         .args(["consume", "open-b", "--from-beginning"])
@@ -295,7 +297,7 @@ fn produce_reports_exactly_the_lines_that_the_topic_lacks() -> Result<()> {
 #[test]
 fn produce_notices_ctrl_c_while_its_queue_is_full() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
-    Operator::of(&broker)?.topic("endless", 1, &[])?;
+    Operator::of(&broker)?.create_topic("endless", Partitions(1), &[])?;
     let mut command = as_admin(&broker, &["produce", "endless"])?;
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
 
@@ -323,7 +325,7 @@ fn produce_notices_ctrl_c_while_its_queue_is_full() -> Result<()> {
 #[test]
 fn produce_names_the_line_that_got_its_batch_refused() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
-    Operator::of(&broker)?.topic("compacted", 3, &[("cleanup.policy", "compact")])?;
+    Operator::of(&broker)?.create_topic("compacted", Partitions(3), &[("cleanup.policy", "compact")])?;
     let mut lines: Vec<_> = (1..=200).map(|number| format!("k{number}:v\n")).collect();
     lines[100] = "nokey\n".to_owned();
     let producer = start(as_admin(&broker, &["produce", "compacted", "-K", ":"])?, lines.concat().as_bytes())?;
@@ -351,7 +353,7 @@ fn stop(child: Child, signal: Signal) -> Result<String> {
 fn commands_clean_up_after_ctrl_c_and_sigterm() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
     for (topic, signal) in [("interrupted", Signal::INT), ("terminated", Signal::TERM)] {
-        Operator::of(&broker)?.topic(topic, 1, &[])?;
+        Operator::of(&broker)?.create_topic(topic, Partitions(1), &[])?;
         let mut producer = start_endless(&broker, &["produce", topic])?;
         producer.stdin.as_mut().context("piped")?.write_all(b"first\n")?;
         await_record(&broker, topic)?;
@@ -365,7 +367,7 @@ fn commands_clean_up_after_ctrl_c_and_sigterm() -> Result<()> {
         assert_eq!(unread, "");
 
         let measured = format!("{topic}-bench");
-        Operator::of(&broker)?.topic(&measured, 1, &[])?;
+        Operator::of(&broker)?.create_topic(&measured, Partitions(1), &[])?;
         let bench = start_endless(&broker, &["bench", "produce", &measured, "--throughput", "10"])?;
         await_record(&broker, &measured)?;
         let report = stop(bench, signal)?;
@@ -377,7 +379,7 @@ fn commands_clean_up_after_ctrl_c_and_sigterm() -> Result<()> {
 #[test]
 fn interrupted_produce_knows_the_lines_that_it_never_sent() -> Result<()> {
     let mut broker = Broker::start(&Options::default())?;
-    Operator::of(&broker)?.topic("lines", 1, &[])?;
+    Operator::of(&broker)?.create_topic("lines", Partitions(1), &[])?;
     let mut producer = start_endless(&broker, &["produce", "lines"])?;
     let mut stdin = producer.stdin.take().context("piped")?;
     stdin.write_all(b"first\n")?;

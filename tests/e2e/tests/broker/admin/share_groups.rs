@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::guide::Guide;
 use lockgate_harness::moves::{OFFSETS_TOPIC, coordinator_partition};
 use lockgate_harness::until;
@@ -75,7 +76,7 @@ fn group_commands_find_the_kind_of_group() -> Result<()> {
 #[test]
 fn states_of_many_partitions_are_compressed_and_survive_a_kill() -> Result<()> {
     let mut fixture = Fixture::start()?;
-    fixture.operator.topic("wide", 40, &[])?;
+    fixture.operator.create_topic("wide", Partitions(40), &[])?;
     succeeds(as_admin(&fixture.broker, &words("produce wide --partition 39"))?, b"a\nb\n")?;
     fixture.run("group reset-offsets queue --share -t wide --to-latest")?;
     let partition = coordinator_partition(OFFSETS_TOPIC, "queue").1;

@@ -19,6 +19,7 @@ use kafka_protocol::messages::{
     JoinGroupRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest, SyncGroupRequest,
 };
 use lockgate_client::admin::{AclOperation, AclResourceType};
+use lockgate_harness::arguments::{ApiVersion, Offset};
 use lockgate_harness::broker::Options;
 use lockgate_harness::requests::{commit, committed, topic_name, when_loaded};
 use lockgate_harness::step;
@@ -52,7 +53,7 @@ impl Client {
             .with_member_id(member.to_owned().into())
             .with_member_epoch(if topic.is_some() { 0 } else { -1 })
             .with_subscribed_topic_names(topic.map(|topic| vec![topic_name(topic)]));
-        let answer = when_loaded(|| self.0.call(&request, 1), |answer| answer.error_code)?;
+        let answer = when_loaded(|| self.0.call(&request, ApiVersion(1)), |answer| answer.error_code)?;
         let assigned = answer.assignment.iter().flat_map(|assignment| &assignment.topic_partitions);
         Ok(unless(answer.error_code, assigned.map(|topic| topic.partitions.len()).sum()))
     }
@@ -60,7 +61,7 @@ impl Client {
     /// Returns the number of members.
     fn describe(&mut self) -> Result<Result<usize, ResponseError>> {
         let request = ShareGroupDescribeRequest::default().with_group_ids(vec![self.1.clone()]);
-        let group = self.0.call(&request, 1)?.groups.remove(0);
+        let group = self.0.call(&request, ApiVersion(1))?.groups.remove(0);
         ensure!(group.error_code == 0 || group.members.is_empty(), "{group:?}");
         Ok(unless(group.error_code, group.members.len()))
     }
@@ -74,7 +75,7 @@ impl Client {
             .with_group_id(self.1.clone())
             .with_topics((!names.is_empty()).then(|| names.iter().map(topic).collect()));
         let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
-        let group = self.0.call(&request, 0)?.groups.remove(0);
+        let group = self.0.call(&request, ApiVersion(0))?.groups.remove(0);
         let mut found = Vec::new();
         for topic in &group.topics {
             let first = &topic.partitions[0];
@@ -84,14 +85,14 @@ impl Client {
         Ok(unless(group.error_code, found))
     }
 
-    fn alter(&mut self, names: &[&str], offset: i64) -> Result<Results<()>> {
+    fn alter(&mut self, names: &[&str], Offset(offset): Offset) -> Result<Results<()>> {
         let topic = |name: &&str| {
             let partitions = vec![AlterShareGroupOffsetsRequestPartition::default().with_start_offset(offset)];
             AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(name)).with_partitions(partitions)
         };
         let request = AlterShareGroupOffsetsRequest::default().with_group_id(self.1.clone());
         let request = request.with_topics(names.iter().map(topic).collect());
-        let answer = when_loaded(|| self.0.call(&request, 0), |answer| answer.error_code)?;
+        let answer = when_loaded(|| self.0.call(&request, ApiVersion(0)), |answer| answer.error_code)?;
         let results = answer.responses.iter();
         let results = results.map(|topic| (topic.topic_name.to_string(), unless(topic.partitions[0].error_code, ())));
         Ok(unless(answer.error_code, results.collect()))
@@ -100,7 +101,7 @@ impl Client {
     fn delete(&mut self, names: &[&str]) -> Result<Results<()>> {
         let topic = |name: &&str| DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(name));
         let request = DeleteShareGroupOffsetsRequest::default().with_group_id(self.1.clone());
-        let answer = self.0.call(&request.with_topics(names.iter().map(topic).collect()), 0)?;
+        let answer = self.0.call(&request.with_topics(names.iter().map(topic).collect()), ApiVersion(0))?;
         let results = answer.responses.iter().map(|topic| (topic.topic_name.to_string(), unless(topic.error_code, ())));
         Ok(unless(answer.error_code, results.collect()))
     }
@@ -115,7 +116,7 @@ fn requests_need_permissions_on_the_group_and_its_topics() -> Result<()> {
     let mut guest = Client::new(fixture.guest()?, "jobs");
     let both = ["secret", "open-b"];
     let denied = TopicAuthorizationFailed;
-    assert_eq!(admin.alter(&both, 1)?, topics(&[("secret", Ok(())), ("open-b", Ok(()))]));
+    assert_eq!(admin.alter(&both, Offset(1))?, topics(&[("secret", Ok(())), ("open-b", Ok(()))]));
     assert_eq!(guest.describe()?, Err(GroupAuthorizationFailed));
     assert_eq!(guest.offsets(&both)?, Err(GroupAuthorizationFailed));
 
@@ -125,13 +126,13 @@ fn requests_need_permissions_on_the_group_and_its_topics() -> Result<()> {
     assert_eq!(guest.offsets(&[])?, topics(&[("open-b", Ok(1))]));
     assert_eq!(guest.offsets(&both)?, topics(&[("open-b", Ok(1)), ("secret", Err(denied))]));
     assert_eq!(guest.heartbeat("a", Some("open-a"))?, Err(GroupAuthorizationFailed));
-    assert_eq!(guest.alter(&both, 2)?, Err(GroupAuthorizationFailed));
+    assert_eq!(guest.alter(&both, Offset(2))?, Err(GroupAuthorizationFailed));
 
     step("allow Read and Delete");
     allow(AclResourceType::Group, "jobs", AclOperation::Read)?;
-    assert_eq!(guest.alter(&both, 2)?, topics(&[("secret", Err(denied)), ("open-b", Err(denied))]));
+    assert_eq!(guest.alter(&both, Offset(2))?, topics(&[("secret", Err(denied)), ("open-b", Err(denied))]));
     allow(AclResourceType::Topic, "open-", AclOperation::Read)?;
-    assert_eq!(guest.alter(&both, 3)?, topics(&[("secret", Err(denied)), ("open-b", Ok(()))]));
+    assert_eq!(guest.alter(&both, Offset(3))?, topics(&[("secret", Err(denied)), ("open-b", Ok(()))]));
     assert_eq!(admin.offsets(&both)?, topics(&[("secret", Ok(1)), ("open-b", Ok(3))]));
     assert_eq!(guest.delete(&both)?, Err(GroupAuthorizationFailed));
     allow(AclResourceType::Group, "jobs", AclOperation::Delete)?;
@@ -153,14 +154,14 @@ fn refused_requests_change_nothing() -> Result<()> {
     let fixture = Fixture::with_options(&Options { tables, ..Options::default() })?;
     let mut jobs = Client::new(fixture.admin()?, "jobs");
     let mut classic = Client::new(fixture.admin()?, "classic");
-    commit(&mut classic.0, "classic", "open-b", 7)?;
+    commit(&mut classic.0, "classic", "open-b", Offset(7))?;
     assert_eq!(classic.heartbeat("a", Some("open-b"))?, Err(GroupIdNotFound));
     assert_eq!(classic.describe()?, Err(GroupIdNotFound));
-    assert_eq!(classic.alter(&["open-b"], 0)?, Err(GroupIdNotFound));
+    assert_eq!(classic.alter(&["open-b"], Offset(0))?, Err(GroupIdNotFound));
     assert_eq!(classic.delete(&["open-b"])?, Err(GroupIdNotFound));
     assert_eq!(classic.offsets(&["open-b"])?, topics(&[("open-b", Ok(-1))]));
     assert_eq!(committed(&mut classic.0, "classic", "open-b")?, 7);
-    assert_eq!(jobs.alter(&["none"], 0)?, topics(&[("none", Err(UnknownTopicOrPartition))]));
+    assert_eq!(jobs.alter(&["none"], Offset(0))?, topics(&[("none", Err(UnknownTopicOrPartition))]));
     assert_eq!(jobs.heartbeat(&"m".repeat(37), Some("open-b"))?, Err(InvalidRequest));
     assert_eq!(jobs.describe()?, Err(GroupIdNotFound));
 
@@ -169,7 +170,10 @@ fn refused_requests_change_nothing() -> Result<()> {
     assert_eq!(jobs.heartbeat("a", Some("open-b"))?, Ok(1));
     assert_eq!(jobs.heartbeat("b", Some("open-b"))?, Err(GroupMaxSizeReached));
     assert_eq!(jobs.heartbeat("a", Some("open-b"))?, Ok(1), "a member of a full group joins again");
-    assert_eq!((jobs.alter(&["open-b"], 0)?, jobs.delete(&["open-b"])?), (Err(NonEmptyGroup), Err(NonEmptyGroup)));
+    assert_eq!(
+        (jobs.alter(&["open-b"], Offset(0))?, jobs.delete(&["open-b"])?),
+        (Err(NonEmptyGroup), Err(NonEmptyGroup))
+    );
     assert_eq!(jobs.offsets(&[])?, topics(&[("open-b", Ok(-1))]));
     assert_eq!((jobs.heartbeat("b", None)?, jobs.heartbeat("a", None)?), (Err(UnknownMemberId), Ok(0)));
     assert_eq!(jobs.heartbeat("b", Some("open-b"))?, Ok(1));
@@ -184,7 +188,7 @@ fn other_protocols_do_not_take_over_a_share_group() -> Result<()> {
     let mut other = fixture.admin()?;
     let id = GroupId("jobs".into());
     let delete = DeleteGroupsRequest::default().with_groups_names(vec![id.clone()]);
-    jobs.alter(&["open-b"], 1)??;
+    jobs.alter(&["open-b"], Offset(1))??;
 
     step("send requests of other protocols");
     for (topic, members) in [(Some("open-b"), 1), (None, 0)] {
@@ -194,32 +198,34 @@ fn other_protocols_do_not_take_over_a_share_group() -> Result<()> {
             .with_session_timeout_ms(30_000)
             .with_protocol_type("consumer".into())
             .with_protocols(vec![JoinGroupRequestProtocol::default().with_name("range".into())]);
-        is(other.call(&join, 9)?.error_code, InconsistentGroupProtocol)?;
+        is(other.call(&join, ApiVersion(9))?.error_code, InconsistentGroupProtocol)?;
         let sync = SyncGroupRequest::default().with_group_id(id.clone()).with_member_id("a".into());
-        is(other.call(&sync, 3)?.error_code, UnknownMemberId)?;
+        is(other.call(&sync, ApiVersion(3))?.error_code, UnknownMemberId)?;
         let heartbeat = HeartbeatRequest::default().with_group_id(id.clone()).with_member_id("a".into());
-        is(other.call(&heartbeat, 3)?.error_code, UnknownMemberId)?;
+        is(other.call(&heartbeat, ApiVersion(3))?.error_code, UnknownMemberId)?;
         let enter = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(id.clone())
             .with_member_id("b".into())
             .with_rebalance_timeout_ms(30_000)
             .with_subscribed_topic_names(Some(vec![topic_name("open-b")]))
             .with_topic_partitions(Some(Vec::new()));
-        is(other.call(&enter, 1)?.error_code, GroupIdNotFound)?;
+        is(other.call(&enter, ApiVersion(1))?.error_code, GroupIdNotFound)?;
         let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id.clone()]);
-        is(other.call(&describe, 1)?.groups[0].error_code, GroupIdNotFound)?;
+        is(other.call(&describe, ApiVersion(1))?.groups[0].error_code, GroupIdNotFound)?;
         let describe = DescribeGroupsRequest::default().with_groups(vec![id.clone()]);
-        is(other.call(&describe, 6)?.groups[0].error_code, GroupIdNotFound)?;
-        assert_eq!(other.call(&describe, 5)?.groups[0].group_state.as_str(), "Dead");
-        ensure!(commit(&mut other, "jobs", "open-b", 0).is_err() && committed(&mut other, "jobs", "open-b")? == -1);
+        is(other.call(&describe, ApiVersion(6))?.groups[0].error_code, GroupIdNotFound)?;
+        assert_eq!(other.call(&describe, ApiVersion(5))?.groups[0].group_state.as_str(), "Dead");
+        ensure!(
+            commit(&mut other, "jobs", "open-b", Offset(0)).is_err() && committed(&mut other, "jobs", "open-b")? == -1
+        );
         if members > 0 {
-            is(other.call(&delete, 2)?.results[0].error_code, NonEmptyGroup)?;
+            is(other.call(&delete, ApiVersion(2))?.results[0].error_code, NonEmptyGroup)?;
         }
         assert_eq!((jobs.describe()?, jobs.offsets(&[])?), (Ok(members), topics(&[("open-b", Ok(1))])));
     }
 
     step("delete the empty group");
-    assert_eq!(other.call(&delete, 2)?.results[0].error_code, 0);
+    assert_eq!(other.call(&delete, ApiVersion(2))?.results[0].error_code, 0);
     assert_eq!((jobs.describe()?, jobs.offsets(&[])?), (Err(GroupIdNotFound), topics(&[])));
-    commit(&mut other, "jobs", "open-b", 0)
+    commit(&mut other, "jobs", "open-b", Offset(0))
 }

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
+use lockgate_harness::arguments::{Offset, PartitionIndex, Partitions};
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::records::{Record, Sender, encode};
-use lockgate_harness::requests::{PRODUCE, commit, produce_request, produced};
-use lockgate_harness::scan::scan;
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, commit, produce_request, produced};
+use lockgate_harness::scan::{READ_UNCOMMITTED, scan};
 use lockgate_harness::volume::Volume;
 use lockgate_harness::wire::Connection;
 use lockgate_harness::workload::{GROUP, TOPIC};
@@ -27,7 +28,7 @@ fn start_on(volume: &Volume) -> Result<Broker> {
     let data = Some(volume.path().join("data"));
     let top = vec!["maintenance_interval_ms = 100".to_owned()];
     let broker = Broker::start(&Options { data, reserve_bytes: Some(16 << 20), top, ..Options::default() })?;
-    Operator::of(&broker)?.topic(TOPIC, 1, &[("cleanup.policy", "compact")])?;
+    Operator::of(&broker)?.create_topic(TOPIC, Partitions(1), &[("cleanup.policy", "compact")])?;
     Ok(broker)
 }
 
@@ -35,7 +36,7 @@ fn start_on(volume: &Volume) -> Result<Broker> {
 fn put(connection: &mut Connection, key: &str) -> Result<Option<i64>> {
     let key = Some(Bytes::from(key.to_owned()));
     let record = Record { timestamp: now_ms(), key, value: Some(vec![b'x'; VALUE_BYTES].into()), headers: Vec::new() };
-    let request = produce_request(TOPIC, 0, -1, encode(&[record], Sender::default()));
+    let request = produce_request(TOPIC, PartitionIndex(0), ACKS_ALL, encode(&[record], Sender::default()));
     let (code, offset) = produced(&connection.call(&request, PRODUCE)?)?;
 
     match ResponseError::try_from_code(code) {
@@ -46,7 +47,7 @@ fn put(connection: &mut Connection, key: &str) -> Result<Option<i64>> {
 }
 
 fn stored_records(connection: &mut Connection) -> Result<Vec<(i64, Record)>> {
-    let found = scan(connection, TOPIC, false).map_err(|error| anyhow!("{error:?}"))?;
+    let found = scan(connection, TOPIC, READ_UNCOMMITTED).map_err(|error| anyhow!("{error:?}"))?;
     Ok(found.context("records were deleted")?.records)
 }
 
@@ -88,7 +89,7 @@ fn compaction_that_does_not_fit_waits_for_space_and_leaves_the_reserve_to_commit
     std::fs::write(&other_file, vec![1; 30 << 20])?;
     let broker = start_on(&volume)?;
     let mut connection = target(&broker)?.connect()?;
-    commit(&mut connection, GROUP, TOPIC, 0)?;
+    commit(&mut connection, GROUP, TOPIC, Offset(0))?;
 
     step("fill the volume with one segment, of which only the first record is obsolete");
     let mut count: usize = 0;
@@ -101,7 +102,7 @@ fn compaction_that_does_not_fit_waits_for_space_and_leaves_the_reserve_to_commit
     let written_before = written_bytes(&broker)?;
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(2) {
-        commit(&mut connection, GROUP, TOPIC, 1)?;
+        commit(&mut connection, GROUP, TOPIC, Offset(1))?;
         std::thread::sleep(Duration::from_millis(10));
     }
     let written = written_bytes(&broker)? - written_before;

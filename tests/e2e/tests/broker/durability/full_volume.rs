@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
+use lockgate_harness::arguments::{ByteCount, Offset, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::{
-    PRODUCE, commit, committed, delete_records, log_start, produce, produce_request, produced,
+    ACKS_ALL, PRODUCE, commit, committed, delete_records, log_start, produce, produce_request, produced,
 };
 use lockgate_harness::segments::stored_batches;
 use lockgate_harness::step;
@@ -24,16 +25,17 @@ use uuid::Uuid;
 use super::target;
 
 /// A batch of one record of `bytes`, which begins with its number.
-fn numbered_batch(number: usize, bytes: usize) -> bytes::Bytes {
+fn numbered_batch(number: usize, bytes: impl Into<ByteCount>) -> bytes::Bytes {
+    let ByteCount(bytes) = bytes.into();
     let mut value = vec![b'x'; bytes];
     value[..8].copy_from_slice(&(number as u64).to_be_bytes());
     Batch::of([value]).encode().freeze()
 }
 
 /// Produces until the broker refuses. Returns the number of acknowledged batches and the error.
-fn fill(connection: &mut Connection, from: usize, bytes: usize) -> Result<(usize, ResponseError)> {
+fn fill(connection: &mut Connection, from: usize, ByteCount(bytes): ByteCount) -> Result<(usize, ResponseError)> {
     for number in from..from + 10_000 {
-        let request = produce_request(TOPIC, 0, -1, numbered_batch(number, bytes));
+        let request = produce_request(TOPIC, PartitionIndex(0), ACKS_ALL, numbered_batch(number, bytes));
         let correlation = connection.send(&request, PRODUCE)?;
         let (code, offset) = produced(&connection.answer::<ProduceRequest>(PRODUCE, correlation)?)?;
         match ResponseError::try_from_code(code) {
@@ -46,9 +48,10 @@ fn fill(connection: &mut Connection, from: usize, bytes: usize) -> Result<(usize
 
 /// Checks that the log contains exactly these batches, and that a consumer gets them.
 fn exactly(broker: &Broker, connection: &mut Connection, topic: Uuid, count: usize) -> Result<()> {
-    for (what, batches) in
-        [("stored", stored_batches(broker.data(), topic, 0)?), ("fetched", read_all(connection, TOPIC, 0)?)]
-    {
+    for (what, batches) in [
+        ("stored", stored_batches(broker.data(), topic, PartitionIndex(0))?),
+        ("fetched", read_all(connection, TOPIC, PartitionIndex(0))?),
+    ] {
         let numbers: Vec<u64> =
             records(&batches)?.iter().map(|(_, value)| u64::from_be_bytes(std::array::from_fn(|i| value[i]))).collect();
         ensure!(numbers.iter().copied().eq(0..count as u64), "{} records are {what}, not {count}", numbers.len());
@@ -59,8 +62,12 @@ fn exactly(broker: &Broker, connection: &mut Connection, topic: Uuid, count: usi
 fn produces_again(connection: &mut Connection, number: usize) -> Result<()> {
     let end = Instant::now() + Duration::from_secs(20);
     loop {
-        let request =
-            produce_request(TOPIC, 0, -1, Batch::of([(number as u64).to_be_bytes().to_vec()]).encode().freeze());
+        let request = produce_request(
+            TOPIC,
+            PartitionIndex(0),
+            ACKS_ALL,
+            Batch::of([(number as u64).to_be_bytes().to_vec()]).encode().freeze(),
+        );
         let (code, offset) = produced(&connection.call(&request, PRODUCE)?)?;
         match ResponseError::try_from_code(code) {
             None if offset == number as i64 => return Ok(()),
@@ -88,7 +95,7 @@ fn small_disk(reserve: u64) -> Result<Option<(tempfile::TempDir, Volume, Broker,
     let data = Some(volume.path().join("data"));
     let top = vec!["maintenance_interval_ms = 500".to_owned()];
     let broker = Broker::start(&Options { data, reserve_bytes: Some(reserve), top, ..Options::default() })?;
-    let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[("segment.bytes", "1048576")])?;
+    let topic = Operator::of(&broker)?.create_topic(TOPIC, Partitions(1), &[("segment.bytes", "1048576")])?;
     Ok(Some((folder, volume, broker, topic)))
 }
 
@@ -97,12 +104,12 @@ fn reserve_keeps_broker_working_on_full_disk() -> Result<()> {
     let Some((_folder, _volume, mut broker, topic)) = small_disk(24 << 20)? else { return Ok(()) };
     let target = target(&broker)?;
     let mut connection = target.connect()?;
-    let (count, error) = fill(&mut connection, 0, 200_000)?;
+    let (count, error) = fill(&mut connection, 0, ByteCount(200_000))?;
     ensure!(error == ResponseError::KafkaStorageError, "wrong error for a full disk: {error:?}");
     ensure!(count > 20, "only {count} batches fit");
     exactly(&broker, &mut connection, topic, count)?;
-    commit(&mut connection, GROUP, TOPIC, 7).context("offset commits still work")?;
-    Operator::of(&broker)?.topic("another", 1, &[]).context("catalog changes still work")?;
+    commit(&mut connection, GROUP, TOPIC, Offset(7)).context("offset commits still work")?;
+    Operator::of(&broker)?.create_topic("another", Partitions(1), &[]).context("catalog changes still work")?;
     let operator = Operator::of(&broker)?;
     operator.wait(operator.admin().delete_topics(&["another"]))?;
     ensure!(broker.is_running(), "the broker exited");
@@ -130,8 +137,8 @@ fn take_remaining_space(volume: &Path) -> Result<PathBuf> {
 fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Result<()> {
     let Some((_folder, volume, mut broker, topic)) = small_disk(32 << 20)? else { return Ok(()) };
     let target = target(&broker)?;
-    let other = Operator::of(&broker)?.topic("other", 1, &[])?;
-    let (count, _) = fill(&mut target.connect()?, 0, 200_000)?;
+    let other = Operator::of(&broker)?.create_topic("other", Partitions(1), &[])?;
+    let (count, _) = fill(&mut target.connect()?, 0, ByteCount(200_000))?;
 
     // A stored folder may have no ballast.
     broker.stop()?;
@@ -152,7 +159,7 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
     take_remaining_space(volume.path())?;
     // These users need more space than the last block of the catalog has left.
     for number in 0..20 {
-        operator.user(&format!("user-{number}"), "correct horse battery staple")?;
+        operator.create_user(&format!("user-{number}"), "correct horse battery staple")?;
     }
     take_remaining_space(volume.path())?;
     operator.purge_topic("other")?;
@@ -176,11 +183,11 @@ fn disk_without_free_space_does_not_damage_data() -> Result<()> {
     let target = target(&broker)?;
     let mut connection = target.connect()?;
     for number in 0..10 {
-        produce(&mut connection, TOPIC, 0, numbered_batch(number, 100_000))?;
+        produce(&mut connection, TOPIC, PartitionIndex(0), numbered_batch(number, ByteCount(100_000)))?;
     }
     let filler = take_remaining_space(volume.path())?;
 
-    let (count, error) = fill(&mut connection, 10, 100_000)?;
+    let (count, error) = fill(&mut connection, 10, ByteCount(100_000))?;
     ensure!(
         matches!(error, ResponseError::KafkaStorageError | ResponseError::NotLeaderOrFollower),
         "wrong error for a full disk: {error:?}"
@@ -214,7 +221,7 @@ fn broker_starts_on_a_volume_that_was_filled_after_a_power_cut() -> Result<()> {
     let volume = rig.data().parent().context("the data folder is on a volume")?.to_owned();
     let options = Options { data: Some(rig.data()), reserve_bytes: Some(32 << 20), ..Options::default() };
     let mut broker = Broker::start(&options)?;
-    let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
+    let topic = Operator::of(&broker)?.create_topic(TOPIC, Partitions(1), &[])?;
     let target = target(&broker)?;
     let mut connection = target.connect()?;
 
@@ -222,14 +229,14 @@ fn broker_starts_on_a_volume_that_was_filled_after_a_power_cut() -> Result<()> {
     let mut count = 0;
     while !has_write_ahead_log(&broker) {
         ensure!(count < 50_000, "the write-ahead log is not used\n{}", broker.log_tail());
-        produce(&mut connection, TOPIC, 0, numbered_batch(count, 100))?;
+        produce(&mut connection, TOPIC, PartitionIndex(0), numbered_batch(count, ByteCount(100)))?;
         count += 1;
     }
     for _ in 0..30 {
-        produce(&mut connection, TOPIC, 0, numbered_batch(count, 100_000))?;
+        produce(&mut connection, TOPIC, PartitionIndex(0), numbered_batch(count, ByteCount(100_000)))?;
         count += 1;
     }
-    commit(&mut connection, GROUP, TOPIC, 7)?;
+    commit(&mut connection, GROUP, TOPIC, Offset(7))?;
 
     step("cut the power, fill the volume, and start");
     let frozen = rig.hold_flushes()?;
@@ -252,9 +259,9 @@ fn broker_stops_and_starts_on_a_full_volume() -> Result<()> {
         let mut connection = target.connect()?;
         let count = 25;
         for number in 0..count {
-            produce(&mut connection, TOPIC, 0, numbered_batch(number, 100_000))?;
+            produce(&mut connection, TOPIC, PartitionIndex(0), numbered_batch(number, ByteCount(100_000)))?;
         }
-        commit(&mut connection, GROUP, TOPIC, 7)?;
+        commit(&mut connection, GROUP, TOPIC, Offset(7))?;
 
         for _ in 0..2 {
             take_remaining_space(volume.path())?;
@@ -293,11 +300,11 @@ fn deleting_records_that_were_just_read_frees_their_space() -> Result<()> {
     let Some((_folder, _volume, broker, topic)) = small_disk(24 << 20)? else { return Ok(()) };
     let mut connection = target(&broker)?.connect()?;
     // Smaller batches would make the write-ahead log take a varying part of the space.
-    let (count, _) = fill(&mut connection, 0, 300_000)?;
+    let (count, _) = fill(&mut connection, 0, ByteCount(300_000))?;
     exactly(&broker, &mut connection, topic, count)?;
 
     delete_records(&mut connection, TOPIC, count as i64)?;
-    let (later_count, _) = fill(&mut connection, count, 300_000)?;
+    let (later_count, _) = fill(&mut connection, count, ByteCount(300_000))?;
     ensure!(later_count - count >= count / 2, "only {} of {count} batches fit again", later_count - count);
     Ok(())
 }

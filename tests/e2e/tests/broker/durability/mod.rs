@@ -10,10 +10,11 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Offset, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::{Batch, StoredBatch};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
-use lockgate_harness::requests::{PRODUCE, committed, fetch, init_producer_id, produce, produce_request};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, committed, fetch, init_producer_id, produce, produce_request};
 use lockgate_harness::segments::stored_batches;
 use lockgate_harness::step;
 use lockgate_harness::volume::NestedVolumes;
@@ -55,7 +56,7 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
     let seed = lockgate_seed::seed();
     let mut rng = StdRng::seed_from_u64(seed);
     let mut broker = Broker::start(&Options::default())?;
-    let topic = Operator::of(&broker)?.topic(TOPIC, PARTITIONS, &[("segment.bytes", "1048576")])?;
+    let topic = Operator::of(&broker)?.create_topic(TOPIC, PARTITIONS, &[("segment.bytes", "1048576")])?;
     let target = target(&broker)?;
     let load = Load::start(&target, seed);
     let mut slowest = Duration::ZERO;
@@ -70,7 +71,7 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
         let operator = Operator::of(&broker)?;
         let making = thread::spawn(move || {
             let name = format!("made-{cycle}");
-            operator.topic(&name, 1, &[]).ok().map(|_| name)
+            operator.create_topic(&name, Partitions(1), &[]).ok().map(|_| name)
         });
         // Half of the topics are created before the kill. Some of the rest are being created.
         lockgate_harness::until(Duration::from_secs(60), "a topic is created", || {
@@ -109,7 +110,7 @@ fn power_cuts_under_load_lose_nothing() -> Result<()> {
     let mut rng = StdRng::seed_from_u64(seed);
     let options = Options { data: Some(rig.data()), reserve_bytes: Some(4 << 20), ..Options::default() };
     let mut broker = Broker::start(&options)?;
-    let topic = Operator::of(&broker)?.topic(TOPIC, PARTITIONS, &[("segment.bytes", "1048576")])?;
+    let topic = Operator::of(&broker)?.create_topic(TOPIC, PARTITIONS, &[("segment.bytes", "1048576")])?;
     let target = target(&broker)?;
     let load = Load::start(&target, seed);
     for cycle in 0..POWER_CUTS {
@@ -146,7 +147,7 @@ fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
     step("store the first record");
     let options = Options { data: Some(rig.data()), reserve_bytes: Some(4 << 20), ..Options::default() };
     let mut broker = Broker::start(&options)?;
-    let topic = Operator::of(&broker)?.topic(TOPIC, 1, &[])?;
+    let topic = Operator::of(&broker)?.create_topic(TOPIC, Partitions(1), &[])?;
     let target = target(&broker)?;
     let mut first = target.connect()?;
     let mut second = target.connect()?;
@@ -156,17 +157,17 @@ fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
         let value = format!("record {base_sequence}");
         Batch { producer_id, producer_epoch, base_sequence, ..Batch::of([value]) }.encode().freeze()
     };
-    ensure!(produce(&mut first, TOPIC, 0, batch(0))? == 0, "the first record has offset 0");
+    ensure!(produce(&mut first, TOPIC, PartitionIndex(0), batch(0))? == 0, "the first record has offset 0");
 
     step("send a batch twice while flushes are held");
     let frozen = rig.hold_flushes()?;
     for connection in [&mut first, &mut second] {
-        connection.send(&produce_request(TOPIC, 0, -1, batch(1)), PRODUCE)?;
+        connection.send(&produce_request(TOPIC, PartitionIndex(0), ACKS_ALL, batch(1)), PRODUCE)?;
         connection.set_timeout(Duration::from_millis(700))?;
         let answer = connection.read_frame();
         ensure!(answer.is_err(), "response before the flush: {answer:?}");
     }
-    let fetched = fetch(&mut reader, TOPIC, 0, 0, 0)?;
+    let fetched = fetch(&mut reader, TOPIC, PartitionIndex(0), Offset(0), WaitMs(0))?;
     ensure!(fetched.high_watermark == 1, "a record is visible before it is durable: {}", fetched.high_watermark);
 
     step("cut the power");
@@ -175,15 +176,18 @@ fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
 
     step("retry the batch");
     let mut third = target.connect()?;
-    let fetched = fetch(&mut third, TOPIC, 0, 0, 0)?;
+    let fetched = fetch(&mut third, TOPIC, PartitionIndex(0), Offset(0), WaitMs(0))?;
     ensure!(fetched.high_watermark == 1, "the unflushed record survived the simulated power cut");
-    ensure!(produce(&mut third, TOPIC, 0, batch(1))? == 1, "the retry is stored behind the first record");
-    ensure!(produce(&mut third, TOPIC, 0, batch(1))? == 1, "a second retry is a duplicate");
+    ensure!(
+        produce(&mut third, TOPIC, PartitionIndex(0), batch(1))? == 1,
+        "the retry is stored behind the first record"
+    );
+    ensure!(produce(&mut third, TOPIC, PartitionIndex(0), batch(1))? == 1, "a second retry is a duplicate");
 
     step("read the stored records");
     let status = broker.stop()?;
     ensure!(status.success(), "the broker stopped with {status}");
-    let stored = records(&stored_batches(broker.data(), topic, 0)?)?;
+    let stored = records(&stored_batches(broker.data(), topic, PartitionIndex(0))?)?;
     ensure!(stored.len() == 2, "{} records are stored", stored.len());
     Ok(())
 }

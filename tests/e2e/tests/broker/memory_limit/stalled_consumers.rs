@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use kafka_protocol::messages::FetchRequest;
+use lockgate_harness::arguments::{Brokers, Consumers, MaxBytes, Offset, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::{self, Batch};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
@@ -46,17 +47,20 @@ fn large_value() -> Bytes {
     (0..BATCH_BYTES).map(|index| (index % 251) as u8).collect()
 }
 
-fn create_backlog(broker: &Broker, partitions: i32) -> Result<Uuid> {
-    Operator::of(broker)?.topic(BACKLOG, partitions, &[("max.message.bytes", "8000000")])
+fn create_backlog(broker: &Broker, partitions: impl Into<Partitions>) -> Result<Uuid> {
+    let Partitions(partitions) = partitions.into();
+    Operator::of(broker)?.create_topic(BACKLOG, partitions, &[("max.message.bytes", "8000000")])
 }
 
-fn store(broker: &Broker, topic: &str, partition: i32, batch: &Bytes) -> Result<i64> {
+fn store(broker: &Broker, topic: &str, partition: impl Into<PartitionIndex>, batch: &Bytes) -> Result<i64> {
+    let PartitionIndex(partition) = partition.into();
     let mut connection = Connection::plain(broker.plaintext_address())?;
     until(TIMEOUT, "the batch is stored", || produce(&mut connection, topic, partition, batch.clone()).ok())
 }
 
 /// Stores the backlog, and restarts the broker, so that the records are only in the bucket. Returns the topic's id.
-fn move_backlog_to_bucket(broker: &mut Broker, partitions: i32) -> Result<Uuid> {
+fn move_backlog_to_bucket(broker: &mut Broker, partitions: impl Into<Partitions>) -> Result<Uuid> {
+    let Partitions(partitions) = partitions.into();
     let topic_id = create_backlog(broker, partitions)?;
     let batch = Batch::of([large_value()]).encode().freeze();
     for partition in 0..partitions {
@@ -67,15 +71,17 @@ fn move_backlog_to_bucket(broker: &mut Broker, partitions: i32) -> Result<Uuid> 
 
     let mut connection = Connection::plain(broker.plaintext_address())?;
     for partition in 0..partitions {
-        let is_open =
-            |connection: &mut Connection| fetch(connection, BACKLOG, partition, 1, 0).is_ok_and(|end| end.code == 0);
+        let is_open = |connection: &mut Connection| {
+            fetch(connection, BACKLOG, partition, Offset(1), WaitMs(0)).is_ok_and(|end| end.code == 0)
+        };
         until(TIMEOUT, "the partition is open", || is_open(&mut connection).then_some(()))?;
     }
     Ok(topic_id)
 }
 
-fn backlog_fetch(partition: i32) -> FetchRequest {
-    fetch_request(BACKLOG, partition, 0, WAIT_MS, 50 << 20)
+fn backlog_fetch(partition: impl Into<PartitionIndex>) -> FetchRequest {
+    let PartitionIndex(partition) = partition.into();
+    fetch_request(BACKLOG, partition, Offset(0), WAIT_MS, MaxBytes(50 << 20))
 }
 
 /// A consumer that has sent a fetch, and reads no records.
@@ -147,15 +153,15 @@ fn wait_until_served(consumers: &mut [StalledConsumer], count: usize) -> Result<
     })?
 }
 
-fn stall_on_backlogs(consumers: i32, cache_bytes: u64) -> Result<()> {
+fn stall_on_backlogs(Consumers(consumers): Consumers, cache_bytes: u64) -> Result<()> {
     step("store the backlogs");
-    let mut cluster = Cluster::of_folder(1, |_| options(cache_bytes))?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| options(cache_bytes))?;
     let broker = &mut cluster.brokers[0];
     let operator = Operator::of(broker)?;
     operator.configure_group(BACKLOG, &[("share.auto.offset.reset", "earliest")])?;
-    operator.topic(SMALL_BATCHES, 1, &[])?;
+    operator.create_topic(SMALL_BATCHES, Partitions(1), &[])?;
     for _ in 0..SMALL_BATCH_COUNT {
-        store(broker, SMALL_BATCHES, 0, &Batch::of([vec![b'x'; 10_000]]).encode().freeze())?;
+        store(broker, SMALL_BATCHES, PartitionIndex(0), &Batch::of([vec![b'x'; 10_000]]).encode().freeze())?;
     }
     let topic_id = move_backlog_to_bucket(broker, consumers)?;
 
@@ -193,7 +199,9 @@ fn stall_on_backlogs(consumers: i32, cache_bytes: u64) -> Result<()> {
     while offset < SMALL_BATCH_COUNT {
         // As with any client, a fetch is repeated while the partition opens or the broker renews its lease.
         let fetched = until(TIMEOUT, "the fetch succeeds", || {
-            fetch(&mut reader, SMALL_BATCHES, 0, offset, WAIT_MS).ok().filter(|fetched| fetched.code == 0)
+            fetch(&mut reader, SMALL_BATCHES, PartitionIndex(0), offset, WAIT_MS)
+                .ok()
+                .filter(|fetched| fetched.code == 0)
         })?;
         offset += batch::parse(fetched.records).0.len() as i64;
     }
@@ -217,21 +225,21 @@ fn stall_on_backlogs(consumers: i32, cache_bytes: u64) -> Result<()> {
 
 #[test]
 fn backlogs_of_stalled_consumers_stay_within_the_cache() -> Result<()> {
-    stall_on_backlogs(24, 64 * MIB)
+    stall_on_backlogs(Consumers(24), 64 * MIB)
 }
 
 #[test]
 #[ignore = "stores 1.3 GB, and takes three minutes: make test-damage"]
 fn backlogs_of_180_stalled_consumers_stay_within_the_default_cache() -> Result<()> {
-    stall_on_backlogs(180, 128 * MIB)
+    stall_on_backlogs(Consumers(180), 128 * MIB)
 }
 
 #[test]
 fn fetch_stops_waiting_for_min_bytes_when_others_need_its_memory() -> Result<()> {
     // There is memory for two of the three batches.
-    let mut cluster = Cluster::of_folder(1, |_| options(32 * MIB))?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| options(32 * MIB))?;
     let broker = &mut cluster.brokers[0];
-    move_backlog_to_bucket(broker, 3)?;
+    move_backlog_to_bucket(broker, Partitions(3))?;
 
     let mut consumers = Vec::new();
     for partition in 0..3 {
@@ -243,15 +251,15 @@ fn fetch_stops_waiting_for_min_bytes_when_others_need_its_memory() -> Result<()>
 
 #[test]
 fn stalled_consumers_of_the_newest_records_are_disconnected() -> Result<()> {
-    let cluster = Cluster::of_folder(1, |_| options(128 * MIB))?;
+    let cluster = Cluster::of_folder(Brokers(1), |_| options(128 * MIB))?;
     let broker = &cluster.brokers[0];
-    create_backlog(broker, 1)?;
-    store(broker, BACKLOG, 0, &Batch::of([large_value()]).encode().freeze())?;
+    create_backlog(broker, Partitions(1))?;
+    store(broker, BACKLOG, PartitionIndex(0), &Batch::of([large_value()]).encode().freeze())?;
 
     let mut stalled = Vec::new();
     for _ in 0..40 {
         let mut consumer = connect(broker, 0)?;
-        consumer.send(&backlog_fetch(0), FETCH)?;
+        consumer.send(&backlog_fetch(PartitionIndex(0)), FETCH)?;
         stalled.push(consumer);
     }
     until(TIMEOUT, "a consumer is disconnected", || broker.log_text().contains(DISCONNECTED).then_some(()))
@@ -260,14 +268,14 @@ fn stalled_consumers_of_the_newest_records_are_disconnected() -> Result<()> {
 #[test]
 fn single_broker_keeps_no_records_for_stalled_consumers_and_lets_them_continue() -> Result<()> {
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
-    create_backlog(&broker, 1)?;
-    store(&broker, BACKLOG, 0, &Batch::of([large_value()]).encode().freeze())?;
+    create_backlog(&broker, Partitions(1))?;
+    store(&broker, BACKLOG, PartitionIndex(0), &Batch::of([large_value()]).encode().freeze())?;
     let connections = (0..24).map(|number| connect(&broker, number)).collect::<Result<Vec<_>>>()?;
     let bytes_before = broker.usage()?.anonymous_bytes;
 
     let mut stalled = Vec::new();
     for connection in connections {
-        stalled.push(StalledConsumer::start(connection, backlog_fetch(0))?);
+        stalled.push(StalledConsumer::start(connection, backlog_fetch(PartitionIndex(0)))?);
     }
     wait_until_served(&mut stalled, 24)?;
     // The pause is longer than that after which a client counts as stalled.

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use lockgate_harness::arguments::Brokers;
 
 use super::{PASSWORD, Site};
 
@@ -13,7 +14,7 @@ fn outcome(site: &Site, command: &str) -> Result<String> {
 
 #[test]
 fn file_that_gets_a_secret_is_not_readable_by_all() -> Result<()> {
-    let site = Site::start(1)?;
+    let site = Site::start(Brokers(1))?;
     let modes = site.shell(
         "umask 022
         lockgate client-config --user billing --password-file billing.password >java
@@ -31,7 +32,7 @@ fn file_that_gets_a_secret_is_not_readable_by_all() -> Result<()> {
 
 #[test]
 fn client_config_works_or_says_what_is_wrong() -> Result<()> {
-    let mut site = Site::start(1)?;
+    let mut site = Site::start(Brokers(1))?;
     ensure!(site.committed("invoices")? == "hello\n", "kcat has not written its record");
     ensure!(site.shell("lockgate --properties client.properties topic list")?.contains("orders"));
     site.shell("lockgate user create old --password-file billing.password --mechanism SCRAM-SHA-256")?;

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::free_ports;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::console::Console;
@@ -52,7 +53,7 @@ fn send_again(site: &Site, dead_letter_topic: &str) -> Result<()> {
 #[test]
 #[ignore = "make test-applications"]
 fn letter_of_kafka_connect_is_sent_again() -> Result<()> {
-    let site = Site::start(1)?;
+    let site = Site::start(Brokers(1))?;
     site.follow("## Kafka Connect")?;
     let mut command = compiled(&site, "applications/connect", "FailingSink.java")?;
     let [rest_port] = free_ports();
@@ -88,7 +89,7 @@ fn letter_of_kafka_connect_is_sent_again() -> Result<()> {
 #[test]
 #[ignore = "make test-applications"]
 fn letter_of_spring_is_sent_again() -> Result<()> {
-    let site = Site::start(1)?;
+    let site = Site::start(Brokers(1))?;
     site.follow("## Spring")?;
     let mut command = compiled(&site, "applications/spring", "FailingListener.java")?;
     site.shell(&format!(
@@ -106,7 +107,7 @@ fn letter_of_spring_is_sent_again() -> Result<()> {
 #[test]
 #[ignore = "make test-applications"]
 fn letter_of_a_share_group_is_sent_again() -> Result<()> {
-    let site = Site::start(1)?;
+    let site = Site::start(Brokers(1))?;
     site.shell(&format!(
         "lockgate topic create dlq.orders --config errors.deadletterqueue.group.enable=true
          lockgate config set --group workers errors.deadletterqueue.topic.name=dlq.orders \

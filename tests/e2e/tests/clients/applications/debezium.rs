@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::free_ports;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::streams::output_tail;
@@ -60,7 +61,7 @@ impl Drop for Postgres {
 #[test]
 #[ignore = "make test-applications"]
 fn debezium_captures_all_rows_despite_kills() -> Result<()> {
-    let mut site = Site::start(3)?;
+    let mut site = Site::start(Brokers(3))?;
     let [database_port, rest_port] = free_ports();
     let database = Postgres::start(database_port)?;
     database.execute("create table orders (id integer primary key)")?;

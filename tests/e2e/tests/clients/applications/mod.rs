@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};
@@ -33,7 +34,7 @@ struct Site {
 }
 
 impl Site {
-    fn start(brokers: usize) -> Result<Self> {
+    fn start(Brokers(brokers): Brokers) -> Result<Self> {
         let cluster = Cluster::start(brokers, &Options::default())?;
         if brokers > 1 {
             cluster.settled()?;
@@ -149,7 +150,7 @@ fn script(site: &Site, heading: &str, language: &str, file: &str, interpreter: &
 #[test]
 #[ignore = "make test-applications"]
 fn java_program_survives_kills() -> Result<()> {
-    let mut site = Site::start(3)?;
+    let mut site = Site::start(Brokers(3))?;
     let mut command = site.java("## Java", "java/4.4.0")?;
     site.copies_orders(command.arg("Billing")).map(drop)
 }
@@ -157,7 +158,7 @@ fn java_program_survives_kills() -> Result<()> {
 #[test]
 #[ignore = "make test-applications"]
 fn spring_program_survives_kills() -> Result<()> {
-    let mut site = Site::start(3)?;
+    let mut site = Site::start(Brokers(3))?;
     let mut command = site.java("## Spring", "applications/spring")?;
     site.copies_orders(command.args(["billing.Billing", "--logging.level.root=warn"])).map(drop)
 }
@@ -165,7 +166,7 @@ fn spring_program_survives_kills() -> Result<()> {
 #[test]
 #[ignore = "make test-applications"]
 fn python_program_survives_kills() -> Result<()> {
-    let mut site = Site::start(3)?;
+    let mut site = Site::start(Brokers(3))?;
     let mut command = script(&site, "## Python", "python", "billing.py", &installed("venv/bin/python")?)?;
     site.copies_orders(&mut command).map(drop)
 }
@@ -173,7 +174,7 @@ fn python_program_survives_kills() -> Result<()> {
 #[test]
 #[ignore = "make test-applications"]
 fn node_program_survives_kills() -> Result<()> {
-    let mut site = Site::start(3)?;
+    let mut site = Site::start(Brokers(3))?;
     let mut command = script(&site, "## Node", "js", "billing.js", Path::new("node"))?;
     site.copies_orders(command.env("NODE_PATH", installed("node/node_modules")?)).map(drop)
 }
@@ -181,7 +182,7 @@ fn node_program_survives_kills() -> Result<()> {
 #[test]
 #[ignore = "make test-applications"]
 fn go_program_survives_kills() -> Result<()> {
-    let mut site = Site::start(3)?;
+    let mut site = Site::start(Brokers(3))?;
     fs::write(site.path("main.go"), site.follow("## Go")?.block("go")?)?;
     for file in ["go.mod", "go.sum"] {
         fs::copy(workspace().join("tests/clients/failover/go").join(file), site.path(file))?;
@@ -194,7 +195,7 @@ fn go_program_survives_kills() -> Result<()> {
 #[test]
 #[ignore = "make test-applications"]
 fn flink_job_writes_each_record_once_despite_kills() -> Result<()> {
-    let mut site = Site::start(3)?;
+    let mut site = Site::start(Brokers(3))?;
     let mut command = site.java("## Flink", "applications/flink")?;
     let repeated = site.copies_orders(command.args(["--add-opens=java.base/java.util=ALL-UNNAMED", "Billing"]))?;
     ensure!(repeated == 0, "{repeated} records are repeated");
@@ -204,7 +205,7 @@ fn flink_job_writes_each_record_once_despite_kills() -> Result<()> {
 #[test]
 #[ignore = "make test-applications"]
 fn spark_job_survives_kills() -> Result<()> {
-    let mut site = Site::start(3)?;
+    let mut site = Site::start(Brokers(3))?;
     let mut command = site.java("## Spark", "applications/spark")?;
     // spark-submit would pass these flags.
     command.args(

@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::Broker;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::store_proxy::Faults;
@@ -25,7 +26,7 @@ struct ExpiredKeys {
 
 impl ExpiredKeys {
     fn start() -> Result<Self> {
-        let cluster = Cluster::start_on_store(3, &one_shard())?;
+        let cluster = Cluster::start_on_store(Brokers(3), &one_shard())?;
         let mut records = Records::start(&cluster)?;
         let leader = records.write_past_bucket(&cluster)?;
         expire_keys(&cluster);

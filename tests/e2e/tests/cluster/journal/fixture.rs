@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use lockgate_client::admin::{ClusterStatus, JournalMemberStatus};
+use lockgate_harness::arguments::{BrokerIndex, ExitsWith, PartitionIndex, Partitions};
 use lockgate_harness::availability::leaders;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
@@ -96,7 +97,8 @@ pub(super) fn expire_keys(cluster: &Cluster) {
 }
 
 /// The owner goes first. It would drop a member that fails before it, and the shard would not wait for that one.
-pub(super) fn kill_all(cluster: &mut Cluster, owner: usize) -> Result<()> {
+pub(super) fn kill_all(cluster: &mut Cluster, owner: impl Into<BrokerIndex>) -> Result<()> {
+    let BrokerIndex(owner) = owner.into();
     let count = cluster.brokers.len();
     (0..count).try_for_each(|step| cluster.brokers[(owner + step) % count].kill())
 }
@@ -106,12 +108,13 @@ pub(super) fn launch_all(cluster: &mut Cluster) -> Result<()> {
 }
 
 /// Sends SIGTERM to all brokers at once. Each has to end with this status, and to keep its marker unless that is 0.
-pub(super) fn stop_all(cluster: &mut Cluster, expected: i32) -> Result<()> {
+pub(super) fn stop_all(cluster: &mut Cluster, ExitsWith(expected): ExitsWith) -> Result<()> {
     cluster.brokers.iter().try_for_each(Broker::terminate)?;
     wait_for_ends(&mut cluster.brokers, expected)
 }
 
-pub(super) fn wait_for_ends(brokers: &mut [Broker], expected: i32) -> Result<()> {
+pub(super) fn wait_for_ends(brokers: &mut [Broker], expected: impl Into<ExitsWith>) -> Result<()> {
+    let ExitsWith(expected) = expected.into();
     for broker in brokers {
         let status = until(TIMEOUT, "the broker stops", || broker.ended().ok()?).with_context(|| broker.log_tail())?;
         ensure!(status.code() == Some(expected), "the broker has stopped with {status}; {}", broker.log_tail());
@@ -149,7 +152,7 @@ impl Records {
     /// Creates the topic, and returns when all brokers are members and the bucket has the first records.
     pub(super) fn start(cluster: &Cluster) -> Result<Self> {
         cluster.settled()?;
-        Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+        Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[])?;
 
         let mut records = Self::default();
         records.write(cluster)?;
@@ -168,7 +171,8 @@ impl Records {
 
         let mut connection = Connection::plain(leader).ok()?;
         connection.set_timeout(timeout).ok()?;
-        let offset = produce(&mut connection, TOPIC, 0, Batch::of([value.clone()]).encode().freeze()).ok()?;
+        let offset =
+            produce(&mut connection, TOPIC, PartitionIndex(0), Batch::of([value.clone()]).encode().freeze()).ok()?;
 
         let last = self.acknowledged.keys().next_back();
         assert!(last < Some(&offset), "offset {offset} was acknowledged after {last:?}");
@@ -205,7 +209,7 @@ impl Records {
 
     /// The number of acknowledged records that are not at their offsets.
     pub(super) fn count_lost(&self, cluster: &Cluster) -> Result<usize> {
-        let batches = until(TIMEOUT, "the partition can be read", || cluster.batches(TOPIC, 0).ok())
+        let batches = until(TIMEOUT, "the partition can be read", || cluster.batches(TOPIC, PartitionIndex(0)).ok())
             .with_context(|| cluster.log_tails())?;
         let stored: BTreeMap<_, _> = batches.iter().map(|batch| (batch.base_offset, batch.values())).collect();
 

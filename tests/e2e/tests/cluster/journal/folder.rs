@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{BrokerIndex, Brokers, ExitsWith, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
@@ -44,7 +45,7 @@ fn start_with_mistyped_url(member: &mut Broker) -> Result<()> {
 
 #[test]
 fn no_record_is_lost_when_all_processes_are_killed_again_and_again() -> Result<()> {
-    let mut cluster = Cluster::start_on_store(3, &one_shard())?;
+    let mut cluster = Cluster::start_on_store(Brokers(3), &one_shard())?;
     let mut records = Records::start(&cluster)?;
     let owner = records.write_past_bucket(&cluster)?;
     kill_all(&mut cluster, owner)?;
@@ -69,7 +70,7 @@ fn no_record_is_lost_when_all_processes_are_killed_again_and_again() -> Result<(
 #[test]
 #[ignore = "measures time, so it needs a quiet machine; `make test-damage` runs it"]
 fn producers_continue_within_20_s_after_all_processes_are_killed() -> Result<()> {
-    let mut cluster = Cluster::start_on_store(3, &Options { real_timing: true, ..one_shard() })?;
+    let mut cluster = Cluster::start_on_store(Brokers(3), &Options { real_timing: true, ..one_shard() })?;
     let mut records = Records::start(&cluster)?;
     let owner = records.write_past_bucket(&cluster)?;
     kill_all(&mut cluster, owner)?;
@@ -88,7 +89,7 @@ fn producers_continue_within_20_s_after_all_processes_are_killed() -> Result<()>
 
 #[test]
 fn bucket_that_is_restored_at_its_url_opens_with_the_same_disks() -> Result<()> {
-    let mut cluster = Cluster::start(2, &one_shard())?;
+    let mut cluster = Cluster::start(Brokers(2), &one_shard())?;
     let mut records = Records::start(&cluster)?;
     let owner = wait_for_leader(&cluster)?;
     kill_all(&mut cluster, owner)?;
@@ -105,7 +106,7 @@ fn bucket_that_is_restored_at_its_url_opens_with_the_same_disks() -> Result<()> 
 
 #[test]
 fn deleted_folder_leaves_the_acknowledgement_to_the_bucket_until_its_broker_restarts() -> Result<()> {
-    let mut cluster = Cluster::start(3, &one_shard())?;
+    let mut cluster = Cluster::start(Brokers(3), &one_shard())?;
     let mut records = Records::start(&cluster)?;
     let member = (wait_for_leader(&cluster)? + 1) % 3;
 
@@ -138,8 +139,10 @@ fn member_with_a_full_disk_leaves_the_acknowledgement_to_the_bucket() -> Result<
         println!("SKIPPED: no file system can be mounted here");
         return Ok(());
     };
-    let mut cluster =
-        Cluster::of(2, |number| Options { disk: (number == 1).then(|| volume.path().to_owned()), ..one_shard() })?;
+    let mut cluster = Cluster::of(Brokers(2), |number| Options {
+        disk: (number == 1).then(|| volume.path().to_owned()),
+        ..one_shard()
+    })?;
     let mut records = Records::start(&cluster)?;
     fill(volume.path())?;
 
@@ -147,7 +150,7 @@ fn member_with_a_full_disk_leaves_the_acknowledgement_to_the_bucket() -> Result<
     let large = Batch::of([vec![b'x'; 1_000_000]]).encode().freeze();
     let mut connection = Connection::plain(cluster.brokers[wait_for_leader(&cluster)?].plaintext_address())?;
     until(TIMEOUT, "the member notices its full disk", || {
-        let sent = produce(&mut connection, TOPIC, 0, large.clone());
+        let sent = produce(&mut connection, TOPIC, PartitionIndex(0), large.clone());
         (sent.is_err() || cluster.brokers[1].log_text().contains("journal folder failed")).then_some(sent)
     })??;
     records.write(&cluster)?;
@@ -166,7 +169,7 @@ fn default_folder_that_is_unusable_or_in_memory_fails_no_start_and_the_status_sa
     fs::write(unusable.path().join("journal"), "")?;
     let memory = tempfile::tempdir_in("/dev/shm")?;
     let disks = [Some(unusable.path().to_owned()), Some(memory.path().to_owned()), None];
-    let mut cluster = Cluster::of(3, |number| Options { disk: disks[number].clone(), ..one_shard() })?;
+    let mut cluster = Cluster::of(Brokers(3), |number| Options { disk: disks[number].clone(), ..one_shard() })?;
     cluster.settled()?;
 
     let status: Value = serde_json::from_str(&done(&cluster.brokers[2], &["--json", "cluster", "status"])?)?;
@@ -180,10 +183,10 @@ fn default_folder_that_is_unusable_or_in_memory_fails_no_start_and_the_status_sa
     }
 
     step("the bucket acknowledges, so no disk is needed");
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[])?;
     let mut records = Records::default();
     records.write(&cluster)?;
-    kill_all(&mut cluster, 0)?;
+    kill_all(&mut cluster, BrokerIndex(0))?;
     cluster.join(&one_shard())?;
     records.check_nothing_is_lost(&cluster)
 }
@@ -192,8 +195,8 @@ fn default_folder_that_is_unusable_or_in_memory_fails_no_start_and_the_status_sa
 fn named_folder_in_memory_and_removed_settings_are_refused_at_the_start() -> Result<()> {
     let memory = tempfile::tempdir_in("/dev/shm")?;
     let in_memory = memory.path().display().to_string();
-    let mut cluster = Cluster::of_folder(1, |_| one_shard())?;
-    stop_all(&mut cluster, 0)?;
+    let mut cluster = Cluster::of_folder(Brokers(1), |_| one_shard())?;
+    stop_all(&mut cluster, ExitsWith(0))?;
 
     for (variable, value, setting) in [
         ("LOCKGATE_JOURNAL_FOLDER", in_memory.as_str(), "journal_folder"),

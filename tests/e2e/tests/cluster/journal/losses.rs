@@ -1,6 +1,7 @@
 //! Too many disks are gone, so a shard waits until a person gives its newest records up.
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, ExitsWith};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::{step, until};
@@ -15,14 +16,28 @@ use crate::cluster::operating::{done, forget_as_printed, refused};
 /// The offsets that a partition skips after a loss.
 const SKIPPED_OFFSETS: i64 = 1_000_000_000;
 
-fn wait_for_metric(cluster: &Cluster, metric: &str, is_expected: bool) -> Result<()> {
+#[derive(Clone, Copy, PartialEq)]
+enum Metric {
+    AboveZero,
+    Zero,
+}
+
+fn wait_for_metric(cluster: &Cluster, metric: &str, expected: Metric) -> Result<()> {
+    let is_expected = expected == Metric::AboveZero;
     until(TIMEOUT, &format!("{metric} is {}", u8::from(is_expected)), || {
         (cluster.brokers.iter().any(|broker| is_positive(broker, metric)) == is_expected).then_some(())
     })
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Probe {
+    FailsOnSomeBroker,
+    PassesOnAllBrokers,
+}
+
 /// Waits until the probe of a cloud's alarm fails on some broker, or on none.
-fn wait_for_probe(cluster: &Cluster, is_failing: bool) -> Result<()> {
+fn wait_for_probe(cluster: &Cluster, expected: Probe) -> Result<()> {
+    let is_failing = expected == Probe::FailsOnSomeBroker;
     until(TIMEOUT, "/healthz?journals agrees with the metric", || {
         let fails = cluster.brokers.iter().any(|broker| matches!(broker.health("/healthz?journals"), Ok((503, _))));
         (fails == is_failing).then_some(())
@@ -34,12 +49,12 @@ fn check_losses(cluster: &Cluster, expected: usize) -> Result<()> {
     let printed = done(&cluster.brokers[0], &["--json", "cluster", "status", "--wait-balanced", "--timeout", "60"])?;
     let status: Value = serde_json::from_str(&printed)?;
     ensure!(status["journal_losses"].as_array().map_or(0, Vec::len) == expected, "{printed}");
-    wait_for_metric(cluster, "lockgate_journals_lost", expected > 0)
+    wait_for_metric(cluster, "lockgate_journals_lost", if expected > 0 { Metric::AboveZero } else { Metric::Zero })
 }
 
 #[test]
 fn lone_copy_is_used_after_the_printed_command_and_the_loss_is_shown_until_it_is_dismissed() -> Result<()> {
-    let mut cluster = Cluster::start_on_store(3, &one_shard())?;
+    let mut cluster = Cluster::start_on_store(Brokers(3), &one_shard())?;
     let mut records = Records::start(&cluster)?;
     let owner = records.write_past_bucket(&cluster)?;
 
@@ -57,8 +72,8 @@ fn lone_copy_is_used_after_the_printed_command_and_the_loss_is_shown_until_it_is
         (members.len() == 2 && members.iter().all(|member| member.state == "restarted")).then_some(())
     })
     .with_context(|| cluster.log_tails())?;
-    wait_for_metric(&cluster, "lockgate_shard_waits_for_journal", true)?;
-    wait_for_probe(&cluster, true)?;
+    wait_for_metric(&cluster, "lockgate_shard_waits_for_journal", Metric::AboveZero)?;
+    wait_for_probe(&cluster, Probe::FailsOnSomeBroker)?;
     for broker in &cluster.brokers {
         ensure!(broker.health("/healthz")?.0 == 200, "a repair would restart the machine");
         until(TIMEOUT, "/readyz names the shard that waits", || {
@@ -79,8 +94,8 @@ fn lone_copy_is_used_after_the_printed_command_and_the_loss_is_shown_until_it_is
     records.check_all_are_stored(&cluster)?;
     let next = records.write(&cluster)?;
     ensure!(next >= SKIPPED_OFFSETS, "the next record has offset {next}");
-    wait_for_metric(&cluster, "lockgate_shard_waits_for_journal", false)?;
-    wait_for_probe(&cluster, false)?;
+    wait_for_metric(&cluster, "lockgate_shard_waits_for_journal", Metric::Zero)?;
+    wait_for_probe(&cluster, Probe::PassesOnAllBrokers)?;
     check_losses(&cluster, 1)?;
 
     step("the command does not apply to the brokers that now have these addresses");
@@ -89,7 +104,7 @@ fn lone_copy_is_used_after_the_printed_command_and_the_loss_is_shown_until_it_is
     ensure!(refusal.contains("is registered, so it is not lost"), "{refusal}");
 
     step("the loss outlasts a restart of all brokers, and no more offsets are skipped");
-    stop_all(&mut cluster, 0)?;
+    stop_all(&mut cluster, ExitsWith(0))?;
     cluster.start_together()?;
     check_losses(&cluster, 1)?;
     let later = records.write(&cluster)?;
@@ -103,7 +118,7 @@ fn lone_copy_is_used_after_the_printed_command_and_the_loss_is_shown_until_it_is
 
 #[test]
 fn no_offset_is_used_again_when_all_machines_are_gone() -> Result<()> {
-    let mut cluster = Cluster::start_on_store(3, &one_shard())?;
+    let mut cluster = Cluster::start_on_store(Brokers(3), &one_shard())?;
     let mut records = Records::start(&cluster)?;
     let owner = records.write_past_bucket(&cluster)?;
     kill_all(&mut cluster, owner)?;

@@ -13,12 +13,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use lockgate_harness::arguments::{
+    ABORT, Brokers, COMMIT, MaxBytes, Offset, PartitionIndex, Partitions, RecordCount, WaitMs,
+};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::Broker;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::{
-    PRODUCE, add_to_transaction, end_transaction, fetch_request, fetch_with, init_transactions, produce,
+    ACKS_ALL, PRODUCE, add_to_transaction, end_transaction, fetch_request, fetch_with, init_transactions, produce,
     produce_request, produced, transactional_id,
 };
 use lockgate_harness::sequence::{SequenceProducer, each_once};
@@ -41,7 +44,7 @@ fn send_burst(cluster: &Cluster, leader: usize) -> Result<usize> {
     let address = cluster.brokers[leader].plaintext_address();
     let batch = Batch::of([vec![b'x'; 1_000_000]]);
     let batch = batch.encode().freeze();
-    let send = || produce(&mut Connection::plain(address)?, TOPIC, 0, batch.clone());
+    let send = || produce(&mut Connection::plain(address)?, TOPIC, PartitionIndex(0), batch.clone());
     thread::scope(|scope| {
         let sending: Vec<_> = (0..48).map(|_| scope.spawn(send)).collect();
         sending.into_iter().try_fold(0, |sent, one| one.join().expect("no panic").map(|_| sent + 1))
@@ -50,15 +53,15 @@ fn send_burst(cluster: &Cluster, leader: usize) -> Result<usize> {
 
 #[test]
 fn journaled_records_survive_loss_of_leader() -> Result<()> {
-    let mut cluster = Cluster::start_with_latency(3, STORE_LATENCY, &options())?;
+    let mut cluster = Cluster::start_with_latency(Brokers(3), STORE_LATENCY, &options())?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[])?;
     let owner = until(TIMEOUT, "the partition has a leader", || leader(&cluster))?;
     let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
     let mut sent = 0;
     let mut send = |connection: &mut Connection| -> Result<Duration> {
         let began = Instant::now();
-        produce(connection, TOPIC, 0, record(sent))?;
+        produce(connection, TOPIC, PartitionIndex(0), record(sent))?;
         sent += 1;
         Ok(began.elapsed())
     };
@@ -81,7 +84,7 @@ fn journaled_records_survive_loss_of_leader() -> Result<()> {
     while cut.elapsed() < Duration::from_millis(1_500) && send(&mut connection).is_ok() {}
     cluster.brokers[owner].kill()?;
     until(TIMEOUT, "another broker leads the partition", || leader(&cluster).filter(|now| *now != owner))?;
-    let stored = until(TIMEOUT, "the partition can be read", || cluster.batches(TOPIC, 0).ok())?;
+    let stored = until(TIMEOUT, "the partition can be read", || cluster.batches(TOPIC, PartitionIndex(0)).ok())?;
     let sent = sent + burst;
     let expected = sent..=sent + 1;
     ensure!(expected.contains(&stored.len()), "{sent} records were acknowledged, and {} are stored", stored.len());
@@ -91,12 +94,12 @@ fn journaled_records_survive_loss_of_leader() -> Result<()> {
 
 #[test]
 fn acknowledged_records_survive_restarts_of_all_brokers() -> Result<()> {
-    let mut cluster = Cluster::start(3, &options())?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 8, &[])?;
+    let mut cluster = Cluster::start(Brokers(3), &options())?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(8), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let flow = SequenceProducer::start(&kcat, TOPIC)?;
     for (index, broker) in cluster.brokers[..3].iter_mut().enumerate() {
-        Operator::of(broker)?.await_new_records(TOPIC, 200)?;
+        Operator::of(broker)?.await_new_records(TOPIC, RecordCount(200))?;
         match index {
             0 => _ = broker.stop().context("it stops")?,
             _ => broker.kill()?,
@@ -104,7 +107,7 @@ fn acknowledged_records_survive_restarts_of_all_brokers() -> Result<()> {
         thread::sleep(Duration::from_secs(1));
         broker.start_again()?;
     }
-    Operator::of(&cluster.brokers[0])?.await_new_records(TOPIC, 200)?;
+    Operator::of(&cluster.brokers[0])?.await_new_records(TOPIC, RecordCount(200))?;
     let count = flow.finish()?;
     each_once(&kcat.read(TOPIC)?, count)
 }
@@ -136,7 +139,7 @@ impl OpenTransaction {
             attributes: TRANSACTIONAL,
             ..Batch::of([id.clone()])
         };
-        let request = produce_request(TOPIC, 0, -1, batch.encode().freeze());
+        let request = produce_request(TOPIC, PartitionIndex(0), ACKS_ALL, batch.encode().freeze());
         let request = request.with_transactional_id(Some(transactional_id(&id)));
         check(produced(&leader.call(&request, PRODUCE)?)?.0, "Produce")?;
         Ok(Self { id, producer, coordinator })
@@ -168,9 +171,9 @@ fn has_stored_both_ends(coordinator: &Broker) -> bool {
 /// Loses the markers of a committed and an aborted transaction. Returns whether the leader had to ask the coordinator.
 fn lose_markers() -> Result<bool> {
     const UNTIL_IN_BUCKET: Duration = Duration::from_millis(2_500);
-    let mut cluster = Cluster::start_on_store(2, &options())?;
+    let mut cluster = Cluster::start_on_store(Brokers(2), &options())?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 1, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[])?;
     let owner = until(TIMEOUT, "the partition has a leader", || leader(&cluster))?;
     let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
     let mut begin = |name| OpenTransaction::begin(&cluster, name, 1 - owner, &mut connection);
@@ -183,8 +186,8 @@ fn lose_markers() -> Result<bool> {
     .with_context(|| cluster.log_tails())?;
 
     cluster.proxies[owner].set(Faults { cut: Some(StoreOutage::Refuse), ..Faults::default() });
-    committed.end(true)?;
-    aborted.end(false)?;
+    committed.end(COMMIT)?;
+    aborted.end(ABORT)?;
     // A timeout is not an error: if the journal is out of use, the transactions are completed only after the restart.
     let coordinator = &cluster.brokers[1 - owner];
     let _ = until(UNTIL_IN_BUCKET, "the bucket has both ends", || has_stored_both_ends(coordinator).then_some(()));
@@ -201,7 +204,8 @@ fn lose_markers() -> Result<bool> {
     })
     .with_context(|| cluster.log_tails())?;
 
-    let read_committed = fetch_request(TOPIC, 0, 0, 0, 1 << 20).with_isolation_level(1);
+    let read_committed =
+        fetch_request(TOPIC, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(1 << 20)).with_isolation_level(1);
     let fetched = until(TIMEOUT, "both transactions have ended", || {
         let mut connection = Connection::plain(cluster.brokers[leader(&cluster)?].plaintext_address()).ok()?;
         fetch_with(&mut connection, &read_committed).ok().filter(|fetched| fetched.last_stable >= 2)

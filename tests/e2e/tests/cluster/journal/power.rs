@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use lockgate_harness::arguments::ExitsWith;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::store_proxy::{Faults, StoreOutage};
@@ -235,7 +236,7 @@ fn keys_expire_and_all_machines_are_stopped_and_rebooted() -> Result<()> {
         step(&format!("let the keys expire, and reboot; the disk of machine {machine} is {disk:?}"));
         let replacement = site.get_ahead_of_bucket(machine, disk)?;
         expire_keys(&site.cluster);
-        stop_all(&mut site.cluster, 1)?;
+        stop_all(&mut site.cluster, ExitsWith(1))?;
         cut_power_of_all(&mut site.disks, &mut site.cluster.brokers, Duration::ZERO)?;
         ensure!(site.cluster.brokers.iter().all(Broker::is_disk_needed), "a marker was not flushed");
         site.replace_disk(machine, replacement)?;

@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, ExitsWith, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
@@ -23,12 +24,12 @@ const REST_OF_OUTAGE: Duration = Duration::from_secs(2);
 
 #[test]
 fn cluster_that_was_stopped_cleanly_starts_on_new_machines() -> Result<()> {
-    let mut cluster = Cluster::start_on_store(3, &one_shard())?;
+    let mut cluster = Cluster::start_on_store(Brokers(3), &one_shard())?;
     let mut records = Records::start(&cluster)?;
     records.write_past_bucket(&cluster)?;
     ensure!(cluster.brokers.iter().all(Broker::is_disk_needed), "a member has no marker");
     mend_bucket(&cluster);
-    stop_all(&mut cluster, 0)?;
+    stop_all(&mut cluster, ExitsWith(0))?;
 
     // The first one has to become ready alone: the next may start only afterwards.
     cluster.join(&one_shard())?;
@@ -39,11 +40,11 @@ fn cluster_that_was_stopped_cleanly_starts_on_new_machines() -> Result<()> {
 #[test]
 fn stop_without_the_bucket_ends_with_status_1_and_keeps_the_marker() -> Result<()> {
     let options = Options { limits: vec!["stop_seconds = 5".to_owned()], ..one_shard() };
-    let mut cluster = Cluster::start_on_store(3, &options)?;
+    let mut cluster = Cluster::start_on_store(Brokers(3), &options)?;
     let mut records = Records::start(&cluster)?;
     records.write_past_bucket(&cluster)?;
     expire_keys(&cluster);
-    stop_all(&mut cluster, 1)?;
+    stop_all(&mut cluster, ExitsWith(1))?;
 
     step("start with new keys");
     mend_bucket(&cluster);
@@ -51,14 +52,14 @@ fn stop_without_the_bucket_ends_with_status_1_and_keeps_the_marker() -> Result<(
     records.check_nothing_is_lost(&cluster)?;
 
     step("the next stop is clean");
-    stop_all(&mut cluster, 0)
+    stop_all(&mut cluster, ExitsWith(0))
 }
 
 #[test]
 fn nothing_is_lost_when_the_other_brokers_stop_during_a_hand_over() -> Result<()> {
     // With shorter times, the owner would give its shard up during the outage.
     let options = Options { real_timing: true, ..one_shard() };
-    let mut cluster = Cluster::start_on_store(3, &options)?;
+    let mut cluster = Cluster::start_on_store(Brokers(3), &options)?;
     let mut records = Records::start(&cluster)?;
 
     step("stop the owner while only the journal has its newest records");
@@ -76,7 +77,7 @@ fn nothing_is_lost_when_the_other_brokers_stop_during_a_hand_over() -> Result<()
     }
     thread::sleep(REST_OF_OUTAGE);
     mend_bucket(&cluster);
-    wait_for_ends(&mut cluster.brokers, 0)?;
+    wait_for_ends(&mut cluster.brokers, ExitsWith(0))?;
 
     step("count the records on a new machine");
     cluster.join(&options)?;
@@ -85,7 +86,7 @@ fn nothing_is_lost_when_the_other_brokers_stop_during_a_hand_over() -> Result<()
 
 #[test]
 fn stopping_member_waits_until_the_bucket_has_its_writes() -> Result<()> {
-    let mut cluster = Cluster::start_on_store(3, &one_shard())?;
+    let mut cluster = Cluster::start_on_store(Brokers(3), &one_shard())?;
     let mut records = Records::start(&cluster)?;
     let owner = records.write_past_bucket(&cluster)?;
     for distance in [1, 2] {
@@ -101,7 +102,7 @@ fn stopping_member_waits_until_the_bucket_has_its_writes() -> Result<()> {
     ensure!(broker.is_running() && broker.is_disk_needed(), "{}", broker.log_tail());
 
     mend_bucket(&cluster);
-    wait_for_ends(&mut cluster.brokers[member..=member], 0)
+    wait_for_ends(&mut cluster.brokers[member..=member], ExitsWith(0))
 }
 
 /// A rolling update on Google Cloud starts three brokers, and then stops three at once: all members of a shard.
@@ -109,8 +110,8 @@ fn stopping_member_waits_until_the_bucket_has_its_writes() -> Result<()> {
 fn acknowledged_records_survive_replacement_of_three_brokers_at_once() -> Result<()> {
     let mut options = options();
     options.cluster.push("shards = 2".to_owned());
-    let mut cluster = Cluster::start_with_latency(3, Duration::from_millis(20), &options)?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, 8, &[])?;
+    let mut cluster = Cluster::start_with_latency(Brokers(3), Duration::from_millis(20), &options)?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(8), &[])?;
     let flow = SequenceProducer::start(&cluster.kcat(&cluster.bootstrap())?, TOPIC)?;
     let has_members = || (cluster.brokers.iter().filter(|broker| keeps_writes(broker)).count() >= 2).then_some(());
     until(TIMEOUT, "the brokers keep each other's writes", has_members)?;
@@ -120,7 +121,7 @@ fn acknowledged_records_survive_replacement_of_three_brokers_at_once() -> Result
     let (old, new) = cluster.brokers.split_at_mut(3);
     until(TIMEOUT, "the bucket lacks acknowledged writes", || old.iter().any(keeps_writes).then_some(()))?;
     old.iter().try_for_each(Broker::terminate)?;
-    wait_for_ends(old, 0)?;
+    wait_for_ends(old, ExitsWith(0))?;
 
     let bootstrap = new[0].bootstrap();
     let count = flow.finish()?;

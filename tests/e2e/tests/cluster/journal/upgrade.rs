@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::previous_release::PreviousRelease;
@@ -10,7 +11,7 @@ use lockgate_harness::previous_release::PreviousRelease;
 use super::fixture::{Records, kill_all, mend_bucket, one_shard};
 
 fn upgrade_after_crash(options: impl Fn(usize) -> Options) -> Result<()> {
-    let mut cluster = Cluster::of_store(3, options)?;
+    let mut cluster = Cluster::of_store(Brokers(3), options)?;
     let mut records = Records::start(&cluster)?;
     let owner = records.write_past_bucket(&cluster)?;
     kill_all(&mut cluster, owner)?;

@@ -175,7 +175,7 @@ fn changes_take_effect_at_restart() -> Result<()> {
     // The only broker's machine is down, so its certificate authority has to be kept.
     let trusted = watch.run("cat /etc/prometheus/lockgate-ca.pem")?;
     lab.inventory(&["broker"], &["watch"], &vars)?;
-    broker.connect(false)?;
+    broker.disconnect()?;
     change_monitoring(&lab, "broker_metrics_token=another")?;
     ensure!(watch.run("cat /etc/prometheus/lockgate.token")? == "another", "monitoring was not changed");
     ensure!(trusted.contains("CERTIFICATE") && watch.run("cat /etc/prometheus/lockgate-ca.pem")? == trusted);

@@ -18,6 +18,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::PartitionIndex;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::http::{Request, reply};
 use lockgate_harness::kcat::Kcat;
@@ -116,7 +117,7 @@ fn playbooks_set_up_single_broker_with_monitoring_and_firewall() -> Result<()> {
     let authority = folder.path().join("ca.pem");
     std::fs::write(&authority, alone.run(&format!("{lockgate} cluster ca"))?)?;
     let kcat = Kcat::login(&format!("{}:{CLIENTS}", alone.address), &authority, "admin", password);
-    kcat.produce("orders", 0, "lz4", "1:first\n")?;
+    kcat.produce("orders", PartitionIndex(0), "lz4", "1:first\n")?;
     ensure!(kcat.read("orders")?.len() == 1);
 
     step("check monitoring and the firewall");
@@ -258,6 +259,12 @@ struct MonitoredCluster {
     operator: Operator,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Alert {
+    Firing,
+    Resolved,
+}
+
 impl MonitoredCluster {
     fn boot() -> Result<Option<Self>> {
         let Some(cluster) = LabCluster::boot(&["b1", "b2", "b3", "b4", "watch"])? else { return Ok(None) };
@@ -293,7 +300,8 @@ impl MonitoredCluster {
     }
 
     /// Waits until Alertmanager has the alert, or no longer has it.
-    fn alerts(&self, name: &str, firing: bool) -> Result<()> {
+    fn alerts(&self, name: &str, expected: Alert) -> Result<()> {
+        let firing = expected == Alert::Firing;
         let what = format!("{name} {}", if firing { "fires" } else { "resolves" });
         until(Duration::from_secs(240), &what, || {
             thread::sleep(Duration::from_secs(2));
@@ -342,17 +350,17 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     let flow = cluster.flow()?;
     let gone = lab.machine("b3");
     gone.run("systemctl stop lockgate")?;
-    monitored.alerts("LockgateBrokerDown", true)?;
+    monitored.alerts("LockgateBrokerDown", Alert::Firing)?;
     for part in [r#""summary":"b3 does not respond""#, "alerts.md#lockgatebrokerdown"] {
         ensure!(monitored.operator.has_alert(part), "the notification lacks {part}");
     }
     ensure!(!monitored.operator.has_alert(r#""cluster":"s3:"#), "the notification names the cluster by its URL");
     gone.run("systemctl start lockgate")?;
-    monitored.alerts("LockgateBrokerDown", false)?;
+    monitored.alerts("LockgateBrokerDown", Alert::Resolved)?;
 
     step("disconnect a broker");
     // The cluster works without an unreachable broker, which rejoins automatically.
-    b1.connect(false)?;
+    b1.disconnect()?;
     until(Duration::from_secs(60), "the cluster drops an unreachable broker", || {
         let status: Value = serde_json::from_str(&cluster.done(&["--json", "cluster", "status"]).ok()?).ok()?;
         (status["brokers"].as_array()?.len() == 2).then_some(())
@@ -362,7 +370,7 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     change_monitoring(lab, "monitoring_retention=7d")?;
     watch.run("pgrep --full '[r]etention.time=7d' && grep -F 10.77.0.11:9644 /etc/prometheus/prometheus.yml")?;
     ensure!(watch.run("cat /etc/prometheus/lockgate-ca.pem")? == trusted, "Prometheus trusts other authorities");
-    b1.connect(true)?;
+    b1.reconnect()?;
     cluster.balanced("3")?;
 
     step("remove a broker");

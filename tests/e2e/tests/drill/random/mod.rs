@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use lockgate_harness::arguments::{PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, binary};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::records::{Record, Sender, encode};
@@ -206,13 +207,14 @@ impl RandomDrill {
 }
 
 fn write_archive(drill: &Drill) -> Result<()> {
-    Operator::of(&drill.cluster.brokers[0])?.topic(ARCHIVE, 1, &[])?;
+    Operator::of(&drill.cluster.brokers[0])?.create_topic(ARCHIVE, Partitions(1), &[])?;
 
     let record = Record { timestamp: 1_000, key: None, value: Some("old".into()), headers: Vec::new() };
     let batch = encode(&[record], Sender::default());
     until(TIMEOUT, "the leader takes the old record", || {
-        (0..BROKERS)
-            .find_map(|number| produce(&mut drill.cluster.connect(number).ok()?, ARCHIVE, 0, batch.clone()).ok())
+        (0..BROKERS).find_map(|number| {
+            produce(&mut drill.cluster.connect(number).ok()?, ARCHIVE, PartitionIndex(0), batch.clone()).ok()
+        })
     })?;
     Ok(())
 }

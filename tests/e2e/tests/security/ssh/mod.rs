@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::ExitsWith;
 use lockgate_harness::command::stdout_of;
 use lockgate_harness::sshd::{CLIENT_KEY, Sshd};
 use lockgate_harness::until;
@@ -41,7 +42,7 @@ async fn refusal(sshd: &Sshd, settings: &SshSettings) -> Result<SshError> {
     SshSession::connect(&address(sshd), settings).await.err().context("the connection was made")
 }
 
-fn output(status: u32, stdout: &str, stderr: &str) -> CommandOutput {
+fn output(ExitsWith(status): ExitsWith<u32>, stdout: &str, stderr: &str) -> CommandOutput {
     CommandOutput { status: Some(status), stdout: stdout.into(), stderr: stderr.into() }
 }
 
@@ -51,12 +52,12 @@ async fn command_gets_input_and_returns_output_and_status() -> Result<()> {
     let session = connect(&sshd).await?;
     ensure!(session.host_key() == sshd.host_key()?);
     let found = session.run("cat; echo oops >&2; exit 3", &b"some input"[..]).await?;
-    ensure!(found == output(3, "some input", "oops\n"), "{found:?}");
+    ensure!(found == output(ExitsWith(3), "some input", "oops\n"), "{found:?}");
     let found = session.run("kill -9 $$", tokio::io::empty()).await?;
     ensure!(found.status.is_none(), "{found:?}");
     // The input is larger than any buffer on the way, and the command reads none of it.
     let found = session.run("true", tokio::io::repeat(7).take(64 << 20)).await?;
-    ensure!(found == output(0, "", ""), "{found:?}");
+    ensure!(found == output(ExitsWith(0), "", ""), "{found:?}");
     Ok(())
 }
 
@@ -330,7 +331,7 @@ async fn sessions_share_one_connection_to_jump_host() -> Result<()> {
     });
     for session in sessions.collect::<Vec<_>>() {
         let found = session.await??;
-        ensure!(found == output(0, "here\n", ""), "{found:?}");
+        ensure!(found == output(ExitsWith(0), "here\n", ""), "{found:?}");
     }
     ensure!((jump.connections(), target.connections()) == (1, 30), "{} {}", jump.connections(), target.connections());
 
@@ -388,7 +389,7 @@ async fn more_commands_than_the_server_allows_wait_for_each_other() -> Result<()
             tokio::spawn(async move { session.run(&format!("sleep 0.05; echo {n}"), tokio::io::empty()).await })
         });
         for (n, command) in commands.collect::<Vec<_>>().into_iter().enumerate() {
-            ensure!(command.await?? == output(0, &format!("{n}\n"), ""));
+            ensure!(command.await?? == output(ExitsWith(0), &format!("{n}\n"), ""));
         }
     }
     Ok(())
@@ -400,14 +401,14 @@ async fn server_with_one_session_for_each_connection_gets_a_second_connection() 
     let sshd = Sshd::configured("MaxSessions 1")?;
     let session = connect(&sshd).await?;
     for _ in 0..3 {
-        ensure!(session.run("echo alone", tokio::io::empty()).await? == output(0, "alone\n", ""));
+        ensure!(session.run("echo alone", tokio::io::empty()).await? == output(ExitsWith(0), "alone\n", ""));
     }
     ensure!(sshd.connections() == 1, "{} connections", sshd.connections());
     let (input, mut signs) = tokio::io::duplex(1);
     let others = async {
         signs.write_all(b"..").await?;
         for _ in 0..3 {
-            ensure!(session.run("echo beside", tokio::io::empty()).await? == output(0, "beside\n", ""));
+            ensure!(session.run("echo beside", tokio::io::empty()).await? == output(ExitsWith(0), "beside\n", ""));
         }
         ensure!(sshd.connections() == 2 && !session.is_closed(), "{} connections", sshd.connections());
         // Kills the server's process of the second connection.
@@ -417,7 +418,7 @@ async fn server_with_one_session_for_each_connection_gets_a_second_connection() 
     };
     let (held, others) = tokio::join!(session.run("cat", input), others);
     others?;
-    ensure!(held? == output(0, "..", "") && session.is_closed());
+    ensure!(held? == output(ExitsWith(0), "..", "") && session.is_closed());
     Ok(())
 }
 
@@ -438,7 +439,7 @@ async fn tunnel_that_nobody_reads_does_not_stop_others() -> Result<()> {
         found = async {
             tokio::time::sleep(Duration::from_millis(300)).await;
             session.run("echo here", tokio::io::empty()).await
-        } => ensure!(found? == output(0, "here\n", "")),
+        } => ensure!(found? == output(ExitsWith(0), "here\n", "")),
     }
     let mut received = Vec::new();
     unread.read_to_end(&mut received).await?;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use lockgate_harness::arguments::ExitsWith;
 use lockgate_harness::broker::binary;
 use lockgate_harness::fleet_file::FleetFile;
 use rustix::process::test_kill_process;
@@ -111,7 +112,7 @@ async fn proxy_may_return_a_socket_and_lead_to_a_jump_host() -> Result<()> {
     instance(&sshd)?;
     let config = "Host i-0abc\nProxyUseFdpass yes\nProxyCommand python3 DIR/proxy.py\nHost 127.0.0.1\nHostKeyAlias i-0abc\nProxyJump %r@i-0abc";
     let session = SshSession::connect(&address(&sshd), &configured(&sshd, config)?).await?;
-    ensure!(session.run("echo here", tokio::io::empty()).await? == output(0, "here\n", ""));
+    ensure!(session.run("echo here", tokio::io::empty()).await? == output(ExitsWith(0), "here\n", ""));
     ensure!(sshd.tunnels() == [format!("127.0.0.1:{}", sshd.port())], "{:?}", sshd.tunnels());
     Ok(())
 }

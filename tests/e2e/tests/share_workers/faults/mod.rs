@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use kafka_protocol::ResponseError;
+use lockgate_harness::arguments::{Brokers, PartitionIndex, Partitions};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::moves::{ClusterMetadata, OFFSETS_TOPIC, Partition, coordinator_partition, move_and_wait};
@@ -58,7 +59,7 @@ enum Target {
 
 #[test]
 fn single_broker_loses_no_record_when_it_and_workers_are_killed() -> Result<()> {
-    run(Cluster::start(1, &options(&[]))?, &[Fault::KillLeaderOf(Target::Records); 2])
+    run(Cluster::start(Brokers(1), &options(&[]))?, &[Fault::KillLeaderOf(Target::Records); 2])
 }
 
 #[test]
@@ -68,7 +69,7 @@ fn cluster_with_journal_loses_no_record_when_brokers_and_workers_are_killed() ->
     let options = Options { environment: MeteredStore::environment(), real_timing: true, ..options };
     // With a slow bucket, a killed broker's last writes are only in the journal.
     let store = MeteredStore::start(Delays::S3, DataObjects::Keep)?;
-    let cluster = Cluster::of_store_at(store.address(), 3, |_| options.clone())?;
+    let cluster = Cluster::of_store_at(store.address(), Brokers(3), |_| options.clone())?;
     cluster.settled()?;
     let targets = [Target::Records, Target::DeliveryState, Target::DeadLetters];
     run(cluster, &[targets.map(Fault::KillLeaderOf), targets.map(Fault::Move)].concat())
@@ -85,12 +86,12 @@ fn run(mut cluster: Cluster, faults: &[Fault]) -> Result<()> {
     let mut faults = faults.repeat(longer(1));
     faults.shuffle(&mut rng);
     let operator = Operator::of(&cluster.brokers[0])?;
-    operator.topic(DEAD_LETTERS, 1, &[("errors.deadletterqueue.group.enable", "true")])?;
+    operator.create_topic(DEAD_LETTERS, Partitions(1), &[("errors.deadletterqueue.group.enable", "true")])?;
     let lock = ("share.record.lock.duration.ms", &*LOCK.as_millis().to_string());
     operator.configure_group(GROUP, &[FROM_EARLIEST, lock, ("errors.deadletterqueue.topic.name", DEAD_LETTERS)])?;
     let clients = &Clients {
         brokers: cluster.brokers.iter().map(|broker| broker.plaintext_address()).collect(),
-        topic_id: operator.topic(TOPIC, PARTITIONS, &[])?,
+        topic_id: operator.create_topic(TOPIC, PARTITIONS, &[])?,
         is_producing: true.into(),
         is_working: true.into(),
         history: Default::default(),
@@ -119,7 +120,8 @@ fn run(mut cluster: Cluster, faults: &[Fault]) -> Result<()> {
         ends
     });
     let ends = ends.with_context(|| cluster.log_tails())?;
-    let dead_letters = until(TIMEOUT, "the dead letters are read", || cluster.batches(DEAD_LETTERS, 0).ok())?;
+    let dead_letters =
+        until(TIMEOUT, "the dead letters are read", || cluster.batches(DEAD_LETTERS, PartitionIndex(0)).ok())?;
     let dead_letters = dead_letters.iter().map(decode).collect::<Result<Vec<_>>>()?;
     let dead_letters =
         dead_letters.iter().flatten().map(|(_, record)| origin(record)).collect::<Result<BTreeSet<_>>>()?;

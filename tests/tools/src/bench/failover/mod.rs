@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::availability::{AvailabilityProbe, leaders};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
@@ -80,8 +81,8 @@ fn print_pauses() -> Result<()> {
 pub fn measure() -> Result<Figures> {
     let options =
         Options { real_timing: true, plaintext: true, cluster: vec![NO_BALANCING.to_owned()], ..Options::default() };
-    let cluster = Cluster::start_with_latency(3, REQUEST, &options)?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
+    let cluster = Cluster::start_with_latency(Brokers(3), REQUEST, &options)?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, PARTITIONS, &[])?;
     // Later rebalancing would count as pauses of the other partitions.
     cluster.settled()?;
     let availability = AvailabilityProbe::start(&cluster, TOPIC, PARTITIONS)?;

@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
+use lockgate_harness::arguments::{Brokers, PartitionIndex};
 use lockgate_harness::availability::{AvailabilityProbe, leaders};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
-use lockgate_harness::requests::{PRODUCE, produce_request};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, produce_request};
 use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
 
@@ -80,7 +81,7 @@ pub(super) fn print_with_many_partitions() -> Result<()> {
         let operator = Operator::of(&cluster.brokers[0])?;
         let mut topics = vec![TOPIC.to_owned()];
         for topic in (0..LARGE_TOPICS).map(|index| format!("{TOPIC}-{index}")) {
-            operator.topic(&topic, LARGE_PARTITIONS, &[])?;
+            operator.create_topic(&topic, LARGE_PARTITIONS, &[])?;
             let all = (topic.clone(), (0..LARGE_PARTITIONS).collect());
             produce_to_all(&addresses(&cluster), &all, &mut 0)?;
             topics.push(topic);
@@ -113,9 +114,9 @@ pub(super) fn start_cluster(settings: Vec<String>) -> Result<(MeteredStore, Clus
     let options = Options { real_timing: true, plaintext: true, journal_folder: true, cluster, ..Options::default() };
     // The S3 emulator is too slow to open several shards at the same time.
     let store = MeteredStore::start(Delays { write: REQUEST, read: REQUEST }, DataObjects::Keep)?;
-    let cluster = Cluster::of_store_at(store.address(), 3, |_| options.clone())?;
+    let cluster = Cluster::of_store_at(store.address(), Brokers(3), |_| options.clone())?;
     cluster.settled()?;
-    Operator::of(&cluster.brokers[0])?.topic(TOPIC, PARTITIONS, &[])?;
+    Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, PARTITIONS, &[])?;
     produce_to_all(&addresses(&cluster), &(TOPIC.to_owned(), (0..PARTITIONS).collect()), &mut 0)?;
     // Journals are activated, and leases from before the election have expired, 6 s after the start.
     std::thread::sleep(Duration::from_secs(6));
@@ -190,7 +191,7 @@ pub(in crate::bench) fn produce_to_all(
 /// Returns the connection and the correlation id.
 fn send(port: u16, topic: &str, partitions: &[i32]) -> Result<(Connection, i32)> {
     let batch = Batch::of([vec![7; 100]]).encode().freeze();
-    let mut request = produce_request(topic, 0, -1, batch.clone());
+    let mut request = produce_request(topic, PartitionIndex(0), ACKS_ALL, batch.clone());
     let data = |index: &i32| PartitionProduceData::default().with_index(*index).with_records(Some(batch.clone()));
     request.topic_data[0].partition_data = partitions.iter().map(data).collect();
     let mut connection = Connection::plain(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
+use lockgate_harness::arguments::{ApiVersion, Partitions};
 use lockgate_harness::availability::leaders;
 use lockgate_harness::requests::topic_name;
 use lockgate_harness::until;
@@ -36,7 +37,8 @@ pub(super) struct Topic {
 
 impl Topic {
     /// Waits until the leaders of a new topic have opened all its partitions.
-    pub(super) fn when_open(broker: SocketAddr, name: &str, partitions: usize) -> Result<Self> {
+    pub(super) fn when_open(broker: SocketAddr, name: &str, partitions: impl Into<Partitions<usize>>) -> Result<Self> {
+        let Partitions(partitions) = partitions.into();
         until(TIMEOUT, "all partitions are open", || {
             Self::find(broker, name, partitions).ok().filter(|topic| topic.end_offsets().is_ok())
         })
@@ -82,7 +84,9 @@ impl Topic {
             let wanted = partitions.iter().map(|index| latest.clone().with_partition_index(*index)).collect();
             let topic = ListOffsetsTopic::default().with_name(topic_name(&self.name)).with_partitions(wanted);
             let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-            for found in connect(*leader)?.call(&request, 6)?.topics.iter().flat_map(|topic| &topic.partitions) {
+            for found in
+                connect(*leader)?.call(&request, ApiVersion(6))?.topics.iter().flat_map(|topic| &topic.partitions)
+            {
                 check(found.error_code, "ListOffsets")?;
                 ends[found.partition_index as usize] = found.offset;
             }

@@ -43,7 +43,7 @@ fn fail_at_age(days: i64) -> Result<f64> {
     let settings = &[JOURNAL, &format!("shards = {SHARDS}"), "balance = false", "garbage_age_ms = 60000"];
     let mut cluster = MeteredCluster::start(Setup { brokers: 3, settings, environment, ..Setup::default() })?;
     let seed = cluster.brokers[0].plaintext_address();
-    let topic = Operator::plain(seed)?.topic(TOPIC, PARTITIONS, &[("retention.ms", "2592000000")])?;
+    let topic = Operator::plain(seed)?.create_topic(TOPIC, PARTITIONS, &[("retention.ms", "2592000000")])?;
     Topic::when_open(seed, TOPIC, PARTITIONS as usize)?;
 
     let history = History { topic, shards: SHARDS, hours: 24 * days };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use kafka_protocol::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka_protocol::messages::{GroupId, OffsetCommitRequest};
+use lockgate_harness::arguments::{ApiVersion, Offset};
 use lockgate_harness::batch::{Batch, now_ms};
 use lockgate_harness::requests::{produce, topic_name};
 use lockgate_harness::wire::Connection;
@@ -56,7 +57,7 @@ pub fn measure(rounds: u32) -> Result<StoppedGroups> {
     sleep(ROUND);
     let without_groups = usage(&cluster, rounds)?;
 
-    commit_for_all_groups(&cluster, 0)?;
+    commit_for_all_groups(&cluster, Offset(0))?;
     sleep(ROUND);
     let without_lag = usage(&cluster, rounds)?;
 
@@ -88,7 +89,8 @@ fn usage(cluster: &MeteredCluster, rounds: u32) -> Result<Usage> {
 }
 
 /// Gives each group this offset in the first partitions of the topic.
-pub(super) fn commit_for_all_groups(cluster: &MeteredCluster, offset: i64) -> Result<()> {
+pub(super) fn commit_for_all_groups(cluster: &MeteredCluster, offset: impl Into<Offset>) -> Result<()> {
+    let Offset(offset) = offset.into();
     let addresses: Vec<_> = cluster.brokers.iter().map(|broker| broker.plaintext_address()).collect();
     in_parallel(0..COMMITS_AT_ONCE, |first| {
         let mut connections =
@@ -110,7 +112,8 @@ fn commit(brokers: &mut [Connection], group: &str, offset: i64) -> Result<()> {
         OffsetCommitRequest::default().with_group_id(GroupId(group.to_owned().into())).with_topics(vec![topic]);
 
     for broker in brokers {
-        if broker.call(&request, 8)?.topics[0].partitions.iter().all(|partition| partition.error_code == 0) {
+        if broker.call(&request, ApiVersion(8))?.topics[0].partitions.iter().all(|partition| partition.error_code == 0)
+        {
             return Ok(());
         }
     }

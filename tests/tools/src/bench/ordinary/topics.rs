@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use lockgate_harness::arguments::Partitions;
 
 use super::{AUTO, TOPIC};
 use crate::bench::load::{Steady, in_parallel};
@@ -43,8 +44,8 @@ fn tuned(mib_per_second: f64) -> Steady {
 pub fn side_by_side() -> Result<SideBySide> {
     let cluster = start(AUTO)?;
     let loads = [
-        (cluster.create_topic("tuned", 4)?, tuned(4.0)),
-        (cluster.create_topic("small", 4)?, Steady::new(0.5, DURATION)),
+        (cluster.create_topic("tuned", Partitions(4))?, tuned(4.0)),
+        (cluster.create_topic("small", Partitions(4))?, Steady::new(0.5, DURATION)),
     ];
     in_parallel(&loads, |(topic, load)| load.run(topic))?;
 
@@ -62,7 +63,7 @@ pub fn side_by_side() -> Result<SideBySide> {
 pub fn written_per_byte() -> Result<f64> {
     // This is the harder of the two choices of `auto`: with the journal, a shard flushes less often.
     let cluster = start("acknowledge = \"bucket\"")?;
-    let topic = cluster.create_topic(TOPIC, 20)?;
+    let topic = cluster.create_topic(TOPIC, Partitions(20))?;
     let load = Steady { has_keys: true, linger: Duration::from_millis(100), ..tuned(50.0 / 3.0) };
     load.run(&topic)?;
 

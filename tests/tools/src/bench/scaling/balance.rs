@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use lockgate_harness::arguments::Brokers;
 use lockgate_harness::moves::{ClusterMetadata, Leader, Partition};
 use lockgate_harness::wire::Connection;
 
@@ -29,7 +30,8 @@ struct Spread {
 
 impl Spread {
     /// `None` while a partition has no leader, or the cluster has another number of brokers.
-    fn of(metadata: &ClusterMetadata, rates: &BTreeMap<Partition, f64>, brokers: usize) -> Option<Self> {
+    fn of(metadata: &ClusterMetadata, rates: &BTreeMap<Partition, f64>, brokers: impl Into<Brokers>) -> Option<Self> {
+        let Brokers(brokers) = brokers.into();
         // The sum and the largest partition of each broker.
         let mut loads = BTreeMap::<i32, (f64, f64)>::new();
         for (partition, rate) in rates {
@@ -154,7 +156,7 @@ mod tests {
                 rates.insert(partition, *rate);
             }
         }
-        Spread::of(&metadata, &rates, 2).map(|spread| spread.is_even)
+        Spread::of(&metadata, &rates, Brokers(2)).map(|spread| spread.is_even)
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod share;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::broker::Broker;
 use lockgate_harness::moves::move_and_wait;
 use lockgate_harness::wire::Connection;
@@ -132,7 +133,7 @@ fn move_partition(size: &Size) -> Result<()> {
     size.fill_page_cache(flood.bytes)?;
     let cluster = MeteredCluster::start(Setup { brokers: FEW_BROKERS, ..Setup::default() })?;
     let seed = cluster.brokers[0].plaintext_address();
-    let topic = cluster.create_topic(TOPIC, 1)?;
+    let topic = cluster.create_topic(TOPIC, Partitions(1))?;
     let (stored, _) = cluster.count(|| flood.run(&topic))?;
     cluster.wait_for_merges(MERGES_QUIET)?;
     let ((pause, counts), probed) = Following::run(seed, &[(&topic, PROBE_MIB_PER_SECOND)], PROBE_INTERVAL, |load| {

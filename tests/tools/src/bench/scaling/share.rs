@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use lockgate_harness::arguments::{Brokers, Offset, WaitMs};
 use lockgate_harness::moves::ClusterMetadata;
 use lockgate_harness::requests::fetch;
 use lockgate_harness::until;
@@ -37,7 +38,7 @@ pub(super) fn run(size: &Size) -> Result<()> {
     let ((), produced) = Following::run(seed, &[(&topic, MIB_PER_SECOND)], REQUEST_INTERVAL, |load| {
         load.take_longest_wait()?;
         let began = Instant::now();
-        cluster.add_brokers(setup, 1)?;
+        cluster.add_brokers(setup, Brokers(1))?;
         let started = began.elapsed();
         wait_for_share(cluster.brokers[FEW_BROKERS].plaintext_address())?;
         print_times(began, started, load)
@@ -54,7 +55,7 @@ fn wait_for_share(broker: SocketAddr) -> Result<()> {
         let mut own =
             leaders.filter(|((topic, _), leader)| topic == TOPIC && metadata.ports[&leader.broker] == broker.port());
         let ((_, index), _) = own.nth(MIN_LED - 1)?;
-        (!fetch(&mut connection, TOPIC, *index, 0, 500).ok()?.records.is_empty()).then_some(())
+        (!fetch(&mut connection, TOPIC, *index, Offset(0), WaitMs(500)).ok()?.records.is_empty()).then_some(())
     })
 }
 

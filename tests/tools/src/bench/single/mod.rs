@@ -119,7 +119,7 @@ impl<'a> Comparison<'a> {
     fn run(&self, sides: &[Side; 2]) -> Result<()> {
         for side in sides {
             fill_page_cache(self.folder)?;
-            side.operator.topic(&self.topic, PARTITIONS, &[])?;
+            side.operator.create_topic(&self.topic, PARTITIONS, &[])?;
             if let Client::LibrdkafkaConsumer = self.workload.client {
                 librdkafka_produces(&side.tls_access(), &self.topic, self.workload.record_bytes, self.records)?;
             }

@@ -99,7 +99,7 @@ impl Side {
 }
 
 fn create_user(operator: &Operator) -> Result<()> {
-    operator.user(USER, PASSWORD)?;
+    operator.create_user(USER, PASSWORD)?;
     operator.allow(USER, AclResourceType::Topic, PREFIX, &[AclOperation::Read, AclOperation::Write])?;
     operator.allow(USER, AclResourceType::Group, PREFIX, &[AclOperation::Read])
 }

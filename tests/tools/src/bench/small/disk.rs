@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use lockgate_harness::arguments::{Groups, RecordsPerSecond};
 
 use super::{RunningClient, TOPIC, franz_go, programs, single_broker};
 use crate::bench::clients::{Access, Pace, java_produces};
@@ -19,7 +20,10 @@ pub(super) fn latency(size: &Size) -> Result<()> {
     for (build, program) in programs() {
         for partitions in [PARTITIONS, 300] {
             let broker = single_broker(program.as_deref(), partitions)?;
-            let client = RunningClient::start(franz_go(broker.plaintext_address(), partitions, 500, 1)?, duration)?;
+            let client = RunningClient::start(
+                franz_go(broker.plaintext_address(), partitions, RecordsPerSecond(500), Groups(1))?,
+                duration,
+            )?;
             print_latency(&format!("franz-go, {partitions} partitions{build}"), &probe_disk(|| client.finish())?);
         }
         let broker = single_broker(program.as_deref(), PARTITIONS)?;

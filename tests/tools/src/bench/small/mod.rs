@@ -13,6 +13,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use lockgate_harness::arguments::{Brokers, Groups, Partitions, RecordsPerSecond};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{QUICK_JVM, installed, workspace};
@@ -49,19 +50,19 @@ const ROWS: &[Row] = &[
         name: "partitions",
         title: "one broker, 500 records a second",
         is_default: true,
-        run: |size| partitions(size, 1, 1),
+        run: |size| partitions(size, Brokers(1), Groups(1)),
     },
     Row {
         name: "partitions-cluster",
         title: "the same on three brokers",
         is_default: true,
-        run: |size| partitions(size, 3, 1),
+        run: |size| partitions(size, Brokers(3), Groups(1)),
     },
     Row {
         name: "partitions-groups",
         title: "one broker, 30 groups",
         is_default: true,
-        run: |size| partitions(size, 1, 30),
+        run: |size| partitions(size, Brokers(1), Groups(30)),
     },
     Row { name: "java", title: "three brokers, 300 partitions, Java's defaults, TLS", is_default: true, run: java },
     Row { name: "idle", title: "1,000 partitions without clients", is_default: true, run: idle },
@@ -89,11 +90,13 @@ fn programs() -> Vec<(&'static str, Option<String>)> {
 }
 
 fn with_brokers<T>(
-    count: usize,
+    count: impl Into<Brokers>,
     program: Option<&str>,
-    partitions: usize,
+    partitions: impl Into<Partitions<usize>>,
     run: impl FnOnce(&[Broker]) -> Result<T>,
 ) -> Result<T> {
+    let Brokers(count) = count.into();
+    let Partitions(partitions) = partitions.into();
     if count > 1 {
         let setup = Setup { brokers: count, settings: &[JOURNAL], program, ..Setup::default() };
         let cluster = MeteredCluster::start(setup)?;
@@ -108,7 +111,7 @@ fn single_broker(program: Option<&str>, partitions: usize) -> Result<Broker> {
     let options =
         Options { plaintext: true, real_timing: true, program: program.map(str::to_owned), ..Options::default() };
     let broker = Broker::start(&options)?;
-    Operator::plain(broker.plaintext_address())?.topic(TOPIC, partitions as i32, &[])?;
+    Operator::plain(broker.plaintext_address())?.create_topic(TOPIC, partitions as i32, &[])?;
     Ok(broker)
 }
 
@@ -116,14 +119,22 @@ fn cpu_seconds(brokers: &[Broker]) -> Result<f64> {
     brokers.iter().map(|broker| Ok(broker.usage()?.cpu_seconds)).sum()
 }
 
-fn franz_go(address: SocketAddr, partitions: usize, rate: usize, groups: usize) -> Result<Command> {
+fn franz_go(
+    address: SocketAddr,
+    partitions: impl Into<Partitions<usize>>,
+    rate: impl Into<RecordsPerSecond>,
+    groups: impl Into<Groups>,
+) -> Result<Command> {
+    let Partitions(partitions) = partitions.into();
+    let RecordsPerSecond(rate) = rate.into();
+    let Groups(groups) = groups.into();
     let mut command = Command::new(installed("franz_go_small")?);
     command.args([&address.to_string(), TOPIC]).args([partitions, rate, groups].map(|number| number.to_string()));
     Ok(command)
 }
 
 fn everyday_client(address: SocketAddr) -> Result<Command> {
-    franz_go(address, EVERYDAY_PARTITIONS, EVERYDAY_RATE, 1)
+    franz_go(address, EVERYDAY_PARTITIONS, EVERYDAY_RATE, Groups(1))
 }
 
 /// A client whose measured time has begun.
@@ -193,7 +204,7 @@ pub(super) fn measure_everyday_load(name: &str, size: &Size, address: SocketAddr
 
 fn everyday(size: &Size) -> Result<()> {
     for (build, program) in programs() {
-        with_brokers(3, program.as_deref(), EVERYDAY_PARTITIONS, |brokers| {
+        with_brokers(Brokers(3), program.as_deref(), EVERYDAY_PARTITIONS, |brokers| {
             let client = everyday_client(brokers[0].plaintext_address())?;
             measure(&format!("everyday load{build}"), size, client, &Processes::of_brokers(brokers)?)
         })?;
@@ -203,19 +214,19 @@ fn everyday(size: &Size) -> Result<()> {
 
 fn cluster(size: &Size) -> Result<()> {
     for (build, program) in programs() {
-        with_brokers(3, program.as_deref(), 300, |brokers| {
-            let client = franz_go(brokers[0].plaintext_address(), 300, 2_000, 1)?;
+        with_brokers(Brokers(3), program.as_deref(), Partitions(300), |brokers| {
+            let client = franz_go(brokers[0].plaintext_address(), Partitions(300), RecordsPerSecond(2_000), Groups(1))?;
             measure(&format!("2000 records a second{build}"), size, client, &Processes::of_brokers(brokers)?)
         })?;
     }
     Ok(())
 }
 
-fn partitions(size: &Size, brokers: usize, groups: usize) -> Result<()> {
+fn partitions(size: &Size, Brokers(brokers): Brokers, Groups(groups): Groups) -> Result<()> {
     for (build, program) in programs() {
         let [few, many] = [3, 3_000].map(|count| {
             with_brokers(brokers, program.as_deref(), count, |brokers| {
-                let client = franz_go(brokers[0].plaintext_address(), count, 500, groups)?;
+                let client = franz_go(brokers[0].plaintext_address(), count, RecordsPerSecond(500), groups)?;
                 measure(&format!("{count} partitions{build}"), size, client, &Processes::of_brokers(brokers)?)
             })
         });
@@ -228,7 +239,7 @@ fn java(size: &Size) -> Result<()> {
     for (build, program) in programs() {
         let setup = Setup { brokers: 3, settings: &[JOURNAL], program: program.as_deref(), ..Setup::default() };
         let cluster = MeteredCluster::start(setup)?;
-        cluster.create_topic(TOPIC, 300)?;
+        cluster.create_topic(TOPIC, Partitions(300))?;
         wait_for_journals(&cluster.brokers)?;
 
         let object = |name: &str| anyhow::Ok(cluster.store.last_object(&format!("{PREFIX}/{name}"))?.1);
@@ -260,7 +271,7 @@ fn java(size: &Size) -> Result<()> {
 fn idle(size: &Size) -> Result<()> {
     let duration = size.duration(DURATION);
     for ((build, program), count) in programs().into_iter().flat_map(|build| [(build.clone(), 1), (build, 3)]) {
-        with_brokers(count, program.as_deref(), 1_000, |brokers| {
+        with_brokers(count, program.as_deref(), Partitions(1_000), |brokers| {
             sleep(duration / 4);
             let cpu = cpu_seconds(brokers)?;
             let wakeups = wake_ups(brokers)?;

@@ -12,6 +12,10 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderP
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
+use lockgate_harness::arguments::{
+    ApiVersion, COMMIT, Generation, Iterations, MaxBytes, NO_OTHER_PARTS, Offset, PartitionIndex, Partitions, Replicas,
+    Sequence, WaitMs,
+};
 use lockgate_harness::scram::salted_password;
 use std::fmt::Debug;
 
@@ -26,7 +30,7 @@ use super::transactions::{Producer, add, add_offsets, commit_offset, end, init, 
 use super::users;
 use crate::differential::Peer;
 use lockgate_harness::batch::Batch;
-use lockgate_harness::requests::{fetch_request, produce_request, topic_name};
+use lockgate_harness::requests::{ACKS_ALL, fetch_request, produce_request, topic_name};
 use lockgate_harness::wire::{Connection, Login, check};
 
 const TRANSACTIONAL_ID: i8 = 5;
@@ -59,11 +63,12 @@ struct AccessFixture<'a> {
 }
 
 impl AccessFixture<'_> {
-    fn ask<R>(&mut self, step: &str, request: &R, version: i16) -> Result<()>
+    fn ask<R>(&mut self, step: &str, request: &R, version: impl Into<ApiVersion>) -> Result<()>
     where
         R: Request,
         R::Response: Debug + Clone + 'static,
     {
+        let ApiVersion(version) = version.into();
         let step = format!("{} {step}", self.login.user);
         if self.peer.ask_or_disconnect(&mut self.connection, &step, request, version)?.is_none() {
             self.connection = self.peer.user(&self.login)?;
@@ -75,20 +80,28 @@ impl AccessFixture<'_> {
         let topic = self.topic.clone();
         let batch = || Batch { timestamp: 1_700_000_000_000, ..Batch::of(["v"]) }.encode().freeze();
         for (kind, topic) in [("", topic.as_str()), (" of unknown topic", "nothing")] {
-            self.ask(&format!("produce{kind}"), &produce_request(topic, 0, -1, batch()), 11)?;
-            self.ask(&format!("fetch{kind}"), &fetch_request(topic, 0, 0, 0, 1000), 12)?;
+            self.ask(
+                &format!("produce{kind}"),
+                &produce_request(topic, PartitionIndex(0), ACKS_ALL, batch()),
+                ApiVersion(11),
+            )?;
+            self.ask(
+                &format!("fetch{kind}"),
+                &fetch_request(topic, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(1000)),
+                ApiVersion(12),
+            )?;
             let partition = ListOffsetsPartition::default().with_timestamp(-1).with_current_leader_epoch(-1);
             let wanted = ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
             let list = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![wanted]);
-            self.ask(&format!("list offsets{kind}"), &list, 7)?;
+            self.ask(&format!("list offsets{kind}"), &list, ApiVersion(7))?;
             let partition = OffsetForLeaderPartition::default().with_current_leader_epoch(-1).with_leader_epoch(0);
             let wanted = OffsetForLeaderTopic::default().with_topic(topic_name(topic)).with_partitions(vec![partition]);
             let ends = OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![wanted]);
-            self.ask(&format!("epoch ends{kind}"), &ends, 4)?;
+            self.ask(&format!("epoch ends{kind}"), &ends, ApiVersion(4))?;
             let partition = DeleteRecordsPartition::default().with_offset(0);
             let wanted = DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
             let delete = DeleteRecordsRequest::default().with_timeout_ms(5000).with_topics(vec![wanted]);
-            self.ask(&format!("delete records{kind}"), &delete, 2)?;
+            self.ask(&format!("delete records{kind}"), &delete, ApiVersion(2))?;
         }
         Ok(())
     }
@@ -100,58 +113,74 @@ impl AccessFixture<'_> {
             self.ask("metadata", &both, version)?;
         }
         let operations = metadata_of(&[&topic], &[]).with_include_topic_authorized_operations(true);
-        self.ask("metadata with operations", &operations, 12)?;
+        self.ask("metadata with operations", &operations, ApiVersion(12))?;
         let partitions = [topic.as_str(), "nothing"].map(|name| TopicRequest::default().with_name(topic_name(name)));
         let partitions = DescribeTopicPartitionsRequest::default()
             .with_topics(partitions.to_vec())
             .with_response_partition_limit(100);
-        self.ask("topic partitions", &partitions, 0)?;
-        let made = topics::request(vec![topics::topic(&format!("{topic}-new"), 1, 1)]);
-        self.ask("create topic", &made.with_validate_only(true), 7)?;
+        self.ask("topic partitions", &partitions, ApiVersion(0))?;
+        let made = topics::request(vec![topics::topic(&format!("{topic}-new"), Partitions(1), Replicas(1))]);
+        self.ask("create topic", &made.with_validate_only(true), ApiVersion(7))?;
         for (kind, topic) in [("", topic.as_str()), (" of unknown topic", "nothing")] {
-            self.ask(&format!("create partitions{kind}"), &topics::growth(topic, 9, None).with_validate_only(true), 3)?;
+            self.ask(
+                &format!("create partitions{kind}"),
+                &topics::growth(topic, Partitions(9), None).with_validate_only(true),
+                ApiVersion(3),
+            )?;
             if kind.is_empty() && self.login.user.ends_with("overseer") {
                 continue;
             }
-            self.ask(&format!("delete topic{kind}"), &topics::deletion(&[topic]), 5)?;
-            self.ask(&format!("describe configs{kind}"), &configs::describe(2, topic, Some(&["retention.ms"])), 4)?;
-            let change = configs::change(2, topic, &[("retention.ms", configs::SET, Some("-1"))]);
-            self.ask(&format!("alter configs{kind}"), &change.with_validate_only(true), 1)?;
+            self.ask(&format!("delete topic{kind}"), &topics::deletion(&[topic]), ApiVersion(5))?;
+            self.ask(
+                &format!("describe configs{kind}"),
+                &configs::describe(configs::TOPIC, topic, Some(&["retention.ms"])),
+                ApiVersion(4),
+            )?;
+            let change = configs::change(configs::TOPIC, topic, &[("retention.ms", configs::SET, Some("-1"))]);
+            self.ask(&format!("alter configs{kind}"), &change.with_validate_only(true), ApiVersion(1))?;
         }
-        self.ask("describe broker configs", &configs::describe(4, "1", Some(&["node.id"])), 4)?;
-        self.ask("alter group configs", &configs::change(32, "g", &[]), 1)
+        self.ask(
+            "describe broker configs",
+            &configs::describe(configs::BROKER, "1", Some(&["node.id"])),
+            ApiVersion(4),
+        )?;
+        self.ask("alter group configs", &configs::change(configs::GROUP, "g", &[]), ApiVersion(1))
     }
 
     fn groups(&mut self) -> Result<()> {
         let topic = self.topic.clone();
         let group = self.group.clone();
         let keys = |kind: i8| FindCoordinatorRequest::default().with_key_type(kind);
-        self.ask("find coordinator", &keys(0).with_coordinator_keys(vec![text(&group)]), 4)?;
-        self.ask("find coordinator", &keys(0).with_key(text(&group)), 3)?;
+        self.ask("find coordinator", &keys(0).with_coordinator_keys(vec![text(&group)]), ApiVersion(4))?;
+        self.ask("find coordinator", &keys(0).with_key(text(&group)), ApiVersion(3))?;
         self.ask(
             "find coordinator of transactions",
             &keys(1).with_coordinator_keys(vec![text(&self.name.clone())]),
-            4,
+            ApiVersion(4),
         )?;
-        self.ask("join", &join(&group, "stranger", 5), 5)?;
-        self.ask("sync", &sync(&group, "stranger", 1, &[]), 3)?;
-        self.ask("heartbeat", &heartbeat(&group, "stranger", 1), 3)?;
-        self.ask("leave", &leave(&group, "stranger", 5), 5)?;
-        self.ask("leave", &leave(&group, "stranger", 2), 2)?;
-        let of_stranger = commit(&group, &topic, 0, 1).with_member_id(text("stranger"));
-        self.ask("offset commit", &of_stranger.with_generation_id_or_member_epoch(4), 8)?;
-        self.ask("offset fetch", &fetch(&group, Some(&[(&topic, &[0])]), 7), 7)?;
-        self.ask("offset fetch", &fetch(&group, None, 8), 8)?;
-        self.ask("describe groups", &DescribeGroupsRequest::default().with_groups(vec![group_id(&group)]), 5)?;
-        self.ask("consumer heartbeat", &enter(&group, "AAAAAAAAAAAAAAAAAAAAAA", &[&topic]), 1)?;
+        self.ask("join", &join(&group, "stranger", ApiVersion(5)), ApiVersion(5))?;
+        self.ask("sync", &sync(&group, "stranger", Generation(1), &[]), ApiVersion(3))?;
+        self.ask("heartbeat", &heartbeat(&group, "stranger", Generation(1)), ApiVersion(3))?;
+        self.ask("leave", &leave(&group, "stranger", ApiVersion(5)), ApiVersion(5))?;
+        self.ask("leave", &leave(&group, "stranger", ApiVersion(2)), ApiVersion(2))?;
+        let of_stranger = commit(&group, &topic, PartitionIndex(0), Offset(1)).with_member_id(text("stranger"));
+        self.ask("offset commit", &of_stranger.with_generation_id_or_member_epoch(4), ApiVersion(8))?;
+        self.ask("offset fetch", &fetch(&group, Some(&[(&topic, &[0])]), ApiVersion(7)), ApiVersion(7))?;
+        self.ask("offset fetch", &fetch(&group, None, ApiVersion(8)), ApiVersion(8))?;
+        self.ask(
+            "describe groups",
+            &DescribeGroupsRequest::default().with_groups(vec![group_id(&group)]),
+            ApiVersion(5),
+        )?;
+        self.ask("consumer heartbeat", &enter(&group, "AAAAAAAAAAAAAAAAAAAAAA", &[&topic]), ApiVersion(1))?;
         let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(&group)]);
-        self.ask("consumer group describe", &describe, 1)?;
-        self.ask("delete group", &deletion(&[&group]), 2)?;
+        self.ask("consumer group describe", &describe, ApiVersion(1))?;
+        self.ask("delete group", &deletion(&[&group]), ApiVersion(2))?;
         let partitions = vec![OffsetDeleteRequestPartition::default()];
         let wanted = OffsetDeleteRequestTopic::default().with_name(topic_name(&topic)).with_partitions(partitions);
         let delete = OffsetDeleteRequest::default().with_group_id(group_id(&group)).with_topics(vec![wanted]);
-        self.ask("offset delete", &delete, 0)?;
-        let listed = self.connection.call(&ListGroupsRequest::default(), 4)?;
+        self.ask("offset delete", &delete, ApiVersion(0))?;
+        let listed = self.connection.call(&ListGroupsRequest::default(), ApiVersion(4))?;
         let sees = listed.groups.iter().any(|one| *one.group_id.0 == *group);
         self.peer.note(&format!("{} list groups", self.login.user), (listed.error_code, sees));
         Ok(())
@@ -162,26 +191,30 @@ impl AccessFixture<'_> {
         let group = self.group.clone();
         let name = self.name.clone();
         let producer = Producer { id: 4_000_000, epoch: 3 };
-        self.ask("init producer", &InitProducerIdRequest::default().with_transactional_id(None), 4)?;
-        self.ask("init transactions", &init(&name, Some(producer)), 4)?;
-        self.ask("add partitions", &add(&name, producer, &topic, &[0], 3), 3)?;
-        self.ask("add partitions of unknown topic", &add(&name, producer, "nothing", &[0], 3), 3)?;
-        self.ask("verify partitions", &add(&name, producer, &topic, &[0], 4), 4)?;
-        self.ask("add offsets", &add_offsets(&name, producer, &group), 3)?;
-        self.ask("end", &end(&name, producer, true), 3)?;
-        self.ask("commit offsets in a transaction", &commit_offset(&name, producer, &group, &topic), 3)?;
-        self.ask("write in a transaction", &write(&name, producer, &topic, 0), 11)?;
+        self.ask("init producer", &InitProducerIdRequest::default().with_transactional_id(None), ApiVersion(4))?;
+        self.ask("init transactions", &init(&name, Some(producer)), ApiVersion(4))?;
+        self.ask("add partitions", &add(&name, producer, &topic, &[0], ApiVersion(3)), ApiVersion(3))?;
+        self.ask(
+            "add partitions of unknown topic",
+            &add(&name, producer, "nothing", &[0], ApiVersion(3)),
+            ApiVersion(3),
+        )?;
+        self.ask("verify partitions", &add(&name, producer, &topic, &[0], ApiVersion(4)), ApiVersion(4))?;
+        self.ask("add offsets", &add_offsets(&name, producer, &group), ApiVersion(3))?;
+        self.ask("end", &end(&name, producer, COMMIT), ApiVersion(3))?;
+        self.ask("commit offsets in a transaction", &commit_offset(&name, producer, &group, &topic), ApiVersion(3))?;
+        self.ask("write in a transaction", &write(&name, producer, &topic, Sequence(0)), ApiVersion(11))?;
         let describe = DescribeTransactionsRequest::default().with_transactional_ids(vec![transactional(&name)]);
-        self.ask("describe transactions", &describe, 0)?;
+        self.ask("describe transactions", &describe, ApiVersion(0))?;
         let wanted = ProducersOf::default().with_name(topic_name(&topic)).with_partition_indexes(vec![0]);
-        self.ask("describe producers", &DescribeProducersRequest::default().with_topics(vec![wanted]), 0)?;
+        self.ask("describe producers", &DescribeProducersRequest::default().with_topics(vec![wanted]), ApiVersion(0))?;
         let wanted = WritableTxnMarkerTopic::default().with_name(topic_name(&topic)).with_partition_indexes(vec![0]);
         let marker = WritableTxnMarker::default()
             .with_producer_id(ProducerId(producer.id))
             .with_producer_epoch(producer.epoch)
             .with_topics(vec![wanted]);
-        self.ask("write markers", &WriteTxnMarkersRequest::default().with_markers(vec![marker]), 1)?;
-        let listed = self.connection.call(&ListTransactionsRequest::default(), 0)?;
+        self.ask("write markers", &WriteTxnMarkersRequest::default().with_markers(vec![marker]), ApiVersion(1))?;
+        let listed = self.connection.call(&ListTransactionsRequest::default(), ApiVersion(0))?;
         let sees = listed.transaction_states.iter().any(|one| *one.transactional_id.0 == *name);
         self.peer.note(&format!("{} list transactions", self.login.user), (listed.error_code, sees));
         Ok(())
@@ -189,25 +222,33 @@ impl AccessFixture<'_> {
 
     fn cluster(&mut self) -> Result<()> {
         let topic = self.topic.clone();
-        self.ask("describe cluster", &DescribeClusterRequest::default(), 1)?;
+        self.ask("describe cluster", &DescribeClusterRequest::default(), ApiVersion(1))?;
         let operations = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-        self.ask("describe cluster with operations", &operations, 1)?;
-        self.ask("log dirs", &DescribeLogDirsRequest::default().with_topics(Some(vec![])), 4)?;
+        self.ask("describe cluster with operations", &operations, ApiVersion(1))?;
+        self.ask("log dirs", &DescribeLogDirsRequest::default().with_topics(Some(vec![])), ApiVersion(4))?;
         let elect = ElectLeadersRequest::default().with_topic_partitions(Some(vec![])).with_timeout_ms(5000);
-        self.ask("elect leaders", &elect, 2)?;
-        self.ask("list reassignments", &reassignments_of(&topic, &[0]), 0)?;
-        self.ask("list config resources", &ListConfigResourcesRequest::default().with_resource_types(vec![16]), 1)?;
+        self.ask("elect leaders", &elect, ApiVersion(2))?;
+        self.ask("list reassignments", &reassignments_of(&topic, &[0]), ApiVersion(0))?;
+        self.ask(
+            "list config resources",
+            &ListConfigResourcesRequest::default().with_resource_types(vec![16]),
+            ApiVersion(1),
+        )?;
         let none: acls::Filter = (TOPIC, Some("nothing"), LITERAL, None, None, ANY, ANY);
-        self.ask("describe ACLs", &acls::describe(&none), 3)?;
+        self.ask("describe ACLs", &acls::describe(&none), ApiVersion(3))?;
         let user = format!("User:{}", self.login.user);
         let more: Binding = (TOPIC, &topic, LITERAL, &user, "*", READ, ALLOW);
-        self.ask("create ACLs", &acls::create(&[more]), 3)?;
-        self.ask("delete ACLs", &acls::delete(&[none]), 3)?;
-        self.ask("describe users", &users::described(Some(&[&self.login.user.clone()])), 0)?;
-        let password = users::upsert(&self.login.user.clone(), 2, 4096);
-        self.ask("alter users", &users::change(vec![], vec![password]), 0)?;
-        self.ask("describe quotas", &users::quotas(&[("user", 0, Some("nobody-knows"))], true), 1)?;
-        self.ask("alter quotas", &users::quota(&[("user", Some("x"))], &[("producer_byte_rate", None)]), 1)
+        self.ask("create ACLs", &acls::create(&[more]), ApiVersion(3))?;
+        self.ask("delete ACLs", &acls::delete(&[none]), ApiVersion(3))?;
+        self.ask("describe users", &users::described(Some(&[&self.login.user.clone()])), ApiVersion(0))?;
+        let password = users::upsert(&self.login.user.clone(), 2, Iterations(4096));
+        self.ask("alter users", &users::change(vec![], vec![password]), ApiVersion(0))?;
+        self.ask(
+            "describe quotas",
+            &users::quotas(&[("user", users::EXACT, Some("nobody-knows"))], NO_OTHER_PARTS),
+            ApiVersion(1),
+        )?;
+        self.ask("alter quotas", &users::quota(&[("user", Some("x"))], &[("producer_byte_rate", None)]), ApiVersion(1))
     }
 }
 
@@ -221,7 +262,8 @@ pub(super) fn make_user(peer: &mut Peer, name: &str) -> Result<Login> {
         .with_iterations(4096)
         .with_salt(Bytes::from_static(salt))
         .with_salted_password(Bytes::copy_from_slice(&salted));
-    let answer = peer.ask(&mut peer.admin()?, &format!("{name} made"), &users::change(vec![], vec![upsert]), 0)?;
+    let answer =
+        peer.ask(&mut peer.admin()?, &format!("{name} made"), &users::change(vec![], vec![upsert]), ApiVersion(0))?;
     check(answer.results.first().context("the response lacks the user")?.error_code, "AlterUserScramCredentials")?;
     Ok(Login { user: name.to_owned(), password: PASSWORD.to_owned() })
 }
@@ -231,9 +273,9 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
     let group = peer.own("g");
     let name = peer.own("x");
-    make(&mut admin, &topic, 1, &[topics::FOREVER])?;
+    make(&mut admin, &topic, Partitions(1), &[topics::FOREVER])?;
     let (member, _) = alone(&mut admin, &group)?;
-    check(admin.call(&init(&name, None), 4)?.error_code, "InitProducerId")?;
+    check(admin.call(&init(&name, None), ApiVersion(4))?.error_code, "InitProducerId")?;
     for rights in &EVERYONE {
         let login = make_user(peer, &peer.own(rights.user))?;
         let principal = format!("User:{}", login.user);
@@ -247,9 +289,14 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
             (*kind, resource, LITERAL, principal.as_str(), "*", *operation, ALLOW)
         };
         let bindings: Vec<Binding> = rights.of.iter().map(binding).collect();
-        peer.ask(&mut admin, &format!("{} allowed", login.user), &acls::create(&bindings), 3)?;
+        peer.ask(&mut admin, &format!("{} allowed", login.user), &acls::create(&bindings), ApiVersion(3))?;
         // This request also waits until the broker has the user and its ACLs.
-        peer.ask(&mut admin, &format!("{} described", login.user), &users::described(Some(&[&login.user])), 0)?;
+        peer.ask(
+            &mut admin,
+            &format!("{} described", login.user),
+            &users::described(Some(&[&login.user])),
+            ApiVersion(0),
+        )?;
         let connection = peer.user(&login)?;
         let mut fixture = AccessFixture {
             peer: &mut *peer,
@@ -265,6 +312,6 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
         fixture.transactions()?;
         fixture.cluster()?;
     }
-    peer.ask(&mut admin, "left", &leave(&group, &member, 5), 5)?;
+    peer.ask(&mut admin, "left", &leave(&group, &member, ApiVersion(5)), ApiVersion(5))?;
     Ok(())
 }

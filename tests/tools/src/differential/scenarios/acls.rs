@@ -5,6 +5,7 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
+use lockgate_harness::arguments::ApiVersion;
 
 use crate::differential::Peer;
 
@@ -105,10 +106,10 @@ pub(super) fn filters(peer: &mut Peer) -> Result<()> {
         ("bad topic name", (TOPIC, "a b", LITERAL, &third, "*", READ, ALLOW)),
     ];
     for (step, binding) in &bad {
-        peer.ask_once(step, &create(&[*binding]), 3)?;
+        peer.ask_once(step, &create(&[*binding]), ApiVersion(3))?;
     }
-    peer.ask_once("good beside bad", &create(&[good[0], bad[0].1]), 3)?;
-    peer.ask(&mut admin, "nothing made", &create(&[]), 3)?;
+    peer.ask_once("good beside bad", &create(&[good[0], bad[0].1]), ApiVersion(3))?;
+    peer.ask(&mut admin, "nothing made", &create(&[]), ApiVersion(3))?;
     let mine = Some(user.as_str());
     let cases: [(&str, Filter); 19] = [
         ("all of a user", (ANY, None, ANY, mine, None, ANY, ANY)),
@@ -140,11 +141,21 @@ pub(super) fn filters(peer: &mut Peer) -> Result<()> {
     for version in 1..=3 {
         peer.ask(&mut admin, "deleted: none", &delete(&[no_match]), version)?;
     }
-    peer.ask_once("deleted: unknown type", &delete(&[cases[14].1]), 3)?;
-    peer.ask(&mut admin, "deleted: two filters", &delete(&[cases[2].1, cases[10].1]), 2)?;
-    peer.ask(&mut admin, "deleted: the rest", &delete(&[cases[0].1]), 3)?;
-    peer.ask(&mut admin, "deleted: the other's", &delete(&[(ANY, None, ANY, Some(&other), None, ANY, ANY)]), 1)?;
-    peer.ask(&mut admin, "deleted: the third's", &delete(&[(ANY, None, ANY, Some(&third), None, ANY, ANY)]), 3)?;
-    peer.ask(&mut admin, "deleted: again", &delete(&[cases[0].1]), 3)?;
+    peer.ask_once("deleted: unknown type", &delete(&[cases[14].1]), ApiVersion(3))?;
+    peer.ask(&mut admin, "deleted: two filters", &delete(&[cases[2].1, cases[10].1]), ApiVersion(2))?;
+    peer.ask(&mut admin, "deleted: the rest", &delete(&[cases[0].1]), ApiVersion(3))?;
+    peer.ask(
+        &mut admin,
+        "deleted: the other's",
+        &delete(&[(ANY, None, ANY, Some(&other), None, ANY, ANY)]),
+        ApiVersion(1),
+    )?;
+    peer.ask(
+        &mut admin,
+        "deleted: the third's",
+        &delete(&[(ANY, None, ANY, Some(&third), None, ANY, ANY)]),
+        ApiVersion(3),
+    )?;
+    peer.ask(&mut admin, "deleted: again", &delete(&[cases[0].1]), ApiVersion(3))?;
     Ok(())
 }

@@ -20,6 +20,7 @@ use uuid::Uuid;
 use super::topics::make;
 use crate::differential::Peer;
 use crate::differential::peer::is_closed;
+use lockgate_harness::arguments::{ApiVersion, Partitions};
 use lockgate_harness::requests::topic_name;
 
 fn text(text: &str) -> StrBytes {
@@ -36,7 +37,7 @@ pub(super) fn metadata_of(names: &[&str], ids: &[Uuid]) -> MetadataRequest {
 pub(super) fn metadata(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    let id = make(&mut admin, &topic, 2, &[])?;
+    let id = make(&mut admin, &topic, Partitions(2), &[])?;
     for version in 0..=13 {
         let creating = |request: MetadataRequest| request.with_allow_auto_topic_creation(version < 4);
         peer.ask_once("a topic", &creating(metadata_of(&[&topic], &[])), version)?;
@@ -88,9 +89,9 @@ pub(super) fn described(peer: &mut Peer) -> Result<()> {
         }
     }
     let config_resources = |types: &[i8]| ListConfigResourcesRequest::default().with_resource_types(types.to_vec());
-    peer.ask_once("config resources", &config_resources(&[]), 0)?;
+    peer.ask_once("config resources", &config_resources(&[]), ApiVersion(0))?;
     for types in [&[16][..], &[4], &[8], &[2, 4], &[4, 4]] {
-        peer.ask_once(&format!("config resources of {types:?}"), &config_resources(types).clone(), 1)?;
+        peer.ask_once(&format!("config resources of {types:?}"), &config_resources(types).clone(), ApiVersion(1))?;
     }
     Ok(())
 }
@@ -99,8 +100,8 @@ pub(super) fn partitions(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("a");
     let other = peer.own("b");
-    make(&mut admin, &topic, 3, &[])?;
-    make(&mut admin, &other, 2, &[])?;
+    make(&mut admin, &topic, Partitions(3), &[])?;
+    make(&mut admin, &other, Partitions(2), &[])?;
     let ask = |names: &[&str], limit: i32, cursor: Option<(&str, i32)>| {
         let topics = names.iter().map(|name| TopicRequest::default().with_name(topic_name(name)));
         let cursor = cursor.map(|(name, partition)| {
@@ -112,18 +113,18 @@ pub(super) fn partitions(peer: &mut Peer) -> Result<()> {
             .with_cursor(cursor)
     };
     let both = [topic.as_str(), other.as_str()];
-    peer.ask_once("both", &ask(&both, 2000, None), 0)?;
-    peer.ask_once("unordered", &ask(&[&other, &topic], 2000, None), 0)?;
-    peer.ask_once("unknown", &ask(&[&topic, &peer.own("nothing")], 2000, None), 0)?;
-    peer.ask_once("bad name", &ask(&["a b"], 2000, None), 0)?;
-    peer.ask_once("first page", &ask(&both, 2, None), 0)?;
-    peer.ask_once("second page", &ask(&both, 2, Some((&topic, 2))), 0)?;
-    peer.ask_once("third page", &ask(&both, 2, Some((&other, 1))), 0)?;
-    peer.ask_once("no limit", &ask(&both, 0, None), 0)?;
-    peer.ask_once("negative limit", &ask(&both, -1, None), 0)?;
-    peer.ask_once("cursor past the end", &ask(&both, 5, Some((&other, 9))), 0)?;
-    peer.ask_once("cursor at no topic", &ask(&both, 5, Some((&peer.own("aa"), 0))), 0)?;
-    peer.ask_once("negative cursor", &ask(&both, 5, Some((&topic, -1))), 0)?;
+    peer.ask_once("both", &ask(&both, 2000, None), ApiVersion(0))?;
+    peer.ask_once("unordered", &ask(&[&other, &topic], 2000, None), ApiVersion(0))?;
+    peer.ask_once("unknown", &ask(&[&topic, &peer.own("nothing")], 2000, None), ApiVersion(0))?;
+    peer.ask_once("bad name", &ask(&["a b"], 2000, None), ApiVersion(0))?;
+    peer.ask_once("first page", &ask(&both, 2, None), ApiVersion(0))?;
+    peer.ask_once("second page", &ask(&both, 2, Some((&topic, 2))), ApiVersion(0))?;
+    peer.ask_once("third page", &ask(&both, 2, Some((&other, 1))), ApiVersion(0))?;
+    peer.ask_once("no limit", &ask(&both, 0, None), ApiVersion(0))?;
+    peer.ask_once("negative limit", &ask(&both, -1, None), ApiVersion(0))?;
+    peer.ask_once("cursor past the end", &ask(&both, 5, Some((&other, 9))), ApiVersion(0))?;
+    peer.ask_once("cursor at no topic", &ask(&both, 5, Some((&peer.own("aa"), 0))), ApiVersion(0))?;
+    peer.ask_once("negative cursor", &ask(&both, 5, Some((&topic, -1))), ApiVersion(0))?;
     let elect = |kind: i8, partitions: Option<&[i32]>, name: &str| {
         let topics = partitions.map(|partitions| {
             vec![TopicPartitions::default().with_topic(topic_name(name)).with_partitions(partitions.to_vec())]
@@ -139,9 +140,9 @@ pub(super) fn partitions(peer: &mut Peer) -> Result<()> {
             peer.ask_once("elected: unknown type", &elect(7, Some(&[0]), &topic), version)?;
         }
     }
-    peer.ask_once("reassignments", &ListPartitionReassignmentsRequest::default(), 0)?;
-    peer.ask_once("reassignments of a topic", &reassignments_of(&topic, &[0, 9]), 0)?;
-    peer.ask_once("reassignments of no topic", &reassignments_of("nothing", &[0]), 0)?;
+    peer.ask_once("reassignments", &ListPartitionReassignmentsRequest::default(), ApiVersion(0))?;
+    peer.ask_once("reassignments of a topic", &reassignments_of(&topic, &[0, 9]), ApiVersion(0))?;
+    peer.ask_once("reassignments of no topic", &reassignments_of("nothing", &[0]), ApiVersion(0))?;
     reassigned(peer, &topic)?;
     log_dirs(peer, &topic)
 }
@@ -220,10 +221,10 @@ pub(super) fn versions(peer: &mut Peer) -> Result<()> {
         peer.ask_once("api versions", &if version >= 3 { named } else { ApiVersionsRequest::default() }, version)?;
     }
     expected_brokers(peer)?;
-    peer.ask_once("nameless", &ApiVersionsRequest::default(), 3)?;
+    peer.ask_once("nameless", &ApiVersionsRequest::default(), ApiVersion(3))?;
     let bad =
         ApiVersionsRequest::default().with_client_software_name(text("a b")).with_client_software_version(text("?"));
-    peer.ask_once("badly named", &bad, 3)?;
+    peer.ask_once("badly named", &bad, ApiVersion(3))?;
     for (key, version) in [
         (ApiKey::ApiVersions as i16, 99),
         (ApiKey::Metadata as i16, 99),
@@ -252,10 +253,10 @@ pub(super) fn versions(peer: &mut Peer) -> Result<()> {
 
 /// ApiVersions 5 with the right broker, wrong ones, and incomplete ones.
 fn expected_brokers(peer: &mut Peer) -> Result<()> {
-    let cluster = peer.call(&mut peer.admin()?, &DescribeClusterRequest::default(), 0)?;
+    let cluster = peer.call(&mut peer.admin()?, &DescribeClusterRequest::default(), ApiVersion(0))?;
     let id = Some(&*cluster.cluster_id);
     let node = cluster.controller_id.0;
-    peer.count(ApiKey::ApiVersions as i16, 5);
+    peer.count(ApiKey::ApiVersions as i16, ApiVersion(5));
     for (step, id, node) in [
         ("no broker", None, -1),
         ("this broker", id, node),

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
     AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use lockgate_harness::arguments::{ApiVersion, Partitions};
 
 use super::topics::make;
 use crate::differential::Peer;
@@ -17,6 +18,7 @@ use crate::differential::Peer;
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const GROUP: i8 = 32;
+const UNKNOWN_TYPE: i8 = 77;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -34,7 +36,7 @@ pub(super) fn describe(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeC
 pub(super) fn shown(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, 1, &[("retention.ms", "1000"), ("cleanup.policy", "compact")])?;
+    make(&mut admin, &topic, Partitions(1), &[("retention.ms", "1000"), ("cleanup.policy", "compact")])?;
     for version in 1..=4 {
         let keys: &[&str] = &["retention.ms", "cleanup.policy", "segment.bytes", "no.such"];
         peer.ask_once("some of a topic", &describe(TOPIC, &topic, Some(keys)), version)?;
@@ -48,21 +50,25 @@ pub(super) fn shown(peer: &mut Peer) -> Result<()> {
         peer.ask_once("no broker id", &describe(BROKER, "one", None), version)?;
         peer.ask_once("some of a broker", &describe(BROKER, "1", Some(&["node.id", "log.retention.ms"])), version)?;
         peer.ask_once("all brokers", &describe(BROKER, "", None), version)?;
-        peer.ask_once("unknown type", &describe(77, "x", None), version)?;
+        peer.ask_once("unknown type", &describe(UNKNOWN_TYPE, "x", None), version)?;
     }
-    peer.ask_once("all of a topic", &describe(TOPIC, &topic, None), 4)?;
-    peer.ask_once("no keys", &describe(TOPIC, &topic, Some(&[])), 4)?;
+    peer.ask_once("all of a topic", &describe(TOPIC, &topic, None), ApiVersion(4))?;
+    peer.ask_once("no keys", &describe(TOPIC, &topic, Some(&[])), ApiVersion(4))?;
     let group: &[&str] = &["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"];
-    peer.ask_once("group", &describe(GROUP, &peer.own("g"), Some(group)), 4)?;
-    peer.ask_once("group with synonyms", &describe(GROUP, "g", Some(group)).with_include_synonyms(true), 4)?;
-    peer.ask_once("empty group name", &describe(GROUP, "", None), 4)?;
+    peer.ask_once("group", &describe(GROUP, &peer.own("g"), Some(group)), ApiVersion(4))?;
+    peer.ask_once(
+        "group with synonyms",
+        &describe(GROUP, "g", Some(group)).with_include_synonyms(true),
+        ApiVersion(4),
+    )?;
+    peer.ask_once("empty group name", &describe(GROUP, "", None), ApiVersion(4))?;
     let twice = DescribeConfigsRequest::default().with_resources(
         [describe(TOPIC, &topic, Some(&["retention.ms"])), describe(TOPIC, &topic, Some(&["retention.ms"]))]
             .into_iter()
             .flat_map(|request| request.resources)
             .collect(),
     );
-    peer.ask_once("the same twice", &twice, 4)?;
+    peer.ask_once("the same twice", &twice, ApiVersion(4))?;
     Ok(())
 }
 
@@ -99,7 +105,7 @@ type Edits<'a> = &'a [(&'a str, i8, Option<&'a str>)];
 pub(super) fn changed(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, 1, &[("retention.ms", "1000")])?;
+    make(&mut admin, &topic, Partitions(1), &[("retention.ms", "1000")])?;
     let keys: &[&str] = &["retention.ms", "cleanup.policy", "max.message.bytes"];
     let cases: [(&str, Edits); 22] = [
         ("set", &[("retention.ms", SET, Some("2000"))]),
@@ -131,21 +137,21 @@ pub(super) fn changed(peer: &mut Peer) -> Result<()> {
             peer.ask_once(&format!("{step}, validated"), &request.clone().with_validate_only(true), version)?;
             peer.ask_once(step, &request, version)?;
         }
-        peer.ask_once(&format!("after {step}"), &describe(TOPIC, &topic, Some(keys)), 4)?;
+        peer.ask_once(&format!("after {step}"), &describe(TOPIC, &topic, Some(keys)), ApiVersion(4))?;
     }
     let set: Edits = &[("retention.ms", SET, Some("1"))];
-    peer.ask_once("unknown topic", &change(TOPIC, &peer.own("nothing"), set), 1)?;
-    peer.ask_once("empty topic name", &change(TOPIC, "", set), 1)?;
-    peer.ask_once("bad topic name", &change(TOPIC, "a b", set), 1)?;
-    peer.ask_once("unknown type", &change(77, "x", set), 1)?;
-    peer.ask_once("no edits", &change(TOPIC, &topic, &[]), 1)?;
+    peer.ask_once("unknown topic", &change(TOPIC, &peer.own("nothing"), set), ApiVersion(1))?;
+    peer.ask_once("empty topic name", &change(TOPIC, "", set), ApiVersion(1))?;
+    peer.ask_once("bad topic name", &change(TOPIC, "a b", set), ApiVersion(1))?;
+    peer.ask_once("unknown type", &change(UNKNOWN_TYPE, "x", set), ApiVersion(1))?;
+    peer.ask_once("no edits", &change(TOPIC, &topic, &[]), ApiVersion(1))?;
     let mut twice = change(TOPIC, &topic, set);
     twice.resources.extend(change(TOPIC, &topic, set).resources);
-    peer.ask_once("the same resource twice", &twice, 1)?;
+    peer.ask_once("the same resource twice", &twice, ApiVersion(1))?;
     for version in 0..=2 {
         let some: &[(&str, Option<&str>)] = &[("max.message.bytes", Some("2000"))];
         peer.ask_once("replaced", &replace(TOPIC, &topic, some), version)?;
-        peer.ask_once("after the replacement", &describe(TOPIC, &topic, Some(keys)), 4)?;
+        peer.ask_once("after the replacement", &describe(TOPIC, &topic, Some(keys)), ApiVersion(4))?;
         peer.ask_once("replaced by null", &replace(TOPIC, &topic, &[("retention.ms", None)]), version)?;
         peer.ask_once("replaced by unknown", &replace(TOPIC, &topic, &[("no.such", Some("1"))]), version)?;
         peer.ask_once("replaced for nobody", &replace(TOPIC, &peer.own("nothing"), some), version)?;
@@ -164,12 +170,16 @@ pub(super) fn of_brokers(peer: &mut Peer) -> Result<()> {
         ("deleted again", &[(own, DELETE, None)]),
     ];
     for (step, edits) in cases {
-        peer.ask_once(step, &change(BROKER, "", edits), 1)?;
-        peer.ask_once(&format!("after {step}"), &describe(BROKER, "1", Some(&[own])).with_include_synonyms(true), 4)?;
+        peer.ask_once(step, &change(BROKER, "", edits), ApiVersion(1))?;
+        peer.ask_once(
+            &format!("after {step}"),
+            &describe(BROKER, "1", Some(&[own])).with_include_synonyms(true),
+            ApiVersion(4),
+        )?;
     }
     let edits: Edits = &[(own, SET, Some("90000000"))];
-    peer.ask_once("no broker id", &change(BROKER, "one", edits), 1)?;
-    peer.ask_once("negative broker id", &change(BROKER, "-3", edits), 1)?;
+    peer.ask_once("no broker id", &change(BROKER, "one", edits), ApiVersion(1))?;
+    peer.ask_once("negative broker id", &change(BROKER, "-3", edits), ApiVersion(1))?;
     Ok(())
 }
 
@@ -189,17 +199,17 @@ pub(super) fn of_groups(peer: &mut Peer) -> Result<()> {
         ("deleted again", &[(session, DELETE, None)]),
     ];
     for (step, edits) in cases {
-        peer.ask_once(step, &change(GROUP, &group, edits), 1)?;
-        peer.ask_once(&format!("after {step}"), &describe(GROUP, &group, Some(&[session, interval])), 4)?;
+        peer.ask_once(step, &change(GROUP, &group, edits), ApiVersion(1))?;
+        peer.ask_once(&format!("after {step}"), &describe(GROUP, &group, Some(&[session, interval])), ApiVersion(4))?;
     }
-    peer.ask_once("empty name", &change(GROUP, "", &[(session, SET, Some("50000"))]), 1)?;
-    peer.ask(&mut admin, "made", &change(GROUP, &group, &[(session, SET, Some("50000"))]), 1)?;
+    peer.ask_once("empty name", &change(GROUP, "", &[(session, SET, Some("50000"))]), ApiVersion(1))?;
+    peer.ask(&mut admin, "made", &change(GROUP, &group, &[(session, SET, Some("50000"))]), ApiVersion(1))?;
     let listed = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);
-    peer.ask_once("listed", &listed, 1)?;
+    peer.ask_once("listed", &listed, ApiVersion(1))?;
     for unknown in [0, 1, 64] {
         let request = ListConfigResourcesRequest::default().with_resource_types(vec![unknown]);
-        peer.ask_once(&format!("list of type {unknown}"), &request, 1)?;
+        peer.ask_once(&format!("list of type {unknown}"), &request, ApiVersion(1))?;
     }
-    peer.ask_once("forgotten", &change(GROUP, &group, &[(session, DELETE, None)]), 1)?;
+    peer.ask_once("forgotten", &change(GROUP, &group, &[(session, DELETE, None)]), ApiVersion(1))?;
     Ok(())
 }

@@ -5,6 +5,7 @@ use anyhow::{Context, Result};
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, JoinGroupRequest};
+use lockgate_harness::arguments::{ABORT, ApiVersion, Epoch, Offset, PartitionIndex, Partitions};
 use lockgate_harness::requests::topic_name;
 use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
@@ -38,7 +39,7 @@ impl<'a> Group<'a> {
         let mut connection = peer.admin()?;
         // This makes Kafka assign at once. Lockgate does that anyway, and refuses the config.
         let edits = [("consumer.assignment.interval.ms", SET, Some("0"))];
-        connection.call(&configs::change(GROUP_RESOURCE, &id, &edits), 1)?;
+        connection.call(&configs::change(GROUP_RESOURCE, &id, &edits), ApiVersion(1))?;
         peer.settle()?;
         Ok(Self { peer, connection, id, first_epoch: None })
     }
@@ -53,7 +54,7 @@ impl<'a> Group<'a> {
 
     /// Sends a heartbeat that is not compared. Returns the error code.
     fn send(&mut self, member: &mut Member) -> Result<i16> {
-        let response = self.connection.call(&*member, 1)?;
+        let response = self.connection.call(&*member, ApiVersion(1))?;
         if response.error_code != 0 {
             return Ok(response.error_code);
         }
@@ -90,12 +91,12 @@ impl<'a> Group<'a> {
         Ok(())
     }
 
-    fn leave(&mut self, member: &Member, epoch: i32) -> Result<()> {
+    fn leave(&mut self, member: &Member, Epoch(epoch): Epoch) -> Result<()> {
         self.send(&mut member.clone().with_member_epoch(epoch)).map(drop)
     }
 
     fn describe(&mut self, step: &str) -> Result<()> {
-        let response = self.connection.call(&described(&[&self.id]), 1)?;
+        let response = self.connection.call(&described(&[&self.id]), ApiVersion(1))?;
         let group = response.groups.first().context("the response lacks the group")?;
         let mut owned = Vec::new();
         let mut targets = Vec::new();
@@ -112,11 +113,19 @@ impl<'a> Group<'a> {
     }
 
     /// Commits the partitions in one request.
-    fn commit(&mut self, step: &str, member: &str, epoch: i32, topic: &str, partitions: &[i32]) -> Result<()> {
-        let mut request = commit(&self.id, topic, 0, 1).with_member_id(text(member));
+    fn commit(
+        &mut self,
+        step: &str,
+        member: &str,
+        epoch: impl Into<Epoch>,
+        topic: &str,
+        partitions: &[i32],
+    ) -> Result<()> {
+        let Epoch(epoch) = epoch.into();
+        let mut request = commit(&self.id, topic, PartitionIndex(0), Offset(1)).with_member_id(text(member));
         let template = request.topics[0].partitions.remove(0);
         request.topics[0].partitions.extend(partitions.iter().map(|it| template.clone().with_partition_index(*it)));
-        let response = self.connection.call(&request.with_generation_id_or_member_epoch(epoch), 9)?;
+        let response = self.connection.call(&request.with_generation_id_or_member_epoch(epoch), ApiVersion(9))?;
         let results = response.topics.iter().flat_map(|topic| &topic.partitions);
         self.peer.note(step, Vec::from_iter(results.map(|partition| partition.error_code)));
         Ok(())
@@ -130,13 +139,13 @@ impl<'a> Group<'a> {
         subscription.put_i16(topic.len() as i16);
         subscription.put_slice(topic.as_bytes());
         subscription.put_i32(-1);
-        let mut request = groups::join(&self.id, "", 5).with_group_instance_id(Some(text(instance)));
+        let mut request = groups::join(&self.id, "", ApiVersion(5)).with_group_instance_id(Some(text(instance)));
         request.protocols[0].metadata = subscription.freeze();
         request.with_rebalance_timeout_ms(30_000)
     }
 
     fn join_classic(&mut self, step: &str, instance: &str, topic: &str) -> Result<()> {
-        let response = self.connection.call(&self.classic(instance, topic), 5)?;
+        let response = self.connection.call(&self.classic(instance, topic), ApiVersion(5))?;
         self.peer.note(step, response.error_code);
         Ok(())
     }
@@ -145,7 +154,7 @@ impl<'a> Group<'a> {
 /// Commits with an earlier epoch (KIP-1251).
 pub(super) fn earlier_epochs(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
-    make(&mut peer.admin()?, &topic, 4, &[])?;
+    make(&mut peer.admin()?, &topic, Partitions(4), &[])?;
     let mut group = Group::new(peer, "g")?;
     let mut a = group.static_member("a", "one", &[&topic]);
     let mut b = group.member("b", &[&topic]);
@@ -162,11 +171,11 @@ pub(super) fn earlier_epochs(peer: &mut Peer) -> Result<()> {
     group.commit("both partitions", "a", first, &topic, &[kept, moved])?;
     group.commit("before the assignment", "a", first - 1, &topic, &[kept])?;
     group.commit("later epoch", "a", first + 7, &topic, &[kept])?;
-    let mut fetched = fetch(&group.id, Some(&[]), 9);
+    let mut fetched = fetch(&group.id, Some(&[]), ApiVersion(9));
     fetched.groups[0].member_id = Some(text("a"));
     fetched.groups[0].member_epoch = first;
-    group.peer.ask_once("offsets fetched", &fetched, 9)?;
-    group.leave(&b, -1)?;
+    group.peer.ask_once("offsets fetched", &fetched, ApiVersion(9))?;
+    group.leave(&b, Epoch(-1))?;
     group.beat("a gets all back", &mut a)?;
     group.commit("returned partition", "a", first + 1, &topic, &[moved])?;
 
@@ -178,17 +187,17 @@ pub(super) fn earlier_epochs(peer: &mut Peer) -> Result<()> {
     group.beat("a has to revoke twice in a row", &mut a)?;
     group.beat("a has revoked twice", &mut a)?;
 
-    group.leave(&a, -2)?;
+    group.leave(&a, Epoch(-2))?;
     let mut back = group.static_member("back", "one", &[&topic]);
     group.beat("a returns", &mut back)?;
-    group.commit("after the return", "back", 0, &topic, &partitions(&back))?;
+    group.commit("after the return", "back", Epoch(0), &topic, &partitions(&back))?;
     group.commit("replaced member", "a", a.member_epoch, &topic, &partitions(&back))
 }
 
 /// Transactional commits with an earlier epoch, and for a group that does not exist.
 pub(super) fn transactions(peer: &mut Peer) -> Result<()> {
     let [topic, other, name, unknown] = ["t", "other", "producer", "unknown"].map(|name| peer.own(name));
-    let topic_id = make(&mut peer.admin()?, &topic, 1, &[])?;
+    let topic_id = make(&mut peer.admin()?, &topic, Partitions(1), &[])?;
     let mut group = Group::new(peer, "g")?;
     let mut a = group.member("a", &[&topic]);
     group.beat("a joins", &mut a)?;
@@ -198,15 +207,15 @@ pub(super) fn transactions(peer: &mut Peer) -> Result<()> {
     let Group { peer, mut connection, id, .. } = group;
     for (step, group, epoch) in [("earlier", &id, first), ("too early", &id, first - 1), ("no group", &unknown, first)]
     {
-        let producer = begin(peer, &mut connection, &name, 5)?;
+        let producer = begin(peer, &mut connection, &name, ApiVersion(5))?;
         let mut request = commit_offset(&name, producer, group, &topic)
             .with_member_id(text("a"))
             .with_generation_id_or_member_epoch(epoch);
-        peer.ask(&mut connection, step, &request, 5)?;
+        peer.ask(&mut connection, step, &request, ApiVersion(5))?;
         request.topics = request.topics.into_iter().map(|topic| topic.with_topic_id(topic_id)).collect();
-        let response = peer.call(&mut connection, &request, 6)?;
+        let response = peer.call(&mut connection, &request, ApiVersion(6))?;
         peer.note(&format!("{step} v6"), response.topics[0].partitions[0].error_code);
-        connection.call(&end(&name, producer, false), 5)?;
+        connection.call(&end(&name, producer, ABORT), ApiVersion(5))?;
         settle(peer, &mut connection, &name)?;
     }
     Ok(())
@@ -217,7 +226,7 @@ pub(super) fn assignors(peer: &mut Peer) -> Result<()> {
     let names = ["t", "u", "v"].map(|name| peer.own(name));
     let topics = names.each_ref().map(String::as_str);
     for topic in topics {
-        make(&mut peer.admin()?, topic, 1, &[])?;
+        make(&mut peer.admin()?, topic, Partitions(1), &[])?;
     }
     let mut group = Group::new(peer, "g")?;
     let instances = ["a", "b", "c"];
@@ -230,13 +239,13 @@ pub(super) fn assignors(peer: &mut Peer) -> Result<()> {
     group.settle(&mut members)?;
     group.describe("at first")?;
     for (index, instance) in instances.into_iter().enumerate() {
-        group.leave(&members[index], -2)?;
+        group.leave(&members[index], Epoch(-2))?;
         members[index] = member(&group, instance, "range");
         group.settle(&mut members)?;
         group.describe(&format!("{instance} has restarted"))?;
     }
     for member in &members {
-        group.leave(member, -1)?;
+        group.leave(member, Epoch(-1))?;
     }
     group.describe("empty")
 }
@@ -244,13 +253,13 @@ pub(super) fn assignors(peer: &mut Peer) -> Result<()> {
 /// The partitions do not divide evenly, and the uniform assignor leaves the extra ones where they are.
 pub(super) fn kept_partitions(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
-    make(&mut peer.admin()?, &topic, 7, &[])?;
+    make(&mut peer.admin()?, &topic, Partitions(7), &[])?;
     let mut group = Group::new(peer, "g")?;
     let mut members = Vec::new();
     for step in ["+c", "+b", "+d", "+a", "+e", "-", "-", "-"] {
         match step.strip_prefix('+') {
             Some(id) => members.push(group.member(id, &[&topic])),
-            None => group.leave(&members.remove(0), -1)?,
+            None => group.leave(&members.remove(0), Epoch(-1))?,
         }
         let before: Vec<_> = members.iter().map(partitions).collect();
         group.settle(&mut members)?;
@@ -289,7 +298,7 @@ pub(super) fn subscriptions(peer: &mut Peer) -> Result<()> {
     let pattern = format!("{wide}|{doomed}");
     let mut a = group.member("a", &[&narrow]).with_subscribed_topic_regex(Some(text(&pattern)));
     group.await_partitions(&mut a, 7)?;
-    group.connection.call(&deletion(&[&doomed]), 5)?;
+    group.connection.call(&deletion(&[&doomed]), ApiVersion(5))?;
     group.await_partitions(&mut a, 5)?;
     group.settle(std::slice::from_mut(&mut a))?;
     group.first_epoch = Some(a.member_epoch);
@@ -301,8 +310,8 @@ pub(super) fn subscriptions(peer: &mut Peer) -> Result<()> {
 /// Classic members in a consumer group.
 pub(super) fn mixed(peer: &mut Peer) -> Result<()> {
     let [topic, other] = ["t", "other"].map(|name| peer.own(name));
-    make(&mut peer.admin()?, &topic, 1, &[])?;
-    make(&mut peer.admin()?, &other, 2, &[])?;
+    make(&mut peer.admin()?, &topic, Partitions(1), &[])?;
+    make(&mut peer.admin()?, &other, Partitions(2), &[])?;
     let mut group = Group::new(peer, "g")?;
     let id = group.id.clone();
     let mut a = group.static_member("a", "one", &[&topic]).with_subscribed_topic_regex(Some(text(&other)));
@@ -312,39 +321,39 @@ pub(super) fn mixed(peer: &mut Peer) -> Result<()> {
     group.beat("b joins", &mut b)?;
     let mut malformed = group.classic("three", &topic);
     malformed.protocols[0].metadata.truncate(3);
-    let refused = group.connection.call(&malformed, 5)?;
+    let refused = group.connection.call(&malformed, ApiVersion(5))?;
     group.peer.note("malformed subscription", refused.error_code);
-    group.leave(&a, -2)?;
+    group.leave(&a, Epoch(-2))?;
     let join = group.classic("one", &topic);
-    let first = group.connection.call(&join, 5)?;
+    let first = group.connection.call(&join, ApiVersion(5))?;
     group.describe("a classic member has replaced one with a pattern")?;
 
     let mut c = group.member("c", &["nothing"]);
     group.beat("c joins", &mut c)?;
-    let second = group.connection.call(&join.with_member_id(first.member_id.clone()), 5)?;
+    let second = group.connection.call(&join.with_member_id(first.member_id.clone()), ApiVersion(5))?;
     group.commit("earlier generation", &first.member_id, first.generation_id, &topic, &[0])?;
     group.commit("earlier generation of another topic", &first.member_id, first.generation_id, &other, &[0])?;
-    group.connection.call(&groups::sync(&id, &second.member_id, second.generation_id, &[]), 3)?;
-    group.leave(&c, -1)?;
+    group.connection.call(&groups::sync(&id, &second.member_id, second.generation_id, &[]), ApiVersion(3))?;
+    group.leave(&c, Epoch(-1))?;
     group.peer.ask_once(
         "heartbeat after c has left",
         &groups::heartbeat(&id, &second.member_id, second.generation_id),
-        4,
+        ApiVersion(4),
     )?;
 
     let mut group = Group::new(peer, "downgraded")?;
     let mut a = group.static_member("a", "one", &[&topic]);
     group.send(&mut a)?;
-    group.leave(&a, -2)?;
-    let joined = group.connection.call(&group.classic("one", &topic), 5)?;
+    group.leave(&a, Epoch(-2))?;
+    let joined = group.connection.call(&group.classic("one", &topic), ApiVersion(5))?;
     let heartbeat = groups::heartbeat(&group.id, &joined.member_id, joined.generation_id);
-    group.peer.ask_once("heartbeat after the downgrade", &heartbeat, 4)
+    group.peer.ask_once("heartbeat after the downgrade", &heartbeat, ApiVersion(4))
 }
 
 /// Needs brokers that allow two members in a group, and no migration.
 pub(super) fn limits(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
-    make(&mut peer.admin()?, &topic, 2, &[])?;
+    make(&mut peer.admin()?, &topic, Partitions(2), &[])?;
     let mut group = Group::new(peer, "g")?;
     let mut a = group.static_member("a", "one", &[&topic]);
     let mut b = group.member("b", &[&topic]);
@@ -354,11 +363,11 @@ pub(super) fn limits(peer: &mut Peer) -> Result<()> {
     group.beat("one too many", &mut group.static_member("c", "two", &[&topic]))?;
     group.beat("b joins again", &mut group.member("b", &[&topic]))?;
     group.beat("the instance is in use", &mut group.static_member("back", "one", &[&topic]))?;
-    group.leave(&a, -2)?;
+    group.leave(&a, Epoch(-2))?;
     group.join_classic("a classic member replaces a", "one", &topic)?;
     let mut back = group.static_member("back", "one", &[&topic]);
     group.beat("a returns", &mut back)?;
-    group.leave(&back, -1)?;
-    group.leave(&b, -1)?;
+    group.leave(&back, Epoch(-1))?;
+    group.leave(&b, Epoch(-1))?;
     group.join_classic("a classic member joins the empty group", "classic", &topic)
 }

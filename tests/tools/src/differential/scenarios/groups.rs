@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::differential::Peer;
+use lockgate_harness::arguments::{ApiVersion, Generation};
 use lockgate_harness::wire::Connection;
 
 pub(super) fn text(text: &str) -> StrBytes {
@@ -23,7 +24,8 @@ pub(super) fn group_id(group: &str) -> GroupId {
 }
 
 /// A JoinGroup request with one protocol, `range`, whose metadata is not a valid subscription.
-pub(super) fn join(group: &str, member: &str, version: i16) -> JoinGroupRequest {
+pub(super) fn join(group: &str, member: &str, version: impl Into<ApiVersion>) -> JoinGroupRequest {
+    let ApiVersion(version) = version.into();
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range")).with_metadata(Bytes::from_static(b"m"));
     let request = JoinGroupRequest::default()
         .with_group_id(group_id(group))
@@ -34,7 +36,13 @@ pub(super) fn join(group: &str, member: &str, version: i16) -> JoinGroupRequest 
     if version >= 1 { request.with_rebalance_timeout_ms(10_000) } else { request }
 }
 
-pub(super) fn sync(group: &str, member: &str, generation: i32, assigned: &[&str]) -> SyncGroupRequest {
+pub(super) fn sync(
+    group: &str,
+    member: &str,
+    generation: impl Into<Generation>,
+    assigned: &[&str],
+) -> SyncGroupRequest {
+    let Generation(generation) = generation.into();
     let assigned = assigned.iter().map(|member| {
         SyncGroupRequestAssignment::default().with_member_id(text(member)).with_assignment(Bytes::from_static(b"all"))
     });
@@ -53,14 +61,16 @@ fn named(request: SyncGroupRequest, version: i16) -> SyncGroupRequest {
     request.with_protocol_type(Some(text("consumer"))).with_protocol_name(Some(text("range")))
 }
 
-pub(super) fn heartbeat(group: &str, member: &str, generation: i32) -> HeartbeatRequest {
+pub(super) fn heartbeat(group: &str, member: &str, generation: impl Into<Generation>) -> HeartbeatRequest {
+    let Generation(generation) = generation.into();
     HeartbeatRequest::default()
         .with_group_id(group_id(group))
         .with_generation_id(generation)
         .with_member_id(text(member))
 }
 
-pub(super) fn leave(group: &str, member: &str, version: i16) -> LeaveGroupRequest {
+pub(super) fn leave(group: &str, member: &str, version: impl Into<ApiVersion>) -> LeaveGroupRequest {
+    let ApiVersion(version) = version.into();
     let request = LeaveGroupRequest::default().with_group_id(group_id(group));
     if version < 3 {
         return request.with_member_id(text(member));
@@ -70,10 +80,10 @@ pub(super) fn leave(group: &str, member: &str, version: i16) -> LeaveGroupReques
 
 /// Joins as the only member and assigns itself everything. Returns the member and the generation.
 pub(super) fn alone(connection: &mut Connection, group: &str) -> Result<(String, i32)> {
-    let joined = connection.call(&join(group, "", 3), 3)?;
+    let joined = connection.call(&join(group, "", ApiVersion(3)), ApiVersion(3))?;
     lockgate_harness::wire::check(joined.error_code, "JoinGroup")?;
     let member = joined.member_id.to_string();
-    let synced = connection.call(&sync(group, &member, joined.generation_id, &[&member]), 3)?;
+    let synced = connection.call(&sync(group, &member, joined.generation_id, &[&member]), ApiVersion(3))?;
     lockgate_harness::wire::check(synced.error_code, "SyncGroup")?;
     Ok((member, joined.generation_id))
 }
@@ -118,12 +128,12 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
         for described_version in 0..=6 {
             peer.ask(&mut member, "described", &described(&[&group]), described_version)?;
         }
-        peer.ask(&mut member, "deleted while there is a member", &deletion(&[&group]), 2)?;
+        peer.ask(&mut member, "deleted while there is a member", &deletion(&[&group]), ApiVersion(2))?;
         peer.ask(&mut member, "stranger left", &leave(&group, "stranger", leave_version), leave_version)?;
         peer.ask(&mut member, "left", &leave(&group, &id, leave_version), leave_version)?;
         peer.ask(&mut member, "left again", &leave(&group, &id, leave_version), leave_version)?;
         peer.ask(&mut member, "heartbeat after the end", &heartbeat(&group, &id, generation), beat_version)?;
-        peer.ask(&mut member, "described when empty", &described(&[&group]), 5)?;
+        peer.ask(&mut member, "described when empty", &described(&[&group]), ApiVersion(5))?;
         peer.ask(&mut member, "deleted", &deletion(&[&group]), version.min(2))?;
         peer.ask(&mut member, "deleted again", &deletion(&[&group]), version.min(2))?;
     }
@@ -149,27 +159,35 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     let mut member = peer.admin()?;
     let (id, generation) = alone(&mut member, &group)?;
     let other = JoinGroupRequestProtocol::default().with_name(text("other")).with_metadata(Bytes::from_static(b"m"));
-    peer.ask_once("other protocol", &join(&group, "", 3).with_protocols(vec![other]), 3)?;
-    peer.ask_once("other protocol type", &join(&group, "", 3).with_protocol_type(text("connect")), 3)?;
+    peer.ask_once("other protocol", &join(&group, "", ApiVersion(3)).with_protocols(vec![other]), ApiVersion(3))?;
+    peer.ask_once(
+        "other protocol type",
+        &join(&group, "", ApiVersion(3)).with_protocol_type(text("connect")),
+        ApiVersion(3),
+    )?;
     let wrong = sync(&group, &id, generation, &[]).with_protocol_type(Some(text("connect")));
-    peer.ask_once("synchronized with another type", &wrong.clone().with_protocol_name(Some(text("range"))), 5)?;
+    peer.ask_once(
+        "synchronized with another type",
+        &wrong.clone().with_protocol_name(Some(text("range"))),
+        ApiVersion(5),
+    )?;
     let wrong = wrong.with_protocol_type(Some(text("consumer"))).with_protocol_name(Some(text("other")));
-    peer.ask_once("synchronized with another protocol", &wrong, 5)?;
-    peer.ask_once("synchronized as a stranger", &sync(&group, "stranger", generation, &[]), 3)?;
-    peer.ask_once("synchronized in no group", &sync("nothing", &id, generation, &[]), 3)?;
-    peer.ask_once("synchronized in an empty group", &sync("", &id, generation, &[]), 3)?;
-    peer.ask_once("left no group", &leave("nothing", &id, 2), 2)?;
-    peer.ask_once("left an empty group", &leave("", &id, 2), 2)?;
-    peer.ask_once("described: nothing", &described(&[&peer.own("nothing")]), 5)?;
-    peer.ask_once("described: nothing", &described(&[&peer.own("nothing")]), 6)?;
-    peer.ask_once("described: no name", &described(&[""]), 5)?;
-    peer.ask_once("described: twice", &described(&[&group, &group]), 5)?;
+    peer.ask_once("synchronized with another protocol", &wrong, ApiVersion(5))?;
+    peer.ask_once("synchronized as a stranger", &sync(&group, "stranger", generation, &[]), ApiVersion(3))?;
+    peer.ask_once("synchronized in no group", &sync("nothing", &id, generation, &[]), ApiVersion(3))?;
+    peer.ask_once("synchronized in an empty group", &sync("", &id, generation, &[]), ApiVersion(3))?;
+    peer.ask_once("left no group", &leave("nothing", &id, ApiVersion(2)), ApiVersion(2))?;
+    peer.ask_once("left an empty group", &leave("", &id, ApiVersion(2)), ApiVersion(2))?;
+    peer.ask_once("described: nothing", &described(&[&peer.own("nothing")]), ApiVersion(5))?;
+    peer.ask_once("described: nothing", &described(&[&peer.own("nothing")]), ApiVersion(6))?;
+    peer.ask_once("described: no name", &described(&[""]), ApiVersion(5))?;
+    peer.ask_once("described: twice", &described(&[&group, &group]), ApiVersion(5))?;
     let operations = described(&[&group]).with_include_authorized_operations(true);
-    peer.ask_once("described with operations", &operations, 5)?;
-    peer.ask_once("deleted: no name", &deletion(&[""]), 2)?;
-    peer.ask_once("deleted: twice", &deletion(&["nothing", "nothing"]), 2)?;
-    peer.ask(&mut member, "left", &leave(&group, &id, 5), 5)?;
-    peer.ask(&mut member, "deleted", &deletion(&[&group]), 2)?;
+    peer.ask_once("described with operations", &operations, ApiVersion(5))?;
+    peer.ask_once("deleted: no name", &deletion(&[""]), ApiVersion(2))?;
+    peer.ask_once("deleted: twice", &deletion(&["nothing", "nothing"]), ApiVersion(2))?;
+    peer.ask(&mut member, "left", &leave(&group, &id, ApiVersion(5)), ApiVersion(5))?;
+    peer.ask(&mut member, "deleted", &deletion(&[&group]), ApiVersion(2))?;
     Ok(())
 }
 
@@ -181,32 +199,34 @@ fn of_instance(request: JoinGroupRequest, instance: &str) -> JoinGroupRequest {
 pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     let mut member = peer.admin()?;
     let group = peer.own("g");
-    let joined = peer.ask(&mut member, "joined", &of_instance(join(&group, "", 5), "one"), 5)?;
+    let joined =
+        peer.ask(&mut member, "joined", &of_instance(join(&group, "", ApiVersion(5)), "one"), ApiVersion(5))?;
     let old = joined.member_id.to_string();
     let generation = joined.generation_id;
     let instance = Some(text("one"));
     let assigned = sync(&group, &old, generation, &[&old]).with_group_instance_id(instance.clone());
-    peer.ask(&mut member, "synchronized", &assigned, 3)?;
-    let replaced = peer.ask(&mut member, "came back", &of_instance(join(&group, "", 9), "one"), 9)?;
+    peer.ask(&mut member, "synchronized", &assigned, ApiVersion(3))?;
+    let replaced =
+        peer.ask(&mut member, "came back", &of_instance(join(&group, "", ApiVersion(9)), "one"), ApiVersion(9))?;
     let new = replaced.member_id.to_string();
     let generation = replaced.generation_id;
     let beat = |id: &str| heartbeat(&group, id, generation).with_group_instance_id(instance.clone());
-    peer.ask(&mut member, "heartbeat of the old", &beat(&old), 4)?;
-    peer.ask(&mut member, "heartbeat of the new", &beat(&new), 4)?;
+    peer.ask(&mut member, "heartbeat of the old", &beat(&old), ApiVersion(4))?;
+    peer.ask(&mut member, "heartbeat of the new", &beat(&new), ApiVersion(4))?;
     let unknown = heartbeat(&group, &new, generation).with_group_instance_id(Some(text("two")));
-    peer.ask(&mut member, "heartbeat of an unknown instance", &unknown, 4)?;
-    peer.ask(&mut member, "old id joined", &of_instance(join(&group, &old, 9), "one"), 9)?;
+    peer.ask(&mut member, "heartbeat of an unknown instance", &unknown, ApiVersion(4))?;
+    peer.ask(&mut member, "old id joined", &of_instance(join(&group, &old, ApiVersion(9)), "one"), ApiVersion(9))?;
     let again = sync(&group, &old, generation, &[]).with_group_instance_id(instance.clone());
-    peer.ask(&mut member, "old id synchronized", &again, 3)?;
-    peer.ask(&mut member, "described", &described(&[&group]), 5)?;
+    peer.ask(&mut member, "old id synchronized", &again, ApiVersion(3))?;
+    peer.ask(&mut member, "described", &described(&[&group]), ApiVersion(5))?;
     let left = |id: &str, instance: &str| {
         let member = MemberIdentity::default().with_member_id(text(id)).with_group_instance_id(Some(text(instance)));
         LeaveGroupRequest::default().with_group_id(group_id(&group)).with_members(vec![member])
     };
-    peer.ask(&mut member, "left: unknown instance", &left("", "two"), 5)?;
-    peer.ask(&mut member, "left: old id", &left(&old, "one"), 5)?;
-    peer.ask(&mut member, "left", &left("", "one"), 5)?;
-    peer.ask(&mut member, "deleted", &deletion(&[&group]), 2)?;
+    peer.ask(&mut member, "left: unknown instance", &left("", "two"), ApiVersion(5))?;
+    peer.ask(&mut member, "left: old id", &left(&old, "one"), ApiVersion(5))?;
+    peer.ask(&mut member, "left", &left("", "one"), ApiVersion(5))?;
+    peer.ask(&mut member, "deleted", &deletion(&[&group]), ApiVersion(2))?;
     Ok(())
 }
 
@@ -217,7 +237,7 @@ pub(super) fn listed(peer: &mut Peer) -> Result<()> {
     let empty = peer.own("empty");
     let (id, _) = alone(&mut member, &busy)?;
     let (gone, _) = alone(&mut member, &empty)?;
-    member.call(&leave(&empty, &gone, 3), 3).context("leaving")?;
+    member.call(&leave(&empty, &gone, ApiVersion(3)), ApiVersion(3)).context("leaving")?;
     let all = ListGroupsRequest::default();
     let states = |states: &[&str]| all.clone().with_states_filter(states.iter().map(|state| text(state)).collect());
     let types = |types: &[&str]| all.clone().with_types_filter(types.iter().map(|kind| text(kind)).collect());
@@ -247,7 +267,7 @@ pub(super) fn listed(peer: &mut Peer) -> Result<()> {
             }
         }
     }
-    member.call(&leave(&busy, &id, 3), 3)?;
-    peer.ask(&mut member, "deleted", &deletion(&[&busy, &empty]), 2)?;
+    member.call(&leave(&busy, &id, ApiVersion(3)), ApiVersion(3))?;
+    peer.ask(&mut member, "deleted", &deletion(&[&busy, &empty]), ApiVersion(2))?;
     Ok(())
 }

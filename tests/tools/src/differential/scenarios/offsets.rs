@@ -11,9 +11,17 @@ use kafka_protocol::messages::{OffsetCommitRequest, OffsetDeleteRequest, OffsetF
 use super::groups::{alone, deletion, group_id, leave, text};
 use super::topics::make;
 use crate::differential::Peer;
+use lockgate_harness::arguments::{ApiVersion, Offset, PartitionIndex, Partitions};
 use lockgate_harness::requests::topic_name;
 
-pub(super) fn commit(group: &str, topic: &str, partition: i32, offset: i64) -> OffsetCommitRequest {
+pub(super) fn commit(
+    group: &str,
+    topic: &str,
+    partition: impl Into<PartitionIndex>,
+    offset: impl Into<Offset>,
+) -> OffsetCommitRequest {
+    let PartitionIndex(partition) = partition.into();
+    let Offset(offset) = offset.into();
     let partition = OffsetCommitRequestPartition::default()
         .with_partition_index(partition)
         .with_committed_offset(offset)
@@ -27,7 +35,12 @@ pub(super) fn commit(group: &str, topic: &str, partition: i32, offset: i64) -> O
 }
 
 /// An OffsetFetch request in the form of its version: for one group, or with a list of groups from version 8.
-pub(super) fn fetch(group: &str, topics: Option<&[(&str, &[i32])]>, version: i16) -> OffsetFetchRequest {
+pub(super) fn fetch(
+    group: &str,
+    topics: Option<&[(&str, &[i32])]>,
+    version: impl Into<ApiVersion>,
+) -> OffsetFetchRequest {
+    let ApiVersion(version) = version.into();
     if version < 8 {
         let topic = |(name, partitions): &(&str, &[i32])| {
             OffsetFetchRequestTopic::default().with_name(topic_name(name)).with_partition_indexes(partitions.to_vec())
@@ -48,17 +61,17 @@ pub(super) fn committed(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(&mut admin, &topic, 3, &[])?;
+    make(&mut admin, &topic, Partitions(3), &[])?;
     let long = "n".repeat(5000);
     for version in 2..=9 {
-        let good = commit(&group, &topic, 0, 10 + i64::from(version));
+        let good = commit(&group, &topic, PartitionIndex(0), 10 + i64::from(version));
         peer.ask_once("committed", &good, version)?;
-        peer.ask_once("unknown partition", &commit(&group, &topic, 9, 1), version)?;
-        peer.ask_once("unknown topic", &commit(&group, "nothing", 0, 1), version)?;
-        peer.ask_once("bad topic name", &commit(&group, "a b", 0, 1), version)?;
-        peer.ask_once("no group", &commit("", &topic, 0, 1), version)?;
-        peer.ask_once("negative offset", &commit(&group, &topic, 1, -5), version)?;
-        let mut noted = commit(&group, &topic, 2, 1);
+        peer.ask_once("unknown partition", &commit(&group, &topic, PartitionIndex(9), Offset(1)), version)?;
+        peer.ask_once("unknown topic", &commit(&group, "nothing", PartitionIndex(0), Offset(1)), version)?;
+        peer.ask_once("bad topic name", &commit(&group, "a b", PartitionIndex(0), Offset(1)), version)?;
+        peer.ask_once("no group", &commit("", &topic, PartitionIndex(0), Offset(1)), version)?;
+        peer.ask_once("negative offset", &commit(&group, &topic, PartitionIndex(1), Offset(-5)), version)?;
+        let mut noted = commit(&group, &topic, PartitionIndex(2), Offset(1));
         noted.topics[0].partitions[0].committed_metadata = Some(text(&long));
         peer.ask_once("long note", &noted, version)?;
         noted.topics[0].partitions[0].committed_metadata = None;
@@ -86,12 +99,12 @@ pub(super) fn committed(peer: &mut Peer) -> Result<()> {
             peer.ask_once("fetched: two groups", &two, version)?;
         }
     }
-    let mut of_stranger = fetch(&group, None, 9);
+    let mut of_stranger = fetch(&group, None, ApiVersion(9));
     of_stranger.groups[0].member_id = Some(text("stranger"));
     of_stranger.groups[0].member_epoch = 1;
-    peer.ask_once("fetched by a stranger", &of_stranger, 9)?;
-    peer.ask_once("group deleted", &deletion(&[&group]), 2)?;
-    peer.ask_once("fetched after the end", &fetch(&group, None, 7), 7)?;
+    peer.ask_once("fetched by a stranger", &of_stranger, ApiVersion(9))?;
+    peer.ask_once("group deleted", &deletion(&[&group]), ApiVersion(2))?;
+    peer.ask_once("fetched after the end", &fetch(&group, None, ApiVersion(7)), ApiVersion(7))?;
     Ok(())
 }
 
@@ -100,11 +113,13 @@ pub(super) fn of_members(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(&mut admin, &topic, 2, &[])?;
+    make(&mut admin, &topic, Partitions(2), &[])?;
     let (id, generation) = alone(&mut admin, &group)?;
     for version in [2, 7, 9] {
         let of = |member: &str, generation: i32| {
-            commit(&group, &topic, 0, 5).with_member_id(text(member)).with_generation_id_or_member_epoch(generation)
+            commit(&group, &topic, PartitionIndex(0), Offset(5))
+                .with_member_id(text(member))
+                .with_generation_id_or_member_epoch(generation)
         };
         peer.ask(&mut admin, "of the member", &of(&id, generation), version)?;
         peer.ask(&mut admin, "of an old generation", &of(&id, generation - 1), version)?;
@@ -120,14 +135,14 @@ pub(super) fn of_members(peer: &mut Peer) -> Result<()> {
         let topic = OffsetDeleteRequestTopic::default().with_name(topic_name(topic)).with_partitions(partitions);
         OffsetDeleteRequest::default().with_group_id(group_id(group)).with_topics(vec![topic])
     };
-    peer.ask(&mut admin, "deleted while there is a member", &delete(&group, &topic, &[0]), 0)?;
-    peer.ask(&mut admin, "left", &leave(&group, &id, 5), 5)?;
-    peer.ask(&mut admin, "deleted: unknown group", &delete(&peer.own("nothing"), &topic, &[0]), 0)?;
-    peer.ask(&mut admin, "deleted: no group", &delete("", &topic, &[0]), 0)?;
-    peer.ask(&mut admin, "deleted: unknown topic", &delete(&group, "nothing", &[0]), 0)?;
-    peer.ask(&mut admin, "deleted: unknown partition", &delete(&group, &topic, &[9]), 0)?;
-    peer.ask(&mut admin, "deleted", &delete(&group, &topic, &[0, 1]), 0)?;
-    peer.ask(&mut admin, "fetched when deleted", &fetch(&group, None, 7), 7)?;
-    peer.ask(&mut admin, "group deleted", &deletion(&[&group]), 2)?;
+    peer.ask(&mut admin, "deleted while there is a member", &delete(&group, &topic, &[0]), ApiVersion(0))?;
+    peer.ask(&mut admin, "left", &leave(&group, &id, ApiVersion(5)), ApiVersion(5))?;
+    peer.ask(&mut admin, "deleted: unknown group", &delete(&peer.own("nothing"), &topic, &[0]), ApiVersion(0))?;
+    peer.ask(&mut admin, "deleted: no group", &delete("", &topic, &[0]), ApiVersion(0))?;
+    peer.ask(&mut admin, "deleted: unknown topic", &delete(&group, "nothing", &[0]), ApiVersion(0))?;
+    peer.ask(&mut admin, "deleted: unknown partition", &delete(&group, &topic, &[9]), ApiVersion(0))?;
+    peer.ask(&mut admin, "deleted", &delete(&group, &topic, &[0, 1]), ApiVersion(0))?;
+    peer.ask(&mut admin, "fetched when deleted", &fetch(&group, None, ApiVersion(7)), ApiVersion(7))?;
+    peer.ask(&mut admin, "group deleted", &deletion(&[&group]), ApiVersion(2))?;
     Ok(())
 }

@@ -12,8 +12,9 @@ use kafka_protocol::messages::{
 
 use super::topics::{FOREVER, make};
 use crate::differential::Peer;
+use lockgate_harness::arguments::{ApiVersion, MaxBytes, Offset, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::{Batch, seal};
-use lockgate_harness::requests::{fetch_request, init_producer_id, produce, produce_request, topic_name};
+use lockgate_harness::requests::{ACKS_ALL, fetch_request, init_producer_id, produce, produce_request, topic_name};
 
 fn batch(values: &[&'static str]) -> Bytes {
     Batch { timestamp: 1_700_000_000_000, ..Batch::of(values.iter().copied()) }.encode().freeze()
@@ -35,7 +36,7 @@ fn sealed(change: impl Fn(&mut BytesMut)) -> Bytes {
 pub(super) fn produced(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, 2, &[("max.message.bytes", "500"), FOREVER])?;
+    make(&mut admin, &topic, Partitions(2), &[("max.message.bytes", "500"), FOREVER])?;
     let large = Batch::of([vec![b'x'; 600]]).encode().freeze();
     let two = [&batch(&["a"])[..], &batch(&["b"])[..]].concat();
     let cases: [(&str, &str, i32, i16, Bytes); 18] = [
@@ -67,7 +68,7 @@ pub(super) fn produced(peer: &mut Peer) -> Result<()> {
     let (id, epoch) = init_producer_id(&mut admin)?;
     let idempotent = |sequence, epoch| {
         let batch = Batch { producer_id: id, producer_epoch: epoch, base_sequence: sequence, ..Batch::of(["a", "b"]) };
-        produce_request(&topic, 1, -1, batch.encode().freeze())
+        produce_request(&topic, PartitionIndex(1), ACKS_ALL, batch.encode().freeze())
     };
     for (step, sequence, epoch) in [
         ("sequence 0", 0, epoch),
@@ -81,7 +82,7 @@ pub(super) fn produced(peer: &mut Peer) -> Result<()> {
         ("negative epoch", 4, -1),
         ("negative sequence", -1, epoch + 1),
     ] {
-        peer.ask_once(step, &idempotent(sequence, epoch), 11)?;
+        peer.ask_once(step, &idempotent(sequence, epoch), ApiVersion(11))?;
     }
     Ok(())
 }
@@ -89,9 +90,9 @@ pub(super) fn produced(peer: &mut Peer) -> Result<()> {
 pub(super) fn fetched(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, 2, &[FOREVER])?;
+    make(&mut admin, &topic, Partitions(2), &[FOREVER])?;
     for value in ["a", "b", "c"] {
-        produce(&mut admin, &topic, 0, batch(&[value, "x"]))?;
+        produce(&mut admin, &topic, PartitionIndex(0), batch(&[value, "x"]))?;
     }
     for version in 4..=12 {
         for (step, topic, partition, offset) in [
@@ -104,16 +105,24 @@ pub(super) fn fetched(peer: &mut Peer) -> Result<()> {
             ("unknown partition", &topic, 5, 0),
             ("unknown topic", "nothing", 0, 0),
         ] {
-            let request = fetch_request(topic, partition, offset, 0, 1 << 20).with_max_bytes(1 << 20);
+            let request = fetch_request(topic, partition, offset, WaitMs(0), MaxBytes(1 << 20)).with_max_bytes(1 << 20);
             peer.ask_once(step, &request, version)?;
         }
-        peer.ask_once("one byte", &fetch_request(&topic, 0, 0, 0, 1), version)?;
-        peer.ask_once("no bytes", &fetch_request(&topic, 0, 0, 0, 0), version)?;
+        peer.ask_once(
+            "one byte",
+            &fetch_request(&topic, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(1)),
+            version,
+        )?;
+        peer.ask_once(
+            "no bytes",
+            &fetch_request(&topic, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(0)),
+            version,
+        )?;
     }
     for (step, epoch) in [("current epoch too new", 99), ("epoch unknown", -1)] {
-        let mut request = fetch_request(&topic, 0, 0, 0, 1 << 20);
+        let mut request = fetch_request(&topic, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(1 << 20));
         request.topics[0].partitions[0].current_leader_epoch = epoch;
-        peer.ask_once(step, &request, 12)?;
+        peer.ask_once(step, &request, ApiVersion(12))?;
     }
     Ok(())
 }
@@ -122,8 +131,8 @@ pub(super) fn fetched(peer: &mut Peer) -> Result<()> {
 pub(super) fn sessions(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, 2, &[FOREVER])?;
-    produce(&mut admin, &topic, 0, batch(&["a"]))?;
+    make(&mut admin, &topic, Partitions(2), &[FOREVER])?;
+    produce(&mut admin, &topic, PartitionIndex(0), batch(&["a"]))?;
     let request = |session: i32, epoch: i32, partitions: &[i32]| {
         let wanted = partitions.iter().map(|index| {
             FetchPartition::default()
@@ -143,7 +152,7 @@ pub(super) fn sessions(peer: &mut Peer) -> Result<()> {
         let opened = peer.ask(&mut admin, "opened", &request(0, 0, &[0, 1]), version)?;
         let session = opened.session_id;
         peer.ask(&mut admin, "next", &request(session, 1, &[]), version)?;
-        produce(&mut admin, &topic, 1, batch(&["b"]))?;
+        produce(&mut admin, &topic, PartitionIndex(1), batch(&["b"]))?;
         peer.ask(&mut admin, "with something new", &request(session, 2, &[]), version)?;
         peer.ask(&mut admin, "wrong epoch", &request(session, 9, &[]), version)?;
         peer.ask_once("unknown session", &request(session ^ 0x5555, 1, &[]), version)?;
@@ -160,10 +169,10 @@ pub(super) fn sessions(peer: &mut Peer) -> Result<()> {
 pub(super) fn found(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, 2, &[FOREVER])?;
+    make(&mut admin, &topic, Partitions(2), &[FOREVER])?;
     for (value, after) in [("a", 0), ("b", 10), ("c", 20)] {
         let batch = Batch { timestamp: 1_700_000_000_000 + after, ..Batch::of([value]) };
-        produce(&mut admin, &topic, 0, batch.encode().freeze())?;
+        produce(&mut admin, &topic, PartitionIndex(0), batch.encode().freeze())?;
     }
     let list = |topic: &str, partition: i32, timestamp: i64, epoch: i32| {
         let partition = ListOffsetsPartition::default()
@@ -195,10 +204,10 @@ pub(super) fn found(peer: &mut Peer) -> Result<()> {
         }
         peer.ask_once("unknown topic", &list("nothing", 0, -1, -1), version)?;
     }
-    peer.ask_once("epoch too new", &list(&topic, 0, -1, 99), 7)?;
+    peer.ask_once("epoch too new", &list(&topic, 0, -1, 99), ApiVersion(7))?;
     let mut twice = list(&topic, 0, -1, -1);
     twice.topics.extend(list(&topic, 0, -2, -1).topics);
-    peer.ask_once("the same twice", &twice, 7)?;
+    peer.ask_once("the same twice", &twice, ApiVersion(7))?;
     let ends = |topic: &str, partition: i32, current: i32, epoch: i32| {
         let partition = OffsetForLeaderPartition::default()
             .with_partition(partition)
@@ -221,10 +230,10 @@ pub(super) fn deleted(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
     let compacted = peer.own("compacted");
-    make(&mut admin, &topic, 2, &[FOREVER])?;
-    make(&mut admin, &compacted, 1, &[("cleanup.policy", "compact")])?;
+    make(&mut admin, &topic, Partitions(2), &[FOREVER])?;
+    make(&mut admin, &compacted, Partitions(1), &[("cleanup.policy", "compact")])?;
     for value in ["a", "b", "c", "d", "e", "f"] {
-        produce(&mut admin, &topic, 0, batch(&[value]))?;
+        produce(&mut admin, &topic, PartitionIndex(0), batch(&[value]))?;
     }
     let request = |topic: &str, partition: i32, offset: i64| {
         let partition = DeleteRecordsPartition::default().with_partition_index(partition).with_offset(offset);
@@ -244,8 +253,16 @@ pub(super) fn deleted(peer: &mut Peer) -> Result<()> {
             peer.ask_once(step, &request(topic, partition, offset), version)?;
         }
     }
-    peer.ask_once("fetch below the start", &fetch_request(&topic, 0, 0, 0, 1000), 11)?;
-    peer.ask_once("up to the end", &request(&topic, 0, -1), 2)?;
-    peer.ask_once("fetch at the end", &fetch_request(&topic, 0, 6, 0, 1000), 11)?;
+    peer.ask_once(
+        "fetch below the start",
+        &fetch_request(&topic, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(1000)),
+        ApiVersion(11),
+    )?;
+    peer.ask_once("up to the end", &request(&topic, 0, -1), ApiVersion(2))?;
+    peer.ask_once(
+        "fetch at the end",
+        &fetch_request(&topic, PartitionIndex(0), Offset(6), WaitMs(0), MaxBytes(1000)),
+        ApiVersion(11),
+    )?;
     Ok(())
 }

@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
     ListGroupsRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest as Heartbeat,
     streams_group_heartbeat_response,
 };
+use lockgate_harness::arguments::{ApiVersion, Epoch, Offset, PartitionIndex, Partitions};
 use lockgate_harness::streams::{beat, counting, join};
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
@@ -46,7 +47,7 @@ impl Member {
     }
 
     pub(crate) fn beat(&mut self, connection: &mut Connection) -> Result<()> {
-        let response = connection.call(&self.request, 0)?;
+        let response = connection.call(&self.request, ApiVersion(0))?;
         check(response.error_code, "StreamsGroupHeartbeat")?;
         let request = &mut self.request;
         request.member_epoch = response.member_epoch;
@@ -84,7 +85,7 @@ fn reported(assigned: Vec<streams_group_heartbeat_response::TaskIds>) -> Vec<Tas
 pub(crate) fn settle(connection: &mut Connection, members: &mut [Member]) -> Result<()> {
     let mut round = || {
         members.iter_mut().try_for_each(|member| member.beat(connection))?;
-        let response = connection.call(&described(&members[0].request.group_id), 0)?;
+        let response = connection.call(&described(&members[0].request.group_id), ApiVersion(0))?;
         let has_tasks = members.iter().all(|member| !member.tasks()[0].is_empty());
         anyhow::Ok(has_tasks && response.groups.first().context("no group")?.group_state.as_str() == "Stable")
     };
@@ -98,7 +99,7 @@ pub(super) fn configure(peer: &mut Peer, group: &str, standbys: &str) -> Result<
         ("streams.assignment.interval.ms", SET, Some("0")),
         ("streams.num.standby.replicas", SET, Some(standbys)),
     ];
-    peer.ask_once(&format!("{standbys} standbys"), &configs::change(GROUP_RESOURCE, group, &edits), 1)?;
+    peer.ask_once(&format!("{standbys} standbys"), &configs::change(GROUP_RESOURCE, group, &edits), ApiVersion(1))?;
     peer.settle()
 }
 
@@ -108,9 +109,9 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     for version in 0..=1 {
         let group = peer.own(&format!("g{version}"));
         let topic = peer.own(&format!("t{version}"));
-        make(&mut admin, &topic, 2, &[])?;
+        make(&mut admin, &topic, Partitions(2), &[])?;
         configure(peer, &group, "0")?;
-        admin.call(&commit(&group, &topic, 0, 5), 8)?;
+        admin.call(&commit(&group, &topic, PartitionIndex(0), Offset(5)), ApiVersion(8))?;
         let mut members = [Member::new(&group, "a", &topic)];
         members[0].request.user_endpoint = Some(Endpoint::default().with_host(text("a")).with_port(80));
         peer.ask(&mut admin, "joined", &members[0].request, version)?;
@@ -121,35 +122,40 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
         peer.ask(&mut admin, "stranger", &beat(&group, "b", epoch), version)?;
         peer.ask(&mut admin, "unknown group", &beat(&peer.own("nothing"), "a", epoch), version)?;
         peer.ask(&mut admin, "described", &described(&group), version)?;
-        let listed = admin.call(&ListGroupsRequest::default().with_types_filter(vec![text("streams")]), 5)?;
+        let listed =
+            admin.call(&ListGroupsRequest::default().with_types_filter(vec![text("streams")]), ApiVersion(5))?;
         peer.note("listed", listed.groups.iter().find(|it| **it.group_id == *group));
         for name in ["changelog", "repartition"] {
-            peer.ask_once(name, &configs::describe(2, &format!("{topic}-{name}"), Some(&["cleanup.policy"])), 4)?;
+            peer.ask_once(
+                name,
+                &configs::describe(configs::TOPIC, &format!("{topic}-{name}"), Some(&["cleanup.policy"])),
+                ApiVersion(4),
+            )?;
         }
-        peer.ask_once("offsets of the classic group", &fetch(&group, None, 9), 9)?;
+        peer.ask_once("offsets of the classic group", &fetch(&group, None, ApiVersion(9)), ApiVersion(9))?;
         for (step, member, epoch) in
             [("its", "a", epoch), ("a later", "a", epoch + 1), ("no", "", -1), ("a stranger's", "b", epoch)]
         {
-            let request = commit(&group, &topic, 1, 7).with_member_id(text(member));
+            let request = commit(&group, &topic, PartitionIndex(1), Offset(7)).with_member_id(text(member));
             peer.ask_once(
                 &format!("committed in {step} epoch"),
                 &request.with_generation_id_or_member_epoch(epoch),
-                9,
+                ApiVersion(9),
             )?;
         }
-        peer.ask_once("a classic member", &groups::join(&group, "", 3), 3)?;
-        peer.ask_once("a consumer", &consumer_groups::enter(&group, "c", &[&topic]), 1)?;
-        peer.ask_once("deleted with a member", &deletion(&[&group]), 2)?;
+        peer.ask_once("a classic member", &groups::join(&group, "", ApiVersion(3)), ApiVersion(3))?;
+        peer.ask_once("a consumer", &consumer_groups::enter(&group, "c", &[&topic]), ApiVersion(1))?;
+        peer.ask_once("deleted with a member", &deletion(&[&group]), ApiVersion(2))?;
         peer.ask(&mut admin, "shutdown", &beat(&group, "a", epoch).with_shutdown_application(true), version)?;
-        peer.ask(&mut admin, "left", &beat(&group, "a", -1), version)?;
-        peer.ask(&mut admin, "left again", &beat(&group, "a", -1), version)?;
+        peer.ask(&mut admin, "left", &beat(&group, "a", Epoch(-1)), version)?;
+        peer.ask(&mut admin, "left again", &beat(&group, "a", Epoch(-1)), version)?;
         peer.ask(&mut admin, "described when empty", &described(&group), version)?;
         let (member, _) = alone(&mut admin, &group)?;
         peer.ask(&mut admin, "described when classic", &described(&group), version)?;
         peer.ask(&mut admin, "joined when classic", &join(&group, "a", counting(&topic)), version)?;
-        peer.ask_once("offsets when classic", &fetch(&group, None, 9), 9)?;
-        peer.ask(&mut admin, "left the classic group", &leave(&group, &member, 5), 5)?;
-        peer.ask(&mut admin, "deleted", &deletion(&[&group]), 2)?;
+        peer.ask_once("offsets when classic", &fetch(&group, None, ApiVersion(9)), ApiVersion(9))?;
+        peer.ask(&mut admin, "left the classic group", &leave(&group, &member, ApiVersion(5)), ApiVersion(5))?;
+        peer.ask(&mut admin, "deleted", &deletion(&[&group]), ApiVersion(2))?;
     }
     Ok(())
 }
@@ -159,8 +165,8 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     let group = peer.own("g");
     let topic = peer.own("t");
     let other = peer.own("other");
-    make(&mut peer.admin()?, &topic, 2, &[])?;
-    make(&mut peer.admin()?, &other, 3, &[])?;
+    make(&mut peer.admin()?, &topic, Partitions(2), &[])?;
+    make(&mut peer.admin()?, &other, Partitions(3), &[])?;
     configure(peer, &group, "0")?;
     let good = || join(&group, "a", counting(&topic));
     let tasks = Some(vec![TaskIds::default().with_subtopology_id(text("0")).with_partitions(vec![0])]);
@@ -177,34 +183,34 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
         ("no timeout", good().with_rebalance_timeout_ms(-1)),
         ("no topology", good().with_topology(None)),
         ("owning from the start", good().with_active_tasks(tasks.clone())),
-        ("only active tasks", beat(&group, "a", 1).with_active_tasks(tasks)),
+        ("only active tasks", beat(&group, "a", Epoch(1)).with_active_tasks(tasks)),
         ("topology later", good().with_member_epoch(1)),
-        ("epoch -3", beat(&group, "a", -3)),
+        ("epoch -3", beat(&group, "a", Epoch(-3))),
         ("changelog with partitions", join(&group, "a", sized)),
         ("internal topic", with(&group, reading(&["__consumer_offsets"]))),
         ("invalid topic", with(&group, reading(&["a b"]))),
         ("pattern", with(&group, reading(&[]).with_source_topic_regex(vec![text("a.*")]))),
     ] {
-        peer.ask_once(step, &request, 0)?;
+        peer.ask_once(step, &request, ApiVersion(0))?;
     }
     let copartition_groups = vec![CopartitionGroup::default().with_source_topics(vec![0, 1])];
     let unequal = reading(&[&topic, &other]).with_copartition_groups(copartition_groups);
     for (step, subtopology) in [("missing", reading(&[&peer.own("nothing")])), ("unequal", unequal)] {
         let group = peer.own(step);
         configure(peer, &group, "0")?;
-        peer.ask_once(&format!("{step} topics"), &with(&group, subtopology), 0)?;
-        peer.ask_once(&format!("{step} described"), &described(&group), 0)?;
-        peer.ask_once(&format!("{step} with another topology"), &join(&group, "b", counting(&topic)), 0)?;
-        peer.ask_once(&format!("{step} left"), &beat(&group, "a", -1), 0)?;
+        peer.ask_once(&format!("{step} topics"), &with(&group, subtopology), ApiVersion(0))?;
+        peer.ask_once(&format!("{step} described"), &described(&group), ApiVersion(0))?;
+        peer.ask_once(&format!("{step} with another topology"), &join(&group, "b", counting(&topic)), ApiVersion(0))?;
+        peer.ask_once(&format!("{step} left"), &beat(&group, "a", Epoch(-1)), ApiVersion(0))?;
     }
     let many = peer.own("many");
     configure(peer, &many, "0")?;
     let absent = ["a", "b", "c", "d", "e"].map(|name| peer.own(name));
-    let response = peer.admin()?.call(&with(&many, reading(&absent.each_ref().map(String::as_str))), 0)?;
+    let response = peer.admin()?.call(&with(&many, reading(&absent.each_ref().map(String::as_str))), ApiVersion(0))?;
     let status = response.status.iter().flatten().next().context("the response lacks a status")?;
     peer.note("many missing topics", status.status_detail.as_str());
-    peer.ask_once("described: nothing", &described(&peer.own("nothing")), 0)?;
-    peer.ask_once("described: no name", &described(""), 0)
+    peer.ask_once("described: nothing", &described(&peer.own("nothing")), ApiVersion(0))?;
+    peer.ask_once("described: no name", &described(""), ApiVersion(0))
 }
 
 /// Members come and go. Which member gets which task is arbitrary, so numbers are compared.
@@ -212,7 +218,7 @@ pub(super) fn settled(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(&mut admin, &topic, 6, &[])?;
+    make(&mut admin, &topic, Partitions(6), &[])?;
     configure(peer, &group, "1")?;
     let mut members: Vec<Member> = Vec::new();
     for step in ["+a1", "+b1", "+c1", "+a2", "+b2", "+c2", "-", "-", "-", "-"] {
@@ -255,7 +261,7 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
     let repartition = format!("{topic}-repartition");
     let changelog = format!("{topic}-changelog");
-    make(&mut admin, &topic, 2, &[])?;
+    make(&mut admin, &topic, Partitions(2), &[])?;
     configure(peer, &group, "0")?;
     let login = make_user(peer, &peer.own("user"))?;
     let principal = format!("User:{}", login.user);
@@ -269,15 +275,15 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
     for (step, rights) in steps {
         let bindings =
             rights.iter().map(|(kind, name, it)| (*kind, *name, LITERAL, principal.as_str(), "*", *it, ALLOW));
-        peer.call(&mut admin, &acls::create(&Vec::from_iter(bindings)), 3)?;
+        peer.call(&mut admin, &acls::create(&Vec::from_iter(bindings)), ApiVersion(3))?;
         // This request also waits until the broker has the user and its ACLs.
-        peer.call(&mut admin, &users::described(Some(&[&login.user])), 0)?;
+        peer.call(&mut admin, &users::described(Some(&[&login.user])), ApiVersion(0))?;
         let mut user = peer.user(&login)?;
-        peer.ask(&mut user, &format!("{step}: joined"), &join(&group, "a", counting(&topic)), 0)?;
-        peer.ask(&mut user, &format!("{step}: described"), &described(&group), 0)?;
-        let request = configs::describe(2, &changelog, Some(&["cleanup.policy"]));
+        peer.ask(&mut user, &format!("{step}: joined"), &join(&group, "a", counting(&topic)), ApiVersion(0))?;
+        peer.ask(&mut user, &format!("{step}: described"), &described(&group), ApiVersion(0))?;
+        let request = configs::describe(configs::TOPIC, &changelog, Some(&["cleanup.policy"]));
         let is_expected = |code| (code == 0) == (step == "creation");
-        peer.await_answer(&mut admin, &request, 4, |response| is_expected(response.results[0].error_code))?;
+        peer.await_answer(&mut admin, &request, ApiVersion(4), |response| is_expected(response.results[0].error_code))?;
     }
-    peer.ask(&mut admin, "left", &beat(&group, "a", -1), 0).map(drop)
+    peer.ask(&mut admin, "left", &beat(&group, "a", Epoch(-1)), ApiVersion(0)).map(drop)
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use kafka_protocol::messages::streams_group_heartbeat_request::{Endpoint, TaskIds, TaskOffset};
+use lockgate_harness::arguments::{ApiVersion, Offset, Partitions};
 use lockgate_harness::streams::{counting, join};
 use lockgate_harness::wire::Connection;
 
@@ -32,7 +33,7 @@ pub(super) fn roles(peer: &mut Peer) -> Result<()> {
     let admin = &mut peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(admin, &topic, 2, &[])?;
+    make(admin, &topic, Partitions(2), &[])?;
     configure(peer, &group, "1")?;
     let mut a = member(&group, "a", &topic);
     let mut b = member(&group, "b", &topic);
@@ -45,15 +46,15 @@ pub(super) fn roles(peer: &mut Peer) -> Result<()> {
     beat(peer, admin, "b gets the task", &mut b, first)?;
     for (role, tasks) in ["active", "standby"].into_iter().zip(a.tasks()) {
         let (_, partition) = tasks.first().context("a lacks a task")?;
-        let request = commit(&group, &topic, *partition, 1).with_member_id(text("a"));
-        let response = admin.call(&request.with_generation_id_or_member_epoch(first), 9)?;
+        let request = commit(&group, &topic, *partition, Offset(1)).with_member_id(text("a"));
+        let response = admin.call(&request.with_generation_id_or_member_epoch(first), ApiVersion(9))?;
         peer.note(&format!("{role} task committed in an earlier epoch"), response.topics[0].partitions[0].error_code);
     }
     a.leave(admin)?;
     beat(peer, admin, "the standby of b becomes active", &mut b, first)?;
     beat(peer, admin, "b joins again", &mut member(&group, "b", &topic), first)?;
     b.request.active_tasks = Some(vec![TaskIds::default().with_subtopology_id(text("0")).with_partitions(vec![7])]);
-    peer.note("unknown task", admin.call(&b.request, 0)?.error_code);
+    peer.note("unknown task", admin.call(&b.request, ApiVersion(0))?.error_code);
     Ok(())
 }
 
@@ -78,12 +79,12 @@ pub(super) fn task_offsets(peer: &mut Peer) -> Result<()> {
         member.request.task_end_offsets = None;
         members.push(member);
     }
-    make(admin, &topic, 6, &[])?;
+    make(admin, &topic, Partitions(6), &[])?;
     settle(admin, &mut members)?;
     peer.note("tasks", Vec::from_iter(members.iter().map(Member::tasks)));
     members[0].request.task_offsets = Some(vec![offset(4, 110)]);
     members[0].beat(admin)?;
-    let mut found = admin.call(&described(&group), 0)?.groups.remove(0).members;
+    let mut found = admin.call(&described(&group), ApiVersion(0))?.groups.remove(0).members;
     found.sort_by(|one, other| one.member_id.cmp(&other.member_id));
     for member in found {
         for (kind, offsets) in [("offsets", member.task_offsets), ("end offsets", member.task_end_offsets)] {
@@ -100,7 +101,7 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     let admin = &mut peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(admin, &topic, 2, &[])?;
+    make(admin, &topic, Partitions(2), &[])?;
     configure(peer, &group, "0")?;
     let instance = |id: &str, process: &str| {
         let mut member = member(&group, id, &topic);
@@ -112,7 +113,7 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     let mut members = [instance("a", "same"), member(&group, "b", &topic)];
     settle(admin, &mut members)?;
     let first = members[0].request.member_epoch;
-    peer.note("one too many", admin.call(&member(&group, "c", &topic).request, 0)?.error_code);
+    peer.note("one too many", admin.call(&member(&group, "c", &topic).request, ApiVersion(0))?.error_code);
     beat(peer, admin, "b joins again", &mut member(&group, "b", &topic), first)?;
     for (id, process) in [("another endpoint", "same"), ("another process", "new")] {
         members[0].request.member_epoch = -2;
@@ -127,8 +128,8 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
 pub(super) fn endpoints(peer: &mut Peer) -> Result<()> {
     let admin = &mut peer.admin()?;
     let [group, wide, narrow] = ["g", "wide", "narrow"].map(|name| peer.own(name));
-    make(admin, &wide, 4, &[])?;
-    make(admin, &narrow, 1, &[])?;
+    make(admin, &wide, Partitions(4), &[])?;
+    make(admin, &narrow, Partitions(1), &[])?;
     configure(peer, &group, "0")?;
     let mut members = ["a", "b"].map(|id| member(&group, id, &wide));
     for Member { request } in &mut members {
@@ -137,7 +138,7 @@ pub(super) fn endpoints(peer: &mut Peer) -> Result<()> {
     }
     settle(admin, &mut members)?;
     members[0].request.endpoint_information_epoch = -1;
-    let response = admin.call(&members[0].request, 0)?;
+    let response = admin.call(&members[0].request, ApiVersion(0))?;
     let endpoints = response.partitions_by_user_endpoint.context("the response lacks the endpoints")?;
     for (name, topic) in [("wide", &wide), ("narrow", &narrow)] {
         let inputs = endpoints.iter().flat_map(|endpoint| &endpoint.active_partitions);

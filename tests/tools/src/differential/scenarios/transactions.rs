@@ -18,8 +18,11 @@ use kafka_protocol::messages::{
 use super::groups::{group_id, text};
 use super::topics::make;
 use crate::differential::Peer;
+use lockgate_harness::arguments::{
+    ABORT, ApiVersion, COMMIT, MaxBytes, Offset, PartitionIndex, Partitions, Sequence, WaitMs,
+};
 use lockgate_harness::batch::Batch;
-use lockgate_harness::requests::{PRODUCE, fetch_request, produce_request, topic_name};
+use lockgate_harness::requests::{ACKS_ALL, PRODUCE, fetch_request, produce_request, topic_name};
 use lockgate_harness::wire::Connection;
 
 pub(super) fn transactional(name: &str) -> TransactionalId {
@@ -62,8 +65,9 @@ pub(super) fn add(
     producer: Producer,
     topic: &str,
     partitions: &[i32],
-    version: i16,
+    version: impl Into<ApiVersion>,
 ) -> AddPartitionsToTxnRequest {
+    let ApiVersion(version) = version.into();
     let topic = AddPartitionsToTxnTopic::default().with_name(topic_name(topic)).with_partitions(partitions.to_vec());
     if version <= 3 {
         return AddPartitionsToTxnRequest::default()
@@ -114,7 +118,8 @@ pub(super) fn commit_offset(name: &str, producer: Producer, group: &str, topic: 
 
 const TRANSACTIONAL: i16 = 0x10;
 
-fn batch(producer: Producer, sequence: i32, value: &'static str) -> Bytes {
+fn batch(producer: Producer, sequence: impl Into<Sequence>, value: &'static str) -> Bytes {
+    let Sequence(sequence) = sequence.into();
     let batch = Batch {
         producer_id: producer.id,
         producer_epoch: producer.epoch,
@@ -126,8 +131,10 @@ fn batch(producer: Producer, sequence: i32, value: &'static str) -> Bytes {
     batch.encode().freeze()
 }
 
-pub(super) fn write(name: &str, producer: Producer, topic: &str, sequence: i32) -> ProduceRequest {
-    produce_request(topic, 0, -1, batch(producer, sequence, "v")).with_transactional_id(Some(transactional(name)))
+pub(super) fn write(name: &str, producer: Producer, topic: &str, sequence: impl Into<Sequence>) -> ProduceRequest {
+    let Sequence(sequence) = sequence.into();
+    produce_request(topic, PartitionIndex(0), ACKS_ALL, batch(producer, sequence, "v"))
+        .with_transactional_id(Some(transactional(name)))
 }
 
 fn described(names: &[&str]) -> DescribeTransactionsRequest {
@@ -136,7 +143,13 @@ fn described(names: &[&str]) -> DescribeTransactionsRequest {
 }
 
 /// Initializes a producer. Repeated until its previous transaction is complete.
-pub(super) fn begin(peer: &mut Peer, admin: &mut Connection, name: &str, version: i16) -> Result<Producer> {
+pub(super) fn begin(
+    peer: &mut Peer,
+    admin: &mut Connection,
+    name: &str,
+    version: impl Into<ApiVersion>,
+) -> Result<Producer> {
+    let ApiVersion(version) = version.into();
     let answer = peer.await_answer(admin, &init(name, None), version, |answer| answer.error_code != 51)?;
     lockgate_harness::wire::check(answer.error_code, "InitProducerId")?;
     Ok(Producer { id: answer.producer_id.0, epoch: answer.producer_epoch })
@@ -145,7 +158,7 @@ pub(super) fn begin(peer: &mut Peer, admin: &mut Connection, name: &str, version
 /// Waits until the transaction is complete.
 pub(super) fn settle(peer: &mut Peer, admin: &mut Connection, name: &str) -> Result<()> {
     let done = ["Empty", "CompleteCommit", "CompleteAbort"];
-    peer.await_answer(admin, &described(&[name]), 0, |answer| {
+    peer.await_answer(admin, &described(&[name]), ApiVersion(0), |answer| {
         answer.transaction_states.first().is_some_and(|one| done.contains(&one.transaction_state.as_str()))
     })
     .map(drop)
@@ -156,12 +169,12 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
     let group = peer.own("g");
-    make(&mut admin, &topic, 2, &[super::topics::FOREVER])?;
+    make(&mut admin, &topic, Partitions(2), &[super::topics::FOREVER])?;
     for version in 0..=5 {
         let name = peer.own(&format!("x{version}"));
         peer.ask(&mut admin, "begun", &init(&name, None), version)?;
         let producer = begin(peer, &mut admin, &name, version)?;
-        peer.ask(&mut admin, "described when new", &described(&[&name]), 0)?;
+        peer.ask(&mut admin, "described when new", &described(&[&name]), ApiVersion(0))?;
         // Versions from 4 on are for requests between brokers.
         let adding = version.min(3);
         peer.ask(&mut admin, "partitions added", &add(&name, producer, &topic, &[0], adding), adding)?;
@@ -171,11 +184,11 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
         let offsets = version.min(4);
         peer.ask(&mut admin, "offsets added", &add_offsets(&name, producer, &group), offsets)?;
         peer.ask(&mut admin, "offsets committed", &commit_offset(&name, producer, &group, &topic), version)?;
-        peer.ask(&mut admin, "written", &write(&name, producer, &topic, 0), PRODUCE)?;
-        peer.ask(&mut admin, "described", &described(&[&name]), 0)?;
+        peer.ask(&mut admin, "written", &write(&name, producer, &topic, Sequence(0)), PRODUCE)?;
+        peer.ask(&mut admin, "described", &described(&[&name]), ApiVersion(0))?;
         peer.ask(&mut admin, "ended", &end(&name, producer, version % 2 == 0), version)?;
         settle(peer, &mut admin, &name)?;
-        peer.ask(&mut admin, "described when over", &described(&[&name]), 0)?;
+        peer.ask(&mut admin, "described when over", &described(&[&name]), ApiVersion(0))?;
         peer.ask(&mut admin, "ended again", &end(&name, producer, version % 2 == 0), version)?;
         peer.ask(&mut admin, "ended otherwise", &end(&name, producer, version % 2 != 0), version)?;
     }
@@ -188,7 +201,7 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
     let group = peer.own("g");
     let name = peer.own("x");
-    make(&mut admin, &topic, 2, &[super::topics::FOREVER])?;
+    make(&mut admin, &topic, Partitions(2), &[super::topics::FOREVER])?;
     for version in [1, 4] {
         peer.ask_once("begun: empty id", &init("", None), version)?;
         peer.ask_once("begun: no timeout", &init(&name, None).with_transaction_timeout_ms(0), version)?;
@@ -197,9 +210,9 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
         peer.ask_once("begun without an id", &idempotent, version)?;
     }
     let half = init(&name, None).with_producer_id(ProducerId(5));
-    peer.ask_once("begun with half of what it had", &half, 4)?;
-    let first = begin(peer, &mut admin, &name, 4)?;
-    let producer = begin(peer, &mut admin, &name, 4)?;
+    peer.ask_once("begun with half of what it had", &half, ApiVersion(4))?;
+    let first = begin(peer, &mut admin, &name, ApiVersion(4))?;
+    let producer = begin(peer, &mut admin, &name, ApiVersion(4))?;
     peer.note("the epoch is raised", producer.epoch - first.epoch);
     for version in [1, 3, 4] {
         let adding = version.min(3);
@@ -212,25 +225,30 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
                 adding,
             )?;
             peer.ask(&mut admin, &format!("offsets added by {step}"), &add_offsets(&name, who, &group), version)?;
-            peer.ask(&mut admin, &format!("ended by {step}"), &end(&name, who, true), version)?;
+            peer.ask(&mut admin, &format!("ended by {step}"), &end(&name, who, COMMIT), version)?;
         }
-        peer.ask(&mut admin, "ended when nothing was begun", &end(&name, producer, true), version)?;
-        peer.ask(&mut admin, "aborted when nothing was begun", &end(&name, producer, false), version)?;
+        peer.ask(&mut admin, "ended when nothing was begun", &end(&name, producer, COMMIT), version)?;
+        peer.ask(&mut admin, "aborted when nothing was begun", &end(&name, producer, ABORT), version)?;
         let nobody = peer.own("nobody");
         peer.ask(&mut admin, "partitions added by nobody", &add(&nobody, producer, &topic, &[0], adding), adding)?;
         peer.ask(&mut admin, "offsets added by nobody", &add_offsets(&nobody, producer, &group), version)?;
-        peer.ask(&mut admin, "ended by nobody", &end(&nobody, producer, true), version)?;
+        peer.ask(&mut admin, "ended by nobody", &end(&nobody, producer, COMMIT), version)?;
         peer.ask(&mut admin, "partitions added without an id", &add("", producer, &topic, &[0], adding), adding)?;
     }
-    peer.ask(&mut admin, "written without a partition", &write(&name, producer, &topic, 0), PRODUCE)?;
-    let nameless = produce_request(&topic, 0, -1, batch(producer, 0, "v"));
+    peer.ask(&mut admin, "written without a partition", &write(&name, producer, &topic, Sequence(0)), PRODUCE)?;
+    let nameless = produce_request(&topic, PartitionIndex(0), ACKS_ALL, batch(producer, Sequence(0), "v"));
     peer.ask(&mut admin, "written without a transactional id", &nameless, PRODUCE)?;
-    peer.ask(&mut admin, "offsets committed without a group", &commit_offset(&name, producer, &group, &topic), 3)?;
+    peer.ask(
+        &mut admin,
+        "offsets committed without a group",
+        &commit_offset(&name, producer, &group, &topic),
+        ApiVersion(3),
+    )?;
     for (step, had) in [("its own", producer), ("an older", producer.older()), ("a stranger's", producer.stranger())] {
-        peer.ask(&mut admin, &format!("begun with {step}"), &init(&name, Some(had)), 4)?;
+        peer.ask(&mut admin, &format!("begun with {step}"), &init(&name, Some(had)), ApiVersion(4))?;
     }
-    let last = begin(peer, &mut admin, &name, 4)?;
-    peer.ask(&mut admin, "offsets added to no group", &add_offsets(&name, last, ""), 3)?;
+    let last = begin(peer, &mut admin, &name, ApiVersion(4))?;
+    peer.ask(&mut admin, "offsets added to no group", &add_offsets(&name, last, ""), ApiVersion(3))?;
     Ok(())
 }
 
@@ -242,30 +260,35 @@ pub(super) fn refused_with_epochs(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
     let group = peer.own("g");
     let name = peer.own("x");
-    make(&mut admin, &topic, 1, &[super::topics::FOREVER])?;
+    make(&mut admin, &topic, Partitions(1), &[super::topics::FOREVER])?;
     let others = |peer: &mut Peer, admin: &mut Connection, when: &str, producer: Producer| {
         for (step, who) in [("older", producer.older()), ("newer", producer.newer()), ("stranger", producer.stranger())]
         {
-            peer.ask(admin, &format!("{when}: committed by {step}"), &end(&name, who, true), 5)?;
-            peer.ask(admin, &format!("{when}: aborted by {step}"), &end(&name, who, false), 5)?;
-            peer.ask(admin, &format!("{when}: written by {step}"), &write(&name, who, &topic, 0), ADDING)?;
+            peer.ask(admin, &format!("{when}: committed by {step}"), &end(&name, who, COMMIT), ApiVersion(5))?;
+            peer.ask(admin, &format!("{when}: aborted by {step}"), &end(&name, who, ABORT), ApiVersion(5))?;
+            peer.ask(admin, &format!("{when}: written by {step}"), &write(&name, who, &topic, Sequence(0)), ADDING)?;
             let offset = commit_offset(&name, who, &group, &topic);
-            peer.ask(admin, &format!("{when}: offsets committed by {step}"), &offset, 5)?;
+            peer.ask(admin, &format!("{when}: offsets committed by {step}"), &offset, ApiVersion(5))?;
         }
         Ok::<_, anyhow::Error>(())
     };
-    begin(peer, &mut admin, &name, 5)?;
-    let producer = begin(peer, &mut admin, &name, 5)?;
+    begin(peer, &mut admin, &name, ApiVersion(5))?;
+    let producer = begin(peer, &mut admin, &name, ApiVersion(5))?;
     others(peer, &mut admin, "idle", producer)?;
-    peer.ask(&mut admin, "ended when nothing was begun", &end(&name, producer, true), 5)?;
-    peer.ask(&mut admin, "offsets committed without a group", &commit_offset(&name, producer, &group, &topic), 4)?;
-    peer.ask(&mut admin, "written", &write(&name, producer, &topic, 0), ADDING)?;
+    peer.ask(&mut admin, "ended when nothing was begun", &end(&name, producer, COMMIT), ApiVersion(5))?;
+    peer.ask(
+        &mut admin,
+        "offsets committed without a group",
+        &commit_offset(&name, producer, &group, &topic),
+        ApiVersion(4),
+    )?;
+    peer.ask(&mut admin, "written", &write(&name, producer, &topic, Sequence(0)), ADDING)?;
     others(peer, &mut admin, "open", producer)?;
-    peer.ask(&mut admin, "ended", &end(&name, producer, true), 5)?;
+    peer.ask(&mut admin, "ended", &end(&name, producer, COMMIT), ApiVersion(5))?;
     settle(peer, &mut admin, &name)?;
-    begin(peer, &mut admin, &name, 5)?;
-    peer.ask(&mut admin, "ended by who was followed", &end(&name, producer.newer(), true), 5)?;
-    peer.ask(&mut admin, "described", &described(&[&name]), 0)?;
+    begin(peer, &mut admin, &name, ApiVersion(5))?;
+    peer.ask(&mut admin, "ended by who was followed", &end(&name, producer.newer(), COMMIT), ApiVersion(5))?;
+    peer.ask(&mut admin, "described", &described(&[&name]), ApiVersion(0))?;
     Ok(())
 }
 
@@ -274,9 +297,9 @@ pub(super) fn descriptions(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
     let name = peer.own("x");
-    make(&mut admin, &topic, 2, &[super::topics::FOREVER])?;
-    let producer = begin(peer, &mut admin, &name, 4)?;
-    peer.ask(&mut admin, "partition added", &add(&name, producer, &topic, &[0], 3), 3)?;
+    make(&mut admin, &topic, Partitions(2), &[super::topics::FOREVER])?;
+    let producer = begin(peer, &mut admin, &name, ApiVersion(4))?;
+    peer.ask(&mut admin, "partition added", &add(&name, producer, &topic, &[0], ApiVersion(3)), ApiVersion(3))?;
     for version in 4..=5 {
         for (step, partitions) in [("verified", &[0][..]), ("verified what was not added", &[1])] {
             let mut request = add(&name, producer, &topic, partitions, version);
@@ -284,18 +307,18 @@ pub(super) fn descriptions(peer: &mut Peer) -> Result<()> {
             peer.ask(&mut admin, step, &request, version)?;
         }
     }
-    peer.ask(&mut admin, "written", &write(&name, producer, &topic, 0), PRODUCE)?;
+    peer.ask(&mut admin, "written", &write(&name, producer, &topic, Sequence(0)), PRODUCE)?;
     let producers = |topic: &str, partitions: &[i32]| {
         let topic = TopicRequest::default().with_name(topic_name(topic)).with_partition_indexes(partitions.to_vec());
         DescribeProducersRequest::default().with_topics(vec![topic])
     };
-    peer.ask(&mut admin, "producers", &producers(&topic, &[0, 1]), 0)?;
-    peer.ask(&mut admin, "producers: unknown partition", &producers(&topic, &[9]), 0)?;
-    peer.ask(&mut admin, "producers: unknown topic", &producers("nothing", &[0]), 0)?;
-    peer.ask(&mut admin, "described", &described(&[&name]), 0)?;
-    peer.ask(&mut admin, "described: unknown", &described(&[&peer.own("nobody")]), 0)?;
-    peer.ask(&mut admin, "described: empty id", &described(&[""]), 0)?;
-    peer.ask(&mut admin, "described: twice", &described(&[&name, &name]), 0)?;
+    peer.ask(&mut admin, "producers", &producers(&topic, &[0, 1]), ApiVersion(0))?;
+    peer.ask(&mut admin, "producers: unknown partition", &producers(&topic, &[9]), ApiVersion(0))?;
+    peer.ask(&mut admin, "producers: unknown topic", &producers("nothing", &[0]), ApiVersion(0))?;
+    peer.ask(&mut admin, "described", &described(&[&name]), ApiVersion(0))?;
+    peer.ask(&mut admin, "described: unknown", &described(&[&peer.own("nobody")]), ApiVersion(0))?;
+    peer.ask(&mut admin, "described: empty id", &described(&[""]), ApiVersion(0))?;
+    peer.ask(&mut admin, "described: twice", &described(&[&name, &name]), ApiVersion(0))?;
     let mut list = |peer: &mut Peer, step: &str, request: &ListTransactionsRequest, version: i16| {
         let answer = peer.call(&mut admin, request, version)?;
         let own = answer.transaction_states.iter().filter(|one| one.transactional_id.starts_with(&peer.own("")));
@@ -326,12 +349,17 @@ pub(super) fn descriptions(peer: &mut Peer) -> Result<()> {
             }
         }
     }
-    let next = begin(peer, &mut admin, &name, 4)?;
+    let next = begin(peer, &mut admin, &name, ApiVersion(4))?;
     peer.note("the epoch is raised", next.epoch > producer.epoch);
-    peer.ask(&mut admin, "written by the fenced", &write(&name, producer, &topic, 1), PRODUCE)?;
-    peer.ask(&mut admin, "partition added by the fenced", &add(&name, producer, &topic, &[0], 3), 3)?;
-    peer.ask(&mut admin, "ended by the fenced", &end(&name, producer, true), 4)?;
-    peer.ask(&mut admin, "described when fenced", &described(&[&name]), 0)?;
+    peer.ask(&mut admin, "written by the fenced", &write(&name, producer, &topic, Sequence(1)), PRODUCE)?;
+    peer.ask(
+        &mut admin,
+        "partition added by the fenced",
+        &add(&name, producer, &topic, &[0], ApiVersion(3)),
+        ApiVersion(3),
+    )?;
+    peer.ask(&mut admin, "ended by the fenced", &end(&name, producer, COMMIT), ApiVersion(4))?;
+    peer.ask(&mut admin, "described when fenced", &described(&[&name]), ApiVersion(0))?;
     Ok(())
 }
 
@@ -340,13 +368,13 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
     let name = peer.own("x");
-    make(&mut admin, &topic, 1, &[super::topics::FOREVER])?;
-    let producer = begin(peer, &mut admin, &name, 4)?;
+    make(&mut admin, &topic, Partitions(1), &[super::topics::FOREVER])?;
+    let producer = begin(peer, &mut admin, &name, ApiVersion(4))?;
     // The reads begin at the transaction's own records, because the markers before them have the current time.
     let reads = |peer: &mut Peer, when: &str, from: i64| {
         for version in [4, 7, 11, 12] {
             for offset in from..from + 3 {
-                let all = fetch_request(&topic, 0, offset, 0, 1 << 20);
+                let all = fetch_request(&topic, PartitionIndex(0), offset, WaitMs(0), MaxBytes(1 << 20));
                 peer.ask_once(&format!("all from {offset} {when}"), &all, version)?;
                 let decided = all.with_isolation_level(1);
                 peer.ask_once(&format!("decided from {offset} {when}"), &decided, version)?;
@@ -356,16 +384,26 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
     };
     for (sequence, committed) in [(0, true), (1, false)] {
         let kind = if committed { "to be committed" } else { "to be aborted" };
-        peer.ask(&mut admin, &format!("added {kind}"), &add(&name, producer, &topic, &[0], 3), 3)?;
+        peer.ask(
+            &mut admin,
+            &format!("added {kind}"),
+            &add(&name, producer, &topic, &[0], ApiVersion(3)),
+            ApiVersion(3),
+        )?;
         peer.ask(&mut admin, &format!("written {kind}"), &write(&name, producer, &topic, sequence), PRODUCE)?;
         reads(peer, &format!("before the end, {kind}"), 2 * i64::from(sequence))?;
-        peer.ask(&mut admin, &format!("ended {kind}"), &end(&name, producer, committed), 4)?;
+        peer.ask(&mut admin, &format!("ended {kind}"), &end(&name, producer, committed), ApiVersion(4))?;
         settle(peer, &mut admin, &name)?;
-        peer.await_answer(&mut admin, &fetch_request(&topic, 0, 0, 0, 1 << 20), 12, |answer| {
-            answer.responses[0].partitions[0].last_stable_offset == 2 * i64::from(sequence) + 2
-        })?;
+        peer.await_answer(
+            &mut admin,
+            &fetch_request(&topic, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(1 << 20)),
+            ApiVersion(12),
+            |answer| answer.responses[0].partitions[0].last_stable_offset == 2 * i64::from(sequence) + 2,
+        )?;
         for version in [4, 11, 12] {
-            let decided = fetch_request(&topic, 0, 2 * i64::from(sequence) + 2, 0, 1 << 20).with_isolation_level(1);
+            let decided =
+                fetch_request(&topic, PartitionIndex(0), 2 * i64::from(sequence) + 2, WaitMs(0), MaxBytes(1 << 20))
+                    .with_isolation_level(1);
             peer.ask_once(&format!("decided at the end, {kind}"), &decided, version)?;
         }
     }
@@ -373,8 +411,9 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
     let mut offset = 0;
     let mut aborted = BTreeSet::new();
     while offset < 4 {
-        let decided = fetch_request(&topic, 0, offset, 1000, 1 << 20).with_isolation_level(1);
-        let answer = admin.call(&decided, 12)?;
+        let decided =
+            fetch_request(&topic, PartitionIndex(0), offset, WaitMs(1000), MaxBytes(1 << 20)).with_isolation_level(1);
+        let answer = admin.call(&decided, ApiVersion(12))?;
         let partition = &answer.responses[0].partitions[0];
         aborted.extend(partition.aborted_transactions.iter().flatten().map(|one| one.first_offset));
         let end = partition.records.as_ref().and_then(|records| end_of(records));

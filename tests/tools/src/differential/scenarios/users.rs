@@ -13,14 +13,20 @@ use kafka_protocol::messages::{
     DescribeUserScramCredentialsRequest, MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use lockgate_harness::arguments::{ANY_OTHER_PARTS, ApiVersion, Iterations};
 
 use crate::differential::Peer;
+
+const NO_MECHANISM: i8 = 0;
+const SHA_256: i8 = 1;
+const SHA_512: i8 = 2;
+const UNKNOWN_MECHANISM: i8 = 9;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-pub(super) fn upsert(name: &str, mechanism: i8, iterations: i32) -> ScramCredentialUpsertion {
+pub(super) fn upsert(name: &str, mechanism: i8, Iterations(iterations): Iterations) -> ScramCredentialUpsertion {
     ScramCredentialUpsertion::default()
         .with_name(text(name))
         .with_mechanism(mechanism)
@@ -49,32 +55,50 @@ pub(super) fn credentials(peer: &mut Peer) -> Result<()> {
     let user = peer.own("u");
     let other = peer.own("o");
     let cases = [
-        ("made", change(vec![], vec![upsert(&user, 1, 4096), upsert(&user, 2, 8192)])),
-        ("two users", change(vec![], vec![upsert(&other, 1, 4096), upsert(&user, 1, 5000)])),
-        ("too few iterations", change(vec![], vec![upsert(&user, 1, 4095)])),
-        ("too many iterations", change(vec![], vec![upsert(&user, 1, 16385)])),
-        ("unknown mechanism", change(vec![], vec![upsert(&user, 9, 4096)])),
-        ("no mechanism", change(vec![], vec![upsert(&user, 0, 4096)])),
-        ("empty name", change(vec![], vec![upsert("", 1, 4096)])),
-        ("twice", change(vec![], vec![upsert(&user, 1, 4096), upsert(&user, 1, 4097)])),
-        ("made and deleted", change(vec![deletion(&user, 1)], vec![upsert(&user, 1, 4096)])),
-        ("one made and one deleted", change(vec![deletion(&user, 1)], vec![upsert(&user, 2, 4096)])),
-        ("good beside bad", change(vec![], vec![upsert(&user, 1, 4096), upsert(&other, 9, 4096)])),
-        ("deleted: unknown user", change(vec![deletion(&peer.own("nobody"), 1)], vec![])),
-        ("deleted: unknown mechanism", change(vec![deletion(&user, 9)], vec![])),
-        ("deleted: empty name", change(vec![deletion("", 1)], vec![])),
+        (
+            "made",
+            change(vec![], vec![upsert(&user, SHA_256, Iterations(4096)), upsert(&user, SHA_512, Iterations(8192))]),
+        ),
+        (
+            "two users",
+            change(vec![], vec![upsert(&other, SHA_256, Iterations(4096)), upsert(&user, SHA_256, Iterations(5000))]),
+        ),
+        ("too few iterations", change(vec![], vec![upsert(&user, SHA_256, Iterations(4095))])),
+        ("too many iterations", change(vec![], vec![upsert(&user, SHA_256, Iterations(16385))])),
+        ("unknown mechanism", change(vec![], vec![upsert(&user, UNKNOWN_MECHANISM, Iterations(4096))])),
+        ("no mechanism", change(vec![], vec![upsert(&user, NO_MECHANISM, Iterations(4096))])),
+        ("empty name", change(vec![], vec![upsert("", SHA_256, Iterations(4096))])),
+        (
+            "twice",
+            change(vec![], vec![upsert(&user, SHA_256, Iterations(4096)), upsert(&user, SHA_256, Iterations(4097))]),
+        ),
+        ("made and deleted", change(vec![deletion(&user, SHA_256)], vec![upsert(&user, SHA_256, Iterations(4096))])),
+        (
+            "one made and one deleted",
+            change(vec![deletion(&user, SHA_256)], vec![upsert(&user, SHA_512, Iterations(4096))]),
+        ),
+        (
+            "good beside bad",
+            change(
+                vec![],
+                vec![upsert(&user, SHA_256, Iterations(4096)), upsert(&other, UNKNOWN_MECHANISM, Iterations(4096))],
+            ),
+        ),
+        ("deleted: unknown user", change(vec![deletion(&peer.own("nobody"), SHA_256)], vec![])),
+        ("deleted: unknown mechanism", change(vec![deletion(&user, UNKNOWN_MECHANISM)], vec![])),
+        ("deleted: empty name", change(vec![deletion("", SHA_256)], vec![])),
         ("nothing", change(vec![], vec![])),
     ];
     for (step, request) in &cases {
-        peer.ask_once(step, request, 0)?;
-        peer.ask_once(&format!("described after {step}"), &described(Some(&[&user, &other])), 0)?;
+        peer.ask_once(step, request, ApiVersion(0))?;
+        peer.ask_once(&format!("described after {step}"), &described(Some(&[&user, &other])), ApiVersion(0))?;
     }
-    peer.ask_once("described: unknown", &described(Some(&[&peer.own("nobody")])), 0)?;
-    peer.ask_once("described: twice", &described(Some(&[&user, &user])), 0)?;
-    peer.ask_once("described: empty name", &described(Some(&[""])), 0)?;
-    let all = change(vec![deletion(&user, 1), deletion(&user, 2), deletion(&other, 1)], vec![]);
-    peer.ask_once("deleted", &all, 0)?;
-    peer.ask_once("deleted again", &all, 0)?;
+    peer.ask_once("described: unknown", &described(Some(&[&peer.own("nobody")])), ApiVersion(0))?;
+    peer.ask_once("described: twice", &described(Some(&[&user, &user])), ApiVersion(0))?;
+    peer.ask_once("described: empty name", &described(Some(&[""])), ApiVersion(0))?;
+    let all = change(vec![deletion(&user, SHA_256), deletion(&user, SHA_512), deletion(&other, SHA_256)], vec![]);
+    peer.ask_once("deleted", &all, ApiVersion(0))?;
+    peer.ask_once("deleted again", &all, ApiVersion(0))?;
     Ok(())
 }
 
@@ -107,7 +131,7 @@ pub(super) fn quotas(components: Components, strict: bool) -> DescribeClientQuot
 type Components<'a> = &'a [(&'a str, i8, Option<&'a str>)];
 
 /// How a component matches.
-const EXACT: i8 = 0;
+pub(super) const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
 
@@ -148,14 +172,14 @@ pub(super) fn rates(peer: &mut Peer) -> Result<()> {
         }
     }
     let filters: [(&str, Components, bool); 11] = [
-        ("a user", &[("user", EXACT, user)], false),
+        ("a user", &[("user", EXACT, user)], ANY_OTHER_PARTS),
         ("a user alone", &[("user", EXACT, user)], true),
         ("a client", &[("client-id", EXACT, client)], false),
         ("a pair", &[("user", EXACT, user), ("client-id", EXACT, client)], true),
         ("a user with the default client", &[("user", EXACT, user), ("client-id", DEFAULT, None)], true),
         ("a user with any client", &[("user", EXACT, user), ("client-id", SPECIFIED, None)], false),
         ("an address", &[("ip", EXACT, Some("10.0.0.7"))], false),
-        ("unknown entity type", &[("group", EXACT, user)], false),
+        ("unknown entity type", &[("group", EXACT, user)], ANY_OTHER_PARTS),
         ("user twice", &[("user", EXACT, user), ("user", DEFAULT, None)], false),
         ("unknown match type", &[("user", 7, user)], false),
         ("a user nobody knows", &[("user", EXACT, Some("nobody-knows"))], false),
@@ -171,13 +195,17 @@ pub(super) fn rates(peer: &mut Peer) -> Result<()> {
         ("client", &[("client-id", client)]),
         ("pair", &[("user", user), ("client-id", client)]),
     ] {
-        peer.ask_once(&format!("{step} forgotten"), &quota(entity, gone), 1)?;
+        peer.ask_once(&format!("{step} forgotten"), &quota(entity, gone), ApiVersion(1))?;
     }
-    peer.ask_once("address forgotten", &quota(&[("ip", Some("10.0.0.7"))], &[("connection_creation_rate", None)]), 1)?;
-    peer.ask_once("default forgotten", &quota(&[("user", user), ("client-id", None)], gone), 1)?;
+    peer.ask_once(
+        "address forgotten",
+        &quota(&[("ip", Some("10.0.0.7"))], &[("connection_creation_rate", None)]),
+        ApiVersion(1),
+    )?;
+    peer.ask_once("default forgotten", &quota(&[("user", user), ("client-id", None)], gone), ApiVersion(1))?;
     // This needs a request of its own, because Kafka uses only the last of two parts of one type.
-    peer.ask_once("every user forgotten", &quota(&[("user", None)], gone), 1)?;
-    peer.ask_once("described when all is gone", &quotas(&[("user", EXACT, user)], false), 1)?;
+    peer.ask_once("every user forgotten", &quota(&[("user", None)], gone), ApiVersion(1))?;
+    peer.ask_once("described when all is gone", &quotas(&[("user", EXACT, user)], ANY_OTHER_PARTS), ApiVersion(1))?;
     Ok(())
 }
 
@@ -201,21 +229,21 @@ pub(super) fn logins(peer: &mut Peer) -> Result<()> {
             ("another identity", "n,a=somebody,n=nobody,r=abcdefghijklmnop"),
         ] {
             let mut stranger = peer.stranger()?;
-            peer.ask(&mut stranger, &format!("handshake before {step}"), &handshake("SCRAM-SHA-256"), 1)?;
+            peer.ask(&mut stranger, &format!("handshake before {step}"), &handshake("SCRAM-SHA-256"), ApiVersion(1))?;
             peer.ask_or_disconnect(&mut stranger, step, &say(words), version)?;
             peer.ask_or_disconnect(&mut stranger, &format!("after {step}"), &say("n,,n=again,r=abc"), version)?;
         }
     }
     let mut stranger = peer.stranger()?;
-    peer.ask_or_disconnect(&mut stranger, "metadata before anything", &MetadataRequest::default(), 9)?;
+    peer.ask_or_disconnect(&mut stranger, "metadata before anything", &MetadataRequest::default(), ApiVersion(9))?;
     let mut stranger = peer.stranger()?;
     peer.ask_or_disconnect(
         &mut stranger,
         "authenticate without a handshake",
         &say("n,,n=nobody,r=abcdefghijklmnop"),
-        2,
+        ApiVersion(2),
     )?;
     let mut admin = peer.admin()?;
-    peer.ask_or_disconnect(&mut admin, "handshake where there is no SASL", &handshake("SCRAM-SHA-256"), 1)?;
+    peer.ask_or_disconnect(&mut admin, "handshake where there is no SASL", &handshake("SCRAM-SHA-256"), ApiVersion(1))?;
     Ok(())
 }

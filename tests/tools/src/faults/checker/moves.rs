@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use lockgate_harness::arguments::{ConnectionIndex, Epoch};
 use lockgate_harness::moves::{MoveEvent, Partition};
 
 use super::{Kind, Violation, examples};
@@ -51,7 +52,7 @@ mod tests {
         ("p".to_owned(), 0)
     }
 
-    fn seen(connection: usize, epoch: i32) -> MoveEvent {
+    fn seen(ConnectionIndex(connection): ConnectionIndex, Epoch(epoch): Epoch) -> MoveEvent {
         MoveEvent::Seen { connection, partition: partition(), leader: Leader { broker: 1, epoch } }
     }
 
@@ -67,9 +68,32 @@ mod tests {
 
     #[test]
     fn only_another_connection_may_show_a_lower_epoch_and_not_at_the_end() {
-        assert_eq!(kinds_after_a_move(&[seen(1, 9), seen(2, 3), seen(2, 9), last(Some(9))]), []);
-        assert_eq!(kinds_after_a_move(&[seen(1, 9), seen(1, 3), seen(1, 9), last(Some(9))]), [Kind::EpochDecreased]);
-        assert_eq!(kinds_after_a_move(&[seen(1, 9), seen(2, 3), last(Some(3))]), [Kind::EpochDecreased]);
+        assert_eq!(
+            kinds_after_a_move(&[
+                seen(ConnectionIndex(1), Epoch(9)),
+                seen(ConnectionIndex(2), Epoch(3)),
+                seen(ConnectionIndex(2), Epoch(9)),
+                last(Some(9))
+            ]),
+            []
+        );
+        assert_eq!(
+            kinds_after_a_move(&[
+                seen(ConnectionIndex(1), Epoch(9)),
+                seen(ConnectionIndex(1), Epoch(3)),
+                seen(ConnectionIndex(1), Epoch(9)),
+                last(Some(9))
+            ]),
+            [Kind::EpochDecreased]
+        );
+        assert_eq!(
+            kinds_after_a_move(&[
+                seen(ConnectionIndex(1), Epoch(9)),
+                seen(ConnectionIndex(2), Epoch(3)),
+                last(Some(3))
+            ]),
+            [Kind::EpochDecreased]
+        );
     }
 
     #[test]

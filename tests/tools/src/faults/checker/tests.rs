@@ -1,3 +1,5 @@
+use lockgate_harness::arguments::{Offset, PartitionIndex, TimeMs};
+
 use super::super::history::parse;
 use super::*;
 
@@ -15,28 +17,31 @@ fn kinds(lines: &[String]) -> Vec<Kind> {
     check(&history).iter().map(|violation| violation.kind).collect()
 }
 
-fn line(event: &str, topic: &str, partition: i32, rest: &str) -> String {
+fn line(event: &str, topic: &str, partition: impl Into<PartitionIndex>, rest: &str) -> String {
+    let PartitionIndex(partition) = partition.into();
     format!("{{\"event\":\"{event}\",\"topic\":\"{topic}\",\"partition\":{partition},{rest}}}")
 }
 
 fn sent(value: &str) -> String {
     let topic = if value.contains('.') { "t" } else { "p" };
-    line("sent", topic, 0, &format!("\"value\":\"{value}\""))
+    line("sent", topic, PartitionIndex(0), &format!("\"value\":\"{value}\""))
 }
 
-fn acknowledged(offset: i64, value: &str) -> String {
-    line("acknowledged", "p", 0, &format!("\"offset\":{offset},\"value\":\"{value}\""))
+fn acknowledged(offset: impl Into<Offset>, value: &str) -> String {
+    let Offset(offset) = offset.into();
+    line("acknowledged", "p", PartitionIndex(0), &format!("\"offset\":{offset},\"value\":\"{value}\""))
 }
 
-fn read(offset: i64, value: &str) -> String {
-    line("read", "p", 0, &format!("\"member\":\"m\",\"offset\":{offset},\"value\":\"{value}\""))
+fn read(Offset(offset): Offset, value: &str) -> String {
+    line("read", "p", PartitionIndex(0), &format!("\"member\":\"m\",\"offset\":{offset},\"value\":\"{value}\""))
 }
 
 fn of_member(event: &str, rest: &str) -> String {
-    line(event, "p", 0, &format!("\"member\":\"m\"{rest}"))
+    line(event, "p", PartitionIndex(0), &format!("\"member\":\"m\"{rest}"))
 }
 
-fn commit(offset: i64, sent_at: i64) -> String {
+fn commit(Offset(offset): Offset, sent_at: impl Into<TimeMs>) -> String {
+    let TimeMs(sent_at) = sent_at.into();
     of_member("offset_committed", &format!(",\"offset\":{offset},\"sent_at\":{sent_at}"))
 }
 
@@ -53,7 +58,8 @@ fn disks_lost() -> String {
 }
 
 /// The record `w-<offset>` is sent and acknowledged at this time.
-fn written(ms: i64, offset: i64) -> Vec<String> {
+fn written(ms: impl Into<TimeMs>, Offset(offset): Offset) -> Vec<String> {
+    let TimeMs(ms) = ms.into();
     let value = format!("w-{offset}");
     vec![time(ms), sent(&value), acknowledged(offset, &value)]
 }
@@ -69,7 +75,12 @@ fn found(topic: &str, records: &[(i64, &str)]) -> Vec<String> {
 
 fn found_as(topic: &str, isolation: &str, records: &[(i64, &str)]) -> Vec<String> {
     let found = |(offset, value): &(i64, &str)| {
-        line("found", topic, 0, &format!("\"isolation\":\"{isolation}\",\"offset\":{offset},\"value\":\"{value}\""))
+        line(
+            "found",
+            topic,
+            PartitionIndex(0),
+            &format!("\"isolation\":\"{isolation}\",\"offset\":{offset},\"value\":\"{value}\""),
+        )
     };
     records.iter().map(found).collect()
 }
@@ -83,13 +94,13 @@ fn checker_accepts_correct_history() {
     let load = [
         sent("w-0"),
         sent("w-1"),
-        acknowledged(0, "w-0"),
-        acknowledged(1, "w-1"),
+        acknowledged(Offset(0), "w-0"),
+        acknowledged(Offset(1), "w-1"),
         of_member("assigned", ""),
-        read(0, "w-0"),
-        commit(1, 0),
+        read(Offset(0), "w-0"),
+        commit(Offset(1), TimeMs(0)),
         of_member("assigned", ""),
-        read(1, "w-1"),
+        read(Offset(1), "w-1"),
         sent("x.1-0"),
         "{\"event\":\"committed\",\"transaction\":\"x.1\"}".to_owned(),
     ];
@@ -99,20 +110,20 @@ fn checker_accepts_correct_history() {
 
 #[test]
 fn checker_finds_lost_duplicated_and_reordered_records() {
-    let load = [sent("w-0"), sent("w-1"), acknowledged(0, "w-0"), acknowledged(1, "w-1")];
+    let load = [sent("w-0"), sent("w-1"), acknowledged(Offset(0), "w-0"), acknowledged(Offset(1), "w-1")];
     assert_eq!(judged(&[&load, &found("p", &[(0, "w-0")])]), [Kind::Lost]);
     assert_eq!(judged(&[&load, &found("p", &[(0, "w-0"), (1, "w-1"), (2, "w-0")])]), [Kind::Duplicated]);
     assert_eq!(judged(&[&load[..2], &found("p", &[(0, "w-1"), (1, "w-0")])]), [Kind::Reordered]);
-    let again = [sent("w-0"), line("acknowledged", "p", 0, "\"offset\":null,\"value\":\"w-0\"")];
+    let again = [sent("w-0"), line("acknowledged", "p", PartitionIndex(0), "\"offset\":null,\"value\":\"w-0\"")];
     assert_eq!(judged(&[&again, &found("p", &[(3, "w-0")])]), []);
     assert_eq!(judged(&[&again, &found("p", &[])]), [Kind::Lost]);
 }
 
 #[test]
 fn checker_finds_duplicate_offset() {
-    let load = [sent("w-0"), acknowledged(0, "w-0")];
+    let load = [sent("w-0"), acknowledged(Offset(0), "w-0")];
     assert_eq!(judged(&[&load, &found("p", &[(0, "v-7")])]), [Kind::OffsetReused]);
-    let load = [of_member("assigned", ""), read(0, "w-0")];
+    let load = [of_member("assigned", ""), read(Offset(0), "w-0")];
     assert_eq!(judged(&[&load, &found("p", &[(0, "v-7")])]), [Kind::OffsetReused], "a reader saw it");
 }
 
@@ -120,12 +131,19 @@ fn checker_finds_duplicate_offset() {
 fn checker_finds_readers_that_repeat_or_skip_records() {
     let end = found("p", &[(0, "w-0"), (1, "w-1")]);
     let assigned = of_member("assigned", "");
-    let committed = commit(2, 0);
-    let back = [assigned.clone(), read(1, "w-1"), read(0, "w-0")];
+    let committed = commit(Offset(2), TimeMs(0));
+    let back = [assigned.clone(), read(Offset(1), "w-1"), read(Offset(0), "w-0")];
     assert_eq!(judged(&[&back, &end]), [Kind::ReadBackwards]);
-    let again = [assigned.clone(), read(0, "w-0"), read(1, "w-1"), committed.clone(), assigned.clone(), read(0, "w-0")];
+    let again = [
+        assigned.clone(),
+        read(Offset(0), "w-0"),
+        read(Offset(1), "w-1"),
+        committed.clone(),
+        assigned.clone(),
+        read(Offset(0), "w-0"),
+    ];
     assert_eq!(judged(&[&again, &end]), [Kind::CommitLost]);
-    assert_eq!(judged(&[&[assigned, read(1, "w-1"), committed], &end]), [Kind::Skipped]);
+    assert_eq!(judged(&[&[assigned, read(Offset(1), "w-1"), committed], &end]), [Kind::Skipped]);
 }
 
 #[test]
@@ -152,21 +170,25 @@ fn checker_finds_operations_that_never_end() {
     let stuck = "{\"event\":\"stuck\",\"what\":\"t1\"}".to_owned();
     assert_eq!(judged(&[&[stuck]]), [Kind::Stuck]);
     let unread = "{\"event\":\"unread\"}".to_owned();
-    assert_eq!(judged(&[&[acknowledged(0, "w-0"), unread]]), [], "what was not read is not lost");
+    assert_eq!(judged(&[&[acknowledged(Offset(0), "w-0"), unread]]), [], "what was not read is not lost");
 }
 
 #[test]
 fn checker_finds_damaged_records() {
-    assert_eq!(judged(&[&[line("damaged", "p", 0, r#""offset":3"#)]]), [Kind::Damaged]);
+    assert_eq!(judged(&[&[line("damaged", "p", PartitionIndex(0), r#""offset":3"#)]]), [Kind::Damaged]);
 }
 
 #[test]
 fn only_records_whose_key_has_a_later_record_may_be_compacted() {
     let keyed = |offset: i64, key: &str| {
         let value = format!("w-{offset}");
-        [line("sent", "p", 0, &format!(r#""value":"{value}","key":"{key}""#)), acknowledged(offset, &value)]
+        [
+            line("sent", "p", PartitionIndex(0), &format!(r#""value":"{value}","key":"{key}""#)),
+            acknowledged(offset, &value),
+        ]
     };
-    let load = [keyed(0, "a"), keyed(1, "b"), keyed(2, "a"), [of_member("assigned", ""), read(0, "w-0")]].concat();
+    let load =
+        [keyed(0, "a"), keyed(1, "b"), keyed(2, "a"), [of_member("assigned", ""), read(Offset(0), "w-0")]].concat();
     assert_eq!(judged(&[&load, &found("p", &[(1, "w-1"), (2, "w-2")])]), []);
     assert_eq!(judged(&[&load, &found("p", &[(2, "w-2")])]), [Kind::Lost]);
     assert_eq!(judged(&[&load, &found("p", &[(0, "w-0"), (1, "w-1")])]), [Kind::Lost]);
@@ -174,8 +196,15 @@ fn only_records_whose_key_has_a_later_record_may_be_compacted() {
 
 #[test]
 fn retention_may_delete_only_the_start_of_a_log_and_not_its_newest_records() {
-    let load = [written(0, 0), written(0, 1), written(0, 2), written(0, 3)].concat();
-    let expired = |offset: i64| [line("expired", "p", 0, &format!(r#""offset":{offset},"required_from":2"#))];
+    let load = [
+        written(TimeMs(0), Offset(0)),
+        written(TimeMs(0), Offset(1)),
+        written(TimeMs(0), Offset(2)),
+        written(TimeMs(0), Offset(3)),
+    ]
+    .concat();
+    let expired =
+        |offset: i64| [line("expired", "p", PartitionIndex(0), &format!(r#""offset":{offset},"required_from":2"#))];
     assert_eq!(judged(&[&load, &found("p", &[(2, "w-2"), (3, "w-3")]), &expired(2)]), []);
     assert_eq!(judged(&[&load, &found("p", &[(2, "w-2"), (3, "w-3")]), &expired(1)]), [Kind::Lost]);
     assert_eq!(judged(&[&load, &found("p", &[(3, "w-3")]), &expired(3)]), [Kind::Lost]);
@@ -195,8 +224,14 @@ fn checker_finds_stored_leader_epochs_that_decrease() {
 
 #[test]
 fn only_deleted_records_may_be_missing_and_they_must_be() {
-    let load = [written(0, 0), written(0, 1), vec![of_member("assigned", ""), read(0, "w-0")]].concat();
-    let [deleting, deleted] = ["deleting", "deleted"].map(|event| [line(event, "p", 0, r#""offset":1"#)]);
+    let load = [
+        written(TimeMs(0), Offset(0)),
+        written(TimeMs(0), Offset(1)),
+        vec![of_member("assigned", ""), read(Offset(0), "w-0")],
+    ]
+    .concat();
+    let [deleting, deleted] =
+        ["deleting", "deleted"].map(|event| [line(event, "p", PartitionIndex(0), r#""offset":1"#)]);
     let both = found("p", &[(0, "w-0"), (1, "w-1")]);
     let last = found("p", &[(1, "w-1")]);
     assert_eq!(judged(&[&load, &deleting, &deleted, &last]), []);
@@ -209,20 +244,24 @@ fn only_deleted_records_may_be_missing_and_they_must_be() {
 fn only_journal_topics_lose_records_and_only_when_all_disks_are_lost() {
     let journal = [acknowledges("p", "journal")];
     let killed = [time(2_000), disks_lost()];
-    let load = [written(100, 0), written(1_000, 1)].concat();
+    let load = [written(TimeMs(100), Offset(0)), written(TimeMs(1_000), Offset(1))].concat();
     let first = found("p", &[(0, "w-0")]);
     assert_eq!(judged(&[&journal, &load, &killed, &first]), []);
     assert_eq!(judged(&[&journal, &load, &killed, &found("p", &[(0, "w-0"), (1, "v-0")])]), [Kind::OffsetReused]);
     assert_eq!(judged(&[&journal, &load, &first]), [Kind::Lost]);
     assert_eq!(judged(&[&[acknowledges("other", "journal")], &load, &killed, &first]), [Kind::Lost]);
-    assert_eq!(judged(&[&journal, &written(100, 0), &killed, &written(3_000, 1), &first]), [Kind::Lost], "afterwards");
+    assert_eq!(
+        judged(&[&journal, &written(TimeMs(100), Offset(0)), &killed, &written(TimeMs(3_000), Offset(1)), &first]),
+        [Kind::Lost],
+        "afterwards"
+    );
 }
 
 #[test]
 fn journal_loses_only_the_end_of_a_partition_and_at_most_5_s() {
     let journal = [acknowledges("p", "journal")];
     let killed = [time(20_000), disks_lost()];
-    let load = |last_ms| [written(1_000, 0), written(last_ms, 1)].concat();
+    let load = |last_ms| [written(TimeMs(1_000), Offset(0)), written(last_ms, Offset(1))].concat();
     assert_eq!(judged(&[&journal, &load(6_000), &killed]), []);
     assert_eq!(judged(&[&journal, &load(6_001), &killed]), [Kind::Lost]);
     assert_eq!(judged(&[&journal, &load(2_000), &killed, &found("p", &[(1, "w-1")])]), [Kind::Lost], "a gap");
@@ -232,7 +271,7 @@ fn journal_loses_only_the_end_of_a_partition_and_at_most_5_s() {
 fn record_keeps_the_promise_of_the_config_that_its_topic_had() {
     let change = |ms, by| [time(ms), acknowledges("p", by)];
     let killed = [time(900), disks_lost()];
-    let record = written(500, 0);
+    let record = written(TimeMs(500), Offset(0));
     assert_eq!(judged(&[&change(0, "journal"), &record, &change(600, "bucket"), &killed]), []);
     assert_eq!(judged(&[&change(0, "journal"), &change(400, "bucket"), &record, &killed]), [Kind::Lost]);
     assert_eq!(judged(&[&record, &change(600, "journal"), &killed]), [Kind::Lost]);
@@ -242,7 +281,7 @@ fn record_keeps_the_promise_of_the_config_that_its_topic_had() {
 
 #[test]
 fn writer_may_fail_only_after_it_lost_a_record() {
-    let load = [vec![acknowledges("p", "journal")], written(100, 0), vec![disks_lost()]].concat();
+    let load = [vec![acknowledges("p", "journal")], written(TimeMs(100), Offset(0)), vec![disks_lost()]].concat();
     let failed = |producer| [format!(r#"{{"event":"writer_failed","producer":"{producer}","reason":"sequence"}}"#)];
     assert_eq!(judged(&[&load, &failed("w")]), []);
     assert_eq!(judged(&[&load, &failed("v")]), [Kind::WriterFailed]);
@@ -252,13 +291,23 @@ fn writer_may_fail_only_after_it_lost_a_record() {
 #[test]
 fn reader_neither_goes_back_nor_skips_after_a_loss() {
     let journal = [acknowledges("p", "journal"), of_member("assigned", "")];
-    let load = [written(100, 0), written(200, 1), vec![read(0, "w-0"), read(1, "w-1"), disks_lost()]].concat();
-    let again = [read(0, "w-0")];
+    let load = [
+        written(TimeMs(100), Offset(0)),
+        written(TimeMs(200), Offset(1)),
+        vec![read(Offset(0), "w-0"), read(Offset(1), "w-1"), disks_lost()],
+    ]
+    .concat();
+    let again = [read(Offset(0), "w-0")];
     let first = found("p", &[(0, "w-0")]);
     assert_eq!(judged(&[&journal, &load, &first]), []);
     assert_eq!(judged(&[&journal, &load, &again, &first]), [Kind::ReadBackwards]);
     assert_eq!(judged(&[&journal[1..], &load, &first]), [Kind::Lost, Kind::OffsetReused]);
-    let skipping = [written(100, 0), written(200, 1), vec![read(1, "w-1"), commit(2, 200), disks_lost()]].concat();
+    let skipping = [
+        written(TimeMs(100), Offset(0)),
+        written(TimeMs(200), Offset(1)),
+        vec![read(Offset(1), "w-1"), commit(Offset(2), TimeMs(200)), disks_lost()],
+    ]
+    .concat();
     assert_eq!(judged(&[&journal, &skipping, &first]), [Kind::Skipped]);
 }
 
@@ -267,8 +316,14 @@ fn commit_may_be_lost_only_in_the_last_5_s_of_a_journal() {
     let journal = [acknowledges("__consumer_offsets", "journal")];
     let end = found("p", &[(0, "w-0")]);
     let load = |last_ms| {
-        let before = [of_member("assigned", ""), read(0, "w-0"), commit(1, 0), time(last_ms), commit(1, last_ms)];
-        [&before[..], &[disks_lost(), of_member("assigned", ""), read(0, "w-0")]].concat()
+        let before = [
+            of_member("assigned", ""),
+            read(Offset(0), "w-0"),
+            commit(Offset(1), TimeMs(0)),
+            time(last_ms),
+            commit(Offset(1), last_ms),
+        ];
+        [&before[..], &[disks_lost(), of_member("assigned", ""), read(Offset(0), "w-0")]].concat()
     };
     assert_eq!(judged(&[&journal, &load(5_000), &end]), []);
     assert_eq!(judged(&[&journal, &load(5_001), &end]), [Kind::CommitLost]);
@@ -278,7 +333,7 @@ fn commit_may_be_lost_only_in_the_last_5_s_of_a_journal() {
 #[test]
 fn transaction_keeps_its_promise_in_bucket_topics_when_a_journal_is_lost() {
     let record = |event, topic, offset: i64, value: &str| {
-        line(event, topic, 0, &format!(r#""offset":{offset},"value":"{value}""#))
+        line(event, topic, PartitionIndex(0), &format!(r#""offset":{offset},"value":"{value}""#))
     };
     let write = |topic, offset, value| ["sent", "acknowledged"].map(|event| record(event, topic, offset, value));
     let committed = [r#"{"event":"committed","transaction":"x.1"}"#.to_owned()];

@@ -19,6 +19,7 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::records::write;
 use crate::kafka_tools::ToolFixture;
+use lockgate_harness::arguments::{ApiVersion, Offset, PartitionIndex, RecordCount};
 use lockgate_harness::requests::{commit, topic_name};
 use lockgate_harness::wire::{Connection, check};
 
@@ -50,7 +51,7 @@ fn join(connection: &mut Connection, group: &str, topic: &str) -> Result<()> {
         .with_protocol_type(text("consumer"))
         .with_group_instance_id(Some(text("member-1")))
         .with_protocols(vec![protocol]);
-    let joined = connection.call(&request, 5)?;
+    let joined = connection.call(&request, ApiVersion(5))?;
     check(joined.error_code, "JoinGroup")?;
     let partitions = TopicPartition::default().with_topic(topic_name(topic)).with_partitions(vec![0]);
     let assignment = ConsumerProtocolAssignment::default().with_assigned_partitions(vec![partitions]);
@@ -63,7 +64,7 @@ fn join(connection: &mut Connection, group: &str, topic: &str) -> Result<()> {
         .with_member_id(joined.member_id)
         .with_group_instance_id(Some(text("member-1")))
         .with_assignments(vec![assigned]);
-    check(connection.call(&request, 3)?.error_code, "SyncGroup")
+    check(connection.call(&request, ApiVersion(3))?.error_code, "SyncGroup")
 }
 
 /// The only member of a group of the consumer protocol (KIP-848). It sends heartbeats until it is dropped, because the
@@ -86,18 +87,18 @@ impl Member {
                 .with_rebalance_timeout_ms(300_000)
                 .with_subscribed_topic_names(Some(vec![topic_name(&topic)]))
         };
-        let entered = connection.call(&beat(0).with_topic_partitions(Some(Vec::new())), 1)?;
+        let entered = connection.call(&beat(0).with_topic_partitions(Some(Vec::new())), ApiVersion(1))?;
         check(entered.error_code, "ConsumerGroupHeartbeat")?;
         let assignment = entered.assignment.context("no assignment")?;
         let owned = assignment.topic_partitions.into_iter().map(|assigned| {
             TopicPartitions::default().with_topic_id(assigned.topic_id).with_partitions(assigned.partitions)
         });
         let owning = beat(entered.member_epoch).with_topic_partitions(Some(owned.collect()));
-        check(connection.call(&owning, 1)?.error_code, "ConsumerGroupHeartbeat")?;
+        check(connection.call(&owning, ApiVersion(1))?.error_code, "ConsumerGroupHeartbeat")?;
         let stop = Arc::new(AtomicBool::new(false));
         let stopping = stop.clone();
         let beating = thread::spawn(move || {
-            while !stopping.load(Ordering::Relaxed) && connection.call(&owning, 1).is_ok() {
+            while !stopping.load(Ordering::Relaxed) && connection.call(&owning, ApiVersion(1)).is_ok() {
                 thread::park_timeout(HEARTBEAT_INTERVAL);
             }
         });
@@ -123,12 +124,12 @@ fn prepare(fixture: &mut ToolFixture<'_>, group: &str) -> Result<Connection> {
         "kafka-topics --create --topic @other --config retention.ms=-1",
     ])?;
     let mut admin = fixture.admin()?;
-    write(&mut admin, &fixture.own("t"), 0, 10)?;
-    write(&mut admin, &fixture.own("t"), 1, 4)?;
-    write(&mut admin, &fixture.own("other"), 0, 3)?;
+    write(&mut admin, &fixture.own("t"), PartitionIndex(0), RecordCount(10))?;
+    write(&mut admin, &fixture.own("t"), PartitionIndex(1), RecordCount(4))?;
+    write(&mut admin, &fixture.own("other"), PartitionIndex(0), RecordCount(3))?;
     let group = fixture.own(group);
-    commit(&mut admin, &group, &fixture.own("t"), 6)?;
-    commit(&mut admin, &group, &fixture.own("other"), 3)?;
+    commit(&mut admin, &group, &fixture.own("t"), Offset(6))?;
+    commit(&mut admin, &group, &fixture.own("other"), Offset(3))?;
     Ok(admin)
 }
 

@@ -3,6 +3,7 @@
 use anyhow::Result;
 
 use crate::kafka_tools::ToolFixture;
+use lockgate_harness::arguments::{PartitionIndex, RecordCount};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::requests::produce;
 use lockgate_harness::wire::Connection;
@@ -11,7 +12,14 @@ use lockgate_harness::wire::Connection;
 const FIRST_TIME: i64 = 1_700_000_000_000;
 
 /// Writes records, each a second later than the one before.
-pub(super) fn write(connection: &mut Connection, topic: &str, partition: i32, count: i64) -> Result<()> {
+pub(super) fn write(
+    connection: &mut Connection,
+    topic: &str,
+    partition: impl Into<PartitionIndex>,
+    count: impl Into<RecordCount<i64>>,
+) -> Result<()> {
+    let PartitionIndex(partition) = partition.into();
+    let RecordCount(count) = count.into();
     for number in 0..count {
         let batch = Batch { timestamp: FIRST_TIME + number * 1000, ..Batch::of([format!("record {number}")]) };
         produce(connection, topic, partition, batch.encode().freeze())?;
@@ -29,7 +37,7 @@ pub(super) fn found_and_deleted(fixture: &mut ToolFixture<'_>) -> Result<()> {
     for partition in 0..2 {
         write(&mut admin, &fixture.own("t"), partition, 10 - i64::from(partition))?;
     }
-    write(&mut admin, &fixture.own("u"), 0, 2)?;
+    write(&mut admin, &fixture.own("u"), PartitionIndex(0), RecordCount(2))?;
     fixture.file("some.json", r#"{"partitions": [{"topic": "@t", "partition": 0, "offset": 4}, {"topic": "@u", "partition": 0, "offset": -1}], "version": 1}"#)?;
     fixture.file("beyond.json", r#"{"partitions": [{"topic": "@t", "partition": 0, "offset": 400}], "version": 1}"#)?;
     fixture.file("below.json", r#"{"partitions": [{"topic": "@t", "partition": 0, "offset": -7}], "version": 1}"#)?;

@@ -5,6 +5,7 @@ use anyhow::Result;
 use super::records::write;
 use crate::differential::scenarios::share::{beat, join};
 use crate::kafka_tools::ToolFixture;
+use lockgate_harness::arguments::{ApiVersion, Offset, PartitionIndex, RecordCount};
 use lockgate_harness::requests::commit;
 use lockgate_harness::wire::check;
 
@@ -18,10 +19,10 @@ pub(super) fn lifecycle(fixture: &mut ToolFixture<'_>) -> Result<()> {
         "kafka-topics --create --topic @jobs --config retention.ms=-1",
     ])?;
     let mut admin = fixture.admin()?;
-    write(&mut admin, &fixture.own("t"), 0, 10)?;
-    write(&mut admin, &fixture.own("t"), 1, 4)?;
-    write(&mut admin, &fixture.own("jobs"), 0, 3)?;
-    commit(&mut admin, &fixture.own("classic"), &fixture.own("t"), 6)?;
+    write(&mut admin, &fixture.own("t"), PartitionIndex(0), RecordCount(10))?;
+    write(&mut admin, &fixture.own("t"), PartitionIndex(1), RecordCount(4))?;
+    write(&mut admin, &fixture.own("jobs"), PartitionIndex(0), RecordCount(3))?;
+    commit(&mut admin, &fixture.own("classic"), &fixture.own("t"), Offset(6))?;
     with_member(fixture)?;
     reset(fixture)?;
     consumed(fixture)?;
@@ -46,10 +47,10 @@ fn with_member(fixture: &mut ToolFixture<'_>) -> Result<()> {
         "kafka-share-groups --delete --group @g",
     ];
     for command in views.iter().map(String::as_str).chain(others) {
-        check(member.call(&beat(&group, "a", epoch), 1)?.error_code, "ShareGroupHeartbeat")?;
+        check(member.call(&beat(&group, "a", epoch), ApiVersion(1))?.error_code, "ShareGroupHeartbeat")?;
         fixture.run_unordered(&[command])?;
     }
-    check(member.call(&beat(&group, "a", -1), 1)?.error_code, "ShareGroupHeartbeat")
+    check(member.call(&beat(&group, "a", -1), ApiVersion(1))?.error_code, "ShareGroupHeartbeat")
 }
 
 fn reset(fixture: &mut ToolFixture<'_>) -> Result<()> {
@@ -85,7 +86,7 @@ fn consumed(fixture: &mut ToolFixture<'_>) -> Result<()> {
     let consume = "kafka-console-share-consumer --group @workers --topic @jobs --timeout-ms 60000 \
                    --formatter-property print.offset=true --formatter-property print.delivery=true";
     fixture.run(&[&format!("{consume} --max-messages 3 --release"), &format!("{consume} --max-messages 3")])?;
-    write(&mut fixture.admin()?, &fixture.own("jobs"), 0, 1)?;
+    write(&mut fixture.admin()?, &fixture.own("jobs"), PartitionIndex(0), RecordCount(1))?;
     fixture.run(&[&format!("{consume} --max-messages 1 --release"), "kafka-share-groups --describe --group @workers"])
 }
 

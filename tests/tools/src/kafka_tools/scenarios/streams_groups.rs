@@ -5,6 +5,7 @@ use anyhow::Result;
 use super::records::write;
 use crate::differential::scenarios::streams_groups::{Member, settle};
 use crate::kafka_tools::ToolFixture;
+use lockgate_harness::arguments::{Offset, PartitionIndex, RecordCount};
 use lockgate_harness::requests::commit;
 
 pub(super) fn lifecycle(fixture: &mut ToolFixture<'_>) -> Result<()> {
@@ -16,8 +17,8 @@ pub(super) fn lifecycle(fixture: &mut ToolFixture<'_>) -> Result<()> {
     // The tool takes topics for internal ones if their names begin with the group's.
     let group = fixture.own("g");
     let topic = fixture.own("g-t");
-    write(&mut admin, &topic, 0, 10)?;
-    commit(&mut admin, &group, &topic, 6)?;
+    write(&mut admin, &topic, PartitionIndex(0), RecordCount(10))?;
+    commit(&mut admin, &group, &topic, Offset(6))?;
     let mut members = [Member::new(&group, "a", &topic)];
     for options in ["", " --offsets --verbose", " --members", " --members --verbose", " --state"] {
         settle(&mut admin, &mut members)?;

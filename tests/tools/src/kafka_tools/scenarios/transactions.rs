@@ -6,9 +6,10 @@ use anyhow::Result;
 use kafka_protocol::messages::{DescribeTransactionsRequest, InitProducerIdRequest};
 
 use crate::kafka_tools::ToolFixture;
+use lockgate_harness::arguments::{ApiVersion, COMMIT, PartitionIndex};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::requests::{
-    PRODUCE, add_to_transaction, end_transaction, produce_request, produced, transactional_id, when_loaded,
+    ACKS_ALL, PRODUCE, add_to_transaction, end_transaction, produce_request, produced, transactional_id, when_loaded,
 };
 use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
@@ -22,7 +23,7 @@ fn begin(connection: &mut Connection, id: &str, topic: &str) -> Result<(i64, i16
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(transactional_id(id)))
         .with_transaction_timeout_ms(TIMEOUT_MS);
-    let answer = when_loaded(|| connection.call(&request, 4), |answer| answer.error_code)?;
+    let answer = when_loaded(|| connection.call(&request, ApiVersion(4)), |answer| answer.error_code)?;
     check(answer.error_code, "InitProducerId")?;
     let producer = (answer.producer_id.0, answer.producer_epoch);
     check(add_to_transaction(connection, id, producer, topic)?, "AddPartitionsToTxn")?;
@@ -33,8 +34,8 @@ fn begin(connection: &mut Connection, id: &str, topic: &str) -> Result<(i64, i16
         attributes: TRANSACTIONAL,
         ..Batch::of(["a record"])
     };
-    let request =
-        produce_request(topic, 0, -1, batch.encode().freeze()).with_transactional_id(Some(transactional_id(id)));
+    let request = produce_request(topic, PartitionIndex(0), ACKS_ALL, batch.encode().freeze())
+        .with_transactional_id(Some(transactional_id(id)));
     check(produced(&connection.call(&request, PRODUCE)?)?.0, "Produce")?;
     Ok(producer)
 }
@@ -43,7 +44,7 @@ fn begin(connection: &mut Connection, id: &str, topic: &str) -> Result<(i64, i16
 fn await_end(connection: &mut Connection, id: &str) -> Result<()> {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![transactional_id(id)]);
     until(Duration::from_secs(30), "the transaction has ended", || {
-        let answer = connection.call(&request, 0).ok()?;
+        let answer = connection.call(&request, ApiVersion(0)).ok()?;
         answer.transaction_states.first()?.transaction_state.starts_with("Complete").then_some(())
     })
 }
@@ -54,7 +55,7 @@ pub(super) fn watched(fixture: &mut ToolFixture<'_>) -> Result<()> {
     let topic = fixture.own("t");
     let done = fixture.own("done");
     let producer = begin(&mut admin, &done, &topic)?;
-    check(end_transaction(&mut admin, &done, producer, true)?, "EndTxn")?;
+    check(end_transaction(&mut admin, &done, producer, COMMIT)?, "EndTxn")?;
     await_end(&mut admin, &done)?;
     begin(&mut admin, &fixture.own("open"), &topic)?;
     fixture.run_unordered(&[

@@ -1,6 +1,7 @@
 //! Responses to users with few ACLs.
 
 use anyhow::Result;
+use lockgate_harness::arguments::{ApiVersion, Epoch, Offset, PartitionIndex};
 
 use super::members::{beat, described, subscribe};
 use super::offsets;
@@ -31,22 +32,32 @@ pub(in crate::differential) fn rights(peer: &mut Peer) -> Result<()> {
         let binding =
             |(kind, operation): &(i8, i8)| (*kind, name.as_str(), LITERAL, principal.as_str(), "*", *operation, ALLOW);
         let bindings: Vec<Binding> = rights.iter().map(binding).collect();
-        queue.admin.call(&acls::create(&bindings), 3)?;
+        queue.admin.call(&acls::create(&bindings), ApiVersion(3))?;
         peer.settle()?;
 
         let step = |step: &str| format!("{user} {step}");
         let mut connection = peer.user(&login)?;
-        peer.ask(&mut connection, &step("heartbeat"), &subscribe(&name, "a", 0, &name), 1)?;
-        peer.ask(&mut connection, &step("describe"), &described(&name).with_include_authorized_operations(true), 1)?;
-        peer.ask(&mut connection, &step("all offsets"), &offsets::described(&name, None), 1)?;
-        peer.ask(&mut connection, &step("offsets"), &offsets::described(&name, Some((&name, &[0]))), 1)?;
+        peer.ask(&mut connection, &step("heartbeat"), &subscribe(&name, "a", Epoch(0), &name), ApiVersion(1))?;
+        peer.ask(
+            &mut connection,
+            &step("describe"),
+            &described(&name).with_include_authorized_operations(true),
+            ApiVersion(1),
+        )?;
+        peer.ask(&mut connection, &step("all offsets"), &offsets::described(&name, None), ApiVersion(1))?;
+        peer.ask(&mut connection, &step("offsets"), &offsets::described(&name, Some((&name, &[0]))), ApiVersion(1))?;
         let mut worker = Worker::new(peer.user(&login)?, &name, "a", queue.topic_id);
         worker.fetch(peer, &step("fetch"))?;
         worker.acknowledge(peer, &step("acknowledge"), &[(0, 1, &[ACCEPT])])?;
-        peer.ask(&mut connection, &step("leave"), &beat(&name, "z", -1), 1)?;
+        peer.ask(&mut connection, &step("leave"), &beat(&name, "z", Epoch(-1)), ApiVersion(1))?;
         queue.leave()?;
-        peer.ask(&mut connection, &step("alter offsets"), &offsets::altered(&name, &name, 0, 1), 0)?;
-        peer.ask(&mut connection, &step("delete offsets"), &offsets::deleted(&name, &name), 0)?;
+        peer.ask(
+            &mut connection,
+            &step("alter offsets"),
+            &offsets::altered(&name, &name, PartitionIndex(0), Offset(1)),
+            ApiVersion(0),
+        )?;
+        peer.ask(&mut connection, &step("delete offsets"), &offsets::deleted(&name, &name), ApiVersion(0))?;
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Defaults and bounds of the group configs.
 
 use anyhow::Result;
+use lockgate_harness::arguments::ApiVersion;
 
 use crate::differential::Peer;
 use crate::differential::scenarios::configs::{DELETE, GROUP, SET, change, describe};
@@ -22,12 +23,16 @@ const VALUES: [(&str, &[&str]); 11] = [
 pub(in crate::differential) fn bounds(peer: &mut Peer) -> Result<()> {
     let group = peer.own("g");
     let names = VALUES.map(|(name, _)| name);
-    peer.ask_once("defaults", &describe(GROUP, &group, Some(&names)).with_include_synonyms(true), 4)?;
+    peer.ask_once("defaults", &describe(GROUP, &group, Some(&names)).with_include_synonyms(true), ApiVersion(4))?;
     for (name, values) in VALUES {
         for value in values {
-            peer.ask_once(&format!("{name}={value}"), &change(GROUP, &group, &[(name, SET, Some(*value))]), 1)?;
+            peer.ask_once(
+                &format!("{name}={value}"),
+                &change(GROUP, &group, &[(name, SET, Some(*value))]),
+                ApiVersion(1),
+            )?;
         }
     }
-    peer.ask_once("set", &describe(GROUP, &group, Some(&names)), 4)?;
-    peer.ask_once("deleted", &change(GROUP, &group, &names.map(|name| (name, DELETE, None))), 1)
+    peer.ask_once("set", &describe(GROUP, &group, Some(&names)), ApiVersion(4))?;
+    peer.ask_once("deleted", &change(GROUP, &group, &names.map(|name| (name, DELETE, None))), ApiVersion(1))
 }

@@ -1,6 +1,7 @@
 //! What a dead letter topic gets.
 
 use anyhow::Result;
+use lockgate_harness::arguments::{Offset, Partitions, WaitMs};
 use lockgate_harness::batch::parse;
 use lockgate_harness::records::decode;
 use lockgate_harness::requests::fetch;
@@ -12,7 +13,7 @@ use crate::differential::scenarios::topics::make;
 
 pub(in crate::differential) fn written(peer: &mut Peer) -> Result<()> {
     let topic = format!("dlq.{}", peer.own("t"));
-    make(&mut peer.admin()?, &topic, 2, &[("errors.deadletterqueue.group.enable", "true")])?;
+    make(&mut peer.admin()?, &topic, Partitions(2), &[("errors.deadletterqueue.group.enable", "true")])?;
     let configs = [("errors.deadletterqueue.topic.name", topic.as_str()), ("share.delivery.count.limit", "2")];
     let mut queue = Queue::new(peer, "g", &[4], &configs)?;
     let mut worker = queue.worker(peer, "a")?;
@@ -34,7 +35,7 @@ pub(in crate::differential) fn written(peer: &mut Peer) -> Result<()> {
 
     for partition in 0..2 {
         let mut letters = Vec::new();
-        for batch in parse(fetch(&mut queue.admin, &topic, partition, 0, 0)?.records).0 {
+        for batch in parse(fetch(&mut queue.admin, &topic, partition, Offset(0), WaitMs(0))?.records).0 {
             letters.extend(decode(&batch)?.into_iter().map(|(_, record)| (record.key, record.value, record.headers)));
         }
         peer.note(&format!("partition {partition}"), letters);

@@ -4,6 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use lockgate_harness::arguments::ApiVersion;
 
 use super::queue::Queue;
 use super::worker::{ACCEPT, Acknowledgement, GAP, REJECT, RELEASE, RENEW};
@@ -110,7 +111,7 @@ pub(in crate::differential) fn pieces(peer: &mut Peer) -> Result<()> {
             let released: Vec<Acknowledgement> =
                 ranges.iter().map(|range| (range.first_offset, range.last_offset, &[RELEASE][..])).collect();
             let request = worker.acknowledge_request(&released);
-            worker.connection.call(&request, 2)?;
+            worker.connection.call(&request, ApiVersion(2))?;
             worker.epoch += 1;
         }
         peer.note(&name, pieces.join(" "));

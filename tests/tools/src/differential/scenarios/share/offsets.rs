@@ -11,6 +11,7 @@ use kafka_protocol::messages::describe_share_group_offsets_request::{
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
 };
+use lockgate_harness::arguments::{ApiVersion, Epoch, Offset, PartitionIndex, Partitions};
 use lockgate_harness::requests::topic_name;
 use lockgate_harness::until;
 
@@ -31,7 +32,12 @@ pub(super) fn described(group: &str, topic: Option<(&str, &[i32])>) -> DescribeS
     DescribeShareGroupOffsetsRequest::default().with_groups(vec![group])
 }
 
-pub(super) fn altered(group: &str, topic: &str, partition: i32, offset: i64) -> AlterShareGroupOffsetsRequest {
+pub(super) fn altered(
+    group: &str,
+    topic: &str,
+    PartitionIndex(partition): PartitionIndex,
+    Offset(offset): Offset,
+) -> AlterShareGroupOffsetsRequest {
     let partition =
         AlterShareGroupOffsetsRequestPartition::default().with_partition_index(partition).with_start_offset(offset);
     let topic = AlterShareGroupOffsetsRequestTopic::default()
@@ -58,34 +64,42 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
         peer.ask_once("unknown group", &described(&unknown, Some((&name, &[0]))), version)?;
         peer.ask_once("all of an unknown group", &described(&unknown, None), version)?;
     }
-    peer.ask_once("altered with a member", &altered(&name, &name, 0, 1), 0)?;
-    peer.ask_once("deleted with a member", &deleted(&name, &name), 0)?;
+    peer.ask_once("altered with a member", &altered(&name, &name, PartitionIndex(0), Offset(1)), ApiVersion(0))?;
+    peer.ask_once("deleted with a member", &deleted(&name, &name), ApiVersion(0))?;
     for (step, group) in [("with a member", &name), ("of an unknown group", &unknown)] {
-        peer.ask_once(&format!("nothing altered {step}"), &altered(group, &name, 0, 1).with_topics(Vec::new()), 0)?;
-        peer.ask_once(&format!("nothing deleted {step}"), &deleted(group, &name).with_topics(Vec::new()), 0)?;
+        peer.ask_once(
+            &format!("nothing altered {step}"),
+            &altered(group, &name, PartitionIndex(0), Offset(1)).with_topics(Vec::new()),
+            ApiVersion(0),
+        )?;
+        peer.ask_once(
+            &format!("nothing deleted {step}"),
+            &deleted(group, &name).with_topics(Vec::new()),
+            ApiVersion(0),
+        )?;
     }
 
     let mut worker = queue.worker(peer, "a")?;
     worker.fetch(peer, "fetched")?;
     worker.acknowledge(peer, "accepted", &[(0, 2, &[ACCEPT]), (6, 7, &[ACCEPT])])?;
-    peer.ask_once("after accepting", &all, 1)?;
+    peer.ask_once("after accepting", &all, ApiVersion(1))?;
     worker.acknowledge(peer, "released", &[(3, 5, &[RELEASE]), (8, 9, &[RELEASE])])?;
-    peer.ask_once("after releasing", &all, 1)?;
+    peer.ask_once("after releasing", &all, ApiVersion(1))?;
     worker.close(peer, "closed")?;
     queue.leave()?;
 
     for (step, request) in [
-        ("altered", altered(&name, &name, 0, 2)),
-        ("altered: unknown partition", altered(&name, &name, 7, 2)),
-        ("altered: unknown topic", altered(&name, &unknown, 0, 2)),
-        ("altered: no name", altered("", &name, 0, 2)),
-        ("altered: new group", altered(&new, &name, 0, 2)),
+        ("altered", altered(&name, &name, PartitionIndex(0), Offset(2))),
+        ("altered: unknown partition", altered(&name, &name, PartitionIndex(7), Offset(2))),
+        ("altered: unknown topic", altered(&name, &unknown, PartitionIndex(0), Offset(2))),
+        ("altered: no name", altered("", &name, PartitionIndex(0), Offset(2))),
+        ("altered: new group", altered(&new, &name, PartitionIndex(0), Offset(2))),
     ] {
-        peer.ask_once(step, &request, 0)?;
+        peer.ask_once(step, &request, ApiVersion(0))?;
     }
-    peer.ask_once("after altering", &all, 1)?;
-    peer.ask_once("of the new group", &described(&new, None), 1)?;
-    peer.ask_once("the new group", &members::described(&new), 1)?;
+    peer.ask_once("after altering", &all, ApiVersion(1))?;
+    peer.ask_once("of the new group", &described(&new, None), ApiVersion(1))?;
+    peer.ask_once("the new group", &members::described(&new), ApiVersion(1))?;
     // The worker joins the new group, because Apache Kafka's leader may still have the earlier state of the other.
     members::join(&mut queue.admin, &new, "a", &name)?;
     let mut worker = Worker::new(peer.admin()?, &new, "a", queue.topic_id);
@@ -100,21 +114,21 @@ pub(in crate::differential) fn changed(peer: &mut Peer) -> Result<()> {
         ("deleted", deleted(&name, &name)),
         ("deleted again", deleted(&name, &name)),
     ] {
-        peer.ask_once(step, &request, 0)?;
+        peer.ask_once(step, &request, ApiVersion(0))?;
     }
-    peer.ask_once("after deleting", &all, 1)
+    peer.ask_once("after deleting", &all, ApiVersion(1))
 }
 
 /// A partition that is added to a topic of the group starts at offset 0, even if the group starts at the latest offset.
 pub(in crate::differential) fn added(peer: &mut Peer) -> Result<()> {
     let Queue { name, mut admin, .. } = Queue::new(peer, "g", &[], &[("share.auto.offset.reset", "latest")])?;
-    admin.call(&growth(&name, 3, None), 3)?;
+    admin.call(&growth(&name, Partitions(3), None), ApiVersion(3))?;
     until(TIMEOUT, "the member has the added partition", || {
-        let assignment = admin.call(&members::subscribe(&name, "a", 0, &name), 1).ok()?.assignment?;
+        let assignment = admin.call(&members::subscribe(&name, "a", Epoch(0), &name), ApiVersion(1)).ok()?.assignment?;
         assignment.topic_partitions.first()?.partitions.contains(&2).then_some(())
     })?;
     for partition in [0, 2] {
-        let response = admin.call(&described(&name, Some((&name, &[partition]))), 1)?;
+        let response = admin.call(&described(&name, Some((&name, &[partition]))), ApiVersion(1))?;
         peer.note(&format!("start of partition {partition}"), response.groups[0].topics[0].partitions[0].start_offset);
     }
     Ok(())

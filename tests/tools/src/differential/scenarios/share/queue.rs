@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use lockgate_harness::arguments::{ApiVersion, Epoch, PartitionIndex, Partitions};
 use lockgate_harness::batch::now_ms;
 use lockgate_harness::records::{Record, Sender, encode};
 use lockgate_harness::requests::produce;
@@ -38,7 +39,7 @@ impl Queue {
     pub(super) fn with_topic_configs(peer: &mut Peer, name: &str, configs: &[(&str, &str)]) -> Result<Self> {
         let name = peer.own(name);
         let mut admin = peer.admin()?;
-        let topic_id = make(&mut admin, &name, 2, configs)?;
+        let topic_id = make(&mut admin, &name, Partitions(2), configs)?;
         let mut queue = Self { name, topic_id, admin };
         // Without an interval, Apache Kafka assigns with the next heartbeat.
         queue.configure(peer, &[("share.auto.offset.reset", "earliest"), ("share.assignment.interval.ms", "0")])?;
@@ -48,7 +49,7 @@ impl Queue {
 
     pub(super) fn configure(&mut self, peer: &mut Peer, configs: &[(&str, &str)]) -> Result<()> {
         let edits: Vec<_> = configs.iter().map(|(name, value)| (*name, SET, Some(*value))).collect();
-        let answer = self.admin.call(&change(GROUP, &self.name, &edits), 1)?;
+        let answer = self.admin.call(&change(GROUP, &self.name, &edits), ApiVersion(1))?;
         check(answer.responses.first().context("the response lacks the group")?.error_code, "IncrementalAlterConfigs")?;
         peer.settle()
     }
@@ -63,7 +64,7 @@ impl Queue {
         };
         for size in batches {
             let records: Vec<_> = (0..*size).map(record).collect();
-            produce(&mut self.admin, &self.name, 0, encode(&records, Sender::default()))?;
+            produce(&mut self.admin, &self.name, PartitionIndex(0), encode(&records, Sender::default()))?;
         }
         Ok(())
     }
@@ -74,7 +75,7 @@ impl Queue {
 
     /// Leaves the group without members.
     pub(super) fn leave(&mut self) -> Result<()> {
-        check(self.admin.call(&beat(&self.name, "a", -1), 1)?.error_code, "ShareGroupHeartbeat")
+        check(self.admin.call(&beat(&self.name, "a", Epoch(-1)), ApiVersion(1))?.error_code, "ShareGroupHeartbeat")
     }
 
     /// Fails unless the lag of partition 0 reaches this value.
@@ -82,7 +83,7 @@ impl Queue {
         let request = described(&self.name, Some((&self.name, &[0])));
         let mut last = None;
         let reached = until(TIMEOUT, &format!("{} has a lag of {lag}", self.name), || {
-            let answer = self.admin.call(&request, 1).ok()?;
+            let answer = self.admin.call(&request, ApiVersion(1)).ok()?;
             last = Some(answer.groups.first()?.topics.first()?.partitions.first()?.lag);
             (last == Some(lag)).then_some(())
         });

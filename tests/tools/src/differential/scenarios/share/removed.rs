@@ -1,6 +1,7 @@
 //! Where a group starts, and offsets that have no record to deliver.
 
 use anyhow::Result;
+use lockgate_harness::arguments::{ApiVersion, Offset, PartitionIndex, RecordCount, WaitMs};
 use lockgate_harness::batch::parse;
 use lockgate_harness::records::decode;
 use lockgate_harness::requests::{delete_records, fetch};
@@ -16,7 +17,8 @@ use crate::differential::scenarios::{topics, transactions};
 
 /// Acts like a client up to this offset: accepts the acquired records, and acknowledges other acquired offsets as gaps.
 /// Notes the records' offsets and delivery counts.
-fn drain(peer: &mut Peer, worker: &mut Worker, step: &str, last: i64) -> Result<()> {
+fn drain(peer: &mut Peer, worker: &mut Worker, step: &str, last: impl Into<Offset>) -> Result<()> {
+    let Offset(last) = last.into();
     let mut delivered: Vec<(i64, i16)> = Vec::new();
     while delivered.last().is_none_or(|(offset, _)| *offset < last) {
         let partition = worker.poll()?;
@@ -36,7 +38,7 @@ fn drain(peer: &mut Peer, worker: &mut Worker, step: &str, last: i64) -> Result<
             }
         }
         let request = worker.acknowledge_request(&acknowledgements);
-        worker.connection.call(&request, 2)?;
+        worker.connection.call(&request, ApiVersion(2))?;
         worker.epoch += 1;
     }
     peer.note(step, delivered);
@@ -57,13 +59,13 @@ pub(in crate::differential) fn start(peer: &mut Peer) -> Result<()> {
     let mut queue = Queue::new(peer, "beyond", &[5], &[])?;
     let name = queue.name.clone();
     queue.leave()?;
-    peer.ask_once("altered beyond the end", &altered(&name, &name, 0, 9), 0)?;
-    peer.ask_once("described beyond the end", &described(&name, Some((&name, &[0]))), 1)?;
+    peer.ask_once("altered beyond the end", &altered(&name, &name, PartitionIndex(0), Offset(9)), ApiVersion(0))?;
+    peer.ask_once("described beyond the end", &described(&name, Some((&name, &[0]))), ApiVersion(1))?;
     join(&mut queue.admin, &name, "a", &name)?;
     let mut worker = queue.worker(peer, "a")?;
     worker.fetch_nothing(peer, "beyond the end")?;
     queue.write(&[7])?;
-    drain(peer, &mut worker, "after the log has grown", 11)
+    drain(peer, &mut worker, "after the log has grown", Offset(11))
 }
 
 pub(in crate::differential) fn deleted(peer: &mut Peer) -> Result<()> {
@@ -71,16 +73,16 @@ pub(in crate::differential) fn deleted(peer: &mut Peer) -> Result<()> {
     let mut a = queue.worker(peer, "a")?;
     let mut b = queue.worker(peer, "b")?;
     a.send_fetch(peer, "first", a.fetch_request(&[]).with_max_records(5))?;
-    delete_records(&mut queue.admin, &queue.name, 10)?;
-    drain(peer, &mut b, "after deleting records", 14)?;
+    delete_records(&mut queue.admin, &queue.name, Offset(10))?;
+    drain(peer, &mut b, "after deleting records", Offset(14))?;
     a.acknowledge(peer, "deleted records accepted", &[(0, 4, &[ACCEPT])])?;
     queue.write(&[1])?;
-    drain(peer, &mut b, "a later record", 15)?;
+    drain(peer, &mut b, "a later record", Offset(15))?;
     queue.await_lag(0)?;
 
     queue.write(&[1])?;
     a.fetch(peer, "before deleting the topic")?;
-    peer.ask_once("topic deleted", &topics::deletion(&[&queue.name]), 5)?;
+    peer.ask_once("topic deleted", &topics::deletion(&[&queue.name]), ApiVersion(5))?;
     a.acknowledge(peer, "accepted without the topic", &[(16, 16, &[ACCEPT])])?;
     a.fetch_nothing(peer, "fetched without the topic")
 }
@@ -94,11 +96,12 @@ pub(in crate::differential) fn compacted(peer: &mut Peer) -> Result<()> {
     std::thread::sleep(std::time::Duration::from_millis(300));
     queue.write(&[1])?;
     until(TIMEOUT, "the topic is compacted", || {
-        let (batches, _) = parse(fetch(&mut queue.admin, &queue.name, 0, 0, 0).ok()?.records);
+        let (batches, _) =
+            parse(fetch(&mut queue.admin, &queue.name, PartitionIndex(0), Offset(0), WaitMs(0)).ok()?.records);
         (batches.first()?.count == 2).then_some(())
     })?;
     let mut worker = queue.worker(peer, "a")?;
-    drain(peer, &mut worker, "delivered", 8)?;
+    drain(peer, &mut worker, "delivered", Offset(8))?;
     queue.await_lag(0)
 }
 
@@ -112,14 +115,14 @@ pub(in crate::differential) fn transactions(peer: &mut Peer) -> Result<()> {
             transactions::settle(peer, &mut queue.admin, &name)?;
         }
         queue.write(&[1])?;
-        let open = Transaction::open(address, &name, &name, 1)?;
+        let open = Transaction::open(address, &name, &name, RecordCount(1))?;
         let mut worker = queue.worker(peer, "a")?;
         drain(peer, &mut worker, level, last_stable)?;
         worker.fetch_nothing(peer, &format!("{level} with an open transaction"))?;
-        open.end(true)?;
+        open.commit()?;
         transactions::settle(peer, &mut queue.admin, &name)?;
         queue.write(&[1])?;
-        drain(peer, &mut worker, &format!("{level} after the commit"), 15)?;
+        drain(peer, &mut worker, &format!("{level} after the commit"), Offset(15))?;
         queue.await_lag(0)?;
     }
     Ok(())
