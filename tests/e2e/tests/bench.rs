@@ -18,8 +18,8 @@ fn scaled_down_small_batches_are_merged_twice_and_read_once() -> Result<()> {
     assert_eq!((run.refused_batches, run.writing[ObjectKind::Records].puts), (0, 0));
     // Manifests do not shrink with the files, so they would distort a scaled-down count.
     // The last merge may end during the reads.
-    let written = |kind| per_byte(run.writing[kind].written_bytes + run.reading[kind].written_bytes);
-    let [wal, files] = [ObjectKind::Wal, ObjectKind::Compacted].map(written);
+    let [wal, files] = [ObjectKind::Wal, ObjectKind::Compacted]
+        .map(|kind| per_byte(run.writing[kind].written_bytes + run.reading[kind].written_bytes));
     assert!(wal >= 1.0 && files > 2.0, "the log, L0 and a sorted run have each record: {wal} and {files}");
     let files = per_byte(run.writing[ObjectKind::Compacted].written_bytes);
     assert!(wal + files <= 4.5, "{wal} and {files} bytes were written for each byte");

@@ -124,8 +124,7 @@ impl FleetRun {
     /// The time in which at least one host received the program.
     pub fn uploading(&self) -> Duration {
         let steps = |wanted: bool| {
-            let is_wanted = move |line: &&(Duration, Value)| (line.1["step"] == "uploading") == wanted;
-            self.lines.iter().filter(is_wanted).map(|(at, _)| *at)
+            self.lines.iter().filter(move |line| (line.1["step"] == "uploading") == wanted).map(|(at, _)| *at)
         };
         let Some(first) = steps(true).next() else { return Duration::ZERO };
         let last = steps(true).next_back().unwrap_or(first);

@@ -68,8 +68,8 @@ fn each_point_under_load_is_restored_complete_and_consistent() -> Result<()> {
     });
     let acknowledged: Vec<_> = acknowledged.collect::<Option<_>>().context("invalid notes")?;
     let waits = acknowledged.iter().filter(|one| {
-        let overlaps = |point: &Point| one.sent_ms < point.ended_ms && point.began_ms < one.at_ms;
-        one.name.starts_with("plain") && points[..QUIET_POINTS].iter().any(overlaps)
+        one.name.starts_with("plain")
+            && points[..QUIET_POINTS].iter().any(|point| one.sent_ms < point.ended_ms && point.began_ms < one.at_ms)
     });
     println!("longest wait of a record during a point: {:?} ms", waits.map(|one| one.at_ms - one.sent_ms).max());
     cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;

@@ -137,8 +137,7 @@ fn earlier(moment: Instant, by: Duration) -> Instant {
 type ExpectedRecords = HashMap<Bytes, (i64, AcknowledgedRecord)>;
 
 fn promised(account: &TopicHistory) -> ExpectedRecords {
-    let with_record = |(key, offset): (&Bytes, &i64)| (key.clone(), (*offset, account.placed[offset].clone()));
-    account.latest.iter().map(with_record).collect()
+    account.latest.iter().map(|(key, offset)| (key.clone(), (*offset, account.placed[offset].clone()))).collect()
 }
 
 impl Topic {
@@ -255,8 +254,12 @@ impl Topic {
                 ensure!(size <= most, "{size} bytes are stored, more than {most}");
             }
             (None, None) => {
-                let stays = |offset: &&i64| account.placed[*offset].record.value.is_some();
-                let mut live: Vec<_> = account.latest.values().filter(stays).copied().collect();
+                let mut live: Vec<_> = account
+                    .latest
+                    .values()
+                    .filter(|offset| account.placed[*offset].record.value.is_some())
+                    .copied()
+                    .collect();
                 live.sort_unstable();
                 let left: Vec<_> =
                     scan.records.iter().filter(|(_, record)| !is_nudge(record)).map(|(offset, _)| *offset).collect();

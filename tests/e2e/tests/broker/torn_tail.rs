@@ -49,8 +49,8 @@ impl IdempotentWriter {
     /// Every record has one sequence number and one offset, and all start at 0.
     fn append(&mut self, connection: &mut Connection, rng: &mut StdRng) -> Result<()> {
         let offset = self.end();
-        let value = |_| Bytes::from(vec![rng.random::<u8>(); rng.random_range(0..9000)]);
-        let values: Vec<Bytes> = (0..1 + offset % 7).map(value).collect();
+        let values: Vec<Bytes> =
+            (0..1 + offset % 7).map(|_| Bytes::from(vec![rng.random::<u8>(); rng.random_range(0..9000)])).collect();
         let (producer_id, producer_epoch) = self.id;
         let batch = Batch { producer_id, producer_epoch, base_sequence: offset as i32, ..Batch::of(values.clone()) };
         let sent = SentBatch { offset, values, bytes: batch.encode().freeze() };

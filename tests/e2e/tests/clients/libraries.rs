@@ -42,8 +42,11 @@ impl ClientFixture {
         let options = |index: usize| Options { cut_advertised: Some(ports[index]), ..Options::default() };
         let cluster = Cluster::of(ports.len(), options)?;
         cluster.settled()?;
-        let proxy = |(port, broker): (&u16, &Broker)| Proxy::start(*port, broker.cut_address(), CUT_PERIOD);
-        let proxies = ports.iter().zip(&cluster.brokers).map(proxy).collect::<Result<_>>()?;
+        let proxies = ports
+            .iter()
+            .zip(&cluster.brokers)
+            .map(|(port, broker)| Proxy::start(*port, broker.cut_address(), CUT_PERIOD))
+            .collect::<Result<_>>()?;
         let operator = Operator::of(&cluster.brokers[0])?;
         let prefix = format!("{name}-");
         let user = Login { user: format!("{name}-app"), password: "correct horse battery staple".to_owned() };

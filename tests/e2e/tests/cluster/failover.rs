@@ -127,8 +127,10 @@ fn takeover_from_a_paused_broker_is_not_logged_as_an_error() -> Result<()> {
     cluster.settled()?;
     flow.finish()?;
     let logs: String = cluster.brokers.iter().map(|broker| broker.log_text()).collect();
-    let is_alarming = |line: &&str| ["ERROR", "Fenced", "storage failed"].iter().any(|word| line.contains(word));
-    let alarming: Vec<_> = logs.lines().filter(is_alarming).collect();
+    let alarming: Vec<_> = logs
+        .lines()
+        .filter(|line| ["ERROR", "Fenced", "storage failed"].iter().any(|word| line.contains(word)))
+        .collect();
     ensure!(alarming.is_empty(), "{alarming:#?}");
     Ok(())
 }

@@ -77,8 +77,10 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     for round in 0..3 {
         let before = start_moves(&mut connection, &partitions)?;
         let after = finished(&mut connection, &partitions, &before)?;
-        let has_arrived = |partition| Some(after.leaders[partition].broker) == before.next_broker(partition);
-        ensure!(partitions.iter().all(has_arrived), "round {round}: {before:?} became {after:?}");
+        ensure!(
+            partitions.iter().all(|partition| Some(after.leaders[partition].broker) == before.next_broker(partition)),
+            "round {round}: {before:?} became {after:?}"
+        );
         commit(begin_transaction(&kcat, "short", &format!("round{round}"))?)?;
     }
     read.extend(kcat.read_as("readers", ORDERS)?);
@@ -154,8 +156,10 @@ fn leaders(connection: &mut Connection, partitions: &[Partition]) -> Option<Clus
 /// Reassigns each partition to the next broker. Returns the leaders before.
 fn start_moves(connection: &mut Connection, partitions: &[Partition]) -> Result<ClusterMetadata> {
     let before = until(TIMEOUT, "all partitions have leaders", || leaders(connection, partitions))?;
-    let next = |partition: &Partition| (partition.clone(), before.next_broker(partition).into_iter().collect());
-    let moves: Vec<_> = partitions.iter().map(next).collect();
+    let moves: Vec<_> = partitions
+        .iter()
+        .map(|partition| (partition.clone(), before.next_broker(partition).into_iter().collect()))
+        .collect();
     let mut refused = BTreeMap::new();
     let accepted = until(TIMEOUT, "the moves are accepted", || {
         refused = reassign(connection, &moves).ok()?;
@@ -169,8 +173,10 @@ fn finished(connection: &mut Connection, moved: &[Partition], before: &ClusterMe
     until(TIMEOUT, "the moves have finished and raised the leader epochs", || {
         in_progress(connection).ok().filter(BTreeSet::is_empty)?;
         let after = leaders(connection, moved)?;
-        let has_risen = |partition| after.leaders[partition].epoch >= before.leaders[partition].epoch + EPOCH_MARGIN;
-        moved.iter().all(has_risen).then_some(after)
+        moved
+            .iter()
+            .all(|partition| after.leaders[partition].epoch >= before.leaders[partition].epoch + EPOCH_MARGIN)
+            .then_some(after)
     })
 }
 

@@ -164,8 +164,11 @@ fn group_commands_work_through_single_port() -> Result<()> {
         Ok(serde_json::from_value(topics[0]["partitions"].take())?)
     };
     until(Duration::from_secs(60), "all leaders tell offsets and sizes", || {
-        let is_complete = |partition: &Value| partition["end_offset"] == 1 && partition["bytes"].as_i64() > Some(0);
-        partitions().ok()?.iter().all(is_complete).then_some(())
+        partitions()
+            .ok()?
+            .iter()
+            .all(|partition| partition["end_offset"] == 1 && partition["bytes"].as_i64() > Some(0))
+            .then_some(())
     })?;
     done(through, &["topic", "delete-records", "orders", "--all"])?;
     let emptied = partitions()?;

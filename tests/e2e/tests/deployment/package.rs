@@ -83,8 +83,9 @@ fn packages_contain_service_with_safe_systemd_score() -> Result<()> {
     for (package, files) in [("deb", packed.collect::<Vec<_>>()), ("rpm", listed.lines().collect())] {
         // Manual pages depend on the commands, and modules have their own files. Both are in other lists.
         let elsewhere = ["/usr/share/man/", "/usr/share/lockgate/terraform/"];
-        let listed = |file: &&str| !file.ends_with('/') && !elsewhere.iter().any(|folder| file.starts_with(folder));
-        let files = files.into_iter().filter(listed);
+        let files = files
+            .into_iter()
+            .filter(|file| !file.ends_with('/') && !elsewhere.iter().any(|folder| file.starts_with(folder)));
         found.extend(files.map(|file| format!("{package} {file}")));
     }
     let users = std::fs::read_to_string(tree.join("usr/lib/sysusers.d/lockgate.conf"))?;

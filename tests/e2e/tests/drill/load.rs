@@ -90,9 +90,10 @@ impl Load {
         let values: BTreeMap<_, _> =
             stored.iter().map(|record| ((record.partition, record.offset), record.value())).collect();
         let acknowledged = self.acknowledgements()?;
-        let is_lost =
-            |record: &&Acknowledgement| values.get(&(record.partition, record.offset)) != Some(&&*record.value);
-        let lost: Vec<_> = acknowledged.iter().filter(is_lost).collect();
+        let lost: Vec<_> = acknowledged
+            .iter()
+            .filter(|record| values.get(&(record.partition, record.offset)) != Some(&&*record.value))
+            .collect();
         if let Some(first) = lost.first() {
             bail!("{} of {} acknowledged records are lost, the first is {first:?}", lost.len(), acknowledged.len());
         }

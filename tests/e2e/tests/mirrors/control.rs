@@ -142,8 +142,10 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
     until(TIMEOUT, "the last audit entry is written", || broker.log_text().contains("delete mirror").then_some(()))?;
     let log = broker.log_text();
     for operation in ["create", "pause", "resume", "update"] {
-        let is_entry = |line: &str| line.contains(&format!("{operation} mirror")) && line.contains("Mirror:own");
-        ensure!(log.lines().any(is_entry), "no audit entry for {operation}:\n{log}");
+        ensure!(
+            log.lines().any(|line| line.contains(&format!("{operation} mirror")) && line.contains("Mirror:own")),
+            "no audit entry for {operation}:\n{log}"
+        );
     }
     ensure!(!format!("{log}{}{status:?}", broker.metrics()?).contains(PASSWORD), "the password is shown");
     Ok(())

@@ -150,8 +150,7 @@ fn files(folder: &Path) -> Result<String> {
     let mut paths = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     paths.retain(|path| path.is_file());
     paths.sort();
-    let read = |path: &std::path::PathBuf| Ok(format!("== {:?}\n{}", path.file_name(), std::fs::read_to_string(path)?));
-    paths.iter().map(read).collect()
+    paths.iter().map(|path| Ok(format!("== {:?}\n{}", path.file_name(), std::fs::read_to_string(path)?))).collect()
 }
 
 /// Exports, and imports everything with terraform.

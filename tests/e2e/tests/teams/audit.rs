@@ -49,8 +49,10 @@ fn changes_and_logins_are_logged_without_secrets() -> Result<()> {
         ("admin", ["DeleteCredentials", "User:alice"]),
     ] {
         let of_principal = format!("principal=User:{principal} host=127.0.0.1");
-        let is_entry = |line: &str| line.contains(&of_principal) && parts.iter().all(|part| line.contains(part));
-        ensure!(log.lines().any(is_entry), "no entry with {parts:?}:\n{log}");
+        ensure!(
+            log.lines().any(|line| line.contains(&of_principal) && parts.iter().all(|part| line.contains(part))),
+            "no entry with {parts:?}:\n{log}"
+        );
     }
     ensure!(![PASSWORD, "hunter2", "a.planned"].iter().any(|text| log.contains(text)), "{log}");
     let logins = log.lines().filter(|line| line.contains("logged in") && line.contains("User:alice")).count();

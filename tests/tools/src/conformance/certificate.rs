@@ -41,8 +41,8 @@ impl Certificate {
     /// The variables that trivup, librdkafka's own cluster tool, sets for its tests: this certificate and the brokers'
     /// authority (a PEM file).
     pub fn variables(&self, brokers: &Path) -> Result<Vec<(&'static str, PathBuf)>> {
-        let file = |name: &str| self.authority.folder().join(name);
-        let [certificate, key, authority, store] = ["certificate.der", "key.der", "brokers.der", "store.p12"].map(file);
+        let [certificate, key, authority, store] =
+            ["certificate.der", "key.der", "brokers.der", "store.p12"].map(|name| self.authority.folder().join(name));
         std::fs::write(&certificate, self.identity.certificate.der())?;
         std::fs::write(&key, self.identity.key.serialize_der())?;
         openssl(

@@ -101,8 +101,7 @@ fn beside(kafka: &[String], lockgate: &[String]) -> Vec<(Option<String>, Option<
     let mut left = Vec::new();
     let mut rest = lockgate.to_vec();
     for line in kafka {
-        let same = |other: &String| setting(other).is_some_and(|name| setting(line) == Some(name));
-        match rest.iter().position(same) {
+        match rest.iter().position(|other| setting(other).is_some_and(|name| setting(line) == Some(name))) {
             Some(at) => found.push((Some(line.clone()), Some(rest.remove(at)))),
             None => left.push(line.clone()),
         }

@@ -20,8 +20,10 @@ pub(super) fn print_delays() -> Result<()> {
     for failure in FAILURES {
         let (_store, mut cluster) = start_cluster(Vec::new())?;
         let bootstrap = addresses(&cluster).iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let start = |command| ClientProducer::start(command, &bootstrap);
-        let producers = commands()?.into_iter().map(start).collect::<Result<Vec<_>>>()?;
+        let producers = commands()?
+            .into_iter()
+            .map(|command| ClientProducer::start(command, &bootstrap))
+            .collect::<Result<Vec<_>>>()?;
         for producer in &producers {
             producer.acknowledged((0..PARTITIONS).collect(), Instant::now())?;
         }

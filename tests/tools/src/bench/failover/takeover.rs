@@ -192,8 +192,10 @@ pub(in crate::bench) fn produce_to_all(
 fn send(port: u16, topic: &str, partitions: &[i32]) -> Result<(Connection, i32)> {
     let batch = Batch::of([vec![7; 100]]).encode().freeze();
     let mut request = produce_request(topic, PartitionIndex(0), ACKS_ALL, batch.clone());
-    let data = |index: &i32| PartitionProduceData::default().with_index(*index).with_records(Some(batch.clone()));
-    request.topic_data[0].partition_data = partitions.iter().map(data).collect();
+    request.topic_data[0].partition_data = partitions
+        .iter()
+        .map(|index| PartitionProduceData::default().with_index(*index).with_records(Some(batch.clone())))
+        .collect();
     let mut connection = Connection::plain(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
     let correlation = connection.send(&request, PRODUCE)?;
     Ok((connection, correlation))

@@ -63,8 +63,10 @@ impl Following {
         let mut partitions = BTreeMap::new();
         for (topic, mib_per_second) in topics {
             let records_per_second = mib_per_second * f64::from(1 << 20) / (RECORD_BYTES * topic.partitions) as f64;
-            let progress = |index| ((topic.name.clone(), index), Progress::new(records_per_second, began));
-            partitions.extend((0..topic.partitions as i32).map(progress));
+            partitions.extend(
+                (0..topic.partitions as i32)
+                    .map(|index| ((topic.name.clone(), index), Progress::new(records_per_second, began))),
+            );
         }
         let partitions = Mutex::new(partitions);
         let templates = Mutex::default();

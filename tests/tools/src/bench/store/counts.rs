@@ -31,8 +31,7 @@ impl ObjectKind {
 
     /// Finds the kind by the folders of a key or of a listing's prefix.
     pub(super) fn of(key: &str) -> Self {
-        let is_in_key = |kind: &Self| key.split('/').any(|folder| folder == kind.name());
-        Self::ALL.into_iter().find(is_in_key).unwrap_or(Self::Other)
+        Self::ALL.into_iter().find(|kind| key.split('/').any(|folder| folder == kind.name())).unwrap_or(Self::Other)
     }
 }
 

@@ -29,9 +29,10 @@ pub(in crate::differential) fn rights(peer: &mut Peer) -> Result<()> {
         let name = queue.name.clone();
         let login = make_user(peer, &name)?;
         let principal = format!("User:{name}");
-        let binding =
-            |(kind, operation): &(i8, i8)| (*kind, name.as_str(), LITERAL, principal.as_str(), "*", *operation, ALLOW);
-        let bindings: Vec<Binding> = rights.iter().map(binding).collect();
+        let bindings: Vec<Binding> = rights
+            .iter()
+            .map(|(kind, operation)| (*kind, name.as_str(), LITERAL, principal.as_str(), "*", *operation, ALLOW))
+            .collect();
         queue.admin.call(&acls::create(&bindings), ApiVersion(3))?;
         peer.settle()?;
 
