@@ -79,6 +79,7 @@ async fn codecs() -> Result<()> {
         ("lz4", Compression::Lz4),
         ("zstd", Compression::Zstd),
     ];
+
     for (name, codec) in codecs {
         let topic = topic(&format!("codec-{name}"))?;
         let producer = kafka.producer().compression(codec).linger(Duration::from_millis(50)).build().await?;
@@ -92,6 +93,7 @@ async fn codecs() -> Result<()> {
             ensure!(ack.await?.is_persisted(), "a record was not stored");
         }
         producer.close().await?;
+
         let (seen, _) = read(&kafka, &topic, CODEC_RECORDS).await?;
         ensure!(seen.len() == CODEC_RECORDS, "{} records of {name}", seen.len());
         for (i, record) in seen.iter().enumerate() {
@@ -128,6 +130,7 @@ impl Member {
         let consumer = Arc::new(consumer);
         let values = Arc::new(Mutex::new(Vec::new()));
         let stop = CancellationToken::new();
+
         let own = consumer.clone();
         let seen = values.clone();
         let stopping = stop.clone();
@@ -189,18 +192,22 @@ async fn group() -> Result<()> {
     let topic = topic("group")?;
     let producer = kafka.producer().build().await?;
     produce(&producer, &topic, 0..100).await?;
+
     let a = Member::join(&topic).await?;
     until("A has 100 records", async || a.count().await >= 100).await?;
+
     let b = Member::join(&topic).await?;
     until("both have two partitions", async || (a.assigned().await, b.assigned().await) == (2, 2)).await?;
     produce(&producer, &topic, 100..200).await?;
     until("all 200 records have arrived", async || a.count().await + b.count().await >= 200).await?;
+
     let mut values = b.leave().await?;
     ensure!(values.len() == 50, "B has {} records", values.len());
     until("A has all partitions again", async || a.assigned().await == 4).await?;
     values.extend(a.leave().await?);
     values.sort_unstable();
     ensure!(values.into_iter().eq(0..200), "lost or repeated records");
+
     produce(&producer, &topic, 200..240).await?;
     let c = Member::join(&topic).await?;
     until("C has 40 records", async || c.count().await >= 40).await?;
@@ -242,6 +249,7 @@ async fn admin() -> Result<()> {
     for (_, made) in admin.create_topics([new], Default::default()).await? {
         made?;
     }
+
     for (_, made) in admin.create_partitions([(topic.as_str(), 3)], Default::default()).await? {
         made?;
     }
@@ -252,11 +260,13 @@ async fn admin() -> Result<()> {
         })
     })
     .await?;
+
     let configs = admin.describe_configs([ConfigResource::topic(&topic)], Default::default()).await?;
     ensure!(format!("{configs:?}").contains("60000"), "config missing: {configs:?}");
     let brokers = admin.describe_cluster(Default::default()).await?.brokers.len();
     let wanted = env("LG_BOOTSTRAP")?;
     ensure!(brokers == wanted.split(',').count(), "{brokers} brokers instead of {wanted}");
+
     for (_, deleted) in admin.delete_topics([topic.as_str()], Default::default()).await? {
         deleted?;
     }

@@ -18,7 +18,7 @@ use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{installed, workspace};
 use lockgate_harness::sshd::Sshd;
 use lockgate_harness::terraform::Terraform;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 #[test]
 fn pages_work_in_a_browser() -> Result<()> {
@@ -69,6 +69,7 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
         Some(port) => proxy_example("toml")?.replace("ops.example.com", &format!("127.0.0.1:{port}")),
         None => "[console]\ncluster_name = 'production'".to_owned(),
     };
+
     let issuer = Issuer::start()?;
     let sshd = Sshd::start()?;
     let [issuer_port] = free_ports();
@@ -77,6 +78,7 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
          console_token_url = 'http://127.0.0.1:{issuer_port}/token'\n[schema_registry]\nenabled = true\nbind = '127.0.0.1:0'",
         issuer.settings().join("\n")
     );
+
     let cluster = Cluster::of(Brokers(3), |index| Options {
         plaintext: true,
         listener: vec!["mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER']".to_owned()],
@@ -84,6 +86,7 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
         environment: vec![("LOCKGATE_CLUSTER__ZONE", format!("zone-{index}"))],
         ..Options::default()
     })?;
+
     let first = &cluster.brokers[0];
     let terraform = Terraform::new("variable \"password\" {}")?;
     let folder = tempfile::tempdir()?;
@@ -92,6 +95,7 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
         Some(port) => (format!("https://127.0.0.1:{port}"), "/kafka"),
         None => (format!("http://{}", first.http_address()), "/console"),
     };
+
     let environment = [
         ("PATH", format!("{}:{}", binary("lockgate")?.with_file_name("").display(), sshd.path_with_config("")?)),
         ("LOCKGATE_CLUSTER", format!("file://{}", cluster.bucket().display())),
@@ -105,6 +109,7 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
         ("ISSUER_PORT", issuer_port.to_string()),
         ("TOKEN", issuer.sign(&issuer.claims(LifetimeSeconds(900)))?),
     ];
+
     let mut node = browser_test("console.js")?;
     node.envs(environment).current_dir(terraform.path());
     assert!(node.status()?.success(), "{}", cluster.log_tails());
@@ -113,6 +118,7 @@ fn run_scenarios(proxy_port: Option<u16>) -> Result<()> {
     assert!(terraform.path().join("shown.tf").exists());
     terraform.run(&["validate"])?.succeeded()?;
     assert!(!sshd.tunnels().is_empty());
+
     let logs: String = cluster.brokers.iter().map(Broker::log_text).collect();
     let is_audited = |words: [&str; 3]| logs.lines().any(|line| words.iter().all(|word| line.contains(word)));
     assert!(is_audited(["lockgate::audit", "User:admin", "shipments"]), "{logs}");
@@ -205,6 +211,8 @@ fn pages_with_ten_thousand_topics_take_about_as_long_as_listing_them() -> Result
     let cookies = tempfile::NamedTempFile::new()?;
     let operator = Operator::of(&broker)?;
     let origin = format!("http://{}", broker.http_address());
+
+    step("create the topics");
     let topic = |number| NewTopic {
         name: format!("topic-{number}"),
         partitions: Some(1),
@@ -214,6 +222,7 @@ fn pages_with_ten_thousand_topics_take_about_as_long_as_listing_them() -> Result
     for topics in (0..10_000).map(topic).collect::<Vec<_>>().chunks(250) {
         assert!(operator.wait(operator.admin().create_topics(topics, APPLY))?.values().all(Result::is_ok));
     }
+
     let timed = |command: &mut Command| {
         let began = Instant::now();
         stdout_of(command).map(|_| began.elapsed())
@@ -223,11 +232,15 @@ fn pages_with_ten_thousand_topics_take_about_as_long_as_listing_them() -> Result
         command.args(["--silent", "--fail", url, "--cookie"]).arg(cookies.path());
         command
     };
+
+    step("log in");
     let password = format!("password={}", admin_login(&broker)?.password);
     let form = ["--data", "user=admin", "--data-urlencode", &password, "--header", &format!("Origin: {origin}")];
     let mut login = curl(&format!("{origin}/console/login"));
     let session =
         stdout_of(login.args(form).args(["--write-out", "%{redirect_url}", "--cookie-jar"]).arg(cookies.path()))?;
+
+    step("compare the pages with the listing");
     let url = format!("file://{}", broker.data().display());
     let floor = timed(Command::new(binary("lockgate")?).args(["--cluster", &url, "topic", "list"]))?;
     for path in ["", "topics", "topics?sort=size&page=50", "topic?topic=topic-9999", "records?topic=topic-9999"] {

@@ -96,9 +96,11 @@ fn groups_and_details_show_what_is_left_while_a_broker_hangs() -> Result<()> {
         let details = page(healthy, "topic", json!({"topic": "orders"}));
         (groups.join().expect("no panic"), transactions.join().expect("no panic"), details)
     });
+
     let groups = groups?;
     let transactions = transactions?;
     let details = details?;
+
     // On a slow machine the others may have taken over already.
     let shown = groups.matches("group=billing-").count();
     ensure!(shown == 12 || shown > 0 && groups.contains("Groups of broker"), "{groups}");

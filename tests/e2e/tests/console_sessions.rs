@@ -145,15 +145,18 @@ fn single_sign_on_lasts_until_the_issuer_refuses_the_refresh_token() -> Result<(
     );
     let listener = vec!["mechanisms = ['SCRAM-SHA-512', 'OAUTHBEARER']".to_owned()];
     let broker = Broker::start(&Options { listener, tables: vec![tables], ..Options::default() })?;
+
     let timeout = Duration::from_secs(150);
     let token = issuer.sign(&issuer.claims(LifetimeSeconds(3_600)))?;
     until(timeout, "the keys are read", || token_connection(&broker, &token).ok())?;
+
     let answers = [
         ("code=granted", "200 OK", "refresh-one"),
         ("refresh_token=refresh-one", "503 Service Unavailable", ""),
         ("refresh_token=refresh-one", "200 OK", "refresh-two"),
         ("refresh_token=refresh-two", "400 Bad Request", ""),
     ];
+
     let server = std::thread::spawn(move || {
         for (expected, status, refresh_token) in answers {
             let (stream, _) = endpoint.accept()?;
@@ -244,6 +247,7 @@ fn a_link_works_once_at_any_broker_behind_a_proxy() -> Result<()> {
     let maker = &cluster.brokers[1];
     let other = &cluster.brokers[0];
     let operator = Operator::of(other)?;
+
     let link_of = |password: &str| {
         operator.create_user("alice", password)?;
         let login = Login { user: "alice".to_owned(), password: password.to_owned() };
@@ -260,6 +264,7 @@ fn a_link_works_once_at_any_broker_behind_a_proxy() -> Result<()> {
             anyhow::Ok(link.strip_prefix("https://ops.example/kafka/link?").context("not a link")?.to_owned())
         })
     };
+
     let send = |address: SocketAddr, path: &str, arguments: [&str; 2]| {
         let mut curl = Command::new("curl");
         curl.args([

@@ -101,6 +101,7 @@ fn delete_and_replace(brokers: &[Broker]) -> Result<Value> {
     )?;
     write(brokers, "orders", &Batch::of(["old"]))?;
     ask(brokers, |connection| commit(connection, "readers", "orders", Offset(1)))?;
+
     // The timeout is longer than the test, so only the deletion can abort the transaction.
     let init = InitProducerIdRequest::default().with_transactional_id(Some(transactional_id("writer")));
     let init = init.with_transaction_timeout_ms(900_000);
@@ -108,6 +109,7 @@ fn delete_and_replace(brokers: &[Broker]) -> Result<Value> {
         let answer = connection.call(&init, ApiVersion(2))?;
         check(answer.error_code, "InitProducerId").map(|()| (answer.producer_id.0, answer.producer_epoch))
     })?;
+
     for topic in ["orders", "other"] {
         ask(brokers, |connection| check(add_to_transaction(connection, "writer", producer, topic)?, "AddPartitions"))?;
         let (producer_id, producer_epoch) = producer;
@@ -116,14 +118,17 @@ fn delete_and_replace(brokers: &[Broker]) -> Result<Value> {
         write(brokers, topic, &batch)?;
         write(brokers, topic, &Batch::of(["later"]))?;
     }
+
     let described = json(&brokers[0], "topic describe orders")?;
     run(&brokers[0], "lockgate topic delete orders; lockgate topic create orders")?;
+
     has_values(&brokers[0], "other", &["later"]).context("the whole transaction is aborted")?;
     ask(brokers, |connection| {
         let code = end_transaction(connection, "writer", producer, COMMIT)?;
         ensure!(code == ResponseError::ProducerFenced.code(), "the commit has returned {code}");
         Ok(())
     })?;
+
     ensure!(ask(brokers, |connection| committed(connection, "readers", "orders"))? == -1, "an inherited offset");
     write(brokers, "orders", &Batch::of(["new"]))?;
     ask(brokers, |connection| commit(connection, "readers", "orders", Offset(70)))?;
@@ -201,6 +206,8 @@ fn retention_and_the_grace_period_remove_the_data_but_a_full_disk_does_not() -> 
         write(std::slice::from_ref(broker), name, &Batch { timestamp: now_ms() - 600_000, ..Batch::of(["record"]) })?;
         Ok(id)
     };
+
+    step("delete topics with the default grace period");
     let forever = [("retention.ms", "-1")];
     let aging = create(&broker, "aging", &[])?;
     let kept = create(&broker, "kept", &forever)?;
@@ -287,18 +294,27 @@ fn page_works_as_written_and_only_for_administrators() -> Result<()> {
 fn terraform_imports_a_topic_that_it_has_deleted() -> Result<()> {
     let broker = Broker::start(&options())?;
     let provider = format!("provider \"lockgate\" {{\n  cluster = \"file://{}\"\n}}\n", broker.data().display());
+
     let page = Guide::read("docs/deleted-topics.md")?.section("## Terraform")?;
     let example = page.block("hcl")?;
     let (resource, _) = example.split_once("import {").context("no import block")?;
     let unprotected = resource.replacen("{\n", "{\n  deletion_protection = false\n", 1);
+
+    step("create the topic");
     let terraform = Terraform::new(&format!("{provider}{unprotected}"))?;
     terraform.apply()?;
     write(std::slice::from_ref(&broker), "orders", &Batch::of(["kept"]))?;
+
+    step("destroy and restore it");
     terraform.write("main.tf", &provider)?;
     terraform.apply()?.includes("1 destroyed")?;
     run(&broker, "lockgate topic restore orders")?;
+
+    step("import it");
     terraform.write("main.tf", &format!("{provider}{example}"))?;
     terraform.apply()?.includes("1 imported, 0 added, 0 changed, 0 destroyed")?;
+
+    step("delete and restore it outside Terraform");
     run(&broker, "lockgate topic delete orders; lockgate topic restore orders")?;
     terraform.plans_nothing()?;
     has_values(&broker, "orders", &["kept"])

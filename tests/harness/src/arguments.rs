@@ -42,7 +42,7 @@ named_numbers! {
     ConnectionIndex(usize),
     Consumers(i32),
     DeliveryCount(i16),
-    /// The epoch of a leader or of a group's member.
+    /// The epoch of a leader, a fetch session or a group's member.
     Epoch(i32),
     ErrorCount(usize),
     /// The exit status that a command has to have.

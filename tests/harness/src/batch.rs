@@ -46,9 +46,11 @@ impl Batch {
         buffer.put_i16(self.producer_epoch);
         buffer.put_i32(self.base_sequence);
         buffer.put_i32(count);
+
         for (index, value) in self.values.iter().enumerate() {
             put_record(&mut buffer, index as i64, value);
         }
+
         let length = buffer.len() as i32 - 12;
         buffer[8..12].copy_from_slice(&length.to_be_bytes());
         seal(&mut buffer);

@@ -109,11 +109,13 @@ impl Broker {
         let temporary_disk = tempfile::Builder::new().prefix("lockgate-disk-").tempdir_in(ON_DISK)?;
         let disk = options.disk.clone().unwrap_or_else(|| temporary_disk.path().to_owned());
         let program = options.program.clone().unwrap_or_else(|| "lockgate".to_owned());
+
         let [port, cut_port, plain_port, http_port] = free_ports();
         let mut environment = options.environment.clone();
         if !options.real_timing {
             environment.push(("LOCKGATE_TEST_TIME_SCALE", TIME_SCALE.to_owned()));
         }
+
         let mut broker = Self {
             child: None,
             folder,
@@ -129,6 +131,7 @@ impl Broker {
             starts: 0,
             program,
         };
+
         // The brokers of a cluster share `Options::data`, and each needs a journal folder of its own.
         if options.tables.iter().any(|table| table.contains("[cluster]")) {
             broker.environment.push(("LOCKGATE_DATA", broker.disk.display().to_string()));
@@ -140,6 +143,7 @@ impl Broker {
             std::fs::create_dir_all(broker.journal_folder())?;
             broker.environment.push(("LOCKGATE_JOURNAL_FOLDER", broker.journal_folder().display().to_string()));
         }
+
         std::fs::write(broker.config_path(), broker.config(options))?;
         broker.launch()?;
         Ok(broker)
@@ -154,6 +158,7 @@ impl Broker {
         for line in &options.top {
             text += &format!("{line}\n");
         }
+
         text += &format!("\n[[listeners]]\nname = \"clients\"\nbind = \"127.0.0.1:{}\"\n", self.port);
         text += &format!("advertised = \"localhost:{}\"\nprotocol = \"SASL_SSL\"\n", self.port);
         for line in &options.listener {
@@ -167,6 +172,7 @@ impl Broker {
             text += &format!("\n[[listeners]]\nname = \"plain\"\nbind = \"127.0.0.1:{}\"\n", self.plain_port);
             text += &format!("advertised = \"localhost:{}\"\nprotocol = \"PLAINTEXT\"\n", self.plain_port);
         }
+
         text += &format!("\n[http]\nbind = \"127.0.0.1:{}\"\n\n[limits]\n", self.http_port);
         for line in options.limits.iter().chain(&options.tables) {
             text += &format!("{line}\n");

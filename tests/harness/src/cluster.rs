@@ -172,6 +172,7 @@ impl Cluster {
         let bucket = self.folder.as_ref().context("cannot add brokers to a single broker")?.path().join("bucket");
         let [port] = free_ports();
         options.process = Arc::default();
+
         let url = match (&self.store, &self.azure) {
             (None, None) => format!("file://{}", bucket.display()),
             (None, Some(azure)) => {
@@ -188,12 +189,13 @@ impl Cluster {
                 url
             }
         };
+
         let advertised_port = match &self.network {
             Some(network) => network.join(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), options.process.clone())?,
             None => port,
         };
         options.tables.push(format!(
-            "\n[cluster]\nurl = {url:?}\nbind = \"127.0.0.1:{port}\"\nadvertised = \"127.0.0.1:{reached}\"\n\
+            "\n[cluster]\nurl = {url:?}\nbind = \"127.0.0.1:{port}\"\nadvertised = \"127.0.0.1:{advertised_port}\"\n\
              zone = \"zone-{index}\"\n{}\n",
             options.cluster.join("\n")
         ));

@@ -23,6 +23,7 @@ impl Request {
         let mut words = line.split(' ').map(str::to_owned);
         let method = words.next().context("no method")?;
         let path = words.next().context("no path")?;
+
         let mut headers = Vec::new();
         loop {
             line.clear();
@@ -30,6 +31,7 @@ impl Request {
             let Some((name, value)) = line.split_once(':') else { break };
             headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
         }
+
         let mut request = Self { method, path, headers, body: Vec::new() };
         let length = request.header("content-length").map_or(Ok(0), str::parse)?;
         ensure!(length <= MAX_BODY_BYTES, "a body of {length} bytes");

@@ -67,21 +67,25 @@ impl Lab {
             println!("SKIPPED: creating machines needs root");
             return Ok(None);
         }
+
         let locks = installed("lab")?;
         remove_killed_labs(&locks)?;
         let namespace = std::fs::metadata("/proc/self/ns/net")?.ino();
         let name = format!("{PREFIX}{namespace}");
         let turn = File::create(locks.join(&name))?;
         turn.lock()?;
+
         let _ = ip(&["link", "delete", BRIDGE]);
         let folder = tempfile::Builder::new().prefix(&name).tempdir()?;
         let key = folder.path().join("key");
         stdout_of(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key))?;
         let mut lab = Self { machines: Vec::new(), name, _turn: turn, folder };
+
         // The network may exist already.
         let _ = ip(&["link", "add", BRIDGE, "type", "bridge"]);
         let _ = ip(&["address", "add", &format!("{HOST}/24"), "dev", BRIDGE]);
         ip(&["link", "set", BRIDGE, "up"])?;
+
         for (name, number) in names.iter().zip(11..) {
             let machine = lab.make(name, Ipv4Addr::new(10, 77, 0, number), root_size)?;
             lab.machines.push(machine);

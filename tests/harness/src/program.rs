@@ -122,15 +122,18 @@ pub fn run(command: &[PathBuf], scenarios: &[&str], environment: &ProgramEnviron
         .stderr(errors.reopen()?)
         .spawn()
         .with_context(|| program.display().to_string())?;
+
     let ended = until(TIMEOUT * longer::<u32>(1), "the client program ends", || child.try_wait().ok().flatten());
     if ended.is_err() {
         let _ = child.kill();
         let _ = child.wait();
     }
+
     let text = std::fs::read_to_string(output.path())?;
     let error_output = String::from_utf8_lossy(&std::fs::read(errors.path())?).into_owned();
     let error_output = &error_output[error_output.ceil_char_boundary(error_output.len().saturating_sub(4000))..];
     ended.with_context(|| format!("{text}\n{error_output}"))?;
+
     let mut outcomes = Vec::new();
     for line in text.lines().filter(|line| line.starts_with('{')) {
         let verdict: ScenarioResult = serde_json::from_str(line).with_context(|| line.to_owned())?;
@@ -138,6 +141,7 @@ pub fn run(command: &[PathBuf], scenarios: &[&str], environment: &ProgramEnviron
         ensure!(verdict.ok, "{} fails after {} s: {detail}\n{error_output}", verdict.scenario, verdict.seconds);
         outcomes.push(verdict);
     }
+
     let reported: Vec<&str> = outcomes.iter().map(|verdict| verdict.scenario.as_str()).collect();
     ensure!(reported == scenarios, "{reported:?} were reported instead of {scenarios:?}\n{text}\n{error_output}");
     Ok(outcomes)

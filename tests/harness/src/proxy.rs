@@ -47,8 +47,10 @@ impl Proxy {
             cuts: AtomicUsize::new(0),
             open: Mutex::new(Vec::new()),
         });
+
         let accepting = shared.clone();
         thread::spawn(move || accept(&listener, target, &accepting));
+
         let cutting = shared.clone();
         thread::spawn(move || {
             let mut refuses = false;

@@ -53,6 +53,7 @@ pub fn encode(records: &[Record], sender: Sender) -> Bytes {
     buffer.put_i16(sender.producer_epoch);
     buffer.put_i32(sender.base_sequence);
     buffer.put_i32(count);
+
     for (index, record) in records.iter().enumerate() {
         let mut body = BytesMut::new();
         body.put_i8(0);
@@ -68,6 +69,7 @@ pub fn encode(records: &[Record], sender: Sender) -> Bytes {
         put_varint(&mut buffer, body.len() as i64);
         buffer.put_slice(&body);
     }
+
     let length = buffer.len() as i32 - 12;
     buffer[8..12].copy_from_slice(&length.to_be_bytes());
     seal(&mut buffer);

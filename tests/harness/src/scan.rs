@@ -48,6 +48,7 @@ pub fn scan(connection: &mut Connection, topic: &str, committed: bool) -> Result
     let mut records = Vec::new();
     let mut aborting = HashSet::new();
     let mut moved = Instant::now();
+
     while end.is_none_or(|end| next < end) {
         let mut request = fetch_request(topic, PartitionIndex(0), next, WaitMs(0), FETCH_BYTES);
         request.isolation_level = i8::from(committed);
@@ -56,6 +57,7 @@ pub fn scan(connection: &mut Connection, topic: &str, committed: bool) -> Result
             return Ok(None);
         }
         ProduceError::check(fetched.code, "Fetch")?;
+
         let reached = *end.get_or_insert(if committed { fetched.last_stable } else { fetched.high_watermark });
         let (behind, size) = take(fetched, next, &mut records, &mut aborting)?;
         bytes += size;
@@ -68,6 +70,7 @@ pub fn scan(connection: &mut Connection, topic: &str, committed: bool) -> Result
             thread::sleep(Duration::from_millis(1));
         }
     }
+
     let end = end.unwrap_or(next);
     records.retain(|(offset, _)| *offset < end);
     Ok(Some(Scan { records, log_start, end, bytes, began, ended: Instant::now(), ended_ms: now_ms() }))

@@ -57,6 +57,7 @@ impl ClaimLoad {
     pub fn begin(listeners: &[(ConnectionKind, usize)]) -> Result<Self> {
         let limits = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: limits.maximum, maximum: limits.maximum })?;
+
         let stop = Arc::new(AtomicBool::new(false));
         let claims = Arc::new(AtomicU64::new(0));
         let spawn_for_listener = |(listener, count): &(ConnectionKind, usize)| {
@@ -75,6 +76,7 @@ impl ClaimLoad {
             });
             (thread, first)
         };
+
         let (listeners, ready): (Vec<_>, Vec<_>) = listeners.iter().map(spawn_for_listener).unzip();
         for first in ready {
             first.recv()?;
@@ -147,6 +149,7 @@ impl NormalClient {
         let counted = Arc::new(ClaimCounters::default());
         let mut producer = listener.open()?;
         let mut consumer = listener.open()?;
+
         let stopping = stop.clone();
         let count = counted.clone();
         let writes = thread::spawn(move || {
@@ -159,6 +162,7 @@ impl NormalClient {
             }
             Ok(())
         });
+
         let stopping = stop.clone();
         let count = counted.clone();
         let reads = thread::spawn(move || {

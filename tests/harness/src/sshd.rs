@@ -53,16 +53,19 @@ impl Sshd {
     pub fn configured(lines: &str) -> Result<Self> {
         crate::program::needs("ssh");
         ensure!(Path::new(SSHD).exists(), "{SSHD} is missing: scripts/requirements ssh");
+
         let folder = tempfile::tempdir()?;
         let path = folder.path().display().to_string();
         let user = stdout_of(Command::new("id").arg("-un"))?.trim().to_owned();
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let port = listener.local_addr()?.port();
         let sshd = Self { folder, user, port, shared: Arc::default() };
+
         sshd.make_key("host", "ed25519")?;
         let public = sshd.make_key(CLIENT_KEY, "ed25519")?;
         fs::write(sshd.file("authorized_keys"), public)?;
         fs::write(sshd.file("known_hosts"), format!("[127.0.0.1]:{port} {}\n", sshd.host_key()?))?;
+
         // Bash reads the user's ~/.bashrc only in a first shell, and that file may take long or print something.
         let config = format!(
             "{lines}\nHostKey DIR/host\nAuthorizedKeysFile DIR/authorized_keys\nStrictModes no\nUsePAM no\nPidFile none\n\
@@ -75,6 +78,7 @@ impl Sshd {
             fs::create_dir_all("/run/sshd")?;
         }
         stdout_of(Command::new(SSHD).args(["-t", "-f"]).arg(sshd.file("sshd_config")))?;
+
         let shared = sshd.shared.clone();
         let folder = sshd.folder.path().to_owned();
         thread::spawn(move || accept(&listener, &folder, &shared));

@@ -195,12 +195,14 @@ impl Shared {
         if !self.may_use(&keys) {
             return Ok(refusal(StatusCode::FORBIDDEN, "AccessDenied"));
         }
+
         let faults = self.faults.borrow().clone();
         let delay = faults.latency + faults.delay.mul_f64(lockgate_seed::next_rng().random());
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
         self.reachable().await?;
+
         let signature = parts.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
         if faults.refused_key.is_some_and(|key| signature.contains(&format!("Credential={key}/"))) {
             return Ok(refusal(StatusCode::FORBIDDEN, "InvalidAccessKeyId"));
@@ -214,6 +216,7 @@ impl Shared {
         if !reads && faults.read_only_key.is_some_and(|key| signature.contains(&format!("Credential={key}/"))) {
             return Ok(refusal(StatusCode::FORBIDDEN, "AccessDenied"));
         }
+
         if with_probability(faults.slow_down) || faults.refuses_writes && !reads {
             return Ok(refusal(StatusCode::SERVICE_UNAVAILABLE, "SlowDown"));
         }
@@ -224,6 +227,7 @@ impl Shared {
                 refusal(StatusCode::INTERNAL_SERVER_ERROR, "InternalError")
             });
         }
+
         let is_listing = parts.uri.query().is_some_and(|query| query.contains("list-type"));
         let needs_object = reads && !is_listing || parts.headers.contains_key(IF_MATCH);
         if needs_object && with_probability(faults.missed_objects) {
@@ -232,6 +236,7 @@ impl Shared {
         if faults.overwrites {
             parts.headers.remove(IF_NONE_MATCH);
         }
+
         let method = parts.method.to_string();
         let sent = body.len() as u64;
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
@@ -240,6 +245,7 @@ impl Shared {
         let answer = whole(answer).await?;
         let received = answer.body().size_hint().exact().unwrap_or_default();
         self.count(method, keys.first().map_or("", String::as_str), sent, received);
+
         self.reachable().await?;
         if with_probability(faults.lost_answers) { Err(LostRequest) } else { Ok(answer) }
     }

@@ -55,11 +55,13 @@ pub fn measure(objects: usize, parallelism: usize) -> Result<Vec<Phase>> {
     let broker = Broker::start(&Options::default())?;
     let floor = terraform(&floor(objects))?;
     let ours = terraform(&ours(&broker, objects))?;
+
     let mut phases = Vec::new();
     for (name, args) in PHASES {
         let parallelism = format!("-parallelism={parallelism}");
         let args: Vec<_> = args.iter().copied().chain([parallelism.as_str()]).collect();
         let (floor_seconds, _) = timed(&floor, &args)?;
+
         let before = requests(&broker)?;
         let cpu = broker.usage()?.cpu_seconds;
         let (seconds, resident_bytes) = timed(&ours, &args)?;
@@ -178,6 +180,7 @@ fn timed(terraform: &Terraform, args: &[&str]) -> Result<(f64, u64)> {
             }
         }
     });
+
     let begun = Instant::now();
     let output = terraform.run(args);
     let seconds = begun.elapsed().as_secs_f64();

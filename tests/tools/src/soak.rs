@@ -55,6 +55,7 @@ const TOKEN_LIFETIME_SECONDS: i64 = 120;
 pub fn run(duration: Duration) -> Result<()> {
     let folder = workspace().join("target/soak");
     fs::create_dir_all(&folder)?;
+
     let store = MeteredStore::start(Delays::S3, DataObjects::Keep)?;
     let issuer = Issuer::start()?;
     let kdc = Kdc::start()?;
@@ -64,6 +65,7 @@ pub fn run(duration: Duration) -> Result<()> {
     cluster.settled()?;
     let source = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     prepare(&cluster, &source)?;
+
     let login = admin_login(&cluster.brokers[0])?;
     let state = tempfile::tempdir()?;
     let java_log = folder.join("streams.log");
@@ -72,6 +74,7 @@ pub fn run(duration: Duration) -> Result<()> {
         Streams { bootstrap: cluster.bootstrap(), login: Some((cluster.brokers[0].ca_path(), login.clone())) };
     let arguments = ["Instance", "streams", "soak", &state.path().to_string_lossy()];
     let mut counting = streams.start_with_prefix("soak.", &arguments, &java_log)?;
+
     let mut clients = Command::new(installed("venv/bin/python")?)
         .arg(workspace().join("tests/clients/python/soak_client.py"))
         .envs([("LG_BOOTSTRAP", cluster.bootstrap()), ("LG_SOURCE", source.plaintext_address().to_string())])
@@ -80,6 +83,7 @@ pub fn run(duration: Duration) -> Result<()> {
         .env("LG_TOKEN_URL", issuer.token_url())
         .stdin(Stdio::piped())
         .spawn()?;
+
     let partitions = TOPICS.iter().flat_map(|(topic, count, _)| (0..*count).map(|index| ((*topic).to_owned(), index)));
     let groups = partitions.map(|partition| vec![partition]).collect();
     let mover = Mover::start(&cluster, MoverSettings { groups, interval: duration / SAMPLES })?;
@@ -95,6 +99,7 @@ pub fn run(duration: Duration) -> Result<()> {
         if number % SAMPLES_FOR_EACH_RESTART == SAMPLES_FOR_EACH_RESTART / 2 {
             restart(&mut cluster, number / SAMPLES_FOR_EACH_RESTART)?;
         }
+
         sleep((duration / SAMPLES * number).saturating_sub(began.elapsed()));
         ensure!(clients.try_wait()?.is_none(), "the clients have failed\n{}", cluster.log_tails());
         ensure!(counting.0.try_wait()?.is_none(), "Kafka Streams has failed\n{}", output_tail(&java_log));
@@ -104,6 +109,7 @@ pub fn run(duration: Duration) -> Result<()> {
         samples.push(sample);
         last = now;
     }
+
     let moves = mover.finished().len();
     mover.finish(TIMEOUT)?;
     drop(clients.stdin.take());

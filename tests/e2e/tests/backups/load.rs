@@ -55,8 +55,10 @@ fn each_point_under_load_is_restored_complete_and_consistent() -> Result<()> {
     let mut cluster = Cluster::of_folder(Brokers(3), |_| busy.clone())?;
     cluster.settled()?;
     let prompt = prompt_of(&cluster)?;
+
     let points = create_points(&mut cluster, &prompt).with_context(|| cluster.log_tails())?;
     wait_for_sweep(&prompt)?;
+
     let notes = prompt.run("cat acknowledged")?;
     let acknowledged = notes.lines().map(|line| {
         let [kind, number, sent_ms, at_ms] = line.split(' ').collect::<Vec<_>>()[..] else { return None };
@@ -67,6 +69,7 @@ fn each_point_under_load_is_restored_complete_and_consistent() -> Result<()> {
         })
     });
     let acknowledged: Vec<_> = acknowledged.collect::<Option<_>>().context("invalid notes")?;
+
     let waits = acknowledged.iter().filter(|one| {
         one.name.starts_with("plain")
             && points[..QUIET_POINTS].iter().any(|point| one.sent_ms < point.ended_ms && point.began_ms < one.at_ms)
@@ -86,6 +89,7 @@ fn each_point_under_load_is_restored_complete_and_consistent() -> Result<()> {
         }
         anyhow::Ok(())
     };
+
     std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for first in 0..PARALLEL_RESTORES {
@@ -109,6 +113,7 @@ fn create_points(cluster: &mut Cluster, prompt: &Prompt) -> Result<Vec<Point>> {
         lockgate topic create brief -c retention.ms=3000 -c segment.ms=1000 -c max.message.bytes=2000000 -c acknowledge=bucket
         lockgate topic create streams-counted-in streams-numbered streams-latest --partitions 2"
     ))?;
+
     let folder = prompt.folder.path();
     let login = admin_login(&cluster.brokers[0])?;
     let mut python =
@@ -123,6 +128,7 @@ fn create_points(cluster: &mut Cluster, prompt: &Prompt) -> Result<Vec<Point>> {
     moved.extend(
         WRITERS.iter().flat_map(|id| [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].map(|topic| coordinator_partition(topic, id))),
     );
+
     let mut mover = None;
     let mut streams = Vec::new();
     let mut points = Vec::new();
@@ -142,9 +148,11 @@ fn create_points(cluster: &mut Cluster, prompt: &Prompt) -> Result<Vec<Point>> {
                 "group",
             )?;
         }
+
         // Waits for new transactions, so that no two points have the same content.
         let count = prompt.run("grep -c '^a ' acknowledged")?;
         prompt.until(&format!("expr $(grep -c '^a ' acknowledged) - 2 '>' {count}"), "1")?;
+
         let is_killing = index > QUIET_POINTS && index % POINTS_PER_KILL == 0;
         let began_ms = now_ms();
         let id = std::thread::scope(|scope| {
@@ -160,6 +168,7 @@ fn create_points(cluster: &mut Cluster, prompt: &Prompt) -> Result<Vec<Point>> {
         })?;
         points.push(Point { id, began_ms, ended_ms: now_ms() });
     }
+
     ensure!(load.0.try_wait()?.is_none(), "the load has ended");
     let mover = mover.context("no mover")?;
     println!("moves: {:?}", mover.finished());
@@ -194,13 +203,16 @@ fn check(cluster: &Cluster, point: &Point, acknowledged: &[Acknowledged]) -> Res
             .map(|(partition, offset)| Some((partition, offset.ok()?)))
             .collect::<Option<BTreeMap<_, _>>>()
     };
+
     let ends = until(TIMEOUT, "all transactions have ended", || {
         offsets(OffsetSpec::Latest).filter(|ends| offsets(OffsetSpec::LastStable).as_ref() == Some(ends))
     })?;
+
     let name = |record: &KcatRecord| record.value().splitn(3, ' ').take(2).collect::<Vec<_>>().join(" ");
     let ledger = kcat.read("ledger")?;
     let state = kcat.read("state")?;
     let brief = kcat.read("brief")?;
+
     let mut transactions = BTreeMap::<_, Vec<_>>::new();
     for record in &ledger {
         transactions.entry(name(record)).or_default().push(record.partition);
@@ -222,6 +234,7 @@ fn check(cluster: &Cluster, point: &Point, acknowledged: &[Acknowledged]) -> Res
             ensure!(committed?.offset <= ends[&partition], "{group} has committed beyond the end of {partition}");
         }
     }
+
     for writer in WRITERS {
         let last = |records: &[KcatRecord]| records.iter().map(name).rfind(|name| name.starts_with(writer));
         ensure!(last(&state) == last(&ledger), "the state is {:?} after {:?}", last(&state), last(&ledger));
@@ -233,6 +246,7 @@ fn check(cluster: &Cluster, point: &Point, acknowledged: &[Acknowledged]) -> Res
             (committed.offset == first?.offset + 1).then_some(())
         })?;
     }
+
     println!(
         "{}: {} acknowledged, {} transactions, {} of brief",
         point.id,

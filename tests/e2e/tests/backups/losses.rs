@@ -404,11 +404,13 @@ fn restore_saves(damage: &str, loss: &str, records: &str) -> Result<()> {
     prompt.prints("lockgate backup list --from $BACKUP", "lost in shards 1")?;
     prompt.fails("lockgate backup verify --from $BACKUP", "missing")?;
     prompt.fails("lockgate backup restore --from $BACKUP --to file://$PWD/new --dry-run", "missing")?;
+
     let folder = tempfile::tempdir()?;
     let restore = format!("lockgate backup restore --from $BACKUP --to file://{}/bucket", folder.path().display());
     for _ in 0..2 {
         prompt.fails(&restore, loss)?;
     }
+
     let new = Cluster::in_folder(folder, Brokers(1), |_| options(&["shards = 2"]))?;
     new.settled()?;
     let at_new = prompt_of(&new)?;
@@ -480,13 +482,19 @@ fn missing_key_of_the_ca_fails_each_command() -> Result<()> {
 #[test]
 fn last_scheduled_point_stays_while_a_shard_is_offline() -> Result<()> {
     let schedule = options(&["shards = 2", "backup_interval_ms = 1000", "backup_retention_ms = 2000"]);
+
+    step("start a cluster that schedules points");
     let mut cluster = Cluster::of_folder(Brokers(1), |_| schedule.clone())?;
     let prompt = prompt_of(&cluster)?;
     let list = "lockgate --json backup list --from $LOCKGATE_CLUSTER";
     prompt.until(&format!("{list} | jq 'length > 0'"), "true")?;
+
+    step("let all points expire while it is down");
     cluster.brokers[0].kill()?;
     let last = prompt.run(&format!("{list} | jq -j '.[-1].id'"))?;
     prompt.until(&format!("{list} | jq 'all(.expires_ms < now * 1000)'"), "true")?;
+
+    step("start it with a shard offline");
     let floor = cluster.bucket().join("floors/1");
     std::fs::write(&floor, r#"{"epoch": 1000, "wal_id": 0}"#)?;
     cluster.brokers[0].launch()?;
@@ -494,6 +502,8 @@ fn last_scheduled_point_stays_while_a_shard_is_offline() -> Result<()> {
     let series = "lockgate_restore_points 1\n";
     until(TIMEOUT, series, || cluster.brokers[0].metrics().ok().filter(|text| text.contains(series)))?;
     prompt.prints(&format!("{list} | jq -c 'map(.id)'"), &format!("[\"{last}\"]"))?;
+
+    step("bring the shard back");
     std::fs::remove_file(floor)?;
     prompt.until(&format!("{list} | jq '.[0].id > \"{last}\"'"), "true").map(drop)
 }

@@ -141,18 +141,23 @@ fn point_travels_through_all_clouds() -> Result<()> {
     let s3 = lockgate_harness::bucket::Bucket::start()?;
     let azure = Emulator::of_azure(Ipv4Addr::LOCALHOST)?;
     let google = Emulator::of_google(Ipv4Addr::LOCALHOST)?;
+
     let mut prompt = prompt_of(&cluster)?;
     prompt.setup += &format!(" AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test {}", azure.login);
     // Google's login is for reading only: without an account, a write asks the metadata service for a token.
     let account = r#"{"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true}"#;
     prompt.setup += &format!(" GOOGLE_SERVICE_ACCOUNT_KEY='{account}'");
     prompt.setup += " GCE_METADATA_HOST=127.0.0.1:1 GCE_METADATA_IP=127.0.0.1:1";
+
+    step("write records and a point");
     let content = "lockgate consume orders -b -e | cksum";
     prompt.run(&format!(
         "curl --fail --request PUT http://{}/second; lockgate topic create orders --partitions 1
         seq 1000 | lockgate produce orders; printf '%0900000d\n' 1 2 3 | lockgate produce orders; lockgate backup create",
         s3.address()
     ))?;
+
+    step("copy the point from store to store");
     let in_s3 = format!("s3://lockgate/tests?region=us-east-1&endpoint=http://{}", s3.address());
     let mut from = format!("file://{}", cluster.bucket().display());
     for first in [&in_s3, &azure.url, &google.url] {
@@ -170,6 +175,8 @@ fn point_travels_through_all_clouds() -> Result<()> {
             lockgate --cluster '{new}' cluster check --direct"
         ))?;
     }
+
+    step("restore it from the last store");
     let new = restored(&prompt, &format!("lockgate backup restore --from '{from}' --to $NEW"), &options(&[]))?;
     ensure!(prompt_of(&new)?.run(content)? == prompt.run(content)?);
     Ok(())

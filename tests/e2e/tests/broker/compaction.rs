@@ -13,7 +13,6 @@ use bytes::Bytes;
 use lockgate_harness::arguments::{PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::keyed::{self, ABORTED_PREFIX, AcknowledgedRecord, Kind, Shared, TopicHistory, lock};
-use lockgate_harness::longer;
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::records::{Record, Sender, decode, encode};
 use lockgate_harness::requests::produce;
@@ -21,6 +20,7 @@ use lockgate_harness::scan::{READ_UNCOMMITTED, Scan, scan};
 use lockgate_harness::segments::{segment_files, stored_batches};
 use lockgate_harness::wire::{Connection, tls_config};
 use lockgate_harness::workload::{ProduceError, Target};
+use lockgate_harness::{longer, step};
 use rand::RngExt;
 use uuid::Uuid;
 
@@ -136,21 +136,21 @@ fn earlier(moment: Instant, by: Duration) -> Instant {
 /// The records that a scan starting now must find: the newest record of each key.
 type ExpectedRecords = HashMap<Bytes, (i64, AcknowledgedRecord)>;
 
-fn promised(account: &TopicHistory) -> ExpectedRecords {
-    account.latest.iter().map(|(key, offset)| (key.clone(), (*offset, account.placed[offset].clone()))).collect()
+fn promised(history: &TopicHistory) -> ExpectedRecords {
+    history.latest.iter().map(|(key, offset)| (key.clone(), (*offset, history.placed[offset].clone()))).collect()
 }
 
 impl Topic {
     /// Reads until the load is over, and checks the records against the recorded ones.
-    fn read_until_stopped(&self, target: &Target, account: &Shared, running: &AtomicBool) {
+    fn read_until_stopped(&self, target: &Target, history: &Shared, running: &AtomicBool) {
         let mut committed = true;
         while let Some(mut connection) = target.connect_while(running) {
             while running.load(Ordering::Relaxed) {
-                match self.read(&mut connection, account, committed) {
+                match self.read(&mut connection, history, committed) {
                     Ok(()) => committed = !committed,
                     Err(ProduceError::Broken) => break,
                     Err(ProduceError::Wrong(fault)) => {
-                        lock(account).faults.push(format!("{}: {fault}", self.name));
+                        lock(history).faults.push(format!("{}: {fault}", self.name));
                         return;
                     }
                 }
@@ -159,10 +159,10 @@ impl Topic {
         }
     }
 
-    fn read(&self, connection: &mut Connection, account: &Shared, committed: bool) -> Result<(), ProduceError> {
-        let promised = promised(&lock(account));
+    fn read(&self, connection: &mut Connection, history: &Shared, committed: bool) -> Result<(), ProduceError> {
+        let promised = promised(&lock(history));
         let Some(scan) = scan(connection, self.name, committed)? else { return Ok(()) };
-        self.check(&scan, &promised, &mut lock(account), committed)
+        self.check(&scan, &promised, &mut lock(history), committed)
             .map_err(|error| ProduceError::Wrong(format!("{error:#} (committed only: {committed})")))
     }
 
@@ -170,39 +170,39 @@ impl Topic {
         &self,
         scan: &Scan,
         promised: &ExpectedRecords,
-        account: &mut TopicHistory,
+        history: &mut TopicHistory,
         committed: bool,
     ) -> Result<()> {
         for (offset, record) in &scan.records {
-            if let Some(before) = account.seen.insert(*offset, record.clone()) {
+            if let Some(before) = history.seen.insert(*offset, record.clone()) {
                 ensure!(before == *record, "offset {offset} was {before:?}, and is {record:?}");
             }
             if committed {
                 let doomed = record.value.as_ref().is_some_and(|value| value.starts_with(ABORTED_PREFIX));
-                ensure!(!doomed && !account.doomed.contains(offset), "an aborted record was read: {offset} {record:?}");
+                ensure!(!doomed && !history.doomed.contains(offset), "an aborted record was read: {offset} {record:?}");
             }
         }
-        ensure!(scan.log_start >= account.log_start, "the log start went back to {}", scan.log_start);
-        account.log_start = scan.log_start;
-        self.check_start(scan, account)?;
+        ensure!(scan.log_start >= history.log_start, "the log start went back to {}", scan.log_start);
+        history.log_start = scan.log_start;
+        self.check_start(scan, history)?;
         match self.tombstones {
             None => check_gapless(scan),
-            Some(_) if committed || self.kind == Kind::Keyed => self.check_keys(scan, promised, account),
+            Some(_) if committed || self.kind == Kind::Keyed => self.check_keys(scan, promised, history),
             Some(_) => Ok(()),
         }
     }
 
     /// Checks that retention has not removed records too early.
-    fn check_start(&self, scan: &Scan, account: &TopicHistory) -> Result<()> {
+    fn check_start(&self, scan: &Scan, history: &TopicHistory) -> Result<()> {
         if scan.log_start == 0 {
             return Ok(());
         }
         // Compaction may remove records before retention does.
         let kept = |(offset, placed): &(&i64, &AcknowledgedRecord)| {
-            let newest = placed.record.key.as_ref().is_some_and(|key| account.latest.get(key) == Some(offset));
+            let newest = placed.record.key.as_ref().is_some_and(|key| history.latest.get(key) == Some(offset));
             self.tombstones.is_none() || (newest && placed.record.value.is_some())
         };
-        let mut gone = account.placed.range(..scan.log_start).rev().filter(kept).take(1000);
+        let mut gone = history.placed.range(..scan.log_start).rev().filter(kept).take(1000);
         match (self.retention_ms, self.retention_bytes) {
             (Some(keep), _) => {
                 let young = gone.find(|(_, placed)| placed.record.timestamp + keep > scan.ended_ms);
@@ -217,7 +217,7 @@ impl Topic {
     }
 
     /// Checks that the newest record of each key exists, and that no later record of the key does.
-    fn check_keys(&self, scan: &Scan, promised: &ExpectedRecords, account: &TopicHistory) -> Result<()> {
+    fn check_keys(&self, scan: &Scan, promised: &ExpectedRecords, history: &TopicHistory) -> Result<()> {
         let grace = self.tombstones.unwrap_or_default();
         let keyed = scan.records.iter().filter_map(|(offset, record)| Some((record.key.as_ref()?, *offset)));
         let newest: HashMap<_, _> = keyed.collect();
@@ -229,7 +229,7 @@ impl Topic {
             // A slow reader may get a value whose tombstone is removed before the reader reaches it.
             let slow = forgotten && scan.began + SLACK < earlier(scan.ended, grace);
             // Between two fetches, compaction may remove a record because of a newer one beyond the end of the scan.
-            let replaced = account.latest.get(key).is_some_and(|latest| *latest >= scan.end);
+            let replaced = history.latest.get(key).is_some_and(|latest| *latest >= scan.end);
             match found {
                 _ if replaced => {}
                 Some(found) if found >= offset => {}
@@ -242,7 +242,7 @@ impl Topic {
     }
 
     /// Whether all removable records are removed.
-    fn is_settled(&self, scan: &Scan, account: &TopicHistory, size: u64) -> Result<()> {
+    fn is_settled(&self, scan: &Scan, history: &TopicHistory, size: u64) -> Result<()> {
         match (self.retention_ms, self.retention_bytes) {
             (Some(_), _) => {
                 let left = scan.records.iter().filter(|(_, record)| !is_nudge(record)).count();
@@ -254,17 +254,17 @@ impl Topic {
                 ensure!(size <= most, "{size} bytes are stored, more than {most}");
             }
             (None, None) => {
-                let mut live: Vec<_> = account
+                let mut live: Vec<_> = history
                     .latest
                     .values()
-                    .filter(|offset| account.placed[*offset].record.value.is_some())
+                    .filter(|offset| history.placed[*offset].record.value.is_some())
                     .copied()
                     .collect();
                 live.sort_unstable();
                 let left: Vec<_> =
                     scan.records.iter().filter(|(_, record)| !is_nudge(record)).map(|(offset, _)| *offset).collect();
                 ensure!(left == live, "of {} records only {} should be left", left.len(), live.len());
-                let most = 2 * account.written / account.placed.len() as u64 * live.len() as u64 + (64 << 10);
+                let most = 2 * history.written / history.placed.len() as u64 * live.len() as u64 + (64 << 10);
                 ensure!(size <= most, "{size} bytes are stored, more than {most}");
             }
         }
@@ -321,11 +321,11 @@ impl Fixture {
 
     /// Waits until every producer has a new acknowledgement.
     fn progress(&self) -> Result<()> {
-        let written = |account: &Shared| lock(account).written;
-        let before: Vec<_> = self.topics.iter().map(|(_, _, account)| written(account)).collect();
+        let written = |history: &Shared| lock(history).written;
+        let before: Vec<_> = self.topics.iter().map(|(_, _, history)| written(history)).collect();
         lockgate_harness::until(Duration::from_secs(20), "records are acknowledged again", || {
-            let faults = self.topics.iter().any(|(_, _, account)| !lock(account).faults.is_empty());
-            let all = self.topics.iter().zip(&before).all(|((_, _, account), before)| written(account) > *before);
+            let faults = self.topics.iter().any(|(_, _, history)| !lock(history).faults.is_empty());
+            let all = self.topics.iter().zip(&before).all(|((_, _, history), before)| written(history) > *before);
             (all || faults).then_some(())
         })
         .with_context(|| self.broker.log_tail())?;
@@ -333,9 +333,9 @@ impl Fixture {
     }
 
     fn no_faults(&self) -> Result<()> {
-        for (_, _, account) in &self.topics {
-            let account = lock(account);
-            ensure!(account.faults.is_empty(), "{}\n{}", account.faults.join("\n"), self.broker.log_tail());
+        for (_, _, history) in &self.topics {
+            let history = lock(history);
+            ensure!(history.faults.is_empty(), "{}\n{}", history.faults.join("\n"), self.broker.log_tail());
         }
         Ok(())
     }
@@ -351,16 +351,16 @@ impl Fixture {
     /// Checks after the load that removable records are removed, also from the disk, and all others stay.
     fn settle(&self) -> Result<()> {
         let mut connection = self.target.connect()?;
-        for (topic, id, account) in &self.topics {
+        for (topic, id, history) in &self.topics {
             let end = Instant::now() + Duration::from_secs(25);
             loop {
                 let unsettled = {
-                    let promised = promised(&lock(account));
+                    let promised = promised(&lock(history));
                     let scan =
                         scan(&mut connection, topic.name, READ_UNCOMMITTED).map_err(|error| anyhow!("{error:?}"))?;
                     scan.context("the log start moved").and_then(|scan| {
-                        topic.check(&scan, &promised, &mut lock(account), false)?;
-                        topic.is_settled(&scan, &lock(account), self.size(*id)?)
+                        topic.check(&scan, &promised, &mut lock(history), false)?;
+                        topic.is_settled(&scan, &lock(history), self.size(*id)?)
                     })
                 };
                 let Err(error) = unsettled else { break };
@@ -387,14 +387,14 @@ impl Fixture {
     fn account_for_all(&mut self) -> Result<()> {
         let status = self.broker.stop()?;
         ensure!(status.success(), "the broker stopped with {status}");
-        for (topic, id, account) in &self.topics {
-            let account = lock(account);
+        for (topic, id, history) in &self.topics {
+            let history = lock(history);
             let stored = stored_batches(self.broker.data(), *id, PartitionIndex(0))?;
             let stored: Vec<_> =
                 stored.iter().filter(|batch| !batch.is_control()).map(decode).collect::<Result<_>>()?;
             let found = stored.iter().flatten().map(|(offset, record)| (offset, record));
-            for (offset, record) in found.chain(&account.seen).filter(|(_, record)| !is_nudge(record)) {
-                let placed = account.placed.get(offset).map(|placed| &placed.record);
+            for (offset, record) in found.chain(&history.seen).filter(|(_, record)| !is_nudge(record)) {
+                let placed = history.placed.get(offset).map(|placed| &placed.record);
                 ensure!(placed == Some(record), "{}: {offset} is {record:?}, sent was {placed:?}", topic.name);
             }
         }
@@ -408,7 +408,7 @@ fn is_cleaned(path: &Path) -> bool {
 
 /// Kills the broker repeatedly, often while segments are being replaced. Returns the number of kills, and of those
 /// during a replacement.
-fn kill_on(fixture: &mut Fixture, seconds: u64, rng: &mut impl RngExt) -> Result<(usize, usize)> {
+fn kill_repeatedly(fixture: &mut Fixture, seconds: u64, rng: &mut impl RngExt) -> Result<(usize, usize)> {
     let end = Instant::now() + Duration::from_secs(seconds);
     let mut kills = 0;
     let mut during_replacement = 0;
@@ -416,8 +416,9 @@ fn kill_on(fixture: &mut Fixture, seconds: u64, rng: &mut impl RngExt) -> Result
         fixture.progress()?;
         thread::sleep(Duration::from_millis(rng.random_range(300..2500)));
         if rng.random_bool(0.7) {
-            let replaces = || fixture.replaces().then_some(());
-            lockgate_harness::until(Duration::from_secs(20), "segments are replaced", replaces)?;
+            lockgate_harness::until(Duration::from_secs(20), "segments are replaced", || {
+                fixture.replaces().then_some(())
+            })?;
         }
         fixture.broker.kill()?;
         during_replacement += usize::from(fixture.replaces());
@@ -434,24 +435,29 @@ fn compaction_and_retention_keep_and_remove_correct_records() -> Result<()> {
     let mut fixture = Fixture::start()?;
     let draining = Arc::new(AtomicBool::new(false));
     let reading = Arc::new(AtomicBool::new(true));
+
+    step("start producers and readers");
     let mut producers = Vec::new();
     let mut readers = Vec::new();
-    for (topic, _, account) in &fixture.topics {
+    for (topic, _, history) in &fixture.topics {
         for number in 0..topic.producers {
             let rng = keyed::rng(seed, producers.len());
-            producers.push(keyed::start(&fixture.target, topic.name, topic.kind, account, rng, number, &draining));
+            producers.push(keyed::start(&fixture.target, topic.name, topic.kind, history, rng, number, &draining));
         }
         let topic = *topic;
         let target = fixture.target.clone();
-        let account = account.clone();
+        let history = history.clone();
         let reading = reading.clone();
-        readers.push(thread::spawn(move || topic.read_until_stopped(&target, &account, &reading)));
+        readers.push(thread::spawn(move || topic.read_until_stopped(&target, &history, &reading)));
     }
-    let (kills, during_replacement) = kill_on(&mut fixture, longer(LOAD_SECONDS), &mut keyed::rng(seed, usize::MAX))?;
+
+    step("kill the broker under load");
+    let (kills, during_replacement) =
+        kill_repeatedly(&mut fixture, longer(LOAD_SECONDS), &mut keyed::rng(seed, usize::MAX))?;
     // On a busy machine the producers have not written enough by now.
     lockgate_harness::until(Duration::from_secs(120), "retention by size frees records", || {
         let mut by_size = fixture.topics.iter().filter(|(topic, ..)| topic.retention_bytes.is_some());
-        by_size.all(|(.., account)| lock(account).log_start > 0).then_some(())
+        by_size.all(|(.., history)| lock(history).log_start > 0).then_some(())
     })?;
 
     draining.store(true, Ordering::Relaxed);
@@ -464,17 +470,20 @@ fn compaction_and_retention_keep_and_remove_correct_records() -> Result<()> {
     for thread in producers.into_iter().chain(readers) {
         thread.join().map_err(|_| anyhow!("a load thread panicked"))?;
     }
+
+    step("check the records");
     fixture.no_faults()?;
     fixture.account_for_all()?;
     ensure!(during_replacement > 0, "none of {kills} kills hit a segment replacement");
     println!("{kills} kills, {during_replacement} of them while segments were replaced");
-    for (topic, _, account) in &fixture.topics {
-        let account = lock(account);
-        let records = account.placed.len();
-        let aborted = account.doomed.len();
-        println!("{}: {records} records ({aborted} aborted), log start {}", topic.name, account.log_start);
+
+    for (topic, _, history) in &fixture.topics {
+        let history = lock(history);
+        let records = history.placed.len();
+        let aborted = history.doomed.len();
+        println!("{}: {records} records ({aborted} aborted), log start {}", topic.name, history.log_start);
         ensure!(topic.kind != Kind::Transactional || aborted > 0, "nothing was aborted");
-        ensure!(account.log_start > 0 || topic.retention_ms.is_none(), "{}: retention freed nothing", topic.name);
+        ensure!(history.log_start > 0 || topic.retention_ms.is_none(), "{}: retention freed nothing", topic.name);
     }
     Ok(())
 }

@@ -18,6 +18,7 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::requests::{ACKS_ALL, PRODUCE, fetch, produce, produce_request, produced, topic_name};
 use lockgate_harness::samples::samples;
+use lockgate_harness::step;
 use lockgate_harness::wire::{Connection, check, tls_config};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -53,10 +54,12 @@ impl AttackedBroker {
         let mut limits = getrlimit(Resource::Nofile);
         limits.current = limits.maximum;
         setrlimit(Resource::Nofile, Rlimit { current: limits.current, maximum: limits.maximum })?;
+
         let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
         Operator::of(&broker)?.create_topic("honest", Partitions(1), &[])?;
         let mut connection =
             Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
+
         let stop = Arc::new(AtomicBool::new(false));
         let round_trips = Arc::new(AtomicU64::new(0));
         let stopping = stop.clone();
@@ -82,11 +85,12 @@ impl AttackedBroker {
             }
             Ok(())
         });
+
         let before = broker.usage()?.resident_bytes;
         Ok(Self { broker, honest, stop, round_trips, before, peak: before })
     }
 
-    fn look(&mut self) -> Result<()> {
+    fn sample_memory(&mut self) -> Result<()> {
         ensure!(self.broker.is_running(), "the broker exited\n{}", self.broker.log_tail());
         self.peak = self.peak.max(self.broker.usage()?.resident_bytes);
         Ok(())
@@ -94,7 +98,7 @@ impl AttackedBroker {
 
     /// Checks that the well-behaved client still works, and that memory has grown by at most `bound` bytes.
     fn end(mut self, bound: u64) -> Result<()> {
-        self.look()?;
+        self.sample_memory()?;
         let done = self.round_trips.load(Ordering::Relaxed);
         lockgate_harness::until(Duration::from_secs(60), "the well-behaved client makes progress", || {
             (self.round_trips.load(Ordering::Relaxed) > done + 2 || self.honest.is_finished()).then_some(())
@@ -143,11 +147,13 @@ fn mutations(frame: &[u8], rng: &mut StdRng) -> Vec<Vec<u8>> {
         all.push(with_length(&body[..cut]));
         all.push(frame[..cut].to_vec());
     }
+
     for length in [-1, i32::MIN, i32::MAX, 0, 1, body.len() as i32 + 1, body.len() as i32 - 1, 100 << 20] {
         let mut wrong = frame.to_vec();
         wrong[..4].copy_from_slice(&length.to_be_bytes());
         all.push(wrong);
     }
+
     for at in 8..body.len().min(90) {
         // These are huge numbers when read as the count of an array, the length of a string, or a compact count.
         for huge in
@@ -159,6 +165,7 @@ fn mutations(frame: &[u8], rng: &mut StdRng) -> Vec<Vec<u8>> {
             all.push(with_length(&wrong));
         }
     }
+
     for _ in 0..20 {
         let mut wrong = body.to_vec();
         for _ in 0..rng.random_range(1..6) {
@@ -179,6 +186,7 @@ fn malformed_frames_close_connection() -> Result<()> {
     let address = attacked.broker.plaintext_address();
     let apis = Connection::plain(address)?.api_versions()?;
     ensure!(apis.len() >= 30, "only {} APIs are offered", apis.len());
+
     let mut sent_garbage = 0;
     for &(key, min, max) in &apis {
         let first = if key == 0 { 3 } else { min };
@@ -191,11 +199,12 @@ fn malformed_frames_close_connection() -> Result<()> {
                 send_until_closed(address, &wrong, Duration::from_millis(200))?;
                 sent_garbage += 1;
                 if sent_garbage % 50 == 0 {
-                    attacked.look()?;
+                    attacked.sample_memory()?;
                 }
             }
         }
     }
+
     println!("{sent_garbage} frames");
     attacked.end(MEMORY)
 }
@@ -205,6 +214,8 @@ fn unsupported_versions_are_refused() -> Result<()> {
     let mut attacked = AttackedBroker::begin()?;
     let address = attacked.broker.plaintext_address();
     let apis = Connection::plain(address)?.api_versions()?;
+
+    step("send unsupported versions");
     for &(key, min, max) in &apis {
         for version in [min - 1, max + 1, -1, i16::MAX, i16::MIN] {
             let mut body = BytesMut::new();
@@ -218,6 +229,8 @@ fn unsupported_versions_are_refused() -> Result<()> {
             ensure!(refused, "API {key} version {version} is answered: {answer:?}");
         }
     }
+
+    step("send unknown APIs");
     for key in (-5..200).filter(|key| !apis.iter().any(|api| api.0 == *key)) {
         let answer = send_until_closed(
             address,
@@ -226,11 +239,13 @@ fn unsupported_versions_are_refused() -> Result<()> {
         )?;
         ensure!(answer.is_empty(), "unknown API {key} is answered");
     }
+
+    step("send an unknown version of ApiVersions");
     // Only ApiVersions responds to an unknown version, with version 0, so that old and new clients can negotiate.
     let body = [&18i16.to_be_bytes()[..], &77i16.to_be_bytes(), &7i32.to_be_bytes(), &[0xff, 0xff]].concat();
     let answer = send_until_closed(address, &with_length(&body), Duration::from_secs(2))?;
     ensure!(answer.len() > 14 && answer[4..10] == [0, 0, 0, 7, 0, 35], "ApiVersions 77 is answered with {answer:?}");
-    attacked.look()?;
+    attacked.sample_memory()?;
     attacked.end(MEMORY)
 }
 
@@ -240,6 +255,8 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut attacked = AttackedBroker::begin()?;
     let address = attacked.broker.address();
+
+    step("send garbage instead of TLS");
     for round in 0..300 {
         let mut garbage = vec![0u8; rng.random_range(1..5000)];
         rng.fill(&mut garbage[..]);
@@ -252,7 +269,9 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
         }
         send_until_closed(address, &garbage, Duration::from_millis(200))?;
     }
-    attacked.look()?;
+    attacked.sample_memory()?;
+
+    step("send requests without a login");
     let tls = tls_config(&attacked.broker.ca_path())?;
     for (key, version) in [(3, 9), (0, 9), (1, 12), (19, 5), (22, 4), (10, 3)] {
         let mut connection = Connection::tls(address, tls.clone())?;
@@ -260,6 +279,8 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
         connection.send_raw(&frame)?;
         ensure!(connection.read_frame().is_err(), "API {key} is answered before authentication");
     }
+
+    step("send malformed requests of the login");
     for (key, version) in [(18, 3), (17, 1), (36, 2)] {
         for frame in samples(key, version) {
             for wrong in mutations(&frame, &mut rng).into_iter().step_by(3) {
@@ -267,9 +288,11 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
                 connection.set_timeout(Duration::from_millis(30))?;
                 let _ = connection.send_raw(&wrong).is_ok() && connection.read_frame().is_ok();
             }
-            attacked.look()?;
+            attacked.sample_memory()?;
         }
     }
+
+    step("announce a large frame");
     // A frame above the size limit before authentication is refused because of its length.
     let mut connection = Connection::tls(address, tls)?;
     connection.send_raw(&(65i32 << 10).to_be_bytes())?;
@@ -281,6 +304,7 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
 fn slow_senders_do_not_occupy_memory() -> Result<()> {
     let mut attacked = AttackedBroker::begin()?;
     let address = attacked.broker.plaintext_address();
+
     let mut slow = Vec::new();
     for _ in 0..200 {
         let mut stream = TcpStream::connect(address)?;
@@ -289,13 +313,15 @@ fn slow_senders_do_not_occupy_memory() -> Result<()> {
         stream.write_all(&[0, 0, 0, 9])?;
         slow.push(stream);
     }
+
     for _ in 0..40 {
         for stream in &mut slow {
             let _ = stream.write_all(&[0]);
         }
-        attacked.look()?;
+        attacked.sample_memory()?;
         thread::sleep(Duration::from_millis(50));
     }
+
     // Some connections send a large part of the request before they stop.
     let piece = vec![0; 256 << 10];
     for stream in &mut slow[..20] {
@@ -303,7 +329,7 @@ fn slow_senders_do_not_occupy_memory() -> Result<()> {
         for _ in 0..8 {
             let _ = stream.write_all(&piece);
         }
-        attacked.look()?;
+        attacked.sample_memory()?;
     }
     attacked.end(MEMORY)
 }
@@ -313,15 +339,19 @@ fn slow_senders_do_not_occupy_memory() -> Result<()> {
 fn announced_requests_do_not_occupy_memory() -> Result<()> {
     let mut attacked = AttackedBroker::begin()?;
     let address = attacked.broker.plaintext_address();
-    let mut claimants = Vec::new();
+
+    step("announce requests");
+    let mut announcers = Vec::new();
     for _ in 0..1500 {
         let mut stream = TcpStream::connect(address)?;
         // Announces the greatest request size, 146 GiB in all, and sends only the first bytes of each request.
         stream.write_all(&(100i32 << 20).to_be_bytes())?;
         stream.write_all(&[0, 0, 0, 9])?;
-        claimants.push(stream);
+        announcers.push(stream);
     }
-    attacked.look()?;
+    attacked.sample_memory()?;
+
+    step("produce large batches");
     Operator::of(&attacked.broker)?.create_topic("large", Partitions(1), &[("max.message.bytes", "33554432")])?;
     let mut honest = Connection::plain(address)?;
     let value = Bytes::from(vec![7; 16 << 20]);
@@ -329,17 +359,19 @@ fn announced_requests_do_not_occupy_memory() -> Result<()> {
     for next in 0..4 {
         let offset = produce(&mut honest, "large", PartitionIndex(0), Batch::of([value.clone()]).encode().freeze())?;
         ensure!(offset == next, "offset {offset} instead of {next}");
-        attacked.look()?;
+        attacked.sample_memory()?;
     }
+
+    step("wait for the disconnect");
     // Clients that announce a request and send nothing are disconnected after a timeout.
-    let last = claimants.last_mut().context("many")?;
+    let last = announcers.last_mut().context("many")?;
     last.set_read_timeout(Some(Duration::from_secs(20)))?;
     let ended = match last.read(&mut [0; 1]) {
         Ok(count) => count == 0,
         Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
     };
     ensure!(ended, "an incomplete request was answered, or its connection stayed open");
-    attacked.look()?;
+    attacked.sample_memory()?;
     attacked.end(MEMORY)
 }
 
@@ -356,10 +388,10 @@ fn thousands_of_idle_connections_do_not_block_client() -> Result<()> {
             idle.push(Connection::tls(attacked.broker.address(), tls.clone()).with_context(|| number.to_string())?);
         }
         if number % 100 == 0 {
-            attacked.look()?;
+            attacked.sample_memory()?;
         }
     }
-    attacked.look()?;
+    attacked.sample_memory()?;
     drop(idle);
     // The broker may use 64 KiB for each connection.
     attacked.end(3000 * (64 << 10))
@@ -403,17 +435,22 @@ fn storage_keeps_file_descriptors_with_many_connections() -> Result<()> {
     let mut broker = Broker::start(&options)?;
     let process = Pid::from_raw(options.process.load(Ordering::Relaxed) as i32);
     prlimit(process, Resource::Nofile, Rlimit { current: Some(FILES), maximum: Some(FILES) })?;
+
     let address = broker.plaintext_address();
     let mut honest = Connection::plain(address)?;
     // Every batch starts a new segment, which needs another file for a moment.
     ensure!(create_topic(&mut honest, "rolling", PARTITIONS, "1")? == 0, "cannot create a topic");
-    let crowd = (0..FILES + 50).map(|_| TcpStream::connect(address)).collect::<Result<Vec<_>, _>>()?;
+
+    step("open more connections than the broker has files");
+    let idle_connections = (0..FILES + 50).map(|_| TcpStream::connect(address)).collect::<Result<Vec<_>, _>>()?;
     lockgate_harness::until(Duration::from_secs(60), "connections refused", || {
         broker.log_text().contains("connections refused").then_some(())
     })?;
     for _ in 0..20 {
         produce_to_all(&mut honest, "rolling", PARTITIONS)?;
     }
+
+    step("create topics");
     let open = broker.open_files()?;
     let refused = create_topic(&mut honest, "large", Partitions(500), "604800000")?;
     ensure!(
@@ -427,11 +464,15 @@ fn storage_keeps_file_descriptors_with_many_connections() -> Result<()> {
         "cannot create a topic after one was refused"
     );
     produce_to_all(&mut honest, "small", Partitions(2))?;
-    drop(crowd);
+
+    step("close the connections");
+    drop(idle_connections);
     lockgate_harness::until(Duration::from_secs(60), "new connections are served again", || {
         let produced = Connection::plain(address).and_then(|mut new| produce_to_all(&mut new, "rolling", PARTITIONS));
         produced.ok()
     })?;
+
+    step("check the log and the metrics");
     let log = broker.log_text();
     let metrics = broker.metrics()?;
     ensure!(metrics.contains("\nlockgate_partitions_offline 0\n"), "partitions are offline\n{}", broker.log_tail());
@@ -523,7 +564,7 @@ fn batches_with_wrong_headers_are_refused() -> Result<()> {
         // The next valid batch gets the next offset, so the invalid one was not stored.
         let offset = produce(&mut connection, "lies", PartitionIndex(0), Batch::of(["truth"]).encode().freeze())?;
         ensure!(offset == stored as i64, "after {corruption}: offset {offset} instead of {stored}");
-        attacked.look()?;
+        attacked.sample_memory()?;
     }
     attacked.end(MEMORY)
 }

@@ -110,19 +110,22 @@ fn announced_requests_exhaust_memory_of_apache_kafka() -> Result<()> {
     // The heap of Kafka's own start script.
     let kafka = Kafka::start(&KafkaOptions { heap: "1G", ..KafkaOptions::default() })?;
     Operator::plain(kafka.plaintext_address())?.create_topic("honest", Partitions(1), &[])?;
-    let door = ConnectionKind::Plain(kafka.plaintext_address());
-    let mut reader = door.open()?;
+    let listener = ConnectionKind::Plain(kafka.plaintext_address());
+    let mut reader = listener.open()?;
     until(Duration::from_secs(30), "the topic is served", || {
         fetch(&mut reader, "honest", PartitionIndex(0), Offset(0), WaitMs(0))
             .is_ok_and(|fetched| fetched.code == 0)
             .then_some(())
     })?;
-    let mut honest = NormalClient::begin(&door, "honest")?;
+
+    let mut honest = NormalClient::begin(&listener, "honest")?;
     println!("before {:?}", honest.measure(WINDOW)?);
-    let attack = ClaimLoad::begin(&[(door, ATTACKERS)])?;
+
+    let attack = ClaimLoad::begin(&[(listener, ATTACKERS)])?;
     let attacked = honest.measure(WINDOW * 2);
     println!("attacked {}", described(&attacked));
     attack.end()?;
+
     let log = kafka.log_text();
     let errors = log.lines().filter(|line| line.contains("OutOfMemoryError")).count();
     println!("OutOfMemoryError {errors} times; afterwards {}", described(&honest.measure(WINDOW)));

@@ -6,6 +6,7 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::{Guide, Prompt};
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 
 #[test]
 fn groups_miss_no_new_record_of_a_restored_partition() -> Result<()> {
@@ -16,11 +17,14 @@ fn groups_miss_no_new_record_of_a_restored_partition() -> Result<()> {
     let read = |group: &str| -> Result<Vec<String>> {
         Ok(kcat.read_as(group, "orders")?.iter().map(|record| record.value().to_owned()).collect())
     };
+
     let data = broker.data().display().to_string();
     let prompt = Prompt::new(format!(
         "export LOCKGATE_CLUSTER=file://{data}
         DATA={data} BACKUP=backup FOLDER={id}-0"
     ))?;
+
+    step("write records and back up the folder");
     prompt.run(
         "seq 10 | lockgate produce orders -p 0
         lockgate group reset-offsets behind -t orders --to-offset 8",
@@ -28,6 +32,8 @@ fn groups_miss_no_new_record_of_a_restored_partition() -> Result<()> {
     broker.stop()?;
     prompt.run("cp --archive $DATA backup")?;
     broker.start_again()?;
+
+    step("write and read records that the backup lacks");
     prompt.run("seq 15 | lockgate produce orders -p 0; seq 5 | lockgate produce orders -p 1")?;
     ensure!(read("ahead")?.len() == 30);
     prompt.run("lockgate group reset-offsets behind -t orders -p 1 --to-latest")?;

@@ -118,6 +118,7 @@ fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
     let topic = Operator::of(&broker)?.create_topic(TOPIC, Partitions(1), &[])?;
     let mut connection = connect(&broker)?;
     let mut writer = IdempotentWriter { id: init_producer_id(&mut connection)?, log: Vec::new() };
+
     let mut cut_in_all = 0;
     for cut in 0..CUTS {
         let path = last_segment(&broker, topic)?;
@@ -126,9 +127,11 @@ fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
         for _ in 0..BATCHES {
             writer.append(&mut connection, &mut rng)?;
         }
+
         broker.kill()?;
         let at = rng.random_range(checked..=std::fs::metadata(&path)?.len());
         tear(&path, at, &mut rng)?;
+
         let (whole, _) = parse(std::fs::read(&path)?.into());
         let ends = |found: &lockgate_harness::batch::StoredBatch| found.base_offset + i64::from(found.count);
         let end = whole.iter().take_while(|found| found.intact).last().map_or(0, ends);
@@ -139,10 +142,12 @@ fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
         broker.start_again().with_context(|| format!("cut {cut} at {at}; {}", broker.log_tail()))?;
         connection = connect(&broker)?;
         writer.check(&mut connection).with_context(|| format!("cut {cut} at {at} of {}", path.display()))?;
+
         // Surviving batches are duplicates for the broker, and lost ones are new.
         if let Some(last) = writer.log.last() {
             send(&mut connection, last).context("a retry of the last batch that survived")?;
         }
+
         if let Some(skipped) = lost.get(1) {
             let expected = if writer.log.is_empty() {
                 ResponseError::NotLeaderOrFollower
@@ -152,12 +157,14 @@ fn torn_tail_is_cut_after_last_complete_batch() -> Result<()> {
             let error = error_of(&mut connection, skipped)?;
             ensure!(error == Some(expected), "a gap in the sequence is {error:?}");
         }
+
         for again in lost {
             send(&mut connection, &again).context("a retry of a batch that was cut")?;
             writer.log.push(again);
         }
         writer.check(&mut connection)?;
     }
+
     ensure!(cut_in_all > CUTS, "too few batches were truncated: {cut_in_all}");
     Ok(())
 }

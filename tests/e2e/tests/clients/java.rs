@@ -92,6 +92,7 @@ fn send_forms(cluster: &Cluster) -> Result<usize> {
     let mut connections = brokers
         .map(|broker| Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?))
         .collect::<Result<Vec<_>>>()?;
+
     let mut taken = 0;
     for line in forms.lines().filter(|line| !line.starts_with('#')) {
         let [codec, outcome, form, hex] = line.split(' ').collect::<Vec<_>>()[..] else { bail!("{line}") };
@@ -101,9 +102,11 @@ fn send_forms(cluster: &Cluster) -> Result<usize> {
         for at in (0..hex.len()).step_by(2) {
             batch.extend_from_slice(&[u8::from_str_radix(&hex[at..at + 2], 16)?]);
         }
+
         let length = batch.len() as i32 - 12;
         batch[8..12].copy_from_slice(&length.to_be_bytes());
         seal(&mut batch);
+
         let request = produce_request(&format!("{PREFIX}forms"), PartitionIndex(0), ACKS_ALL, batch.freeze());
         // Any broker may lead the partition, and none does while the shard moves.
         let code = until(Duration::from_secs(30), "a broker leads the partition", || {
@@ -112,9 +115,12 @@ fn send_forms(cluster: &Cluster) -> Result<usize> {
                 .map(|connection| -> Result<i16> { Ok(produced(&connection.call(&request, PRODUCE)?)?.0) });
             codes.find(|code| !matches!(code, Ok(code) if *code == ResponseError::NotLeaderOrFollower.code()))
         })??;
+
         let expected = if outcome == "reads" { 0 } else { ResponseError::InvalidRecord.code() };
         ensure!(code == expected, "{codec} {form}: error {code} instead of {expected}");
-        taken += usize::from(code == 0);
+        if code == 0 {
+            taken += 1;
+        }
     }
     Ok(taken)
 }
@@ -221,10 +227,12 @@ fn client_certificate_is_mapped_to_principal() -> Result<()> {
     // The listener has a fixed port, which brokers on one machine cannot share.
     let mut fixture = Fixture::start(Brokers(1), &Options { listener: vec![listener], ..Options::default() })?;
     fixture.environment.bootstrap = format!("localhost:{port}");
+
     let of = |store: &std::path::Path| vec![format!("LG_KEYSTORE={}", store.display()), "LG_SECONDS=1".to_owned()];
     let known = authority.client("Machine-7")?;
     let unknown = stranger.client("Machine-7")?;
     let nobody = authority.client("Machine-8")?;
+
     for version in [NEWEST, PREVIEW, OLDEST] {
         fixture.extra = of(&known.store);
         fixture.play(version, &["certificate"])?;
@@ -233,6 +241,7 @@ fn client_certificate_is_mapped_to_principal() -> Result<()> {
         fixture.extra = vec!["LG_SECONDS=1".to_owned()];
         fixture.play(version, &["refused_certificate"]).context("without a certificate")?;
     }
+
     fixture.extra = of(&nobody.store);
     let outcome = fixture.play(NEWEST, &["certificate"]).err().map(|refusal| format!("{refusal:#}"));
     let refused = outcome.as_ref().is_some_and(|refusal| refusal.contains("TopicAuthorizationException"));

@@ -39,14 +39,17 @@ struct ClientFixture {
 impl ClientFixture {
     fn start(name: &str) -> Result<Self> {
         let ports: Vec<u16> = (0..cluster::size()).flat_map(|_| free_ports::<1>()).collect();
-        let options = |index: usize| Options { cut_advertised: Some(ports[index]), ..Options::default() };
-        let cluster = Cluster::of(ports.len(), options)?;
+        let cluster = Cluster::of(ports.len(), |index: usize| Options {
+            cut_advertised: Some(ports[index]),
+            ..Options::default()
+        })?;
         cluster.settled()?;
         let proxies = ports
             .iter()
             .zip(&cluster.brokers)
             .map(|(port, broker)| Proxy::start(*port, broker.cut_address(), CUT_PERIOD))
             .collect::<Result<_>>()?;
+
         let operator = Operator::of(&cluster.brokers[0])?;
         let prefix = format!("{name}-");
         let user = Login { user: format!("{name}-app"), password: "correct horse battery staple".to_owned() };
@@ -58,6 +61,7 @@ impl ClientFixture {
             &[AclOperation::Read, AclOperation::Write, AclOperation::Describe],
         )?;
         operator.allow(&user.user, AclResourceType::Group, &prefix, &[AclOperation::Read])?;
+
         for codec in CODECS {
             operator.create_topic(&format!("{prefix}codec-{codec}"), Partitions(1), &[])?;
         }

@@ -64,8 +64,11 @@ fn byte_rates_limit_producers_and_consumers() -> Result<()> {
     let operations = [AclOperation::Read, AclOperation::Write, AclOperation::Describe];
     operator.allow(&app.user, AclResourceType::Topic, "quota-", &operations)?;
     operator.allow(&app.user, AclResourceType::Group, "quota-", &[AclOperation::Read])?;
+
     set(&operator, user(&app.user), "producer_byte_rate", Some(MIB))?;
     set(&operator, user(&app.user), "consumer_byte_rate", Some(MIB))?;
+
+    step("produce and consume");
     let command: Vec<PathBuf> =
         vec![installed("venv/bin/python")?, workspace().join("tests/clients/python/quota_client.py")];
     let environment = |login: &Login| ProgramEnvironment::of(&broker, login.clone(), "SCRAM-SHA-512", "quota-");
@@ -81,6 +84,8 @@ fn byte_rates_limit_producers_and_consumers() -> Result<()> {
         println!("{}: {:.3} MiB/s", verdict.scenario, rate / MIB);
         ensure!((rate / MIB - 1.0).abs() < 0.1, "{}: unexpected rate of {rate} bytes/s", verdict.scenario);
     }
+
+    step("check the metrics");
     let metrics = broker.metrics()?;
     for key in ["producer_byte_rate", "consumer_byte_rate"] {
         let name = format!("lockgate_throttled_requests_total{{quota=\"{key}\"}} ");
@@ -100,10 +105,12 @@ fn byte_rate_holds_for_all_brokers_together() -> Result<()> {
     let operations = [AclOperation::Write, AclOperation::Describe];
     operator.allow(&app.user, AclResourceType::Topic, "quota-", &operations)?;
     set(&operator, user(&app.user), "producer_byte_rate", Some(MIB))?;
+
     let command = [installed("venv/bin/python")?, workspace().join("tests/clients/python/quota_client.py")];
     let environment = ProgramEnvironment::of(&cluster.brokers[0], app, "SCRAM-SHA-512", "quota-");
     let environment = ProgramEnvironment { bootstrap: cluster.bootstrap(), ..environment };
     let outcomes = run(&command, &["spread"], &environment)?;
+
     let rate = outcomes.first().and_then(|verdict| verdict.detail["rate"].as_f64()).context("no rate")?;
     println!("three brokers: {:.3} MiB/s", rate / MIB);
     // The rate is lower only on a busy machine: the shares follow the clients' use.
@@ -186,20 +193,20 @@ fn request_mutation_and_connection_rates_are_enforced() -> Result<()> {
 
     step("exceed the mutation quota");
     set(&operator, client(), "controller_mutation_rate", Some(1.0))?;
-    let mut create = |name: &str, version| {
+    let mut create = |name: &str, version: ApiVersion| {
         let topic = CreatableTopic::default().with_name(topic_name(name)).with_num_partitions(14);
         let topic = topic.with_replication_factor(1);
         let answer =
             connection.call(&CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(5000), version)?;
         anyhow::Ok((answer.topics[0].error_code, answer.throttle_time_ms))
     };
-    ensure!(create("first", 7)? == (0, 0), "within the quota");
-    let (code, wait) = create("second", 7)?;
+    ensure!(create("first", ApiVersion(7))? == (0, 0), "within the quota");
+    let (code, wait) = create("second", ApiVersion(7))?;
     ensure!(
         code == ResponseError::ThrottlingQuotaExceeded.code() && (1000..=3000).contains(&wait),
         "{code}, {wait} ms"
     );
-    let (code, wait) = create("third", 5)?;
+    let (code, wait) = create("third", ApiVersion(5))?;
     ensure!(code == 0 && wait > 3000, "an old version must be throttled without an error: {code}, {wait} ms");
 
     step("exceed the connection quota after a restart");
@@ -209,6 +216,7 @@ fn request_mutation_and_connection_rates_are_enforced() -> Result<()> {
     ensure!(broker.stop()?.success(), "the broker did not stop cleanly");
     broker.start_again()?;
     thread::sleep(Duration::from_millis(1100));
+
     let began = Instant::now();
     let mut streams = Vec::new();
     for _ in 0..12 {
@@ -216,6 +224,7 @@ fn request_mutation_and_connection_rates_are_enforced() -> Result<()> {
         stream.set_read_timeout(Some(Duration::from_millis(1500)))?;
         streams.push(stream);
     }
+
     // Without a response the connection is open. One that is reset was refused.
     let ended = |stream: &mut TcpStream| {
         stream.read(&mut [0; 1]).is_err_and(|error| error.kind() == ErrorKind::ConnectionReset)
@@ -228,6 +237,7 @@ fn request_mutation_and_connection_rates_are_enforced() -> Result<()> {
             first_refusal.get_or_insert(began.elapsed());
         }
     }
+
     // The quota refills while a slow machine accepts the connections.
     let refilled = first_refusal.map_or(0, |elapsed| 3 * elapsed.as_millis() / 1000);
     ensure!(refused <= 9 && refused + refilled >= 8, "{refused} of 12 connections were refused at 3 per second");

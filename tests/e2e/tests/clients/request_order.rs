@@ -226,6 +226,7 @@ fn read_in_bursts(mut connection: Connection, groups: &[String], is_writing: &At
     let mut known = Known::default();
     let mut own_offset = 0;
     let mut bursts = 0;
+
     while is_writing.load(Ordering::Relaxed) && (bursts < longer::<u32>(40) || known.end < longer::<i64>(20)) {
         bursts += 1;
         let mut requests = Vec::new();
@@ -248,6 +249,7 @@ fn read_in_bursts(mut connection: Connection, groups: &[String], is_writing: &At
                 _ => Pipelined::OwnOffset { sent: send_offset_fetch(connection, own_group)?, expected: own_offset },
             });
         }
+
         for request in requests {
             known.check_answer(connection, request).with_context(|| format!("burst {bursts}"))?;
         }
@@ -301,12 +303,14 @@ fn group_requests_pass_waiting_reads_and_keep_their_own_order() -> Result<()> {
         .with_subscribed_topic_names(Some(vec![topic_name(TOPIC)]))
         .with_topic_partitions(Some(Vec::new()));
     let heartbeat = send(shared, heartbeat, ApiVersion(0))?;
+
     until(TIMEOUT, "the commit takes effect", || (committed(other, &groups[0], TOPIC).ok()? == 7).then_some(()))?;
     let operator = Operator::of(&leader.cluster.brokers[0])?;
     until(TIMEOUT, "the heartbeat takes effect", || {
         let mut described = operator.wait(operator.admin().describe_groups(&[&groups[1]])).ok()?;
         described.remove(&groups[1])?.ok().filter(|group| group.members.len() == 1)
     })?;
+
     produce(other, TOPIC, PartitionIndex(0), Batch::of(["record"]).encode().freeze())?;
     ensure!(fetch.answer(shared)?.responses[0].partitions[0].high_watermark == 1, "the fetch has not waited");
     commit.answer(shared)?;
@@ -320,6 +324,7 @@ fn group_requests_pass_waiting_reads_and_keep_their_own_order() -> Result<()> {
     let list = send_list_offsets(shared)?;
     let offset = send_offset_fetch(shared, &groups[2])?;
     let again = send(shared, join_request(&groups[2], first.member_id), JOIN_GROUP)?;
+
     let second = second.answer(shared)?;
     list.answer(shared)?;
     offset.answer(shared)?;

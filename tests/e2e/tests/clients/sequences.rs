@@ -14,9 +14,9 @@ use lockgate_harness::command::stdout_of;
 use lockgate_harness::moves::move_and_wait;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::{ACKS_ALL, PRODUCE, fetch, init_producer_id, produce_request, produced};
-use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
 use lockgate_harness::workload::records;
+use lockgate_harness::{step, until};
 
 use super::steps::{Client, TOPIC};
 
@@ -112,11 +112,13 @@ fn produce_to_recreated_topic(mut cluster: Cluster, events: &[Event]) -> Result<
     let clients = ["producer.py", "Producer.java", "franz_go_steps"].map(|name| Client::start(name, &cluster));
     let mut clients = clients.into_iter().collect::<Result<Vec<_>>>()?;
     clients.iter_mut().try_for_each(|client| client.produce("first"))?;
+
     for (name, event) in events {
         let operator = Operator::of(&cluster.brokers[0])?;
         operator.wait(operator.admin().delete_topics(&[TOPIC]))?.into_values().collect::<Result<(), _>>()?;
         let first_leader = create_topic(&cluster)?;
         event(&mut cluster, first_leader)?;
+
         let leader = &cluster.brokers[leader(&cluster)?];
         for client in &mut clients {
             let before = produce_requests(leader)?;
@@ -179,15 +181,23 @@ fn restore_under_running_clients(mut cluster: Cluster, clients: RunningClients) 
     let has_consumer = clients == RunningClients::WithConsumer;
     let data = cluster.bucket();
     let backup = tempfile::tempdir()?;
+
+    step("back up the empty topic");
     create_topic(&cluster)?;
     copy_while_stopped(&mut cluster, &data, backup.path())?;
+
+    step("write records that the backup lacks");
     let mut survivor = Client::start("producer.py", &cluster)?;
     let mut consumer = has_consumer.then(|| Client::start("Consumer.java", &cluster)).transpose()?;
     for _ in 0..3 {
         survivor.produce("not in the backup")?;
         consumer.iter_mut().try_for_each(|consumer| consumer.step("").map(drop))?;
     }
+
+    step("restore the backup");
     copy_while_stopped(&mut cluster, backup.path(), &data)?;
+
+    step("write with a new and with the old producer");
     let written: Vec<_> = (0..9).map(|number| number.to_string()).collect();
     let mut newcomer = Client::start("producer.py", &cluster)?;
     written[..6].iter().try_for_each(|value| newcomer.produce(value))?;

@@ -101,6 +101,7 @@ fn count_in_streams_group(cluster: &mut Cluster, state: &str, output: &Path) -> 
     let is_stable = |group: &Group| group.state == "Stable" && group.members.len() == INSTANCES.len();
     let mut instances = [run(cluster, 0)?, run(cluster, 1)?];
     await_group(cluster, is_stable)?;
+
     let mut feeder = start(cluster, &["feed", &records.to_string()], output)?;
     for round in 0..longer::<usize>(1) {
         thread::sleep(Duration::from_secs(5));
@@ -112,6 +113,7 @@ fn count_in_streams_group(cluster: &mut Cluster, state: &str, output: &Path) -> 
         cluster.brokers[victim].start_again()?;
         instances[round % 2] = run(cluster, round % 2)?;
     }
+
     feeder.succeeds(TIMEOUT * longer(1), "the records are written")?;
     start(cluster, &["check", &records.to_string()], output)?
         .succeeds(TIMEOUT * longer(1), "each record is counted once")?;
@@ -122,9 +124,11 @@ fn count_in_streams_group(cluster: &mut Cluster, state: &str, output: &Path) -> 
     let agree = |[a, b]: [String; 2]| (a == b && expected.contains(&a)).then_some(());
     until(TIMEOUT, "interactive queries find the key", || agree(queries()))
         .with_context(|| format!("{:?}", queries()))?;
+
     let group = await_group(cluster, is_stable)?;
     let inputs = group.members.iter().flat_map(|member| &member.assignment).map(|topic| topic.partitions.len());
     ensure!(group.group_type == "streams" && inputs.sum::<usize>() == 2 * PARTITIONS as usize, "{group:?}");
+
     let lag = format!("group=\"{GROUP}\"");
     let has_lag = |metrics: String| metrics.lines().any(|line| line.contains("_lag{") && line.contains(&lag));
     until(TIMEOUT, "the group has lag metrics", || {
@@ -198,6 +202,7 @@ fn count_with_moves(
     // The application's transactional id is random.
     groups.push((0..INTERNAL_PARTITIONS).map(|index| (TRANSACTIONS_TOPIC.to_owned(), index)).collect());
     let mover = Mover::start(cluster, MoverSettings { groups, interval: MOVE_INTERVAL })?;
+
     let mut records = 0;
     // The application has to keep up while the moves go on, or it would meet none of them.
     let mut count_more = |cluster: &Cluster| {
@@ -213,16 +218,20 @@ fn count_with_moves(
         start(cluster, &["check", &records.to_string()], output)?
             .succeeds(TIMEOUT * longer(1), "each record is counted once")
     };
+
     count_more(cluster)?;
+
     cluster.join(&Options::default())?;
     mover.use_brokers_of(cluster);
     count_more(cluster)?;
+
     // After SIGKILL it restores its state from the changelog, whose records are in several shards by now.
     drop(counting);
     counting = run(cluster)?;
     cluster.brokers[1].terminate()?;
     count_more(cluster)?;
     drop(counting);
+
     until(TIMEOUT, "the broker stops", || (!cluster.brokers[1].is_running()).then_some(()))?;
     println!("{records} records; moves: {:?}", mover.finished());
     let violations = check_moves(&mover.finish(TIMEOUT)?);

@@ -58,9 +58,11 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
     const TRANSACTIONAL: i16 = 0x10;
     // The first version whose clients let the broker add partitions.
     const PRODUCE: i16 = 12;
+
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     Operator::of(&broker)?.create_topic("txn-pipelined", Partitions(1), &[])?;
     let mut connection = Connection::plain(broker.plaintext_address())?;
+
     let id = TransactionalId(StrBytes::from_static_str("txn-pipelined"));
     let init = InitProducerIdRequest::default().with_transaction_timeout_ms(60_000);
     let init = init.with_transactional_id(Some(id.clone()));
@@ -68,6 +70,7 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
     check(producer.error_code, "InitProducerId")?;
     let mut producer_id = producer.producer_id;
     let mut epoch = producer.producer_epoch;
+
     for transaction in 0..20 {
         let mut sent = Vec::new();
         for sequence in 0..PIPELINED {
@@ -81,6 +84,7 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
             let request = produce_request("txn-pipelined", PartitionIndex(0), ACKS_ALL, batch.encode().freeze());
             sent.push(connection.send(&request.with_transactional_id(Some(id.clone())), PRODUCE)?);
         }
+
         let mut offsets = Vec::new();
         for correlation in sent {
             let (code, offset) = produced(&connection.answer::<ProduceRequest>(PRODUCE, correlation)?)?;
@@ -88,6 +92,7 @@ fn concurrent_batches_start_transaction_in_order() -> Result<()> {
             offsets.push(offset);
         }
         ensure!(offsets.is_sorted_by(|one, next| one < next), "{offsets:?}");
+
         let end = EndTxnRequest::default()
             .with_transactional_id(id.clone())
             .with_producer_id(producer_id)

@@ -12,8 +12,8 @@ use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::requests::{ACKS_NONE, PRODUCE, produce, produce_request};
-use lockgate_harness::until;
 use lockgate_harness::wire::Connection;
+use lockgate_harness::{step, until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Journal members keep a write for at least this time.
@@ -58,8 +58,9 @@ fn only_records_of_journal_topics_travel_between_brokers() -> Result<()> {
     operator.create_topic("default", Partitions(1), &[])?;
     operator.create_topic("large", Partitions(1), &[("acknowledge", "bucket"), ("max.message.bytes", "2000000")])?;
     operator.create_topic("small", Partitions(1), &[("acknowledge", "journal")])?;
-    let leader = || leaders(cluster.brokers[0].plaintext_address(), "small").ok()?.get(&0).copied();
-    let port = until(TIMEOUT, "the shard has an owner", leader)?;
+    let port = until(TIMEOUT, "the shard has an owner", || {
+        leaders(cluster.brokers[0].plaintext_address(), "small").ok()?.get(&0).copied()
+    })?;
     let owner = usize::from(cluster.brokers[1].plaintext_address().port() == port);
     let member = &cluster.brokers[1 - owner];
     let owner = &cluster.brokers[owner];
@@ -92,6 +93,15 @@ fn only_records_of_journal_topics_travel_between_brokers() -> Result<()> {
     Ok(())
 }
 
+/// A load, and the state that `auto` has to reach under it.
+struct Phase {
+    switch_count: usize,
+    bytes: usize,
+    pause_ms: u64,
+    /// The value of the metric: 0 or 1.
+    uses_bucket: usize,
+}
+
 #[test]
 fn auto_goes_to_the_bucket_and_back_and_loses_nothing() -> Result<()> {
     let settings = ["shards = 1", "acknowledge = 'auto'"].map(str::to_owned).into();
@@ -99,8 +109,10 @@ fn auto_goes_to_the_bucket_and_back_and_loses_nothing() -> Result<()> {
     let mut cluster = Cluster::start_with_latency(Brokers(2), STORE_LATENCY, &options)?;
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.create_topic("auto", Partitions(1), &[])?;
-    let leader = || leaders(cluster.brokers[0].plaintext_address(), "auto").ok()?.get(&0).copied();
-    let port = until(TIMEOUT, "the shard has an owner", leader)?;
+
+    let port = until(TIMEOUT, "the shard has an owner", || {
+        leaders(cluster.brokers[0].plaintext_address(), "auto").ok()?.get(&0).copied()
+    })?;
     let at = usize::from(cluster.brokers[1].plaintext_address().port() == port);
     let owner = &cluster.brokers[at];
     let mut acknowledged = 0;
@@ -108,9 +120,13 @@ fn auto_goes_to_the_bucket_and_back_and_loses_nothing() -> Result<()> {
     until(TIMEOUT, "the partition is open", || {
         produce(&mut connection, "auto", PartitionIndex(0), batch(ByteCount(10))).ok()
     })?;
+
+    step("switch to the bucket and back");
     let switches = || owner.log_text().matches("acknowledgement switched").count();
     // Few large batches are cheaper in the bucket, and a program that waits for each small record is held back by it.
-    for (count, bytes, pause_ms, uses_bucket) in [(1, 600_000, 400, 1), (2, 10, 0, 0)] {
+    let few_large = Phase { switch_count: 1, bytes: 600_000, pause_ms: 400, uses_bucket: 1 };
+    let many_small = Phase { switch_count: 2, bytes: 10, pause_ms: 0, uses_bucket: 0 };
+    for Phase { switch_count: count, bytes, pause_ms, uses_bucket } in [few_large, many_small] {
         let deadline = Instant::now() + 2 * TIMEOUT;
         while switches() < count {
             ensure!(Instant::now() < deadline, "no switch {count}: {}", owner.log_tail());
@@ -118,6 +134,7 @@ fn auto_goes_to_the_bucket_and_back_and_loses_nothing() -> Result<()> {
             acknowledged += 1;
             std::thread::sleep(Duration::from_millis(pause_ms));
         }
+
         ensure!(metric(owner, r#"lockgate_shard_auto_uses_bucket{shard="1"}"#)? == uses_bucket);
         let is_copied =
             || metric(&cluster.brokers[1 - at], "lockgate_journal_bytes").is_ok_and(|bytes| bytes > 100_000);
@@ -127,6 +144,8 @@ fn auto_goes_to_the_bucket_and_back_and_loses_nothing() -> Result<()> {
             (is_copied() == (uses_bucket == 0)).then_some(())
         })?;
     }
+
+    step("kill the owner");
     cluster.brokers[at].kill()?;
     cluster.brokers[at].launch()?;
     let stored = until(TIMEOUT, "the shard is open again", || cluster.batches("auto", PartitionIndex(0)).ok())?.len();

@@ -15,7 +15,7 @@ use lockgate_harness::moves::move_and_wait;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::sequence::{SequenceProducer, each_once};
 use lockgate_harness::store_proxy::{Faults, StoreOutage};
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 const TOPIC: &str = "orders";
 /// Time limit for detecting an outage and for recovering from it, on a busy machine.
@@ -25,7 +25,7 @@ const MAX_MEMORY: u64 = 256 << 20;
 const FILL_RECORDS: usize = 24_000;
 
 /// Waits until `/readyz` has this status and text.
-fn until_ready(broker: &Broker, wanted: u16, reason: &str) -> Result<()> {
+fn until_readyz_is(broker: &Broker, wanted: u16, reason: &str) -> Result<()> {
     let answered = until(TIMEOUT, &format!("/readyz answers {wanted} {reason:?}"), || {
         // Every request leaves a socket in TIME_WAIT for a minute.
         std::thread::sleep(Duration::from_millis(50));
@@ -52,14 +52,14 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
         proxy.set(Faults { cut: Some(cut), ..Faults::default() });
     }
     for broker in &cluster.brokers {
-        until_ready(broker, 503, "the bucket does not answer")?;
+        until_readyz_is(broker, 503, "the bucket does not answer")?;
         // Health checks that replace instances must not replace these brokers.
         ensure!(broker.health("/healthz")?.0 == 200, "a broker without its bucket must stay healthy");
     }
 
     set(Faults { refuses_writes: true, ..Faults::default() });
     // This broker still has unflushed records from the time when its requests failed.
-    until_ready(&cluster.brokers[1], 503, "writes to the bucket are slow or failing")?;
+    until_readyz_is(&cluster.brokers[1], 503, "writes to the bucket are slow or failing")?;
     // The broker has to stay unready for the whole outage, also after it has discarded what it could not write.
     std::thread::sleep(Duration::from_secs(30));
     let (status, why) = cluster.brokers[1].health("/readyz")?;
@@ -67,7 +67,7 @@ fn cluster_reports_missing_bucket_and_recovers() -> Result<()> {
 
     set(Faults::default());
     for broker in &cluster.brokers {
-        until_ready(broker, 200, "")?;
+        until_readyz_is(broker, 200, "")?;
         let resident = broker.usage()?.resident_bytes;
         ensure!(resident < MAX_MEMORY, "{resident} bytes in memory");
     }
@@ -83,9 +83,12 @@ fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
     let mut cluster = Cluster::start_on_store(Brokers(3), &Options::default())?;
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(12), &[])?;
+
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let flow = SequenceProducer::start(&kcat, TOPIC)?;
     Operator::of(&cluster.brokers[0])?.await_new_records(TOPIC, RecordCount(200))?;
+
+    step("cut off the bucket");
     for (proxy, cut) in cluster.proxies.iter().zip([StoreOutage::Refuse, StoreOutage::Swallow, StoreOutage::Refuse]) {
         proxy.set(Faults { cut: Some(cut), ..Faults::default() });
     }
@@ -99,12 +102,15 @@ fn ten_minutes_without_bucket_do_not_restart_brokers() -> Result<()> {
     }
     let resident =
         cluster.brokers.iter().map(|broker| Ok(broker.usage()?.resident_bytes)).collect::<Result<Vec<_>>>()?;
+
+    step("restore the bucket");
     for proxy in &cluster.proxies {
         proxy.set(Faults::default());
     }
     let back = Instant::now();
-    cluster.brokers.iter().try_for_each(|broker| until_ready(broker, 200, ""))?;
+    cluster.brokers.iter().try_for_each(|broker| until_readyz_is(broker, 200, ""))?;
     println!("ready after {:.0} s; {resident:?} bytes in memory before", back.elapsed().as_secs_f64());
+
     ensure!(resident.iter().all(|bytes| *bytes < MAX_MEMORY), "{resident:?} bytes in memory");
     ensure!(cluster.is_running(), "a broker exited");
     let count = flow.finish()?;
@@ -124,7 +130,7 @@ fn refused_deletions_are_logged_and_counted() -> Result<()> {
         until(TIMEOUT, message, || broker.log_text().contains(message).then_some(()))
             .with_context(|| broker.log_tail())?;
     }
-    until_ready(broker, 200, "")?;
+    until_readyz_is(broker, 200, "")?;
     let metrics = broker.metrics()?;
     let failed =
         metrics.lines().find_map(|line| line.strip_prefix("lockgate_bucket_failed_requests_total{kind=\"delete\"} "));
@@ -190,23 +196,31 @@ fn space_of_expired_records_is_freed() -> Result<()> {
             ..Options::default()
         },
     )?;
+
     let operator = Operator::of(&cluster.brokers[0])?;
     operator.create_topic(TOPIC, Partitions(4), &[("retention.ms", "3600000")])?;
     operator.create_topic("kept", Partitions(4), &[])?;
+
+    step("fill the topic and move half of it");
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let shards = cluster.bucket().join("shards");
     let full = fill(&kcat, &shards)?;
     let end = move_half(&cluster, &kcat)?;
+
     let set_retention = |milliseconds: &str| -> Result<()> {
         let changes = vec![("retention.ms".to_owned(), ConfigChange::Set(milliseconds.to_owned()))];
         let alteration = Alteration { resource: ConfigResource::Topic(TOPIC.to_owned()), changes };
         Ok(operator.wait(operator.admin().alter_configs(&[alteration], APPLY))?.remove(0).1?)
     };
+
+    step("let the records expire");
     // The retention is shortened only now, so that the records expire after the moves on a slow machine too.
     set_retention("1000")?;
     until_empty(&kcat, &shards, full)?;
     let left = kcat.read(TOPIC)?;
     ensure!(left.is_empty(), "{} expired records were not deleted", left.len());
+
+    step("write another record");
     set_retention("3600000")?;
     kcat.produce(TOPIC, PartitionIndex(0), "none", "key:new\n")?;
     let offset = kcat.read(TOPIC)?.first().context("the unexpired record is missing")?.offset;
@@ -263,6 +277,8 @@ fn compaction_in_cluster_keeps_newest_record_of_each_key() -> Result<()> {
     let mut cluster = Cluster::start(Brokers(2), &Options { cluster: cluster_settings, ..Options::default() })?;
     let configs = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "0"), ("segment.bytes", "1048576")];
     Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &configs)?;
+
+    step("write records and kill each broker");
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let mut newest = vec![String::new(); KEYS];
     for broker in &mut cluster.brokers[..2] {
@@ -275,6 +291,7 @@ fn compaction_in_cluster_keeps_newest_record_of_each_key() -> Result<()> {
         broker.kill()?;
         broker.start_again()?;
     }
+
     let offsets = |found: &[KcatRecord]| -> Vec<_> { found.iter().map(|record| record.offset).collect() };
     let read = || {
         let found = kcat.read(TOPIC)?;
@@ -285,6 +302,8 @@ fn compaction_in_cluster_keeps_newest_record_of_each_key() -> Result<()> {
         ensure!(offsets(&found).is_sorted() && found.last().is_some_and(|last| last.offset as usize + 1 >= RECORDS));
         Ok(found.len())
     };
+
+    step("wait for the compaction");
     let mut left = read()?;
     let end = Instant::now() + TIMEOUT;
     while left > RECORDS / 4 {
@@ -302,6 +321,8 @@ fn shards_can_be_added_later() -> Result<()> {
     Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(4), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     kcat.produce(TOPIC, PartitionIndex(3), "none", "key:what was there\n")?;
+
+    step("restart with more shards");
     for broker in &mut cluster.brokers {
         broker.stop()?;
         let config = std::fs::read_to_string(broker.config_path())?.replace("shards = 2", "shards = 5");
@@ -311,6 +332,7 @@ fn shards_can_be_added_later() -> Result<()> {
         broker.start_again()?;
     }
     cluster.settled()?;
+
     // The catalog has its own database.
     let served = |broker: &Broker| -> Result<usize> {
         let metrics = broker.metrics()?;
@@ -319,6 +341,8 @@ fn shards_can_be_added_later() -> Result<()> {
     };
     let all = served(&cluster.brokers[0])? + served(&cluster.brokers[1])?;
     ensure!(all == 6, "{all} shards are served");
+
+    step("use the new shards");
     Operator::of(&cluster.brokers[1])?.create_topic("later", Partitions(12), &[])?;
     kcat.produce("later", PartitionIndex(11), "none", "key:new\n")?;
     ensure!(kcat.read(TOPIC)?.len() == 1 && kcat.read("later")?.len() == 1);

@@ -146,8 +146,9 @@ fn waiting_command_waits_for_its_role_and_others_name_the_delay() -> Result<()> 
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| prompt.run(&format!("{wait} 2> notices")));
         let notices = prompt.folder.path().join("notices");
-        let has_reported = || std::fs::read_to_string(&notices).ok().filter(|text| text.contains("just granted"));
-        until(TIMEOUT, "the command says why it waits", has_reported)?;
+        until(TIMEOUT, "the command says why it waits", || {
+            std::fs::read_to_string(&notices).ok().filter(|text| text.contains("just granted"))
+        })?;
         store.set(AzureFaults::default());
         waiting.join().map_err(|_| anyhow::anyhow!("panicked"))?.map(drop)
     })

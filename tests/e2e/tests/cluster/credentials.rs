@@ -21,11 +21,13 @@ fn broker_uses_rewritten_credentials_file_without_restart() -> Result<()> {
     let bucket = Bucket::start()?;
     let proxy = StoreProxy::start(bucket.address(), BUCKET, "cluster")?;
     let url = format!("s3://{BUCKET}/cluster?endpoint={}", proxy.endpoint());
+
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("credentials");
     let write_key =
         |key| fs::write(&file, format!("[default]\naws_access_key_id = {key}\naws_secret_access_key = {SECRET}\n"));
     write_key("OLD")?;
+
     let [port] = free_ports();
     let mut environment = vec![
         ("AWS_SHARED_CREDENTIALS_FILE", file.display().to_string()),
@@ -41,6 +43,7 @@ fn broker_uses_rewritten_credentials_file_without_restart() -> Result<()> {
         environment,
         ..Options::default()
     })?;
+
     Operator::plain(broker.plaintext_address())?.create_topic("orders", Partitions(1), &[])?;
     let kcat = Kcat::plain(broker.plaintext_address()).with("enable.idempotence=true");
     kcat.produce("orders", PartitionIndex(0), "none", "key:first\n")?;
@@ -61,8 +64,7 @@ fn broker_uses_rewritten_credentials_file_without_restart() -> Result<()> {
 
     step("the file is deleted");
     fs::remove_file(&file)?;
-    let has_warned = || broker.log_text().contains("no credentials").then_some(());
-    until(Duration::from_secs(90), "the broker warns", has_warned)?;
+    until(Duration::from_secs(90), "the broker warns", || broker.log_text().contains("no credentials").then_some(()))?;
     kcat.produce("orders", PartitionIndex(0), "none", "key:third\n")?;
     let records = kcat.read("orders")?;
     ensure!(records.iter().map(|record| record.value()).eq(["first", "kept", "second", "third"]));

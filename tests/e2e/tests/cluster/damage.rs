@@ -183,12 +183,16 @@ fn missing_data_object_is_noticed_and_repaired_while_producers_write() -> Result
     Operator::of(&cluster.brokers[0])?.create_topic("others", Partitions(8), &[])?;
     let flow = SequenceProducer::start(&kcat, "others")?;
     run(&bucket, "check --checksums", ExitsWith(0))?;
+
+    step("delete one object and damage another");
     fs::remove_file(find(&bucket, "records", "record-1-")?.0)?;
     flip(&find(&bucket, "records", "record-3-")?)?;
     ensure!(lost(&bucket, "check --quick")? == [1] && lost(&bucket, "check")? == [1, 3]);
     // The second look at the damage makes the check last long enough for a line of progress.
     let check = format!("lockgate --cluster file://{} cluster check --direct", bucket.display());
     Prompt::new(String::new())?.fails(&check, "Checked ")?;
+
+    step("check the alerts and the status");
     until_gauge(&cluster, "lockgate_bucket_missing_objects", Gauge::AboveZero)?;
     let _consumer = stuck_consumer(&kcat)?;
     until_gauge(&cluster, "lockgate_partitions_unreadable", Gauge::AboveZero)?;
@@ -209,15 +213,21 @@ fn flipped_bit_in_an_l0_file_costs_one_block_and_merges_resume() -> Result<()> {
     let (cluster, kcat) = start(Brokers(1), &["garbage_age_ms = 2000"])?;
     let bucket = cluster.bucket();
     produce(&kcat, 0..3, ByteCount(10_000))?;
+
+    step("damage a file");
     flip(&find(&bucket, "compacted", "record-1-")?)?;
     Operator::of(&cluster.brokers[0])?.create_topic("others", Partitions(8), &[])?;
     let flow = SequenceProducer::start(&kcat, "others")?;
+
     until_gauge(&cluster, "lockgate_merges_failing", Gauge::AboveZero)?;
     ensure!(run(&bucket, "status", ExitsWith(1))?.contains("failing merges") && lost(&bucket, "check")? == [1]);
+
+    step("repair it");
     run(&bucket, "repair", ExitsWith(0))?;
     until_gauge(&cluster, "lockgate_merges_failing", Gauge::Zero)?;
     let (file, _) = find(&bucket, "compacted", "secord-1-")?;
     until(TIMEOUT, "the damaged file is collected", || (!file.exists()).then_some(()))?;
+
     ensure!(offsets(&kcat)? == [0, 2]);
     let count = flow.finish()?;
     each_once(&kcat.read("others")?, count)?;
@@ -273,11 +283,13 @@ fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() 
     cluster.settled()?;
     let operator = Operator::of(&cluster.brokers[0])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
+
     operator.create_topic(TOPIC, Partitions(1), &[("max.message.bytes", "2000000")])?;
     operator.create_topic("others", Partitions(8), &[])?;
     operator.create_topic("compacted", Partitions(1), &[("cleanup.policy", "compact"), ("segment.ms", "100")])?;
     let flow = SequenceProducer::start(&kcat, "others")?;
     let mut connection = cluster.connect(BrokerIndex(0))?;
+
     let [first, _, last] = &mut cluster.brokers[..] else { anyhow::bail!("three brokers") };
     let mut load = || -> Result<()> {
         for round in 0..8 {
@@ -295,6 +307,7 @@ fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() 
         last.kill()?;
         last.start_again().map(drop)
     };
+
     std::thread::scope(|scope| {
         let load = scope.spawn(&mut load);
         let mut checks = 0;
@@ -305,6 +318,7 @@ fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() 
         println!("{checks} checks");
         load.join().expect("no panic")
     })?;
+
     flow.finish()?;
     ensure!(
         cluster.brokers.iter().all(|broker| !broker.log_text().contains("objects missing")),
@@ -338,12 +352,16 @@ fn operator_without_rights_on_the_shards_repairs_a_manifest_on_s3() -> Result<()
     Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     produce(&kcat, 0..3, ByteCount(10))?;
+
+    step("damage the manifests");
     cluster.brokers[0].stop()?;
     for shard in 1..=4 {
         cluster.put_object(&format!("shards/{shard}/manifest/{:020}.manifest", 100), "\0\x02corrupt")?;
     }
     cluster.brokers[0].launch()?;
     until_gauge(&cluster, "lockgate_shards_damaged", Gauge::AboveZero)?;
+
+    step("repair them through the broker");
     let (_proxy, url) = cluster.restricted_proxy(&["public/", "admin/"])?;
     ensure!(run_at(&url, "repair --direct", ExitsWith(1))?.is_empty(), "a refused request is not damage");
     ensure!(run_at(&url, "check", ExitsWith(1))?.contains("100.manifest"));

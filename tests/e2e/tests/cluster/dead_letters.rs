@@ -37,6 +37,7 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
     let through = &cluster.brokers[0];
     let operator = Operator::of(&cluster.brokers[0])?;
     let run = |line: &str| done(through, &line.split(' ').collect::<Vec<_>>());
+
     let guest = Login { user: "guest".to_owned(), password: "guest's own secret".to_owned() };
     operator.create_user(&guest.user, &guest.password)?;
     operator.allow("guest", AclResourceType::Group, "jobs", &[AclOperation::AlterConfigs])?;
@@ -45,6 +46,7 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
     operator.create_topic("dlq.jobs", Partitions(3), &[])?;
     // This topic is created last, so that a broker that knows it also knows all of the above.
     operator.create_topic("orders", PARTITIONS, &[])?;
+
     let mut connections = [cluster.connect(BrokerIndex(0))?, cluster.connect(BrokerIndex(1))?];
     let mut expected = BTreeSet::new();
     for partition in 0..PARTITIONS {
@@ -55,6 +57,7 @@ fn lag_and_dead_letters_cross_brokers_and_follow_a_new_leader() -> Result<()> {
             connections.iter_mut().find_map(|connection| produce(connection, "orders", partition, batch.clone()).ok())
         })?;
     }
+
     let await_lags = |wanted: Vec<i32>| {
         until(TIMEOUT, &format!("the lags are {wanted:?}"), || {
             let group: Value = serde_json::from_str(&run("group describe jobs --json").ok()?).ok()?;

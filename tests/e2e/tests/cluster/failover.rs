@@ -13,8 +13,8 @@ use lockgate_harness::command::stdout_of;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{ProgramEnvironment, installed, run, workspace};
 use lockgate_harness::sequence::{SequenceProducer, each_once};
-use lockgate_harness::until;
 use lockgate_harness::wire::Login;
+use lockgate_harness::{step, until};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 8;
@@ -79,16 +79,21 @@ fn consume_waits_for_a_failover() -> Result<()> {
     let mut cluster = Cluster::start(Brokers(3), &Options { real_timing: true, ..Options::default() })?;
     cluster.settled()?;
     create_test_topic(&cluster, BrokerIndex(0))?;
+
     let url = format!("file://{}", cluster.bucket().display());
     let lockgate = |args: &[&str]| {
         Command::new(binary("lockgate")?).args(["--cluster", &url]).args(args).output().context("no process")
     };
+
+    step("write a record to each partition");
     let lines = tempfile::NamedTempFile::new()?;
     std::fs::write(&lines, "one\n")?;
     for partition in (0..PARTITIONS).map(|index| index.to_string()) {
         let sent = lockgate(&["produce", TOPIC, "--partition", &partition, "--file", &lines.path().to_string_lossy()])?;
         ensure!(sent.status.success(), "{sent:?}");
     }
+
+    step("kill a broker and consume");
     let killed = (cluster.controller()? + 1) % 3;
     cluster.brokers[killed].kill()?;
     let read = lockgate(&["consume", TOPIC, "--from-beginning", "--exit-at-end"])?;
@@ -119,6 +124,8 @@ fn takeover_from_a_paused_broker_is_not_logged_as_an_error() -> Result<()> {
     create_test_topic(&cluster, BrokerIndex(0))?;
     wait_until_all_partitions_are_open(&cluster)?;
     let flow = SequenceProducer::start(&cluster.kcat(&cluster.bootstrap())?, TOPIC)?;
+
+    step("pause a broker until it is replaced");
     let controller = cluster.controller()?;
     let paused = &cluster.brokers[(controller + 1) % 3];
     paused.pause()?;
@@ -126,6 +133,8 @@ fn takeover_from_a_paused_broker_is_not_logged_as_an_error() -> Result<()> {
     paused.resume()?;
     cluster.settled()?;
     flow.finish()?;
+
+    step("check the logs");
     let logs: String = cluster.brokers.iter().map(|broker| broker.log_text()).collect();
     let alarming: Vec<_> = logs
         .lines()
@@ -197,6 +206,7 @@ fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
 fn transactions_span_all_brokers_while_one_is_killed() -> Result<()> {
     const PREFIX: &str = "txn-";
     let mut cluster = Cluster::start(Brokers(3), &Options::default())?;
+
     let operator = Operator::of(&cluster.brokers[0])?;
     let login = Login { user: "txn-app".to_owned(), password: "correct horse battery staple".to_owned() };
     operator.create_user(&login.user, &login.password)?;
@@ -208,6 +218,8 @@ fn transactions_span_all_brokers_while_one_is_killed() -> Result<()> {
     for topic in ["spread", "eos-in", "eos-out"] {
         operator.create_topic(&format!("{PREFIX}{topic}"), PARTITIONS, &[])?;
     }
+
+    step("start the transactions");
     let environment = ProgramEnvironment::of(&cluster.brokers[0], login, "SCRAM-SHA-512", PREFIX);
     let environment = ProgramEnvironment { bootstrap: cluster.bootstrap(), ..environment };
     let program = vec![installed("venv/bin/python")?, workspace().join("tests/clients/python/transactions_client.py")];
@@ -218,10 +230,14 @@ fn transactions_span_all_brokers_while_one_is_killed() -> Result<()> {
     };
     let playing = [play(&["spread"]), play(&["exactly_once", "settled_offsets"])];
     operator.await_new_records(&format!("{PREFIX}spread"), 10 * i64::from(PARTITIONS))?;
+
+    step("kill a broker");
     let victim = (cluster.controller()? + 1) % 3;
     cluster.brokers[victim].kill()?;
     cluster.settled_with((victim + 1) % 3, Brokers(2))?;
     cluster.brokers[victim].start_again()?;
+
+    step("wait for the clients");
     let logs = || cluster.brokers.iter().map(|broker| broker.log_tail()).collect::<Vec<_>>().join("\n---\n");
     for played in playing {
         let played = played.join().map_err(|_| anyhow::anyhow!("the client's thread panicked"))?;

@@ -135,8 +135,9 @@ fn new_broker_has_its_shards_when_a_rollout_may_go_on() -> Result<()> {
     let operator = Operator::of(&cluster.brokers[0])?;
     cluster.launch_another(&Options::default())?;
 
-    let may_go_on = || cluster.brokers[2].health("/readyz?shards").ok().filter(|(status, _)| *status == 200);
-    until(TIMEOUT, "the new broker reports its shards", may_go_on)?;
+    until(TIMEOUT, "the new broker reports its shards", || {
+        cluster.brokers[2].health("/readyz?shards").ok().filter(|(status, _)| *status == 200)
+    })?;
     let status = operator.wait(operator.admin().cluster_status())?;
     assert_eq!(status.brokers.len(), 3);
     for broker in &status.brokers {

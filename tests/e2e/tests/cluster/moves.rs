@@ -54,10 +54,12 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
         kcat.produce(ARCHIVE, PartitionIndex(0), "none", &format!("key:{}\n", ARCHIVED.repeat(size)))?;
     }
     let home = shards_with_archive(cluster)?;
+
     let mut partitions: Vec<Partition> = (0..4).map(|index| (ORDERS.to_owned(), index)).collect();
     partitions.extend([PAYMENTS, ARCHIVE].map(|topic| (topic.to_owned(), 0)));
     partitions.extend(["readers", "member"].map(|group| coordinator_partition(OFFSETS_TOPIC, group)));
     partitions.extend(["long", "short"].map(|id| coordinator_partition(TRANSACTIONS_TOPIC, id)));
+
     let producer = SequenceProducer::start(&kcat, ORDERS)?;
     let member = Reader::start(&kcat, "member", ORDERS)?;
     let long = begin_transaction(&kcat, "long", "long")?;
@@ -85,6 +87,7 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     }
     read.extend(kcat.read_as("readers", ORDERS)?);
     ensure!(payments(&kcat, "read_committed")?.is_empty(), "an open transaction holds back what follows it");
+
     let logs: String = cluster.brokers.iter().map(|broker| broker.log_text()).collect();
     let audited = logs.lines().filter(|line| line.contains("lockgate::audit") && line.contains("partition moved"));
     ensure!(audited.filter(|line| line.contains("User:admin")).count() >= partitions.len(), "moves are not audited");
@@ -107,12 +110,14 @@ fn move_under_load(cluster: &mut Cluster) -> Result<()> {
     read.extend(kcat.read_as("readers", ORDERS)?);
     each_once(&read, count).context("as read by a group")?;
     each_once(&kcat.read(ORDERS)?, count).context("as read")?;
+
     let mut expected: Vec<_> = ["long", "round0", "round1", "round2"].into_iter().flat_map(values).collect();
     expected.sort();
     // The markers follow the response to a commit.
     until(TIMEOUT, "exactly the committed payments are read", || {
         payments(&kcat, "read_committed").ok().filter(|found| *found == expected)
     })?;
+
     let sizes: Vec<_> = kcat.read(ARCHIVE)?.iter().map(|record| record.value().len() / ARCHIVED.len()).collect();
     ensure!(sizes == [1, 20_000], "the archive has {sizes:?}");
     let now = shards_with_archive(cluster)?;
@@ -126,6 +131,7 @@ fn move_to_a_broker_that_fails(cluster: &mut Cluster, partitions: &[Partition], 
     let victim = 3 - killed - survivor;
     let mut connection = cluster.connect(survivor)?;
     let brokers = ClusterMetadata::of(&mut connection)?.ports;
+
     let all_to = |broker: usize| -> Result<Vec<_>> {
         let port = cluster.brokers[broker].address().port();
         let (id, _) = brokers.iter().find(|(_, other)| **other == port).context("a broker is not listed")?;
@@ -133,11 +139,13 @@ fn move_to_a_broker_that_fails(cluster: &mut Cluster, partitions: &[Partition], 
     };
     let gather = all_to(survivor)?;
     let moves = all_to(victim)?;
+
     let before = until(TIMEOUT, "one broker leads all partitions", || {
         reassign(&mut connection, &gather).ok().filter(BTreeMap::is_empty)?;
         in_progress(&mut connection).ok().filter(BTreeSet::is_empty)?;
         leaders(&mut connection, partitions)
     })?;
+
     cluster.brokers[victim].pause()?;
     let refused = reassign(&mut connection, &moves)?;
     cluster.brokers[victim].kill()?;
@@ -235,15 +243,18 @@ fn kafka_tool_moves_a_partition(cluster: &Cluster, connection: &mut Connection) 
         ensure!(run.status == 0, "{line}: {run:?}");
         Ok(run.out)
     };
+
     let partitions = [(ARCHIVE.to_owned(), 0), (OFFSETS_TOPIC.to_owned(), 0)];
     let before = until(TIMEOUT, "the partitions have leaders", || leaders(connection, &partitions))?;
     let [target, other] = [0, 1].map(|at| before.next_broker(&partitions[at]).unwrap_or_default());
+
     std::fs::write(&file, json!({"version": 1, "topics": [{"topic": ARCHIVE}]}).to_string())?;
     let generated = tool(&format!("--generate --topics-to-move-json-file {path} --broker-list {target}"))?;
     let mut plan: serde_json::Value = serde_json::from_str(generated.trim().lines().last().context("no plan")?)?;
     let internal = json!({"topic": OFFSETS_TOPIC, "partition": 0, "replicas": [other]});
     plan["partitions"].as_array_mut().context("no partitions")?.push(internal);
     std::fs::write(&file, plan.to_string())?;
+
     until(TIMEOUT, "no move is in progress", || in_progress(connection).ok().filter(BTreeSet::is_empty))?;
     tool(&format!("--execute --reassignment-json-file {path}"))?;
     finished(connection, &partitions, &before)?;

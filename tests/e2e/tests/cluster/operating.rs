@@ -137,6 +137,8 @@ fn group_commands_work_through_single_port() -> Result<()> {
     for group in ["billing", "shipping", "returns"] {
         kcat.read_as(group, "orders")?;
     }
+
+    step("use the group commands at each broker");
     for broker in &cluster.brokers {
         let asked = |args: &[&str]| {
             let server = format!("localhost:{}", broker.cut_address().port());
@@ -158,6 +160,8 @@ fn group_commands_work_through_single_port() -> Result<()> {
             asked(&["group", "delete-offsets", queue, "--topic", "orders"])?;
         }
     }
+
+    step("describe the topic and delete its records");
     let through = &cluster.brokers[0];
     let partitions = || -> Result<Vec<Value>> {
         let mut topics: Value = serde_json::from_str(&done(through, &["topic", "describe", "orders", "--json"])?)?;

@@ -14,7 +14,7 @@ use lockgate_harness::cluster::Cluster;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::sequence::{SequenceProducer, each_once};
 use lockgate_harness::store_proxy::Faults;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: usize = 8;
@@ -104,17 +104,22 @@ fn clients_connect_produce_and_consume_with_2_s_per_request() -> Result<()> {
 fn fail_over(latency_ms: u64) -> Result<()> {
     let mut cluster = start(Brokers(3))?;
     set_latency(&cluster, latency_ms);
+
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let producer = start_producer(&cluster)?;
     let consumer = Consumer::start(&cluster)?;
     consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
     consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "from producer to consumer")?;
+
+    step("kill a follower");
     let controller = cluster.controller()?;
     let follower = (controller + 1) % 3;
     cluster.brokers[follower].kill()?;
     consumer.gets_new_records(&cluster, FAILOVER_TIMEOUT, "after a broker is killed")?;
     println!("start: {:.1} s", cluster.brokers[follower].start_again()?.as_secs_f64());
     ensure!(cluster.controller()? == controller, "the controller was replaced: {}", cluster.log_tails());
+
+    step("kill the controller");
     cluster.brokers[controller].kill()?;
     let killed = Instant::now();
     until(FLOW_TIMEOUT, "/readyz names the bucket", || {
@@ -122,6 +127,8 @@ fn fail_over(latency_ms: u64) -> Result<()> {
     })?;
     consumer.gets_new_records(&cluster, FAILOVER_TIMEOUT, "after the loss of the lease")?;
     println!("after the controller is killed: {:.1} s", killed.elapsed().as_secs_f64());
+
+    step("check the records");
     let count = producer.finish()?;
     each_once(&kcat.read(TOPIC)?, count)
 }
@@ -224,13 +231,16 @@ fn failovers_end_with_a_twentieth_of_a_core() -> Result<()> {
         for broker in &cluster.brokers {
             std::fs::write(limit.folder.join("cgroup.procs"), broker.process_id()?.to_string())?;
         }
+
         let kcat = cluster.kcat(&cluster.bootstrap())?;
         let producer = start_producer(&cluster)?;
         let consumer = Consumer::start(&cluster)?;
         consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
+
         let killed = (cluster.controller()? + after_controller) % 3;
         cluster.brokers[killed].kill()?;
         consumer.gets_new_records(&cluster, FAILOVER_TIMEOUT, when)?;
+
         let count = producer.finish()?;
         // kcat waits only 5 s for its login and the metadata.
         limit.set_percent(100)?;

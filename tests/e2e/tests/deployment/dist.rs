@@ -73,13 +73,16 @@ fn release_has_files_for_registry_with_correct_checksums() -> Result<()> {
     let folder = release(&[])?;
     let release = folder.path().join("dist/release");
     let registry = folder.path().join("dist/registry");
+
     let manifest = format!("terraform-provider-lockgate_{VERSION}_manifest.json");
     let wanted = BTreeSet::from([zip_name(), manifest.clone(), sums_name()]);
     ensure!(names(&release)? == wanted, "{:?} instead of {wanted:?}", names(&release)?);
+
     run(&release, "sha256sum", &["--check", "--strict", &sums_name()], &[])?;
     let sums = std::fs::read_to_string(release.join(sums_name()))?;
     let summed: BTreeSet<_> = sums.lines().filter_map(|line| line.split_whitespace().nth(1)).collect();
     ensure!(summed == BTreeSet::from([zip_name().as_str(), manifest.as_str()]), "{sums}");
+
     let manifest: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(release.join(manifest))?)?;
     ensure!(manifest["version"] == 1 && manifest["metadata"]["protocol_versions"][0] == "6.0", "{manifest}");
     let packed = run(&release, "unzip", &["-Z1", &zip_name()], &[])?;
@@ -182,16 +185,19 @@ fn terraform_installs_release_from_packed_and_unpacked_mirror() -> Result<()> {
     let folder = release(&[])?;
     let zip = folder.path().join("dist/release").join(zip_name());
     let provider = "registry.terraform.io/lockgate/lockgate";
+
     let mirror = |name: &str, below: &str| -> Result<(PathBuf, PathBuf)> {
         let mirror = folder.path().join(name);
         let place = mirror.join(provider).join(below);
         std::fs::create_dir_all(&place)?;
         Ok((mirror, place))
     };
+
     let (packed, place) = mirror("packed", "")?;
     std::fs::copy(&zip, place.join(zip_name()))?;
     let (unpacked, place) = mirror("unpacked", &format!("{VERSION}/{}", platform()))?;
     run(&place, "unzip", &["-q", zip.to_str().context("path is not UTF-8")?], &[])?;
+
     for mirror in [packed, unpacked] {
         let terraform = Terraform::with_mirror(&mirror, "resource \"lockgate_topic\" \"t\" {\n  name = \"t\"\n}\n")?;
         terraform.run(&["init"])?.succeeded()?.includes(&format!("Installed lockgate/lockgate v{VERSION}"))?;

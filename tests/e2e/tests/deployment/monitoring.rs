@@ -15,7 +15,7 @@ use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::admin_login;
 use lockgate_harness::program::workspace;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -231,6 +231,8 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
     for (servers, through) in [(cluster.bootstrap(), &cluster.brokers[0]), (alone.bootstrap(), &alone)] {
         load(&servers, through)?;
     }
+
+    step("wait for a result of every query");
     let queries = queries()?;
     ensure!(queries.len() > 30, "only {} queries", queries.len());
     let mut silent = queries;
@@ -240,6 +242,7 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
         silent.is_empty().then_some(())
     });
     found.with_context(|| format!("{silent:#?}"))?;
+
     let broken = prometheus.ask("max(prometheus_rule_evaluation_failures_total) > 0");
     ensure!(broken?.is_empty(), "a rule cannot be evaluated");
 
@@ -254,6 +257,7 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
     let exposed = cluster.brokers[0].metrics()? + &alone.metrics()?;
     let documented = fs::read_to_string(workspace().join("docs/monitoring.md"))?;
     let named = regex::Regex::new(r"`((?:lockgate|process)_[a-z_]+)[`{]")?;
+
     // These need a listener with one address, an issuer that is down, `auto`, a journal, or settings that differ. The tests
     // of those features read them.
     let left_out = [
@@ -279,6 +283,7 @@ fn metrics_in_dashboards_and_docs_exist() -> Result<()> {
         "lockgate_topic_refused_batches_total",
         "lockgate_topic_expired_records_total",
     ];
+
     let named = named.captures_iter(&documented).map(|name| name[1].to_owned());
     let named = named.filter(|name| !left_out.contains(&name.as_str()));
     let unknown: Vec<_> = named.filter(|name| !exposed.contains(&format!("\n{name}"))).collect();

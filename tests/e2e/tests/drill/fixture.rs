@@ -245,8 +245,9 @@ impl Drill {
     }
 
     pub(super) fn wait_for_log(&self, number: usize, text: &str) -> Result<()> {
-        let is_logged = || self.cluster.brokers[number].log_text().contains(text).then_some(());
-        until(TIMEOUT, &format!("broker {number} logs {text:?}"), is_logged)
+        until(TIMEOUT, &format!("broker {number} logs {text:?}"), || {
+            self.cluster.brokers[number].log_text().contains(text).then_some(())
+        })
     }
 
     pub(super) fn wait_until_ready(&mut self, number: usize) -> Result<()> {

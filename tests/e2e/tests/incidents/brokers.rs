@@ -136,6 +136,8 @@ fn certificate_file_has_three_days_left() -> Result<()> {
             rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now_ms() as u64 / 1_000 + days * 86_400);
         Ok(fs::write(&certificate_file, params.self_signed(&key)?.pem())?)
     };
+
+    step("start with a certificate that ends soon");
     issue(3)?;
     let listener = format!(
         "[[listeners]]\nname = 'outside'\nbind = '127.0.0.1:0'\ncertificate_file = {certificate_file:?}\nkey_file = {key_file:?}"
@@ -144,6 +146,8 @@ fn certificate_file_has_three_days_left() -> Result<()> {
     let cause = "outside.pem is valid only until";
     watched.runbook_prints(&watched.first_alert("LockgateCertificateFileEnds")?, cause)?;
     until(TIMEOUT, "the warning is logged", || watched.cluster.brokers[0].log_text().contains(cause).then_some(()))?;
+
+    step("renew the certificate");
     issue(90)?;
     watched.prompt.until(KINDS, "[]").map(drop)
 }

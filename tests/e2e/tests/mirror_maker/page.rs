@@ -135,6 +135,7 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     mirror.wait_for_output("previously uncommitted partitions")?;
     // The page tells its reader to wait ten seconds after this line of the log.
     std::thread::sleep(std::time::Duration::from_secs(10));
+
     at_lockgate(&fixture, "shop").produce(TOPIC, PartitionIndex(0), "gzip", "key:five\n")?;
     let back = fixture.until(&mut mirror, "the record is mirrored back to Kafka", || {
         fixture.from.read(TOPIC).ok().filter(|records| count(records, "five") > 0)
@@ -142,6 +143,7 @@ fn migration_guide_works_in_both_directions() -> Result<()> {
     for value in ["one", "two", "three", "four", "five"] {
         ensure!(count(&back, value) == 1, "{value} is on Kafka {} times: {back:?}", count(&back, value));
     }
+
     ensure!(consumer.read_as("billing", TOPIC)?.len() == 1, "the consumer on Lockgate did not resume");
     let all = Some(5);
     fixture

@@ -51,6 +51,7 @@ fn mirror_needs_alter_keeps_its_secret_and_leaves_writable_topics() -> Result<()
     kcat.produce("orders", PartitionIndex(0), "none", "a:1\nb:2\n")?;
     operator.create_user("reader", PASSWORD)?;
     operator.allow("reader", AclResourceType::Topic, "orders", &[AclOperation::Read, AclOperation::DescribeConfigs])?;
+
     let source = MirrorSource {
         credential: None,
         bootstrap_servers: vec![broker.bootstrap()],
@@ -165,15 +166,18 @@ fn promote_and_fail_over(source: &mut Broker, cluster: &mut Cluster) -> Result<(
     let address = source.plaintext_address();
     let from = Kcat::plain(address);
     let at_source = Operator::plain(address)?;
+
     for topic in ["orders", "payments"] {
         at_source.create_topic(topic, PARTITIONS, &[])?;
         (0..PARTITIONS).try_for_each(|partition| from.produce(topic, partition, "none", "a:1\nb:2\n"))?;
     }
+
     let restart_controller = |cluster: &mut Cluster| {
         let controller = cluster.controller()?;
         cluster.brokers[controller].kill()?;
         cluster.brokers[controller].start_again().map(drop)
     };
+
     let follower = (cluster.controller()? + 1) % cluster.brokers.len();
     let operator = Operator::plain(cluster.brokers[follower].plaintext_address())?;
     let to = Kcat::plain(cluster.brokers[follower].plaintext_address());

@@ -105,8 +105,9 @@ impl Drill {
         mirror.reaches(ORDERS, PartitionIndex(0), Offset(3))?;
         mirror.reaches(PAYMENTS, PartitionIndex(0), Offset(2))?;
         let expected = committed(&primary.operator, GROUP)?;
-        let has_offsets = || committed(&standby.operator, GROUP).ok().filter(|found| *found == expected);
-        until(TIMEOUT, "the offsets are copied", has_offsets)?;
+        until(TIMEOUT, "the offsets are copied", || {
+            committed(&standby.operator, GROUP).ok().filter(|found| *found == expected)
+        })?;
         ensure!(standby.write(ORDERS, "early").is_err(), "a mirrored topic accepts a producer");
         self.run("### Set up a standby", CodeBlock(1)).map(drop)
     }
@@ -182,8 +183,10 @@ impl Drill {
         same_records(&primary.kcat, &standby.kcat, ORDERS)?;
         ensure!(standby.topics()? == standby_topics, "the standby has other topics: {:?}", standby.topics());
         let expected = committed(&primary.operator, GROUP)?;
-        let has_offsets = || committed(&standby.operator, GROUP).ok().filter(|found| *found == expected);
-        until(TIMEOUT, "the offsets are copied again", has_offsets).map(drop)
+        until(TIMEOUT, "the offsets are copied again", || {
+            committed(&standby.operator, GROUP).ok().filter(|found| *found == expected)
+        })
+        .map(drop)
     }
 
     fn undo_mistakes(&self) -> Result<()> {

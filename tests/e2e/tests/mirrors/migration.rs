@@ -70,8 +70,9 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
     let at_lockgate = Operator::of(lockgate)?;
     let from = Kcat::plain(kafka.plaintext_address());
     let to = Kcat::configured(&folder.join("lockgate.properties"));
-    at_kafka.user(SUPER_USER, PASSWORD)?;
-    at_kafka.user(GROUP, PASSWORD)?;
+
+    at_kafka.create_user(SUPER_USER, PASSWORD)?;
+    at_kafka.create_user(GROUP, PASSWORD)?;
     at_kafka.allow(GROUP, AclResourceType::Topic, TOPIC, &[AclOperation::Read, AclOperation::Write])?;
     at_kafka.allow(GROUP, AclResourceType::Group, GROUP, &[AclOperation::Read])?;
     fill(kafka.plaintext_address())?;
@@ -101,6 +102,7 @@ fn follow_guide(kafka: &Kafka, lockgate: &Broker) -> Result<()> {
         .replace("terraform init\n", "")
         .replace("the password of terraform", &password)
         .replace("{\"billing\"", &format!("{{{passwords}\"billing\""));
+
     let run_terraform = |commands: &str| {
         let commands = commands
             .replace("terraform apply", "terraform apply -auto-approve")
@@ -163,11 +165,13 @@ fn guide_starts_a_mirror_of_a_source_with_mutual_tls() -> Result<()> {
     std::fs::write(folder.join("kafka-mirror.password"), PASSWORD)?;
     std::fs::copy(source.ca_path(), folder.join("ca.crt"))?;
     std::fs::copy(lockgate.data().join("admin/client.properties"), folder.join("lockgate.properties"))?;
+
     for name in ["admin", "mirror"] {
         let identity = authority.client(name)?;
         std::fs::write(folder.join(format!("{name}.crt")), identity.certificate.pem())?;
         std::fs::write(folder.join(format!("{name}.key")), identity.key.serialize_pem())?;
     }
+
     prompt.run("lockgate --properties kafka.properties topic create orders")?;
     prompt.run("echo first | lockgate --properties kafka.properties produce orders")?;
 

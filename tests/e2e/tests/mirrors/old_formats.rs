@@ -11,6 +11,7 @@ use lockgate_harness::kafka::OldestKafka;
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::mirrors::plain_spec;
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 
 /// Name, `message.format.version` and `message.timestamp.type`.
 const TOPICS: [(&str, &str, &str); 3] =
@@ -22,6 +23,8 @@ fn mirror_copies_messages_of_old_formats() -> Result<()> {
     let kafka = OldestKafka::start()?;
     let source = Operator::plain(kafka.address())?;
     let from = Kcat::plain(kafka.address());
+
+    step("write messages of old formats to Kafka");
     for (topic, format, timestamps) in TOPICS {
         source.create_topic(
             topic,
@@ -36,9 +39,12 @@ fn mirror_copies_messages_of_old_formats() -> Result<()> {
             ensure!(kcat.wait()?.success(), "kcat failed to write {codec} to {topic}");
         }
     }
+
+    step("mirror them");
     let broker = Broker::start(&Options { plaintext: true, ..Options::default() })?;
     let target = Operator::plain(broker.plaintext_address())?;
     let mirror = target.create_mirror("kafka", plain_spec(&[kafka.address()], &["*"]), MirrorSecrets::default())?;
+
     for (topic, ..) in TOPICS {
         mirror.reaches(topic, PartitionIndex(0), Offset(80))?;
         let expected = read(&from, topic)?;

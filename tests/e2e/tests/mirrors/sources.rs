@@ -41,8 +41,9 @@ pub(super) fn fill(kafka: SocketAddr) -> Result<()> {
     }
     delete_records(&mut Connection::plain(kafka)?, TOPIC, LOG_START)?;
     // Kafka writes the markers after its response.
-    let has_markers = || Kcat::plain(kafka).read(TOPIC).ok()?.iter().any(|record| record.key.is_none()).then_some(());
-    until(TIMEOUT, "the committed transaction can be read", has_markers)
+    until(TIMEOUT, "the committed transaction can be read", || {
+        Kcat::plain(kafka).read(TOPIC).ok()?.iter().any(|record| record.key.is_none()).then_some(())
+    })
 }
 
 #[test]

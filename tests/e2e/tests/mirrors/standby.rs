@@ -1,6 +1,7 @@
 //! What a standby follows besides records, and what it does not keep.
 
 use anyhow::{Result, ensure};
+use lockgate_harness::step;
 
 use super::pair::pair;
 
@@ -57,6 +58,8 @@ fn standby_follows_users_acls_and_quotas_but_changes_none_of_its_own() -> Result
 #[test]
 fn standby_drops_what_the_source_has_finished_with_and_nothing_else() -> Result<()> {
     let (_source, _target, prompt) = pair()?;
+
+    step("mirror topics and groups");
     prompt.run(
         "src topic create orders deleted
         src topic create app-x-repartition -c retention.ms=-1
@@ -70,6 +73,8 @@ fn standby_drops_what_the_source_has_finished_with_and_nothing_else() -> Result<
     prompt.prints("dst mirror verify m --from $SRC", "orders 5 0 0 0 Compared the offsets of 3 groups")?;
     prompt.fails("dst mirror verify m --from self", "the mirror's source is")?;
     prompt.fails("dst topic delete-records orders --all --yes", "mirror")?;
+
+    step("delete a group, a topic and records at the source");
     prompt.run(
         "src group delete removed --yes
         src topic delete deleted --yes
@@ -77,6 +82,8 @@ fn standby_drops_what_the_source_has_finished_with_and_nothing_else() -> Result<
     )?;
     prompt.until(groups, r#"["kept","of-deleted"]"#)?;
     prompt.until("echo from $(dst consume app-x-repartition -b -e)", "from 4 5")?;
+
+    step("delete records that the paused mirror has not copied");
     prompt.run("dst mirror pause m")?;
     prompt.run(
         "seq 6 8 | src produce app-x-repartition

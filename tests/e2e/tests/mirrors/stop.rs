@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use lockgate_harness::arguments::RecordCount;
 use lockgate_harness::batch::now_ms;
+use lockgate_harness::step;
 use lockgate_harness::transaction::Transaction;
 
 use super::pair::pair;
@@ -11,6 +12,8 @@ use super::pair::pair;
 fn stop_leaves_out_all_of_a_transaction_that_commits_later() -> Result<()> {
     let (source, _target, prompt) = pair()?;
     prompt.run("src topic create debits credits")?;
+
+    step("commit one transaction before the stop and one after it");
     let mut early = Transaction::open(source.plaintext_address(), "early", "debits", RecordCount(1))?;
     early.write("credits", RecordCount(1))?;
     early.commit()?;
@@ -18,6 +21,8 @@ fn stop_leaves_out_all_of_a_transaction_that_commits_later() -> Result<()> {
     prompt.run("echo plain | src produce debits; date -u +%FT%T.%3NZ >time; sleep 0.1")?;
     late.write("credits", RecordCount(1))?;
     late.commit()?;
+
+    step("mirror up to the stop");
     let create = "dst mirror create m --from $SRC --topic '*' --stop-at $(cat time)";
     prompt.prints(&format!("{create} --dry-run"), "'debits' omits at least 1 transactions")?;
     prompt.run(&format!("{create}; dst mirror wait m --until writable"))?;

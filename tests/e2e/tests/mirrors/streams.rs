@@ -298,8 +298,10 @@ impl Migration {
             configs: configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
         }];
         let operator = &self.source.operator;
-        let create = || operator.wait(operator.admin().create_topics(&topic, APPLY)).ok()?.remove(name)?.ok();
-        until(TIMEOUT, "all nodes have joined", create).map(drop)
+        until(TIMEOUT, "all nodes have joined", || {
+            operator.wait(operator.admin().create_topics(&topic, APPLY)).ok()?.remove(name)?.ok()
+        })
+        .map(drop)
     }
 
     fn application(&self, side: &Side) -> Result<Process> {

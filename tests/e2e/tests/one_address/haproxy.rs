@@ -51,6 +51,7 @@ fn consumer_leaves_a_frozen_broker_before_its_own_timeouts() -> Result<()> {
     if !has_own_hosts("one_address::haproxy::consumer_leaves_a_frozen_broker_before_its_own_timeouts")? {
         return Ok(());
     }
+
     let [front, ports @ ..] = free_ports::<3>();
     let folder = tempfile::tempdir()?;
     let options = |index: usize| Options {
@@ -59,6 +60,7 @@ fn consumer_leaves_a_frozen_broker_before_its_own_timeouts() -> Result<()> {
     };
     let cluster = Cluster::of_folder(Brokers(2), options)?;
     cluster.settled()?;
+
     // All connections pass the second broker until it is down.
     let mut servers = String::new();
     for (index, role) in ["backup", ""].into_iter().enumerate() {
@@ -66,6 +68,7 @@ fn consumer_leaves_a_frozen_broker_before_its_own_timeouts() -> Result<()> {
         servers += &format!("  server b{index} 127.0.0.1:{} send-proxy-v2 check port {health} {role}\n", ports[index]);
     }
     let _haproxy = start_haproxy(folder.path(), front, &servers)?;
+
     Operator::of(&cluster.brokers[0])?.create_topic("orders", Partitions(1), &[])?;
     let output = folder.path().join("read");
     let kcat = cluster.kcat(&format!("{DOMAIN}:{front}"))?.with("socket.timeout.ms=300000");
@@ -79,6 +82,8 @@ fn consumer_leaves_a_frozen_broker_before_its_own_timeouts() -> Result<()> {
         )?;
         until(Duration::from_secs(60), value, || std::fs::read_to_string(&output).ok()?.contains(value).then_some(()))
     };
+
+    step("read before and after the forwarding broker freezes");
     write_and_read("before")?;
     cluster.brokers[1].pause()?;
     cluster.settled_with(BrokerIndex(0), Brokers(1))?;
@@ -102,6 +107,7 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
     };
     let mut cluster = Cluster::of_folder(Brokers(3), options)?;
     cluster.settled()?;
+
     // The broker that joins later has no port for /readyz yet, so the checks only connect. Both versions of the header are used.
     let headers = ["send-proxy", "send-proxy-v2"].into_iter().cycle();
     let servers = ports
@@ -122,12 +128,14 @@ fn clients_use_transactions_while_brokers_are_killed_added_and_removed() -> Resu
     ] {
         operator.create_topic(topic, Partitions(6), &[])?;
     }
+
     let bootstrap = format!("{DOMAIN}:{front}");
     let login = admin_login(first)?;
     let java = folder.path().join("java");
     let streams = Streams { bootstrap: bootstrap.clone(), login: Some((first.ca_path(), login.clone())) };
     let _counting = streams.start(&["Counting", "run", &folder.path().join("state").display().to_string()], &java)?;
     let mut feeding = streams.start(&["Counting", "feed", "20000"], &java)?;
+
     let programs: [(&str, Vec<PathBuf>); 3] = [
         (
             "librdkafka",
@@ -187,22 +195,27 @@ fn forwarding_a_byte_costs_at_most_half_as_much_as_serving_it() -> Result<()> {
     };
     let cluster = Cluster::of_folder(Brokers(2), options)?;
     cluster.settled()?;
-    let near = &cluster.brokers[0];
+
+    let forwarder = &cluster.brokers[0];
     let other = id_of(&cluster, BrokerIndex(1))?;
-    Operator::of(near)?.create_topic("orders", Partitions(8), &[])?;
+    Operator::of(forwarder)?.create_topic("orders", Partitions(8), &[])?;
     let leaders = ClusterMetadata::of(&mut cluster.connect(BrokerIndex(0))?)?.leaders;
     let partition =
         leaders.iter().find(|(at, leader)| at.0 == "orders" && leader.broker == other).context("no partition")?.0.1;
-    let mut connection = connect(near, ports[0], &proxy_header(7, &[]), &format!("b{other}.{DOMAIN}"))?;
-    connection.authenticate(&admin_login(near)?)?;
+
+    step("write a large record through the other broker");
+    let mut connection = connect(forwarder, ports[0], &proxy_header(7, &[]), &format!("b{other}.{DOMAIN}"))?;
+    connection.authenticate(&admin_login(forwarder)?)?;
     produce(&mut connection, "orders", partition, Batch::of([vec![7; 1_000_000]]).encode().freeze())?;
-    let cpu = || Ok::<_, anyhow::Error>([near.usage()?.cpu_seconds, cluster.brokers[1].usage()?.cpu_seconds]);
+
+    step("fetch it many times");
+    let cpu = || Ok::<_, anyhow::Error>([forwarder.usage()?.cpu_seconds, cluster.brokers[1].usage()?.cpu_seconds]);
     let before = cpu()?;
     for _ in 0..FETCHES {
         ensure!(fetch(&mut connection, "orders", partition, Offset(0), WaitMs(0))?.records.len() > 1_000_000);
     }
     let after = cpu()?;
-    let gib = forwarded_bytes(near, "one")? / f64::from(1 << 30);
+    let gib = forwarded_bytes(forwarder, "one")? / f64::from(1 << 30);
     let [forwarding, serving] = [0, 1].map(|index| (after[index] - before[index]) / gib);
     println!("{gib:.1} GiB: {forwarding:.2} CPU s/GiB to forward, {serving:.2} to serve from memory");
     ensure!(forwarding <= serving / 2.0);

@@ -57,6 +57,7 @@ fn kcat_reaches_all_brokers_with_kerberos_and_with_a_certificate() -> Result<()>
         Options { tables, ..Options::default() }
     })?;
     cluster.settled()?;
+
     let near = &cluster.brokers[0];
     let operator = Operator::of(&cluster.brokers[0])?;
     let [tickets, certificates] = ports[0].map(|port| format!("{DOMAIN}:{port}"));

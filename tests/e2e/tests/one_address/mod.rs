@@ -76,14 +76,16 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
         ..Options::default()
     })?;
     cluster.settled()?;
+
     let [open, proxied] = ports[0];
-    let near = &cluster.brokers[0];
-    let far = &cluster.brokers[1];
+    let forwarder = &cluster.brokers[0];
+    let target_broker = &cluster.brokers[1];
     let own = id_of(&cluster, BrokerIndex(0))?;
     let other = id_of(&cluster, BrokerIndex(1))?;
     let name = format!("b{other}.{DOMAIN}");
-    let admin = admin_login(near)?;
-    let operator = Operator::of(near)?;
+
+    let admin = admin_login(forwarder)?;
+    let operator = Operator::of(forwarder)?;
     let app = Login { user: "app".to_owned(), password: "correct horse".to_owned() };
     operator.create_topic("orders", Partitions(8), &[])?;
     operator.create_user(&app.user, &app.password)?;
@@ -94,7 +96,7 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
 
     step("connect without forwarding");
     for served in [DOMAIN, &format!("b{own}.{DOMAIN}"), "127.0.0.1"] {
-        let mut connection = connect(near, open, &[], served)?;
+        let mut connection = connect(forwarder, open, &[], served)?;
         connection.authenticate(&admin)?;
         let brokers = connection.call(&MetadataRequest::default(), ApiVersion(12))?.brokers;
         let is_named = |id: i32, host: &str, port| host == format!("b{id}.{DOMAIN}") && port == 443;
@@ -103,24 +105,27 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
             "{brokers:?}"
         );
     }
-    ensure!(forwarded_bytes(near, "open")? == 0.0);
-    ensure!(connect(near, open, &[], &format!("b77.{DOMAIN}")).is_err(), "an unknown id is served");
+    ensure!(forwarded_bytes(forwarder, "open")? == 0.0);
+    ensure!(connect(forwarder, open, &[], &format!("b77.{DOMAIN}")).is_err(), "an unknown id is served");
 
     step("produce and fetch through another broker");
     let leaders = ClusterMetadata::of(&mut cluster.connect(BrokerIndex(0))?)?.leaders;
     let partition =
         leaders.iter().find(|(at, leader)| at.0 == "orders" && leader.broker == other).context("no partition")?.0.1;
+
     let batch = || Batch::of([vec![7; 900_000]]).encode().freeze();
     let write_from = |port, first: &[u8]| {
-        let mut connection = connect(near, port, first, &name)?;
+        let mut connection = connect(forwarder, port, first, &name)?;
         connection.authenticate(&app)?;
         produce(&mut connection, "orders", partition, batch()).map(|_| connection)
     };
     let mut connection = write_from(proxied, &proxy_header(7, &[]))?;
     ensure!(fetch(&mut connection, "orders", partition, Offset(0), WaitMs(0))?.records.len() == batch().len());
-    until(TIMEOUT, "the bytes are counted", || forwarded_bytes(near, "proxied").ok().filter(|bytes| *bytes > 1.8e6))?;
+    until(TIMEOUT, "the bytes are counted", || {
+        forwarded_bytes(forwarder, "proxied").ok().filter(|bytes| *bytes > 1.8e6)
+    })?;
     ensure!(write_from(proxied, &proxy_header(8, &[])).is_err(), "the ACL's host is ignored");
-    until(TIMEOUT, "the refusal is audited", || far.log_text().contains("host=192.0.2.8").then_some(()))?;
+    until(TIMEOUT, "the refusal is audited", || target_broker.log_text().contains("host=192.0.2.8").then_some(()))?;
 
     step("refuse forged addresses");
     let signature_field = [&[0xE7, 0, 44][..], &[0; 44]].concat();
@@ -130,15 +135,16 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
     for (port, first) in [(open, proxy_header(7, &[])), (open, signed.clone()), (proxied, signed), (proxied, twice)] {
         ensure!(write_from(port, &first).is_err(), "a forged address is accepted: {first:?}");
     }
-    ensure!(connect(near, proxied, &[], DOMAIN).is_err(), "the header is optional");
+    ensure!(connect(forwarder, proxied, &[], DOMAIN).is_err(), "the header is optional");
 
     step("exceed the connection limit of an address");
     // The limit of an address counts at the target too, and not for the load balancer.
-    let held = (0..30).map_while(|_| connect(near, proxied, &proxy_header(9, &[]), &name).ok()).collect::<Vec<_>>();
+    let held =
+        (0..30).map_while(|_| connect(forwarder, proxied, &proxy_header(9, &[]), &name).ok()).collect::<Vec<_>>();
     ensure!((20..=22).contains(&held.len()), "{} connections are not the limit and its reserve", held.len());
     for port in [proxied, ports[1][1]] {
-        ensure!(connect(near, port, &proxy_header(9, &[]), DOMAIN).is_err(), "a connection beyond {}", held.len());
-        connect(near, port, &proxy_header(10, &[]), DOMAIN)?;
+        ensure!(connect(forwarder, port, &proxy_header(9, &[]), DOMAIN).is_err(), "a connection beyond {}", held.len());
+        connect(forwarder, port, &proxy_header(10, &[]), DOMAIN)?;
     }
 
     step("stop the forwarding broker");
@@ -157,16 +163,16 @@ fn connection_forwarded_to_an_address_with_another_id_is_no_failed_login() -> Re
         Options { tables: vec![table], ..Options::default() }
     })?;
     cluster.settled()?;
-    let near = &cluster.brokers[0];
+    let forwarder = &cluster.brokers[0];
 
     let other_name = format!("b{}.{DOMAIN}", id_of(&cluster, BrokerIndex(1))?);
-    ensure!(connect(near, port, &[], &other_name).is_err(), "a broker serves the clients of another one");
+    ensure!(connect(forwarder, port, &[], &other_name).is_err(), "a broker serves the clients of another one");
 
-    let metrics = near.metrics()?;
+    let metrics = forwarder.metrics()?;
     for expected in
         ["lockgate_authentication_failures_total 0", "lockgate_connections_refused_total{listener=\"one\"} 1"]
     {
-        ensure!(metrics.lines().any(|line| line == expected), "no metric {expected}: {}", near.log_tail());
+        ensure!(metrics.lines().any(|line| line == expected), "no metric {expected}: {}", forwarder.log_tail());
     }
     Ok(())
 }

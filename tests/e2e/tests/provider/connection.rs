@@ -5,6 +5,7 @@ use anyhow::{Result, ensure};
 use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::operator::Operator;
+use lockgate_harness::step;
 use lockgate_harness::terraform::Terraform;
 
 use super::{PASSWORD, block, with};
@@ -188,6 +189,7 @@ fn connection_errors_are_reported_once() -> Result<()> {
     let topics = "resource \"lockgate_topic\" \"t\" {\n  count = 5\n  name  = \"t-${count.index}\"\n}\n";
     let terraform = Terraform::new(&with(&block(&broker), topics))?;
     terraform.apply()?;
+
     let stranger = tempfile::tempdir()?;
     let stranger = stranger.path().join("ca.pem");
     let mut authority = rcgen::CertificateParams::new(Vec::new())?;
@@ -201,17 +203,23 @@ fn connection_errors_are_reported_once() -> Result<()> {
              {{\n    username = \"nobody\"\n    password = {PASSWORD:?}\n  }}\n}}\n"
         )
     };
+
+    step("trust another authority");
     terraform.write("main.tf", &with(&servers(&stranger), topics))?;
-    once(&terraform, "certificate")?;
+    fails_with_one_error(&terraform, "certificate")?;
+
+    step("stop the broker");
     broker.stop()?;
     terraform.write("main.tf", &with(&servers(&ca), topics))?;
-    once(&terraform, "refused")?;
+    fails_with_one_error(&terraform, "refused")?;
     terraform.run(&["destroy", "-auto-approve"])?.refused(ErrorCount(1), "terraform state rm")?;
+
+    step("log in without rights");
     broker.start_again()?;
-    once(&terraform, "TOPIC_AUTHORIZATION_FAILED")
+    fails_with_one_error(&terraform, "TOPIC_AUTHORIZATION_FAILED")
 }
 
-fn once(terraform: &Terraform, word: &str) -> Result<()> {
+fn fails_with_one_error(terraform: &Terraform, word: &str) -> Result<()> {
     let output = terraform.run(&["plan"])?;
     let errors = output.text.matches("Error: ").count();
     ensure!(output.code == 1 && errors == 1, "{errors} errors\n{}", output.text);

@@ -80,6 +80,7 @@ fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> R
         broker.data().display()
     ))?;
     let _worker = start_worker(&prompt, &format!("listeners=http://127.0.0.1:{port}"))?;
+
     let config = format!(
         r#"provider "lockgate" {{
           connect = {{ urls = ["http://127.0.0.1:{port}"], username = "terraform" }}
@@ -92,6 +93,7 @@ fn connector_is_validated_run_paused_and_imported_without_showing_secrets() -> R
           secrets_wo_version = 1
         }}"#
     );
+
     let mut terraform = Terraform::new(&config)?;
     let file = prompt.folder.path().join(SECRET);
     let trace = terraform.path().join("trace");

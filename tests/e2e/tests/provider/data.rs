@@ -142,6 +142,7 @@ fn data_sources_return_existing_objects() -> Result<()> {
 
     fixture.applies(SOURCES, "0 added, 0 changed, 0 destroyed")?;
     let outputs = fixture.outputs()?;
+
     let topic = &outputs["topic"];
     ensure!(topic["partitions"] == 2 && topic["config"] == json!({"retention.ms": "86400000"}), "{topic}");
     ensure!(topic["internal"] == false && topic["effective_config"]["cleanup.policy"] == "delete", "{topic}");
@@ -150,20 +151,25 @@ fn data_sources_return_existing_objects() -> Result<()> {
             && outputs["internal"] == json!(["__consumer_offsets", "__transaction_state"]),
         "{outputs}"
     );
+
     let acl = json!({"principal": "User:alice", "host": "*", "resource_type": "Topic", "resource_name": "or",
         "pattern_type": "Prefixed", "operation": "Read", "permission": "Allow"});
     ensure!(outputs["acls"] == json!([acl]), "{}", outputs["acls"]);
+
     let alice = outputs["users"].as_array().and_then(|users| users.iter().find(|user| user["username"] == "alice"));
     let credentials =
         json!([{"mechanism": "SCRAM-SHA-256", "iterations": 4096}, {"mechanism": "SCRAM-SHA-512", "iterations": 4096}]);
     ensure!(alice.is_some_and(|alice| alice["credentials"] == credentials), "{}", outputs["users"]);
+
     let quotas = &outputs["quotas"];
     ensure!(quotas[0]["request_percentage"] == 2.5 && quotas[1]["client_id"] == "<default>", "{quotas}");
     ensure!(quotas[2].is_null() && outputs["exact"] == 1, "{outputs}");
+
     let group = &outputs["group"];
     let offset = json!({"topic": "orders", "partition": 0, "offset": 2, "end_offset": 3, "lag": 1});
     ensure!(group["state"] == "Empty" && group["members"] == json!([]), "{group}");
     ensure!(group["offsets"].as_array().is_some_and(|offsets| offsets.contains(&offset)), "{group}");
+
     let queue = &outputs["queue"];
     let start = json!({"topic": "orders", "partition": 0, "offset": 1, "end_offset": 3, "lag": 2});
     let unread = json!({"topic": "orders", "partition": 1, "offset": 0, "end_offset": 0, "lag": 0});

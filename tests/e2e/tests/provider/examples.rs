@@ -13,6 +13,7 @@ use lockgate_harness::operator::{Operator, login_of};
 use lockgate_harness::program::workspace;
 use lockgate_harness::requests::{commit, produce};
 use lockgate_harness::sshd::Sshd;
+use lockgate_harness::step;
 use lockgate_harness::terraform::{CommandOutput, Terraform};
 use lockgate_harness::wire::{Connection, tls_config};
 
@@ -129,6 +130,7 @@ impl Fixture {
         let operator = &self.operator;
         let admin = self.operator.admin();
         let topics = operator.wait(admin.list_topics())?;
+
         let registry = admin.schema_registry();
         // Schemas that refer to others are deleted first, so a second round deletes the rest.
         for is_last_round in [false, true] {
@@ -139,14 +141,17 @@ impl Fixture {
                 ensure!(deleted.is_ok() || !is_last_round, "{subject}: {deleted:?}");
             }
         }
+
         let names: Vec<&str> =
             topics.iter().filter(|t| !t.internal && t.name != "_schemas").map(|t| t.name.as_str()).collect();
         for result in operator.wait(admin.delete_topics(&names))?.into_values() {
             result?;
         }
+
         for result in operator.wait(admin.delete_acls(&[AclFilter::default()]))? {
             result?;
         }
+
         let users = operator.wait(admin.describe_users(None))?;
         let own = ["admin", "terraform"];
         let mut deletions = Vec::new();
@@ -157,6 +162,7 @@ impl Fixture {
         for result in operator.wait(admin.alter_users(Vec::new(), &deletions))?.into_values() {
             result?;
         }
+
         let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS))?;
         let removals = quotas.into_iter().map(|quota| QuotaAlteration {
             entity: quota.entity,
@@ -205,12 +211,14 @@ fn provider(fixture: &Fixture, example: &Path) -> Result<()> {
     let text = fixture.here(example)?;
     let password = login_of(&fixture.broker, "terraform")?.password;
     terraform.set("TF_VAR_kafka_password", &password);
+
     // Settings that the block omits come from the variables in its comments, and from nowhere else.
     terraform.set("LOCKGATE_CLUSTER", "");
     for export in text.lines().filter_map(|line| line.strip_prefix("# export ")) {
         let (name, value) = export.split_once('=').context("an export has a value")?;
         terraform.set(name, if value == "..." { &password } else { value });
     }
+
     let id = "output \"id\" {\n  value = data.lockgate_cluster.this.id\n}\n";
     terraform.write("use.tf", &format!("data \"lockgate_cluster\" \"this\" {{}}\n\n{id}"))?;
     terraform.apply()?;
@@ -240,7 +248,7 @@ fn resource(fixture: &Fixture, folder: &Path) -> Result<()> {
 }
 
 /// A further example of a resource. Some need existing resources.
-fn further(fixture: &Fixture, example: &Path) -> Result<()> {
+fn check_further_example(fixture: &Fixture, example: &Path) -> Result<()> {
     let first = example.with_file_name("resource.tf");
     let exists = |name: &str| -> Result<bool> {
         let topics = fixture.operator.wait(fixture.operator.admin().list_topics())?;
@@ -279,10 +287,14 @@ fn further(fixture: &Fixture, example: &Path) -> Result<()> {
 #[test]
 fn every_example_applies_unchanged() -> Result<()> {
     let fixture = Fixture::start()?;
+
+    step("apply the examples of the provider");
     for example in listed(&examples().join("provider"))? {
         provider(&fixture, &example).with_context(|| example.display().to_string())?;
     }
     ensure!(!fixture.ssh_host.tunnels().is_empty(), "no example has used the SSH host");
+
+    step("apply those of resources");
     for folder in listed(&examples().join("resources"))? {
         if ["lockgate_connector", "lockgate_fleet", "lockgate_mirror", "lockgate_rollout"]
             .iter()
@@ -298,10 +310,12 @@ fn every_example_applies_unchanged() -> Result<()> {
             if !name.ends_with(".tf") || ["resource.tf", "import-by-string-id.tf"].contains(&name) {
                 continue;
             }
-            further(&fixture, &example).with_context(|| example.display().to_string())?;
+            check_further_example(&fixture, &example).with_context(|| example.display().to_string())?;
             fixture.clear()?;
         }
     }
+
+    step("apply that of the ephemeral resource");
     let terraform = fixture
         .prepare_terraform(&examples().join("ephemeral-resources/lockgate_client_config/ephemeral-resource.tf"))?;
     let save = r#"resource "terraform_data" "save" {
@@ -315,6 +329,8 @@ fn every_example_applies_unchanged() -> Result<()> {
     let identity = lockgate_harness::guide::shell(terraform.path(), "lockgate --properties client.properties whoami")?;
     ensure!(identity.contains("User:billing") && !terraform.state()?.contains(SECRET), "{identity}");
     fixture.clear()?;
+
+    step("apply those of data sources and functions");
     for kind in ["data-sources", "functions"].map(|kind| examples().join(kind)) {
         for folder in if kind.is_dir() { listed(&kind)? } else { Vec::new() } {
             for example in listed(&folder)? {
@@ -337,6 +353,7 @@ fn every_provider_object_has_page_and_example() -> Result<()> {
     // The provider's address has another host in OpenTofu.
     let providers = schemas["provider_schemas"].as_object().context("no schemas")?;
     let (_, schemas) = providers.iter().find(|(address, _)| address.ends_with("/lockgate")).context("no provider")?;
+
     let mut seen = 0;
     for (key, folder, first) in [
         ("resource_schemas", "resources", "resource.tf"),

@@ -216,6 +216,7 @@ fn exports_only_visible_objects(operator: &Operator, connection: &[&str]) -> Res
         &[AclOperation::DescribeConfigs, AclOperation::Describe],
     )?;
     operator.allow("guest", AclResourceType::Topic, "half-seen", &[AclOperation::Describe])?;
+
     let folder = tempfile::tempdir()?;
     let Export { summary, warnings } = exported(connection, folder.path(), &[])?;
     // Every user may describe two more topics.

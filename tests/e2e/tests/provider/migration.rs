@@ -249,11 +249,14 @@ fn moved_blocks_take_over_state_of_mongey_kafka() -> Result<()> {
     let operator = Operator::of(&broker)?;
     populate(&operator)?;
     let before = contents(&operator)?;
+
+    step("write the configuration and the old state");
     let config = guide.blocks("terraform")[0].replace("broker-1.example:9093", &broker.bootstrap());
     let mut terraform = Terraform::new(&config.replace("/etc/kafka/ca.pem", &broker.ca_path().to_string_lossy()))?;
     terraform.set("TF_VAR_kafka_password", &login_of(&broker, "terraform")?.password);
     terraform.write("moved.tf", &guide.section("## With moved blocks")?.blocks("hcl")[1])?;
     terraform.write("terraform.tfstate", &old_state().to_string())?;
+
     // Terraform starts the old provider only for its schema, so ours stands in for it.
     let rc = std::fs::read_to_string(terraform.path().join("terraform.rc"))?;
     let stand_in = format!("dev_overrides {{\n\"mongey/kafka\" = {:?}", terraform.path());
@@ -262,6 +265,8 @@ fn moved_blocks_take_over_state_of_mongey_kafka() -> Result<()> {
         binary("terraform-provider-lockgate")?,
         terraform.path().join("terraform-provider-kafka"),
     )?;
+
+    step("apply the moved blocks");
     terraform.apply()?.includes("0 added, 0 changed, 0 destroyed")?;
     terraform.plans_nothing()?;
     ensure!(

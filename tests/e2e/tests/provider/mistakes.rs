@@ -16,6 +16,7 @@ fn each_mistake_is_one_error_before_any_change() -> Result<()> {
     let good = topic("partitions = 2");
     let terraform = Terraform::new(&good)?;
     terraform.apply()?;
+
     let acl = r#"
 resource "lockgate_acl" "a" {
   principal     = "User:a"
@@ -28,6 +29,7 @@ resource "lockgate_acl" "a" {
     let quota = |body: &str| with(&good, &format!("resource \"lockgate_quota\" \"q\" {{\n  {body}\n}}\n"));
     let topics = "data \"lockgate_topics\" \"t\" {\n  name_regex = \"(\"\n}\n";
     let acls = "data \"lockgate_acls\" \"a\" {\n  operation = \"Reed\"\n}\n";
+
     for (config, sentence) in [
         (topic("partitions = 1"), "has 2 partitions, which cannot be reduced to 1"),
         (topic("config = { \"no.such.key\" = \"1\" }"), "no.such.key"),
@@ -53,6 +55,7 @@ resource "lockgate_acl" "a" {
         terraform.write("main.tf", &config)?;
         terraform.run(&["plan"])?.refused(ErrorCount(1), sentence)?;
     }
+
     terraform.write("main.tf", &good)?;
     terraform.plans_nothing()
 }

@@ -134,6 +134,7 @@ fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
         (0..2)
             .find_map(|number| produce(&mut cluster.connect(number).ok()?, "orders", PartitionIndex(0), record()).ok())
     })?;
+
     let retry = terraform.run(&["apply", "-auto-approve"])?;
     retry.includes("Plan: 0 to add, 1 to change, 1 to destroy.")?;
     retry.refused(ErrorCount(1), REASON)?;
@@ -167,6 +168,7 @@ fn rollout_fails_with_reason_and_then_rolls_back_and_succeeds() -> Result<()> {
     apply.wait()?.succeeded()?;
     has_packages(&terraform, &["second"])?;
     terraform.plans_nothing()?;
+
     let output = cluster_status(&url, &["--wait-version", env!("CARGO_PKG_VERSION"), "--brokers", "2"])?;
     let table = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success() && table.matches(" second\n").count() == 2, "{output:?}");

@@ -50,10 +50,12 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     masked.includes("\"3\" -> \"2\"")?;
     fixture.drifts(changed, "a key gone", |o| alter(o, "segment.ms", ConfigChange::Delete))?;
     fixture.drifts("1 to add, 0 to change, 0 to destroy", "deleted by somebody else", delete)?;
+
     delete(&fixture.operator)?;
     fixture.operator.create_topic("orders", Partitions(3), &[("retention.ms", "2000"), ("segment.ms", "60000")])?;
     fixture.run(&["plan"])?.succeeded()?.includes("was replaced outside Terraform")?;
     fixture.apply()?;
+
     let grown = [NewPartitions { topic: "orders".to_owned(), total: 4 }];
     only(fixture.operator.wait(fixture.operator.admin().create_partitions(&grown, APPLY))?)?;
     fixture.run(&["plan"])?.refused(ErrorCount(1), "has 4 partitions, which cannot be reduced to 3")?;

@@ -118,6 +118,7 @@ fn plan_warns_of_a_password_that_a_restore_has_undone() -> Result<()> {
         let plan = terraform.run(&["plan", "-detailed-exitcode", &format!("-var=password={password}")])?;
         Ok(plan.succeeded()?.text.contains(WARNING))
     };
+
     terraform.set("LOCKGATE_CLUSTER", &url);
     terraform.set("TF_VAR_password", "first");
     terraform.apply()?;

@@ -76,6 +76,7 @@ fn run_commands(broker: &Broker, folder: &Path, form: &str) -> Result<()> {
          --sasl-username admin --sasl-password-file admin.password",
         broker.bootstrap()
     );
+
     stdout_of(&mut lockgate(&format!(
         "{flags} user create file-{form} --mechanism SCRAM-SHA-256 --password-file new.password"
     )))?;
@@ -85,13 +86,16 @@ fn run_commands(broker: &Broker, folder: &Path, form: &str) -> Result<()> {
         let login = Login { user, password: PASSWORD.to_owned() };
         Connection::login(broker.address(), tls_config(&broker.ca_path())?, &login)?;
     }
+
     let apply = format!("{cluster} apply topics --dry-run");
     let report = stdout_of(lockgate(&apply).stdin(File::open(folder.join("topics.json"))?))?;
     ensure!(report.contains("listed"), "{report}");
     stdout_of(&mut lockgate("check-config lockgate.toml"))?;
+
     stdout_of(&mut lockgate(&format!("{cluster} schema register orders-value order.avsc")))?;
     let latest = stdout_of(&mut lockgate(&format!("{cluster} --json schema get orders-value")))?;
     ensure!(serde_json::from_str::<serde_json::Value>(&latest)?["version"] == 1, "{latest}");
+
     // Only the broker can refuse the certificate, after the command has read it.
     let refused = lockgate(&format!("{cluster} cluster rotate-ca begin --certificate client.pem")).output()?;
     let reason = String::from_utf8_lossy(&refused.stderr);

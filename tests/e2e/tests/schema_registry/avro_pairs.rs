@@ -169,6 +169,7 @@ fn java_reads_the_records_of_compatible_pairs() -> Result<()> {
         pairs.iter().map(|(reader, writer)| format!("{}\n", json!({"reader": reader.text(), "writer": writer.text()})));
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(&file, lines.collect::<String>())?;
+
     let classes = format!("{0}/classes:{0}/lib/*", installed("serializers/java")?.display());
     let mut java = Command::new("java");
     java.args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", &classes, "AvroPairs"])
@@ -184,9 +185,15 @@ fn java_reads_the_records_of_compatible_pairs() -> Result<()> {
         let problems = reader.reading_problems(writer, &Budget::for_request())?;
         let is_read = answer["failure"].is_null();
         let is_accepted = answer["accepted"] == true;
-        compatible += usize::from(problems.is_empty());
-        missed_by_avro += usize::from(is_accepted && !is_read);
-        if if problems.is_empty() { !is_read } else { is_read && is_accepted } {
+        let is_wrong = if problems.is_empty() { !is_read } else { is_read && is_accepted };
+
+        if problems.is_empty() {
+            compatible += 1;
+        }
+        if is_accepted && !is_read {
+            missed_by_avro += 1;
+        }
+        if is_wrong {
             wrong.push(format!(
                 "reader {}\nwriter {}\nours {problems:?}\nJava {answer}\n",
                 reader.text(),
@@ -195,6 +202,7 @@ fn java_reads_the_records_of_compatible_pairs() -> Result<()> {
         }
         check_record(writer, &STANDARD.decode(answer["record"].as_str().unwrap_or_default())?)?;
     }
+
     wrong.sort_by_key(String::len);
     ensure!(wrong.is_empty(), "{} wrong answers, such as\n{}", wrong.len(), wrong[..wrong.len().min(8)].join("\n"));
     ensure!(

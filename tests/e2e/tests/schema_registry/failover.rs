@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::moves::move_and_wait;
-use lockgate_harness::{longer, until};
+use lockgate_harness::{longer, step, until};
 use rand::prelude::*;
 
 use super::fixture::{Fixture, TIMEOUT, record_schema};
@@ -25,6 +25,8 @@ fn two_schemas_never_get_one_id() -> Result<()> {
     let clients = (0..6).map(|number| fixture.admin(number % 3)).collect::<Result<Vec<_>>>()?;
     let acknowledged = &Acknowledged::default();
     let is_over = &AtomicBool::new(false);
+
+    step("register schemas while brokers fail");
     thread::scope(|scope| {
         for (number, client) in clients.iter().enumerate() {
             scope.spawn(move || {
@@ -43,6 +45,8 @@ fn two_schemas_never_get_one_id() -> Result<()> {
         is_over.store(true, Ordering::Relaxed);
         failed
     })?;
+
+    step("compare the ids at all brokers");
     let acknowledged = acknowledged.lock().expect("no panic");
     println!("{} schemas", acknowledged.len());
     for client in &clients[..3] {
@@ -68,6 +72,7 @@ fn fail(fixture: &mut Fixture, seed: u64, acknowledged: &Acknowledged) -> Result
         move_and_wait(&mut fixture.cluster.connect(BrokerIndex(0))?, &("_schemas".to_owned(), 0))?;
         progress()?;
     }
+
     let leader = fixture.leader()?;
     thread::sleep(Duration::from_millis(lockgate_seed::rng(seed).random_range(0..500)));
     let brokers = &mut fixture.cluster.brokers;

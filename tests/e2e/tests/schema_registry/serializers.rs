@@ -12,6 +12,7 @@ use anyhow::{Context, Result, ensure};
 use lockgate_harness::arguments::{BrokerIndex, Brokers};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::program::{installed, workspace};
+use lockgate_harness::step;
 use serde::Deserialize;
 
 use super::fixture::{Fixture, TIMEOUT};
@@ -61,6 +62,8 @@ fn serializers_continue_when_their_broker_is_killed() -> Result<()> {
     let leader = fixture.leader()?;
     let mut urls = fixture.urls.clone();
     urls.rotate_left(leader);
+
+    step("start the serializers");
     let classes = installed("serializers/java")?;
     let classes = format!("{0}/classes:{0}/lib/*", classes.display());
     let commands = [
@@ -72,6 +75,7 @@ fn serializers_continue_when_their_broker_is_killed() -> Result<()> {
         vec![installed("serializers/go")?],
         ["java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp", &classes, "Rounds"].map(PathBuf::from).into(),
     ];
+
     let ca = fixture.cluster.brokers[0].ca_path();
     let programs = commands.iter().map(|words| {
         let mut command = Command::new(&words[0]);

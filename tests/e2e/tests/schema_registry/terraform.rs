@@ -79,6 +79,7 @@ fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
             format!("subject = \"count\"\nschema = jsonencode(\"{kind}\")\ndeletion_protection = false\n{more}");
         terraform.write("main.tf", &format!("resource \"lockgate_schema\" \"count\" {{\n{attributes}\n}}"))
     };
+
     admin.send("POST /subjects/count/versions", &json!({"schema": "\"int\""}))?;
     admin.send("PUT /config/count", &json!({"compatibility": "FULL", "normalize": true}))?;
     configure("long", "")?;
@@ -100,6 +101,7 @@ fn existing_subject(fixture: &Fixture, terraform: &Terraform) -> Result<()> {
     terraform.apply()?.includes(warning)?;
     terraform.run(&["plan", "-detailed-exitcode"])?.succeeded()?.includes(warning)?;
     assert_eq!(admin.get("/config/count")?, json!({"normalize": true}));
+
     terraform.write("count.avsc", "\"int\"")?;
     for command in ["check", "register"] {
         let file = terraform.path().join("count.avsc");

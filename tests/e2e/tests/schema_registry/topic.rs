@@ -94,17 +94,20 @@ pub(super) fn assert_topic_is_protected(fixture: &Fixture) -> Result<()> {
             .call(&DeleteTopicsRequest::default().with_topics(vec![topic]), ApiVersion(6))?
             .responses
             .remove(0);
+
         let topic = CreatePartitionsTopic::default().with_name(name()).with_count(2).with_assignments(None);
         let grown = connection
             .call(&CreatePartitionsRequest::default().with_topics(vec![topic]), ApiVersion(3))?
             .results
             .remove(0);
+
         // Without configs, the topic would get the default policy.
         let topic = AlterConfigsResource::default().with_resource_type(TOPIC).with_resource_name(name().0);
         let reset = connection
             .call(&AlterConfigsRequest::default().with_resources(vec![topic]), ApiVersion(2))?
             .responses
             .remove(0);
+
         for (code, message) in [
             (deleted.error_code, deleted.error_message),
             (grown.error_code, grown.error_message),
@@ -113,11 +116,13 @@ pub(super) fn assert_topic_is_protected(fixture: &Fixture) -> Result<()> {
             assert_eq!(code, POLICY_VIOLATION, "{message:?}");
             assert!(message.is_some_and(|message| message.contains("schema_registry.enabled = false")));
         }
+
         let partition = DeleteRecordsPartition::default().with_offset(-1);
         let topic = DeleteRecordsTopic::default().with_name(name()).with_partitions(vec![partition]);
         let emptied = connection.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), ApiVersion(2))?;
         assert_eq!(emptied.topics[0].partitions[0].error_code, POLICY_VIOLATION);
     }
+
     for policy in ["delete", "compact,delete"] {
         assert_fails(fixture.lockgate(&format!("config set --topic _schemas cleanup.policy={policy}")), "on purpose");
     }
@@ -129,6 +134,8 @@ pub(super) fn assert_topic_is_protected(fixture: &Fixture) -> Result<()> {
 fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()> {
     let mut fixture = Fixture::start(Brokers(1), "")?;
     fixture.operator.create_topic("_schemas", Partitions(1), &[("cleanup.policy", "compact")])?;
+
+    step("write the schemas to their topic");
     let names = "id customer created_at currency amount status country channel discount note carrier weight coupon source region";
     let fields: Vec<_> = names
         .split(' ')
@@ -145,6 +152,8 @@ fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()
             (format!("events-{subject}-value"), version, number + 1, schema)
         }),
     )?;
+
+    step("restart the broker, which loads them");
     let admin = fixture.admin(BrokerIndex(0))?;
     let broker = &mut fixture.cluster.brokers[0];
     broker.stop()?;
@@ -154,6 +163,7 @@ fn ten_thousand_subjects_with_ten_versions_take_less_than_100_mib() -> Result<()
     let (mib, resident) = broker.usage().map(|usage| (usage.anonymous_bytes >> 20, usage.resident_bytes >> 20))?;
     println!("first answer {:?} after the start, {resident} MiB resident, {mib} MiB anonymous", began.elapsed());
     assert_eq!(latest["id"], 100_000);
+
     // The limit leaves room for the code of an optimized build. Freed buffers go back to the system after a moment.
     let settled =
         until(TIMEOUT, "less than 80 MiB", || broker.usage().ok().filter(|usage| usage.anonymous_bytes < 80 << 20))?;

@@ -48,12 +48,14 @@ fn long_request_blocks_nothing_and_is_cancelled() -> Result<()> {
     store_slow_subject(&fixture)?;
     let admin = fixture.admin(BrokerIndex(0))?;
     let broker = &fixture.cluster.brokers[0];
+
     let schema = r#"{"type": "array", "items": "Large"}"#;
     let mut file = tempfile::Builder::new().suffix(".avsc").tempfile()?;
     file.write_all(schema.as_bytes())?;
     let mut over_kafka = fixture.command()?;
     over_kafka.args(["schema", "check", "slow", "--reference", "Large=large"]).arg(file.path());
     let body = json!({"schema": schema, "references": [{"name": "Large", "subject": "large", "version": 1}]});
+
     let mut over_http = std::process::Command::new("curl");
     over_http.arg(format!("{}/subjects/slow/versions", fixture.urls[0])).args(["--silent", "--noproxy", "*"]);
     over_http.args(["--header", "Content-Type: application/json", "--data", &body.to_string()]).stdout(Stdio::piped());

@@ -22,7 +22,7 @@ use lockgate_harness::kdc::{Kdc, REALM};
 use lockgate_harness::mirrors::TIMEOUT;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 use serde_json::{Value, json};
 
 /// The name in the tokens and tickets.
@@ -140,12 +140,14 @@ fn start_clouds(token: String) -> Result<Environment> {
         };
         reply(&stream, "200 OK", body.as_bytes())
     };
+
     // Clients connect without a request to see whether the service is there.
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let _ = respond(stream);
         }
     });
+
     let urls = ["AWS_ENDPOINT_URL_STS", "AWS_EC2_METADATA_SERVICE_ENDPOINT", "AZURE_POD_IDENTITY_AUTHORITY_HOST"];
     let mut environment = urls.map(|name| (name, format!("http://{address}"))).to_vec();
     environment.extend([("GCE_METADATA_HOST", address.to_string()), ("AWS_REGION", "eu-west-1".to_owned())]);
@@ -180,6 +182,8 @@ fn tokens_come_from_a_file_a_command_and_the_three_clouds() -> Result<()> {
     let path = file.path().to_str().context("UTF-8")?;
     let command = format!("cat {path}");
     let mut fixture = Fixture::start(&token_options(&issuer), start_clouds(token)?)?;
+
+    step("log in with the command line");
     fixture.round_trip(&["--sasl-token-file", path])?;
     fixture.round_trip(&["--sasl-token-command", &command])?;
     let mut credentials =
@@ -188,11 +192,15 @@ fn tokens_come_from_a_file_a_command_and_the_three_clouds() -> Result<()> {
         fixture.round_trip(&["--sasl-cloud-identity", cloud, "--sasl-audience", AUDIENCE])?;
         credentials.push((cloud, format!("cloud_identity = {cloud:?}\naudience = {AUDIENCE:?}")));
     }
+
+    step("refuse invalid tokens");
     fixture.refuses(
         &["--sasl-cloud-identity", "gcp", "--sasl-audience", "other"],
         "cannot be obtained from Google Cloud",
     )?;
     fixture.refuses(&["--sasl-token-command", &format!("echo {}", issuer.forged()?)], "Check the token's issuer")?;
+
+    step("log in with Terraform and with mirrors");
     fixture.applies(&format!("cloud_identity = \"aws\", audience = {AUDIENCE:?}"))?;
     for (_, lines) in &mut credentials {
         lines.push_str("\nmechanism = \"OAUTHBEARER\"");
@@ -208,6 +216,8 @@ fn producer_with_client_credentials_outlasts_its_token() -> Result<()> {
     let url = issuer.token_url();
     let login = ["--sasl-token-endpoint", &url, "--sasl-username", USER, "--sasl-scope", SCOPE];
     issuer.set_lifetime(LIFETIME);
+
+    step("produce with a short-lived token");
     // Without acknowledgements, a record that is sent in an expired session is lost.
     let mut command = fixture.lockgate(&login, &["produce", TOPIC, "--acks", "0"])?;
     let mut producer = Process(command.stdin(Stdio::piped()).spawn()?);
@@ -215,6 +225,8 @@ fn producer_with_client_credentials_outlasts_its_token() -> Result<()> {
     let has = |records: &str| until(TIMEOUT, records, || fixture.consume(&login).ok().filter(|read| read == records));
     input.write_all(b"first\n")?;
     has("first\n")?;
+
+    step("produce after it has expired");
     issuer.set_lifetime(3600);
     let expiry = now() + LIFETIME;
     until(TIMEOUT, "the first tokens have expired", || (now() > expiry).then_some(()))?;

@@ -15,8 +15,8 @@ use lockgate_harness::console::ask;
 use lockgate_harness::guide::{Guide, shell};
 use lockgate_harness::issuer::{AUDIENCE, Algorithm, ISSUER, Issuer, now};
 use lockgate_harness::operator::Operator;
-use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, tls_config};
+use lockgate_harness::{step, until};
 use serde_json::{Value, json};
 
 use super::tokens::bearer;
@@ -192,6 +192,8 @@ fn one_broker_follows_all_recipes() -> Result<()> {
     let mut headings: Vec<_> = shapes.iter().map(|shape| shape.heading).collect();
     headings.dedup();
     assert_eq!(headings.len(), page.blocks("toml").len(), "each recipe has a test");
+
+    step("start a broker with all recipes");
     let mut tables: Vec<_> =
         headings.iter().map(|heading| recipe(heading, issuer_of(heading))).collect::<Result<_>>()?;
     // An issuer without a discovery document must not affect the others.
@@ -199,6 +201,8 @@ fn one_broker_follows_all_recipes() -> Result<()> {
     tables.push(format!("[[issuers]]\n{}", others.localize(broken)));
     let broker = Broker::start(&options(tables))?;
     logged(&broker, "broken.example/.well-known/openid-configuration cannot be fetched: HTTP status 404")?;
+
+    step("log in with the tokens of each recipe");
     let operator = Operator::of(&broker)?;
     for (index, shape) in shapes.iter().enumerate() {
         let issuer = issuer_of(shape.heading);
@@ -213,6 +217,7 @@ fn one_broker_follows_all_recipes() -> Result<()> {
             allow(&operator, principal, AclResourceType::Topic, &topic)?;
             assert!(may_describe(&mut connection, &topic)?, "{principal}");
         }
+
         for changes in shape.refused.as_array().context("a list")? {
             let response = bearer(&mut log_in(&broker, &valid)?, &token(issuer, &shape.claims, changes)?)?;
             assert!(response.auth_bytes.starts_with(b"{"), "{}: {changes} is accepted", shape.heading);
@@ -292,6 +297,7 @@ fn console_signs_on_with_an_issuer_and_previews_acls_of_groups() -> Result<()> {
     );
     let top = vec!["super_users = ['User:admin', 'User:sso:app']".to_owned()];
     let broker = Broker::start(&Options { top, ..options(vec![section]) })?;
+
     let origin = format!("http://{}", broker.http_address());
     let browse = |path: &str, arguments: &[&str]| {
         let mut curl = Command::new("curl");
@@ -304,6 +310,8 @@ fn console_signs_on_with_an_issuer_and_previews_acls_of_groups() -> Result<()> {
         ]);
         stdout_of(curl.args(arguments).arg("--cookie").arg(cookies.path()).arg("--cookie-jar").arg(cookies.path()))
     };
+
+    step("sign on");
     assert!(browse("login", &[])?.contains("Use single sign-on"));
     let token = issuer.sign(&issuer.claims(LifetimeSeconds(3600)))?;
     let mut connection = until(TIMEOUT, "the keys are read", || log_in(&broker, &token).ok())?;
@@ -333,13 +341,19 @@ fn pods_token_goes_only_to_configured_urls_and_unreadable_keys_have_a_metric() -
         file.path()
     );
     let broker = Broker::start(&options(vec![issuer.localize(&section)]))?;
+
+    step("log in");
     let claims = json!({"iss": "https://api", "aud": "a", "sub": "app"});
     log_in(&broker, &token(&issuer, &claims, &json!({}))?)?;
     let mut sent = issuer.authorizations();
     sent.dedup();
     assert_eq!(sent, [("/api/.well-known/openid-configuration".to_owned(), "Bearer the-pods-token".to_owned())]);
+
+    step("log in with another audience");
     assert!(log_in(&broker, &token(&issuer, &claims, &json!({"aud": "b"}))?).is_err());
     logged(&broker, r#"the token is for another audience: aud is "b", expected ["a"]"#)?;
+
+    step("take the issuer down");
     assert!(!broker.metrics()?.contains("lockgate_token_keys_left_seconds"));
     issuer.set_down(true);
     until(TIMEOUT, "the metric", || broker.metrics().ok()?.contains("lockgate_token_keys_left_seconds{").then_some(()))

@@ -76,8 +76,10 @@ fn refused(broker: &Broker, token: &[u8], texts: &[&str]) -> Result<()> {
     let code = present(broker, token)?;
     ensure!(code == ResponseError::SaslAuthenticationFailed.code(), "{texts:?}: error {code}");
     let is_cause = |line: &str| line.contains("authentication failed") && texts.iter().all(|text| line.contains(text));
-    let is_logged = || broker.log_text().lines().skip(before).any(is_cause).then_some(());
-    until(TIMEOUT, &format!("the log has {texts:?}"), is_logged).with_context(|| broker.log_tail())
+    until(TIMEOUT, &format!("the log has {texts:?}"), || {
+        broker.log_text().lines().skip(before).any(is_cause).then_some(())
+    })
+    .with_context(|| broker.log_tail())
 }
 
 #[test]
@@ -135,6 +137,7 @@ fn all_clients_produce_and_consume(Brokers(brokers): Brokers) -> Result<()> {
     let kdc = realm()?;
     let cluster = Cluster::start(brokers, &kdc.broker_options())?;
     cluster.settled()?;
+
     let folder = tempfile::tempdir()?;
     let kcat_config = folder.path().join("kcat.conf");
     std::fs::write(&kcat_config, WITHOUT_KINIT)?;
@@ -148,6 +151,7 @@ fn all_clients_produce_and_consume(Brokers(brokers): Brokers) -> Result<()> {
         ("kafka-python", python("kafka_python_client.py")?, &["group"], None),
         ("sarama", vec![installed("kerberos/sarama")?], &["first_frame", "handshake"], Some(keytab)),
     ];
+
     for (name, program, scenarios, file) in clients {
         let prefix = format!("{name}-");
         prepare(&cluster.brokers[0], &prefix)?;
@@ -159,6 +163,7 @@ fn all_clients_produce_and_consume(Brokers(brokers): Brokers) -> Result<()> {
         run(&command, scenarios, &ProgramEnvironment::of_cluster(&cluster, login, "GSSAPI", &prefix))
             .with_context(|| format!("{name}: {}", cluster.log_tails()))?;
     }
+
     let logs: String = cluster.brokers.iter().map(Broker::log_text).collect();
     let failures: Vec<_> = logs.lines().filter(|line| line.contains("authentication failed")).collect();
     ensure!(failures.is_empty(), "clients succeeded only after refusals: {failures:#?}");

@@ -88,6 +88,7 @@ fn previous_password_works_everywhere_until_it_is_removed() -> Result<()> {
     cluster.settled()?;
     let [first, second] = [&cluster.brokers[0], &cluster.brokers[1]];
     let prompt = prompt(&cluster.bucket())?;
+
     let commands = Guide::read("docs/passwords.md")?.blocks("sh");
     let [keep, list, remove] = commands.as_slice() else { anyhow::bail!("the page has three commands") };
     let registry = |password: &str| {
@@ -108,6 +109,7 @@ fn previous_password_works_everywhere_until_it_is_removed() -> Result<()> {
     let old_console = LinkSession::open(&ask(&mut old_sessions[0], &json!("LoginLink"))?)?;
     prompt.until("lockgate client list --principal billing", "old-app")?;
     prompt.prints("set_password billing new --dry-run", "\"old-app\" at ")?;
+
     let mut console = Connection::login(first.address(), tls_config(&first.ca_path())?, &admin_login(first)?)?;
     for kind in ["set-password", "delete-user"] {
         let fields = json!({"kind": kind, "user": "billing", "preview": "1"});
@@ -122,6 +124,7 @@ fn previous_password_works_everywhere_until_it_is_removed() -> Result<()> {
         "{output}"
     );
     prompt.prints("lockgate user list", "billing SCRAM-SHA-512 8192 valid")?;
+
     for password in ["old", "new"] {
         for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"] {
             let client = kcat(second, mechanism, password).with(&format!("client.id={password}-job"));
@@ -131,6 +134,7 @@ fn previous_password_works_everywhere_until_it_is_removed() -> Result<()> {
     for password in ["new", "old"] {
         prompt.until(&registry(password), "200")?;
     }
+
     let _new_consumer = Consumer::start(&kcat(first, "PLAIN", "new"), "new-app")?;
     let mut new_session = log_in(first, "billing", "new")?;
     let new_console = LinkSession::open(&ask(&mut new_session, &json!("LoginLink"))?)?;

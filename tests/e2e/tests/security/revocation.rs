@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::guide::Prompt;
+use lockgate_harness::step;
 
 const PKI: &str = r#"
 key() { openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out $1.key; }
@@ -38,8 +39,12 @@ fn revoked_certificate_loses_its_connection_and_gets_no_new_one() -> Result<()> 
         connect() {{ openssl s_client -connect 127.0.0.1:{port} -cert $1.pem -key $1.key $2; }}",
         broker.ca_path()
     );
+
+    step("log in with a valid certificate");
     prompt.prints("as alice", "principal User:CN=alice")?;
     prompt.fails("connect bob -tls1_2 < /dev/null", "alert")?;
+
+    step("revoke it while it is connected");
     prompt.run(&format!(
         "connect alice -quiet < /dev/null & alice=$!
         until test $(grep -c 'logged in.*alice' {:?}) = 2; do sleep 0.1; done
@@ -49,9 +54,13 @@ fn revoked_certificate_loses_its_connection_and_gets_no_new_one() -> Result<()> 
     ))?;
     prompt.fails("as alice", "is revoked: get a new certificate")?;
     ensure!(broker.log_text().contains("is revoked: its connection is closed"), "{}", broker.log_tail());
+
+    step("revoke another one in the authorities' file");
     // A list among the authorities counts, and one that cannot be read leaves the last one in force.
     prompt.run("ca -revoke bob.pem; ca -gencrl >> ca.pem")?;
     prompt.until("as bob 2>&1 || true", "evoked")?;
+
+    step("damage the list");
     prompt.run("echo broken > crl.pem")?;
     prompt.until(&format!("cat {:?}", broker.log_path()), "certificates cannot be reloaded")?;
     prompt.until(

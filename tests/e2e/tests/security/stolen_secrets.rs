@@ -103,6 +103,7 @@ fn rotate_ca_keeps_clients_connected() -> Result<()> {
     let before = fs::read_to_string(broker.ca_path())?;
     let login = admin_login(&broker)?;
     let mut open = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &login)?;
+
     let steps = AtomicUsize::new(0);
     thread::scope(|scope| {
         let client = scope.spawn(|| -> Result<usize> {
@@ -123,6 +124,7 @@ fn rotate_ca_keeps_clients_connected() -> Result<()> {
         ensure!(logins > 10, "too few logins: {logins}");
         Ok(())
     })?;
+
     let after = fs::read_to_string(broker.ca_path())?;
     ensure!(after != before && after.matches("BEGIN CERTIFICATE").count() == 1, "{after}");
     open.call(&MetadataRequest::default(), ApiVersion(12)).map(drop)

@@ -179,12 +179,16 @@ fn token_keys_rotate_and_stay_valid_without_issuer() -> Result<()> {
     let fixture = Fixture::start(&[])?;
     let old = fixture.issuer.sign(&fixture.issuer.claims(LifetimeSeconds(300)))?;
     fixture.login(&old)?;
+
+    step("rotate the key while the issuer is down");
     fixture.issuer.set_down(true);
     fixture.login(&old).context("cached keys work while the issuer is down")?;
     fixture.issuer.rotate()?;
     let new = fixture.issuer.sign(&fixture.issuer.claims(LifetimeSeconds(300)))?;
     ensure!(fixture.login(&new).is_err(), "an unpublished key is accepted");
     fixture.login(&old).context("a failed refresh keeps the cached keys")?;
+
+    step("bring the issuer back");
     fixture.issuer.set_down(false);
     lockgate_harness::until(TIMEOUT, "the new key is accepted", || {
         std::thread::sleep(Duration::from_millis(300));
@@ -207,6 +211,7 @@ fn token_keys_are_read_over_https_with_configured_ca() -> Result<()> {
         tables.push(format!("ca_file = {path:?}"));
         let listener = vec!["mechanisms = [\"OAUTHBEARER\", \"SCRAM-SHA-256\"]".to_owned()];
         let broker = Broker::start(&Options { listener, tables, ..Options::default() })?;
+
         let mut connection = Connection::tls(broker.address(), tls_config(&broker.ca_path())?)?;
         let answer = bearer(&mut connection, &issuer.sign(&issuer.claims(LifetimeSeconds(300)))?)?;
         ensure!((answer.error_code == 0 && answer.auth_bytes.is_empty()) == trusted, "{name}: {answer:?}");
@@ -220,8 +225,8 @@ fn token_keys_are_read_over_https_with_configured_ca() -> Result<()> {
 fn connection_closes_when_its_last_token_expires() -> Result<()> {
     step("reauthenticate with a request in flight");
     let fixture = Fixture::start(&[])?;
-    let token = |seconds| fixture.issuer.sign(&fixture.issuer.claims(seconds));
-    let (mut connection, _) = fixture.login(&token(300)?)?;
+    let token = |lifetime: LifetimeSeconds| fixture.issuer.sign(&fixture.issuer.claims(lifetime));
+    let (mut connection, _) = fixture.login(&token(LifetimeSeconds(300))?)?;
     works(&mut connection)?;
     // A request is in flight when the client reauthenticates. Responses keep their order.
     let metadata = MetadataRequest::default().with_topics(Some(Vec::new()));
@@ -230,20 +235,21 @@ fn connection_closes_when_its_last_token_expires() -> Result<()> {
     let again = connection.send(&request, ApiVersion(1))?;
     connection.answer::<MetadataRequest>(9, pending)?;
     ensure!(connection.answer::<SaslHandshakeRequest>(1, again)?.error_code == 0, "not again");
-    let answer = send(&mut connection, format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", token(300)?))?;
+    let answer = send(&mut connection, format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", token(LifetimeSeconds(300))?))?;
     ensure!(answer.error_code == 0, "{answer:?}");
 
     step("let sessions expire");
     // One session is renewed in time, one after its end, and one never.
-    let (mut renewed, _) = fixture.login(&token(5)?)?;
-    let answer = bearer(&mut renewed, &token(300)?)?;
+    let (mut renewed, _) = fixture.login(&token(LifetimeSeconds(5))?)?;
+    let answer = bearer(&mut renewed, &token(LifetimeSeconds(300))?)?;
     ensure!(answer.error_code == 0 && answer.session_lifetime_ms > 5000, "{answer:?}");
-    let (mut late, _) = fixture.login(&token(5)?)?;
-    let (mut expired, lifetime) = fixture.login(&token(5)?)?;
+    let (mut late, _) = fixture.login(&token(LifetimeSeconds(5))?)?;
+    let (mut expired, lifetime) = fixture.login(&token(LifetimeSeconds(5))?)?;
     ensure!((1..=5000).contains(&lifetime), "{lifetime} ms");
     std::thread::sleep(Duration::from_millis(lifetime as u64 + 1100));
+
     works(&mut renewed).context("the new token keeps the connection open after the first one expires")?;
-    ensure!(bearer(&mut late, &token(300)?)?.error_code == 0);
+    ensure!(bearer(&mut late, &token(LifetimeSeconds(300))?)?.error_code == 0);
     works(&mut late).context("a client may reauthenticate after the end of its session")?;
     ensure!(works(&mut expired).is_err(), "the session outlives its token");
     fixture.audited(&["authentication failed", "app", "did not authenticate again"])?;
@@ -403,6 +409,7 @@ fn sasl_determines_principal_on_listener_with_client_certificates() -> Result<()
         };
         let broker = Broker::start(&options)?;
         let admin = lockgate_harness::operator::admin_login(&broker)?;
+
         let without = tls_config(&broker.ca_path())?;
         let mut with = (*without).clone();
         let key = key.clone_key();
@@ -414,6 +421,7 @@ fn sasl_determines_principal_on_listener_with_client_certificates() -> Result<()
             )?));
         let mut connection = Connection::login(broker.address(), with.into(), &admin).context(mode)?;
         works(&mut connection)?;
+
         let outcome = Connection::login(broker.address(), without, &admin);
         ensure!(outcome.is_err() == required, "{mode}: without a certificate it is {:?}", outcome.err());
         if required {
@@ -439,9 +447,11 @@ fn client_certificates_that_kafka_accepts_are_accepted() -> Result<()> {
         openssl req -x509 $new -keyout listed.key -subj /CN=listed -out listed.pem
         openssl req -x509 $new -keyout stranger.key -subj /CN=stranger -out stranger.pem
         cat ca.pem listed.pem > clients.pem";
+
     let folder = tempfile::tempdir()?;
     let made = Command::new("sh").args(["-c", MAKE]).current_dir(folder.path()).output()?;
     ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+
     let listed = folder.path().join("clients.pem");
     let listener = vec![
         format!("client_certificates = \"required\"\nclient_ca_file = {listed:?}"),
@@ -449,6 +459,7 @@ fn client_certificates_that_kafka_accepts_are_accepted() -> Result<()> {
     ];
     let broker = Broker::start(&Options { listener, ..Options::default() })?;
     let admin = std::fs::read_to_string(broker.data().join("admin/client.properties"))?;
+
     let connects = |name: &str| -> Result<bool> {
         let file = folder.path().join(name);
         let certificate = file.with_extension("pem");
@@ -462,6 +473,7 @@ fn client_certificates_that_kafka_accepts_are_accepted() -> Result<()> {
         std::fs::write(&file, format!("{admin}{lines}"))?;
         Ok(Kcat::configured(&file).command(&["-L", "-m", "5"]).output()?.status.success())
     };
+
     for name in ["version-1", "listed"] {
         ensure!(connects(name)?, "{name}\n{}", broker.log_tail());
     }

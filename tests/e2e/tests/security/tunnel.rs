@@ -110,6 +110,8 @@ fn apache_kafka_is_reached_through_ssh() -> Result<()> {
 fn error_names_ssh_host_or_broker_behind_it() -> Result<()> {
     let host = SshHost::start("")?;
     let mut broker = Broker::start(&Options::default())?;
+
+    step("use wrong keys");
     host.sshd.make_key("other", "ed25519")?;
     let other = host.sshd.file("other");
     let other_key = std::fs::read_to_string(&other)?;
@@ -125,9 +127,13 @@ fn error_names_ssh_host_or_broker_behind_it() -> Result<()> {
         ensure!(error_text.contains(&address) && !error_text.contains(&broker.bootstrap()), "{name}: {error_text}");
     }
     ensure!(host.sshd.tunnels().is_empty(), "{:?}", host.sshd.tunnels());
+
+    step("use a ProxyCommand that fails");
     host.sshd.path_with_config("ProxyCommand sh -c 'echo TargetNotConnected >&2; exit 254'")?;
     let error_text = host.error_text(&broker, &[])?;
     ensure!(error_text.contains("through SSH") && error_text.contains("TargetNotConnected"), "{error_text}");
+
+    step("stop the broker behind the SSH host");
     host.sshd.path_with_config(Sshd::PROXY_COMMAND)?;
     stdout_of(&mut host.lockgate(&["--cluster", &url(&broker), "topic", "list"])?)?;
     broker.stop()?;
@@ -264,6 +270,7 @@ async fn large_request_gets_its_response_without_delay() -> Result<()> {
         ..SshSettings::default()
     };
     let session = SshSession::connect(&sshd.address().parse().map_err(anyhow::Error::msg)?, &settings).await?;
+
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let mut stream = session.open_tcp("127.0.0.1", listener.local_addr()?.port()).await?;
     let (mut server, _) = listener.accept().await?;
@@ -276,6 +283,7 @@ async fn large_request_gets_its_response_without_delay() -> Result<()> {
         anyhow::Ok(())
     };
     tokio::spawn(respond);
+
     let mut times = Vec::new();
     for _ in 0..31 {
         let began = Instant::now();

@@ -36,11 +36,13 @@ fn follow(heading: &str, language: &str, file: &str, mut interpreter: Command) -
     let run = |commands: &str| {
         shell(folder, &format!("export LOCKGATE_CLUSTER=file://{}\n{commands}", broker.data().display()))
     };
+
     let queue = page.section("## A first queue")?;
     let worker = page.section("## Workers")?.section(heading)?;
     std::fs::write(folder.join("worker.password"), "correct horse battery staple")?;
     run(&queue.block("sh")?)?;
     run(&worker.block("sh")?)?;
+
     std::fs::write(folder.join(file), worker.block(language)?)?;
     let output = folder.join("output");
     let errors = folder.join("errors");

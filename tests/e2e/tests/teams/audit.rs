@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use lockgate_harness::arguments::Brokers;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 
 use super::{PASSWORD, prompt};
 
@@ -65,6 +65,8 @@ fn limit_free_names_the_groups_and_can_spare_those_with_offsets() -> Result<()> 
     let cluster = Cluster::start(Brokers(2), &Options::default())?;
     cluster.settled()?;
     let prompt = prompt(&cluster.brokers[0])?;
+
+    step("create groups with and without offsets");
     prompt.run(
         "lockgate topic create orders --partitions 1
         for group in 1 2 3 4; do lockgate group reset-offsets job.nightly$group -t orders --to-earliest; done",
@@ -74,21 +76,29 @@ fn limit_free_names_the_groups_and_can_spare_those_with_offsets() -> Result<()> 
         "lockgate group reset-offsets job.unused --share -t orders --to-earliest
         lockgate group delete-offsets job.unused -t orders --yes",
     )?;
+
+    step("list the groups without deleting them");
     let free = "lockgate limit free --prefix job. --idle-minutes 0 --keep-offsets=false";
     let with_offsets = "group job.nightly1 group job.nightly2 group job.nightly3 group job.nightly4 group job.queue";
     prompt.prints(&format!("{free} --dry-run"), &format!("{with_offsets} group job.unused Would delete 6 groups"))?;
     // Only a terminal gets the question.
     let refused = format!("echo n | script -qc '{free}' /dev/null || true");
     prompt.prints(&refused, &format!("{with_offsets} group job.unused Delete 6 groups"))?;
+
+    step("delete the group without offsets, then the others");
     prompt.prints(
         "lockgate limit free --prefix job. --idle-minutes 0 --yes",
         "group job.unused Deleted 1 groups without offsets",
     )?;
     prompt.prints(&format!("{free} --yes"), &format!("{with_offsets} Deleted 5 groups with their offsets"))?;
+
+    step("check the audit log");
     for group in ["nightly1", "nightly2", "nightly3", "nightly4", "queue", "unused"] {
         let entry = format!(r#"operation="DeleteGroups" resource=Group:job.{group} result="ok""#);
-        let is_logged = || cluster.brokers.iter().any(|broker| broker.log_text().contains(&entry));
-        until(Duration::from_secs(90), &entry, || is_logged().then_some(())).with_context(|| cluster.log_tails())?;
+        until(Duration::from_secs(90), &entry, || {
+            cluster.brokers.iter().any(|broker| broker.log_text().contains(&entry)).then_some(())
+        })
+        .with_context(|| cluster.log_tails())?;
     }
     Ok(())
 }

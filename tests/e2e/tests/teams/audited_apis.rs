@@ -119,6 +119,7 @@ fn every_api_that_changes_something_has_an_entry() -> Result<()> {
         installed("venv/bin/python")?,
         broker.plaintext_address()
     );
+
     for [api, command, part] in CHANGES {
         let count = || {
             let logs: String = cluster.brokers.iter().map(|broker| broker.log_text()).collect();
@@ -133,8 +134,7 @@ fn every_api_that_changes_something_has_an_entry() -> Result<()> {
         } else {
             prompt.run(command)?;
         }
-        let is_logged = || (count() > before).then_some(());
-        until(Duration::from_secs(30), &format!("{api} has an entry"), is_logged)
+        until(Duration::from_secs(30), &format!("{api} has an entry"), || (count() > before).then_some(()))
             .with_context(|| cluster.log_tails())?;
     }
     Ok(())

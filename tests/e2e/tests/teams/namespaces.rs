@@ -123,6 +123,7 @@ fn rules_hold_on_every_way_to_a_topic() -> Result<()> {
     prompt.fails("lockgate config set --all-brokers log.retention.ms=-1", "payments.a.v1")?;
     prompt
         .fails("lockgate topic delete gone --yes && lockgate topic restore gone --as payments.gone --yes", refusal)?;
+
     let kcat = format!("kcat -b {} -X allow.auto.create.topics=true -L -t", broker.plaintext_address());
     prompt.prints(&format!("{kcat} payments.auto"), "Policy violation")?;
     let source = format!("--source-bootstrap-servers {}", broker.plaintext_address());
@@ -130,6 +131,7 @@ fn rules_hold_on_every_way_to_a_topic() -> Result<()> {
         &format!("lockgate mirror create copy {source} --topic source --topic-prefix payments. 2>&1 || true"),
         refusal,
     )?;
+
     prompt.run(
         "as payments-ci config set --group payments.queue share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.payments.x
         echo poison | as payments-ci produce payments.a.v1
@@ -176,6 +178,7 @@ fn cluster_counts_for_a_namespace_whose_owner_is_a_group() -> Result<()> {
     // While a coordinator's shard moves, its ids may be missing from the count.
     cluster.settled()?;
     let mut prompt = prompt(&cluster.brokers[0])?;
+
     // The token has as many groups as are allowed, with long names.
     let groups =
         (1..1_024).map(|number| format!("CN=group-{number:04},OU=Security Groups,OU=Europe,DC=corp,DC=example,DC=com"));
@@ -187,6 +190,8 @@ fn cluster_counts_for_a_namespace_whose_owner_is_a_group() -> Result<()> {
     prompt.setup += &format!(
         "\nperson() {{ env -u LOCKGATE_CLUSTER lockgate --tls-ca-file {ca:?} --sasl-token-file token \"$@\"; }}"
     );
+
+    step("use the namespace as a member of the group");
     Operator::of(&cluster.brokers[0])?.create_user("app", PASSWORD)?;
     prompt.run("lockgate namespace create t. --owner Group:sso:team --owner User:app --limit transactional_ids=6")?;
     prompt.prints("person whoami | grep -v ^group", "principal User:sso:app super user no namespaces t. expires 20")?;
@@ -207,12 +212,16 @@ fn cluster_counts_for_a_namespace_whose_owner_is_a_group() -> Result<()> {
                 .find_map(|it| Some(init_transactions(it, &format!("t.{number}")).ok()?.0).filter(is_answer))
         })
     };
+
+    step("exceed the limit of transactional ids");
     ensure!((0..6).all(|number| init(number).is_ok_and(|code| code == 0)));
     for broker in &cluster.brokers {
         let counted = "lockgate_namespace_used{prefix=\"t.\",limit=\"transactional_ids\"} 6\n";
         until(TIMEOUT, "each broker has the count", || broker.metrics().ok()?.contains(counted).then_some(()))?;
     }
     ensure!((6..12).all(|number| init(number).is_ok_and(|code| code != 0)), "the limit does not hold");
+
+    step("free them");
     prompt.prints("person limit free --prefix t. --idle-minutes 0 --yes", "6 transactional ids")?;
     until(TIMEOUT, "there is room again", || (init(6).ok()? == 0).then_some(()))?;
 

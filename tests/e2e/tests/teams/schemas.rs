@@ -6,6 +6,7 @@ use lockgate_extensions::{LOCKGATE_TAG, REGISTRY_TAG};
 use lockgate_harness::arguments::ApiVersion;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::{Operator, admin_login};
+use lockgate_harness::step;
 use lockgate_harness::wire::{Connection, tls_config};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -54,11 +55,15 @@ fn aliases_and_references_of_an_owner_grant_nothing_outside() -> Result<()> {
     let operator = Operator::of(&broker)?;
     ["owner", "reader"].into_iter().try_for_each(|user| operator.create_user(user, PASSWORD))?;
     let mut admin = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
+
+    step("register schemas outside the namespace");
     for (index, subject) in OUTSIDE.iter().chain(&["or-old"]).enumerate() {
         let body = schema(&format!("Outside{index}"), (*subject == "or-old").then_some("secret"));
         let response = send(&mut admin, "POST", &format!("/subjects/{subject}/versions"), &body)?;
         ensure!(response.0 == 200, "{response:?}");
     }
+
+    step("create the namespace");
     prompt.run("lockgate acl create -p User:owner --subject common -o Describe")?;
     prompt.prints(
         "lockgate namespace create or- --owner User:owner",
@@ -71,6 +76,8 @@ fn aliases_and_references_of_an_owner_grant_nothing_outside() -> Result<()> {
         before.iter().filter(|(status, _)| *status == 200).count() == 2,
         "only the owner reads `common`: {before:?}"
     );
+
+    step("make random changes as its owner");
     prompt.run(
         "for prefix in or-a or-o; do as owner acl create -p User:reader --subject $prefix --prefixed -o All; done
         for prefix in or- dlq.or-; do as owner acl create -p User:reader --topic $prefix --prefixed -o All; done",

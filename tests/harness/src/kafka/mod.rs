@@ -143,6 +143,7 @@ impl Kafka {
         let folder = temporary.path().to_owned();
         let ports = Ports::free();
         let properties = format(&folder, ports, options)?;
+
         let began = Instant::now();
         let mut jvm = java(options.heap, jvm_flags)?;
         if let [program, arguments @ ..] = &options.wrapper[..] {
@@ -150,6 +151,7 @@ impl Kafka {
             wrapper.args(arguments).args(jvm.get_args());
             jvm = wrapper;
         }
+
         let mut command = Box::new(server(jvm, &folder, &properties)?);
         let mut child = command.spawn()?;
         let ready = wait_ready(&mut child, local(ports.plain));
@@ -241,6 +243,7 @@ fn format(folder: &Path, ports: Ports, options: &KafkaOptions) -> Result<PathBuf
         ),
         None => Default::default(),
     };
+
     let properties = folder.join("server.properties");
     let mut text = format!(
         "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers=127.0.0.1:{controller_port}\n\
@@ -264,6 +267,7 @@ fn format(folder: &Path, ports: Ports, options: &KafkaOptions) -> Result<PathBuf
         text += &format!("{line}\n");
     }
     std::fs::write(&properties, text)?;
+
     let cluster_id = options.node.as_ref().map_or_else(new_cluster_id, |node| node.cluster_id.clone());
     let joins = options.node.as_ref().is_some_and(|node| node.id > 1);
     let controllers = if joins { "--no-initial-controllers" } else { "--standalone" };

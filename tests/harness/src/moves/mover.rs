@@ -246,6 +246,7 @@ impl Client {
 
     fn round(&mut self, session: &mut Session) -> Result<()> {
         let (metadata, _) = self.observe(session)?;
+
         let first = self.rounds * NEW_GROUPS;
         self.rounds += 1;
         let recent = lockgate_seed::next_rng().random_range(first.saturating_sub(RECENT_GROUPS)..=first);
@@ -255,12 +256,14 @@ impl Client {
             let Some(replicas) = self.choose_replicas(&metadata, &group[0]) else { continue };
             moves.extend(group.iter().map(|partition| (partition.clone(), replicas.clone())));
         }
+
         let response = reassign(&mut session.connection, &moves);
         for (partition, replicas) in moves {
             if let Some(reason) = response.as_ref().ok().and_then(|refused| refused.get(&partition)).cloned() {
                 self.note(MoveEvent::Refused { partition, reason });
                 continue;
             }
+
             let target = replicas.first().copied();
             if let (Some(target), Some(leader)) = (target, metadata.leaders.get(&partition))
                 && leader.broker != target
@@ -275,6 +278,7 @@ impl Client {
                 self.note(MoveEvent::Accepted { partition, target });
             }
         }
+
         response?;
         self.delete_moving_topic(&mut session.connection, &metadata)
     }

@@ -62,6 +62,7 @@ fn throughput(mib_wanted: usize) -> Result<()> {
     let broker = &cluster.brokers[0];
     let folder = tempfile::tempdir()?;
     fill_page_cache(folder.path())?;
+
     let total = (mib_wanted << 20) / (RECORDS * RECORD) / PRODUCERS;
     let (refused, cost) = Cost::of(broker, || {
         let each = |index| {
@@ -72,6 +73,7 @@ fn throughput(mib_wanted: usize) -> Result<()> {
         let ended = sending.into_iter().map(|one| one.join().map_err(|_| anyhow::anyhow!("a producer panicked"))?);
         ended.sum::<Result<usize>>()
     })?;
+
     let sent = mib((total * PRODUCERS * RECORDS * RECORD) as u64);
     println!(
         "{PRODUCERS} producers, acks=all, 1 KiB: {:.0} MiB/s (goal 100), CPU {:.2} s/GiB, resident {:.0} MiB, {refused} batches sent again",
@@ -79,6 +81,7 @@ fn throughput(mib_wanted: usize) -> Result<()> {
         cost.cpu / (sent / 1024.0),
         mib(broker.usage()?.resident_bytes),
     );
+
     cluster.wait_for_merges(QUIET)?;
     let asked = cluster.store.counts().total();
     println!(

@@ -106,6 +106,7 @@ fn runs(size: &Size) -> Result<()> {
     size.fill_page_cache(max_bytes)?;
     let mut cluster = MeteredCluster::start(Setup { settings: &SMALL_RUNS, ..Setup::default() })?;
     let topic = cluster.create_topic(TOPIC, MANY.0)?;
+
     let mut produced = Produced::default();
     while produced.bytes < max_bytes && produced.refused_batches == 0 && cluster.sorted_runs()? < SORTED_RUNS {
         // A backlog of L0 files would take the number of runs above the limit at which they are merged.
@@ -119,6 +120,7 @@ fn runs(size: &Size) -> Result<()> {
         let step = if is_near_limit { RUNS_STEP / 3 } else { RUNS_STEP };
         produced = produced.merge(cluster.count(|| Steady::new(RUNS_MIB_PER_SECOND, step).run(&topic))?.0);
     }
+
     let (consumed, counts) = catch_up(&mut cluster, &topic, &produced)?;
     print_goal("sorted runs", cluster.sorted_runs()? as f64, AtLeast(SORTED_RUNS as f64));
     print_goal("first record, s", consumed.first_record.as_secs_f64(), AtMost(1.0));
@@ -130,6 +132,7 @@ fn tail(size: &Size) -> Result<()> {
     let bytes = size.bytes(MIB);
     size.fill_page_cache(bytes)?;
     let mut cluster = MeteredCluster::start(Setup { brokers: 3, ..Setup::default() })?;
+
     let mut history = Vec::new();
     for (partitions, batch_records) in [FEW, MANY] {
         let topic = cluster.create_topic(&format!("{TOPIC}-{partitions}"), partitions)?;
@@ -138,10 +141,12 @@ fn tail(size: &Size) -> Result<()> {
     }
     cluster.wait_for_merges(QUIET)?;
     cluster.restart()?;
+
     let live = cluster.create_topic("bench-tail", TAIL_PARTITIONS)?;
     for (topic, _) in &mut history {
         *topic = cluster.find_again(topic)?;
     }
+
     let load = Steady::new(TAIL_MIB_PER_SECOND, size.duration(TAIL_DURATION));
     let p99 = || {
         let (produced, consumed) = with_tail_consumer(&live, load)?;
@@ -151,6 +156,7 @@ fn tail(size: &Size) -> Result<()> {
     let ((disturbed, lagging), counts) = cluster.count(|| {
         with_consumers(&history, |(topic, produced), stop| consume(topic, Until::StoppedRepeating(produced, stop)), p99)
     })?;
+
     print!("{counts}");
     print_figure("MiB/s of the consumers that catch up", lagging.iter().map(speed).sum());
     for (clients, (alone, disturbed)) in ["producers", "consumers"].into_iter().zip(alone.into_iter().zip(disturbed)) {

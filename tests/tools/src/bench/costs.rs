@@ -38,12 +38,14 @@ pub(super) fn lockgate(size: &Size) -> Result<()> {
         let setup = Setup { brokers: 3, settings: &[&settings], environment: &environment, ..Setup::default() };
         let cluster = MeteredCluster::start(setup)?;
         let topic = cluster.create_topic(TOPIC, PARTITIONS)?;
+
         for load in loads {
             let print = |figure: &str, value| print_figure(&format!("{}, {acknowledge}: {figure}", load.0), value);
             apply(load, &topic, duration / 2)?;
             let work = || cluster.count(|| measure(load, &topic, duration, || cluster.cpu_seconds(), print));
             let (measured, in_bucket) = with_share_in_bucket(&cluster, work)?;
             let (produced, counts) = measured?;
+
             let all = counts.total();
             let seconds = produced.elapsed.as_secs_f64();
             print("PUT and LIST/s", (all.puts + all.lists) as f64 / seconds);

@@ -88,6 +88,7 @@ fn serve_connection(mut stream: &TcpStream, number: usize, runtime: &Runtime, bu
             }
             Ok(())
         });
+
         for counter in 0..=u64::MAX {
             let mut buffer = free.try_recv().unwrap_or_default();
             let (len, requests) = receive_object(stream, &mut buffer)?;
@@ -102,6 +103,7 @@ fn serve_connection(mut stream: &TcpStream, number: usize, runtime: &Runtime, bu
                 break;
             }
         }
+
         drop(started);
         joined(responder)
     })

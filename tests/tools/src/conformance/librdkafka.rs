@@ -159,6 +159,7 @@ impl Librdkafka {
         let folder = output_folder(self.name())?;
         let report = folder.join(format!("{test}.json"));
         let _ = std::fs::remove_file(&report);
+
         let (whole, part) = split_subtest(test);
         let mut command = Command::new("./test-runner");
         command
@@ -177,6 +178,7 @@ impl Librdkafka {
         if self.protocol == GroupProtocol::Consumer {
             command.env("TEST_CONSUMER_GROUP_PROTOCOL", "consumer");
         }
+
         if let Some(fixture) = fixture {
             // Some tests call the command line tools of Apache Kafka, which are replaced by scripts that run
             // `lockgate`. One uses a Java producer.
@@ -197,6 +199,7 @@ impl Librdkafka {
         if length == Length::Quick {
             command.arg("-Q");
         }
+
         let ended = process::run(&mut command, self.protocol.limit(), &folder.join(format!("{test}.log")))?;
         let text = std::fs::read_to_string(&report).unwrap_or_default();
         Ok((ended, serde_json::from_str(&text).ok()))

@@ -98,6 +98,7 @@ pub fn run_and_check(suite: &dyn Suite, selection: &Selection) -> Result<Summary
     let tests = suite.tests()?;
     let gone: Vec<&str> = list.names().filter(|name| !tests.iter().any(|test| test == name)).collect();
     ensure!(gone.is_empty(), "{} lists tests that the suite does not have: {gone:?}", path.display());
+
     let chosen = |test: &&String| {
         selection.patterns.is_empty() || selection.patterns.iter().any(|pattern| is_match(test, pattern))
     };
@@ -110,6 +111,7 @@ pub fn run_and_check(suite: &dyn Suite, selection: &Selection) -> Result<Summary
             waiting.push_back(test.as_str());
         }
     }
+
     let run = Run { suite, selection, list, waiting: Mutex::new(waiting), summary: Mutex::new(summary) };
     thread::scope(|scope| {
         let jobs: Vec<_> = (0..selection.jobs.get()).map(|_| scope.spawn(|| run.work())).collect();
@@ -143,10 +145,12 @@ impl Run<'_> {
                 Entry::Occupied(fixture) => fixture.into_mut(),
                 Entry::Vacant(place) => place.insert(ConformanceFixture::start(setting, self.selection.brokers)?),
             };
+
             let began = Instant::now();
             let outcome = self.run_with_retries(test, fixture)?;
             let seconds = began.elapsed().as_secs();
             ensure!(fixture.cluster.is_running(), "a broker exited during {test}\n{}", fixture.cluster.log_tails());
+
             // The lock also keeps the other jobs from writing the list.
             let mut summary = self.summary.lock();
             summary.take(test, &outcome, self.list.get(test), seconds);

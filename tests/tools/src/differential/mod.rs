@@ -106,6 +106,7 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
                 continue;
             }
         };
+
         asked.extend(now);
         report.steps += kafka.len();
         report.fields += kafka.iter().map(|step| flatten::count(&step.fields)).sum::<usize>();
@@ -116,6 +117,7 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
             }
         }
     }
+
     let names: Vec<_> = scenarios.iter().map(|scenario| scenario.name).collect();
     let all = scenarios.len() == scenarios::ALL.len();
     report.unused = list.unused(&names, all).into_iter().map(str::to_owned).collect();
@@ -157,6 +159,7 @@ pub(crate) fn step_differences(step: String, kafka: &Fields, lockgate: &Fields) 
         let shown = |fields: &Fields| fields.get(peer::CONNECTION).cloned().or_else(|| Some(codes(fields)));
         return vec![difference(peer::CONNECTION, shown(kafka), shown(lockgate))];
     }
+
     let mut found: Vec<Difference> = Vec::new();
     let all: BTreeSet<&String> = kafka.keys().chain(lockgate.keys()).collect();
     let mut whole: Vec<&str> = Vec::new();

@@ -8,7 +8,7 @@ use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::protocol::StrBytes;
 
 use super::peer::Peer;
-use super::scenarios::topics::make;
+use super::scenarios::topics::create_topic;
 use super::settle;
 use lockgate_harness::arguments::{ApiVersion, Partitions};
 use lockgate_harness::broker::{Broker, Options, free_ports};
@@ -138,7 +138,7 @@ impl Pair {
 /// Kafka creates its internal topics on the first use. Lockgate always has them.
 fn prepare(address: SocketAddr) -> Result<()> {
     let mut connection = Connection::plain(address)?;
-    make(&mut connection, settle::TOPIC, Partitions(1), &[])?;
+    create_topic(&mut connection, settle::TOPIC, Partitions(1), &[])?;
     for kind in [0, 1] {
         let request = FindCoordinatorRequest::default()
             .with_key_type(kind)

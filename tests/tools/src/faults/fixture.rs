@@ -109,31 +109,33 @@ impl FaultFixture {
             self.add_newcomer(plan)?;
         }
         thread::sleep(FAULT_FREE_TIME);
+
         let began = Instant::now();
-        let mut under_way = vec![false; plan.steps.len()];
+        let mut is_active = vec![false; plan.steps.len()];
         let end = plan.steps.iter().map(|step| step.ends).max().unwrap_or_default();
         let mut resizes = plan.resizes.iter().peekable();
-        while began.elapsed() <= end || under_way.contains(&true) || resizes.peek().is_some() {
+        while began.elapsed() <= end || is_active.contains(&true) || resizes.peek().is_some() {
             let now = began.elapsed();
-            let before = under_way.clone();
+            let before = is_active.clone();
             let count = self.cluster.brokers.len();
             // Resizes that are planned for after the faults happen at their end instead, which keeps the run short.
             while let Some((_, resize)) = resizes.next_if(|(at, _)| *at.min(&end) <= now) {
                 self.resize(plan, *resize, &mover)?;
             }
-            for (step, was) in plan.steps.iter().zip(&mut under_way) {
+            for (step, was) in plan.steps.iter().zip(&mut is_active) {
                 let is = (step.begins..step.ends).contains(&now);
                 if is != *was {
                     *was = is;
                     self.process(step, is)?;
                 }
             }
-            if before != under_way || count != self.cluster.brokers.len() {
-                self.apply_faults(plan.steps.iter().zip(&under_way).filter(|(_, is)| **is).map(|(step, _)| step))?;
+            if before != is_active || count != self.cluster.brokers.len() {
+                self.apply_faults(plan.steps.iter().zip(&is_active).filter(|(_, is)| **is).map(|(step, _)| step))?;
             }
             self.restart_exited()?;
             thread::sleep(Duration::from_millis(50));
         }
+
         if let Some(blackout) = plan.blackout {
             for broker in &mut self.cluster.brokers {
                 if broker.ended()?.is_none() && broker.is_running() {
@@ -162,6 +164,7 @@ impl FaultFixture {
             }
             self.wait_for_return(&load, plan.recovery_timeout)?;
         }
+
         let calm = Instant::now();
         // A deletion that takes too much has to precede the last reads.
         let is_early = |fixture: &Self| {
@@ -178,6 +181,7 @@ impl FaultFixture {
             self.restart_exited()?;
             thread::sleep(Duration::from_millis(50));
         }
+
         // The last moves finish while the clients end, and the topics are read after both.
         load.stop()?;
         let moves = finish_mover(mover, folder, plan.recovery_timeout)?;

@@ -73,6 +73,7 @@ pub fn play(name: &str, plan: FaultPlan) -> Result<Outcome> {
     let began = Instant::now();
     let folder = empty_folder(name)?;
     std::fs::write(folder.join("plan"), format!("{plan}\n"))?;
+
     let mut fixture = FaultFixture::start(&plan, &folder).with_context(|| format!("{plan}"))?;
     let played = fixture.play(&plan, &folder);
     let mut violations = fixture.wait_for_leavers(plan.recovery_timeout);
@@ -80,12 +81,14 @@ pub fn play(name: &str, plan: FaultPlan) -> Result<Outcome> {
     let objects = fixture.data_objects();
     let switches = fixture.switches();
     drop(fixture);
+
     let read = played.and_then(|played| Ok((history::read(&played.history)?, played.moves)));
     let (history, moves) = read.with_context(|| format!("{plan}: {}", folder.display()))?;
     let (compacted, expired) = removed_records(&history);
     violations.extend(check(&history));
     violations.extend(check_moves(&moves));
     violations.extend(not_exercised(objects, switches));
+
     if violations.is_empty() {
         std::fs::remove_dir_all(&folder)?;
     }

@@ -100,6 +100,7 @@ impl FaultPlan {
             }
         }
         steps.sort_by_key(|step| step.begins);
+
         let blackout = rng.random_bool(0.25);
         // After a blackout the newcomer could be the first to start, and the others would stay out.
         let newcomer = if !blackout && rng.random_bool(0.25) { newcomer_links(&mut rng) } else { Vec::new() };
@@ -108,6 +109,7 @@ impl FaultPlan {
             ..0.7 => Blackout::EmptyDisks,
             _ => Blackout::OtherPorts,
         });
+
         let journal = seed.is_multiple_of(2);
         // A broker that joins would reach the newcomer, and could let it in.
         let resizes = if newcomer.is_empty() && rng.random_bool(0.75) { resizes(&mut rng, &steps) } else { Vec::new() };
@@ -244,6 +246,7 @@ mod tests {
     #[test]
     fn plan_is_determined_by_seed_and_first_seeds_have_all_faults() {
         assert_eq!(FaultPlan::of(7), FaultPlan::of(7));
+
         let steps: Vec<_> = (1..=40).flat_map(|seed| FaultPlan::of(seed).steps).collect();
         let has = |wanted: fn(&Fault) -> bool| steps.iter().any(|step| wanted(&step.fault));
         assert!(has(|fault| matches!(fault, Fault::Killed { .. })));
@@ -251,6 +254,7 @@ mod tests {
         assert!(has(|fault| matches!(fault, Fault::Store { .. })));
         assert!(has(|fault| matches!(fault, Fault::Cut { ways } if ways.len() == 1)));
         assert!(has(|fault| matches!(fault, Fault::Clock { ahead: YEAR, .. })));
+
         for links in [BROKERS, 2 * BROKERS] {
             assert!((1..=40).any(|seed| FaultPlan::of(seed).newcomer.len() == links));
         }
@@ -258,6 +262,7 @@ mod tests {
             assert!(steps.iter().any(|step| step.fault == Fault::SlowStore { latency }));
         }
         assert!(steps.iter().all(|step| step.ends <= BEGIN + LONGEST));
+
         let killed =
             |plan: &FaultPlan| plan.steps.iter().filter(|step| matches!(step.fault, Fault::Killed { .. })).count();
         assert!((1..=400).any(|seed| killed(&FaultPlan::of(seed)) == BROKERS));

@@ -45,10 +45,12 @@ pub fn run(baseline: &Path, journal: bool) -> Result<()> {
     let played = upgrade.play(&folder, journal);
     let mut violations = keep_logs(&upgrade.cluster, &folder)?;
     let played = played.with_context(|| format!("logs: {}", folder.display()))?;
+
     let history = history::read(&played.history)?;
     violations.extend(check(&history));
     violations.extend(check_moves(&played.moves));
     ensure!(violations.is_empty(), "{violations:#?}\nlogs: {}", folder.display());
+
     let records = count(&history, |event| matches!(event, Event::Acknowledged { .. }));
     let transactions = count(&history, |event| matches!(event, Event::Committed { .. }));
     let objects = upgrade.data_objects().puts;
@@ -118,6 +120,7 @@ impl Upgrade {
         self.start_with(controller, NEW)?;
         self.cluster.settled()?;
         self.report("two brokers are upgraded, the controller after SIGKILL");
+
         self.make_controller_new(last)?;
         self.use_base_format("new-controller")?;
         moves.extend(self.move_partitions(folder)?);
@@ -129,6 +132,7 @@ impl Upgrade {
         self.cluster.settled()?;
         moves.extend(self.move_partitions(folder)?);
         self.report("all brokers are upgraded, and partitions have moved again");
+
         if journal {
             self.wait_for_scheduled_restore_point()?;
         }
@@ -138,6 +142,7 @@ impl Upgrade {
         self.read_everything_with_old_release()?;
         self.use_base_format("rolled-back")?;
         self.report("all brokers were rolled back");
+
         self.replace_all(NEW)?;
         let operator = Operator::of(&self.cluster.brokers[0])?;
         until(TIMEOUT, "the upgrade is finalized", || operator.wait(operator.admin().finalize_upgrade()).ok())?;

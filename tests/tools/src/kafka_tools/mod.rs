@@ -42,6 +42,7 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
     let mut jvm = Jvm::start()?;
     let kafka = pair.kafka_access();
     let lockgate = pair.lockgate_access()?;
+
     for scenario in scenarios {
         let mut play = |name: &str, access: &Access| {
             let mut fixture = ToolFixture::new(scenario.name, access, &mut jvm)?;
@@ -50,6 +51,7 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
         };
         let kafka = play("Kafka", &kafka)?;
         let lockgate = play("Lockgate", &lockgate)?;
+
         report.steps += kafka.len();
         report.fields += kafka.iter().flat_map(|step| &step.printed).map(|(_, lines)| lines.len()).sum::<usize>();
         for difference in differences(scenario.name, &kafka, &lockgate)? {
@@ -59,6 +61,7 @@ pub fn compare(pair: &Pair, scenarios: &[&Scenario]) -> Result<Report> {
             }
         }
     }
+
     let names: Vec<_> = scenarios.iter().map(|scenario| scenario.name).collect();
     let all = scenarios.len() == scenarios::ALL.len();
     report.unused = list.unused(&names, all).into_iter().map(str::to_owned).collect();

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::arguments::{DeliveryCount, Offset, Partitions, StartOffset};
 use lockgate_harness::broker::Options;
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 use serde_json::json;
 
 use super::Fixture;
@@ -164,9 +164,12 @@ fn dead_letters_need_the_rights_of_the_user_who_configures_them() -> Result<()> 
     let fixture = Fixture::start()?;
     let allow = |resource, name, operation| fixture.operator.allow("guest", resource, name, &[operation]);
     let set = |config: &str| as_guest(&fixture.broker, &words(&format!("config set --group jobs {config}")));
+
     fixture.operator.create_topic("dlq.jobs", Partitions(1), &[ACCEPTS])?;
     fixture.write("open-b", "1:a\n")?;
     fixture.run("group reset-offsets jobs --share -t open-b --to-earliest")?;
+
+    step("configure dead letters with more and more rights");
     allow(AclResourceType::Group, "jobs", AclOperation::AlterConfigs)?;
     fails(start(set(TOPIC)?, b"")?, &["needs Write on the dead letter topic"])?;
     allow(AclResourceType::Topic, "dlq.", AclOperation::Write)?;
@@ -177,6 +180,8 @@ fn dead_letters_need_the_rights_of_the_user_who_configures_them() -> Result<()> 
     for (topic, reason) in [("__consumer_offsets", "must not start with"), ("_schemas", "schema registry")] {
         fixture.refuses(&format!("config set --group jobs errors.deadletterqueue.topic.name={topic}"), reason)?;
     }
+
+    step("reject a record");
     fixture.acknowledge("a", "reject")?;
     let mut letters = vec![letter("1:a", "open-b", Offset(0), DeliveryCount(1), REJECTED)];
     fixture.expect_letters(StartOffset(1), &letters)?;

@@ -139,6 +139,7 @@ fn describe_log_dirs_needs_describe_on_cluster() -> Result<()> {
     let fixture = Fixture::start()?;
     let mut admin = fixture.admin()?;
     produce(&mut admin, "open-a", PartitionIndex(1), Batch::of(["a value of some length"]).encode().freeze())?;
+
     for version in 1..=4 {
         let topic = DescribableLogDirTopic::default().with_topic(topic_name("open-a")).with_partitions(vec![0, 1, 9]);
         let some = DescribeLogDirsRequest::default().with_topics(Some(vec![topic]));
@@ -151,9 +152,11 @@ fn describe_log_dirs_needs_describe_on_cluster() -> Result<()> {
         if version == 4 {
             ensure!(0 < folder.usable_bytes && folder.usable_bytes <= folder.total_bytes, "{folder:?}");
         }
+
         let all = admin.call(&DescribeLogDirsRequest::default().with_topics(None), version)?;
         let names: Vec<_> = all.results[0].topics.iter().map(|topic| topic.name.to_string()).collect();
         ensure!(["open-a", "open-b", "secret"].iter().all(|name| names.iter().any(|one| one == name)), "{names:?}");
+
         let refused = fixture.guest()?.call(&some, version)?;
         ensure!(refused.results.is_empty(), "a guest sees {refused:?}");
         if version >= 3 {
@@ -168,6 +171,7 @@ fn elect_leaders_is_not_needed_and_config_resources_are_listed() -> Result<()> {
     let fixture = Fixture::start()?;
     let mut admin = fixture.admin()?;
     let mut guest = fixture.guest()?;
+
     for version in 0..=2 {
         let topic = TopicPartitions::default().with_topic(topic_name("open-a")).with_partitions(vec![0, 9]);
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic])).with_timeout_ms(1000);
@@ -176,32 +180,39 @@ fn elect_leaders_is_not_needed_and_config_resources_are_listed() -> Result<()> {
         let results = &answer.replica_election_results[0].partition_result;
         is(results[0].error_code, ResponseError::ElectionNotNeeded)?;
         is(results[1].error_code, ResponseError::UnknownTopicOrPartition)?;
+
         let all = admin.call(&ElectLeadersRequest::default().with_topic_partitions(None), version)?;
         let idle = all.replica_election_results.iter().all(|topic| topic.partition_result.is_empty());
         ensure!(idle && all.replica_election_results.len() >= 3, "{all:?}");
+
         let refused = guest.call(&request, version)?;
         is(
             refused.replica_election_results[0].partition_result[0].error_code,
             ResponseError::ClusterAuthorizationFailed,
         )?;
     }
+
     let unknown =
         admin.call(&ElectLeadersRequest::default().with_election_type(7).with_topic_partitions(None), ApiVersion(2))?;
     is(unknown.error_code, ResponseError::InvalidRequest)?;
 
-    let listed = |connection: &mut Connection, version, types: &[i8]| -> Result<(i16, Vec<(i8, String)>)> {
+    const TOPIC: i8 = 2;
+    const INVALID_TYPE: i8 = 3;
+    const BROKER: i8 = 4;
+    let listed = |connection: &mut Connection, ApiVersion(version), types: &[i8]| -> Result<(i16, Vec<(i8, String)>)> {
         let request = ListConfigResourcesRequest::default().with_resource_types(types.to_vec());
         let answer = connection.call(&request, version)?;
         let rows = answer.config_resources.iter().map(|one| (one.resource_type, one.resource_name.to_string()));
         Ok((answer.error_code, rows.collect()))
     };
-    let (code, all) = listed(&mut admin, 1, &[])?;
-    let expected = [(2, "secret".to_owned()), (4, "1".to_owned())];
+
+    let (code, all) = listed(&mut admin, ApiVersion(1), &[])?;
+    let expected = [(TOPIC, "secret".to_owned()), (BROKER, "1".to_owned())];
     ensure!(code == 0 && expected.iter().all(|row| all.contains(row)), "{all:?}");
-    ensure!(listed(&mut admin, 1, &[4])? == (0, vec![(4, "1".to_owned())]), "brokers only");
-    ensure!(listed(&mut admin, 0, &[])? == (0, vec![]), "there are no client metrics");
-    is(listed(&mut admin, 1, &[3])?.0, ResponseError::UnsupportedVersion)?;
-    is(listed(&mut guest, 1, &[])?.0, ResponseError::ClusterAuthorizationFailed)?;
+    ensure!(listed(&mut admin, ApiVersion(1), &[BROKER])? == (0, vec![(BROKER, "1".to_owned())]), "brokers only");
+    ensure!(listed(&mut admin, ApiVersion(0), &[])? == (0, vec![]), "there are no client metrics");
+    is(listed(&mut admin, ApiVersion(1), &[INVALID_TYPE])?.0, ResponseError::UnsupportedVersion)?;
+    is(listed(&mut guest, ApiVersion(1), &[])?.0, ResponseError::ClusterAuthorizationFailed)?;
     Ok(())
 }
 
@@ -218,9 +229,11 @@ fn denied_resources_are_hidden() -> Result<()> {
         ensure!(topic.error_code == 0, "{topic:?}");
         Ok(topic)
     };
+
     let hidden = made(&mut guest, "open-made")?;
     is(hidden.topic_config_error_code, ResponseError::TopicAuthorizationFailed)?;
     ensure!(hidden.configs.as_ref().is_some_and(Vec::is_empty) && hidden.num_partitions == -1, "{hidden:?}");
+
     fixture.operator.allow("guest", AclResourceType::Topic, "open-", &[AclOperation::DescribeConfigs])?;
     for shown in [made(&mut guest, "open-shown")?, made(&mut admin, "another")?] {
         ensure!(shown.topic_config_error_code == 0 && shown.num_partitions == 2, "{shown:?}");
@@ -233,6 +246,7 @@ fn denied_resources_are_hidden() -> Result<()> {
     };
     ensure!(operations(&mut guest)? == 0, "no operation without Describe on the cluster");
     ensure!(operations(&mut admin)? > 0, "the admin has authorized operations");
+
     is(
         admin.call(&request.clone().with_endpoint_type(2), ApiVersion(2))?.error_code,
         ResponseError::MismatchedEndpointType,

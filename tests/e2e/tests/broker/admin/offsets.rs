@@ -13,7 +13,7 @@ use lockgate_harness::requests::{
     transactional_id, when_loaded,
 };
 use lockgate_harness::wire::{Connection, check, tls_config};
-use lockgate_harness::{streams, until};
+use lockgate_harness::{step, streams, until};
 use serde_json::{Value, json};
 
 use super::Fixture;
@@ -82,6 +82,8 @@ fn reset_moves_single_partitions_and_takes_times() -> Result<()> {
         ensure!(found == expected, "{flags}: {found}");
         Ok(())
     };
+
+    step("reset offsets");
     fixture.refuses("group reset-offsets billing -t orders --shift-by 1", "orders-0: The group has no offset")?;
     reset("-t orders --to-time 2h", "the group billing does not exist yet", json!([1, 1, 1]))?;
     reset("-t orders -p 2 --shift-by 1", "", json!([1, 1, 2]))?;
@@ -93,6 +95,8 @@ fn reset_moves_single_partitions_and_takes_times() -> Result<()> {
     reset(&format!("--to-time {}", hour_ago / 1_000), "looks like seconds", json!([0, 0, 0]))?;
     reset("--to-time 1970-01-02T06:50", "read as UTC", json!([0, 0, 0]))?;
     reset("--to-time 9999-12-26T06:50:00Z", "", json!([3, 3, 3]))?;
+
+    step("name unknown partitions and groups");
     fixture.refuses("group reset-offsets billing -t orders -p 3 --to-earliest", "has no partition 3")?;
     fixture.refuses("group reset-offsets bliling --to-latest", "The group bliling does not exist")?;
     let (_, printed) = fixture.run("group reset-offsets biling -t orders --to-latest")?;
@@ -197,15 +201,18 @@ fn delete_records_moves_the_start_that_describe_shows() -> Result<()> {
         ensure!(found == expected, "{found}");
         Ok(())
     };
+
     let planned = column(&fixture.json("topic delete-records orders --before-time 1h --dry-run")?, "after");
     ensure!(planned == json!([2, 2, 2]), "{planned}");
     fixture.refuses("topic delete-records orders -p 0 --before-offset 4", "so 4 is out of range")?;
     starts(json!([0, 0, 0]))?;
+
     fixture.run("topic delete-records orders --before-time 2h")?;
     fixture.run("topic delete-records orders -p 0 --before-offset 2")?;
     fixture.run("topic delete-records orders -p 0 --before-offset 1")?;
     starts(json!([2, 1, 1]))?;
     fixture.prints("consume orders -p 0 -b -e", "new")?;
+
     fixture.operator.create_topic("table", Partitions(1), &[("cleanup.policy", "compact")])?;
     fixture.refuses("topic delete-records table --all", "the topic is compacted")?;
 
@@ -215,14 +222,17 @@ fn delete_records_moves_the_start_that_describe_shows() -> Result<()> {
         "orders",
         &[AclOperation::Describe, AclOperation::DescribeConfigs],
     )?;
+
     let last_row =
         |table: &str| table.lines().last().unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
     let (table, warnings) = succeeds(as_guest(&fixture.broker, &words("topic describe orders"))?, b"")?;
     ensure!(last_row(&table).ends_with(" 1 3") && warnings.is_empty(), "{table}{warnings}");
     ensure!(!fixture.broker.log_text().contains("denied"), "{}", fixture.broker.log_tail());
+
     let bytes = &fixture.json("topic describe orders")?[0]["partitions"][2]["bytes"];
     let (table, _) = fixture.run("topic describe orders")?;
     ensure!(bytes.as_i64() > Some(0) && last_row(&table).ends_with(&format!(" 1 3 {bytes}")), "{table}");
+
     let denied = start(as_guest(&fixture.broker, &words("topic delete-records orders --all"))?, b"")?;
     fails(denied, &["orders-0: TOPIC_AUTHORIZATION_FAILED"])?;
 

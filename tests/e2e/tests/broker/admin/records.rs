@@ -17,8 +17,8 @@ use lockgate_harness::requests::{
     ACKS_ALL, add_to_transaction, end_transaction, init_transactions, produce, produce_request, produced,
     transactional_id, when_loaded,
 };
-use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check, tls_config};
+use lockgate_harness::{step, until};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Fixture, PASSWORD};
@@ -143,6 +143,8 @@ fn read_committed_omits_aborted_records() -> Result<()> {
     let mut connection = fixture.admin()?;
     let (code, producer) = when_loaded(|| init_transactions(&mut connection, "t"), |answer| answer.0)?;
     check(code, "InitProducerId")?;
+
+    step("commit one transaction, abort one, and leave one open");
     for (sequence, (value, commit)) in [("kept", true), ("aborted", false), ("open", true)].into_iter().enumerate() {
         check(add_to_transaction(&mut connection, "t", producer, "open-b")?, "AddPartitionsToTxn")?;
         let (producer_id, producer_epoch) = producer;
@@ -156,6 +158,8 @@ fn read_committed_omits_aborted_records() -> Result<()> {
             check(end_transaction(&mut connection, "t", producer, commit)?, "EndTxn")?;
         }
     }
+
+    step("read the whole topic");
     for (level, expected) in [
         (&["--isolation-level", "read_uncommitted"][..], "kept\naborted\nopen\n"),
         (&["--isolation-level", "read_committed"][..], "kept\n"),
@@ -168,11 +172,15 @@ fn read_committed_omits_aborted_records() -> Result<()> {
     assert_eq!(serde_json::from_str::<serde_json::Value>(&measured)?["records"], 1);
     let whole_topic = "consume open-b --from-beginning --exit-at-end";
     fixture.refuses(whole_topic, "open-b-0 was read only up to offset 4 of 5")?;
+
+    step("read the last records");
     let last = |count, level| -> Result<String> {
         let arguments = ["consume", "open-b", "--offset", count, "--exit-at-end", "--isolation-level", level];
         Ok(succeeds(as_admin(&fixture.broker, &arguments)?, b"")?.0)
     };
     ensure!(last("-1", "read_committed")? == "kept\n", "an aborted or open transaction hides the last record");
+
+    step("commit the open transaction");
     check(end_transaction(&mut connection, "t", producer, COMMIT)?, "EndTxn")?;
     until(RECORD_TIMEOUT, "the last record is before a marker", || {
         last("-1", "read_committed").ok().filter(|found| found == "open\n")

@@ -7,7 +7,7 @@ use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::arguments::Partitions;
 use lockgate_harness::guide::Guide;
 use lockgate_harness::moves::{OFFSETS_TOPIC, coordinator_partition};
-use lockgate_harness::until;
+use lockgate_harness::{step, until};
 use serde_json::json;
 
 use super::Fixture;
@@ -20,9 +20,13 @@ fn consume_acknowledges_what_it_prints() -> Result<()> {
     succeeds(as_admin(&fixture.broker, &words("produce open-b"))?, b"a\nb\nc\nd\n")?;
     let consume =
         |flags: &str, expected| fixture.prints(&format!("consume open-b -g queue -f %v%d\\n {flags}"), expected);
+
+    step("accept, release and reject records");
     consume("--share -b -n 1", "a1")?;
     consume("-b -n 1 --acknowledge release", "b1")?;
     consume("-n 1 --acknowledge reject", "b2")?;
+
+    step("describe the group");
     let group = &fixture.json("group describe queue")?[0];
     let seconds = &group["offsets"][0]["lag_seconds"];
     ensure!(seconds.is_u64(), "{group}");
@@ -30,6 +34,8 @@ fn consume_acknowledges_what_it_prints() -> Result<()> {
         {"topic": "open-b", "partition": 0, "committed": 2, "end": 4, "lag": 2, "lag_seconds": seconds, "lost": 0}
     ]);
     ensure!(group["group_type"] == "share" && group["offsets"] == offsets, "{group}");
+
+    step("skip a record");
     fixture.run("group reset-offsets queue --shift-by 1")?;
     let (line, _) = fixture.run("consume open-b -g queue -e --json")?;
     ensure!(line.lines().count() == 1 && line.contains(r#""delivery_count":1,"key":null,"value":"d""#), "{line}");

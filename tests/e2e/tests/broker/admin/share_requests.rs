@@ -155,12 +155,14 @@ fn refused_requests_change_nothing() -> Result<()> {
     let mut jobs = Client::new(fixture.admin()?, "jobs");
     let mut classic = Client::new(fixture.admin()?, "classic");
     commit(&mut classic.0, "classic", "open-b", Offset(7))?;
+
     assert_eq!(classic.heartbeat("a", Some("open-b"))?, Err(GroupIdNotFound));
     assert_eq!(classic.describe()?, Err(GroupIdNotFound));
     assert_eq!(classic.alter(&["open-b"], Offset(0))?, Err(GroupIdNotFound));
     assert_eq!(classic.delete(&["open-b"])?, Err(GroupIdNotFound));
     assert_eq!(classic.offsets(&["open-b"])?, topics(&[("open-b", Ok(-1))]));
     assert_eq!(committed(&mut classic.0, "classic", "open-b")?, 7);
+
     assert_eq!(jobs.alter(&["none"], Offset(0))?, topics(&[("none", Err(UnknownTopicOrPartition))]));
     assert_eq!(jobs.heartbeat(&"m".repeat(37), Some("open-b"))?, Err(InvalidRequest));
     assert_eq!(jobs.describe()?, Err(GroupIdNotFound));
@@ -199,10 +201,12 @@ fn other_protocols_do_not_take_over_a_share_group() -> Result<()> {
             .with_protocol_type("consumer".into())
             .with_protocols(vec![JoinGroupRequestProtocol::default().with_name("range".into())]);
         is(other.call(&join, ApiVersion(9))?.error_code, InconsistentGroupProtocol)?;
+
         let sync = SyncGroupRequest::default().with_group_id(id.clone()).with_member_id("a".into());
         is(other.call(&sync, ApiVersion(3))?.error_code, UnknownMemberId)?;
         let heartbeat = HeartbeatRequest::default().with_group_id(id.clone()).with_member_id("a".into());
         is(other.call(&heartbeat, ApiVersion(3))?.error_code, UnknownMemberId)?;
+
         let enter = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(id.clone())
             .with_member_id("b".into())
@@ -210,11 +214,13 @@ fn other_protocols_do_not_take_over_a_share_group() -> Result<()> {
             .with_subscribed_topic_names(Some(vec![topic_name("open-b")]))
             .with_topic_partitions(Some(Vec::new()));
         is(other.call(&enter, ApiVersion(1))?.error_code, GroupIdNotFound)?;
+
         let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![id.clone()]);
         is(other.call(&describe, ApiVersion(1))?.groups[0].error_code, GroupIdNotFound)?;
         let describe = DescribeGroupsRequest::default().with_groups(vec![id.clone()]);
         is(other.call(&describe, ApiVersion(6))?.groups[0].error_code, GroupIdNotFound)?;
         assert_eq!(other.call(&describe, ApiVersion(5))?.groups[0].group_state.as_str(), "Dead");
+
         ensure!(
             commit(&mut other, "jobs", "open-b", Offset(0)).is_err() && committed(&mut other, "jobs", "open-b")? == -1
         );

@@ -156,16 +156,22 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
     let mut connection = target.connect()?;
     let operator = Operator::of(&broker)?;
     exactly(&broker, &mut connection, topic, count)?;
+
+    step("create users on the full volume");
     take_remaining_space(volume.path())?;
     // These users need more space than the last block of the catalog has left.
     for number in 0..20 {
         operator.create_user(&format!("user-{number}"), "correct horse battery staple")?;
     }
+
+    step("delete a topic on the full volume");
     take_remaining_space(volume.path())?;
     operator.purge_topic("other")?;
     let folder = broker.data().join(format!("partitions/{other}-0"));
     let limit = Duration::from_secs(30);
     lockgate_harness::until(limit, "the topic's files are deleted", || (!folder.exists()).then_some(()))?;
+
+    step("shorten the retention on the full volume");
     take_remaining_space(volume.path())?;
     let mut alter = std::process::Command::new(lockgate_harness::broker::binary("lockgate")?);
     let url = format!("file://{}", broker.data().display());

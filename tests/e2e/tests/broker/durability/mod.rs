@@ -59,6 +59,8 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
     let topic = Operator::of(&broker)?.create_topic(TOPIC, PARTITIONS, &[("segment.bytes", "1048576")])?;
     let target = target(&broker)?;
     let load = Load::start(&target, seed);
+
+    step("kill the broker under load");
     let mut slowest = Duration::ZERO;
     let mut made = Vec::new();
     for cycle in 0..KILLS {
@@ -68,6 +70,7 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
             (load.acknowledged() > before).then_some(())
         })
         .with_context(|| format!("cycle {cycle}; {}", broker.log_tail()))?;
+
         let operator = Operator::of(&broker)?;
         let making = thread::spawn(move || {
             let name = format!("made-{cycle}");
@@ -77,14 +80,18 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
         lockgate_harness::until(Duration::from_secs(60), "a topic is created", || {
             (cycle % 2 == 1 || making.is_finished()).then_some(())
         })?;
+
         thread::sleep(Duration::from_millis(rng.random_range(5..150)));
         broker.kill()?;
         made.extend(making.join().map_err(|_| anyhow::anyhow!("the thread that creates topics panicked"))?);
         slowest = slowest.max(broker.start_again()?);
+
         let committed_before = load.with(|history| history.committed);
         let now = committed(&mut target.connect()?, GROUP, TOPIC)?;
         ensure!(now >= committed_before, "cycle {cycle}: offset {committed_before} was committed, now it is {now}");
     }
+
+    step("check topics, records and offsets");
     let history = load.finish().with_context(|| broker.log_tail())?;
     ensure!(made.len() >= KILLS / 2, "only {} topics were created", made.len());
     let operator = Operator::of(&broker)?;
@@ -105,14 +112,16 @@ fn sigkill_under_load_loses_nothing() -> Result<()> {
 
 #[test]
 fn power_cuts_under_load_lose_nothing() -> Result<()> {
-    let Some(mut rig) = NestedVolumes::build()? else { return Ok(()) };
+    let Some(mut volumes) = NestedVolumes::build()? else { return Ok(()) };
     let seed = lockgate_seed::seed();
     let mut rng = StdRng::seed_from_u64(seed);
-    let options = Options { data: Some(rig.data()), reserve_bytes: Some(4 << 20), ..Options::default() };
+    let options = Options { data: Some(volumes.data()), reserve_bytes: Some(4 << 20), ..Options::default() };
     let mut broker = Broker::start(&options)?;
     let topic = Operator::of(&broker)?.create_topic(TOPIC, PARTITIONS, &[("segment.bytes", "1048576")])?;
     let target = target(&broker)?;
     let load = Load::start(&target, seed);
+
+    step("cut the power under load");
     for cycle in 0..POWER_CUTS {
         let before = load.acknowledged();
         lockgate_harness::until(Duration::from_secs(20), "records are acknowledged again", || {
@@ -123,13 +132,16 @@ fn power_cuts_under_load_lose_nothing() -> Result<()> {
             let mut names = std::fs::read_dir(broker.data().join("wal")).ok()?.filter_map(Result::ok);
             names.any(|entry| entry.path().extension().is_some_and(|end| end == "log")).then_some(())
         })?;
+
         thread::sleep(Duration::from_millis(rng.random_range(50..400)));
-        let frozen = rig.hold_flushes()?;
+        let frozen = volumes.hold_flushes()?;
         // The load goes on for a while. A record that is acknowledged now, without a flush, will be missing after the power cut.
         thread::sleep(Duration::from_millis(rng.random_range(0..200)));
-        rig.cut_power(&mut broker, frozen)?;
+        volumes.cut_power(&mut broker, frozen)?;
         broker.start_again()?;
     }
+
+    step("check records and offsets");
     let history = load.finish().with_context(|| broker.log_tail())?;
     settle(&mut broker, &target, &history, topic)?;
     println!(
@@ -142,10 +154,10 @@ fn power_cuts_under_load_lose_nothing() -> Result<()> {
 
 #[test]
 fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
-    let Some(mut rig) = NestedVolumes::build()? else { return Ok(()) };
+    let Some(mut volumes) = NestedVolumes::build()? else { return Ok(()) };
 
     step("store the first record");
-    let options = Options { data: Some(rig.data()), reserve_bytes: Some(4 << 20), ..Options::default() };
+    let options = Options { data: Some(volumes.data()), reserve_bytes: Some(4 << 20), ..Options::default() };
     let mut broker = Broker::start(&options)?;
     let topic = Operator::of(&broker)?.create_topic(TOPIC, Partitions(1), &[])?;
     let target = target(&broker)?;
@@ -160,7 +172,7 @@ fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
     ensure!(produce(&mut first, TOPIC, PartitionIndex(0), batch(0))? == 0, "the first record has offset 0");
 
     step("send a batch twice while flushes are held");
-    let frozen = rig.hold_flushes()?;
+    let frozen = volumes.hold_flushes()?;
     for connection in [&mut first, &mut second] {
         connection.send(&produce_request(TOPIC, PartitionIndex(0), ACKS_ALL, batch(1)), PRODUCE)?;
         connection.set_timeout(Duration::from_millis(700))?;
@@ -171,7 +183,7 @@ fn duplicate_batch_is_acknowledged_after_original_is_durable() -> Result<()> {
     ensure!(fetched.high_watermark == 1, "a record is visible before it is durable: {}", fetched.high_watermark);
 
     step("cut the power");
-    rig.cut_power(&mut broker, frozen)?;
+    volumes.cut_power(&mut broker, frozen)?;
     broker.start_again()?;
 
     step("retry the batch");

@@ -35,6 +35,7 @@ fn client_config_works_or_says_what_is_wrong() -> Result<()> {
     let mut site = Site::start(Brokers(1))?;
     ensure!(site.committed("invoices")? == "hello\n", "kcat has not written its record");
     ensure!(site.shell("lockgate --properties client.properties topic list")?.contains("orders"));
+
     site.shell("lockgate user create old --password-file billing.password --mechanism SCRAM-SHA-256")?;
     fs::write(site.path("wrong"), "hunter2")?;
     fs::write(site.path("other.pem"), "kept")?;
@@ -43,6 +44,7 @@ fn client_config_works_or_says_what_is_wrong() -> Result<()> {
         ensure!(expected.iter().all(|text| found.contains(text)) && !found.contains("hunter2"), "{flags}: {found}");
         Ok(())
     };
+
     says(&site, "--user billing", &["password=\"REPLACE_WITH_PASSWORD\"", "SCRAM-SHA-512", "status 0"])?;
     says(&site, "--user old", &["SCRAM-SHA-256", "status 0"])?;
     says(&site, "--user old --password-file billing.password", &["SCRAM-SHA-256", "status 0"])?;

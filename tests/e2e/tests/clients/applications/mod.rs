@@ -93,6 +93,7 @@ impl Site {
             written += RECORDS_PER_STEP;
             write(site, written - RECORDS_PER_STEP..written).map(|()| written)
         };
+
         let mut arrive = |site: &Self, count: u32| {
             let found = until(TIMEOUT, &format!("{count} records arrive"), || {
                 std::thread::sleep(Duration::from_secs(1));
@@ -105,6 +106,7 @@ impl Site {
             let logs = || format!("{}\n{}", output_tail(&site.path("output")), site.cluster.log_tails());
             found.map(|found| found.len() - count as usize).with_context(logs)
         };
+
         let mut repeated = arrive(self, write_more(self)?)?;
         for victim in 0..brokers {
             write_more(self)?;

@@ -54,8 +54,10 @@ pub(super) fn status(through: &Broker) -> Option<ClusterStatus> {
 
 /// The members that the last shard waits for, once there are so many.
 pub(super) fn awaited(through: &Broker, count: usize) -> Result<Vec<JournalMemberStatus>> {
-    let members = || Some(status(through)?.shards.pop()?.waits_for).filter(|members| members.len() == count);
-    until(TIMEOUT, &format!("the shard waits for {count} members"), members).with_context(|| through.log_tail())
+    until(TIMEOUT, &format!("the shard waits for {count} members"), || {
+        Some(status(through)?.shards.pop()?.waits_for).filter(|members| members.len() == count)
+    })
+    .with_context(|| through.log_tail())
 }
 
 /// The values of all series of a metric.

@@ -26,8 +26,8 @@ use lockgate_harness::requests::{
 };
 use lockgate_harness::sequence::{SequenceProducer, each_once};
 use lockgate_harness::store_proxy::{Faults, StoreOutage};
-use lockgate_harness::until;
 use lockgate_harness::wire::{Connection, check};
+use lockgate_harness::{step, until};
 
 use self::fixture::{TIMEOUT, TOPIC, erase_disk, is_logged, kill_all, launch_all, leader, options, status, values};
 use super::operating::forget_as_printed;
@@ -56,6 +56,7 @@ fn journaled_records_survive_loss_of_leader() -> Result<()> {
     let mut cluster = Cluster::start_with_latency(Brokers(3), STORE_LATENCY, &options())?;
     cluster.settled()?;
     Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[])?;
+
     let owner = until(TIMEOUT, "the partition has a leader", || leader(&cluster))?;
     let mut connection = Connection::plain(cluster.brokers[owner].plaintext_address())?;
     let mut sent = 0;
@@ -65,12 +66,16 @@ fn journaled_records_survive_loss_of_leader() -> Result<()> {
         sent += 1;
         Ok(began.elapsed())
     };
+
+    step("wait until the journal acknowledges");
     until(TIMEOUT, "the journal acknowledges", || send(&mut connection).ok().filter(|took| *took < STORE_LATENCY))?;
     // The members do not get all of it, and have to acknowledge again after the gap.
     let burst = send_burst(&cluster, owner)?;
     until(TIMEOUT, "the journal acknowledges again", || {
         send(&mut connection).ok().filter(|took| *took < STORE_LATENCY)
     })?;
+
+    step("measure the latency");
     let mut waited = (0..100).map(|_| send(&mut connection)).collect::<Result<Vec<_>>>()?;
     waited.sort();
     println!("acknowledged after {:?}, 99th percentile {:?}", waited[50], waited[98]);
@@ -82,8 +87,11 @@ fn journaled_records_survive_loss_of_leader() -> Result<()> {
     let cut = Instant::now();
     // On a busy machine, a broker may be late and count as failed. Then only the bucket could acknowledge.
     while cut.elapsed() < Duration::from_millis(1_500) && send(&mut connection).is_ok() {}
+
+    step("kill the leader");
     cluster.brokers[owner].kill()?;
     until(TIMEOUT, "another broker leads the partition", || leader(&cluster).filter(|now| *now != owner))?;
+
     let stored = until(TIMEOUT, "the partition can be read", || cluster.batches(TOPIC, PartitionIndex(0)).ok())?;
     let sent = sent + burst;
     let expected = sent..=sent + 1;

@@ -113,8 +113,9 @@ fn acknowledged_records_survive_replacement_of_three_brokers_at_once() -> Result
     let mut cluster = Cluster::start_with_latency(Brokers(3), Duration::from_millis(20), &options)?;
     Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(8), &[])?;
     let flow = SequenceProducer::start(&cluster.kcat(&cluster.bootstrap())?, TOPIC)?;
-    let has_members = || (cluster.brokers.iter().filter(|broker| keeps_writes(broker)).count() >= 2).then_some(());
-    until(TIMEOUT, "the brokers keep each other's writes", has_members)?;
+    until(TIMEOUT, "the brokers keep each other's writes", || {
+        (cluster.brokers.iter().filter(|broker| keeps_writes(broker)).count() >= 2).then_some(())
+    })?;
     (0..3).try_for_each(|_| cluster.launch_another(&options))?;
     cluster.brokers[3..].iter_mut().try_for_each(Broker::wait_ready)?;
 

@@ -76,6 +76,7 @@ impl CloudMachines {
         ops.send(&binary("lockgate")?, "/usr/bin/lockgate")?;
         let overrides = "provider_installation {\\n dev_overrides {\\n \"lockgate/lockgate\" = \"/root\"\\n }\\n}\\n";
         ops.run(&format!("printf '{overrides}' >/root/.terraformrc"))?;
+
         let write = |name: &str, text: &str| {
             let file = self.folder.path().join(name);
             std::fs::write(&file, text)?;
@@ -113,6 +114,7 @@ impl CloudMachines {
                 url = self.url,
             ),
         )?;
+
         thread::scope(|scope| {
             let applied = scope.spawn(|| self.ops("terraform apply -auto-approve"));
             for _ in BROKERS {

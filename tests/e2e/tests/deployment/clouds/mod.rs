@@ -52,8 +52,9 @@ fn form_cluster(
     ensure!(zones.iter().all(|zone| status.contains(zone)), "not every zone has a broker: {status}");
     place.ops(&format!("lockgate cluster status --wait-revision {}", user_data.revision))?;
     for name in BROKERS {
-        let notified = || serves(machine(name)).then_some(());
-        until(Duration::from_secs(30), "the cloud is notified that the broker serves", notified)?;
+        until(Duration::from_secs(30), "the cloud is notified that the broker serves", || {
+            serves(machine(name)).then_some(())
+        })?;
     }
     until(TIMEOUT, "the permit is used up", || (!place.cloud.permits_creation()).then_some(()))?;
 
@@ -164,8 +165,9 @@ fn as_variable(host_key: &str) -> Result<String> {
 /// The group announces a machine's termination, and waits until its broker has handed over all shards.
 fn end(place: &CloudMachines, machine: &Machine) -> Result<()> {
     place.cloud.end(machine.address);
-    let notified = || place.cloud.has_received(machine.address, "drained").then_some(());
-    let heard = until(Duration::from_secs(60), "the cloud is notified that the machine may terminate", notified);
+    let heard = until(Duration::from_secs(60), "the cloud is notified that the machine may terminate", || {
+        place.cloud.has_received(machine.address, "drained").then_some(())
+    });
     heard.with_context(|| place.lab.journals())?;
     machine.run("systemctl stop lockgate").map(drop)
 }

@@ -325,11 +325,13 @@ fn single_broker_is_restored_and_never_loses_its_folder() -> Result<()> {
     let fleet = FleetFile::write(site.folder.path(), &site.lab, None, &["kafka-1"], "")?;
     fleet.run(&["apply", "--yes"])?;
     site.lab.inventory(&["kafka-1"], &[], &json!({}))?;
+
     let lockgate = "lockgate --cluster file:///var/lib/lockgate";
     let produce = |value: &str| host.run(&format!("echo {value} | {lockgate} produce orders"));
     let records = || host.run(&format!("{lockgate} consume orders --from-beginning --exit-at-end"));
     host.run(&format!("{lockgate} topic create orders --partitions 1"))?;
     produce("saved")?;
+
     for (page, tool) in [("ansible.md", "cluster."), ("fleet.md", "fleet ")] {
         step(page);
         host.run("rm -f /srv/backup/*")?;

@@ -58,10 +58,12 @@ fn check_config_reports_whether_bucket_can_be_used() -> Result<()> {
         let output = command.envs([("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", SECRET)]).output()?;
         Ok((output.status.code(), String::from_utf8([output.stdout, output.stderr].concat())?))
     };
+
     let (status, text) = check(BUCKET)?;
     ensure!(status == Some(0) && text.contains("its bucket can be used"), "{status:?} {text}");
     let left = store.list("")?;
     ensure!(left.is_empty(), "the check leaves {left:?}");
+
     let (status, text) = check("nowhere")?;
     ensure!(status == Some(1) && text.contains("s3://nowhere/events") && !text.contains(SECRET), "{status:?} {text}");
 
@@ -87,6 +89,7 @@ fn plan_reports_problems_of_all_hosts() -> Result<()> {
         println!("SKIPPED: this machine runs systemd, so a broker could be installed");
         return Ok(());
     }
+
     let sshd = Sshd::start()?;
     let folder = tempfile::tempdir()?;
     let [port, peer_port, http_port, closed] = free_ports();
@@ -99,6 +102,7 @@ fn plan_reports_problems_of_all_hosts() -> Result<()> {
         sshd.address(),
     );
     let fleet = FleetFile::with_text(folder.path(), &text)?;
+
     let (status, errors) = fleet.refused(&["plan", "--detailed-exitcode"])?;
     let (warnings, lines): (Vec<_>, Vec<_>) = errors.lines().partition(|line| line.contains("is a development build"));
     let version = stdout_of(Command::new(binary("lockgate")?).arg("--version"))?;
@@ -205,8 +209,9 @@ fn fleet_operates_cluster_without_interrupting_clients() -> Result<()> {
         "printf 'KEY=\"-----BEGIN PRIVATE KEY-----\\n{SECRET}\\n-----END PRIVATE KEY-----\"\\nexport OLD={SECRET}\\n' \
          >>/etc/lockgate/environment && systemctl restart --no-block lockgate"
     ))?;
-    let logged = || lab.machine("b1").run("journalctl --unit lockgate | grep 'export OLD'").ok();
-    until(NEW_CLUSTER_TIMEOUT, "systemd logs the line that it cannot read", logged)?;
+    until(NEW_CLUSTER_TIMEOUT, "systemd logs the line that it cannot read", || {
+        lab.machine("b1").run("journalctl --unit lockgate | grep 'export OLD'").ok()
+    })?;
     let bundle = cluster.folder.path().join("bundle.tar.gz");
     rest.done(&["support-bundle", bundle.to_str().context("a path")?])?;
     let mut content = vec![];
@@ -363,9 +368,13 @@ fn fleet_reaches_single_broker_behind_jump_host() -> Result<()> {
     let jump = format!("jump_hosts = [\"root@{}\"]", lab.machine("bastion").address);
     FleetFile::write(folder.path(), &lab, None, &["inner"], "")?;
     let text = std::fs::read_to_string(folder.path().join("fleet.toml"))?;
+
+    step("refuse brokers that cannot be used");
     let inner = lab.machine("inner");
     inner.run("rm /usr/bin/python3*")?;
     refuses_brokers_that_cannot_be_used(folder.path(), &text, inner)?;
+
+    step("restrict both SSH servers");
     let fleet = FleetFile::with_text(folder.path(), &text)?;
     let bastion = lab.machine("bastion");
     // The machines run the same release of the system as this one, so its tcsh works there.
@@ -376,11 +385,15 @@ fn fleet_reaches_single_broker_behind_jump_host() -> Result<()> {
     }
     inner.run("chsh --shell /usr/bin/tcsh root")?;
     ensure!(inner.run("echo $version")?.starts_with("tcsh "), "the login shell is not tcsh");
+
+    step("block direct connections");
     let rule = format!("ip saddr {HOST} tcp dport 22 ct state new drop");
     inner.run(&format!("nft add table ip lab && nft add chain ip lab input '{{ type filter hook input priority 0; }}' && nft add rule ip lab input {rule}"))?;
     ensure!(inner.run("true").is_err(), "the machine can be reached directly");
     let (_, refusal) = fleet.refused(&["plan"])?;
     ensure!(refusal.contains("inner: "), "{refusal}");
+
+    step("plan through the jump host");
     let plan = fleet.with_variable("LOCKGATE_SSH", format!("root@{}", bastion.address)).done(&["plan"])?;
     ensure!(plan.contains("inner: install"), "{plan}");
 

@@ -33,6 +33,7 @@ fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
     let page = Guide::read("docs/kafka-connect.md")?;
     let workers = ["c1", "c2"].map(|name| lab.machine(name));
     let watch = lab.machine("watch");
+
     let vars = json!({
         "broker_package": packages::deb(folder, None)?,
         "broker_cluster_url": cluster.url(),
@@ -40,6 +41,7 @@ fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
         "broker_metrics_token": "token",
         "hardening_client_sources": ["10.77.0.0/24"],
     });
+
     // Java looks up the name of each address, and the machines have no name server.
     for machine in [workers[0], workers[1], watch] {
         machine.run("sed -i 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf")?;
@@ -48,6 +50,7 @@ fn rows_reach_their_topic_while_a_worker_is_killed() -> Result<()> {
     lab.play("site", &[])?;
     lab.inventory(&["b1"], &["watch"], &vars)?;
     watch.run(DATABASE)?;
+
     let sql = |statement: String| watch.run(&format!("cd / && sudo -u postgres psql shop -c '{statement}'"));
     let insert =
         |round: u64| sql(format!("insert into orders select generate_series({}, {})", round * 100, round * 100 + 99));

@@ -322,10 +322,12 @@ fn playbooks_operate_cluster_without_interrupting_clients() -> Result<()> {
     lab.play("site", &[])?;
     let again = lab.play("site", &[])?;
     ensure!(again.changes == 0, "the second run changes something:\n{}", again.text);
+
     let [b1, b2, watch] = ["b1", "b2", "watch"].map(|name| lab.machine(name));
     let credentials = b1.run("stat --format '%a %U %G' /etc/lockgate/environment")?;
     ensure!(credentials.trim() == "600 root root", "{credentials}");
     ensure!(reaches(b2, b1, BROKERS) && !reaches(watch, b1, BROKERS), "the internal port is open to other hosts");
+
     let flow = cluster.flow()?;
     let reader = Reader::start(&cluster.user()?, USER, "orders")?;
 
@@ -416,6 +418,7 @@ fn rollout_stops_at_failed_broker(cluster: &LabCluster, playbook: &str) -> Resul
     let lab = &cluster.lab;
     let config = "/etc/lockgate/lockgate.toml";
     let before = cluster.starts()?;
+
     // The brokers that are not the controller are sorted by name, so one is complete before the next one fails.
     let status: Value = serde_json::from_str(&cluster.done(&["--json", "cluster", "status"])?)?;
     let leads = |name: &str| {
@@ -427,8 +430,10 @@ fn rollout_stops_at_failed_broker(cluster: &LabCluster, playbook: &str) -> Resul
     let turns: Vec<_> = (0..3).filter(|broker| !leads(LabCluster::BROKERS[*broker])).collect();
     ensure!(turns.len() == 2, "one of three is the controller: {status}");
     let fails = lab.machine(LabCluster::BROKERS[turns[1]]);
+
     fails.run(&format!("cp {config} /root/kept && echo 'no setting' >>{config}"))?;
     let stopped = lab.refused(playbook, &["-e", "broker_ready_timeout=60"])?;
+
     let half = cluster.starts()?;
     ensure!(half[turns[0]] != before[turns[0]], "{stopped}");
     let last = (0..3).find(|broker| !turns.contains(broker)).context("three brokers")?;
@@ -451,10 +456,12 @@ fn secrets_are_replaced(cluster: &LabCluster) -> Result<()> {
         let steps = json!({"broker_rotation_steps": [step]}).to_string();
         cluster.lab.play("rotate_certificates", &["-e", &steps])
     };
+
     only("begin")?;
     let flow = cluster.flow()?;
     let stop = AtomicBool::new(false);
     let connections = AtomicUsize::new(0);
+
     thread::scope(|scope| {
         let client = scope.spawn(|| -> Result<()> {
             while !stop.load(Ordering::Relaxed) {
@@ -476,9 +483,11 @@ fn secrets_are_replaced(cluster: &LabCluster) -> Result<()> {
         client.join().map_err(|_| anyhow::anyhow!("panicked"))??;
         rotated
     })?;
+
     // This run continues one that was interrupted between its last step and the passwords.
     let rest = json!({"broker_rotation_steps": ["switch", "finish"]}).to_string();
     cluster.lab.play("rotate_certificates", &["-e", &rest])?;
+
     let after = secrets()?;
     ensure!(after.0 != before.0 && after.0.matches("BEGIN CERTIFICATE").count() == 1, "{}", after.0);
     ensure!(after.1 != before.1, "the admin password was not rotated");
@@ -495,6 +504,7 @@ fn image_steps_work_on_running_machine() -> Result<()> {
     let checksum = stdout_of(Command::new("sha256sum").arg(&package))?;
     let checksum = checksum.split(' ').next().context("no checksum")?;
     let path = format!("{}:{}", installed("ansible/bin")?.display(), std::env::var("PATH")?);
+
     // A user's script, saved on Windows and not executable. The image's own check fails unless its history is cleaned.
     let script = folder.path().join("company.sh");
     std::fs::write(
@@ -502,10 +512,12 @@ fn image_steps_work_on_running_machine() -> Result<()> {
         "#!/bin/sh\r\ntouch /root/.bash_history\r\necho \"$(whoami) has $(lockgate --version)\"\r\n",
     )?;
     let script = script.display();
+
     for (name, more) in [("image", ""), ("watch", "-var monitoring=true -var grafana=false")] {
         let machine = lab.machine(name);
         // The image's own check fails if this is left.
         machine.run("mkdir -p /var/lib/lockgate/journal && touch /var/lib/lockgate/journal/needed")?;
+
         let templates = folder.path().join(name);
         let settings = format!(
             "-var package={package} -var package_sha256={checksum} -var machine={} -var script={script} {more}",

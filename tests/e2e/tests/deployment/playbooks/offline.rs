@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use lockgate_harness::lab_cluster::LabCluster;
-use lockgate_harness::packages;
 use lockgate_harness::program::installed;
+use lockgate_harness::{packages, step};
 use serde_json::json;
 
 use super::reaches;
@@ -16,6 +16,8 @@ fn site_works_from_local_files_and_keeps_running_brokers_in() -> Result<()> {
     let Some(cluster) = LabCluster::boot(&["b1", "b2", "watch"])? else { return Ok(()) };
     let lab = &cluster.lab;
     let [b1, b2, watch] = ["b1", "b2", "watch"].map(|name| cluster.lab.machine(name));
+
+    step("take the package sources away");
     // The files that apt would download for the monitoring machine.
     let wanted = "prometheus prometheus-alertmanager prometheus-node-exporter";
     let names = watch
@@ -30,6 +32,8 @@ fn site_works_from_local_files_and_keeps_running_brokers_in() -> Result<()> {
             echo 'deb file:/missing ./' >/etc/apt/sources.list",
         )?;
     }
+
+    step("install from local files");
     let vars = json!({
         "broker_package": packages::deb(cluster.folder.path(), None)?,
         "broker_cluster_url": cluster.url(),
@@ -46,6 +50,8 @@ fn site_works_from_local_files_and_keeps_running_brokers_in() -> Result<()> {
     lab.inventory(&["b1", "b2"], &["watch"], &vars)?;
     lab.play("site", &[])?;
     watch.run("systemctl is-active grafana-server")?;
+
+    step("run again without the files");
     let again = lab.play("site", &["-e", "{\"packages_files\": [], \"broker_package\": \"\"}"])?;
     ensure!(again.changes == 0, "{}", again.text);
     let environment = b1.run("cat /proc/$(systemctl show --value --property MainPID lockgate)/environ")?;

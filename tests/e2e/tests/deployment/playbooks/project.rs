@@ -47,6 +47,7 @@ fn new_project_takes_a_first_record_after_four_commands() -> Result<()> {
             echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin",
         )?;
     }
+
     let home = cluster.folder.path();
     let known_hosts = format!("-o UserKnownHostsFile={}", lab.known_hosts()?.display());
     let setup =

@@ -16,6 +16,7 @@ pub(crate) fn collection(top: &Path) -> Result<Vec<String>> {
     let mut page = std::fs::read_to_string(workspace().join("docs/ansible.md"))?;
     page += &std::fs::read_to_string(workspace().join("cli/src/init/projects/inventory.yml"))?;
     let documented: Vec<&str> = named.find_iter(&page).map(|name| name.as_str()).collect();
+
     for file in files(&top.join("playbooks"))?.into_iter().filter(|path| path.is_file()) {
         let text = std::fs::read_to_string(&file)?;
         let name = file.file_stem().context("a playbook has a name")?.to_string_lossy().into_owned();
@@ -23,11 +24,13 @@ pub(crate) fn collection(top: &Path) -> Result<Vec<String>> {
         found.extend(tags.captures_iter(&text).map(|tag| format!("playbook {name} has the tag {}", &tag[1])));
         found.push(format!("playbook {name}"));
     }
+
     for role in files(&top.join("roles"))? {
         let name = role.file_name().context("a role has a name")?.to_string_lossy().into_owned();
         let specs = std::fs::read_to_string(role.join("meta/argument_specs.yml"))?;
         options(&format!("role {name}"), &specs, &mut found);
     }
+
     let mut code = String::new();
     let mut folders = vec![top.to_owned()];
     while let Some(folder) = folders.pop() {

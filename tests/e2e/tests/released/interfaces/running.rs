@@ -126,11 +126,13 @@ fn one_broker(folder: &Path, json: &mut Vec<String>, running: &mut Vec<String>) 
     stdout_of(Command::new(workspace().join("tests/format/tools")).arg("unpack").arg(archive).arg(&data))?;
     let broker = Broker::start(&Options { data: Some(data.clone()), ..Options::default() })?;
     let place = CommandContext { data: &data, folder };
+
     for (status, line) in EXIT_STATUSES {
         let Output { status: ended, stderr, .. } = place.command(line)?.output()?;
         ensure!(ended.code() == Some(*status), "{line}: {ended}: {}", String::from_utf8_lossy(&stderr));
         running.push(format!("exit status {status}: {line}"));
     }
+
     // Interrupts a waiting command with SIGINT, as Ctrl-C does.
     let waiting = place.command("cluster status --wait-balanced --brokers 9")?;
     let mut interrupted = Command::new("timeout");
@@ -138,6 +140,7 @@ fn one_broker(folder: &Path, json: &mut Vec<String>, running: &mut Vec<String>) 
     let ended = interrupted.output()?.status;
     ensure!(ended.code() == Some(130), "an interrupted command: {ended}");
     running.push("exit status 130: interrupted".to_owned());
+
     routes(&broker, running)?;
     files(&data, running)?;
 

@@ -107,11 +107,13 @@ fn shape(place: &str, kind: &str, found: &mut Vec<String>) {
             return shape(&format!("{place}[]"), &format!("object({}", inner.trim_end_matches(')')), found);
         }
     }
+
     let Some(attributes) = kind.strip_prefix("object({").map(|rest| rest.trim_end_matches([')', '}', ' ', '\n']))
     else {
         return found.push(format!("{place} has the type {}", kind.replace('\n', " ")));
     };
     found.push(place.to_owned());
+
     let mut depth = 0;
     let parts = attributes.split(|c: char| {
         depth += i32::from("([{".contains(c)) - i32::from(")]}".contains(c));

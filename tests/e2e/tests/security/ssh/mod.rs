@@ -67,11 +67,13 @@ async fn tunnel_carries_data_both_ways_and_ends_with_its_target() -> Result<()> 
     let session = connect(&sshd).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();
+
     let echo = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await?;
         let (mut reader, mut writer) = stream.split();
         tokio::io::copy(&mut reader, &mut writer).await
     });
+
     let mut tunnel = session.open_tcp("localhost", port).await?;
     let data: Vec<u8> = (0..5_000_000_u32).map(|n| ((n * 31) >> 3) as u8).collect();
     let (mut reader, mut writer) = tokio::io::split(&mut tunnel);
@@ -84,9 +86,11 @@ async fn tunnel_carries_data_both_ways_and_ends_with_its_target() -> Result<()> 
     let (written, read) = tokio::join!(writing, reader.read_to_end(&mut received));
     written?;
     read?;
+
     ensure!(received == data);
     ensure!(echo.await?? == data.len() as u64);
     ensure!(sshd.tunnels() == [format!("localhost:{port}")], "{:?}", sshd.tunnels());
+
     let error = session.open_tcp("localhost", 1).await.err().context("nothing listens there")?;
     ensure!(matches!(error, SshError::TargetUnreachable(_)), "{error}");
     Ok(())
@@ -261,12 +265,14 @@ async fn certificate_in_a_file_logs_in_with_its_key_in_the_agent() -> Result<()>
         sshd.make_key("authority", "ed25519")?;
         sshd.make_key("user", kind)?;
         let key = Secret::new(fs::read_to_string(sshd.file("user"))?);
+
         // The agent gets the key before there is a certificate, which `ssh-add` would add too.
         let _agent = Agent::start(&sshd, "user")?;
         fs::write(sshd.file("authorized_keys"), "")?;
         certify(&sshd, "user", &["-V", "-2d:-1d"])?;
         fs::rename(sshd.file("user-cert.pub"), sshd.file("old"))?;
         certify(&sshd, "user", &[])?;
+
         let with_agent = |lines: &str| configured(&sshd, &format!("IdentityAgent DIR/agent\n{lines}"));
         for lines in [
             "CertificateFile DIR/old\nCertificateFile DIR/user-cert.pub",
@@ -275,9 +281,11 @@ async fn certificate_in_a_file_logs_in_with_its_key_in_the_agent() -> Result<()>
         ] {
             SshSession::connect(&address(&sshd), &with_agent(lines)?).await.context(lines)?;
         }
+
         let error =
             refusal(&sshd, &with_agent("CertificateFile DIR/old\nCertificateFile DIR/user.pub")?).await?.to_string();
         ensure!(error.contains("old (expired)") && error.contains("user.pub is not a valid certificate"), "{error}");
+
         let without_agent = configured(&sshd, "CertificateFile DIR/user-cert.pub")?;
         let error = refusal(&sshd, &without_agent).await?.to_string();
         ensure!(error.contains("user-cert.pub has no usable private key"), "{error}");
@@ -295,12 +303,14 @@ async fn certificates_prove_host_and_user() -> Result<()> {
         command.args(["-q", "-I", "test", "-V", "-1d:+1d"]).args(kind).arg("-s").arg(sshd.file("authority"));
         stdout_of(command.arg(sshd.file(name)))
     };
+
     sign(&["-h", "-n", "127.0.0.1"], "host.pub")?;
     sign(&["-n", sshd.user()], "client.pub")?;
     fs::write(sshd.file("authorized_keys"), "")?;
     fs::write(sshd.known_hosts_file(), format!("@cert-authority [127.0.0.1]:* {authority}"))?;
     let session = connect(&sshd).await?;
     ensure!(session.host_key() == sshd.host_key()?);
+
     sign(&["-h", "-n", "db.example.com"], "host.pub")?;
     let error = refusal(&sshd, &settings(&sshd)).await?;
     ensure!(matches!(&error, SshError::HostKey(text) if text.contains("it is for db.example.com")), "{error}");
@@ -315,12 +325,14 @@ async fn sessions_share_one_connection_to_jump_host() -> Result<()> {
     fs::copy(jump.file("authorized_keys"), target.file("authorized_keys"))?;
     let known = fs::read_to_string(jump.known_hosts_file())? + &fs::read_to_string(target.known_hosts_file())?;
     fs::write(target.known_hosts_file(), &known)?;
+
     let config = format!(
         "Host db*\nHostName 127.0.0.1\nPort {}\nProxyJump bastion\nHost bastion\nHostName 127.0.0.1\nPort {}\n",
         target.port(),
         jump.port()
     );
     let settings = configured(&target, &config)?;
+
     let sessions = (0..30).map(|n| {
         let address = format!("db{n}").parse::<SshAddress>();
         let settings = settings.clone();
@@ -404,6 +416,7 @@ async fn server_with_one_session_for_each_connection_gets_a_second_connection() 
         ensure!(session.run("echo alone", tokio::io::empty()).await? == output(ExitsWith(0), "alone\n", ""));
     }
     ensure!(sshd.connections() == 1, "{} connections", sshd.connections());
+
     let (input, mut signs) = tokio::io::duplex(1);
     let others = async {
         signs.write_all(b"..").await?;
@@ -416,6 +429,7 @@ async fn server_with_one_session_for_each_connection_gets_a_second_connection() 
         drop(signs);
         Ok(())
     };
+
     let (held, others) = tokio::join!(session.run("cat", input), others);
     others?;
     ensure!(held? == output(ExitsWith(0), "..", "") && session.is_closed());

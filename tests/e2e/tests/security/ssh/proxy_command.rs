@@ -35,11 +35,13 @@ async fn proxy_gets_its_tokens_and_ends_with_the_connection() -> Result<()> {
     fs::write(sshd.file("proxy"), script)?;
     instance(&sshd)?;
     let settings = configured(&sshd, "HostName i-0abc\nProxyCommand sh DIR/proxy %r@%h 'port = %p' \"%n\" 5%%")?;
+
     let session = SshSession::connect(&"db".parse().map_err(anyhow::Error::msg)?, &settings).await?;
     let data = vec![7; 1 << 20];
     ensure!(session.run("cat", &data[..]).await?.stdout == data && session.host_name().is_none());
     let arguments = fs::read_to_string(sshd.file("arguments"))?;
     ensure!(arguments == format!("{}@i-0abc|port = 22|db|5%|", sshd.user()), "{arguments}");
+
     let proxy = proxy_process(&sshd)?;
     ensure!(test_kill_process(proxy).is_ok());
     drop(session);

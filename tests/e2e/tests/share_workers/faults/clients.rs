@@ -88,6 +88,7 @@ impl Clients {
         let mut metadata = ClusterMetadata::of(&mut connection)?;
         let led = leaders(leader, TOPIC)?.into_iter().filter(|(_, port)| *port == leader.port());
         let mut session = member.session(connection, led.map(|(index, _)| index));
+
         let acquire_mode = rng.random_range(0..=1);
         let max_records = rng.random_range(5..60);
         let mut piggybacked = Vec::new();
@@ -100,6 +101,7 @@ impl Clients {
             let codes = response.iter().filter(|response| response.error_code == 0).flat_map(partitions_of);
             let codes: Vec<_> = codes.map(|data| (data.partition_index, data.acknowledge_error_code)).collect();
             self.note_acknowledged(&std::mem::take(&mut piggybacked), &codes);
+
             let response = response?;
             check(response.error_code, "ShareFetch")?;
             let errors: BTreeSet<_> =

@@ -85,6 +85,7 @@ fn run(mut cluster: Cluster, faults: &[Fault]) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut faults = faults.repeat(longer(1));
     faults.shuffle(&mut rng);
+
     let operator = Operator::of(&cluster.brokers[0])?;
     operator.create_topic(DEAD_LETTERS, Partitions(1), &[("errors.deadletterqueue.group.enable", "true")])?;
     let lock = ("share.record.lock.duration.ms", &*LOCK.as_millis().to_string());
@@ -96,6 +97,7 @@ fn run(mut cluster: Cluster, faults: &[Fault]) -> Result<()> {
         is_working: true.into(),
         history: Default::default(),
     };
+
     let ends = thread::scope(|scope| {
         let mut producers = Vec::new();
         for partition in 0..PARTITIONS {
@@ -105,12 +107,14 @@ fn run(mut cluster: Cluster, faults: &[Fault]) -> Result<()> {
                 scope.spawn(move || clients.work(partition, own));
             }
         }
+
         let injected = await_progress(clients).and_then(|()| {
             faults.iter().try_for_each(|fault| {
                 println!("{fault:?}");
                 inject(*fault, &mut cluster, clients, &mut rng).and_then(|()| await_progress(clients))
             })
         });
+
         clients.is_producing.store(false, Ordering::Relaxed);
         for producer in producers {
             let _ = producer.join();
@@ -120,6 +124,7 @@ fn run(mut cluster: Cluster, faults: &[Fault]) -> Result<()> {
         ends
     });
     let ends = ends.with_context(|| cluster.log_tails())?;
+
     let dead_letters =
         until(TIMEOUT, "the dead letters are read", || cluster.batches(DEAD_LETTERS, PartitionIndex(0)).ok())?;
     let dead_letters = dead_letters.iter().map(decode).collect::<Result<Vec<_>>>()?;
@@ -135,11 +140,13 @@ fn inject(fault: Fault, cluster: &mut Cluster, clients: &Clients, rng: &mut StdR
         Target::DeliveryState => coordinator_partition(OFFSETS_TOPIC, GROUP),
         Target::DeadLetters => (DEAD_LETTERS.to_owned(), 0),
     };
+
     thread::sleep(Duration::from_millis(rng.random_range(0..300)));
     let mut connection = Connection::plain(clients.brokers[0])?;
     if matches!(fault, Fault::Move(_)) {
         return move_and_wait(&mut connection, &partition);
     }
+
     let port = until(TIMEOUT, "the partition has a leader", || {
         let metadata = ClusterMetadata::of(&mut connection).ok()?;
         Some(metadata.ports[&metadata.leaders.get(&partition)?.broker])
@@ -148,6 +155,7 @@ fn inject(fault: Fault, cluster: &mut Cluster, clients: &Clients, rng: &mut StdR
     let before = Instant::now();
     cluster.brokers[victim].kill()?;
     clients.history().killed_brokers.push((port, before..Instant::now()));
+
     let is_cluster = cluster.brokers.len() > 1;
     if is_cluster && rng.random() {
         await_progress(clients).context("without the killed broker")?;

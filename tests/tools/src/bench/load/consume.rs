@@ -178,6 +178,7 @@ impl Consumer<'_> {
         ResponseHeader::decode(&mut frame, FetchResponse::header_version(FETCH))?;
         let response = FetchResponse::decode(&mut frame, FETCH)?;
         check(response.error_code, "Fetch")?;
+
         let opening = [ResponseError::NotLeaderOrFollower, ResponseError::LeaderNotAvailable].map(|error| error.code());
         let mut ends = Vec::new();
         let mut must_retry = false;
@@ -194,6 +195,7 @@ impl Consumer<'_> {
                 ends.push((index, partition.high_watermark));
             }
         }
+
         if must_retry && ends.is_empty() {
             thread::sleep(RETRY_BACKOFF);
         }
@@ -203,6 +205,7 @@ impl Consumer<'_> {
     fn verify(&mut self, partition: i32, records: Bytes) -> Result<()> {
         let place = self.positions.iter().position(|(index, _)| *index == partition).context("was not requested")?;
         let (_, mut next) = self.positions.remove(place);
+
         let now = now_ms();
         let (batches, len) = parse(records);
         for batch in batches {
@@ -213,6 +216,7 @@ impl Consumer<'_> {
             next = batch.end();
             self.consumed.latencies.push((now - batch.base_timestamp) as f64);
         }
+
         self.positions.push((partition, next));
         self.consumed.elapsed = self.began.elapsed();
         if self.consumed.bytes == 0 {

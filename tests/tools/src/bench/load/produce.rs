@@ -202,6 +202,7 @@ impl Accumulator<'_> {
         if self.sent >= total {
             return Ok(None);
         }
+
         let oldest = self.began + Duration::from_secs_f64(self.sent as f64 / self.records_per_second);
         thread::sleep((oldest + self.load.linger).saturating_duration_since(Instant::now()));
         let created = (self.began.elapsed().as_secs_f64() * self.records_per_second) as usize + 1;
@@ -216,6 +217,7 @@ impl Accumulator<'_> {
             *count += 1;
             self.sent += 1;
         }
+
         let timestamp = (now_ms() - oldest.elapsed().as_millis() as i64).to_be_bytes();
         let batches = counts.into_iter().map(|(partition, records)| {
             let mut batch = self.templates.batch(partition, records);
@@ -283,6 +285,7 @@ fn receive(
         produced.longest_wait = produced.longest_wait.max(elapsed - produced.elapsed);
         produced.elapsed = elapsed;
         produced.latencies.push(created.elapsed().as_secs_f64() * 1e3);
+
         let mut refused = Vec::new();
         for partition in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
             if let Err(error) = check(partition.error_code, "Produce") {
@@ -291,6 +294,7 @@ fn receive(
                 refused.push(partition.index);
             }
         }
+
         for (partition, records, bytes) in request.batches.iter().filter(|batch| !refused.contains(&batch.0)) {
             *produced.records.entry(*partition).or_default() += *records as i64;
             produced.bytes += *bytes as u64;

@@ -49,6 +49,7 @@ pub(super) fn run(size: &Size) -> Result<()> {
     let bytes = cluster.metric(PRODUCED_BYTES)? - produced;
     let all = counts.total();
     print!("{counts}");
+
     print_figure("minutes", seconds / 60.0);
     print_figure("MiB/s", mib(bytes as u64) / seconds);
     print_figure("share of bulk", (company.counts()?["bytes telemetry"] - bulk) as f64 / bytes);

@@ -136,6 +136,7 @@ fn move_partition(size: &Size) -> Result<()> {
     let topic = cluster.create_topic(TOPIC, Partitions(1))?;
     let (stored, _) = cluster.count(|| flood.run(&topic))?;
     cluster.wait_for_merges(MERGES_QUIET)?;
+
     let ((pause, counts), probed) = Following::run(seed, &[(&topic, PROBE_MIB_PER_SECOND)], PROBE_INTERVAL, |load| {
         load.take_longest_wait()?;
         print_figure("wait for an acknowledgement without a move, s", load.take_longest_wait()?.as_secs_f64());
@@ -147,6 +148,7 @@ fn move_partition(size: &Size) -> Result<()> {
             })
         })
     })?;
+
     print!("{counts}");
     let written = counts.total().written_bytes / MOVES as u64;
     print_figure("MiB of the partition", mib(stored.bytes));

@@ -62,12 +62,14 @@ impl Request {
         let (method, target) = words.next().zip(words.next()).with_context(|| format!("invalid request {first:?}"))?;
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let key = percent_decode_str(path.splitn(3, '/').nth(2).unwrap_or_default()).decode_utf8()?.into_owned();
+
         let mut headers = HashMap::new();
         for line in lines {
             let line = line?;
             let Some((name, value)) = line.split_once(':') else { break };
             headers.insert(name.to_ascii_lowercase(), value.trim().to_owned());
         }
+
         ensure!(!headers.contains_key("transfer-encoding"), "{first}: bodies need a Content-Length");
         let body_len = headers.get("content-length").map_or(Ok(0), |len| len.parse())?;
         let query = url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();

@@ -23,6 +23,7 @@ pub(super) fn handle(state: &State, request: &Request, reader: &mut impl BufRead
         state.refusals.fetch_add(1, Ordering::Relaxed);
         return Ok(Response::error(403, "InvalidAccessKeyId"));
     }
+
     let kind = ObjectKind::of(&request.key);
     if request.method == "PUT" && request.header("x-amz-copy-source").is_none() {
         let is_kept = kind != ObjectKind::Records || state.data_objects == DataObjects::Keep;
@@ -33,6 +34,7 @@ pub(super) fn handle(state: &State, request: &Request, reader: &mut impl BufRead
         state.counts.lock()[kind].written_bytes += request.body_len;
         return put(&mut state.objects.lock(), request, body);
     }
+
     let mut body = Vec::new();
     copy_exactly(reader, request.body_len, &mut body)?;
     request.wait(0);
@@ -185,6 +187,7 @@ fn list(state: &State, request: &Request) -> Result<Response> {
     let prefix = request.parameter("prefix").unwrap_or_default();
     state.counts.lock()[ObjectKind::of(prefix)].lists += 1;
     let after = request.parameter("continuation-token").or(request.parameter("start-after")).unwrap_or_default();
+
     let mut contents = String::new();
     let mut folders = String::new();
     let mut next = String::new();

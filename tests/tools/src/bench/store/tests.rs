@@ -35,6 +35,7 @@ fn store_joins_parts_and_counts_ranges_by_kind() {
     }
     assert_eq!(call(&store, "GET /c/compacted/1", "", b"").0, 404);
     call(&store, &format!("POST /c/compacted/1?uploadId={id}"), "", b"");
+
     for (range, expected) in [("99998-100001", "aabc"), ("-2", "cd"), ("100001-", "cd"), ("100002-200000", "d")] {
         assert_eq!(
             call(&store, "GET /c/compacted/1", &format!("Range: bytes={range}"), b""),
@@ -42,11 +43,15 @@ fn store_joins_parts_and_counts_ranges_by_kind() {
         );
     }
     assert_eq!(call(&store, "GET /c/compacted/1", "Range: bytes=100003-", b"").0, 416);
+
     assert_eq!(std::fs::read_dir(&store.state.bodies.0).expect("a folder").count(), 1);
     call(&store, "POST ?delete", "", b"<Delete><Object><Key>c/compacted/1</Key></Object></Delete>");
     // The thread of an earlier response may still hold the object.
-    let is_empty = || std::fs::read_dir(&store.state.bodies.0).expect("a folder").next().is_none().then_some(());
-    lockgate_harness::until(std::time::Duration::from_secs(60), "the file is deleted", is_empty).expect("deleted");
+    lockgate_harness::until(std::time::Duration::from_secs(60), "the file is deleted", || {
+        std::fs::read_dir(&store.state.bodies.0).expect("a folder").next().is_none().then_some(())
+    })
+    .expect("deleted");
+
     let expected = Traffic { puts: 4, written_bytes: 100_003, gets: 6, read_bytes: 9, lists: 0, deleted_objects: 1 };
     assert_eq!([store.counts()[ObjectKind::Compacted], store.counts().total()], [expected; 2]);
 }

@@ -24,6 +24,7 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
             _ => selection.patterns.push(arg),
         }
     }
+
     let suites: [Box<dyn Suite>; 4] = [
         Box::new(KafkaPython::built()?),
         Box::new(Librdkafka::built(GroupProtocol::Classic)?),
@@ -31,6 +32,7 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         Box::new(Librdkafka::built(GroupProtocol::Share)?),
     ];
     let chosen = suites.iter().filter(|suite| only.as_deref().is_none_or(|name| name == suite.name()));
+
     let mut lines = Vec::new();
     let mut broken = 0;
     for suite in chosen {
@@ -47,6 +49,7 @@ pub(crate) fn run(args: &[String]) -> Result<()> {
         }
         lines.push(summary.line(suite.name()));
     }
+
     println!("\n{}", lines.join("\n"));
     if lines.is_empty() {
         bail!("unknown suite");

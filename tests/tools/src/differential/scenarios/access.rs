@@ -25,13 +25,17 @@ use super::configs;
 use super::consumer_groups::enter;
 use super::groups::{alone, deletion, group_id, heartbeat, join, leave, sync, text};
 use super::offsets::{commit, fetch};
-use super::topics::{self, make};
+use super::topics::{self, create_topic};
 use super::transactions::{Producer, add, add_offsets, commit_offset, end, init, transactional, write};
 use super::users;
 use crate::differential::Peer;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::requests::{ACKS_ALL, fetch_request, produce_request, topic_name};
 use lockgate_harness::wire::{Connection, Login, check};
+
+/// Key types of FindCoordinator.
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
 
 const TRANSACTIONAL_ID: i8 = 5;
 const WRITE: i8 = 4;
@@ -90,14 +94,17 @@ impl AccessFixture<'_> {
                 &fetch_request(topic, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(1000)),
                 ApiVersion(12),
             )?;
+
             let partition = ListOffsetsPartition::default().with_timestamp(-1).with_current_leader_epoch(-1);
             let wanted = ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
             let list = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![wanted]);
             self.ask(&format!("list offsets{kind}"), &list, ApiVersion(7))?;
+
             let partition = OffsetForLeaderPartition::default().with_current_leader_epoch(-1).with_leader_epoch(0);
             let wanted = OffsetForLeaderTopic::default().with_topic(topic_name(topic)).with_partitions(vec![partition]);
             let ends = OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![wanted]);
             self.ask(&format!("epoch ends{kind}"), &ends, ApiVersion(4))?;
+
             let partition = DeleteRecordsPartition::default().with_offset(0);
             let wanted = DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
             let delete = DeleteRecordsRequest::default().with_timeout_ms(5000).with_topics(vec![wanted]);
@@ -114,11 +121,13 @@ impl AccessFixture<'_> {
         }
         let operations = metadata_of(&[&topic], &[]).with_include_topic_authorized_operations(true);
         self.ask("metadata with operations", &operations, ApiVersion(12))?;
+
         let partitions = [topic.as_str(), "nothing"].map(|name| TopicRequest::default().with_name(topic_name(name)));
         let partitions = DescribeTopicPartitionsRequest::default()
             .with_topics(partitions.to_vec())
             .with_response_partition_limit(100);
         self.ask("topic partitions", &partitions, ApiVersion(0))?;
+
         let made = topics::request(vec![topics::topic(&format!("{topic}-new"), Partitions(1), Replicas(1))]);
         self.ask("create topic", &made.with_validate_only(true), ApiVersion(7))?;
         for (kind, topic) in [("", topic.as_str()), (" of unknown topic", "nothing")] {
@@ -139,6 +148,7 @@ impl AccessFixture<'_> {
             let change = configs::change(configs::TOPIC, topic, &[("retention.ms", configs::SET, Some("-1"))]);
             self.ask(&format!("alter configs{kind}"), &change.with_validate_only(true), ApiVersion(1))?;
         }
+
         self.ask(
             "describe broker configs",
             &configs::describe(configs::BROKER, "1", Some(&["node.id"])),
@@ -151,35 +161,41 @@ impl AccessFixture<'_> {
         let topic = self.topic.clone();
         let group = self.group.clone();
         let keys = |kind: i8| FindCoordinatorRequest::default().with_key_type(kind);
-        self.ask("find coordinator", &keys(0).with_coordinator_keys(vec![text(&group)]), ApiVersion(4))?;
-        self.ask("find coordinator", &keys(0).with_key(text(&group)), ApiVersion(3))?;
+        self.ask("find coordinator", &keys(GROUP_KEY).with_coordinator_keys(vec![text(&group)]), ApiVersion(4))?;
+        self.ask("find coordinator", &keys(GROUP_KEY).with_key(text(&group)), ApiVersion(3))?;
         self.ask(
             "find coordinator of transactions",
-            &keys(1).with_coordinator_keys(vec![text(&self.name.clone())]),
+            &keys(TRANSACTION_KEY).with_coordinator_keys(vec![text(&self.name.clone())]),
             ApiVersion(4),
         )?;
+
         self.ask("join", &join(&group, "stranger", ApiVersion(5)), ApiVersion(5))?;
         self.ask("sync", &sync(&group, "stranger", Generation(1), &[]), ApiVersion(3))?;
         self.ask("heartbeat", &heartbeat(&group, "stranger", Generation(1)), ApiVersion(3))?;
         self.ask("leave", &leave(&group, "stranger", ApiVersion(5)), ApiVersion(5))?;
         self.ask("leave", &leave(&group, "stranger", ApiVersion(2)), ApiVersion(2))?;
+
         let of_stranger = commit(&group, &topic, PartitionIndex(0), Offset(1)).with_member_id(text("stranger"));
         self.ask("offset commit", &of_stranger.with_generation_id_or_member_epoch(4), ApiVersion(8))?;
         self.ask("offset fetch", &fetch(&group, Some(&[(&topic, &[0])]), ApiVersion(7)), ApiVersion(7))?;
         self.ask("offset fetch", &fetch(&group, None, ApiVersion(8)), ApiVersion(8))?;
+
         self.ask(
             "describe groups",
             &DescribeGroupsRequest::default().with_groups(vec![group_id(&group)]),
             ApiVersion(5),
         )?;
+
         self.ask("consumer heartbeat", &enter(&group, "AAAAAAAAAAAAAAAAAAAAAA", &[&topic]), ApiVersion(1))?;
         let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(&group)]);
         self.ask("consumer group describe", &describe, ApiVersion(1))?;
+
         self.ask("delete group", &deletion(&[&group]), ApiVersion(2))?;
         let partitions = vec![OffsetDeleteRequestPartition::default()];
         let wanted = OffsetDeleteRequestTopic::default().with_name(topic_name(&topic)).with_partitions(partitions);
         let delete = OffsetDeleteRequest::default().with_group_id(group_id(&group)).with_topics(vec![wanted]);
         self.ask("offset delete", &delete, ApiVersion(0))?;
+
         let listed = self.connection.call(&ListGroupsRequest::default(), ApiVersion(4))?;
         let sees = listed.groups.iter().any(|one| *one.group_id.0 == *group);
         self.peer.note(&format!("{} list groups", self.login.user), (listed.error_code, sees));
@@ -191,8 +207,10 @@ impl AccessFixture<'_> {
         let group = self.group.clone();
         let name = self.name.clone();
         let producer = Producer { id: 4_000_000, epoch: 3 };
+
         self.ask("init producer", &InitProducerIdRequest::default().with_transactional_id(None), ApiVersion(4))?;
         self.ask("init transactions", &init(&name, Some(producer)), ApiVersion(4))?;
+
         self.ask("add partitions", &add(&name, producer, &topic, &[0], ApiVersion(3)), ApiVersion(3))?;
         self.ask(
             "add partitions of unknown topic",
@@ -204,16 +222,19 @@ impl AccessFixture<'_> {
         self.ask("end", &end(&name, producer, COMMIT), ApiVersion(3))?;
         self.ask("commit offsets in a transaction", &commit_offset(&name, producer, &group, &topic), ApiVersion(3))?;
         self.ask("write in a transaction", &write(&name, producer, &topic, Sequence(0)), ApiVersion(11))?;
+
         let describe = DescribeTransactionsRequest::default().with_transactional_ids(vec![transactional(&name)]);
         self.ask("describe transactions", &describe, ApiVersion(0))?;
         let wanted = ProducersOf::default().with_name(topic_name(&topic)).with_partition_indexes(vec![0]);
         self.ask("describe producers", &DescribeProducersRequest::default().with_topics(vec![wanted]), ApiVersion(0))?;
+
         let wanted = WritableTxnMarkerTopic::default().with_name(topic_name(&topic)).with_partition_indexes(vec![0]);
         let marker = WritableTxnMarker::default()
             .with_producer_id(ProducerId(producer.id))
             .with_producer_epoch(producer.epoch)
             .with_topics(vec![wanted]);
         self.ask("write markers", &WriteTxnMarkersRequest::default().with_markers(vec![marker]), ApiVersion(1))?;
+
         let listed = self.connection.call(&ListTransactionsRequest::default(), ApiVersion(0))?;
         let sees = listed.transaction_states.iter().any(|one| *one.transactional_id.0 == *name);
         self.peer.note(&format!("{} list transactions", self.login.user), (listed.error_code, sees));
@@ -234,15 +255,18 @@ impl AccessFixture<'_> {
             &ListConfigResourcesRequest::default().with_resource_types(vec![16]),
             ApiVersion(1),
         )?;
+
         let none: acls::Filter = (TOPIC, Some("nothing"), LITERAL, None, None, ANY, ANY);
         self.ask("describe ACLs", &acls::describe(&none), ApiVersion(3))?;
         let user = format!("User:{}", self.login.user);
         let more: Binding = (TOPIC, &topic, LITERAL, &user, "*", READ, ALLOW);
         self.ask("create ACLs", &acls::create(&[more]), ApiVersion(3))?;
         self.ask("delete ACLs", &acls::delete(&[none]), ApiVersion(3))?;
+
         self.ask("describe users", &users::described(Some(&[&self.login.user.clone()])), ApiVersion(0))?;
-        let password = users::upsert(&self.login.user.clone(), 2, Iterations(4096));
+        let password = users::upsert(&self.login.user.clone(), users::SHA_512, Iterations(4096));
         self.ask("alter users", &users::change(vec![], vec![password]), ApiVersion(0))?;
+
         self.ask(
             "describe quotas",
             &users::quotas(&[("user", users::EXACT, Some("nobody-knows"))], NO_OTHER_PARTS),
@@ -273,9 +297,10 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
     let group = peer.own("g");
     let name = peer.own("x");
-    make(&mut admin, &topic, Partitions(1), &[topics::FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(1), &[topics::FOREVER])?;
     let (member, _) = alone(&mut admin, &group)?;
     check(admin.call(&init(&name, None), ApiVersion(4))?.error_code, "InitProducerId")?;
+
     for rights in &EVERYONE {
         let login = make_user(peer, &peer.own(rights.user))?;
         let principal = format!("User:{}", login.user);
@@ -290,6 +315,7 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
         };
         let bindings: Vec<Binding> = rights.of.iter().map(binding).collect();
         peer.ask(&mut admin, &format!("{} allowed", login.user), &acls::create(&bindings), ApiVersion(3))?;
+
         // This request also waits until the broker has the user and its ACLs.
         peer.ask(
             &mut admin,
@@ -297,6 +323,7 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
             &users::described(Some(&[&login.user])),
             ApiVersion(0),
         )?;
+
         let connection = peer.user(&login)?;
         let mut fixture = AccessFixture {
             peer: &mut *peer,
@@ -312,6 +339,7 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
         fixture.transactions()?;
         fixture.cluster()?;
     }
+
     peer.ask(&mut admin, "left", &leave(&group, &member, ApiVersion(5)), ApiVersion(5))?;
     Ok(())
 }

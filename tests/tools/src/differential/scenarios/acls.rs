@@ -89,6 +89,7 @@ pub(super) fn filters(peer: &mut Peer) -> Result<()> {
     for version in 1..=3 {
         peer.ask(&mut admin, "made", &create(&good), version)?;
     }
+
     let bad: [(&str, Binding); 14] = [
         ("any type", (ANY, "x", LITERAL, &third, "*", READ, ALLOW)),
         ("unknown type", (77, "x", LITERAL, &third, "*", READ, ALLOW)),
@@ -110,6 +111,7 @@ pub(super) fn filters(peer: &mut Peer) -> Result<()> {
     }
     peer.ask_once("good beside bad", &create(&[good[0], bad[0].1]), ApiVersion(3))?;
     peer.ask(&mut admin, "nothing made", &create(&[]), ApiVersion(3))?;
+
     let mine = Some(user.as_str());
     let cases: [(&str, Filter); 19] = [
         ("all of a user", (ANY, None, ANY, mine, None, ANY, ANY)),
@@ -137,6 +139,7 @@ pub(super) fn filters(peer: &mut Peer) -> Result<()> {
             peer.ask_once(step, &describe(filter), version)?;
         }
     }
+
     let no_match: Filter = (TOPIC, Some("nothing"), LITERAL, mine, None, ANY, ANY);
     for version in 1..=3 {
         peer.ask(&mut admin, "deleted: none", &delete(&[no_match]), version)?;

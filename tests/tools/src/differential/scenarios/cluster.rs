@@ -17,11 +17,15 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::topics::make;
+use super::topics::create_topic;
 use crate::differential::Peer;
 use crate::differential::peer::is_closed;
 use lockgate_harness::arguments::{ApiVersion, Partitions};
 use lockgate_harness::requests::topic_name;
+
+const PREFERRED_ELECTION: i8 = 0;
+const UNCLEAN_ELECTION: i8 = 1;
+const UNKNOWN_ELECTION: i8 = 7;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -37,7 +41,8 @@ pub(super) fn metadata_of(names: &[&str], ids: &[Uuid]) -> MetadataRequest {
 pub(super) fn metadata(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    let id = make(&mut admin, &topic, Partitions(2), &[])?;
+    let id = create_topic(&mut admin, &topic, Partitions(2), &[])?;
+
     for version in 0..=13 {
         let creating = |request: MetadataRequest| request.with_allow_auto_topic_creation(version < 4);
         peer.ask_once("a topic", &creating(metadata_of(&[&topic], &[])), version)?;
@@ -100,9 +105,10 @@ pub(super) fn partitions(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("a");
     let other = peer.own("b");
-    make(&mut admin, &topic, Partitions(3), &[])?;
-    make(&mut admin, &other, Partitions(2), &[])?;
-    let ask = |names: &[&str], limit: i32, cursor: Option<(&str, i32)>| {
+    create_topic(&mut admin, &topic, Partitions(3), &[])?;
+    create_topic(&mut admin, &other, Partitions(2), &[])?;
+
+    let page_of = |names: &[&str], Partitions(limit): Partitions, cursor: Option<(&str, i32)>| {
         let topics = names.iter().map(|name| TopicRequest::default().with_name(topic_name(name)));
         let cursor = cursor.map(|(name, partition)| {
             Cursor::default().with_topic_name(topic_name(name)).with_partition_index(partition)
@@ -113,18 +119,19 @@ pub(super) fn partitions(peer: &mut Peer) -> Result<()> {
             .with_cursor(cursor)
     };
     let both = [topic.as_str(), other.as_str()];
-    peer.ask_once("both", &ask(&both, 2000, None), ApiVersion(0))?;
-    peer.ask_once("unordered", &ask(&[&other, &topic], 2000, None), ApiVersion(0))?;
-    peer.ask_once("unknown", &ask(&[&topic, &peer.own("nothing")], 2000, None), ApiVersion(0))?;
-    peer.ask_once("bad name", &ask(&["a b"], 2000, None), ApiVersion(0))?;
-    peer.ask_once("first page", &ask(&both, 2, None), ApiVersion(0))?;
-    peer.ask_once("second page", &ask(&both, 2, Some((&topic, 2))), ApiVersion(0))?;
-    peer.ask_once("third page", &ask(&both, 2, Some((&other, 1))), ApiVersion(0))?;
-    peer.ask_once("no limit", &ask(&both, 0, None), ApiVersion(0))?;
-    peer.ask_once("negative limit", &ask(&both, -1, None), ApiVersion(0))?;
-    peer.ask_once("cursor past the end", &ask(&both, 5, Some((&other, 9))), ApiVersion(0))?;
-    peer.ask_once("cursor at no topic", &ask(&both, 5, Some((&peer.own("aa"), 0))), ApiVersion(0))?;
-    peer.ask_once("negative cursor", &ask(&both, 5, Some((&topic, -1))), ApiVersion(0))?;
+    peer.ask_once("both", &page_of(&both, Partitions(2000), None), ApiVersion(0))?;
+    peer.ask_once("unordered", &page_of(&[&other, &topic], Partitions(2000), None), ApiVersion(0))?;
+    peer.ask_once("unknown", &page_of(&[&topic, &peer.own("nothing")], Partitions(2000), None), ApiVersion(0))?;
+    peer.ask_once("bad name", &page_of(&["a b"], Partitions(2000), None), ApiVersion(0))?;
+    peer.ask_once("first page", &page_of(&both, Partitions(2), None), ApiVersion(0))?;
+    peer.ask_once("second page", &page_of(&both, Partitions(2), Some((&topic, 2))), ApiVersion(0))?;
+    peer.ask_once("third page", &page_of(&both, Partitions(2), Some((&other, 1))), ApiVersion(0))?;
+    peer.ask_once("no limit", &page_of(&both, Partitions(0), None), ApiVersion(0))?;
+    peer.ask_once("negative limit", &page_of(&both, Partitions(-1), None), ApiVersion(0))?;
+    peer.ask_once("cursor past the end", &page_of(&both, Partitions(5), Some((&other, 9))), ApiVersion(0))?;
+    peer.ask_once("cursor at no topic", &page_of(&both, Partitions(5), Some((&peer.own("aa"), 0))), ApiVersion(0))?;
+    peer.ask_once("negative cursor", &page_of(&both, Partitions(5), Some((&topic, -1))), ApiVersion(0))?;
+
     let elect = |kind: i8, partitions: Option<&[i32]>, name: &str| {
         let topics = partitions.map(|partitions| {
             vec![TopicPartitions::default().with_topic(topic_name(name)).with_partitions(partitions.to_vec())]
@@ -132,14 +139,15 @@ pub(super) fn partitions(peer: &mut Peer) -> Result<()> {
         ElectLeadersRequest::default().with_election_type(kind).with_topic_partitions(topics).with_timeout_ms(5000)
     };
     for version in 0..=2 {
-        peer.ask_once("elected", &elect(0, Some(&[0, 1]), &topic), version)?;
-        peer.ask_once("elected: unknown partition", &elect(0, Some(&[9]), &topic), version)?;
-        peer.ask_once("elected: unknown topic", &elect(0, Some(&[0]), "nothing"), version)?;
+        peer.ask_once("elected", &elect(PREFERRED_ELECTION, Some(&[0, 1]), &topic), version)?;
+        peer.ask_once("elected: unknown partition", &elect(PREFERRED_ELECTION, Some(&[9]), &topic), version)?;
+        peer.ask_once("elected: unknown topic", &elect(PREFERRED_ELECTION, Some(&[0]), "nothing"), version)?;
         if version >= 1 {
-            peer.ask_once("elected uncleanly", &elect(1, Some(&[0]), &topic), version)?;
-            peer.ask_once("elected: unknown type", &elect(7, Some(&[0]), &topic), version)?;
+            peer.ask_once("elected uncleanly", &elect(UNCLEAN_ELECTION, Some(&[0]), &topic), version)?;
+            peer.ask_once("elected: unknown type", &elect(UNKNOWN_ELECTION, Some(&[0]), &topic), version)?;
         }
     }
+
     peer.ask_once("reassignments", &ListPartitionReassignmentsRequest::default(), ApiVersion(0))?;
     peer.ask_once("reassignments of a topic", &reassignments_of(&topic, &[0, 9]), ApiVersion(0))?;
     peer.ask_once("reassignments of no topic", &reassignments_of("nothing", &[0]), ApiVersion(0))?;

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use lockgate_harness::arguments::{ApiVersion, Partitions};
 
-use super::topics::make;
+use super::topics::create_topic;
 use crate::differential::Peer;
 
 pub(super) const TOPIC: i8 = 2;
@@ -36,7 +36,8 @@ pub(super) fn describe(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeC
 pub(super) fn shown(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(1), &[("retention.ms", "1000"), ("cleanup.policy", "compact")])?;
+    create_topic(&mut admin, &topic, Partitions(1), &[("retention.ms", "1000"), ("cleanup.policy", "compact")])?;
+
     for version in 1..=4 {
         let keys: &[&str] = &["retention.ms", "cleanup.policy", "segment.bytes", "no.such"];
         peer.ask_once("some of a topic", &describe(TOPIC, &topic, Some(keys)), version)?;
@@ -52,6 +53,7 @@ pub(super) fn shown(peer: &mut Peer) -> Result<()> {
         peer.ask_once("all brokers", &describe(BROKER, "", None), version)?;
         peer.ask_once("unknown type", &describe(UNKNOWN_TYPE, "x", None), version)?;
     }
+
     peer.ask_once("all of a topic", &describe(TOPIC, &topic, None), ApiVersion(4))?;
     peer.ask_once("no keys", &describe(TOPIC, &topic, Some(&[])), ApiVersion(4))?;
     let group: &[&str] = &["consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"];
@@ -62,6 +64,7 @@ pub(super) fn shown(peer: &mut Peer) -> Result<()> {
         ApiVersion(4),
     )?;
     peer.ask_once("empty group name", &describe(GROUP, "", None), ApiVersion(4))?;
+
     let twice = DescribeConfigsRequest::default().with_resources(
         [describe(TOPIC, &topic, Some(&["retention.ms"])), describe(TOPIC, &topic, Some(&["retention.ms"]))]
             .into_iter()
@@ -105,8 +108,9 @@ type Edits<'a> = &'a [(&'a str, i8, Option<&'a str>)];
 pub(super) fn changed(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(1), &[("retention.ms", "1000")])?;
+    create_topic(&mut admin, &topic, Partitions(1), &[("retention.ms", "1000")])?;
     let keys: &[&str] = &["retention.ms", "cleanup.policy", "max.message.bytes"];
+
     let cases: [(&str, Edits); 22] = [
         ("set", &[("retention.ms", SET, Some("2000"))]),
         ("set to what it is", &[("retention.ms", SET, Some("2000"))]),
@@ -139,6 +143,7 @@ pub(super) fn changed(peer: &mut Peer) -> Result<()> {
         }
         peer.ask_once(&format!("after {step}"), &describe(TOPIC, &topic, Some(keys)), ApiVersion(4))?;
     }
+
     let set: Edits = &[("retention.ms", SET, Some("1"))];
     peer.ask_once("unknown topic", &change(TOPIC, &peer.own("nothing"), set), ApiVersion(1))?;
     peer.ask_once("empty topic name", &change(TOPIC, "", set), ApiVersion(1))?;
@@ -148,6 +153,7 @@ pub(super) fn changed(peer: &mut Peer) -> Result<()> {
     let mut twice = change(TOPIC, &topic, set);
     twice.resources.extend(change(TOPIC, &topic, set).resources);
     peer.ask_once("the same resource twice", &twice, ApiVersion(1))?;
+
     for version in 0..=2 {
         let some: &[(&str, Option<&str>)] = &[("max.message.bytes", Some("2000"))];
         peer.ask_once("replaced", &replace(TOPIC, &topic, some), version)?;
@@ -188,6 +194,7 @@ pub(super) fn of_groups(peer: &mut Peer) -> Result<()> {
     let group = peer.own("g");
     let session = "consumer.session.timeout.ms";
     let interval = "consumer.heartbeat.interval.ms";
+
     let cases: [(&str, Edits); 8] = [
         ("set", &[(session, SET, Some("50000"))]),
         ("set the other", &[(interval, SET, Some("6000"))]),
@@ -202,6 +209,7 @@ pub(super) fn of_groups(peer: &mut Peer) -> Result<()> {
         peer.ask_once(step, &change(GROUP, &group, edits), ApiVersion(1))?;
         peer.ask_once(&format!("after {step}"), &describe(GROUP, &group, Some(&[session, interval])), ApiVersion(4))?;
     }
+
     peer.ask_once("empty name", &change(GROUP, "", &[(session, SET, Some("50000"))]), ApiVersion(1))?;
     peer.ask(&mut admin, "made", &change(GROUP, &group, &[(session, SET, Some("50000"))]), ApiVersion(1))?;
     let listed = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::groups::{alone, deletion, group_id, join, leave, text};
 use super::offsets::{commit, fetch};
-use super::topics::make;
+use super::topics::create_topic;
 use crate::differential::Peer;
 use lockgate_harness::arguments::{ApiVersion, Epoch, Offset, PartitionIndex, Partitions};
 use lockgate_harness::requests::topic_name;
@@ -47,8 +47,9 @@ const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    let id = make(&mut admin, &topic, Partitions(2), &[])?;
+    let id = create_topic(&mut admin, &topic, Partitions(2), &[])?;
     peer.settle()?;
+
     for version in 0..=1 {
         let group = peer.own(&format!("g{version}"));
         let mut named = |peer: &mut Peer, step: &str, request: &ConsumerGroupHeartbeatRequest| {
@@ -59,11 +60,13 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
         let member = entered.member_id.as_ref().map_or(asked.to_owned(), |id| id.to_string());
         let member = if member.is_empty() { asked.to_owned() } else { member };
         let epoch = entered.member_epoch;
+
         named(peer, "quiet", &owning(beat(&group, &member, epoch), id, &[0, 1]))?;
         named(peer, "epoch too new", &beat(&group, &member, epoch + 7))?;
         named(peer, "stranger", &beat(&group, "BBBBBBBBBBBBBBBBBBBBBB", epoch))?;
         named(peer, "unknown group", &beat(&peer.own("nothing"), &member, epoch))?;
         named(peer, "quiet again", &beat(&group, &member, epoch))?;
+
         for described_version in 0..=1 {
             let mut connection = peer.admin()?;
             peer.ask(&mut connection, "described", &described(&[&group]), described_version)?;
@@ -79,6 +82,7 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
             ApiVersion(6),
         )?;
         peer.ask_once("a classic member", &join(&group, "", ApiVersion(3)), ApiVersion(3))?;
+
         let of = |member: &str, epoch: i32| {
             commit(&group, &topic, PartitionIndex(0), Offset(3))
                 .with_member_id(text(member))
@@ -90,12 +94,14 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
             peer.ask_once("committed by a stranger", &of("stranger", epoch), commit_version)?;
             peer.ask_once("committed by nobody", &of("", -1), commit_version)?;
         }
+
         let mut fetched = fetch(&group, None, ApiVersion(9));
         fetched.groups[0].member_id = Some(text(&member));
         fetched.groups[0].member_epoch = epoch;
         peer.ask_once("offsets fetched", &fetched, ApiVersion(9))?;
         fetched.groups[0].member_epoch = epoch + 7;
         peer.ask_once("offsets fetched in a wrong epoch", &fetched, ApiVersion(9))?;
+
         peer.ask_once("deleted while there is a member", &deletion(&[&group]), ApiVersion(2))?;
         let mut connection = peer.admin()?;
         peer.ask(&mut connection, "left", &beat(&group, &member, Epoch(-1)), version)?;
@@ -111,8 +117,9 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    let id = make(&mut admin, &topic, Partitions(2), &[])?;
+    let id = create_topic(&mut admin, &topic, Partitions(2), &[])?;
     peer.settle()?;
+
     let good = enter(&group, MEMBER, &[&topic]);
     for version in 0..=1 {
         for (step, request) in [
@@ -133,12 +140,14 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
             peer.ask_once(step, &request, version)?;
         }
     }
+
     peer.ask_once("no member at first", &enter(&group, "", &[&topic]), ApiVersion(1))?;
     let by_pattern =
         |pattern: &str| good.clone().with_subscribed_topic_names(None).with_subscribed_topic_regex(Some(text(pattern)));
     peer.ask_once("bad pattern", &by_pattern("(("), ApiVersion(1))?;
     peer.ask_once("described: nothing", &described(&[&peer.own("nothing")]), ApiVersion(1))?;
     peer.ask_once("described: no name", &described(&[""]), ApiVersion(1))?;
+
     let classic = peer.own("classic");
     let (member, _) = alone(&mut admin, &classic)?;
     peer.ask_once("described: a classic group", &described(&[&classic]), ApiVersion(1))?;
@@ -154,16 +163,19 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(2), &[])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[])?;
     peer.settle()?;
+
     let other = "BBBBBBBBBBBBBBBBBBBBBB";
     let with = |request: ConsumerGroupHeartbeatRequest| request.with_instance_id(Some(text("one")));
     let entered = peer.ask(&mut admin, "entered", &with(enter(&group, MEMBER, &[&topic])), ApiVersion(1))?;
     peer.ask(&mut admin, "another with its instance", &with(enter(&group, other, &[&topic])), ApiVersion(1))?;
+
     peer.ask(&mut admin, "away for a while", &with(beat(&group, MEMBER, Epoch(-2))), ApiVersion(1))?;
     peer.ask(&mut admin, "described while away", &described(&[&group]), ApiVersion(1))?;
     peer.ask(&mut admin, "back with another id", &with(enter(&group, other, &[&topic])), ApiVersion(1))?;
     peer.ask(&mut admin, "the old id", &with(beat(&group, MEMBER, entered.member_epoch)), ApiVersion(1))?;
+
     peer.ask(&mut admin, "left", &with(beat(&group, other, Epoch(-1))), ApiVersion(1))?;
     peer.ask(&mut admin, "described when empty", &described(&[&group]), ApiVersion(1))?;
     peer.ask(&mut admin, "deleted", &deletion(&[&group]), ApiVersion(2))?;

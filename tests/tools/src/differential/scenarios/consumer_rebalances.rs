@@ -15,7 +15,7 @@ use super::consumer_groups::{described, enter};
 use super::groups::{self, text};
 use super::offsets::{commit, fetch};
 use super::streams_groups::{GROUP_RESOURCE, TIMEOUT};
-use super::topics::{deletion, make};
+use super::topics::{create_topic, deletion};
 use super::transactions::{begin, commit_offset, end, settle};
 use crate::differential::Peer;
 
@@ -154,10 +154,11 @@ impl<'a> Group<'a> {
 /// Commits with an earlier epoch (KIP-1251).
 pub(super) fn earlier_epochs(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
-    make(&mut peer.admin()?, &topic, Partitions(4), &[])?;
+    create_topic(&mut peer.admin()?, &topic, Partitions(4), &[])?;
     let mut group = Group::new(peer, "g")?;
     let mut a = group.static_member("a", "one", &[&topic]);
     let mut b = group.member("b", &[&topic]);
+
     group.beat("a joins", &mut a)?;
     let first = a.member_epoch;
     group.beat("b joins", &mut b)?;
@@ -166,15 +167,18 @@ pub(super) fn earlier_epochs(peer: &mut Peer) -> Result<()> {
     let moved = (0..4).find(|partition| !partitions(&a).contains(partition)).context("a keeps all partitions")?;
     group.describe("described while a revokes")?;
     group.beat("a has revoked", &mut a)?;
+
     group.commit("kept partition", "a", first, &topic, &[kept])?;
     group.commit("revoked partition", "a", first, &topic, &[moved])?;
     group.commit("both partitions", "a", first, &topic, &[kept, moved])?;
     group.commit("before the assignment", "a", first - 1, &topic, &[kept])?;
     group.commit("later epoch", "a", first + 7, &topic, &[kept])?;
+
     let mut fetched = fetch(&group.id, Some(&[]), ApiVersion(9));
     fetched.groups[0].member_id = Some(text("a"));
     fetched.groups[0].member_epoch = first;
     group.peer.ask_once("offsets fetched", &fetched, ApiVersion(9))?;
+
     group.leave(&b, Epoch(-1))?;
     group.beat("a gets all back", &mut a)?;
     group.commit("returned partition", "a", first + 1, &topic, &[moved])?;
@@ -197,13 +201,14 @@ pub(super) fn earlier_epochs(peer: &mut Peer) -> Result<()> {
 /// Transactional commits with an earlier epoch, and for a group that does not exist.
 pub(super) fn transactions(peer: &mut Peer) -> Result<()> {
     let [topic, other, name, unknown] = ["t", "other", "producer", "unknown"].map(|name| peer.own(name));
-    let topic_id = make(&mut peer.admin()?, &topic, Partitions(1), &[])?;
+    let topic_id = create_topic(&mut peer.admin()?, &topic, Partitions(1), &[])?;
     let mut group = Group::new(peer, "g")?;
     let mut a = group.member("a", &[&topic]);
     group.beat("a joins", &mut a)?;
     let first = a.member_epoch;
     group.beat("b joins", &mut group.member("b", &[&other]))?;
     group.beat("a keeps its partition", &mut a)?;
+
     let Group { peer, mut connection, id, .. } = group;
     for (step, group, epoch) in [("earlier", &id, first), ("too early", &id, first - 1), ("no group", &unknown, first)]
     {
@@ -226,8 +231,9 @@ pub(super) fn assignors(peer: &mut Peer) -> Result<()> {
     let names = ["t", "u", "v"].map(|name| peer.own(name));
     let topics = names.each_ref().map(String::as_str);
     for topic in topics {
-        make(&mut peer.admin()?, topic, Partitions(1), &[])?;
+        create_topic(&mut peer.admin()?, topic, Partitions(1), &[])?;
     }
+
     let mut group = Group::new(peer, "g")?;
     let instances = ["a", "b", "c"];
     let member = |group: &Group, instance: &str, assignor: &str| {
@@ -238,12 +244,14 @@ pub(super) fn assignors(peer: &mut Peer) -> Result<()> {
     let mut members = instances.map(|instance| member(&group, instance, "uniform"));
     group.settle(&mut members)?;
     group.describe("at first")?;
+
     for (index, instance) in instances.into_iter().enumerate() {
         group.leave(&members[index], Epoch(-2))?;
         members[index] = member(&group, instance, "range");
         group.settle(&mut members)?;
         group.describe(&format!("{instance} has restarted"))?;
     }
+
     for member in &members {
         group.leave(member, Epoch(-1))?;
     }
@@ -253,7 +261,7 @@ pub(super) fn assignors(peer: &mut Peer) -> Result<()> {
 /// The partitions do not divide evenly, and the uniform assignor leaves the extra ones where they are.
 pub(super) fn kept_partitions(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
-    make(&mut peer.admin()?, &topic, Partitions(7), &[])?;
+    create_topic(&mut peer.admin()?, &topic, Partitions(7), &[])?;
     let mut group = Group::new(peer, "g")?;
     let mut members = Vec::new();
     for step in ["+c", "+b", "+d", "+a", "+e", "-", "-", "-"] {
@@ -278,8 +286,9 @@ pub(super) fn kept_partitions(peer: &mut Peer) -> Result<()> {
 pub(super) fn subscriptions(peer: &mut Peer) -> Result<()> {
     let [wide, narrow, doomed] = ["wide", "narrow", "doomed"].map(|name| peer.own(name));
     for (topic, partitions) in [(&wide, 4), (&narrow, 1), (&doomed, 2)] {
-        make(&mut peer.admin()?, topic, partitions, &[])?;
+        create_topic(&mut peer.admin()?, topic, partitions, &[])?;
     }
+
     let mut group = Group::new(peer, "names")?;
     let mut a = group.member("a", &[&wide, &narrow]);
     let mut b = group.member("b", &[&wide]);
@@ -310,8 +319,8 @@ pub(super) fn subscriptions(peer: &mut Peer) -> Result<()> {
 /// Classic members in a consumer group.
 pub(super) fn mixed(peer: &mut Peer) -> Result<()> {
     let [topic, other] = ["t", "other"].map(|name| peer.own(name));
-    make(&mut peer.admin()?, &topic, Partitions(1), &[])?;
-    make(&mut peer.admin()?, &other, Partitions(2), &[])?;
+    create_topic(&mut peer.admin()?, &topic, Partitions(1), &[])?;
+    create_topic(&mut peer.admin()?, &other, Partitions(2), &[])?;
     let mut group = Group::new(peer, "g")?;
     let id = group.id.clone();
     let mut a = group.static_member("a", "one", &[&topic]).with_subscribed_topic_regex(Some(text(&other)));
@@ -319,10 +328,12 @@ pub(super) fn mixed(peer: &mut Peer) -> Result<()> {
     group.first_epoch = Some(a.member_epoch);
     let mut b = group.static_member("b", "two", &["nothing"]);
     group.beat("b joins", &mut b)?;
+
     let mut malformed = group.classic("three", &topic);
     malformed.protocols[0].metadata.truncate(3);
     let refused = group.connection.call(&malformed, ApiVersion(5))?;
     group.peer.note("malformed subscription", refused.error_code);
+
     group.leave(&a, Epoch(-2))?;
     let join = group.classic("one", &topic);
     let first = group.connection.call(&join, ApiVersion(5))?;
@@ -353,16 +364,18 @@ pub(super) fn mixed(peer: &mut Peer) -> Result<()> {
 /// Needs brokers that allow two members in a group, and no migration.
 pub(super) fn limits(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
-    make(&mut peer.admin()?, &topic, Partitions(2), &[])?;
+    create_topic(&mut peer.admin()?, &topic, Partitions(2), &[])?;
     let mut group = Group::new(peer, "g")?;
     let mut a = group.static_member("a", "one", &[&topic]);
     let mut b = group.member("b", &[&topic]);
+
     group.beat("a joins", &mut a)?;
     group.join_classic("a classic member joins", "classic", &topic)?;
     group.beat("b joins", &mut b)?;
     group.beat("one too many", &mut group.static_member("c", "two", &[&topic]))?;
     group.beat("b joins again", &mut group.member("b", &[&topic]))?;
     group.beat("the instance is in use", &mut group.static_member("back", "one", &[&topic]))?;
+
     group.leave(&a, Epoch(-2))?;
     group.join_classic("a classic member replaces a", "one", &topic)?;
     let mut back = group.static_member("back", "one", &[&topic]);

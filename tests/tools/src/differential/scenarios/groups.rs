@@ -109,6 +109,7 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
             id = again.member_id.to_string();
             generation = again.generation_id;
         }
+
         let sync_version = version.min(5);
         let beat_version = version.min(4);
         let leave_version = version.min(5);
@@ -119,15 +120,18 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
         let request = named(sync(&group, &id, generation, &[&id]), sync_version);
         peer.ask(&mut member, "synchronized", &request, sync_version)?;
         peer.ask(&mut member, "synchronized again", &request, sync_version)?;
+
         peer.ask(&mut member, "heartbeat", &heartbeat(&group, &id, generation), beat_version)?;
         peer.ask(&mut member, "heartbeat: old generation", &heartbeat(&group, &id, generation - 1), beat_version)?;
         peer.ask(&mut member, "heartbeat: stranger", &heartbeat(&group, "stranger", generation), beat_version)?;
         peer.ask(&mut member, "heartbeat: no member", &heartbeat(&group, "", generation), beat_version)?;
         peer.ask(&mut member, "heartbeat: no group", &heartbeat("", &id, generation), beat_version)?;
         peer.ask(&mut member, "heartbeat: unknown group", &heartbeat("nothing", &id, generation), beat_version)?;
+
         for described_version in 0..=6 {
             peer.ask(&mut member, "described", &described(&[&group]), described_version)?;
         }
+
         peer.ask(&mut member, "deleted while there is a member", &deletion(&[&group]), ApiVersion(2))?;
         peer.ask(&mut member, "stranger left", &leave(&group, "stranger", leave_version), leave_version)?;
         peer.ask(&mut member, "left", &leave(&group, &id, leave_version), leave_version)?;
@@ -156,6 +160,7 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
             peer.ask_once(step, &request, version)?;
         }
     }
+
     let mut member = peer.admin()?;
     let (id, generation) = alone(&mut member, &group)?;
     let other = JoinGroupRequestProtocol::default().with_name(text("other")).with_metadata(Bytes::from_static(b"m"));
@@ -165,6 +170,7 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
         &join(&group, "", ApiVersion(3)).with_protocol_type(text("connect")),
         ApiVersion(3),
     )?;
+
     let wrong = sync(&group, &id, generation, &[]).with_protocol_type(Some(text("connect")));
     peer.ask_once(
         "synchronized with another type",
@@ -176,14 +182,17 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     peer.ask_once("synchronized as a stranger", &sync(&group, "stranger", generation, &[]), ApiVersion(3))?;
     peer.ask_once("synchronized in no group", &sync("nothing", &id, generation, &[]), ApiVersion(3))?;
     peer.ask_once("synchronized in an empty group", &sync("", &id, generation, &[]), ApiVersion(3))?;
+
     peer.ask_once("left no group", &leave("nothing", &id, ApiVersion(2)), ApiVersion(2))?;
     peer.ask_once("left an empty group", &leave("", &id, ApiVersion(2)), ApiVersion(2))?;
+
     peer.ask_once("described: nothing", &described(&[&peer.own("nothing")]), ApiVersion(5))?;
     peer.ask_once("described: nothing", &described(&[&peer.own("nothing")]), ApiVersion(6))?;
     peer.ask_once("described: no name", &described(&[""]), ApiVersion(5))?;
     peer.ask_once("described: twice", &described(&[&group, &group]), ApiVersion(5))?;
     let operations = described(&[&group]).with_include_authorized_operations(true);
     peer.ask_once("described with operations", &operations, ApiVersion(5))?;
+
     peer.ask_once("deleted: no name", &deletion(&[""]), ApiVersion(2))?;
     peer.ask_once("deleted: twice", &deletion(&["nothing", "nothing"]), ApiVersion(2))?;
     peer.ask(&mut member, "left", &leave(&group, &id, ApiVersion(5)), ApiVersion(5))?;
@@ -206,6 +215,7 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     let instance = Some(text("one"));
     let assigned = sync(&group, &old, generation, &[&old]).with_group_instance_id(instance.clone());
     peer.ask(&mut member, "synchronized", &assigned, ApiVersion(3))?;
+
     let replaced =
         peer.ask(&mut member, "came back", &of_instance(join(&group, "", ApiVersion(9)), "one"), ApiVersion(9))?;
     let new = replaced.member_id.to_string();
@@ -218,6 +228,7 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     peer.ask(&mut member, "old id joined", &of_instance(join(&group, &old, ApiVersion(9)), "one"), ApiVersion(9))?;
     let again = sync(&group, &old, generation, &[]).with_group_instance_id(instance.clone());
     peer.ask(&mut member, "old id synchronized", &again, ApiVersion(3))?;
+
     peer.ask(&mut member, "described", &described(&[&group]), ApiVersion(5))?;
     let left = |id: &str, instance: &str| {
         let member = MemberIdentity::default().with_member_id(text(id)).with_group_instance_id(Some(text(instance)));
@@ -238,6 +249,7 @@ pub(super) fn listed(peer: &mut Peer) -> Result<()> {
     let (id, _) = alone(&mut member, &busy)?;
     let (gone, _) = alone(&mut member, &empty)?;
     member.call(&leave(&empty, &gone, ApiVersion(3)), ApiVersion(3)).context("leaving")?;
+
     let all = ListGroupsRequest::default();
     let states = |states: &[&str]| all.clone().with_states_filter(states.iter().map(|state| text(state)).collect());
     let types = |types: &[&str]| all.clone().with_types_filter(types.iter().map(|kind| text(kind)).collect());
@@ -253,6 +265,7 @@ pub(super) fn listed(peer: &mut Peer) -> Result<()> {
         peer.note(&format!("{step} v{version}"), (answer.error_code, own));
         Ok::<_, anyhow::Error>(())
     };
+
     for version in 0..=5 {
         list(peer, "all", &all, version)?;
         if version >= 4 {
@@ -267,6 +280,7 @@ pub(super) fn listed(peer: &mut Peer) -> Result<()> {
             }
         }
     }
+
     member.call(&leave(&busy, &id, ApiVersion(3)), ApiVersion(3))?;
     peer.ask(&mut member, "deleted", &deletion(&[&busy, &empty]), ApiVersion(2))?;
     Ok(())

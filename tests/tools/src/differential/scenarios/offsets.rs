@@ -9,7 +9,7 @@ use kafka_protocol::messages::offset_fetch_request::{
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest};
 
 use super::groups::{alone, deletion, group_id, leave, text};
-use super::topics::make;
+use super::topics::create_topic;
 use crate::differential::Peer;
 use lockgate_harness::arguments::{ApiVersion, Offset, PartitionIndex, Partitions};
 use lockgate_harness::requests::topic_name;
@@ -61,7 +61,8 @@ pub(super) fn committed(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(3), &[])?;
+    create_topic(&mut admin, &topic, Partitions(3), &[])?;
+
     let long = "n".repeat(5000);
     for version in 2..=9 {
         let good = commit(&group, &topic, PartitionIndex(0), 10 + i64::from(version));
@@ -81,6 +82,7 @@ pub(super) fn committed(peer: &mut Peer) -> Result<()> {
         peer.ask_once("of a generation alone", &good.clone().with_generation_id_or_member_epoch(3), version)?;
         peer.ask_once("nothing", &good.with_topics(vec![]), version)?;
     }
+
     for version in 1..=9 {
         let wanted: &[(&str, &[i32])] = &[(&topic, &[0, 1, 9]), ("nothing", &[0])];
         peer.ask_once("fetched", &fetch(&group, Some(wanted), version), version)?;
@@ -99,10 +101,12 @@ pub(super) fn committed(peer: &mut Peer) -> Result<()> {
             peer.ask_once("fetched: two groups", &two, version)?;
         }
     }
+
     let mut of_stranger = fetch(&group, None, ApiVersion(9));
     of_stranger.groups[0].member_id = Some(text("stranger"));
     of_stranger.groups[0].member_epoch = 1;
     peer.ask_once("fetched by a stranger", &of_stranger, ApiVersion(9))?;
+
     peer.ask_once("group deleted", &deletion(&[&group]), ApiVersion(2))?;
     peer.ask_once("fetched after the end", &fetch(&group, None, ApiVersion(7)), ApiVersion(7))?;
     Ok(())
@@ -113,8 +117,9 @@ pub(super) fn of_members(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(2), &[])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[])?;
     let (id, generation) = alone(&mut admin, &group)?;
+
     for version in [2, 7, 9] {
         let of = |member: &str, generation: i32| {
             commit(&group, &topic, PartitionIndex(0), Offset(5))
@@ -127,6 +132,7 @@ pub(super) fn of_members(peer: &mut Peer) -> Result<()> {
         peer.ask(&mut admin, "of a stranger", &of("stranger", generation), version)?;
         peer.ask(&mut admin, "of nobody", &of("", -1), version)?;
     }
+
     let delete = |group: &str, topic: &str, partitions: &[i32]| {
         let partitions = partitions
             .iter()

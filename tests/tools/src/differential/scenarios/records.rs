@@ -10,11 +10,20 @@ use kafka_protocol::messages::{
     BrokerId, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
 };
 
-use super::topics::{FOREVER, make};
+use super::topics::{FOREVER, create_topic};
 use crate::differential::Peer;
-use lockgate_harness::arguments::{ApiVersion, MaxBytes, Offset, PartitionIndex, Partitions, WaitMs};
+use lockgate_harness::arguments::{ApiVersion, Epoch, MaxBytes, Offset, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::{Batch, seal};
 use lockgate_harness::requests::{ACKS_ALL, fetch_request, init_producer_id, produce, produce_request, topic_name};
+
+/// Timestamps with which ListOffsets asks for the end and the start.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const NO_EPOCH: i32 = -1;
+const NEW_SESSION: i32 = 0;
+
+/// The leader epoch that the client believes to be current.
+struct CurrentEpoch(i32);
 
 fn batch(values: &[&'static str]) -> Bytes {
     Batch { timestamp: 1_700_000_000_000, ..Batch::of(values.iter().copied()) }.encode().freeze()
@@ -36,7 +45,7 @@ fn sealed(change: impl Fn(&mut BytesMut)) -> Bytes {
 pub(super) fn produced(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(2), &[("max.message.bytes", "500"), FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[("max.message.bytes", "500"), FOREVER])?;
     let large = Batch::of([vec![b'x'; 600]]).encode().freeze();
     let two = [&batch(&["a"])[..], &batch(&["b"])[..]].concat();
     let cases: [(&str, &str, i32, i16, Bytes); 18] = [
@@ -90,7 +99,7 @@ pub(super) fn produced(peer: &mut Peer) -> Result<()> {
 pub(super) fn fetched(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(2), &[FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[FOREVER])?;
     for value in ["a", "b", "c"] {
         produce(&mut admin, &topic, PartitionIndex(0), batch(&[value, "x"]))?;
     }
@@ -131,9 +140,10 @@ pub(super) fn fetched(peer: &mut Peer) -> Result<()> {
 pub(super) fn sessions(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(2), &[FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[FOREVER])?;
     produce(&mut admin, &topic, PartitionIndex(0), batch(&["a"]))?;
-    let request = |session: i32, epoch: i32, partitions: &[i32]| {
+
+    let request = |session: i32, Epoch(epoch): Epoch, partitions: &[i32]| {
         let wanted = partitions.iter().map(|index| {
             FetchPartition::default()
                 .with_partition(*index)
@@ -148,20 +158,21 @@ pub(super) fn sessions(peer: &mut Peer) -> Result<()> {
             .with_session_epoch(epoch)
             .with_topics(if partitions.is_empty() { Vec::new() } else { topics })
     };
+
     for version in [7, 11, 12] {
-        let opened = peer.ask(&mut admin, "opened", &request(0, 0, &[0, 1]), version)?;
+        let opened = peer.ask(&mut admin, "opened", &request(NEW_SESSION, Epoch(0), &[0, 1]), version)?;
         let session = opened.session_id;
-        peer.ask(&mut admin, "next", &request(session, 1, &[]), version)?;
+        peer.ask(&mut admin, "next", &request(session, Epoch(1), &[]), version)?;
         produce(&mut admin, &topic, PartitionIndex(1), batch(&["b"]))?;
-        peer.ask(&mut admin, "with something new", &request(session, 2, &[]), version)?;
-        peer.ask(&mut admin, "wrong epoch", &request(session, 9, &[]), version)?;
-        peer.ask_once("unknown session", &request(session ^ 0x5555, 1, &[]), version)?;
-        let mut without = request(session, 3, &[]);
+        peer.ask(&mut admin, "with something new", &request(session, Epoch(2), &[]), version)?;
+        peer.ask(&mut admin, "wrong epoch", &request(session, Epoch(9), &[]), version)?;
+        peer.ask_once("unknown session", &request(session ^ 0x5555, Epoch(1), &[]), version)?;
+        let mut without = request(session, Epoch(3), &[]);
         without.forgotten_topics_data =
             vec![ForgottenTopic::default().with_topic(topic_name(&topic)).with_partitions(vec![0])];
         peer.ask(&mut admin, "one forgotten", &without, version)?;
-        peer.ask(&mut admin, "closed", &request(session, -1, &[]), version)?;
-        peer.ask(&mut admin, "after the end", &request(session, 1, &[]), version)?;
+        peer.ask(&mut admin, "closed", &request(session, Epoch(-1), &[]), version)?;
+        peer.ask(&mut admin, "after the end", &request(session, Epoch(1), &[]), version)?;
     }
     Ok(())
 }
@@ -169,12 +180,13 @@ pub(super) fn sessions(peer: &mut Peer) -> Result<()> {
 pub(super) fn found(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(2), &[FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[FOREVER])?;
     for (value, after) in [("a", 0), ("b", 10), ("c", 20)] {
         let batch = Batch { timestamp: 1_700_000_000_000 + after, ..Batch::of([value]) };
         produce(&mut admin, &topic, PartitionIndex(0), batch.encode().freeze())?;
     }
-    let list = |topic: &str, partition: i32, timestamp: i64, epoch: i32| {
+
+    let list = |topic: &str, PartitionIndex(partition): PartitionIndex, timestamp: i64, Epoch(epoch): Epoch| {
         let partition = ListOffsetsPartition::default()
             .with_partition_index(partition)
             .with_timestamp(timestamp)
@@ -200,15 +212,16 @@ pub(super) fn found(peer: &mut Peer) -> Result<()> {
             ("a time of nothing", 1, 5),
             ("unknown partition", 7, -1),
         ] {
-            peer.ask_once(step, &list(&topic, partition, timestamp, -1), version)?;
+            peer.ask_once(step, &list(&topic, PartitionIndex(partition), timestamp, Epoch(NO_EPOCH)), version)?;
         }
-        peer.ask_once("unknown topic", &list("nothing", 0, -1, -1), version)?;
+        peer.ask_once("unknown topic", &list("nothing", PartitionIndex(0), LATEST, Epoch(NO_EPOCH)), version)?;
     }
-    peer.ask_once("epoch too new", &list(&topic, 0, -1, 99), ApiVersion(7))?;
-    let mut twice = list(&topic, 0, -1, -1);
-    twice.topics.extend(list(&topic, 0, -2, -1).topics);
+    peer.ask_once("epoch too new", &list(&topic, PartitionIndex(0), LATEST, Epoch(99)), ApiVersion(7))?;
+    let mut twice = list(&topic, PartitionIndex(0), LATEST, Epoch(NO_EPOCH));
+    twice.topics.extend(list(&topic, PartitionIndex(0), EARLIEST, Epoch(NO_EPOCH)).topics);
     peer.ask_once("the same twice", &twice, ApiVersion(7))?;
-    let ends = |topic: &str, partition: i32, current: i32, epoch: i32| {
+
+    let ends = |topic: &str, PartitionIndex(partition): PartitionIndex, CurrentEpoch(current), Epoch(epoch): Epoch| {
         let partition = OffsetForLeaderPartition::default()
             .with_partition(partition)
             .with_current_leader_epoch(current)
@@ -217,11 +230,23 @@ pub(super) fn found(peer: &mut Peer) -> Result<()> {
         OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic])
     };
     for version in 2..=4 {
-        peer.ask_once("end of an epoch to come", &ends(&topic, 0, -1, 99), version)?;
-        peer.ask_once("end of epoch -1", &ends(&topic, 0, -1, -1), version)?;
-        peer.ask_once("end, current too new", &ends(&topic, 0, 99, 0), version)?;
-        peer.ask_once("end, unknown partition", &ends(&topic, 7, -1, 0), version)?;
-        peer.ask_once("end, unknown topic", &ends("nothing", 0, -1, 0), version)?;
+        peer.ask_once(
+            "end of an epoch to come",
+            &ends(&topic, PartitionIndex(0), CurrentEpoch(NO_EPOCH), Epoch(99)),
+            version,
+        )?;
+        peer.ask_once("end of epoch -1", &ends(&topic, PartitionIndex(0), CurrentEpoch(NO_EPOCH), Epoch(-1)), version)?;
+        peer.ask_once("end, current too new", &ends(&topic, PartitionIndex(0), CurrentEpoch(99), Epoch(0)), version)?;
+        peer.ask_once(
+            "end, unknown partition",
+            &ends(&topic, PartitionIndex(7), CurrentEpoch(NO_EPOCH), Epoch(0)),
+            version,
+        )?;
+        peer.ask_once(
+            "end, unknown topic",
+            &ends("nothing", PartitionIndex(0), CurrentEpoch(NO_EPOCH), Epoch(0)),
+            version,
+        )?;
     }
     Ok(())
 }
@@ -230,8 +255,8 @@ pub(super) fn deleted(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
     let compacted = peer.own("compacted");
-    make(&mut admin, &topic, Partitions(2), &[FOREVER])?;
-    make(&mut admin, &compacted, Partitions(1), &[("cleanup.policy", "compact")])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[FOREVER])?;
+    create_topic(&mut admin, &compacted, Partitions(1), &[("cleanup.policy", "compact")])?;
     for value in ["a", "b", "c", "d", "e", "f"] {
         produce(&mut admin, &topic, PartitionIndex(0), batch(&[value]))?;
     }
@@ -250,7 +275,7 @@ pub(super) fn deleted(peer: &mut Peer) -> Result<()> {
             ("unknown topic", "nothing", 0, 1),
             ("of a compacted topic", &compacted, 0, 0),
         ] {
-            peer.ask_once(step, &request(topic, partition, offset), version)?;
+            peer.ask_once(step, &request(topic, Epoch(partition), offset), version)?;
         }
     }
     peer.ask_once(
@@ -258,7 +283,7 @@ pub(super) fn deleted(peer: &mut Peer) -> Result<()> {
         &fetch_request(&topic, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(1000)),
         ApiVersion(11),
     )?;
-    peer.ask_once("up to the end", &request(&topic, 0, -1), ApiVersion(2))?;
+    peer.ask_once("up to the end", &request(&topic, Epoch(0), -1), ApiVersion(2))?;
     peer.ask_once(
         "fetch at the end",
         &fetch_request(&topic, PartitionIndex(0), Offset(6), WaitMs(0), MaxBytes(1000)),

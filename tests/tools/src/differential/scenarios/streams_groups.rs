@@ -21,7 +21,7 @@ use super::acls::{self, ALLOW, GROUP, LITERAL, READ, TOPIC};
 use super::configs::{self, SET};
 use super::groups::{self, alone, deletion, group_id, leave, text};
 use super::offsets::{commit, fetch};
-use super::topics::make;
+use super::topics::create_topic;
 use super::{consumer_groups, users};
 use crate::differential::Peer;
 
@@ -109,18 +109,21 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     for version in 0..=1 {
         let group = peer.own(&format!("g{version}"));
         let topic = peer.own(&format!("t{version}"));
-        make(&mut admin, &topic, Partitions(2), &[])?;
+        create_topic(&mut admin, &topic, Partitions(2), &[])?;
         configure(peer, &group, "0")?;
         admin.call(&commit(&group, &topic, PartitionIndex(0), Offset(5)), ApiVersion(8))?;
+
         let mut members = [Member::new(&group, "a", &topic)];
         members[0].request.user_endpoint = Some(Endpoint::default().with_host(text("a")).with_port(80));
         peer.ask(&mut admin, "joined", &members[0].request, version)?;
         settle(&mut admin, &mut members)?;
         let epoch = members[0].request.member_epoch;
+
         peer.ask(&mut admin, "quiet", &beat(&group, "a", epoch), version)?;
         peer.ask(&mut admin, "epoch too new", &beat(&group, "a", epoch + 7), version)?;
         peer.ask(&mut admin, "stranger", &beat(&group, "b", epoch), version)?;
         peer.ask(&mut admin, "unknown group", &beat(&peer.own("nothing"), "a", epoch), version)?;
+
         peer.ask(&mut admin, "described", &described(&group), version)?;
         let listed =
             admin.call(&ListGroupsRequest::default().with_types_filter(vec![text("streams")]), ApiVersion(5))?;
@@ -132,6 +135,7 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
                 ApiVersion(4),
             )?;
         }
+
         peer.ask_once("offsets of the classic group", &fetch(&group, None, ApiVersion(9)), ApiVersion(9))?;
         for (step, member, epoch) in
             [("its", "a", epoch), ("a later", "a", epoch + 1), ("no", "", -1), ("a stranger's", "b", epoch)]
@@ -143,13 +147,16 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
                 ApiVersion(9),
             )?;
         }
+
         peer.ask_once("a classic member", &groups::join(&group, "", ApiVersion(3)), ApiVersion(3))?;
         peer.ask_once("a consumer", &consumer_groups::enter(&group, "c", &[&topic]), ApiVersion(1))?;
         peer.ask_once("deleted with a member", &deletion(&[&group]), ApiVersion(2))?;
+
         peer.ask(&mut admin, "shutdown", &beat(&group, "a", epoch).with_shutdown_application(true), version)?;
         peer.ask(&mut admin, "left", &beat(&group, "a", Epoch(-1)), version)?;
         peer.ask(&mut admin, "left again", &beat(&group, "a", Epoch(-1)), version)?;
         peer.ask(&mut admin, "described when empty", &described(&group), version)?;
+
         let (member, _) = alone(&mut admin, &group)?;
         peer.ask(&mut admin, "described when classic", &described(&group), version)?;
         peer.ask(&mut admin, "joined when classic", &join(&group, "a", counting(&topic)), version)?;
@@ -165,9 +172,10 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     let group = peer.own("g");
     let topic = peer.own("t");
     let other = peer.own("other");
-    make(&mut peer.admin()?, &topic, Partitions(2), &[])?;
-    make(&mut peer.admin()?, &other, Partitions(3), &[])?;
+    create_topic(&mut peer.admin()?, &topic, Partitions(2), &[])?;
+    create_topic(&mut peer.admin()?, &other, Partitions(3), &[])?;
     configure(peer, &group, "0")?;
+
     let good = || join(&group, "a", counting(&topic));
     let tasks = Some(vec![TaskIds::default().with_subtopology_id(text("0")).with_partitions(vec![0])]);
     let reading = |names: &[&str]| {
@@ -193,6 +201,7 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     ] {
         peer.ask_once(step, &request, ApiVersion(0))?;
     }
+
     let copartition_groups = vec![CopartitionGroup::default().with_source_topics(vec![0, 1])];
     let unequal = reading(&[&topic, &other]).with_copartition_groups(copartition_groups);
     for (step, subtopology) in [("missing", reading(&[&peer.own("nothing")])), ("unequal", unequal)] {
@@ -203,6 +212,7 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
         peer.ask_once(&format!("{step} with another topology"), &join(&group, "b", counting(&topic)), ApiVersion(0))?;
         peer.ask_once(&format!("{step} left"), &beat(&group, "a", Epoch(-1)), ApiVersion(0))?;
     }
+
     let many = peer.own("many");
     configure(peer, &many, "0")?;
     let absent = ["a", "b", "c", "d", "e"].map(|name| peer.own(name));
@@ -218,8 +228,9 @@ pub(super) fn settled(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(&mut admin, &topic, Partitions(6), &[])?;
+    create_topic(&mut admin, &topic, Partitions(6), &[])?;
     configure(peer, &group, "1")?;
+
     let mut members: Vec<Member> = Vec::new();
     for step in ["+a1", "+b1", "+c1", "+a2", "+b2", "+c2", "-", "-", "-", "-"] {
         match step.strip_prefix('+') {
@@ -233,6 +244,7 @@ pub(super) fn settled(peer: &mut Peer) -> Result<()> {
         }
         let before: Vec<_> = members.iter().map(Member::tasks).collect();
         settle(&mut admin, &mut members)?;
+
         let mut loads = Vec::new();
         let mut revoked = 0;
         let mut processes = BTreeMap::<_, Vec<_>>::new();
@@ -244,6 +256,7 @@ pub(super) fn settled(peer: &mut Peer) -> Result<()> {
                 processes.entry(task).or_default().push(member.request.process_id.clone());
             }
         }
+
         loads.sort_unstable();
         let name = format!("{step} with {} members", members.len());
         peer.note(&format!("{name}: active tasks"), loads);
@@ -261,10 +274,11 @@ pub(super) fn rights(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
     let repartition = format!("{topic}-repartition");
     let changelog = format!("{topic}-changelog");
-    make(&mut admin, &topic, Partitions(2), &[])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[])?;
     configure(peer, &group, "0")?;
     let login = make_user(peer, &peer.own("user"))?;
     let principal = format!("User:{}", login.user);
+
     let steps: [(&str, &[Right]); 5] = [
         ("nothing", &[(TOPIC, "unrelated", DESCRIBE)]),
         ("group", &[(GROUP, &group, READ)]),

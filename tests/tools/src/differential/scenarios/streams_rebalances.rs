@@ -9,7 +9,7 @@ use lockgate_harness::wire::Connection;
 use super::groups::text;
 use super::offsets::commit;
 use super::streams_groups::{Member, configure, described, settle};
-use super::topics::make;
+use super::topics::create_topic;
 use crate::differential::Peer;
 
 fn member(group: &str, id: &str, topic: &str) -> Member {
@@ -33,23 +33,26 @@ pub(super) fn roles(peer: &mut Peer) -> Result<()> {
     let admin = &mut peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(admin, &topic, Partitions(2), &[])?;
+    create_topic(admin, &topic, Partitions(2), &[])?;
     configure(peer, &group, "1")?;
     let mut a = member(&group, "a", &topic);
     let mut b = member(&group, "b", &topic);
     settle(admin, std::slice::from_mut(&mut a))?;
+
     let first = a.request.member_epoch;
     beat(peer, admin, "b joins", &mut b, first)?;
     beat(peer, admin, "a task of a becomes a standby", &mut a, first)?;
     beat(peer, admin, "b waits", &mut b, first)?;
     beat(peer, admin, "a has revoked", &mut a, first)?;
     beat(peer, admin, "b gets the task", &mut b, first)?;
+
     for (role, tasks) in ["active", "standby"].into_iter().zip(a.tasks()) {
         let (_, partition) = tasks.first().context("a lacks a task")?;
         let request = commit(&group, &topic, *partition, Offset(1)).with_member_id(text("a"));
         let response = admin.call(&request.with_generation_id_or_member_epoch(first), ApiVersion(9))?;
         peer.note(&format!("{role} task committed in an earlier epoch"), response.topics[0].partitions[0].error_code);
     }
+
     a.leave(admin)?;
     beat(peer, admin, "the standby of b becomes active", &mut b, first)?;
     beat(peer, admin, "b joins again", &mut member(&group, "b", &topic), first)?;
@@ -67,6 +70,7 @@ pub(super) fn task_offsets(peer: &mut Peer) -> Result<()> {
     let offset = |partition, offset| {
         TaskOffset::default().with_subtopology_id(text("0")).with_partition(partition).with_offset(offset)
     };
+
     // Kafka drops the offsets in the heartbeat that creates the group.
     member(&group, "a", &topic).beat(admin)?;
     let mut members = Vec::new();
@@ -79,9 +83,11 @@ pub(super) fn task_offsets(peer: &mut Peer) -> Result<()> {
         member.request.task_end_offsets = None;
         members.push(member);
     }
-    make(admin, &topic, Partitions(6), &[])?;
+
+    create_topic(admin, &topic, Partitions(6), &[])?;
     settle(admin, &mut members)?;
     peer.note("tasks", Vec::from_iter(members.iter().map(Member::tasks)));
+
     members[0].request.task_offsets = Some(vec![offset(4, 110)]);
     members[0].beat(admin)?;
     let mut found = admin.call(&described(&group), ApiVersion(0))?.groups.remove(0).members;
@@ -101,7 +107,7 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
     let admin = &mut peer.admin()?;
     let group = peer.own("g");
     let topic = peer.own("t");
-    make(admin, &topic, Partitions(2), &[])?;
+    create_topic(admin, &topic, Partitions(2), &[])?;
     configure(peer, &group, "0")?;
     let instance = |id: &str, process: &str| {
         let mut member = member(&group, id, &topic);
@@ -110,11 +116,13 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
         member.request.user_endpoint = Some(Endpoint::default().with_host(text(id)).with_port(80));
         member
     };
+
     let mut members = [instance("a", "same"), member(&group, "b", &topic)];
     settle(admin, &mut members)?;
     let first = members[0].request.member_epoch;
     peer.note("one too many", admin.call(&member(&group, "c", &topic).request, ApiVersion(0))?.error_code);
     beat(peer, admin, "b joins again", &mut member(&group, "b", &topic), first)?;
+
     for (id, process) in [("another endpoint", "same"), ("another process", "new")] {
         members[0].request.member_epoch = -2;
         members[0].beat(admin)?;
@@ -128,15 +136,17 @@ pub(super) fn static_members(peer: &mut Peer) -> Result<()> {
 pub(super) fn endpoints(peer: &mut Peer) -> Result<()> {
     let admin = &mut peer.admin()?;
     let [group, wide, narrow] = ["g", "wide", "narrow"].map(|name| peer.own(name));
-    make(admin, &wide, Partitions(4), &[])?;
-    make(admin, &narrow, Partitions(1), &[])?;
+    create_topic(admin, &wide, Partitions(4), &[])?;
+    create_topic(admin, &narrow, Partitions(1), &[])?;
     configure(peer, &group, "0")?;
+
     let mut members = ["a", "b"].map(|id| member(&group, id, &wide));
     for Member { request } in &mut members {
         request.user_endpoint = Some(Endpoint::default().with_host(request.member_id.clone()).with_port(80));
         request.topology.as_mut().context("no topology")?.subtopologies[0].source_topics.push(text(&narrow).into());
     }
     settle(admin, &mut members)?;
+
     members[0].request.endpoint_information_epoch = -1;
     let response = admin.call(&members[0].request, ApiVersion(0))?;
     let endpoints = response.partitions_by_user_endpoint.context("the response lacks the endpoints")?;

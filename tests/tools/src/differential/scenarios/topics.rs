@@ -33,7 +33,7 @@ pub(super) fn topic(name: &str, partitions: impl Into<Partitions>, Replicas(repl
 }
 
 /// Creates a topic without keeping the response.
-pub(in crate::differential) fn make(
+pub(in crate::differential) fn create_topic(
     connection: &mut Connection,
     name: &str,
     partitions: impl Into<Partitions>,
@@ -188,6 +188,7 @@ pub(super) fn grow(peer: &mut Peer) -> Result<()> {
         peer.ask_once("none", &growth(&name, Partitions(0), None), version)?;
         peer.ask_once("unknown topic", &growth(&peer.own("nothing"), Partitions(3), None), version)?;
     }
+
     peer.ask_once("assigned", &growth(&name, Partitions(7), Some(&[&[1]])), ApiVersion(3))?;
     peer.ask_once("assigned to a stranger", &growth(&name, Partitions(8), Some(&[&[9]])), ApiVersion(3))?;
     peer.ask_once("too few assignments", &growth(&name, Partitions(9), Some(&[&[1]])), ApiVersion(3))?;
@@ -218,6 +219,7 @@ pub(super) fn delete(peer: &mut Peer) -> Result<()> {
     let nil = uuid::Uuid::nil();
     let unknown = uuid::Uuid::from_u128(7);
     let name = peer.own("t");
+
     for version in 1..=5 {
         peer.ask(&mut admin, "made", &request(vec![topic(&name, Partitions(1), Replicas(1))]), ApiVersion(7))?;
         peer.ask_once("deleted beside unknown", &deletion(&[&name, &peer.own("nothing")]), version)?;
@@ -225,6 +227,7 @@ pub(super) fn delete(peer: &mut Peer) -> Result<()> {
         peer.ask_once("bad name", &deletion(&["a b"]), version)?;
         peer.ask_once("nothing", &deletion(&[]), version)?;
     }
+
     let made = peer.ask(&mut admin, "made", &request(vec![topic(&name, Partitions(1), Replicas(1))]), ApiVersion(7))?;
     let id = made.topics.first().map_or(nil, |topic| topic.topic_id);
     peer.ask_once("by name and id", &deletion_of(&[(Some(&name), id)]), ApiVersion(6))?;

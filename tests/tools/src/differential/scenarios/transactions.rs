@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 };
 
 use super::groups::{group_id, text};
-use super::topics::make;
+use super::topics::create_topic;
 use crate::differential::Peer;
 use lockgate_harness::arguments::{
     ABORT, ApiVersion, COMMIT, MaxBytes, Offset, PartitionIndex, Partitions, Sequence, WaitMs,
@@ -169,12 +169,14 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
     let group = peer.own("g");
-    make(&mut admin, &topic, Partitions(2), &[super::topics::FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[super::topics::FOREVER])?;
+
     for version in 0..=5 {
         let name = peer.own(&format!("x{version}"));
         peer.ask(&mut admin, "begun", &init(&name, None), version)?;
         let producer = begin(peer, &mut admin, &name, version)?;
         peer.ask(&mut admin, "described when new", &described(&[&name]), ApiVersion(0))?;
+
         // Versions from 4 on are for requests between brokers.
         let adding = version.min(3);
         peer.ask(&mut admin, "partitions added", &add(&name, producer, &topic, &[0], adding), adding)?;
@@ -184,8 +186,10 @@ pub(super) fn lifecycle(peer: &mut Peer) -> Result<()> {
         let offsets = version.min(4);
         peer.ask(&mut admin, "offsets added", &add_offsets(&name, producer, &group), offsets)?;
         peer.ask(&mut admin, "offsets committed", &commit_offset(&name, producer, &group, &topic), version)?;
+
         peer.ask(&mut admin, "written", &write(&name, producer, &topic, Sequence(0)), PRODUCE)?;
         peer.ask(&mut admin, "described", &described(&[&name]), ApiVersion(0))?;
+
         peer.ask(&mut admin, "ended", &end(&name, producer, version % 2 == 0), version)?;
         settle(peer, &mut admin, &name)?;
         peer.ask(&mut admin, "described when over", &described(&[&name]), ApiVersion(0))?;
@@ -201,7 +205,8 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
     let group = peer.own("g");
     let name = peer.own("x");
-    make(&mut admin, &topic, Partitions(2), &[super::topics::FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[super::topics::FOREVER])?;
+
     for version in [1, 4] {
         peer.ask_once("begun: empty id", &init("", None), version)?;
         peer.ask_once("begun: no timeout", &init(&name, None).with_transaction_timeout_ms(0), version)?;
@@ -211,6 +216,7 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
     }
     let half = init(&name, None).with_producer_id(ProducerId(5));
     peer.ask_once("begun with half of what it had", &half, ApiVersion(4))?;
+
     let first = begin(peer, &mut admin, &name, ApiVersion(4))?;
     let producer = begin(peer, &mut admin, &name, ApiVersion(4))?;
     peer.note("the epoch is raised", producer.epoch - first.epoch);
@@ -235,6 +241,7 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
         peer.ask(&mut admin, "ended by nobody", &end(&nobody, producer, COMMIT), version)?;
         peer.ask(&mut admin, "partitions added without an id", &add("", producer, &topic, &[0], adding), adding)?;
     }
+
     peer.ask(&mut admin, "written without a partition", &write(&name, producer, &topic, Sequence(0)), PRODUCE)?;
     let nameless = produce_request(&topic, PartitionIndex(0), ACKS_ALL, batch(producer, Sequence(0), "v"));
     peer.ask(&mut admin, "written without a transactional id", &nameless, PRODUCE)?;
@@ -244,6 +251,7 @@ pub(super) fn refused(peer: &mut Peer) -> Result<()> {
         &commit_offset(&name, producer, &group, &topic),
         ApiVersion(3),
     )?;
+
     for (step, had) in [("its own", producer), ("an older", producer.older()), ("a stranger's", producer.stranger())] {
         peer.ask(&mut admin, &format!("begun with {step}"), &init(&name, Some(had)), ApiVersion(4))?;
     }
@@ -260,7 +268,8 @@ pub(super) fn refused_with_epochs(peer: &mut Peer) -> Result<()> {
     let topic = peer.own("t");
     let group = peer.own("g");
     let name = peer.own("x");
-    make(&mut admin, &topic, Partitions(1), &[super::topics::FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(1), &[super::topics::FOREVER])?;
+
     let others = |peer: &mut Peer, admin: &mut Connection, when: &str, producer: Producer| {
         for (step, who) in [("older", producer.older()), ("newer", producer.newer()), ("stranger", producer.stranger())]
         {
@@ -272,6 +281,7 @@ pub(super) fn refused_with_epochs(peer: &mut Peer) -> Result<()> {
         }
         Ok::<_, anyhow::Error>(())
     };
+
     begin(peer, &mut admin, &name, ApiVersion(5))?;
     let producer = begin(peer, &mut admin, &name, ApiVersion(5))?;
     others(peer, &mut admin, "idle", producer)?;
@@ -282,6 +292,7 @@ pub(super) fn refused_with_epochs(peer: &mut Peer) -> Result<()> {
         &commit_offset(&name, producer, &group, &topic),
         ApiVersion(4),
     )?;
+
     peer.ask(&mut admin, "written", &write(&name, producer, &topic, Sequence(0)), ADDING)?;
     others(peer, &mut admin, "open", producer)?;
     peer.ask(&mut admin, "ended", &end(&name, producer, COMMIT), ApiVersion(5))?;
@@ -297,9 +308,10 @@ pub(super) fn descriptions(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
     let name = peer.own("x");
-    make(&mut admin, &topic, Partitions(2), &[super::topics::FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(2), &[super::topics::FOREVER])?;
     let producer = begin(peer, &mut admin, &name, ApiVersion(4))?;
     peer.ask(&mut admin, "partition added", &add(&name, producer, &topic, &[0], ApiVersion(3)), ApiVersion(3))?;
+
     for version in 4..=5 {
         for (step, partitions) in [("verified", &[0][..]), ("verified what was not added", &[1])] {
             let mut request = add(&name, producer, &topic, partitions, version);
@@ -307,6 +319,7 @@ pub(super) fn descriptions(peer: &mut Peer) -> Result<()> {
             peer.ask(&mut admin, step, &request, version)?;
         }
     }
+
     peer.ask(&mut admin, "written", &write(&name, producer, &topic, Sequence(0)), PRODUCE)?;
     let producers = |topic: &str, partitions: &[i32]| {
         let topic = TopicRequest::default().with_name(topic_name(topic)).with_partition_indexes(partitions.to_vec());
@@ -315,10 +328,12 @@ pub(super) fn descriptions(peer: &mut Peer) -> Result<()> {
     peer.ask(&mut admin, "producers", &producers(&topic, &[0, 1]), ApiVersion(0))?;
     peer.ask(&mut admin, "producers: unknown partition", &producers(&topic, &[9]), ApiVersion(0))?;
     peer.ask(&mut admin, "producers: unknown topic", &producers("nothing", &[0]), ApiVersion(0))?;
+
     peer.ask(&mut admin, "described", &described(&[&name]), ApiVersion(0))?;
     peer.ask(&mut admin, "described: unknown", &described(&[&peer.own("nobody")]), ApiVersion(0))?;
     peer.ask(&mut admin, "described: empty id", &described(&[""]), ApiVersion(0))?;
     peer.ask(&mut admin, "described: twice", &described(&[&name, &name]), ApiVersion(0))?;
+
     let mut list = |peer: &mut Peer, step: &str, request: &ListTransactionsRequest, version: i16| {
         let answer = peer.call(&mut admin, request, version)?;
         let own = answer.transaction_states.iter().filter(|one| one.transactional_id.starts_with(&peer.own("")));
@@ -349,6 +364,7 @@ pub(super) fn descriptions(peer: &mut Peer) -> Result<()> {
             }
         }
     }
+
     let next = begin(peer, &mut admin, &name, ApiVersion(4))?;
     peer.note("the epoch is raised", next.epoch > producer.epoch);
     peer.ask(&mut admin, "written by the fenced", &write(&name, producer, &topic, Sequence(1)), PRODUCE)?;
@@ -368,8 +384,9 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
     let mut admin = peer.admin()?;
     let topic = peer.own("t");
     let name = peer.own("x");
-    make(&mut admin, &topic, Partitions(1), &[super::topics::FOREVER])?;
+    create_topic(&mut admin, &topic, Partitions(1), &[super::topics::FOREVER])?;
     let producer = begin(peer, &mut admin, &name, ApiVersion(4))?;
+
     // The reads begin at the transaction's own records, because the markers before them have the current time.
     let reads = |peer: &mut Peer, when: &str, from: i64| {
         for version in [4, 7, 11, 12] {
@@ -382,6 +399,7 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
         }
         Ok::<_, anyhow::Error>(())
     };
+
     for (sequence, committed) in [(0, true), (1, false)] {
         let kind = if committed { "to be committed" } else { "to be aborted" };
         peer.ask(
@@ -407,6 +425,7 @@ pub(super) fn read(peer: &mut Peer) -> Result<()> {
             peer.ask_once(&format!("decided at the end, {kind}"), &decided, version)?;
         }
     }
+
     // The amount of records in a response is up to the broker.
     let mut offset = 0;
     let mut aborted = BTreeSet::new();

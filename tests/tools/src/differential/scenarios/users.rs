@@ -13,13 +13,13 @@ use kafka_protocol::messages::{
     DescribeUserScramCredentialsRequest, MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use lockgate_harness::arguments::{ANY_OTHER_PARTS, ApiVersion, Iterations};
+use lockgate_harness::arguments::{ANY_OTHER_PARTS, ApiVersion, Iterations, NO_OTHER_PARTS};
 
 use crate::differential::Peer;
 
 const NO_MECHANISM: i8 = 0;
 const SHA_256: i8 = 1;
-const SHA_512: i8 = 2;
+pub(super) const SHA_512: i8 = 2;
 const UNKNOWN_MECHANISM: i8 = 9;
 
 fn text(text: &str) -> StrBytes {
@@ -140,6 +140,7 @@ pub(super) fn rates(peer: &mut Peer) -> Result<()> {
     let client = peer.own("c");
     let user = Some(user.as_str());
     let client = Some(client.as_str());
+
     let rate: Values = &[("producer_byte_rate", Some(1024.0)), ("request_percentage", Some(50.0))];
     let cases: [(&str, Entity, Values); 21] = [
         ("user", &[("user", user)], rate),
@@ -171,24 +172,26 @@ pub(super) fn rates(peer: &mut Peer) -> Result<()> {
             peer.ask_once(step, &request, version)?;
         }
     }
+
     let filters: [(&str, Components, bool); 11] = [
         ("a user", &[("user", EXACT, user)], ANY_OTHER_PARTS),
-        ("a user alone", &[("user", EXACT, user)], true),
-        ("a client", &[("client-id", EXACT, client)], false),
-        ("a pair", &[("user", EXACT, user), ("client-id", EXACT, client)], true),
-        ("a user with the default client", &[("user", EXACT, user), ("client-id", DEFAULT, None)], true),
-        ("a user with any client", &[("user", EXACT, user), ("client-id", SPECIFIED, None)], false),
-        ("an address", &[("ip", EXACT, Some("10.0.0.7"))], false),
+        ("a user alone", &[("user", EXACT, user)], NO_OTHER_PARTS),
+        ("a client", &[("client-id", EXACT, client)], ANY_OTHER_PARTS),
+        ("a pair", &[("user", EXACT, user), ("client-id", EXACT, client)], NO_OTHER_PARTS),
+        ("a user with the default client", &[("user", EXACT, user), ("client-id", DEFAULT, None)], NO_OTHER_PARTS),
+        ("a user with any client", &[("user", EXACT, user), ("client-id", SPECIFIED, None)], ANY_OTHER_PARTS),
+        ("an address", &[("ip", EXACT, Some("10.0.0.7"))], ANY_OTHER_PARTS),
         ("unknown entity type", &[("group", EXACT, user)], ANY_OTHER_PARTS),
-        ("user twice", &[("user", EXACT, user), ("user", DEFAULT, None)], false),
-        ("unknown match type", &[("user", 7, user)], false),
-        ("a user nobody knows", &[("user", EXACT, Some("nobody-knows"))], false),
+        ("user twice", &[("user", EXACT, user), ("user", DEFAULT, None)], ANY_OTHER_PARTS),
+        ("unknown match type", &[("user", 7, user)], ANY_OTHER_PARTS),
+        ("a user nobody knows", &[("user", EXACT, Some("nobody-knows"))], ANY_OTHER_PARTS),
     ];
     for (step, components, strict) in filters {
         for version in 0..=1 {
             peer.ask_once(&format!("described: {step}"), &quotas(components, strict), version)?;
         }
     }
+
     let gone: Values = &[("producer_byte_rate", None), ("request_percentage", None)];
     for (step, entity) in [
         ("user", &[("user", user)][..]),
@@ -219,6 +222,7 @@ pub(super) fn logins(peer: &mut Peer) -> Result<()> {
             peer.ask_or_disconnect(&mut stranger, &format!("handshake {mechanism:?}"), &handshake(mechanism), version)?;
         }
     }
+
     for version in 0..=2 {
         for (step, words) in [
             ("nonsense", "nonsense"),
@@ -234,6 +238,7 @@ pub(super) fn logins(peer: &mut Peer) -> Result<()> {
             peer.ask_or_disconnect(&mut stranger, &format!("after {step}"), &say("n,,n=again,r=abc"), version)?;
         }
     }
+
     let mut stranger = peer.stranger()?;
     peer.ask_or_disconnect(&mut stranger, "metadata before anything", &MetadataRequest::default(), ApiVersion(9))?;
     let mut stranger = peer.stranger()?;

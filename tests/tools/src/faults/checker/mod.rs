@@ -340,6 +340,7 @@ impl Checker {
         let mut durable = HashMap::<&Place, i64>::new();
         let mut next: HashMap<(&str, &Place), (i64, Kind)> = HashMap::new();
         let mut last_outage = i64::MIN;
+
         for Entry { at, event } in history {
             match event {
                 Event::Assigned { member, place } => {

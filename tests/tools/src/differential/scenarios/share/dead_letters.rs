@@ -9,11 +9,11 @@ use lockgate_harness::requests::fetch;
 use super::queue::Queue;
 use super::worker::{ACCEPT, GAP, REJECT, RELEASE};
 use crate::differential::Peer;
-use crate::differential::scenarios::topics::make;
+use crate::differential::scenarios::topics::create_topic;
 
 pub(in crate::differential) fn written(peer: &mut Peer) -> Result<()> {
     let topic = format!("dlq.{}", peer.own("t"));
-    make(&mut peer.admin()?, &topic, Partitions(2), &[("errors.deadletterqueue.group.enable", "true")])?;
+    create_topic(&mut peer.admin()?, &topic, Partitions(2), &[("errors.deadletterqueue.group.enable", "true")])?;
     let configs = [("errors.deadletterqueue.topic.name", topic.as_str()), ("share.delivery.count.limit", "2")];
     let mut queue = Queue::new(peer, "g", &[4], &configs)?;
     let mut worker = queue.worker(peer, "a")?;

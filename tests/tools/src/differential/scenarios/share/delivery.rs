@@ -18,6 +18,7 @@ pub(in crate::differential) fn acknowledged(peer: &mut Peer) -> Result<()> {
     let mut b = queue.worker(peer, "b")?;
     a.send_fetch(peer, "whole batches", a.fetch_request(&[]).with_max_records(7))?;
     b.fetch(peer, "the rest")?;
+
     let cases: [(&str, &[Acknowledgement]); 15] = [
         ("of another member", &[(10, 10, &[ACCEPT])]),
         ("own and of another member", &[(0, 1, &[ACCEPT]), (10, 10, &[ACCEPT])]),
@@ -39,6 +40,7 @@ pub(in crate::differential) fn acknowledged(peer: &mut Peer) -> Result<()> {
         a.acknowledge(peer, step, acknowledgements)?;
     }
     queue.await_lag(7)?;
+
     b.fetch(peer, "released records")?;
     b.send_acknowledge(peer, "renewed", b.acknowledge_request(&[(5, 5, &[RENEW])]).with_is_renew_ack(true))?;
     let renewal = b.fetch_request(&[(5, 5, &[RENEW])]).with_is_renew_ack(true);
@@ -48,11 +50,13 @@ pub(in crate::differential) fn acknowledged(peer: &mut Peer) -> Result<()> {
         "renewed by a fetch",
         renewal.with_max_wait_ms(0).with_min_bytes(0).with_max_bytes(0).with_max_records(0),
     )?;
+
     b.version = 1;
     b.acknowledge(peer, "renewed", &[(5, 5, &[RENEW])])?;
     b.version = 2;
     queue.configure(peer, &[("share.renew.acknowledge.enable", "false")])?;
     b.send_acknowledge(peer, "renewal disabled", b.acknowledge_request(&[(5, 5, &[RENEW])]).with_is_renew_ack(true))?;
+
     b.acknowledge(peer, "all accepted", &[(5, 5, &[ACCEPT]), (9, 14, &[ACCEPT])])?;
     queue.await_lag(0)?;
     queue.leave()
@@ -71,6 +75,7 @@ pub(in crate::differential) fn acquired(peer: &mut Peer) -> Result<()> {
     let limited = a.fetch_request(&[]).with_share_acquire_mode(RECORD_LIMIT).with_max_records(7).with_batch_size(2);
     a.send_fetch(peer, "across batches", limited)?;
     a.fetch(peer, "the rest")?;
+
     queue.write(&[2, 2, 2, 2, 2, 2])?;
     a.send_fetch(peer, "no records wanted", a.short_request(&[]).with_max_records(0))?;
     a.send_fetch(peer, "no bytes wanted", a.short_request(&[]).with_max_bytes(0))?;
@@ -99,6 +104,7 @@ pub(in crate::differential) fn pieces(peer: &mut Peer) -> Result<()> {
         let name = format!("{limit}-{}", batches.len());
         let mut queue = Queue::new(peer, &name, batches, &[("share.delivery.count.limit", limit)])?;
         let mut worker = queue.worker(peer, "a")?;
+
         let mut deliveries_left = i64::try_from(batches.iter().sum::<usize>())? * limit.parse::<i64>()?;
         let mut pieces = Vec::new();
         while deliveries_left > 0 {
@@ -114,6 +120,7 @@ pub(in crate::differential) fn pieces(peer: &mut Peer) -> Result<()> {
             worker.connection.call(&request, ApiVersion(2))?;
             worker.epoch += 1;
         }
+
         peer.note(&name, pieces.join(" "));
         worker.fetch_nothing(peer, &format!("{name}: no deliveries left"))?;
         queue.await_lag(0)?;

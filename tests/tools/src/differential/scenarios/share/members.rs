@@ -148,10 +148,12 @@ fn as_other_kind(peer: &mut Peer, queue: &mut Queue, state: &str) -> Result<()> 
         &consumer_groups::enter(name, "AAAAAAAAAAAAAAAAAAAAAA", &[name]),
         ApiVersion(1),
     )?;
+
     peer.ask_once(&step("join"), &groups::join(name, "", ApiVersion(9)), ApiVersion(9))?;
     peer.ask_once(&step("sync"), &groups::sync(name, "a", Generation(1), &[]), ApiVersion(3))?;
     peer.ask_once(&step("heartbeat"), &groups::heartbeat(name, "a", Generation(1)), ApiVersion(3))?;
     peer.ask_once(&step("leave"), &groups::leave(name, "a", ApiVersion(5)), ApiVersion(5))?;
+
     peer.ask_once(&step("commit"), &commit(name, name, PartitionIndex(0), Offset(0)), ApiVersion(9))?;
     peer.ask_once(&step("offsets fetched"), &fetch(name, Some(&[(name, &[0])]), ApiVersion(9)), ApiVersion(9))?;
     let partitions = vec![OffsetDeleteRequestPartition::default()];

@@ -16,7 +16,7 @@ use super::offsets::described;
 use super::worker::Worker;
 use crate::differential::Peer;
 use crate::differential::scenarios::configs::{GROUP, SET, change};
-use crate::differential::scenarios::topics::make;
+use crate::differential::scenarios::topics::create_topic;
 
 /// Both brokers compact every 15 s.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -39,7 +39,7 @@ impl Queue {
     pub(super) fn with_topic_configs(peer: &mut Peer, name: &str, configs: &[(&str, &str)]) -> Result<Self> {
         let name = peer.own(name);
         let mut admin = peer.admin()?;
-        let topic_id = make(&mut admin, &name, Partitions(2), configs)?;
+        let topic_id = create_topic(&mut admin, &name, Partitions(2), configs)?;
         let mut queue = Self { name, topic_id, admin };
         // Without an interval, Apache Kafka assigns with the next heartbeat.
         queue.configure(peer, &[("share.auto.offset.reset", "earliest"), ("share.assignment.interval.ms", "0")])?;

@@ -116,9 +116,11 @@ pub(in crate::differential) fn transactions(peer: &mut Peer) -> Result<()> {
         }
         queue.write(&[1])?;
         let open = Transaction::open(address, &name, &name, RecordCount(1))?;
+
         let mut worker = queue.worker(peer, "a")?;
         drain(peer, &mut worker, level, last_stable)?;
         worker.fetch_nothing(peer, &format!("{level} with an open transaction"))?;
+
         open.commit()?;
         transactions::settle(peer, &mut queue.admin, &name)?;
         queue.write(&[1])?;

@@ -16,6 +16,7 @@ pub(in crate::differential) fn epochs(peer: &mut Peer) -> Result<()> {
         worker.version = version;
         let fetch = worker.short_request(&[]);
         let acknowledge = worker.acknowledge_request(&[(0, 0, &[ACCEPT])]);
+
         for (step, request) in [
             ("fetch without a session", fetch.clone().with_share_session_epoch(1)),
             ("fetch closes no session", fetch.clone().with_share_session_epoch(CLOSE)),
@@ -31,6 +32,7 @@ pub(in crate::differential) fn epochs(peer: &mut Peer) -> Result<()> {
             let step = format!("acknowledged in epoch {epoch} without a session");
             worker.send_acknowledge(peer, &step, acknowledge.clone().with_share_session_epoch(epoch))?;
         }
+
         worker.fetch(peer, "first")?;
         worker.fetch_nothing(peer, "nothing new")?;
         worker.send_fetch(peer, "no topics", worker.short_request(&[]).with_topics(Vec::new()))?;
@@ -39,6 +41,7 @@ pub(in crate::differential) fn epochs(peer: &mut Peer) -> Result<()> {
         worker.send_fetch(peer, "fetch acknowledges", worker.short_request(&[(0, 0, &[ACCEPT])]))?;
         worker.send_fetch(peer, "fetch acknowledges too much", worker.short_request(&[(1, 9, &[ACCEPT])]))?;
         worker.acknowledge(peer, "nothing acknowledged", &[])?;
+
         for (step, topic_id, partition) in [
             ("second partition", queue.topic_id, 1),
             ("unknown partition", queue.topic_id, 7),
@@ -51,6 +54,7 @@ pub(in crate::differential) fn epochs(peer: &mut Peer) -> Result<()> {
         }
         worker.close(peer, "closed")?;
     }
+
     let topic_id = Queue::new(peer, "other", &[1], &[])?.topic_id;
     Worker::new(peer.admin()?, &peer.own("nothing"), "a", topic_id).fetch(peer, "unknown group").map(drop)
 }
