@@ -33,7 +33,7 @@ fn requests_by_api(brokers: &[Broker]) -> Result<BTreeMap<String, u64>> {
 }
 
 /// Fails unless `work` causes fewer requests than `limit`.
-fn within<T>(limit: u64, brokers: &[Broker], work: impl FnOnce() -> Result<T>) -> Result<T> {
+fn with_fewer_requests_than<T>(limit: u64, brokers: &[Broker], work: impl FnOnce() -> Result<T>) -> Result<T> {
     let before = requests_by_api(brokers)?;
     let outcome = work()?;
     let mut requests = requests_by_api(brokers)?;
@@ -85,7 +85,8 @@ fn thousand_groups_share_their_requests() -> Result<()> {
 
     step("describe");
     let describe = "lockgate group describe --json $(seq -f group-%g 0 999)";
-    let groups: Vec<serde_json::Value> = serde_json::from_str(&within(50, &cluster.brokers, || prompt.run(describe))?)?;
+    let groups: Vec<serde_json::Value> =
+        serde_json::from_str(&with_fewer_requests_than(50, &cluster.brokers, || prompt.run(describe))?)?;
     ensure!(groups.len() == 1_000, "{}", groups.len());
     for group in &groups {
         let number: i64 = group["group"].as_str().context("a name")?.trim_start_matches("group-").parse()?;
@@ -96,10 +97,12 @@ fn thousand_groups_share_their_requests() -> Result<()> {
 
     step("list");
     let sum_of_lags = "lockgate group list --wide | awk '/^group-/ { sum += $2 } END { print sum }'";
-    within(50, &cluster.brokers, || prompt.prints(sum_of_lags, "33000"))?;
+    with_fewer_requests_than(50, &cluster.brokers, || prompt.prints(sum_of_lags, "33000"))?;
 
     step("delete");
-    within(20, &cluster.brokers, || prompt.run("lockgate group delete --yes $(seq -f group-%g 0 99)"))?;
+    with_fewer_requests_than(20, &cluster.brokers, || {
+        prompt.run("lockgate group delete --yes $(seq -f group-%g 0 99)")
+    })?;
     prompt.prints("lockgate group list | grep -c '^group-'", "900")?;
     Ok(())
 }
@@ -124,7 +127,9 @@ fn cached_leaders_and_coordinators_follow_a_failover() -> Result<()> {
     until(Duration::from_secs(60), "all partitions and groups are served", all_answer)?;
 
     step("each broker gets one request, and nothing is looked up again");
-    within(4, &cluster.brokers, || Ok(operator.wait(admin.list_offsets(&partitions, OffsetSpec::Latest))?))?;
+    with_fewer_requests_than(4, &cluster.brokers, || {
+        Ok(operator.wait(admin.list_offsets(&partitions, OffsetSpec::Latest))?)
+    })?;
 
     cluster.brokers[(controller + 1) % 3].stop()?;
     until(Duration::from_secs(60), "the other brokers answer", all_answer)
@@ -150,7 +155,9 @@ fn lists_of_topics_and_acls_share_their_requests() -> Result<()> {
 
     step("a shorter retention");
     let shorter = format!("{} 2>&1 >/dev/null", topics(r#""retention.ms": "1""#, 1));
-    within(100, &cluster.brokers, || prompt.prints(&shorter, "topic t-7 loses 3 of its 3 records now"))?;
+    with_fewer_requests_than(100, &cluster.brokers, || {
+        prompt.prints(&shorter, "topic t-7 loses 3 of its 3 records now")
+    })?;
 
     step("more ACLs are deleted than a broker takes in one request");
     let acls = |state: &str| {
@@ -161,7 +168,7 @@ fn lists_of_topics_and_acls_share_their_requests() -> Result<()> {
         )
     };
     for state in ["present", "absent"] {
-        within(20, &cluster.brokers, || prompt.run(&acls(state)))?;
+        with_fewer_requests_than(20, &cluster.brokers, || prompt.run(&acls(state)))?;
     }
     ensure!(!prompt.run("lockgate acl list")?.contains("User:a "), "ACLs are left");
     Ok(())
@@ -215,11 +222,11 @@ fn plan_reads_each_kind_of_resource_with_one_list() -> Result<()> {
     let config =
         format!("provider \"lockgate\" {{\n  cluster = \"file://{}\"\n}}\n{SETTINGS}", brokers[0].data().display());
     let terraform = Terraform::new(&config)?;
-    within(20, &brokers, || terraform.plans("80 to add, 0 to change, 0 to destroy"))?;
+    with_fewer_requests_than(20, &brokers, || terraform.plans("80 to add, 0 to change, 0 to destroy"))?;
 
     terraform.write("more.tf", &NAMESPACES_AND_MIRRORS.replace("SOURCE", &source.plaintext_address().to_string()))?;
     terraform.apply()?.includes("115 added")?;
-    within(20, &brokers, || terraform.plans_nothing())?;
+    with_fewer_requests_than(20, &brokers, || terraform.plans_nothing())?;
 
     step("changes outside Terraform are found in the lists");
     prompt_of(&brokers[0])?
@@ -258,11 +265,11 @@ fn provider_shortens_retention_with_five_requests_for_each_topic() -> Result<()>
         )
     };
     let terraform = Terraform::new(&config(86_400_000))?;
-    within(TOPICS, &cluster.brokers, || terraform.apply())?;
+    with_fewer_requests_than(TOPICS, &cluster.brokers, || terraform.apply())?;
     prompt_of(broker)?.run("seq -f t-%g 0 9 | xargs -P 10 -I {} sh -c 'seq 3 | lockgate produce {}'")?;
 
     terraform.write("main.tf", &config(3_600_000))?;
-    let output = within(5 * TOPICS, &cluster.brokers, || terraform.apply())?;
+    let output = with_fewer_requests_than(5 * TOPICS, &cluster.brokers, || terraform.apply())?;
     output.includes("topic t-7 loses records sooner than before. It has 3, and none is due yet.")?;
     output.includes("60 changed")
 }

@@ -219,7 +219,7 @@ fn wait_until_unready(broker: &Broker, reason: &str) -> Result<String> {
 
 #[test]
 fn bucket_that_is_emptied_under_a_running_broker_is_named() -> Result<()> {
-    const GONE: &str = "objects are gone";
+    const GONE_MESSAGE: &str = "objects are gone";
     let cluster = Cluster::of_folder(Brokers(1), |_| options(&["shards = 1", "garbage_age_ms = 1000"]))?;
     let broker = &cluster.brokers[0];
     let prompt = prompt_of(&cluster)?;
@@ -232,10 +232,10 @@ fn bucket_that_is_emptied_under_a_running_broker_is_named() -> Result<()> {
 
     step("take all objects away");
     prompt.run(&format!("mkdir {bucket}.lost; mv {bucket}/* {bucket}.lost"))?;
-    names_restore_first(&wait_until_unready(broker, GONE)?)?;
+    names_restore_first(&wait_until_unready(broker, GONE_MESSAGE)?)?;
     until(TIMEOUT, "the log names it", || broker.log_text().contains("bucket emptied").then_some(()))?;
-    names_restore_first(&prompt.fails("lockgate cluster status", GONE)?)?;
-    names_restore_first(&prompt.fails("lockgate cluster check --direct", GONE)?)?;
+    names_restore_first(&prompt.fails("lockgate cluster status", GONE_MESSAGE)?)?;
+    names_restore_first(&prompt.fails("lockgate cluster check --direct", GONE_MESSAGE)?)?;
 
     step("put them back");
     broker.pause()?;

@@ -26,9 +26,9 @@ use uuid::Uuid;
 
 const LOAD_SECONDS: u64 = 20;
 /// A record without a key of the test. It makes the broker close a segment and compact.
-const NUDGE: &[u8] = b"nudge";
+const FILLER_RECORD: &[u8] = b"nudge";
 /// Broker and test use the same clock, but responses take time.
-const SLACK: Duration = Duration::from_millis(50);
+const CLOCK_TOLERANCE: Duration = Duration::from_millis(50);
 
 /// A topic under test, and the guarantees of its settings.
 struct Topic {
@@ -225,9 +225,9 @@ impl Topic {
             let found = newest.get(key);
             let record = &placed.record;
             let expired = self.retention_ms.is_some_and(|keep| record.timestamp + keep <= scan.ended_ms);
-            let forgotten = record.value.is_none() && scan.ended + SLACK >= placed.sent + grace;
+            let forgotten = record.value.is_none() && scan.ended + CLOCK_TOLERANCE >= placed.sent + grace;
             // A slow reader may get a value whose tombstone is removed before the reader reaches it.
-            let slow = forgotten && scan.began + SLACK < earlier(scan.ended, grace);
+            let slow = forgotten && scan.began + CLOCK_TOLERANCE < earlier(scan.ended, grace);
             // Between two fetches, compaction may remove a record because of a newer one beyond the end of the scan.
             let replaced = history.latest.get(key).is_some_and(|latest| *latest >= scan.end);
             match found {
@@ -273,7 +273,7 @@ impl Topic {
 }
 
 fn is_nudge(record: &Record) -> bool {
-    record.key.as_deref() == Some(NUDGE)
+    record.key.as_deref() == Some(FILLER_RECORD)
 }
 
 /// Checks that retention removes records only from the start of the log.
@@ -375,7 +375,7 @@ impl Fixture {
     /// Starts a compaction, which needs a new record in a closed segment.
     fn nudge(&self, connection: &mut Connection) -> Result<()> {
         for (topic, _, _) in self.topics.iter().filter(|(topic, _, _)| topic.tombstones.is_some()) {
-            let key = Some(Bytes::from_static(NUDGE));
+            let key = Some(Bytes::from_static(FILLER_RECORD));
             let value = Some(Bytes::from_static(b"now"));
             let record = Record { timestamp: lockgate_harness::batch::now_ms(), key, value, headers: Vec::new() };
             produce(connection, topic.name, PartitionIndex(0), encode(&[record], Sender::default()))?;

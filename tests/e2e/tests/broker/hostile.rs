@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::{ApiKey, CreateTopicsRequest};
 use lockgate_harness::arguments::{ApiVersion, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::{Batch, HEAD, seal};
 use lockgate_harness::broker::{Broker, Options};
@@ -189,7 +189,7 @@ fn malformed_frames_close_connection() -> Result<()> {
 
     let mut sent_garbage = 0;
     for &(key, min, max) in &apis {
-        let first = if key == 0 { 3 } else { min };
+        let first = if key == ApiKey::Produce as i16 { 3 } else { min };
         let mut versions = vec![first, max];
         versions.dedup();
         for version in versions {
@@ -225,7 +225,7 @@ fn unsupported_versions_are_refused() -> Result<()> {
             body.put_i16(-1);
             body.put_slice(&[0; 20]);
             let answer = send_until_closed(address, &with_length(&body), Duration::from_secs(2))?;
-            let refused = (min..=max).contains(&version) || key == 18 || answer.is_empty();
+            let refused = (min..=max).contains(&version) || key == ApiKey::ApiVersions as i16 || answer.is_empty();
             ensure!(refused, "API {key} version {version} is answered: {answer:?}");
         }
     }
@@ -273,7 +273,15 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
 
     step("send requests without a login");
     let tls = tls_config(&attacked.broker.ca_path())?;
-    for (key, version) in [(3, 9), (0, 9), (1, 12), (19, 5), (22, 4), (10, 3)] {
+    for (api, version) in [
+        (ApiKey::Metadata, 9),
+        (ApiKey::Produce, 9),
+        (ApiKey::Fetch, 12),
+        (ApiKey::CreateTopics, 5),
+        (ApiKey::InitProducerId, 4),
+        (ApiKey::FindCoordinator, 3),
+    ] {
+        let key = api as i16;
         let mut connection = Connection::tls(address, tls.clone())?;
         let frame = samples(key, version).into_iter().next().context("a sample")?;
         connection.send_raw(&frame)?;
@@ -281,8 +289,8 @@ fn garbage_before_authentication_closes_connection() -> Result<()> {
     }
 
     step("send malformed requests of the login");
-    for (key, version) in [(18, 3), (17, 1), (36, 2)] {
-        for frame in samples(key, version) {
+    for (api, version) in [(ApiKey::ApiVersions, 3), (ApiKey::SaslHandshake, 1), (ApiKey::SaslAuthenticate, 2)] {
+        for frame in samples(api as i16, version) {
             for wrong in mutations(&frame, &mut rng).into_iter().step_by(3) {
                 let mut connection = Connection::tls(address, tls.clone())?;
                 connection.set_timeout(Duration::from_millis(30))?;
@@ -482,44 +490,57 @@ fn storage_keeps_file_descriptors_with_many_connections() -> Result<()> {
     Ok(())
 }
 
+#[derive(PartialEq)]
+enum Crc {
+    Corrected,
+    Unchanged,
+}
+
 /// Corrupts a valid batch at one place, and corrects the CRC unless that is the corrupted part.
 fn corrupted_batches() -> Vec<(&'static str, BytesMut)> {
+    const SIZE_AT: usize = 8;
+    const MAGIC_AT: usize = 16;
+    const ATTRIBUTES_AT: usize = 21;
+    const LAST_OFFSET_DELTA_AT: usize = 23;
+    const PRODUCER_ID_AT: usize = 43;
+    const COUNT_AT: usize = 57;
+
     let honest = || Batch::of(["one", "two", "three"]).encode();
-    let put = |at: usize, bytes: &[u8], reseal: bool| {
+    let put = |at: usize, bytes: &[u8], crc: Crc| {
         let mut batch = honest();
         batch[at..at + bytes.len()].copy_from_slice(bytes);
-        if reseal {
+        if crc == Crc::Corrected {
             seal(&mut batch);
         }
         batch
     };
     let mut corrupted_batches = vec![
-        ("a count of 4", put(57, &4i32.to_be_bytes(), true)),
-        ("a count of 2", put(57, &2i32.to_be_bytes(), true)),
-        ("a count of 0", put(57, &0i32.to_be_bytes(), true)),
-        ("a negative count", put(57, &(-1i32).to_be_bytes(), true)),
-        ("a huge count", put(57, &i32::MAX.to_be_bytes(), true)),
-        ("a larger last offset delta", put(23, &9i32.to_be_bytes(), true)),
-        ("a smaller last offset delta", put(23, &1i32.to_be_bytes(), true)),
-        ("a negative last offset delta", put(23, &(-1i32).to_be_bytes(), true)),
-        ("a larger size", put(8, &1000i32.to_be_bytes(), false)),
-        ("a smaller size", put(8, &60i32.to_be_bytes(), false)),
-        ("a negative size", put(8, &(-5i32).to_be_bytes(), false)),
-        ("a huge size", put(8, &i32::MAX.to_be_bytes(), false)),
-        ("the control bit", put(21, &0x20i16.to_be_bytes(), true)),
-        ("the transactional bit without a transaction", put(21, &0x10i16.to_be_bytes(), true)),
-        ("codec 5", put(21, &5i16.to_be_bytes(), true)),
-        ("codec 7", put(21, &7i16.to_be_bytes(), true)),
-        ("gzip that is none", put(21, &1i16.to_be_bytes(), true)),
-        ("snappy that is none", put(21, &2i16.to_be_bytes(), true)),
-        ("lz4 that is none", put(21, &3i16.to_be_bytes(), true)),
-        ("zstd that is none", put(21, &4i16.to_be_bytes(), true)),
-        ("magic 1", put(16, &[1], false)),
-        ("magic 3", put(16, &[3], false)),
-        ("a wrong CRC", put(HEAD + 3, &[0xee], false)),
-        ("a producer id without an epoch", put(43, &5i64.to_be_bytes(), true)),
-        ("a record that is larger than the batch", put(HEAD, &[0x7e], true)),
-        ("a record with a negative size", put(HEAD, &[0x01], true)),
+        ("a count of 4", put(COUNT_AT, &4i32.to_be_bytes(), Crc::Corrected)),
+        ("a count of 2", put(COUNT_AT, &2i32.to_be_bytes(), Crc::Corrected)),
+        ("a count of 0", put(COUNT_AT, &0i32.to_be_bytes(), Crc::Corrected)),
+        ("a negative count", put(COUNT_AT, &(-1i32).to_be_bytes(), Crc::Corrected)),
+        ("a huge count", put(COUNT_AT, &i32::MAX.to_be_bytes(), Crc::Corrected)),
+        ("a larger last offset delta", put(LAST_OFFSET_DELTA_AT, &9i32.to_be_bytes(), Crc::Corrected)),
+        ("a smaller last offset delta", put(LAST_OFFSET_DELTA_AT, &1i32.to_be_bytes(), Crc::Corrected)),
+        ("a negative last offset delta", put(LAST_OFFSET_DELTA_AT, &(-1i32).to_be_bytes(), Crc::Corrected)),
+        ("a larger size", put(SIZE_AT, &1000i32.to_be_bytes(), Crc::Unchanged)),
+        ("a smaller size", put(SIZE_AT, &60i32.to_be_bytes(), Crc::Unchanged)),
+        ("a negative size", put(SIZE_AT, &(-5i32).to_be_bytes(), Crc::Unchanged)),
+        ("a huge size", put(SIZE_AT, &i32::MAX.to_be_bytes(), Crc::Unchanged)),
+        ("the control bit", put(ATTRIBUTES_AT, &0x20i16.to_be_bytes(), Crc::Corrected)),
+        ("the transactional bit without a transaction", put(ATTRIBUTES_AT, &0x10i16.to_be_bytes(), Crc::Corrected)),
+        ("codec 5", put(ATTRIBUTES_AT, &5i16.to_be_bytes(), Crc::Corrected)),
+        ("codec 7", put(ATTRIBUTES_AT, &7i16.to_be_bytes(), Crc::Corrected)),
+        ("gzip that is none", put(ATTRIBUTES_AT, &1i16.to_be_bytes(), Crc::Corrected)),
+        ("snappy that is none", put(ATTRIBUTES_AT, &2i16.to_be_bytes(), Crc::Corrected)),
+        ("lz4 that is none", put(ATTRIBUTES_AT, &3i16.to_be_bytes(), Crc::Corrected)),
+        ("zstd that is none", put(ATTRIBUTES_AT, &4i16.to_be_bytes(), Crc::Corrected)),
+        ("magic 1", put(MAGIC_AT, &[1], Crc::Unchanged)),
+        ("magic 3", put(MAGIC_AT, &[3], Crc::Unchanged)),
+        ("a wrong CRC", put(HEAD + 3, &[0xee], Crc::Unchanged)),
+        ("a producer id without an epoch", put(PRODUCER_ID_AT, &5i64.to_be_bytes(), Crc::Corrected)),
+        ("a record that is larger than the batch", put(HEAD, &[0x7e], Crc::Corrected)),
+        ("a record with a negative size", put(HEAD, &[0x01], Crc::Corrected)),
     ];
     corrupted_batches.push(("half a batch", {
         let half = honest();

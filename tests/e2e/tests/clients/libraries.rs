@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_harness::arguments::{PartitionIndex, Partitions};
-use lockgate_harness::broker::{Broker, Options, free_ports};
+use lockgate_harness::broker::{Options, free_ports};
 use lockgate_harness::cluster::{self, Cluster};
 use lockgate_harness::operator::{Operator, admin_login};
 use lockgate_harness::program::{ProgramEnvironment, installed, java_client, run, workspace};

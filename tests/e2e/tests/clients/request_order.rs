@@ -171,12 +171,12 @@ enum Pipelined {
 
 /// What the answers so far prove. The writer commits the offset N and then appends the Nth record, so each tells about the other.
 #[derive(Debug, Default)]
-struct Known {
+struct ProvenState {
     end: i64,
     committed: i64,
 }
 
-impl Known {
+impl ProvenState {
     fn see_end(&mut self, end: i64, api: &str) -> Result<()> {
         ensure!(end >= self.end, "{api} shows the end {end} after {self:?}");
         self.end = end;
@@ -223,7 +223,7 @@ fn read_in_bursts(mut connection: Connection, groups: &[String], is_writing: &At
     let writers_group = &groups[0];
     let own_group = &groups[1];
     let mut random = lockgate_seed::rng(0);
-    let mut known = Known::default();
+    let mut known = ProvenState::default();
     let mut own_offset = 0;
     let mut bursts = 0;
 

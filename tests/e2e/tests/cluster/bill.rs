@@ -6,7 +6,7 @@ use lockgate_tools::bench::ordinary::{groups, journal, topics};
 #[test]
 #[ignore = "needs a machine that keeps up with the load: make test-cluster"]
 fn tuned_topic_sends_nothing_between_zones_and_the_small_one_keeps_its_latency() -> Result<()> {
-    let found = topics::side_by_side()?;
+    let found = topics::measure_mixed_shard()?;
     println!("{found:?}");
     // Copies of the tuned topic would add 16.
     ensure!((1.9..2.3).contains(&found.copies_of_small));

@@ -26,7 +26,8 @@ fn stored_names(operator: &Operator) -> Result<Vec<String>> {
     Ok(names)
 }
 
-const MEANT: [&str; 3] = [r#"user "app""#, r#"acl "User:app" "orders" "10.0.0.1""#, r#"quota "user=app" [1048576.0]"#];
+const EXPECTED_OBJECTS: [&str; 3] =
+    [r#"user "app""#, r#"acl "User:app" "orders" "10.0.0.1""#, r#"quota "user=app" [1048576.0]"#];
 
 /// Stores names as a tool of Kafka's would, beside those that were meant.
 fn store_mistakes(operator: &Operator) -> Result<()> {
@@ -40,7 +41,7 @@ fn store_mistakes(operator: &Operator) -> Result<()> {
             .into_iter()
             .all(|(_, result)| result.is_ok())
     );
-    ensure!(stored_names(operator)?.len() == 2 * MEANT.len());
+    ensure!(stored_names(operator)?.len() == 2 * EXPECTED_OBJECTS.len());
     Ok(())
 }
 
@@ -58,7 +59,7 @@ fn console_takes_names_as_meant_and_deletes_stored_ones_exactly() -> Result<()> 
     ] {
         site.console.change("change", &fields)?;
     }
-    assert_eq!(stored_names(&operator)?, MEANT);
+    assert_eq!(stored_names(&operator)?, EXPECTED_OBJECTS);
 
     store_mistakes(&operator)?;
     site.previews(&json!({"kind": "set-password", "user": "app "}), "is stored with exactly this name")?;
@@ -76,7 +77,7 @@ fn console_takes_names_as_meant_and_deletes_stored_ones_exactly() -> Result<()> 
         site.previews(&fields, summary)?;
         site.console.change("change", &fields)?;
     }
-    assert_eq!(stored_names(&operator)?, MEANT);
+    assert_eq!(stored_names(&operator)?, EXPECTED_OBJECTS);
     Ok(())
 }
 
@@ -89,7 +90,7 @@ fn command_line_takes_names_as_meant_and_deletes_stored_ones_exactly() -> Result
          lockgate acl create -p ' User: app ' -o Read --topic 'orders ' --host ' 10.0.0.1'
          lockgate quota set --user 'User:app ' producer_byte_rate=1MiB",
     )?;
-    assert_eq!(stored_names(&operator)?, MEANT);
+    assert_eq!(stored_names(&operator)?, EXPECTED_OBJECTS);
     site.prompt.prints("lockgate acl list -p 'User:app '", "10.0.0.1")?;
     site.prompt.prints("lockgate quota list --user User:app", "user=app")?;
 
@@ -101,7 +102,7 @@ fn command_line_takes_names_as_meant_and_deletes_stored_ones_exactly() -> Result
         site.prompt.run(deletion)?;
         site.prompt.fails(deletion, "")?;
     }
-    assert_eq!(stored_names(&operator)?, MEANT);
+    assert_eq!(stored_names(&operator)?, EXPECTED_OBJECTS);
     Ok(())
 }
 

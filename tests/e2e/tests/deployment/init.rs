@@ -15,7 +15,8 @@ use lockgate_harness::until;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const QUESTION: &str = "(leave empty to send no notifications):";
-const SILENT: &str = "alerts are not sent anywhere, because no receiver is set. Set `monitoring` in terraform.tfvars";
+const NO_RECEIVER_WARNING: &str =
+    "alerts are not sent anywhere, because no receiver is set. Set `monitoring` in terraform.tfvars";
 
 /// `terminal …` runs `lockgate init` on a terminal. An empty package saves the time of packing the program.
 fn prompt() -> Result<Prompt> {
@@ -39,8 +40,9 @@ fn only_a_person_is_asked_for_an_address() -> Result<()> {
     let updated = prompt.prints("terminal aws --output asked --update </dev/null", "Updated")?;
     ensure!(!updated.contains("notify"), "{updated}");
 
-    prompt.prints("echo | terminal azure --output declined", SILENT)?;
-    let scripted = prompt.prints("echo a@example.com | lockgate init gcp --package p.deb -o scripted 2>&1", SILENT)?;
+    prompt.prints("echo | terminal azure --output declined", NO_RECEIVER_WARNING)?;
+    let scripted = prompt
+        .prints("echo a@example.com | lockgate init gcp --package p.deb -o scripted 2>&1", NO_RECEIVER_WARNING)?;
     ensure!(!scripted.contains(QUESTION), "{scripted}");
     prompt.run("test ! -e declined/terraform.tfvars; test ! -e scripted/terraform.tfvars")?;
     Ok(())

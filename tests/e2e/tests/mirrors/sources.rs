@@ -25,7 +25,7 @@ const LOG_START: i64 = 7;
 const GROUP: &str = "billing";
 /// A topic with the broker's timestamps.
 const STAMPED: &str = "stamped";
-const LATE: &str = "late";
+const LATE_TOPIC: &str = "late";
 const RECREATED: &str = "recreated";
 
 /// Creates a topic whose partition 0 begins above offset 0, has batches of all codecs and transactions of both outcomes,
@@ -101,8 +101,8 @@ impl Pair {
     fn follows_changes(&self) -> Result<()> {
         let source = &self.source;
         let mirror = self.target.mirror("kafka");
-        source.create_topic(LATE, Partitions(1), &[])?;
-        self.from.produce(LATE, PartitionIndex(0), "none", "a:1\n")?;
+        source.create_topic(LATE_TOPIC, Partitions(1), &[])?;
+        self.from.produce(LATE_TOPIC, PartitionIndex(0), "none", "a:1\n")?;
         let more = [NewPartitions { topic: TOPIC.to_owned(), total: 3 }];
         source.wait(source.admin().create_partitions(&more, APPLY))?.into_values().collect::<Result<(), _>>()?;
         until(TIMEOUT, "the partition is added", || {
@@ -117,7 +117,7 @@ impl Pair {
             .try_for_each(|(_, result)| result)?;
         delete_records(&mut Connection::plain(self.kafka)?, TOPIC, Offset(50))?;
 
-        self.has_same_records(LATE)?;
+        self.has_same_records(LATE_TOPIC)?;
         self.has_same_records(TOPIC)?;
         ensure!(self.log_start()? == 50, "the log starts at {:?}", self.log_start());
         until(TIMEOUT, "the config is copied", || {

@@ -19,7 +19,7 @@ use lockgate_harness::requests::{fetch, produce};
 use lockgate_harness::streams::{PREFIX, Streams, output_tail};
 use lockgate_harness::{step, until};
 
-use super::{DOMAIN, Front, connect, forwarded_bytes, id_of, listener, proxy_header};
+use super::{ClientHost, DOMAIN, Front, connect, forwarded_bytes, id_of, listener, proxy_header};
 
 /// Runs this test again with its own /etc/hosts, which has the brokers' names. Returns whether this is that run.
 pub(super) fn has_own_hosts(test: &str) -> Result<bool> {
@@ -204,7 +204,8 @@ fn forwarding_a_byte_costs_at_most_half_as_much_as_serving_it() -> Result<()> {
         leaders.iter().find(|(at, leader)| at.0 == "orders" && leader.broker == other).context("no partition")?.0.1;
 
     step("write a large record through the other broker");
-    let mut connection = connect(forwarder, ports[0], &proxy_header(7, &[]), &format!("b{other}.{DOMAIN}"))?;
+    let mut connection =
+        connect(forwarder, ports[0], &proxy_header(ClientHost(7), &[]), &format!("b{other}.{DOMAIN}"))?;
     connection.authenticate(&admin_login(forwarder)?)?;
     produce(&mut connection, "orders", partition, Batch::of([vec![7; 1_000_000]]).encode().freeze())?;
 

@@ -13,7 +13,7 @@ use lockgate_harness::operator::admin_login;
 use lockgate_harness::program::installed;
 use lockgate_harness::until;
 
-use super::{DOMAIN, Front, connect, id_of, listener, proxy_header};
+use super::{ClientHost, DOMAIN, Front, connect, id_of, listener, proxy_header};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -77,7 +77,7 @@ impl Fixture {
 
     /// The command with which KafkaJS connects to the second broker through the first, from 192.0.2.7.
     fn forwarded_client(&self) -> String {
-        let header: String = proxy_header(7, &[]).iter().map(|byte| format!("{byte:02x}")).collect();
+        let header: String = proxy_header(ClientHost(7), &[]).iter().map(|byte| format!("{byte:02x}")).collect();
         format!("HEX_HEADER={header} FIXED={} node list.js", self.far_name)
     }
 }

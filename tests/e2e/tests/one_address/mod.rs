@@ -37,8 +37,11 @@ fn listener(name: &str, port: u16, advertised: u16, front: Front) -> String {
     )
 }
 
-/// Version 2 of the PROXY protocol, from 192.0.2.`host`.
-fn proxy_header(host: u8, tlv: &[u8]) -> Vec<u8> {
+/// The last byte of a client's address in 192.0.2.0/24.
+struct ClientHost(u8);
+
+/// Version 2 of the PROXY protocol.
+fn proxy_header(ClientHost(host): ClientHost, tlv: &[u8]) -> Vec<u8> {
     let addresses = [192, 0, 2, host, 10, 0, 0, 1, 1, 0, 1, 0];
     [&b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0"[..], &[(addresses.len() + tlv.len()) as u8], &addresses, tlv].concat()
 }
@@ -119,32 +122,39 @@ fn broker_forwards_by_name_and_vouches_for_the_clients_address() -> Result<()> {
         connection.authenticate(&app)?;
         produce(&mut connection, "orders", partition, batch()).map(|_| connection)
     };
-    let mut connection = write_from(proxied, &proxy_header(7, &[]))?;
+    let mut connection = write_from(proxied, &proxy_header(ClientHost(7), &[]))?;
     ensure!(fetch(&mut connection, "orders", partition, Offset(0), WaitMs(0))?.records.len() == batch().len());
     until(TIMEOUT, "the bytes are counted", || {
         forwarded_bytes(forwarder, "proxied").ok().filter(|bytes| *bytes > 1.8e6)
     })?;
-    ensure!(write_from(proxied, &proxy_header(8, &[])).is_err(), "the ACL's host is ignored");
+    ensure!(write_from(proxied, &proxy_header(ClientHost(8), &[])).is_err(), "the ACL's host is ignored");
     until(TIMEOUT, "the refusal is audited", || target_broker.log_text().contains("host=192.0.2.8").then_some(()))?;
 
     step("refuse forged addresses");
     let signature_field = [&[0xE7, 0, 44][..], &[0; 44]].concat();
     let target_field = [&[0xE8, 0, 4][..], &own.to_be_bytes()].concat();
-    let signed = proxy_header(7, &[signature_field, target_field].concat());
-    let twice = [proxy_header(8, &[]), proxy_header(7, &[])].concat();
-    for (port, first) in [(open, proxy_header(7, &[])), (open, signed.clone()), (proxied, signed), (proxied, twice)] {
+    let signed = proxy_header(ClientHost(7), &[signature_field, target_field].concat());
+    let twice = [proxy_header(ClientHost(8), &[]), proxy_header(ClientHost(7), &[])].concat();
+    for (port, first) in
+        [(open, proxy_header(ClientHost(7), &[])), (open, signed.clone()), (proxied, signed), (proxied, twice)]
+    {
         ensure!(write_from(port, &first).is_err(), "a forged address is accepted: {first:?}");
     }
     ensure!(connect(forwarder, proxied, &[], DOMAIN).is_err(), "the header is optional");
 
     step("exceed the connection limit of an address");
     // The limit of an address counts at the target too, and not for the load balancer.
-    let held =
-        (0..30).map_while(|_| connect(forwarder, proxied, &proxy_header(9, &[]), &name).ok()).collect::<Vec<_>>();
+    let held = (0..30)
+        .map_while(|_| connect(forwarder, proxied, &proxy_header(ClientHost(9), &[]), &name).ok())
+        .collect::<Vec<_>>();
     ensure!((20..=22).contains(&held.len()), "{} connections are not the limit and its reserve", held.len());
     for port in [proxied, ports[1][1]] {
-        ensure!(connect(forwarder, port, &proxy_header(9, &[]), DOMAIN).is_err(), "a connection beyond {}", held.len());
-        connect(forwarder, port, &proxy_header(10, &[]), DOMAIN)?;
+        ensure!(
+            connect(forwarder, port, &proxy_header(ClientHost(9), &[]), DOMAIN).is_err(),
+            "a connection beyond {}",
+            held.len()
+        );
+        connect(forwarder, port, &proxy_header(ClientHost(10), &[]), DOMAIN)?;
     }
 
     step("stop the forwarding broker");
@@ -191,7 +201,7 @@ fn single_broker_has_its_name_and_health_checks_may_have_a_header() -> Result<()
     let node = connection.call(&MetadataRequest::default(), ApiVersion(12))?.brokers.remove(0);
     ensure!(*node.host == format!("b{}.{DOMAIN}", node.node_id.0), "{node:?}");
     connect(&broker, port, &[], &node.host)?;
-    for first in [proxy_header(7, &[]), Vec::new()] {
+    for first in [proxy_header(ClientHost(7), &[]), Vec::new()] {
         connect(&broker, broker.http_address().port(), &first, "localhost")?;
     }
     Ok(())

@@ -20,7 +20,7 @@ use serde_json::Value;
 const PASSWORD: &str = "correct horse battery staple";
 /// A name that Terraform normalizes to another one.
 const DECOMPOSED: &str = "e\u{301}";
-const ODD: &str = "CN=\"a\\b\",O=50% ${x} %{y} $${z}|größe";
+const NAME_WITH_ESCAPES: &str = "CN=\"a\\b\",O=50% ${x} %{y} $${z}|größe";
 
 /// Number of objects that `populate` creates: topics, ACL resources, users and quotas.
 const CREATED_COUNT: [u64; 4] = [5, 9, 4, 7];
@@ -41,7 +41,7 @@ fn populate(operator: &Operator) -> Result<()> {
         ("alice", ScramMechanism::Sha512, 4096),
         ("two-rounds", ScramMechanism::Sha256, 4096),
         ("two-rounds", ScramMechanism::Sha512, 8192),
-        (ODD, ScramMechanism::Sha512, 4096),
+        (NAME_WITH_ESCAPES, ScramMechanism::Sha512, 4096),
         (DECOMPOSED, ScramMechanism::Sha512, 4096),
     ] {
         let upsert = ScramUpsert { user: user.to_owned(), mechanism, iterations, password: PASSWORD.into() };
@@ -74,7 +74,7 @@ fn acls() -> Vec<Acl> {
         operation,
         permission: AclPermission::Allow,
     };
-    let odd = acl(ODD, On::Topic, "orders.eu-1", Op::Read);
+    let odd = acl(NAME_WITH_ESCAPES, On::Topic, "orders.eu-1", Op::Read);
     vec![
         Acl { operation: Op::Describe, ..odd.clone() },
         Acl { host: "10.0.0.7".to_owned(), permission: AclPermission::Deny, ..odd.clone() },
@@ -102,8 +102,8 @@ fn quotas() -> Vec<QuotaAlteration> {
     vec![
         of(default(), None, None, &[("producer_byte_rate", 1e6), ("controller_mutation_rate", 5.0)]),
         of(None, default(), None, &[("consumer_byte_rate", 9007199254740992.0)]),
-        of(named(ODD), None, None, &[("request_percentage", 12.1)]),
-        of(named(ODD), default(), None, &[("request_percentage", 200.0)]),
+        of(named(NAME_WITH_ESCAPES), None, None, &[("request_percentage", 12.1)]),
+        of(named(NAME_WITH_ESCAPES), default(), None, &[("request_percentage", 200.0)]),
         of(named("alice"), named("a,b=c"), None, &[("producer_byte_rate", 7.0), ("consumer_byte_rate", 9.0)]),
         of(None, None, named("10.0.0.1"), &[("connection_creation_rate", 20.0)]),
         of(None, None, default(), &[("connection_creation_rate", 30.0)]),

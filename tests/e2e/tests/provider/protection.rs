@@ -11,7 +11,7 @@ use super::fixture::{ProviderFixture, only};
 use super::with;
 
 const TOPIC: &str = "resource \"lockgate_topic\" \"t\" {\n  name = \"orders\"\n}\n";
-const MORE: &str = "resource \"lockgate_topic\" \"more\" {\n  count = 3\n  name = \"more-${count.index}\"\n  \
+const MORE_TOPICS: &str = "resource \"lockgate_topic\" \"more\" {\n  count = 3\n  name = \"more-${count.index}\"\n  \
                     deletion_protection = false\n}\n";
 const PROTECTED: &str = "has deletion_protection on";
 
@@ -74,7 +74,7 @@ fn plan_fails_for_another_cluster_and_warns_of_recreated_topic() -> Result<()> {
             login.password
         ))
     };
-    let all = format!("{TOPIC}{MORE}");
+    let all = format!("{TOPIC}{MORE_TOPICS}");
     terraform.write("main.tf", &with(&servers(&broker)?, &all))?;
     terraform.apply()?;
 

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, decode_request_header_from_buffer};
 use lockgate_client::admin::{AclOperation, AclResourceType};
 use lockgate_extensions::{MirrorSecrets, MirrorSource, MirrorSpec};
-use lockgate_harness::arguments::{LifetimeSeconds, PartitionIndex, Partitions};
+use lockgate_harness::arguments::{LifetimeSeconds, Offset, PartitionIndex, Partitions};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::command::{Process, stdout_of};
 use lockgate_harness::http::{Request, reply};
@@ -113,7 +113,11 @@ impl Fixture {
             let spec =
                 MirrorSpec { source, topics: vec![TOPIC.into()], topic_prefix: format!("{name}."), ..<_>::default() };
             operator.create_mirror(name, spec, MirrorSecrets::default())?;
-            operator.mirror(name).reaches(&format!("{name}.{TOPIC}"), PartitionIndex(0), self.records.try_into()?)?;
+            operator.mirror(name).reaches(
+                &format!("{name}.{TOPIC}"),
+                PartitionIndex(0),
+                Offset(self.records.try_into()?),
+            )?;
         }
         Ok(())
     }

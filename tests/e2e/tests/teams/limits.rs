@@ -24,7 +24,10 @@ use super::{PASSWORD, connect, prompt};
 const TIMEOUT: Duration = Duration::from_secs(90);
 const CONNECTIONS: usize = 40;
 
-fn options(divisor: u32) -> Options {
+/// The number by which the broker divides its limits.
+struct LimitDivisor(u32);
+
+fn options(LimitDivisor(divisor): LimitDivisor) -> Options {
     let tables =
         ["[share_groups]\nmax_size = 20\nmax_sessions = 20", "[schema_registry]\nenabled = true\nbind = '127.0.0.1:0'"];
     Options {
@@ -200,7 +203,7 @@ fn broker_keeps_a_reserve(broker: &Broker, topic: uuid::Uuid) -> Result<()> {
 
 #[test]
 fn single_broker_keeps_reserves() -> Result<()> {
-    let mut brokers = [Broker::start(&options(1_000))?];
+    let mut brokers = [Broker::start(&options(LimitDivisor(1_000)))?];
     let topic = add_users(&brokers[0], Partitions(4))?;
     coordinators_keep_a_reserve(&brokers)?;
     brokers[0].kill()?;
@@ -212,7 +215,7 @@ fn single_broker_keeps_reserves() -> Result<()> {
 
 #[test]
 fn cluster_keeps_reserves_also_after_a_failover() -> Result<()> {
-    let mut cluster = Cluster::start(Brokers(2), &options(1_000))?;
+    let mut cluster = Cluster::start(Brokers(2), &options(LimitDivisor(1_000)))?;
     let topic = add_users(&cluster.brokers[0], Partitions(4))?;
     coordinators_keep_a_reserve(&cluster.brokers)?;
     cluster.brokers[1].stop()?;
@@ -225,8 +228,8 @@ fn cluster_keeps_reserves_also_after_a_failover() -> Result<()> {
 
 #[test]
 fn schema_versions_have_a_reserve() -> Result<()> {
-    let alone = Broker::start(&options(5_000))?;
-    let cluster = Cluster::start(Brokers(2), &options(5_000))?;
+    let alone = Broker::start(&options(LimitDivisor(5_000)))?;
+    let cluster = Cluster::start(Brokers(2), &options(LimitDivisor(5_000)))?;
     for broker in [&alone, &cluster.brokers[0]] {
         add_users(broker, Partitions(1))?;
         let mut greedy = connect(broker, "greedy")?;

@@ -90,7 +90,8 @@ pub(super) fn small_volume(bytes: u64) -> Result<Option<(tempfile::TempDir, Volu
     }
 }
 
-fn small_disk(reserve: u64) -> Result<Option<(tempfile::TempDir, Volume, Broker, Uuid)>> {
+/// Starts a broker with a topic on a volume of 64 MiB.
+fn broker_with_reserve(reserve: u64) -> Result<Option<(tempfile::TempDir, Volume, Broker, Uuid)>> {
     let Some((folder, volume)) = small_volume(64 << 20)? else { return Ok(None) };
     let data = Some(volume.path().join("data"));
     let top = vec!["maintenance_interval_ms = 500".to_owned()];
@@ -101,7 +102,7 @@ fn small_disk(reserve: u64) -> Result<Option<(tempfile::TempDir, Volume, Broker,
 
 #[test]
 fn reserve_keeps_broker_working_on_full_disk() -> Result<()> {
-    let Some((_folder, _volume, mut broker, topic)) = small_disk(24 << 20)? else { return Ok(()) };
+    let Some((_folder, _volume, mut broker, topic)) = broker_with_reserve(24 << 20)? else { return Ok(()) };
     let target = target(&broker)?;
     let mut connection = target.connect()?;
     let (count, error) = fill(&mut connection, 0, ByteCount(200_000))?;
@@ -135,7 +136,7 @@ fn take_remaining_space(volume: &Path) -> Result<PathBuf> {
 
 #[test]
 fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Result<()> {
-    let Some((_folder, volume, mut broker, topic)) = small_disk(32 << 20)? else { return Ok(()) };
+    let Some((_folder, volume, mut broker, topic)) = broker_with_reserve(32 << 20)? else { return Ok(()) };
     let target = target(&broker)?;
     let other = Operator::of(&broker)?.create_topic("other", Partitions(1), &[])?;
     let (count, _) = fill(&mut target.connect()?, 0, ByteCount(200_000))?;
@@ -185,7 +186,7 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
 
 #[test]
 fn disk_without_free_space_does_not_damage_data() -> Result<()> {
-    let Some((_folder, volume, mut broker, topic)) = small_disk(0)? else { return Ok(()) };
+    let Some((_folder, volume, mut broker, topic)) = broker_with_reserve(0)? else { return Ok(()) };
     let target = target(&broker)?;
     let mut connection = target.connect()?;
     for number in 0..10 {
@@ -260,7 +261,7 @@ fn broker_starts_on_a_volume_that_was_filled_after_a_power_cut() -> Result<()> {
 fn broker_stops_and_starts_on_a_full_volume() -> Result<()> {
     // Without a reserve, there is no ballast either.
     for reserve_bytes in [32 << 20, 0] {
-        let Some((_folder, volume, mut broker, topic)) = small_disk(reserve_bytes)? else { return Ok(()) };
+        let Some((_folder, volume, mut broker, topic)) = broker_with_reserve(reserve_bytes)? else { return Ok(()) };
         let target = target(&broker)?;
         let mut connection = target.connect()?;
         let count = 25;
@@ -285,7 +286,7 @@ fn broker_stops_and_starts_on_a_full_volume() -> Result<()> {
 
 #[test]
 fn start_on_a_full_volume_writes_the_files_for_clients() -> Result<()> {
-    let Some((_folder, volume, mut broker, _)) = small_disk(32 << 20)? else { return Ok(()) };
+    let Some((_folder, volume, mut broker, _)) = broker_with_reserve(32 << 20)? else { return Ok(()) };
 
     // One is written before the store is opened, and one at the end of the start.
     for name in ["public/ca.pem", "admin/client.properties"] {
@@ -303,7 +304,7 @@ fn start_on_a_full_volume_writes_the_files_for_clients() -> Result<()> {
 
 #[test]
 fn deleting_records_that_were_just_read_frees_their_space() -> Result<()> {
-    let Some((_folder, _volume, broker, topic)) = small_disk(24 << 20)? else { return Ok(()) };
+    let Some((_folder, _volume, broker, topic)) = broker_with_reserve(24 << 20)? else { return Ok(()) };
     let mut connection = target(&broker)?.connect()?;
     // Smaller batches would make the write-ahead log take a varying part of the space.
     let (count, _) = fill(&mut connection, 0, ByteCount(300_000))?;

@@ -10,11 +10,13 @@ use lockgate_harness::cluster::Cluster;
 use lockgate_harness::store_proxy::Faults;
 use lockgate_harness::until;
 
-use super::fixture::{Records, TIMEOUT, awaited, erase_disk, expire_keys, kill_all, mend_bucket, one_shard, status};
+use super::fixture::{
+    Records, TIMEOUT, awaited_members, erase_disk, expire_keys, kill_all, mend_bucket, one_shard, status,
+};
 use crate::cluster::operating::{forget_as_printed, printed_despite_failure};
 
 /// A part of the advice that loses nothing.
-const WAY_OUT: &str = "rewrite its credentials file";
+const SAFE_ADVICE: &str = "rewrite its credentials file";
 
 struct ExpiredKeys {
     cluster: Cluster,
@@ -96,7 +98,7 @@ fn restarted_broker_stays_unready_until_a_running_member_gets_new_keys() -> Resu
     expired.check_shard_waits(28_000)?;
 
     let printed = printed_despite_failure(expired.former_leader(), &["cluster", "status"])?;
-    ensure!(printed.contains("running") && printed.contains(WAY_OUT), "{printed}");
+    ensure!(printed.contains("running") && printed.contains(SAFE_ADVICE), "{printed}");
 
     expired.start_with_new_keys(expired.members[0])?;
     expired.check_nothing_is_lost()
@@ -125,7 +127,7 @@ fn members_that_are_restarted_with_the_expired_keys_keep_their_records() -> Resu
 fn wait_for_refused_members_ends_when_they_are_forgotten() -> Result<()> {
     let mut expired = ExpiredKeys::start_with_refused_members()?;
     expired.start_with_new_keys(expired.leader)?;
-    let members = awaited(expired.former_leader(), 2)?;
+    let members = awaited_members(expired.former_leader(), 2)?;
     ensure!(members.iter().all(|member| member.state == "silent"), "{members:?}");
 
     forget_as_printed(expired.former_leader())?;

@@ -53,7 +53,7 @@ pub(super) fn status(through: &Broker) -> Option<ClusterStatus> {
 }
 
 /// The members that the last shard waits for, once there are so many.
-pub(super) fn awaited(through: &Broker, count: usize) -> Result<Vec<JournalMemberStatus>> {
+pub(super) fn awaited_members(through: &Broker, count: usize) -> Result<Vec<JournalMemberStatus>> {
     until(TIMEOUT, &format!("the shard waits for {count} members"), || {
         Some(status(through)?.shards.pop()?.waits_for).filter(|members| members.len() == count)
     })

@@ -8,7 +8,7 @@ use lockgate_harness::{step, until};
 use serde_json::Value;
 
 use super::fixture::{
-    PAST_BUCKET, Records, TIMEOUT, TOPIC, awaited, erase_disk, is_logged, is_positive, kill_all, launch_all,
+    PAST_BUCKET, Records, TIMEOUT, TOPIC, awaited_members, erase_disk, is_logged, is_positive, kill_all, launch_all,
     mend_bucket, one_shard, status, stop_all, wait_for_leader,
 };
 use crate::cluster::operating::{done, forget_as_printed, refused};
@@ -124,7 +124,7 @@ fn no_offset_is_used_again_when_all_machines_are_gone() -> Result<()> {
     kill_all(&mut cluster, owner)?;
     cluster.launch_another(&one_shard())?;
 
-    let members = awaited(&cluster.brokers[3], 3)?;
+    let members = awaited_members(&cluster.brokers[3], 3)?;
     ensure!(members.iter().all(|member| member.state == "silent"), "{members:?}");
     ensure!(cluster.brokers[3].health("/readyz")?.0 == 503, "the broker is ready while the shard waits");
     ensure!(!is_logged(&cluster, "journal lost"), "{}", cluster.log_tails());

@@ -60,7 +60,8 @@ fn first_seed() -> Result<()> {
 
 impl RandomDrill {
     fn start(seed: u64, disks: Vec<NestedVolumes>) -> Result<Self> {
-        let mut installation = Installation::new(binary("lockgate")?, false)?;
+        let has_full_log = false;
+        let mut installation = Installation::new(binary("lockgate")?, has_full_log)?;
         installation.set(RETENTION_MS, "-1")?;
         // The last writes of a hand-over wait for the next flush, so more signals arrive before they are stored.
         if !seed.is_multiple_of(2) {

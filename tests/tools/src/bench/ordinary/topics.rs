@@ -17,7 +17,7 @@ const DURATION: Duration = Duration::from_secs(15);
 
 /// A tuned topic of 4 MiB/s in one shard with 0.5 MiB/s in Java's default batches.
 #[derive(Debug)]
-pub struct SideBySide {
+pub struct MixedShard {
     /// All bytes between brokers, for each byte of the small topic.
     pub copies_of_small: f64,
     /// The median latency of the small topic, relative to that of the tuned one.
@@ -41,7 +41,7 @@ fn tuned(mib_per_second: f64) -> Steady {
     Steady { batch_records: 256, ..Steady::new(mib_per_second, DURATION) }
 }
 
-pub fn side_by_side() -> Result<SideBySide> {
+pub fn measure_mixed_shard() -> Result<MixedShard> {
     let cluster = start(AUTO)?;
     let loads = [
         (cluster.create_topic("tuned", Partitions(4))?, tuned(4.0)),
@@ -52,7 +52,7 @@ pub fn side_by_side() -> Result<SideBySide> {
     let before = cluster.peer_traffic()?;
     let produced = in_parallel(&loads, |(topic, load)| load.run(topic))?;
     let medians: Vec<_> = produced.iter().map(|topic| Latency::of(topic.latencies.clone()).p50).collect();
-    Ok(SideBySide {
+    Ok(MixedShard {
         copies_of_small: cluster.peer_traffic()?.bytes_since(&before) as f64 / produced[1].bytes as f64,
         latency_of_small: medians[1] / medians[0],
         shards_with_bucket: cluster.metric("lockgate_shard_auto_uses_bucket")?,

@@ -275,7 +275,7 @@ pub(super) fn deleted(peer: &mut Peer) -> Result<()> {
             ("unknown topic", "nothing", 0, 1),
             ("of a compacted topic", &compacted, 0, 0),
         ] {
-            peer.ask_once(step, &request(topic, Epoch(partition), offset), version)?;
+            peer.ask_once(step, &request(topic, partition, offset), version)?;
         }
     }
     peer.ask_once(
@@ -283,7 +283,7 @@ pub(super) fn deleted(peer: &mut Peer) -> Result<()> {
         &fetch_request(&topic, PartitionIndex(0), Offset(0), WaitMs(0), MaxBytes(1000)),
         ApiVersion(11),
     )?;
-    peer.ask_once("up to the end", &request(&topic, Epoch(0), -1), ApiVersion(2))?;
+    peer.ask_once("up to the end", &request(&topic, 0, -1), ApiVersion(2))?;
     peer.ask_once(
         "fetch at the end",
         &fetch_request(&topic, PartitionIndex(0), Offset(6), WaitMs(0), MaxBytes(1000)),

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use lockgate_harness::arguments::{ConnectionIndex, Epoch};
 use lockgate_harness::moves::{MoveEvent, Partition};
 
 use super::{Kind, Violation, examples};
@@ -44,6 +43,7 @@ pub fn check_moves(events: &[(Duration, MoveEvent)]) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_harness::arguments::{ConnectionIndex, Epoch};
     use lockgate_harness::moves::Leader;
 
     use super::*;
