@@ -16,6 +16,7 @@ fn scaled_down_small_batches_are_merged_twice_and_read_once() -> Result<()> {
     let per_byte = |bytes: u64| bytes as f64 / run.bytes as f64;
     println!("{} bytes; writing:\n{}reading:\n{}", run.bytes, run.writing, run.reading);
     assert_eq!((run.refused_batches, run.writing[ObjectKind::Records].puts), (0, 0));
+
     // Manifests do not shrink with the files, so they would distort a scaled-down count.
     // The last merge may end during the reads.
     let [wal, files] = [ObjectKind::Wal, ObjectKind::Compacted]
@@ -23,6 +24,7 @@ fn scaled_down_small_batches_are_merged_twice_and_read_once() -> Result<()> {
     assert!(wal >= 1.0 && files > 2.0, "the log, L0 and a sorted run have each record: {wal} and {files}");
     let files = per_byte(run.writing[ObjectKind::Compacted].written_bytes);
     assert!(wal + files <= 4.5, "{wal} and {files} bytes were written for each byte");
+
     let read = per_byte(run.reading[ObjectKind::Compacted].read_bytes);
     assert!((0.9..=2.0).contains(&read), "{read} bytes were read for each byte");
     Ok(())

@@ -168,6 +168,7 @@ fn pages_stay_true_while_brokers_fail() -> Result<()> {
         control(&mut cluster, &options, &command).with_context(|| command.clone())?;
         socket.write_all(b"done")?;
     };
+
     assert!(status.success(), "{}", cluster.log_tails());
     assert!(cluster.brokers[0].log_text().contains(&format!("Dismiss the failed broker at {}.", addresses[2])));
     Ok(())

@@ -52,17 +52,20 @@ fn preview_names_a_later_loss_and_keys_that_move() -> Result<()> {
 fn dead_letters_that_wait_or_would_wait_are_shown_and_offsets_link_to_records() -> Result<()> {
     let broker = Broker::start(&Options::default())?;
     ensure!(page(&broker, "", json!({}))?.contains("Nothing needs attention"));
+
     let run = |commands: &str| shell(broker.data(), &format!("export LOCKGATE_CLUSTER=file://$PWD\n{commands}"));
     run("lockgate topic create jobs dlq.jobs --partitions 1
          lockgate config set --group workers errors.deadletterqueue.topic.name=dlq.jobs
          printf 'good-job\\nbad-job\\n' | lockgate produce jobs
          lockgate consume jobs --group workers --share -b -n 1
          lockgate consume jobs --group workers -n 1 --acknowledge reject")?;
+
     let shows = |path: &str, fields: Value, text: &str| {
         let shown = page(&broker, path, fields)?;
         ensure!(shown.contains(text), "{shown}");
         Ok(shown)
     };
+
     let group = shows("group", json!({"group": "workers"}), "1 dead letters of jobs-0 wait: topic")?;
     let query = group.split_once("records?").and_then(|(_, rest)| rest.split_once('\\')).map_or("", |(query, _)| query);
     let query = query.replace("&#38;", "&").replace("&amp;", "&");

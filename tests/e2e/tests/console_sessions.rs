@@ -105,6 +105,7 @@ fn sessions_end_with_their_token_or_certificate() -> Result<()> {
     let ca_key = rcgen::KeyPair::generate()?;
     ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     std::fs::write(&ca_file, ca.self_signed(&ca_key)?.pem())?;
+
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let certificates = format!(
         "[[listeners]]\nname = 'certificates'\nbind = '{address}'\nadvertised = '{address}'\nprotocol = 'SSL'\n\
@@ -116,6 +117,7 @@ fn sessions_end_with_their_token_or_certificate() -> Result<()> {
         tables: vec![issuer.settings().join("\n"), certificates],
         ..Options::default()
     })?;
+
     // The password of a user with the same name must not extend the sessions.
     let operator = Operator::of(&broker)?;
     let link = json!("LoginLink");
@@ -208,6 +210,7 @@ fn only_trusted_proxies_name_the_address_and_none_names_a_user() -> Result<()> {
         let tables =
             vec![format!("[console]\npublic_url = 'https://ops.example/kafka'\ntrusted_proxies = [{proxies}]")];
         let broker = Broker::start(&Options { tables, ..Options::default() })?;
+
         let send = |path: &str, arguments: &[&str]| {
             let mut curl = Command::new("curl");
             for header in [
@@ -223,15 +226,18 @@ fn only_trusted_proxies_name_the_address_and_none_names_a_user() -> Result<()> {
                     .args(arguments),
             )
         };
+
         for path in ["/kafka/topics", "/console/topics", "/topics"] {
             let page = send(path, &[])?;
             assert!(page.starts_with("HTTP/1.1 401") && page.contains(r#"action="/kafka/login""#), "{page}");
         }
+
         assert!(send("/kafka/login", &["--data", "user=mistyped&password=wrong"])?.contains("password is wrong"));
         let entry = until(Duration::from_secs(60), "the failure is audited", || {
             broker.log_text().lines().find(|line| line.contains("mistyped")).map(str::to_owned)
         })?;
         assert_eq!(entry.contains("192.0.2.7"), is_trusted, "{entry}");
+
         assert_eq!([broker.health("/console")?.0, broker.health("/readyz")?.0], [421, 200]);
         // A proxy need not add any header, so its requests can look like these.
         assert_eq!([broker.health("/metrics")?.0, broker.health("/sd")?.0], [401, 401]);

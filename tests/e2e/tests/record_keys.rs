@@ -78,15 +78,18 @@ fn console_sends_keys_to_the_partitions_of_librdkafka() -> Result<()> {
     let place =
         |partition: i32| json!({"topic": "prices", "partition": partition.to_string(), "offset": "0", "to": "prices"});
     let records = Kcat::plain(site.broker.plaintext_address()).read("prices")?;
+
     for first in records.iter().filter(|record| record.offset == 0) {
         site.post("resend", place(first.partition))?;
         site.post("delete-key", place(first.partition))?;
         expected.insert((first.key.clone().context("a key")?, first.partition), None);
     }
+
     for ((key, _), value) in expected.iter_mut().filter(|(_, value)| value.is_some()).take(8) {
         site.post("produce", json!({"topic": "prices", "key": key, "tombstone": "on"}))?;
         *value = None;
     }
+
     assert!(site.html("delete-key", place(0))?.contains("Delete the key"));
     assert_eq!(site.table("prices")?, expected);
     assert!(site.broker.log_text().contains("Send a tombstone for the key at offset 0 to partition 0 of prices"));
@@ -116,10 +119,12 @@ fn produce_keeps_partitions_or_hashes_as_librdkafka() -> Result<()> {
          lockgate topic create small --partitions 2
          lockgate consume prices -b -e --json >all.jsonl",
     )?;
+
     let quiet = site.run("lockgate produce hashed --json-lines --partitioner crc32 <all.jsonl")?;
     assert_eq!((quiet.as_str(), site.table("hashed")?), ("Wrote 40 records to hashed.\n", expected.clone()));
     let moved = site.run("lockgate produce default --json-lines <all.jsonl")?;
     assert!(moved.matches("--keep-partitions").count() == 1 && site.table("default")? != expected, "{moved}");
+
     site.says("! lockgate produce small --json-lines --keep-partitions <all.jsonl", &["which is 0 to 1"])?;
     site.says("echo k2:- | lockgate produce default -K : --null-marker -", &["line 1: the tombstone misses its key"])?;
     site.says(
@@ -149,11 +154,13 @@ fn long_is_not_decoded_with_an_unrelated_schema() -> Result<()> {
         done"#,
         BASE64_STANDARD.encode(1.5f64.to_be_bytes())
     ))?;
+
     let shown_key = |fields: Value| -> Result<String> {
         let list = site.html("records", fields)?;
         let cell = list.split(r#"<span class="key">"#).nth(2).and_then(|rest| rest.split_once("</span>"));
         Ok(cell.context("no record")?.0.replace("&#34;", "\""))
     };
+
     assert_eq!(shown_key(json!({"topic": "counts", "key": "17064258"}))?, "17064258 <i>00 00 00 00 01 04 61 42</i>");
     assert_eq!(shown_key(json!({"topic": "counts", "key_as": "schema"}))?, "\"aB\"");
     assert_eq!(shown_key(json!({"topic": "names"}))?, "\"aB\"");
@@ -178,12 +185,14 @@ fn downloaded_results_are_those_of_consume_or_say_what_they_lack() -> Result<()>
         printf '%s\n' '{"key_base64":"/w==","value":"EVENT \"ä\"\n","headers":[{"key":"a","value":null},{"key":"a","value_base64":"/w=="}]}
           {"value":"other"}' | lockgate produce events --json-lines -p 0"#,
     )?;
+
     let download = |fields: Value| -> Result<(Value, String)> {
         let file = site.page("records-download", fields)?["File"].take();
         let bytes = BASE64_STANDARD.decode(file["base64"].as_str().context("no file")?)?;
         Ok((file["name"].clone(), String::from_utf8(bytes)?))
     };
     let parsed = |lines: &str| lines.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>();
+
     let consumed = site.run("for p in 0 1; do lockgate consume events -p $p -b -e --json; done | grep -v other")?;
     let (name, lines) = download(json!({"topic": "events", "text": "event", "ignore_case": "on"}))?;
     assert!(name == "events.jsonl" && parsed(&lines)? == parsed(&consumed)?, "{name}: {} lines", lines.lines().count());

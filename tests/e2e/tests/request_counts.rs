@@ -245,6 +245,7 @@ fn provider_shortens_retention_with_five_requests_for_each_topic() -> Result<()>
     for (broker, port) in cluster.brokers.iter().zip(ports) {
         distance::forward(port, broker.cut_address(), Default::default())?;
     }
+
     let broker = &cluster.brokers[0];
     let port = ports[0];
     let config = |retention_ms: u64| {
@@ -264,6 +265,7 @@ fn provider_shortens_retention_with_five_requests_for_each_topic() -> Result<()>
             broker.data().display()
         )
     };
+
     let terraform = Terraform::new(&config(86_400_000))?;
     with_fewer_requests_than(TOPICS, &cluster.brokers, || terraform.apply())?;
     prompt_of(broker)?.run("seq -f t-%g 0 9 | xargs -P 10 -I {} sh -c 'seq 3 | lockgate produce {}'")?;

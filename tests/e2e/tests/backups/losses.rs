@@ -60,10 +60,12 @@ fn broker_creates_no_second_cluster_at_the_url_of_its_first() -> Result<()> {
 fn empty_cluster_displaces_no_point_of_the_lost_one() -> Result<()> {
     let (mut cluster, prompt) = copied_cluster()?;
     let id = prompt.run("lockgate --json backup list | jq -j '.[0].id'")?;
+
     cluster.brokers[0].kill()?;
     std::fs::remove_dir_all(cluster.bucket())?;
     start_empty(&mut cluster.brokers[0])?;
     prompt.run("for _ in 1 2 3; do lockgate backup create; lockgate backup copy --to $BACKUP --keep 2; done")?;
+
     let origins = "lockgate --json backup verify --from $BACKUP | jq -c 'group_by(.origin) | map(length) | sort'";
     prompt.prints(origins, "[1,2]")?;
     let refusal = prompt.fails("lockgate backup restore --from $BACKUP --to file://$PWD/new", "several origins")?;
@@ -180,6 +182,7 @@ fn upgrade_and_rollback_keep_the_origin_and_the_backups() -> Result<()> {
     let store = new_store()?;
     let mut prompt = prompt_with_store(&cluster)?;
     prompt.setup += &format!(" BACKUP='{}'", url(&store, "backup"));
+
     prompt.run("lockgate topic create orders; seq 20 | lockgate produce orders")?;
     prompt.run(&CREATE_AND_COPY.replace("lockgate", &earlier))?;
 
@@ -372,12 +375,14 @@ fn broker_starts_neither_on_a_backup_nor_before_the_end_of_a_restore() -> Result
     let folder = tempfile::tempdir()?;
     let new = folder.path().join("bucket");
     refuses_start(&new, "create = false", "`cluster.create` is false")?;
+
     // A file in place of a folder stops the restore after its first writes.
     let restore = format!("lockgate backup restore --from $BACKUP --to file://{}", new.display());
     std::fs::write(new.join("public"), "")?;
     prompt.fails(&restore, "public/cluster.json")?;
     std::fs::remove_file(new.join("public"))?;
     refuses_start(&new, "", "has not finished")?;
+
     prompt.prints(&restore, "Restored")?;
     let restored = Cluster::in_folder(folder, Brokers(1), |_| options(&["create = false"]))?;
     prompt.prints(&restore, "Nothing was written")?;

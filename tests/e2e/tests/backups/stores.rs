@@ -209,12 +209,14 @@ fn second_copy_lists_each_side_once_in_little_memory() -> Result<()> {
         let (key, json) = store.last_object("cluster/private/points/")?;
         let verified = String::from_utf8(json)?.replace("\"is_verified\":false", "\"is_verified\":true");
         store.insert(&key.replace("cluster/private", "backup/private/backup"), verified.into());
+
         memory.push(copy(&store, &store)?.1);
         let counts = store.counts();
         println!("{objects} objects:\n{counts}");
         let records = counts[ObjectKind::Records];
         ensure!(records.lists == u64::from(2 * objects / 1_000) && records.gets + records.deleted_objects == 0);
     }
+
     ensure!(memory[1] < 1.5 * memory[0], "{memory:?}");
     Ok(())
 }

@@ -575,6 +575,7 @@ fn batches_with_wrong_headers_are_refused() -> Result<()> {
     let mut attacked = AttackedBroker::begin()?;
     Operator::of(&attacked.broker)?.create_topic("lies", Partitions(1), &[])?;
     let mut connection = Connection::plain(attacked.broker.plaintext_address())?;
+
     for (stored, (corruption, batch)) in corrupted_batches().into_iter().enumerate() {
         let answer = connection
             .call(&produce_request("lies", PartitionIndex(0), ACKS_ALL, batch.freeze()), PRODUCE)
@@ -582,6 +583,7 @@ fn batches_with_wrong_headers_are_refused() -> Result<()> {
         let (code, _) = produced(&answer)?;
         let error = ResponseError::try_from_code(code).with_context(|| format!("{corruption} was accepted"))?;
         ensure!(REFUSALS.contains(&error), "{corruption} is answered with {error:?}");
+
         // The next valid batch gets the next offset, so the invalid one was not stored.
         let offset = produce(&mut connection, "lies", PartitionIndex(0), Batch::of(["truth"]).encode().freeze())?;
         ensure!(offset == stored as i64, "after {corruption}: offset {offset} instead of {stored}");

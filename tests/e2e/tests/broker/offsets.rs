@@ -67,8 +67,10 @@ fn recreated_topic_has_no_offsets_after_crash_at_any_time() -> Result<()> {
         operator.create_topic("reborn", Partitions(1), &[])?;
         let mut connection = login(&broker)?;
         ensure!(committed(&mut connection, "reader", "reborn")? == -1, "round {round}: offsets of another topic");
+
         commit(&mut connection, "reader", "reborn", Offset(7))?;
         ensure!(committed(&mut connection, "reader", "reborn")? == 7, "round {round}: committed offsets are missing");
+
         for (_, deleted) in operator.wait(operator.admin().delete_topics(&["reborn"]))? {
             deleted?;
         }

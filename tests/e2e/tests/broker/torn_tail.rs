@@ -198,6 +198,7 @@ fn damage_below_checkpoint_is_reported_and_not_cut() -> Result<()> {
     for _ in 0..BATCHES {
         writer.append(&mut connection, &mut rng)?;
     }
+
     stop(&mut broker)?;
     let path = last_segment(&broker, topic)?;
     let sound = std::fs::read(&path)?;

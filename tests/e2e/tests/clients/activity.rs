@@ -66,6 +66,7 @@ fn list_names_each_client_and_its_fault() -> Result<()> {
         &prompt,
         "healthy hostile large keyless seconds backfill throttled reconnects denied commits overshoots",
     )?;
+
     for (client, filter, expected) in [
         ("healthy", ".principal, .address, .software", "User:billing 127.0.0.1 confluent-kafka-python 2."),
         ("healthy", ".connections >= 2 and .counts.received > 0 and .counts.sent > 0", "true"),
@@ -80,11 +81,13 @@ fn list_names_each_client_and_its_fault() -> Result<()> {
     ] {
         prompt.until(&format!("client {client} '{filter}'"), expected)?;
     }
+
     prompt.until("lockgate client list | grep ' commits '", "OffsetCommit")?;
     for (column, first) in [("connects", "reconnects"), ("throttled_ms", "throttled"), ("client_id", "backfill")] {
         prompt.until(&format!("lockgate client list --sort {column} | grep -m1 User:billing"), first)?;
     }
     prompt.prints("lockgate client list --merge-ids | grep -c python | grep -x 1", "1")?;
+
     let table = prompt.until("lockgate client list", "evil\u{fffd}[2J\u{fffd}\u{fffd}xxx")?;
     assert!(!table.contains("private") && !table.contains(&"x".repeat(129)), "{table}");
     // This client sends at most ten requests in a second.

@@ -139,11 +139,13 @@ fn share_consumers_divide_a_partition_and_get_released_records_again() -> Result
     let operator = Operator::of(&fixture.cluster.brokers[0])?;
     operator.create_topic(&name, Partitions(1), &[])?;
     operator.configure_group(&name, &[("share.auto.offset.reset", "earliest")])?;
+
     let mut command = java_client(NEWEST)?;
     // The source file replaces the main class, which is the last argument.
     command.pop();
     command.push(workspace().join("tests/clients/java/share/Workers.java"));
     run(&command, &["share"], &fixture.environment).with_context(|| fixture.cluster.log_tails())?;
+
     let offsets = operator.wait(operator.admin().share_group_offsets(&name))?;
     let start = offsets.into_values().next().context("no start offset")??;
     ensure!(start.start == 3000, "{start:?}");
@@ -197,6 +199,7 @@ fn java_client_reauthenticates_before_session_ends() -> Result<()> {
         },
     )?;
     fixture.extra.push(format!("LG_TOKEN_URL={}", issuer.token_url()));
+
     // The clients mostly wait, so all versions run at once.
     std::thread::scope(|scope| {
         let fixture = &fixture;
@@ -204,6 +207,7 @@ fn java_client_reauthenticates_before_session_ends() -> Result<()> {
             [NEWEST, PREVIEW, OLDEST].map(|version| scope.spawn(|| fixture.play(version, &["oauth", "again"])));
         playing.into_iter().try_for_each(|played| played.join().expect("no panic"))
     })?;
+
     for broker in &fixture.cluster.brokers {
         let metrics = broker.metrics()?;
         let cut = metrics.lines().find(|line| line.starts_with("lockgate_expired_sessions_total "));

@@ -83,6 +83,7 @@ fn batch_does_not_overtake_a_refused_first_one() -> Result<()> {
             assert_eq!(send(&mut connection, producer, Sequence(0))?, Some(ResponseError::UnknownTopicOrPartition));
             producers.push((producer, connection, broker, reconnects));
         }
+
         let leader = create_topic(&cluster)?;
         for (producer, mut connection, broker, reconnects) in producers {
             if reconnects || broker != leader {
@@ -92,6 +93,7 @@ fn batch_does_not_overtake_a_refused_first_one() -> Result<()> {
                 assert_eq!(send(&mut connection, producer, sequence)?, error, "{sequence}, {brokers} brokers");
             }
         }
+
         assert_eq!(values(&cluster)?, ["0", "1"].repeat(2 * brokers));
     }
     Ok(())

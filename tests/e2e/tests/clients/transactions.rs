@@ -111,6 +111,7 @@ fn exactly_once_holds_while_broker_is_killed() -> Result<()> {
     let (mut cluster, environment) = start(&["eos-in", "eos-out"])?;
     let command = program()?;
     let client = thread::spawn(move || run(&command, &["exactly_once"], &environment).map(drop));
+
     let mut kills: u32 = 0;
     while !client.is_finished() && kills < longer::<u32>(8) {
         thread::sleep(Duration::from_millis(lockgate_seed::next_rng().random_range(1000..3500)));
@@ -119,6 +120,7 @@ fn exactly_once_holds_while_broker_is_killed() -> Result<()> {
         cluster.brokers[victim].start_again()?;
         kills += 1;
     }
+
     let played = client.join().map_err(|_| anyhow!("the client's thread panicked"))?;
     played.map_err(|error| error.context(cluster.log_tails()))?;
     ensure!(kills >= 4, "too few kills of the broker: {kills}");

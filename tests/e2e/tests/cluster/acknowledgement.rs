@@ -54,10 +54,12 @@ fn only_records_of_journal_topics_travel_between_brokers() -> Result<()> {
     let options = Options { plaintext: true, cluster: settings, ..Options::default() };
     let mut cluster = Cluster::start_with_latency(Brokers(2), STORE_LATENCY, &options)?;
     cluster.settled()?;
+
     let operator = Operator::of(&cluster.brokers[0])?;
     operator.create_topic("default", Partitions(1), &[])?;
     operator.create_topic("large", Partitions(1), &[("acknowledge", "bucket"), ("max.message.bytes", "2000000")])?;
     operator.create_topic("small", Partitions(1), &[("acknowledge", "journal")])?;
+
     let port = until(TIMEOUT, "the shard has an owner", || {
         leaders(cluster.brokers[0].plaintext_address(), "small").ok()?.get(&0).copied()
     })?;
@@ -80,6 +82,7 @@ fn only_records_of_journal_topics_travel_between_brokers() -> Result<()> {
     choose(&operator, "large", "bucket")?;
     choose(&operator, "small", "bucket")?;
     until(TIMEOUT, "nothing is copied", || copied_bytes(owner, member).ok().filter(|bytes| *bytes == 0))?;
+
     let stored = cluster.batches("small", PartitionIndex(0))?.len();
     cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
     cluster.brokers.iter_mut().try_for_each(|broker| broker.launch())?;

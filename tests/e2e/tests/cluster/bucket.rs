@@ -122,15 +122,18 @@ fn refused_deletions_are_logged_and_counted() -> Result<()> {
     let options = Options { cluster: vec!["garbage_age_ms = 1000".to_owned()], ..Options::default() };
     let mut cluster = Cluster::start_on_store(Brokers(1), &options)?;
     Operator::of(&cluster.brokers[0])?.create_topic(TOPIC, Partitions(1), &[("min.insync.replicas", "2")])?;
+
     cluster.proxies[0].set(Faults { refuses_deletes: true, ..Faults::default() });
     let broker = &mut cluster.brokers[0];
     broker.stop()?;
     broker.start_again()?;
+
     for message in ["bucket refuses deletions", "slatedb: error deleting"] {
         until(TIMEOUT, message, || broker.log_text().contains(message).then_some(()))
             .with_context(|| broker.log_tail())?;
     }
     until_readyz_is(broker, 200, "")?;
+
     let metrics = broker.metrics()?;
     let failed =
         metrics.lines().find_map(|line| line.strip_prefix("lockgate_bucket_failed_requests_total{kind=\"delete\"} "));
@@ -155,10 +158,12 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
     let mut fences = files_below(&shards, "wal")?;
     fences.retain(|file| file.metadata().is_ok_and(|file| file.len() == 0));
     ensure!(!fences.is_empty(), "there is no shard");
+
     let operator = Operator::of(&cluster.brokers[0])?;
     // Records with similar retention times share files, which are deleted when all their records have expired.
     operator.create_topic(TOPIC, Partitions(4), &[("retention.ms", "3600000")])?;
     operator.create_topic("kept", Partitions(4), &[])?;
+
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     kcat.produce("kept", PartitionIndex(0), "none", "key:what stays\n")?;
     let full = fill(&kcat, &shards)?;
@@ -169,6 +174,7 @@ fn space_of_deleted_topic_is_freed() -> Result<()> {
         let files = files_below(&shards, "compacted").ok()?;
         std::fs::read(files.into_iter().find(|file| !file.starts_with(shards.join("0")))?).ok()
     })?;
+
     let mut orphans = Vec::new();
     for shard in (1..).map(|number| shards.join(number.to_string())).take_while(|shard| shard.exists()) {
         let orphan = shard.join("compacted/01ARZ3NDEKTSV4RRFFQ69G5FAV.sst");

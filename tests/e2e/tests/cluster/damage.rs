@@ -333,12 +333,16 @@ fn healthy_cluster_is_not_reported_during_writes_moves_deletions_and_restarts() 
 fn shard_opens_by_itself_when_its_object_is_restored() -> Result<()> {
     let (mut cluster, kcat) = start(Brokers(1), &[])?;
     produce(&kcat, 0..3, ByteCount(10))?;
+
+    step("damage an object of the write-ahead log");
     cluster.brokers[0].kill()?;
     let object = find(&cluster.bucket(), "wal", "record-1-")?;
     flip(&object)?;
     cluster.brokers[0].start_again()?;
     until_gauge(&cluster, "lockgate_shards_damaged", Gauge::AboveZero)?;
     ensure!(cluster.brokers[0].health("/readyz")?.0 == 200);
+
+    step("restore the object");
     flip(&object)?;
     until_gauge(&cluster, "lockgate_shards_damaged", Gauge::Zero)?;
     ensure!(offsets(&kcat)? == [0, 1, 2]);

@@ -36,6 +36,7 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
         let topics = seen.wait(seen.admin().list_topics())?;
         ensure!(topics.iter().any(|topic| topic.name == TOPIC), "the new topic is missing on another broker");
     }
+
     let all = cluster.bootstrap();
     let kcat = cluster.kcat(&all)?;
     let flow = SequenceProducer::start(&kcat, TOPIC)?;
@@ -63,6 +64,7 @@ fn acknowledged_records_survive_restarts_of_brokers() -> Result<()> {
     ensure!(count > 0, "no record was sent");
     each_once(&kcat.read(TOPIC)?, count).context("as read")?;
     each_once(&kcat.read_as("readers", TOPIC)?, count).context("as read by a group")?;
+
     for broker in cluster.brokers.iter().enumerate().filter(|(index, _)| *index != leaving).map(|(_, broker)| broker) {
         let asked = Operator::of(broker)?;
         let groups = asked.wait(asked.admin().list_groups())?;
@@ -166,6 +168,7 @@ fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
         std::fs::write(&lines, "one\ntwo\nthree\nfour\n")?;
         let file = lines.path().display().to_string();
         stdout_of(&mut kcat.command(&["-P", "-t", TOPIC, "-X", "acks=0", "-X", "batch.num.messages=1", "-l", &file]))?;
+
         // Without acknowledgements, only the metrics show that the brokers have read the requests.
         let series = format!("lockgate_topic_produced_bytes_total{{topic=\"{TOPIC}\"}} ");
         until(Duration::from_secs(30), "four batches are appended", || {
@@ -187,6 +190,7 @@ fn commands_work_as_soon_as_brokers_are_ready() -> Result<()> {
         println!("all stopped in {:.1} s", stopping.elapsed().as_secs_f64());
         let has_waited = cluster.brokers.iter().any(|broker| broker.log_text().contains("drain timed out"));
         ensure!(!has_waited, "a broker has waited for another one to take its shards: {}", cluster.log_tails());
+
         thread::scope(|scope| {
             let started: Vec<_> =
                 cluster.brokers.iter_mut().map(|broker| scope.spawn(move || broker.start_again())).collect();

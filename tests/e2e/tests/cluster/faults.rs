@@ -19,6 +19,7 @@ fn acknowledgements_are_correct_and_cluster_recovers_under_all_faults() -> Resul
     let failures = Mutex::new(Vec::new());
     let compacted = AtomicUsize::new(0);
     let expired = AtomicUsize::new(0);
+
     let plan = |seed| FaultPlan { recovery_timeout: RECOVERY_TIMEOUT, ..FaultPlan::of(seed) };
     run(1..=lockgate_harness::longer(SEEDS), JOBS, plan, |seed, outcome| {
         let failure = match outcome {
@@ -32,6 +33,7 @@ fn acknowledgements_are_correct_and_cluster_recovers_under_all_faults() -> Resul
         };
         failures.lock().expect("no panic under the lock").push(failure);
     });
+
     let failures = failures.into_inner()?;
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     ensure!(compacted.into_inner() > 0 && expired.into_inner() > 0, "not exercised: compaction or retention");

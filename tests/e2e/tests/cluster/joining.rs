@@ -59,6 +59,7 @@ fn copy_of_the_bucket_is_a_separate_cluster_and_a_moved_bucket_works() -> Result
     Operator::of(&live.brokers[0])?.create_topic(TOPIC, PARTITIONS, &[])?;
     let kcat = live.kcat(&live.bootstrap())?;
     let folder = tempfile::tempdir()?;
+
     produce_1024(&kcat)?;
     until(TIMEOUT, "the bucket has all records", || (!live.brokers.iter().any(has_pending_writes)).then_some(()))?;
     copy(&live.bucket(), &folder.path().join("copy"))?;
@@ -74,11 +75,14 @@ fn copy_of_the_bucket_is_a_separate_cluster_and_a_moved_bucket_works() -> Result
         (code == 200).then_some(())
     })
     .with_context(|| on_copy.log_tail())?;
+
     let copied = live.kcat(&on_copy.bootstrap())?.read(TOPIC)?.len();
     ensure!(copied == 1024, "the copy has {copied} records\n{}", on_copy.log_tail());
+
     produce_1024(&kcat)?;
     let read = kcat.read(TOPIC)?.len();
     ensure!(read == 3072, "the original has {read} records\n{}", live.log_tails());
+
     let logs: String = live.brokers.iter().map(Broker::log_text).collect();
     ensure!(logs.contains("uses another bucket") && on_copy.log_text().contains("uses another bucket"), "{logs}");
     ensure!(logs.matches("broker joined").count() == 4, "each has seen only itself and the other:\n{logs}");

@@ -113,11 +113,13 @@ fn group_describe_shows_lag_of_all_partitions() -> Result<()> {
     let cluster = Cluster::start(Brokers(3), &Options::default())?;
     Operator::of(&cluster.brokers[0])?.create_topic("orders", PARTITIONS, &[])?;
     let kcat = cluster.kcat(&cluster.bootstrap())?;
+
     let write =
         |lines: &str| (0..PARTITIONS).try_for_each(|partition| kcat.produce("orders", partition, "none", lines));
     write("k:read\n")?;
     kcat.read_as("readers", "orders")?;
     write("k:not\nk:read\n")?;
+
     until(Duration::from_secs(60), "expected a lag of 2 in each partition", || {
         std::thread::sleep(Duration::from_millis(200));
         let metrics: String = cluster.brokers.iter().filter_map(|broker| broker.metrics().ok()).collect();
@@ -202,6 +204,7 @@ fn wait_balanced_waits_for_cluster_that_starts_later() -> Result<()> {
         let args = ["--cluster", &url, "cluster", "status", "--wait-balanced", "--timeout", "30"];
         Ok(Command::new(binary("lockgate")?).args(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?)
     };
+
     broker.kill()?;
     for never_started in [false, true] {
         if never_started {

@@ -25,6 +25,7 @@ fn share_group_continues_in_the_bucket_after_a_crash() -> Result<()> {
     let operator = Operator::of(&cluster.brokers[0])?;
     let member = ShareMember::new(NAME, NAME, operator.create_topic(NAME, Partitions(1), &[])?);
     operator.configure_group(NAME, &[("share.auto.offset.reset", "earliest")])?;
+
     let connect = |cluster: &Cluster| Connection::plain(cluster.brokers[0].plaintext_address());
     let mut connection = connect(&cluster)?;
     for _ in 0..BATCHES {
@@ -46,6 +47,7 @@ fn share_group_continues_in_the_bucket_after_a_crash() -> Result<()> {
         }
         Ok(())
     };
+
     work(&cluster, 1)?;
     cluster.brokers[0].kill()?;
     cluster.brokers[0].start_again()?;

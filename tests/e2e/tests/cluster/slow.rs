@@ -38,7 +38,7 @@ fn start_producer(cluster: &Cluster) -> Result<SequenceProducer> {
     SequenceProducer::start(&cluster.kcat(&cluster.bootstrap())?.with("sticky.partitioning.linger.ms=0"), TOPIC)
 }
 
-fn set_latency(cluster: &Cluster, ms: u64) {
+fn set_latency_ms(cluster: &Cluster, ms: u64) {
     let faults = Faults { latency: Duration::from_millis(ms), ..Faults::default() };
     for proxy in &cluster.proxies {
         proxy.set(faults.clone());
@@ -83,19 +83,22 @@ impl Drop for Consumer {
 fn clients_connect_produce_and_consume_with_2_s_per_request() -> Result<()> {
     let cluster = start(Brokers(2))?;
     let controller = cluster.controller()?;
-    set_latency(&cluster, 2_000);
+    set_latency_ms(&cluster, 2_000);
     // Waits until the leases that were granted without latency have expired.
     thread::sleep(Duration::from_secs(8));
+
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let producer = start_producer(&cluster)?;
     let consumer = Consumer::start(&cluster)?;
     consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "after the clients' start")?;
+
     for broker in &cluster.brokers {
         until(FLOW_TIMEOUT, "it is ready", || broker.health("/readyz").ok().filter(|(status, _)| *status == 200))?;
         until(FLOW_TIMEOUT, "the log names the bucket", || broker.log_text().contains("bucket slow").then_some(()))?;
     }
     ensure!(cluster.controller()? == controller, "the controller was replaced: {}", cluster.log_tails());
-    set_latency(&cluster, 0);
+
+    set_latency_ms(&cluster, 0);
     let count = producer.finish()?;
     each_once(&kcat.read(TOPIC)?, count)
 }
@@ -103,7 +106,7 @@ fn clients_connect_produce_and_consume_with_2_s_per_request() -> Result<()> {
 /// Kills a broker, starts it again, and kills the controller.
 fn fail_over(latency_ms: u64) -> Result<()> {
     let mut cluster = start(Brokers(3))?;
-    set_latency(&cluster, latency_ms);
+    set_latency_ms(&cluster, latency_ms);
 
     let kcat = cluster.kcat(&cluster.bootstrap())?;
     let producer = start_producer(&cluster)?;
@@ -156,7 +159,7 @@ fn failovers_end_with_2_s_per_request() -> Result<()> {
 fn stopped_cluster_starts_with_2_s_per_request() -> Result<()> {
     let mut cluster = start(Brokers(3))?;
     cluster.brokers.iter_mut().try_for_each(|broker| broker.kill())?;
-    set_latency(&cluster, 2_000);
+    set_latency_ms(&cluster, 2_000);
     let began = Instant::now();
     cluster.brokers.iter_mut().try_for_each(|broker| broker.launch())?;
     for broker in &cluster.brokers {
@@ -177,6 +180,7 @@ fn repeated_kills_on_a_fast_store_are_all_noticed_at_once() -> Result<()> {
     let consumer = Consumer::start(&cluster)?;
     let controller = cluster.controller()?;
     let follower = (controller + 1) % 3;
+
     for _ in 0..3 {
         consumer.gets_new_records(&cluster, FLOW_TIMEOUT, "before the kill")?;
         cluster.brokers[follower].kill()?;
@@ -184,6 +188,7 @@ fn repeated_kills_on_a_fast_store_are_all_noticed_at_once() -> Result<()> {
         cluster.brokers[follower].start_again()?;
         cluster.settled()?;
     }
+
     let suspicions = cluster.brokers[controller].log_text().matches("it refuses connections").count();
     producer.finish()?;
     ensure!(suspicions == 3, "only {suspicions} of 3 kills started a takeover at once");

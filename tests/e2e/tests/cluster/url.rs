@@ -54,8 +54,10 @@ fn only_read(proxy: &StoreProxy) -> Result<()> {
 fn cluster_url_needs_access_to_two_folders_only() -> Result<()> {
     let mut cluster = Cluster::start_on_store(Brokers(2), &Options::default())?;
     let (proxy, url) = cluster.restricted_proxy(&OPERATOR)?;
+
     let (made, text) = topic(&url, &["create", "by-hand"])?;
     ensure!(made, "{text}");
+
     let terraform = terraform(&url, "connect = \"20s\"")?;
     terraform.apply()?.includes("1 added")?;
     terraform.plans_nothing()?;

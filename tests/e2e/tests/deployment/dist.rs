@@ -217,11 +217,13 @@ fn checksums_are_signed_with_given_key() -> Result<()> {
     // The registry accepts RSA keys, but not gpg's default, which is an elliptic curve.
     let key = ["--batch", "--passphrase", "", "--quick-generate-key", "release@lockgate.example", "rsa2048", "sign"];
     run(home.path(), "gpg", &key, &gpg)?;
+
     let folder = release(&[gpg[0], ("GPG_KEY", "release@lockgate.example")])?;
     let release = folder.path().join("dist/release");
     let signature = format!("{}.sig", sums_name());
     let verify = || run(&release, "gpg", &["--batch", "--verify", &signature, &sums_name()], &gpg);
     verify()?;
+
     std::fs::write(release.join(sums_name()), "forged")?;
     let forged = verify();
     run(home.path(), "gpgconf", &["--kill", "all"], &gpg)?;

@@ -79,10 +79,12 @@ fn each_alert_has_the_description_and_the_link_of_its_runbook() -> Result<()> {
 fn each_metric_has_a_panel_an_alert_or_a_reason() -> Result<()> {
     let shown = queries()?.into_iter().map(|(_, query)| query).collect::<Vec<_>>().join("\n");
     let shown = shown + &fs::read_to_string(files().join("lockgate.rules.yml"))?;
+
     let reasons = fs::read_to_string(workspace().join("tests/monitoring/not-shown.txt"))?;
     let excused: Vec<_> =
         reasons.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(": ")).collect();
     let excused: Vec<_> = excused.iter().flat_map(|(metrics, _)| metrics.split(", ")).collect();
+
     let released = fs::read_to_string(workspace().join("tests/interfaces/metrics.txt"))?;
     let mut wrong = Vec::new();
     for (metric, _) in released.lines().filter_map(|line| line.split_once(" is a")) {

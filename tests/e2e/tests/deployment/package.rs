@@ -23,7 +23,7 @@ const SECRETS: [&str; 9] = [
 const OTHER_FILES: [&str; 3] = ["etc/lockgate/created", "run/lockgate/journal", "var/lib/lockgate/journal/needed"];
 
 /// Writes the output of a program to a file.
-fn judged(program: &str, args: &[&str], file: &Path) -> Result<String> {
+fn output_for_file(program: &str, args: &[&str], file: &Path) -> Result<String> {
     stdout_of(Command::new(program).args(args).arg(file))
 }
 
@@ -34,7 +34,7 @@ fn packages_contain_service_with_safe_systemd_score() -> Result<()> {
     let tree = folder.path().join("tree");
     stdout_of(Command::new("dpkg-deb").arg("--extract").arg(&deb).arg(&tree))?;
 
-    let listed = judged("rpm", &["--query", "--package", "--list"], &rpm)?;
+    let listed = output_for_file("rpm", &["--query", "--package", "--list"], &rpm)?;
     for name in [
         "usr/bin/lockgate",
         "usr/lib/systemd/system/lockgate.service",
@@ -46,30 +46,34 @@ fn packages_contain_service_with_safe_systemd_score() -> Result<()> {
         ensure!(tree.join(name).is_file(), "the deb has no {name}");
         ensure!(listed.lines().any(|line| line.trim_start_matches('/') == name), "the rpm has no {name}: {listed}");
     }
-    let configs = judged("rpm", &["--query", "--package", "--configfiles"], &rpm)?;
-    ensure!(configs.contains("/etc/lockgate/lockgate.toml"), "an upgrade would overwrite the config");
-    ensure!(judged("dpkg-deb", &["--info"], &deb)?.contains("conffiles"), "an upgrade would overwrite the config");
 
-    judged(
+    let configs = output_for_file("rpm", &["--query", "--package", "--configfiles"], &rpm)?;
+    ensure!(configs.contains("/etc/lockgate/lockgate.toml"), "an upgrade would overwrite the config");
+    ensure!(
+        output_for_file("dpkg-deb", &["--info"], &deb)?.contains("conffiles"),
+        "an upgrade would overwrite the config"
+    );
+
+    output_for_file(
         &tree.join("usr/bin/lockgate").display().to_string(),
         &["check-config"],
         &tree.join("etc/lockgate/lockgate.toml"),
     )?;
     // With these, a program that is built on Ubuntu 24.04 would need its glibc 2.39.
-    let imported = judged("nm", &["--dynamic", "--undefined-only"], &tree.join("usr/bin/lockgate"))?;
+    let imported = output_for_file("nm", &["--dynamic", "--undefined-only"], &tree.join("usr/bin/lockgate"))?;
     ensure!(imported.contains("posix_spawnp") && !imported.contains("pidfd_"), "{imported}");
 
     let unit = tree.join("usr/lib/systemd/system/lockgate.service");
     // The threshold is ten times the exposure that systemd still rates as OK.
-    judged("systemd-analyze", &["security", "--offline=yes", "--threshold=20", "--no-pager"], &unit)?;
+    output_for_file("systemd-analyze", &["security", "--offline=yes", "--threshold=20", "--no-pager"], &unit)?;
 
     let deb_script = stdout_of(Command::new("dpkg-deb").arg("--info").arg(&deb).arg("preinst"))?;
     refuses_upgrade_with_removed_settings(&deb_script, "install", "upgrade")?;
-    let rpm_script = judged("rpm", &["--query", "--queryformat", "%{PREIN}", "--package"], &rpm)?;
+    let rpm_script = output_for_file("rpm", &["--query", "--queryformat", "%{PREIN}", "--package"], &rpm)?;
     refuses_upgrade_with_removed_settings(&rpm_script, "1", "2")?;
 
     let deb_script = stdout_of(Command::new("dpkg-deb").arg("--info").arg(&deb).arg("postrm"))?;
-    let rpm_script = judged("rpm", &["--query", "--queryformat", "%{POSTUN}", "--package"], &rpm)?;
+    let rpm_script = output_for_file("rpm", &["--query", "--queryformat", "%{POSTUN}", "--package"], &rpm)?;
     for (script, action) in [(&deb_script, "remove"), (&deb_script, "upgrade"), (&rpm_script, "1")] {
         assert_eq!(files_left_by(script, action)?, [SECRETS.as_slice(), &OTHER_FILES].concat(), "{action}");
     }
@@ -77,7 +81,7 @@ fn packages_contain_service_with_safe_systemd_score() -> Result<()> {
         assert_eq!(files_left_by(script, action)?, OTHER_FILES, "{action}");
     }
 
-    let packed = judged("dpkg-deb", &["--contents"], &deb)?;
+    let packed = output_for_file("dpkg-deb", &["--contents"], &deb)?;
     let packed = packed.lines().filter_map(|line| Some(line.split_whitespace().nth(5)?.trim_start_matches('.')));
     let mut found = vec![];
     for (package, files) in [("deb", packed.collect::<Vec<_>>()), ("rpm", listed.lines().collect())] {
@@ -88,6 +92,7 @@ fn packages_contain_service_with_safe_systemd_score() -> Result<()> {
             .filter(|file| !file.ends_with('/') && !elsewhere.iter().any(|folder| file.starts_with(folder)));
         found.extend(files.map(|file| format!("{package} {file}")));
     }
+
     let users = std::fs::read_to_string(tree.join("usr/lib/sysusers.d/lockgate.conf"))?;
     found.extend(users.lines().map(|line| format!("user {}", line.split_whitespace().nth(1).unwrap_or_default())));
     let names = ["ExecStart=", "EnvironmentFile=", "User=", "Group=", "StateDirectory="];

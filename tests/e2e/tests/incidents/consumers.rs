@@ -65,6 +65,7 @@ fn consumers_never_commit() -> Result<()> {
     let watched = WatchedCluster::start(|_| Options::default())?;
     watched.prompt.run("lockgate topic create orders --partitions 1")?;
     write(&watched, PartitionIndex(0), RecordCount(5_000), 2 * HOUR_MS + 10_000)?;
+
     let mut consumers = Vec::new();
     for protocol in ["classic", "consumer"] {
         let program = format!(
@@ -75,6 +76,7 @@ fn consumers_never_commit() -> Result<()> {
         );
         consumers.push(start_client(&watched, &program)?);
     }
+
     let described =
         watched.runbook_prints(&watched.first_alert("LockgateGroupNotCommitting")?, "orders 0 - 5000 5000")?;
     ensure!(described.contains("stuck") && described.contains(" 2h "), "{described}");
@@ -84,6 +86,7 @@ fn consumers_never_commit() -> Result<()> {
         "lockgate group describe classic --json | jq -c '.[0] | [.offsets, .uncommitted[].lag]'",
         "[[],5000]",
     )?;
+
     let console = Console::open(&watched.cluster)?;
     console.shows("groups", "classic 5,000")?;
     console.shows("group?group=consumer", "orders 0 5,000 2h ")
@@ -183,11 +186,13 @@ fn lag_in_seconds_is_the_age_of_the_next_record_and_needs_describe() -> Result<(
     operator.create_topic("hidden", Partitions(1), &[])?;
     operator.create_user("team", "password")?;
     operator.allow("team", AclResourceType::Topic, "idle", &[AclOperation::Write])?;
+
     let login = Login { user: "team".to_owned(), password: "password".to_owned() };
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &login)?;
     for timestamp in [now_ms() - 5 * HOUR_MS, now_ms(), -1] {
         produce(&mut connection, "idle", PartitionIndex(0), Batch { timestamp, ..Batch::of(["x"]) }.encode().freeze())?;
     }
+
     for (topic, partition, offset, hours) in [
         ("idle", 0, i64::MIN, Some(5)),
         ("idle", 0, 1, Some(0)),

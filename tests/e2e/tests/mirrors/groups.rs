@@ -35,9 +35,11 @@ fn offsets_of_a_streams_group_are_copied() -> Result<()> {
     let address = source.plaintext_address();
     Operator::plain(address)?.create_topic(TOPIC, Partitions(1), &[])?;
     Kcat::plain(address).produce(TOPIC, PartitionIndex(0), "none", "a:1\nb:2\n")?;
+
     let mut member = Connection::plain(address)?;
     commit(&mut member, "counting", TOPIC, Offset(1))?;
     check(member.call(&streams::join("counting", "a", streams::counting(TOPIC)), ApiVersion(1))?.error_code, "joined")?;
+
     let operator = Operator::plain(target.plaintext_address())?;
     let _mirror = operator.create_mirror("old", plain_spec(&[address], &[TOPIC]), MirrorSecrets::default())?;
     until(TIMEOUT, "the offset is copied", || {

@@ -80,6 +80,7 @@ fn mirrors_log_in_with_a_certificate_and_with_tokens_that_expire() -> Result<()>
     let issuer_ca_file = authority.folder().join("issuer.pem");
     std::fs::write(&issuer_ca_file, &issuer_ca)?;
     issuer.set_lifetime(10);
+
     let mutual = format!(
         "\n[[listeners]]\nname = \"mutual\"\nbind = \"127.0.0.1:{port}\"\nadvertised = \"localhost:{port}\"\n\
          protocol = \"SSL\"\nclient_certificates = \"required\"\nclient_ca_file = {:?}\n\
@@ -126,6 +127,7 @@ fn mirrors_log_in_at_kafka_with_tls_and_passwords() -> Result<()> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     let store = authority.folder().join("kafka.pem");
     std::fs::write(&store, made.signing_key.serialize_pem() + &made.cert.pem())?;
+
     let properties = [
         "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned(),
         format!(
@@ -148,6 +150,7 @@ fn mirrors_log_in_at_kafka_with_tls_and_passwords() -> Result<()> {
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         target.add(mechanism, source(kafka.tls_address().port(), &tls, Some(sasl(mechanism))), secrets.clone())?;
     }
+
     target.gets(kafka.plaintext_address(), Offset(0))?;
     // The mirrors' sessions expire during this time.
     std::thread::sleep(std::time::Duration::from_secs(6));

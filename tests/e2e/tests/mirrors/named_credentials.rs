@@ -30,11 +30,13 @@ fn named_credential_is_bound_to_its_source_and_its_password_file_can_be_replaced
     );
     let target = Broker::start(&Options { tables: vec![section], ..Options::default() })?;
     let operator = Operator::of(&target)?;
+
     let create = |bootstrap_servers| {
         let source = MirrorSource { credential: Some("old".to_owned()), bootstrap_servers, ..MirrorSource::default() };
         let spec = MirrorSpec { source, topics: vec!["orders".to_owned()], ..MirrorSpec::default() };
         operator.create_mirror("old", spec, MirrorSecrets::default())
     };
+
     for (servers, expected) in [
         (vec![source.plaintext_address().to_string()], "its own bootstrap servers"),
         (Vec::new(), "refused to authenticate"),

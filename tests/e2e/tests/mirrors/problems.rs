@@ -45,13 +45,16 @@ fn skipped_topic_is_refused_counted_and_remembered() -> Result<()> {
     let (_source, mut target, prompt) = pair()?;
     prompt.run("src topic create orders payments returns; dst topic create orders")?;
     prompt.prints("mirror --topic '*'", "orders is skipped")?;
+
     prompt.fails(PROMOTE, "orders is skipped")?;
     prompt.fails("dst mirror promote m --dry-run", "orders is skipped")?;
     prompt.fails(VERIFY, "orders is skipped")?;
     let series = r#"lockgate_mirror_problems{mirror="m",reason="skipped-topic"} 1"#;
     until(TIMEOUT, series, || target.metrics().ok().filter(|metrics| metrics.contains(series)))?;
+
     prompt.run(&format!("{PROMOTE} --topic returns"))?;
     prompt.prints(&format!("{PROMOTE} --force"), "Problem: orders is skipped")?;
+
     target.kill()?;
     target.start_again()?;
     prompt.prints("dst mirror status m", "Problem: orders is skipped").map(drop)
@@ -67,9 +70,11 @@ fn partitions_that_cannot_be_created_are_a_problem() -> Result<()> {
         for name in a b c; do src topic alter $name.orders --partitions 4; done
         for partition in 0 1 2 3; do seq 10 | src produce a.orders -p $partition; done",
     )?;
+
     let problem = |name: &str| format!("{name}.orders has only 2 of the source's 4 partitions");
     prompt.fails("dst mirror promote m --dry-run", &problem("a"))?;
     prompt.fails(PROMOTE, &problem("a"))?;
+
     let is_counted = |count: u32| {
         let series = format!(r#"lockgate_mirror_problems{{mirror="m",reason="missing-partitions"}} {count}"#);
         until(TIMEOUT, &series, || target.metrics().ok().filter(|metrics| metrics.contains(&series)))
@@ -92,14 +97,17 @@ fn partitions_that_cannot_be_created_are_a_problem() -> Result<()> {
 fn partitions_that_the_disk_refuses_are_a_problem() -> Result<()> {
     let (_source, target, prompt) = pair()?;
     prompt.run("src topic create orders --partitions 1; mirror --topic orders")?;
+
     let id = prompt.run("dst --json topic describe orders | jq -j '.[0].topic_id'")?;
     let id = Uuid::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(id)?)?;
     let obstacle = target.data().join(format!("partitions/{id}-1"));
     std::fs::write(&obstacle, "a file has the name of the folder")?;
     prompt.run("src topic alter orders --partitions 2; echo late | src produce orders -p 1")?;
+
     let problem = "orders has only 1 of the source's 2 partitions";
     prompt.until("dst mirror status m", &format!("Problem: {problem}"))?;
     prompt.fails("dst mirror promote m --dry-run", problem)?;
+
     std::fs::remove_file(obstacle)?;
     prompt.prints("caught_up; dst consume orders -b -e", "late").map(drop)
 }

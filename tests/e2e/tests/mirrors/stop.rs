@@ -40,11 +40,13 @@ fn preview_shows_what_a_fast_clock_cuts_off_and_an_offset_includes_it() -> Resul
     };
     std::fs::write(prompt.folder.path().join("records"), (0..102).map(line).collect::<String>())?;
     prompt.run("src topic create orders; src produce orders --json-lines -f records")?;
+
     let create = "dst mirror create m --from $SRC --topic orders --stop-at 1s";
     let warning =
         "ends at offset 1, and omits at least 100 earlier records behind it; a stop at the offset orders:0=102";
     prompt.prints(&format!("{create} --dry-run"), warning)?;
     prompt.fails(&format!("{create} --stop-at-offset orders:1=5"), "no partition orders:1")?;
+
     prompt.run(&format!("echo later | src produce orders; {create} --stop-at-offset orders:0=102"))?;
     prompt
         .prints("dst mirror wait m --until writable; echo has $(dst consume orders -b -e | wc -l)", "has 102")

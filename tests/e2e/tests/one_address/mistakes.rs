@@ -154,6 +154,7 @@ fn status_names_brokers_that_lack_the_listener_or_cannot_be_reached() -> Result<
     let mut cluster =
         Cluster::of_folder(Brokers(3), |index| Options { tables: tables[index].clone(), ..Options::default() })?;
     cluster.settled()?;
+
     let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", cluster.bucket().display()))?;
     for (index, cause) in
         [(1, format!("port {second} of 127.0.0.1: Connection refused")), (2, "it lacks this listener".to_owned())]
@@ -161,8 +162,10 @@ fn status_names_brokers_that_lack_the_listener_or_cannot_be_reached() -> Result<
         let problem = format!("cannot forward listener `one` to broker {}: {cause}", id_of(&cluster, index)?);
         prompt.until("lockgate cluster status --wait-balanced", &problem)?;
     }
+
     let alerted = "lockgate_broker_problem{kind=\"listener\"} 1";
     ensure!(cluster.brokers[0].metrics()?.contains(alerted));
+
     for broker in &mut cluster.brokers[1..] {
         broker.stop()?;
     }

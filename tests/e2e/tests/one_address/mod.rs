@@ -196,10 +196,12 @@ fn single_broker_has_its_name_and_health_checks_may_have_a_header() -> Result<()
         ("LOCKGATE_CERTIFICATE_NAMES", "[\"other.example\"]".to_owned()),
     ];
     let broker = Broker::launched(&Options { tables, environment, ..Options::default() })?;
+
     let mut connection = until(TIMEOUT, "it serves", || connect(&broker, port, &[], "other.example").ok())?;
     connection.authenticate(&admin_login(&broker)?)?;
     let node = connection.call(&MetadataRequest::default(), ApiVersion(12))?.brokers.remove(0);
     ensure!(*node.host == format!("b{}.{DOMAIN}", node.node_id.0), "{node:?}");
+
     connect(&broker, port, &[], &node.host)?;
     for first in [proxy_header(ClientHost(7), &[]), Vec::new()] {
         connect(&broker, broker.http_address().port(), &first, "localhost")?;

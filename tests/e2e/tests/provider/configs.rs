@@ -79,10 +79,12 @@ fn group_config_sets_the_configs_of_a_share_group() -> Result<()> {
     let example = include_str!("../../../../provider/examples/resources/lockgate_group_config/share-group.tf");
     fixture.configure(&example.replace("= 3\n", "= 11\n"))?;
     fixture.run(&["plan"])?.includes("Could not plan the configs of group thumbnails")?;
+
     fixture.configure(example)?;
     let applied = fixture.apply()?.flat();
     ensure!(applied.contains("2 added") && !applied.contains("Dead letters may not be stored"), "{applied}");
     fixture.plans_nothing()?;
+
     fixture.drifts("0 to add, 1 to change, 0 to destroy", "a removed dead letter topic", |operator| {
         let group = ConfigResource::Group("thumbnails".to_owned());
         alter(operator, group, "errors.deadletterqueue.topic.name", ConfigChange::Delete)
@@ -101,5 +103,6 @@ fn group_config_sets_the_configs_of_a_share_group() -> Result<()> {
         applied.includes("The share group thumbnails sends its dead letters to")?;
         applied.includes(problem)?;
     }
+
     fixture.destroys(1)
 }

@@ -47,9 +47,11 @@ fn apply_waits_for_starting_cluster() -> Result<()> {
         data.display()
     );
     let terraform = Terraform::new(&config)?;
+
     let applying = std::thread::spawn(move || terraform.apply().map(|output| (terraform, output)));
     std::thread::sleep(std::time::Duration::from_secs(3));
     ensure!(!applying.is_finished(), "the apply did not wait");
+
     let _broker = Broker::start(&Options { data: Some(data), ..Options::default() })?;
     let (terraform, output) = applying.join().expect("a thread that returns its errors")?;
     output.includes("Resources: 1 added")?;

@@ -99,9 +99,11 @@ fn query_finds_and_imports_a_whole_cluster() -> Result<()> {
     let guide = Guide::read("provider/docs/guides/query.md")?;
     let mut terraform = Terraform::new(&block(&broker))?;
     terraform.set_program(&installed("terraform-versions/terraform/bin/terraform")?);
+
     let list = guide.block("hcl")?;
     terraform.write("cluster.tfquery.hcl", &list.replace("100000", "1"))?;
     terraform.run(&["query"])?.succeeded()?.includes("The list ends after 1 resources")?;
+
     let lists = OBJECTS.map(|(_, name, _)| list.replace("lockgate_topic", &format!("lockgate_{name}")));
     terraform.write("cluster.tfquery.hcl", &lists.concat())?;
     terraform.run(&["query", "-generate-config-out=imported.tf"])?.succeeded()?.includes("admin and terraform")?;
@@ -134,8 +136,10 @@ fn newest_terraform_and_opentofu_create_replace_and_destroy() -> Result<()> {
         let mut terraform = Terraform::new(&(config.clone() + topic))?;
         terraform.set_program(&installed(&format!("terraform-versions/{program}"))?);
         terraform.set("TF_VAR_billing_password", "password");
+
         terraform.apply().context(program)?;
         terraform.plans_nothing().context(program)?;
+
         terraform.write("main.tf", &(config + &topic.replace("NAME", "other")))?;
         terraform.apply()?.includes("1 added, 1 changed, 1 destroyed").context(program)?;
         terraform.run(&["destroy", "-auto-approve"])?.succeeded().context(program)?;

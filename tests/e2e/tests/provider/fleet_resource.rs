@@ -136,6 +136,7 @@ fn apply_reports_host_that_cannot_be_used_and_leaves_no_state() -> Result<()> {
     };
     let address = format!("{:?}, advertised = \"kafka.example\"", sshd.address());
     let terraform = Terraform::new(&local_fleet(&settings(&sshd.known_hosts_file()), &address))?;
+
     let output = terraform.run(&["apply", "-auto-approve"])?;
     output.refused(ErrorCount(1), "kafka-1: ")?;
     output.includes("this server runs no commands")?;

@@ -44,9 +44,11 @@ output "id" {
 fn functions_return_acl_ids_and_acl_sets() -> Result<()> {
     let fixture = ProviderFixture::new()?;
     fixture.applies(BUNDLES, "4 added, 0 changed, 0 destroyed")?;
+
     let outputs = fixture.outputs()?;
     ensure!(outputs["keys"] == json!([["topic"], ["group", "topic"]]), "{outputs}");
     ensure!(outputs["id"] == "User:CN=a%7Cb|*|Read,Write|Allow|Topic|50%25|Literal", "{outputs}");
+
     let acls = fixture.operator.wait(fixture.operator.admin().list_acls(&Default::default()))?;
     let of = |principal: &str| {
         let own = acls.iter().filter(|acl| acl.principal == principal);

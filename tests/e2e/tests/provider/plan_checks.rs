@@ -101,6 +101,7 @@ fn plan_shows_the_version_of_a_schema_that_exists() -> Result<()> {
     let broker = Broker::start(&Options { tables, ..Options::default() })?;
     let prompt = Prompt::new(format!("export LOCKGATE_CLUSTER=file://{}", broker.data().display()))?;
     let terraform = Terraform::new("")?;
+
     let schema = |default| {
         format!(r#"{{"type":"record","name":"R","fields":[{{"name":"f","type":"double","default":{default}}}]}}"#)
     };
@@ -113,6 +114,7 @@ fn plan_shows_the_version_of_a_schema_that_exists() -> Result<()> {
         );
         terraform.write("main.tf", &with(&block(&broker), &resource))
     };
+
     register("1.0")?;
     configure("1.0")?;
     terraform.run(&["import", "lockgate_schema.s", "s"])?.succeeded()?;
@@ -123,6 +125,7 @@ fn plan_shows_the_version_of_a_schema_that_exists() -> Result<()> {
     let followed = terraform.apply()?;
     followed.includes("schema_id = 1 -> 2")?;
     followed.includes("version = 1 -> 2")?;
+
     configure("2.5")?;
     terraform.apply()?.includes("version = 2 -> (known after apply)")?;
     ensure!(terraform.resources()?.values().all(|schema| schema["version"] == 3));

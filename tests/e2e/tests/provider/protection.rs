@@ -24,16 +24,20 @@ fn exists(operator: &Operator) -> Result<bool> {
 fn protected_topic_survives_destroy_and_replace() -> Result<()> {
     let fixture = ProviderFixture::new()?;
     fixture.applies(TOPIC, "1 added, 0 changed, 0 destroyed")?;
+
     fixture.run(&["destroy", "-auto-approve"])?.refused(ErrorCount(1), PROTECTED)?;
     fixture.run(&["plan", "-destroy"])?.refused(ErrorCount(1), PROTECTED)?;
     fixture.run(&["apply", "-auto-approve", "-replace=lockgate_topic.t"])?.refused(ErrorCount(1), PROTECTED)?;
+
     fixture.run(&["taint", "lockgate_topic.t"])?.succeeded()?;
     fixture.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), PROTECTED)?;
     fixture.run(&["untaint", "lockgate_topic.t"])?.succeeded()?;
+
     for gone in ["", "removed {\n  from = lockgate_topic.t\n  lifecycle {\n    destroy = true\n  }\n}\n"] {
         fixture.configure(gone)?;
         fixture.run(&["apply", "-auto-approve"])?.refused(ErrorCount(1), PROTECTED)?;
     }
+
     fixture.configure(&TOPIC.replace("orders", "orders-2"))?;
     fixture.run(&["plan"])?.refused(ErrorCount(1), PROTECTED)?;
     ensure!(exists(&fixture.operator)?, "the topic is deleted");

@@ -94,6 +94,7 @@ fn login(fixture: &ProviderFixture, password: &str) -> Result<Connection> {
 fn write_only_password_is_in_no_file_and_changes_with_version() -> Result<()> {
     let mut fixture = ProviderFixture::new()?;
     fixture.traces("trace.log");
+
     for (version, password) in [(1, FIRST), (2, SECOND)] {
         fixture.set("TF_VAR_password", password);
         fixture.configure(&config(version))?;
@@ -102,6 +103,7 @@ fn write_only_password_is_in_no_file_and_changes_with_version() -> Result<()> {
         fixture.run(&["plan", "-refresh-only"])?.succeeded()?;
         login(&fixture, password).with_context(|| format!("with the password of version {version}"))?;
     }
+
     ensure!(login(&fixture, FIRST).is_err(), "the old password is still accepted");
     fixture.configure(&config(PasswordVersion(2)))?;
     fixture.plans_nothing()?;

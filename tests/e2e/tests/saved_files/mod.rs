@@ -134,12 +134,14 @@ fn files_are_read_in_every_encoding_and_with_any_line_ends() -> Result<()> {
     let broker = Broker::start(&Options { tables, ..Options::default() })?;
     let root = tempfile::tempdir()?;
     save_files(&broker, root.path())?;
+
     let mut config = String::new();
     for (form, _) in forms("") {
         let folder = root.path().join(form);
         run_commands(&broker, &folder, form).context(form)?;
         config += &providers(&broker, &folder, form)?;
     }
+
     let plan = Terraform::new(&config)?.run(&["plan"])?.succeeded()?;
     ensure!(plan.text.matches("Read complete").count() == 2 * forms("").len(), "{}", plan.text);
 

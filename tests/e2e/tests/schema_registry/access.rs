@@ -96,15 +96,18 @@ fn validated_topic_takes_only_its_own_schemas() -> Result<()> {
     let admin = fixture.admin(BrokerIndex(0))?;
     let [own, other] =
         [admin.register("orders-value", "Order")?, admin.register("other", "Other")?].map(|id| frame(id as i32, &[]));
+
     let mut connection = Connection::plain(fixture.cluster.brokers[0].plaintext_address())?;
     let mut send = |second: &[u8]| {
         let batch = Batch::of([own.clone(), second.to_vec()]).encode().freeze();
         produced(&connection.call(&produce_request("orders", PartitionIndex(0), ACKS_ALL, batch), PRODUCE)?)
     };
+
     for refused in [&other[..], &frame(99, &[]), b"text", b""] {
         assert_eq!(send(refused)?.0, INVALID_RECORD);
     }
     assert_eq!(send(&own)?, (0, 0));
+
     fixture.lockgate("config set --topic orders confluent.value.subject.name.strategy=io.confluent.kafka.serializers.subject.RecordNameStrategy")?;
     assert_eq!(send(&other)?, (0, 2));
     Ok(())

@@ -15,6 +15,7 @@ fn example_works_as_written() -> Result<()> {
     let data = fixture.cluster.bucket().display().to_string();
     let here =
         |text: &str| text.replace("/var/lib/lockgate", &data).replace("https://localhost:8081", &fixture.urls[0]);
+
     let mut terraform = Terraform::complete(&here(&example.block("hcl")?))?;
     let programs = binary("lockgate")?.parent().context("no folder")?.display().to_string();
     terraform.set("PATH", &format!("{programs}:{}", std::env::var("PATH")?));
@@ -24,6 +25,7 @@ fn example_works_as_written() -> Result<()> {
         "page.sh",
         &format!("set -e\n{}", here(&example.blocks("sh")[1..].concat()).replace("terraform init && ", "")),
     )?;
+
     let output = terraform.script("page.sh")?.succeeded()?;
     example.blocks("text").concat().lines().try_for_each(|line| output.includes(line))
 }

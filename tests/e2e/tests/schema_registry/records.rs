@@ -16,6 +16,7 @@ fn produce_and_consume_keep_the_data() -> Result<()> {
         {"name": "day", "type": {"type": "int", "logicalType": "date"}, "default": 0},
     ]);
     let avro = json!({"type": "record", "name": "Order", "namespace": "db.2024_orders", "fields": fields});
+
     let admin = fixture.admin(BrokerIndex(0))?;
     admin.send("POST /subjects/avro-value/versions", &json!({"schema": avro.to_string()}))?;
     admin.send(
@@ -25,6 +26,7 @@ fn produce_and_consume_keep_the_data() -> Result<()> {
     for topic in ["avro", "json", "plain"] {
         fixture.lockgate(&format!("topic create {topic} --partitions 1"))?;
     }
+
     let file = tempfile::NamedTempFile::new()?;
     let produce = |args: &str, bytes: &[u8]| {
         std::fs::write(&file, bytes)?;
@@ -42,6 +44,7 @@ fn produce_and_consume_keep_the_data() -> Result<()> {
     );
     produce(plain, r#"{"größe":16777217,"price":19.99}"#.as_bytes())?;
     produce(logical, br#"{"price":"0.5","day":"2024-01-31"}"#)?;
+
     let printed = [r#"{"day":0,"größe":16777217,"price":"\u0007Ï"}"#, r#"{"day":19753,"größe":null,"price":"2"}"#, ""];
     assert_eq!(fixture.lockgate("consume avro -b -e --decode")?, printed.join("\n"));
     let printed = [

@@ -281,12 +281,14 @@ fn msk_is_reached_with_the_role_of_the_instance() -> Result<()> {
             thread::spawn(move || serve_as_msk(client, SocketAddr::from(([127, 0, 0, 1], port))));
         }
     });
+
     let listener = format!(
         "\n[[listeners]]\nname = \"msk\"\nbind = \"127.0.0.1:{port}\"\nadvertised = {server:?}\nprotocol = \"PLAINTEXT\""
     );
     let options = Options { plaintext: true, listener: vec![listener], ..Options::default() };
     let server = format!("SASL_PLAINTEXT://{server}");
     let mut fixture = Fixture { server, has_tls: false, ..Fixture::start(&options, start_clouds(String::new())?)? };
+
     fixture.round_trip(&["--sasl-mechanism", "AWS_MSK_IAM"])?;
     let login = "mechanism = \"AWS_MSK_IAM\"";
     fixture.applies(login)?;
@@ -299,12 +301,15 @@ fn kerberos_tickets_come_from_a_keytab_or_the_cache() -> Result<()> {
     let keytab = kdc.add_principal(USER)?;
     let keytab = keytab.to_str().context("UTF-8")?;
     let mut fixture = Fixture::start(&kdc.broker_options(), kdc.environment(USER))?;
+
     fixture.round_trip(&["--sasl-keytab-file", keytab])?;
     fixture.applies(&format!("keytab_file = {keytab:?}, username = \"{USER}@{REALM}\""))?;
     fixture.is_mirrored(&[("kerberos", format!("mechanism = \"GSSAPI\"\nkeytab_file = {keytab:?}"))])?;
+
     // The logins with the keytab have left no ticket in the ticket cache.
     let cache = ["--sasl-mechanism", "GSSAPI"];
     fixture.refuses(&cache, "cannot be obtained from the ticket cache")?;
+
     kdc.login(USER)?;
     fixture.round_trip(&cache)?;
     fixture.refuses(&["--sasl-keytab-file", keytab, "--sasl-service-name", "other"], "(service other/localhost)")

@@ -253,8 +253,10 @@ fn groups_apply_on_all_brokers_and_change_with_each_authentication() -> Result<(
     let group = "Group:people:kafka-operators";
     let operator = Operator::of(&cluster.brokers[0])?;
     operator.create_topic("orders", Partitions(1), &[])?;
+
     // A slow cluster may need longer for the activation than one request waits.
     until(TIMEOUT, "groups are active", || allow(&operator, group, AclResourceType::Cluster, "kafka-cluster").ok())?;
+
     let folder = tempfile::tempdir()?;
     let command = Guide::read(PAGE)?.section("## Groups")?.block("sh")?;
     let run = |command: &str| {
@@ -269,6 +271,7 @@ fn groups_apply_on_all_brokers_and_change_with_each_authentication() -> Result<(
     for broker in &cluster.brokers {
         let mut connection = until(TIMEOUT, "a login", || log_in(broker, &member).ok())?;
         until(TIMEOUT, "the ACL applies", || may_describe(&mut connection, "orders").ok()?.then_some(()))?;
+
         let request = json!({"Page": {"is_post": false, "path": "topic-access", "fields": {"topic": "orders"}}});
         let page = ask(&mut connection, &request)?.to_string();
         for part in
@@ -278,6 +281,7 @@ fn groups_apply_on_all_brokers_and_change_with_each_authentication() -> Result<(
         }
         let row = page.split("Members of").nth(1).and_then(|rest| rest.split("</tr>").next()).context("a row")?;
         assert_eq!(row.matches(">yes<").count(), 2, "Read and Describe: {row}");
+
         authenticate(&mut connection, &former)?;
         assert!(!may_describe(&mut connection, "orders")?);
     }
@@ -367,6 +371,7 @@ fn client_secret_works_with_issuers_that_decode_it_and_with_those_that_do_not() 
     let servers = broker.bootstrap();
     let ca = broker.ca_path();
     let url = issuer.token_url();
+
     for expected in ["app:a+b%c", "app:a%2Bb%25c"] {
         issuer.require_client(format!("Basic {}", base64::prelude::BASE64_STANDARD.encode(expected)));
         let login = format!("--tls-ca-file {ca:?} --sasl-token-endpoint {url} --sasl-username app");

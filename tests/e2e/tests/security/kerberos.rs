@@ -119,6 +119,7 @@ fn keys_of_each_encryption_type_are_replaced_without_restart() -> Result<()> {
     std::fs::copy(kdc.keytab(SERVICE), &keytab)?;
     let broker =
         Broker::start(&Options { tables: vec![format!("\n[kerberos]\nkeytab = {keytab:?}")], ..kdc.broker_options() })?;
+
     for name in ["aes128-cts-hmac-sha1-96", "aes128-cts-hmac-sha256-128", "aes256-cts-hmac-sha384-192"] {
         let new = kdc.change_key(SERVICE, name)?;
         kdc.use_session_keys(name)?;
@@ -127,6 +128,7 @@ fn keys_of_each_encryption_type_are_replaced_without_restart() -> Result<()> {
         std::fs::rename(new, &keytab)?;
         round_trip(&kdc, &broker, name).context(name)?;
     }
+
     kdc.change_key(SERVICE, "arcfour-hmac")?;
     kdc.login(USER)?;
     refused(&broker, &kdc.token(USER)?, &["encryption type:"])

@@ -136,6 +136,7 @@ fn brokers_create_new_ca_after_files_are_deleted() -> Result<()> {
     let bucket = cluster.bucket();
     lockgate(&bucket, &["topic", "create", "kept"])?;
     let before = fs::read_to_string(bucket.join("public/ca.pem"))?;
+
     for broker in &mut cluster.brokers {
         broker.stop()?;
     }
@@ -144,6 +145,7 @@ fn brokers_create_new_ca_after_files_are_deleted() -> Result<()> {
     for broker in &mut cluster.brokers {
         broker.start_again()?;
     }
+
     lockgate(&bucket, &["topic", "describe", "kept"])?;
     let after = fs::read_to_string(bucket.join("public/ca.pem"))?;
     ensure!(after != before && after.matches("BEGIN CERTIFICATE").count() == 1, "the old authority is still trusted");

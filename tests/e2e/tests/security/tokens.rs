@@ -280,6 +280,7 @@ fn reauthentication_needs_same_principal_and_mechanism() -> Result<()> {
     let (mut connection, _) = fixture.login(&good)?;
     handshake(&mut connection, "OAUTHBEARER")?;
     ensure!(works(&mut connection).is_err(), "a request in the middle of an exchange");
+
     // The attempt is repeated, because a busy machine may need more than a second for both reauthentications.
     let mut connection =
         lockgate_harness::until(TIMEOUT, "a second reauthentication within a second is refused", || {
@@ -291,6 +292,7 @@ fn reauthentication_needs_same_principal_and_mechanism() -> Result<()> {
     works(&mut connection)?;
     pause();
     ensure!(bearer(&mut connection, &good)?.error_code == 0, "reauthentication is allowed a second later");
+
     // A token without a handshake is refused, and the connection stays usable.
     let stray = send(&mut connection, "n,,")?;
     ensure!(stray.error_code == ResponseError::IllegalSaslState.code(), "{stray:?}");
@@ -305,8 +307,10 @@ fn session_outlasts_a_change_of_its_password_until_reauthentication() -> Result<
     let login = Login { user: "mallory".to_owned(), password: "a password".to_owned() };
     let mut connection = fixture.connect()?;
     connection.authenticate(&login)?;
+
     operator.create_user("mallory", "another password")?;
     works(&mut connection).context("an open connection outlives its password, as in Kafka")?;
+
     let refused = connection.authenticate(&login).err().context("the old password is still accepted")?.to_string();
     ensure!(refused.contains("(58)"), "{refused}");
     closed(&mut connection)
@@ -328,6 +332,7 @@ fn unknown_users_take_as_long_as_wrong_passwords() -> Result<()> {
     let fixture = Fixture::start(&[])?;
     Operator::of(&fixture.broker)?.create_user("mallory", "a password")?;
     let tls = tls_config(&fixture.broker.ca_path())?;
+
     let attempt = |user: &str| -> Result<Duration> {
         let mut connection = Connection::tls(fixture.broker.address(), tls.clone())?;
         let began = Instant::now();
@@ -335,6 +340,7 @@ fn unknown_users_take_as_long_as_wrong_passwords() -> Result<()> {
         ensure!(connection.authenticate(&login).is_err(), "a guessed password was accepted");
         Ok(began.elapsed())
     };
+
     // The fastest of several alternating runs counts, so that other load on the machine affects neither time.
     let mut known = Duration::MAX;
     let mut unknown = Duration::MAX;
@@ -494,12 +500,14 @@ fn broker_serves_its_certificate_of_version_1_and_warns() -> Result<()> {
     let [port] = lockgate_harness::broker::free_ports();
     let made = Command::new("sh").args(["-c", MAKE]).current_dir(folder.path()).output()?;
     ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+
     let [ca, certificate, key] = ["ca.pem", "broker.pem", "broker.key"].map(|name| folder.path().join(name));
     let listener = vec![format!(
         "[[listeners]]\nname = \"files\"\nbind = \"127.0.0.1:{port}\"\nadvertised = \"localhost:{port}\"\n\
          certificate_file = {certificate:?}\nkey_file = {key:?}"
     )];
     let broker = Broker::start(&Options { listener, ..Options::default() })?;
+
     let admin = admin_login(&broker)?;
     let kcat = Kcat::login(&format!("localhost:{port}"), &ca, &admin.user, &admin.password);
     let listed = kcat.command(&["-L", "-m", "10"]).output()?;

@@ -84,10 +84,12 @@ fn every_command_reaches_brokers_through_one_ssh_connection() -> Result<()> {
     let broker = Broker::start(&Options { cut_advertised: Some(advertised), ..Options::default() })?;
     let _proxy = Proxy::start(advertised, broker.cut_address(), Duration::from_secs(3600))?;
     let bootstrap = format!("localhost:{}", broker.cut_address().port());
+
     let commands = host.use_cluster(&["--cluster", &url(&broker), "--bootstrap-servers", &bootstrap])?;
     let connections = host.sshd.connections();
     let tunnels = host.sshd.tunnels();
     ensure!(connections == commands, "{connections} SSH connections of {commands} commands");
+
     let to = |server: &str| tunnels.iter().filter(|target| *target == server).count();
     // Four commands ask for the bootstrap server alone, and the others for the leaders of partitions, too.
     ensure!(to(&bootstrap) >= commands && to(&format!("localhost:{advertised}")) >= 5, "{tunnels:?}");
@@ -184,6 +186,7 @@ fn consumer_continues_after_ssh_connection_was_lost() -> Result<()> {
     directly(&["topic", "create", "t"])?;
     let consumer = RunningCommand::start(host.lockgate(&["--cluster", &url, "consume", "t", "--from-beginning"])?)?;
     let lines = host.sshd.file("lines");
+
     for round in 1..=3 {
         std::fs::write(&lines, format!("{round}\n"))?;
         directly(&["produce", "t", "--file", lines.to_str().context("UTF-8")?])?;

@@ -121,12 +121,14 @@ fn consumer_byte_rate_throttles_workers() -> Result<()> {
     let fixture = Fixture::start(Batches(2), ByteCount(20_000))?;
     fixture.allow(AclResourceType::Group, GROUP)?;
     fixture.allow(AclResourceType::Topic, TOPIC)?;
+
     // The first batch uses up the quota for minutes.
     let entity = QuotaEntity { user: Some(QuotaName::Named("app".to_owned())), ..QuotaEntity::default() };
     let quota = QuotaAlteration { entity, changes: BTreeMap::from([("consumer_byte_rate".to_owned(), Some(10.0))]) };
     for (_, result) in fixture.operator.wait(fixture.operator.admin().alter_quotas(&[quota], APPLY))? {
         result?;
     }
+
     let mut first = fixture.session()?;
     let mut second = fixture.session()?;
     let response = first.fetch(&[], WAIT_MS)?;

@@ -116,6 +116,7 @@ fn terraform_switches_purges_on_and_off() -> Result<()> {
         )
     };
     let stored = "lockgate --json namespace list | jq '.[0].owners_may_purge'";
+
     let terraform = Terraform::new(&config("owners_may_purge = true"))?;
     terraform.apply()?.includes("owner User:typo does not exist")?;
     for line in ["", "owners_may_purge = false"] {

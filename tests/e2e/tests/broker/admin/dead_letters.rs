@@ -115,6 +115,7 @@ fn record_waits_for_its_dead_letter_also_after_a_crash() -> Result<()> {
     fixture.run(&format!("config set --group jobs {TOPIC}"))?;
     fixture.write("open-b", "1:a\n2:b\n")?;
     fixture.acknowledge("a", "reject")?;
+
     fixture.await_log("the dead letter topic does not exist")?;
     fixture.operator.create_topic("dlq.jobs", Partitions(1), &[("cleanup.policy", "compact")])?;
     fixture.await_log("does not accept dead letters")?;
@@ -123,6 +124,7 @@ fn record_waits_for_its_dead_letter_also_after_a_crash() -> Result<()> {
     fixture.broker.start_again()?;
     let (described, _) = fixture.run("group describe jobs")?;
     ensure!(described.contains("WAITING DEAD LETTERS") && described.contains("does not accept"), "{described}");
+
     fixture.run(&format!("config set --topic dlq.jobs {}=true", ACCEPTS.0))?;
     fixture.acknowledge("b", "accept")?;
     fixture.await_log("a compacted topic needs keys")?;
@@ -130,6 +132,7 @@ fn record_waits_for_its_dead_letter_also_after_a_crash() -> Result<()> {
     let waiting = fixture.json("group describe jobs")?[0]["waiting_dead_letters"].take();
     ensure!(column(&waiting, "records") == json!([1]) && waiting.to_string().contains("is compacted"), "{waiting}");
     fixture.expect_letters(StartOffset(0), &[])?;
+
     fixture.run("config set --topic dlq.jobs cleanup.policy=delete")?;
     fixture.expect_letters(StartOffset(2), &[letter("-:-", "open-b", Offset(0), DeliveryCount(1), REJECTED)])?;
     fixture.await_metric("dead_letters_pending", 0)
@@ -140,7 +143,8 @@ fn dead_letters_end_with_their_config_offsets_or_group() -> Result<()> {
     let fixture = Fixture::start()?;
     fixture.operator.create_topic("dlq.jobs", Partitions(1), &[])?;
     fixture.write("open-b", "1:a\n2:b\n")?;
-    let accept = |value: bool| fixture.run(&format!("config set --topic dlq.jobs {}={value}", ACCEPTS.0));
+    let set_acceptance = |value: bool| fixture.run(&format!("config set --topic dlq.jobs {}={value}", ACCEPTS.0));
+
     for (value, ending) in [
         ("a", "group delete jobs"),
         ("a", "group delete-offsets jobs -t open-b"),
@@ -148,13 +152,14 @@ fn dead_letters_end_with_their_config_offsets_or_group() -> Result<()> {
         ("b", "config delete --group jobs errors.deadletterqueue.topic.name"),
     ] {
         fixture.run(&format!("config set --group jobs {TOPIC}"))?;
-        accept(false)?;
+        set_acceptance(false)?;
         fixture.acknowledge(value, "reject")?;
         fixture.await_metric("dead_letters_pending", 1)?;
         fixture.run(ending)?;
-        accept(true)?;
+        set_acceptance(true)?;
         fixture.await_metric("dead_letters_pending", 0).context(ending)?;
     }
+
     fixture.await_metric("discarded_records_total", 1)?;
     fixture.expect_letters(StartOffset(2), &[])
 }
@@ -220,6 +225,7 @@ fn changes_that_make_dead_letters_wait_succeed_with_a_warning() -> Result<()> {
     fixture.warns(&format!("config set --group jobs {TOPIC} --dry-run"), "does not exist")?;
     fixture.warns(&format!("config set --group jobs {TOPIC}"), "group jobs sends its dead letters to dlq.jobs")?;
     fixture.operator.create_topic("dlq.jobs", Partitions(1), &[ACCEPTS])?;
+
     for (line, warning) in [
         (&*format!("config set --group jobs {COPIES}"), ""),
         ("topic alter dlq.jobs --config cleanup.policy=compact", "is compacted"),
@@ -232,11 +238,13 @@ fn changes_that_make_dead_letters_wait_succeed_with_a_warning() -> Result<()> {
     ] {
         fixture.warns(line, warning)?;
     }
+
     // This user learns nothing about the group, and only about topics that it may describe.
     let as_guest = |line: &str| succeeds(as_guest(&fixture.broker, &words(line))?, b"").map(|(_, warnings)| warnings);
     fixture.operator.allow("guest", AclResourceType::Topic, "dlq.", &[AclOperation::Delete])?;
     let warnings = as_guest("topic delete dlq.jobs")?;
     ensure!(warnings.contains("A share group sends") && warnings.contains("does not exist"), "{warnings}");
+
     fixture.operator.allow("guest", AclResourceType::Group, "own", &[AclOperation::AlterConfigs])?;
     fixture.operator.allow("guest", AclResourceType::Topic, "dlq.", &[AclOperation::Write])?;
     ensure!(as_guest(&format!("config set --group own {TOPIC}"))?.contains("The share group own sends"));
@@ -250,11 +258,13 @@ fn broker_configs_of_dead_letters_change_without_a_restart() -> Result<()> {
     let fixture = Fixture::start()?;
     fixture.refuses(&format!("config set --all-brokers {create}=perhaps"), create)?;
     fixture.run(&format!("config set --all-brokers {prefix}= {create}=true"))?;
+
     let set = fixture.json("config describe --all-brokers")?;
     ensure!(
         column(&set, "value") == json!(["true", ""]) && column(&set, "read_only") == json!([false, false]),
         "{set}"
     );
+
     fixture.warns("config set --group jobs errors.deadletterqueue.topic.name=failed", "")?;
     fixture.write("open-b", "1:a\n")?;
     fixture.acknowledge("a", "reject")?;
@@ -282,6 +292,7 @@ fn only_copies_of_the_named_topic_and_group_are_sent_back() -> Result<()> {
             json!({"__dlq.errors.topic": topic, "__dlq.errors.group": group, "__dlq.errors.partition": partition});
         format!("{}\n", json!({"key": key, "value": value, "headers": headers}))
     };
+
     let lines = [
         line(Some("k"), Some("first"), "open-a", "jobs", "1"),
         line(Some("k"), None, "open-a", "jobs", "2"),
@@ -292,6 +303,7 @@ fn only_copies_of_the_named_topic_and_group_are_sent_back() -> Result<()> {
         "{\"value\": \"no letter\"}\n".to_owned(),
     ];
     succeeds(as_admin(&fixture.broker, &words("produce dlq.jobs --json-lines"))?, lines.concat().as_bytes())?;
+
     let counts =
         |dry_run| json!({"sent": 3, "of_other_topics": 2, "of_other_groups": 1, "without_copy": 1, "dry_run": dry_run});
     assert_eq!(fixture.json(&resend("-t open-a --dry-run"))?, counts(true));
@@ -299,6 +311,7 @@ fn only_copies_of_the_named_topic_and_group_are_sent_back() -> Result<()> {
     let (printed, notes) = fixture.run(&resend("-t open-a --json"))?;
     assert_eq!(serde_json::from_str::<serde_json::Value>(&printed)?, counts(false));
     ensure!(notes.contains("every group of open-a reads them again"), "{notes}");
+
     let (found, _) = fixture.run(r"consume open-a secret -b -e --null-marker - -f %t%h/%k:%v@%p\n")?;
     let expected = ["open-a/k:first@1\n", "open-a/k:-@2\n", "open-a/-:anywhere@"];
     ensure!(found.lines().count() == 3 && expected.iter().all(|record| found.contains(record)), "{found}");

@@ -104,6 +104,7 @@ fn describe_topic_partitions_returns_pages_of_allowed_topics() -> Result<()> {
         let rows = pages(&mut guest, limit)?;
         ensure!(rows == expected, "pages of {limit}: {rows:?}");
     }
+
     let all = pages(&mut fixture.admin()?, 2)?;
     ensure!(all.contains(&("secret".to_owned(), 1)), "the admin sees {all:?}");
 
@@ -116,6 +117,7 @@ fn describe_topic_partitions_returns_pages_of_allowed_topics() -> Result<()> {
         .iter()
         .map(|topic| (topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default(), topic.error_code))
         .collect();
+
     ensure!(found.len() == 4 && answer.topics.len() == 4, "{found:?}");
     is(found["secret"], ResponseError::TopicAuthorizationFailed)?;
     is(found["none"], ResponseError::TopicAuthorizationFailed)?;

@@ -120,9 +120,11 @@ fn deleted_transaction_marker_is_no_lost_record() -> Result<()> {
     const TRANSACTIONAL: i16 = 1 << 4;
     let fixture = Fixture::start()?;
     fixture.operator.create_topic("payments", Partitions(1), &[])?;
+
     let mut connection = fixture.admin()?;
     let (_, producer) = when_loaded(|| init_transactions(&mut connection, "pay"), |(code, _)| *code)?;
     ensure!(add_to_transaction(&mut connection, "pay", producer, "payments")? == 0);
+
     let (producer_id, producer_epoch) = producer;
     let batch =
         Batch { producer_id, producer_epoch, base_sequence: 0, attributes: TRANSACTIONAL, ..Batch::of(["a", "b"]) };
@@ -270,12 +272,14 @@ fn streams_group_is_configured_as_the_manual_says_and_its_offsets_are_reset() ->
         member.call(&streams::join("counting", "a", streams::counting("orders")), ApiVersion(1))?.error_code,
         "joined",
     )?;
+
     let reset = "group reset-offsets counting -t orders --to-earliest";
     fixture.refuses(reset, "member")?;
     check(member.call(&streams::beat("counting", "a", Epoch(-1)), ApiVersion(1))?.error_code, "left")?;
     fixture.run(reset)?;
     let group = &fixture.json("group describe counting")?[0];
     ensure!(group["group_type"] == "streams" && column(&group["offsets"], "lag") == json!([3, 3, 3]), "{group}");
+
     fixture.run("group delete counting")?;
     ensure!(fixture.json("group list")? == json!([]));
     Ok(())

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{AclOperation, AclResourceType};
-use lockgate_harness::arguments::{ApiVersion, COMMIT, PartitionIndex, Partitions};
+use lockgate_harness::arguments::{ApiVersion, ByteCount, COMMIT, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::guide::Prompt;
@@ -86,6 +86,7 @@ fn produce_restores_output_of_consume() -> Result<()> {
     let written = admin(&["produce", "open-b", "-K", r"\t", "--null-marker", "NULL", "-H", "trace=7"])?;
     let (_, stderr) = succeeds(written, lines.as_bytes())?;
     ensure!(stderr.contains("Wrote 4 records") && stderr.contains("1 of them have no key"), "{stderr}");
+
     let text = ["--from-beginning", "--exit-at-end", "-f", r"%k\t%v\t%h\n", "--null-marker", "NULL"];
     let consume = |topic: &'static str, more: &[&str]| -> Result<String> {
         Ok(succeeds(admin(&[&["consume", topic][..], more].concat())?, b"")?.0)
@@ -119,9 +120,11 @@ fn denied_user_gets_error_at_once() -> Result<()> {
             .with_context(|| format!("{arguments:?}"))?;
     }
     fails(start(as_guest(&fixture.broker, &["produce", "open-b"])?, b"x")?, &["--operation Write --topic open-b"])?;
+
     fixture.operator.allow("guest", AclResourceType::Topic, "open-", &[AclOperation::Read])?;
     let denied = start(as_guest(&fixture.broker, &["consume", "open-b", "--group", "g"])?, b"")?;
     fails(denied, &["GROUP_AUTHORIZATION_FAILED", "--operation Read --group g"])?;
+
     fixture.operator.allow("guest", AclResourceType::Topic, "open-a", &[AclOperation::Write])?;
     for topic in ["open-b", "secret"] {
         let denied = start(as_guest(&fixture.broker, &["produce", topic])?, b"x")?;
@@ -203,10 +206,12 @@ fn error_for_too_large_record_names_limit() -> Result<()> {
     let broker = Broker::start(&Options { limits, ..Options::default() })?;
     Operator::of(&broker)?.create_topic("small", Partitions(1), &[])?;
     Operator::of(&broker)?.create_topic("large", Partitions(1), &[("max.message.bytes", "9000000")])?;
-    let send = |topic, size| start(as_admin(&broker, &["produce", topic])?, &vec![b'x'; size]);
-    fails(send("small", 1_500_000)?, &["line 1 has 1500000 bytes", "max.message.bytes=1500"])?;
-    fails(send("large", 3_000_000)?, &["line 1 has 3000000 bytes", "limits.request_bytes"])?;
-    fails(send("small", 50_000_000)?, &["line 1 has 50000000 bytes", "max.message.bytes=5000"])?;
+
+    let send = |topic, ByteCount(size): ByteCount| start(as_admin(&broker, &["produce", topic])?, &vec![b'x'; size]);
+    fails(send("small", ByteCount(1_500_000))?, &["line 1 has 1500000 bytes", "max.message.bytes=1500"])?;
+    fails(send("large", ByteCount(3_000_000))?, &["line 1 has 3000000 bytes", "limits.request_bytes"])?;
+    fails(send("small", ByteCount(50_000_000))?, &["line 1 has 50000000 bytes", "max.message.bytes=5000"])?;
+
     // The connection stays usable after a refused request.
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(&broker)?)?;
     let large =
@@ -227,9 +232,11 @@ fn consume_ends_when_pipe_is_closed() -> Result<()> {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
+
     let mut line = String::new();
     BufReader::new(consume.stdout.take().context("piped")?).read_line(&mut line)?;
     ensure!(line == "one\n", "{line:?}");
+
     // The reader is dropped here, and there are no further records.
     let began = Instant::now();
     while consume.try_wait()?.is_none() {
@@ -249,11 +256,13 @@ fn failed_login_names_the_mistake_in_its_file() -> Result<()> {
     let fixture = Fixture::start()?;
     let file = tempfile::NamedTempFile::new()?;
     let path = file.path().to_str().context("a path")?;
+
     for (text, cause) in [("\n".to_owned(), "is empty"), (format!("{PASSWORD} \n"), "ends with whitespace")] {
         std::fs::write(&file, text)?;
         let command = as_guest(&fixture.broker, &["topic", "list", "--sasl-password-file", path])?;
         fails(start(command, b"")?, &[path, cause])?;
     }
+
     let (_, warnings) = succeeds(as_admin(&fixture.broker, &["user", "create", "new", "--password-file", path])?, b"")?;
     ensure!(warnings.contains("ends with whitespace") && !warnings.contains(PASSWORD), "{warnings}");
 
@@ -265,6 +274,7 @@ fn failed_login_names_the_mistake_in_its_file() -> Result<()> {
         command.args(["--properties", path, "topic", "list"]);
         Ok(command)
     };
+
     for (login, missing) in [
         ("", "username"),
         ("sasl.jaas.config=Module required\n  username=\"guest\"\n  password=\"x\";", "username"),
@@ -273,6 +283,7 @@ fn failed_login_names_the_mistake_in_its_file() -> Result<()> {
         std::fs::write(&file, format!("{head}{login}"))?;
         fails(start(list()?, b"")?, &[&format!("{path} has no {missing} in sasl.jaas.config")])?;
     }
+
     let mut completed = list()?;
     completed.env("LOCKGATE_SASL_PASSWORD", PASSWORD);
     succeeds(completed, b"").map(drop)

@@ -85,10 +85,12 @@ fn states_of_many_partitions_are_compressed_and_survive_a_kill() -> Result<()> {
     fixture.operator.create_topic("wide", Partitions(40), &[])?;
     succeeds(as_admin(&fixture.broker, &words("produce wide --partition 39"))?, b"a\nb\n")?;
     fixture.run("group reset-offsets queue --share -t wide --to-latest")?;
+
     let partition = coordinator_partition(OFFSETS_TOPIC, "queue").1;
     let described = fixture.json(&format!("topic describe {OFFSETS_TOPIC}"))?;
     let bytes = described[0]["partitions"][partition as usize]["bytes"].as_u64();
     ensure!(bytes.is_some_and(|bytes| (1..40 * 40).contains(&bytes)), "{described}");
+
     fixture.broker.kill()?;
     fixture.broker.start_again()?;
     let starts = column(&fixture.json("group describe queue")?[0]["offsets"], "committed");

@@ -47,7 +47,7 @@ fn fill(connection: &mut Connection, from: usize, ByteCount(bytes): ByteCount) -
 }
 
 /// Checks that the log contains exactly these batches, and that a consumer gets them.
-fn exactly(broker: &Broker, connection: &mut Connection, topic: Uuid, count: usize) -> Result<()> {
+fn has_exactly_these_batches(broker: &Broker, connection: &mut Connection, topic: Uuid, count: usize) -> Result<()> {
     for (what, batches) in [
         ("stored", stored_batches(broker.data(), topic, PartitionIndex(0))?),
         ("fetched", read_all(connection, TOPIC, PartitionIndex(0))?),
@@ -105,10 +105,12 @@ fn reserve_keeps_broker_working_on_full_disk() -> Result<()> {
     let Some((_folder, _volume, mut broker, topic)) = broker_with_reserve(24 << 20)? else { return Ok(()) };
     let target = target(&broker)?;
     let mut connection = target.connect()?;
+
     let (count, error) = fill(&mut connection, 0, ByteCount(200_000))?;
     ensure!(error == ResponseError::KafkaStorageError, "wrong error for a full disk: {error:?}");
     ensure!(count > 20, "only {count} batches fit");
-    exactly(&broker, &mut connection, topic, count)?;
+    has_exactly_these_batches(&broker, &mut connection, topic, count)?;
+
     commit(&mut connection, GROUP, TOPIC, Offset(7)).context("offset commits still work")?;
     Operator::of(&broker)?.create_topic("another", Partitions(1), &[]).context("catalog changes still work")?;
     let operator = Operator::of(&broker)?;
@@ -119,7 +121,7 @@ fn reserve_keeps_broker_working_on_full_disk() -> Result<()> {
     broker.start_again().context("start on a full disk")?;
     let mut connection = target.connect()?;
     ensure!(committed(&mut connection, GROUP, TOPIC)? == 7, "the commit is lost");
-    exactly(&broker, &mut connection, topic, count)
+    has_exactly_these_batches(&broker, &mut connection, topic, count)
 }
 
 /// Fills the volume like another program, and returns its file.
@@ -146,7 +148,7 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
     let _ = std::fs::remove_file(broker.data().join("ballast"));
     let filler = take_remaining_space(volume.path())?;
     broker.start_again().context("start without ballast")?;
-    exactly(&broker, &mut target.connect()?, topic, count)?;
+    has_exactly_these_batches(&broker, &mut target.connect()?, topic, count)?;
     broker.kill()?;
     std::fs::remove_file(filler)?;
     broker.start_again()?;
@@ -156,7 +158,7 @@ fn broker_starts_and_deletes_on_a_volume_that_another_file_has_filled() -> Resul
     broker.start_again().context("start with ballast")?;
     let mut connection = target.connect()?;
     let operator = Operator::of(&broker)?;
-    exactly(&broker, &mut connection, topic, count)?;
+    has_exactly_these_batches(&broker, &mut connection, topic, count)?;
 
     step("create users on the full volume");
     take_remaining_space(volume.path())?;
@@ -199,16 +201,19 @@ fn disk_without_free_space_does_not_damage_data() -> Result<()> {
         matches!(error, ResponseError::KafkaStorageError | ResponseError::NotLeaderOrFollower),
         "wrong error for a full disk: {error:?}"
     );
+
     thread::sleep(Duration::from_millis(300));
     ensure!(broker.is_running(), "the broker exited");
     let mut reader = target.connect()?;
-    exactly(&broker, &mut reader, topic, count).context("on the full disk")?;
+    has_exactly_these_batches(&broker, &mut reader, topic, count).context("on the full disk")?;
+
     std::fs::remove_file(&filler)?;
     produces_again(&mut reader, count)?;
-    exactly(&broker, &mut reader, topic, count + 1).context("after space was freed")?;
+    has_exactly_these_batches(&broker, &mut reader, topic, count + 1).context("after space was freed")?;
+
     stop_cleanly(&mut broker)?;
     broker.start_again()?;
-    exactly(&broker, &mut target.connect()?, topic, count + 1).context("after a restart")
+    has_exactly_these_batches(&broker, &mut target.connect()?, topic, count + 1).context("after a restart")
 }
 
 fn stop_cleanly(broker: &mut Broker) -> Result<()> {
@@ -252,7 +257,7 @@ fn broker_starts_on_a_volume_that_was_filled_after_a_power_cut() -> Result<()> {
     broker.start_again()?;
 
     let mut connection = target.connect()?;
-    exactly(&broker, &mut connection, topic, count)?;
+    has_exactly_these_batches(&broker, &mut connection, topic, count)?;
     ensure!(committed(&mut connection, GROUP, TOPIC)? == 7, "the commit is lost");
     stop_cleanly(&mut broker)
 }
@@ -277,7 +282,7 @@ fn broker_stops_and_starts_on_a_full_volume() -> Result<()> {
             broker.start_again()?;
 
             let mut connection = target.connect()?;
-            exactly(&broker, &mut connection, topic, count)?;
+            has_exactly_these_batches(&broker, &mut connection, topic, count)?;
             ensure!(committed(&mut connection, GROUP, TOPIC)? == 7, "the commit is lost");
         }
     }
@@ -308,7 +313,7 @@ fn deleting_records_that_were_just_read_frees_their_space() -> Result<()> {
     let mut connection = target(&broker)?.connect()?;
     // Smaller batches would make the write-ahead log take a varying part of the space.
     let (count, _) = fill(&mut connection, 0, ByteCount(300_000))?;
-    exactly(&broker, &mut connection, topic, count)?;
+    has_exactly_these_batches(&broker, &mut connection, topic, count)?;
 
     delete_records(&mut connection, TOPIC, count as i64)?;
     let (later_count, _) = fill(&mut connection, count, ByteCount(300_000))?;

@@ -276,9 +276,11 @@ fn fleet_continues_after_it_was_killed() -> Result<()> {
         println!("{args:?} ended after {after:.1?}: {}", run.wait()?);
         Ok(())
     };
+
     for _ in 0..8 {
         killed(&["apply", "--yes"], Duration::from_secs(8))?;
     }
+
     fleet.run(&["apply", "--yes"])?;
     fleet.done(&["plan", "--detailed-exitcode"])?;
     cluster.balanced("3")?;
@@ -299,9 +301,11 @@ fn journals_outlive_a_crash_of_all_services() -> Result<()> {
     let journal = "[config]\ncluster.acknowledge = \"journal\"\n";
     fleet(&cluster, &LabCluster::BROKERS, journal)?.run(&["apply", "--yes"])?;
     cluster.balanced("3")?;
+
     let flow = cluster.flow_across_outages()?;
     let first_records = ["-C", "-t", "orders", "-o", "beginning", "-c", "2000", "-q"];
     lockgate_harness::command::stdout_of(&mut cluster.user()?.command(&first_records))?;
+
     let on_all =
         |command| LabCluster::BROKERS.iter().try_for_each(|name| cluster.lab.machine(name).run(command).map(drop));
     on_all("test -e /var/lib/lockgate/journal/needed")?;
@@ -329,9 +333,11 @@ fn playbooks_and_fleet_configure_hosts_identically() -> Result<()> {
         });
         lab.inventory(&LabCluster::BROKERS, &[], &vars)
     };
+
     inventory(json!(package))?;
     lab.play("site", &["--limit", "b1"])?;
     let starts = started(lab.machine("b1"))?;
+
     // Addresses and zones differ between the hosts, so placeholders replace them.
     let files = "cd /etc/lockgate; stat --format '%n %a %U %G' . * secrets; sha256sum environment; \
                  sed 's/10[.]77[.]0[.][0-9]*/ADDRESS/; s/zone-b./ZONE/' lockgate.toml";
@@ -343,6 +349,7 @@ fn playbooks_and_fleet_configure_hosts_identically() -> Result<()> {
         let plan = fleet.done(&["plan", "--detailed-exitcode"])?;
         ensure!(plan.contains("Nothing to change"), "{plan}");
     }
+
     // b2 is installed from the package, and b3 from the program alone.
     fleet(&cluster, &["b1", "b2"], &format!("package = {}", json!(package)))?.run(&["apply", "--yes"])?;
     fleet(&cluster, &["b1", "b3"], "")?.run(&["apply", "--yes"])?;
@@ -351,6 +358,7 @@ fn playbooks_and_fleet_configure_hosts_identically() -> Result<()> {
         let own = lab.machine(name).run(files)?;
         ensure!(own == playbook, "{name} differs:\n{own}\nfrom the playbook's host:\n{playbook}");
     }
+
     let again = lab.play("site", &["--limit", "b1,b2", "--diff"])?;
     ensure!(again.changes == 0, "the playbook changes the fleet's hosts:\n{}", again.text);
     inventory(json!(""))?;
@@ -439,6 +447,7 @@ fn fleet_creates_cluster_on_ipv6_and_a_permitted_low_port() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let url = format!("s3://{BUCKET}/kafka?endpoint=http://{}", store.address());
     FleetFile::write(folder.path(), &lab, Some(&url), &["b1", "b2"], "port = 443")?;
+
     let mut text = std::fs::read_to_string(folder.path().join("fleet.toml"))?;
     for name in ["b1", "b2"] {
         let setup =
@@ -446,6 +455,7 @@ fn fleet_creates_cluster_on_ipv6_and_a_permitted_low_port() -> Result<()> {
         lab.machine(name).run(&setup)?;
         text = text.replace(&format!("{name} = {{"), &format!("{name} = {{ advertised = \"fd00::{name}\","));
     }
+
     // A jump host of another cluster, which does not answer.
     let [closed] = free_ports();
     let fleet =

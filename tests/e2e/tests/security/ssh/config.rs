@@ -53,6 +53,7 @@ async fn local_address_and_tokens_of_a_key_file_are_those_of_ssh() -> Result<()>
     let config = stdout_of(&mut ssh)?;
     let expanded = config.lines().find_map(|line| line.strip_prefix("controlpath ")).context("a path")?;
     fs::rename(sshd.private_key_file(), sshd.file(expanded))?;
+
     let session = connect_as_ssh(&sshd, &format!("IdentityFile DIR/{name}\nBindAddress 127.0.0.2")).await??;
     let client = String::from_utf8(session.run("echo $SSH_CLIENT", tokio::io::empty()).await?.stdout)?;
     ensure!(client.starts_with("127.0.0.2 "), "{client}");
@@ -65,6 +66,7 @@ async fn files_are_read_as_editors_save_them() -> Result<()> {
     sshd.make_key("authority", "ed25519")?;
     certify(&sshd, CLIENT_KEY, &[])?;
     fs::write(sshd.file("authorized_keys"), "")?;
+
     let files = [CLIENT_KEY, "client-cert.pub", "known_hosts"].map(|name| sshd.file(name));
     let texts = files.iter().map(fs::read_to_string).collect::<Result<Vec<_>, _>>()?;
     let forms: [fn(&str) -> Vec<u8>; 4] = [
@@ -73,12 +75,14 @@ async fn files_are_read_as_editors_save_them() -> Result<()> {
         |text| format!("\u{feff}{text}").replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
     ];
+
     for (number, form) in forms.into_iter().enumerate() {
         for (file, text) in files.iter().zip(&texts) {
             fs::write(file, form(text))?;
         }
         SshSession::connect(&address(&sshd), &configured(&sshd, "Port 22\r\n")?).await.context(number)?;
     }
+
     // The SSH config is read by OpenSSH itself, which refuses these encodings.
     let settings = configured(&sshd, "")?;
     for form in &forms[1..] {

@@ -103,8 +103,10 @@ async fn unknown_host_is_refused_with_the_line_to_add() -> Result<()> {
     let error = refusal(&sshd, &settings(&sshd)).await?;
     let line = format!("[127.0.0.1]:{} {}", sshd.port(), sshd.host_key()?);
     ensure!(matches!(&error, SshError::HostKey(message) if message.ends_with(&line)), "{error}");
+
     fs::write(sshd.known_hosts_file(), line)?;
     connect(&sshd).await?;
+
     let any = SshSettings { host_key: HostKeyPolicy::First, known_hosts_file: None, ..settings(&sshd) };
     let session = SshSession::connect(&address(&sshd), &any).await?;
     let pinned = HostKeyPolicy::Exactly(session.host_key().to_owned());
@@ -116,12 +118,14 @@ async fn unknown_host_is_refused_with_the_line_to_add() -> Result<()> {
 async fn lost_connection_ends_commands_and_tunnels() -> Result<()> {
     let sshd = Sshd::start()?;
     let session = connect(&sshd).await?;
+
     let (input, _open) = tokio::io::duplex(1);
     let command = session.run("cat", input);
     let cut = async {
         tokio::time::sleep(Duration::from_millis(300)).await;
         sshd.cut();
     };
+
     let (ended, ()) = tokio::join!(command, cut);
     let error = ended.err().context("the command ended by itself")?;
     ensure!(matches!(error, SshError::Disconnected(_)) && session.is_closed(), "{error}");
@@ -132,6 +136,7 @@ async fn lost_connection_ends_commands_and_tunnels() -> Result<()> {
 async fn dropped_command_and_session_end_on_the_host() -> Result<()> {
     let sshd = Sshd::start()?;
     let session = connect(&sshd).await?;
+
     let ended = sshd.file("ended");
     let command = format!("cat >/dev/null; touch {}", ended.display());
     let (input, _open) = tokio::io::duplex(1);
@@ -139,6 +144,7 @@ async fn dropped_command_and_session_end_on_the_host() -> Result<()> {
     let timeout = Duration::from_secs(10);
     tokio::task::spawn_blocking(move || until(timeout, "the command's end", || ended.exists().then_some(()))).await??;
     ensure!(sshd.open_connections() == 1);
+
     drop(session);
     let closed = move || until(timeout, "the connection's end", || (sshd.open_connections() == 0).then_some(()));
     tokio::task::spawn_blocking(closed).await?
@@ -168,12 +174,14 @@ async fn key_of_each_kind_and_format_logs_in() -> Result<()> {
                 Command::new("ssh-keygen").args(["-q", "-p", "-m", format, "-N", secret, "-f"]).arg(sshd.file(&name)),
             )?;
             fs::write(sshd.file("authorized_keys"), public)?;
+
             let file = SshSettings {
                 private_key_file: Some(sshd.file(&name)),
                 passphrase: passphrase.clone(),
                 ..settings(&sshd)
             };
             SshSession::connect(&address(&sshd), &file).await.with_context(|| name.clone())?;
+
             let text = Secret::new(fs::read_to_string(sshd.file(&name))?.replace('\n', "\\n"));
             let text = SshSettings { private_key_file: None, private_key: Some(text), ..file };
             SshSession::connect(&address(&sshd), &text).await.with_context(|| name)?;
@@ -195,9 +203,11 @@ async fn refused_login_lists_keys_and_methods_but_no_secret() -> Result<()> {
     {
         ensure!(text.contains(&part), "{text}");
     }
+
     stdout_of(Command::new("ssh-keygen").args(["-q", "-p", "-N", "open sesame", "-f"]).arg(sshd.file("other")))?;
     let error = refusal(&sshd, &other).await?;
     ensure!(matches!(&error, SshError::Settings(text) if text.contains("set its passphrase")), "{error}");
+
     let wrong = SshSettings { passphrase: Some(Secret::new("hunter2")), ..other };
     let error = refusal(&sshd, &wrong).await?.to_string();
     ensure!(error.contains("the passphrase is wrong") && !error.contains("hunter2"), "{error}");
@@ -239,11 +249,14 @@ async fn key_of_the_agent_logs_in() -> Result<()> {
     let sshd = Sshd::start()?;
     let _agent = Agent::start(&sshd, CLIENT_KEY)?;
     SshSession::connect(&address(&sshd), &configured(&sshd, "IdentityAgent DIR/agent")?).await?;
+
     let error = refusal(&sshd, &configured(&sshd, "")?).await?;
     ensure!(error.to_string().contains("no key to try"), "{error}");
+
     // The public key is enough to choose one of the agent's, and another one excludes it.
     let only = "IdentitiesOnly yes\nIdentityAgent DIR/agent";
     SshSession::connect(&address(&sshd), &configured(&sshd, only)?).await?;
+
     sshd.make_key("other", "ed25519")?;
     fs::remove_file(sshd.file("client.pub"))?;
     let error = refusal(&sshd, &configured(&sshd, &format!("{only}\nIdentityFile DIR/other"))?).await?.to_string();
@@ -446,6 +459,7 @@ async fn tunnel_that_nobody_reads_does_not_stop_others() -> Result<()> {
     let sending = tokio::spawn(async move { listener.accept().await?.0.write_all(&vec![1; BYTES]).await });
     let mut unread = session.open_tcp("127.0.0.1", port).await?;
     sending.await??;
+
     // A command that does not read its input must not block the session either.
     let idle = session.run("sleep 20", tokio::io::repeat(7));
     tokio::select! {
@@ -455,6 +469,7 @@ async fn tunnel_that_nobody_reads_does_not_stop_others() -> Result<()> {
             session.run("echo here", tokio::io::empty()).await
         } => ensure!(found? == output(ExitsWith(0), "here\n", "")),
     }
+
     let mut received = Vec::new();
     unread.read_to_end(&mut received).await?;
     ensure!(received.len() == BYTES);
@@ -486,12 +501,14 @@ async fn keep_alive_detects_dead_connection() -> Result<()> {
         format!("Host silent\nHostName 127.0.0.1\nPort {}\nServerAliveInterval 1\nServerAliveCountMax 1", sshd.port());
     let session =
         SshSession::connect(&"silent".parse().map_err(anyhow::Error::msg)?, &configured(&sshd, &config)?).await?;
+
     // The server's process stops, as on a machine without power, and its connection stays open.
     let pid = session.run("echo $PPID", tokio::io::empty()).await?.stdout;
     let pid = Pid::from_raw(String::from_utf8(pid)?.trim().parse()?).context("a process")?;
     kill_process(pid, Signal::STOP)?;
     let ended = tokio::time::timeout(Duration::from_secs(15), session.run("true", tokio::io::empty())).await;
     kill_process(pid, Signal::KILL)?;
+
     let error = ended?.err().context("the server was stopped")?;
     ensure!(matches!(error, SshError::Disconnected(_)), "{error}");
     Ok(())

@@ -63,6 +63,7 @@ fn proxy_ends_when_the_program_is_killed() -> Result<()> {
     let sshd = Sshd::start()?;
     let script = "cd \"${0%/*}\"; trap 'touch ended; exit' HUP; echo $$ >pid; for n in $(seq 300); do sleep 0.1; done";
     fs::write(sshd.file("proxy"), script)?;
+
     let mut command = Command::new(binary("lockgate")?);
     command.env("PATH", sshd.path_with_config("ProxyCommand sh DIR/proxy")?);
     let mut program =
@@ -70,6 +71,7 @@ fn proxy_ends_when_the_program_is_killed() -> Result<()> {
     let started = proxy_process(&sshd);
     // Gives the program time to begin watching the proxy that it has just started.
     std::thread::sleep(Duration::from_millis(500));
+
     program.kill()?;
     program.wait()?;
     started?;

@@ -76,6 +76,17 @@ fn overlap(one: &Range<Instant>, other: &Range<Instant>) -> bool {
 
 #[test]
 fn checker_finds_each_kind_of_violation() {
+    /// A record is held from the start, and a second time. All times are seconds since the start.
+    #[derive(Clone, Copy)]
+    struct Case {
+        second_requested_at: u64,
+        second_leader_epoch: i32,
+        confirmed_at: u64,
+        broker_killed_at: &'static [u64],
+        end_offset: i64,
+        dead_letters: &'static [RecordId],
+    }
+
     let began = Instant::now();
     let at = |seconds| began + Duration::from_secs(seconds);
     let hold = |requested, leader_epoch| Hold {
@@ -85,20 +96,33 @@ fn checker_finds_each_kind_of_violation() {
         broker: 1,
         leader_epoch,
     };
-    let check = |second: Hold, confirmed, killed: &[u64], end, dead_letters: &[RecordId]| {
+
+    let check = |case: Case| {
         let history = History {
-            holds: [((0, 0), vec![hold(0, Some(1)), second])].into(),
+            holds: [((0, 0), vec![hold(0, Some(1)), hold(case.second_requested_at, Some(case.second_leader_epoch))])]
+                .into(),
             accepted: [(0, 0)].into(),
-            confirmed: [((0, 0), at(confirmed))].into(),
-            killed_brokers: killed.iter().map(|seconds| (1, at(*seconds)..at(seconds + 1))).collect(),
+            confirmed: [((0, 0), at(case.confirmed_at))].into(),
+            killed_brokers: case.broker_killed_at.iter().map(|seconds| (1, at(*seconds)..at(seconds + 1))).collect(),
             ..History::default()
         };
-        history.violations(&[end], &dead_letters.iter().copied().collect()).join("\n")
+        history.violations(&[case.end_offset], &case.dead_letters.iter().copied().collect()).join("\n")
     };
-    assert_eq!(check(hold(10, Some(1)), 20, &[], 2, &[(0, 1)]), "");
-    assert_eq!(check(hold(10, Some(1)), 20, &[], 2, &[]), "(0, 1) was lost");
-    assert!(check(hold(10, Some(2)), 9, &[], 1, &[]).contains("after its acceptance"));
-    assert!(check(hold(5, Some(1)), 20, &[7], 1, &[]).contains("held twice"));
-    assert_eq!(check(hold(5, Some(1)), 20, &[3], 1, &[]), "");
-    assert_eq!(check(hold(5, Some(2)), 20, &[], 1, &[]), "");
+
+    let later = Case {
+        second_requested_at: 10,
+        second_leader_epoch: 1,
+        confirmed_at: 20,
+        broker_killed_at: &[],
+        end_offset: 1,
+        dead_letters: &[],
+    };
+    assert_eq!(check(Case { end_offset: 2, dead_letters: &[(0, 1)], ..later }), "");
+    assert_eq!(check(Case { end_offset: 2, ..later }), "(0, 1) was lost");
+    assert!(check(Case { second_leader_epoch: 2, confirmed_at: 9, ..later }).contains("after its acceptance"));
+
+    let overlapping = Case { second_requested_at: 5, ..later };
+    assert!(check(Case { broker_killed_at: &[7], ..overlapping }).contains("held twice"));
+    assert_eq!(check(Case { broker_killed_at: &[3], ..overlapping }), "");
+    assert_eq!(check(Case { second_leader_epoch: 2, ..overlapping }), "");
 }
