@@ -26,7 +26,6 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// The largest request on that connection.
 const REQUEST_BYTES: usize = 8 << 20;
 
-/// The result of sending a query to all brokers.
 pub(super) struct BrokerAnswers<T> {
     /// The id and the answer of each broker that has answered.
     pub(super) answers: Vec<(i32, T)>,

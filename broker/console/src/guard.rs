@@ -175,12 +175,10 @@ impl BrowserRequest {
         self.show(200, &View::new("Log in", &Repost { request: &self.page }))
     }
 
-    /// Makes the response remove a cookie from the browser.
     pub(super) fn without_cookie(&self, response: HttpResponse, purpose: &str, path: &str) -> HttpResponse {
         self.append_cookie(response, purpose, CookieChange::Remove, path)
     }
 
-    /// Sets a cookie in the response.
     pub(super) fn with_cookie(&self, response: HttpResponse, purpose: &str, value: &str, path: &str) -> HttpResponse {
         self.append_cookie(response, purpose, CookieChange::Set(value), path)
     }
@@ -213,7 +211,6 @@ pub struct BrowserGuard<U> {
 }
 
 impl<U: Clone + PartialEq> BrowserGuard<U> {
-    /// `cluster` is the cluster's name, as pages show it.
     pub fn new(site: Site, cluster: impl Into<Arc<str>>) -> Self {
         let secrets = |lifetime| Secrets { lifetime, entries: Mutex::default() };
         Self { site, cluster: cluster.into(), sessions: secrets(SESSION_LIFETIME), links: secrets(LINK_LIFETIME) }
@@ -280,12 +277,10 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
             Err(error) => Err(error),
         };
 
-        // `apply` moves the links of an error page below the session's path.
         let frame = Frame { cluster: &self.cluster, ..Frame::default() };
         answer.unwrap_or_else(|error| session_path.apply(frame.error(&error)).into())
     }
 
-    /// Answers with an asset, a login by link, a logout, or else a page.
     async fn route<F>(
         &self,
         request: BrowserRequest,

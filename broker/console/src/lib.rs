@@ -75,9 +75,7 @@ pub struct Console {
     rates: queries::TopicRates,
     client_rates: client_rates::ClientRates,
     tokens: changes::Tokens,
-    /// The permits for rendering pages.
     pages: Semaphore,
-    /// The permits for reading and decoding records.
     scans: Arc<Semaphore>,
 }
 
@@ -104,7 +102,6 @@ impl Console {
     }
 }
 
-/// The cluster's name, as pages show it.
 fn cluster_name(services: &Services) -> &str {
     services.config.console.cluster_name.as_deref().unwrap_or(&services.cluster.id)
 }

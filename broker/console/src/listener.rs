@@ -3,8 +3,7 @@
 //!
 //! The console must not be an easier way in than the Kafka listeners, so their settings decide which logins it offers.
 //!
-//! The [`BrowserGuard`] checks where a request comes from, and keeps a [`Login`] for each session cookie. The *peer* is
-//! the browser before its user is known: an anonymous [`Session`] with its address.
+//! The *peer* is the browser before its user is known: an anonymous [`Session`] with its address.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -130,7 +129,6 @@ impl ConsoleListener {
         self.guard.serve(request, |request, login| self.route(console, services, request, login, host)).await
     }
 
-    /// Answers a request that has passed the guard, with a step of a login or with a page.
     async fn route(
         &self,
         console: &Arc<Console>,
@@ -190,7 +188,6 @@ impl ConsoleListener {
         let verified_login = self.log_in(services, request, peer, method).await;
         match verified_login {
             Ok(login) => {
-                // The guard starts the session, and sets its cookie.
                 let redirect = self.guard.log_in(request, login, next);
                 // The cookie of a single sign-on has served its purpose.
                 request.without_cookie(redirect, oauth::COOKIE, request.root().as_str())

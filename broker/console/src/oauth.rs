@@ -99,7 +99,6 @@ fn refusal(error: &str) -> PageError {
     PageError::new(401, format!("The issuer refuses the login: {error}"))
 }
 
-/// Exchanges the code in the request for tokens.
 pub(super) async fn redeem_code(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<Tokens, PageError> {
     let verifier = started(request).verifier;
     let code = request.page.field("code");

@@ -1,8 +1,4 @@
-//! Changing users, ACLs and quotas. Each change reads its form and returns a [`Plan`]. Nothing changes until the user
-//! confirms the preview, and the plan's `apply` future is awaited.
-//!
-//! A plan also shows the same change as a [`command`] line and as a Terraform [`resource`], whose values are quoted
-//! [`text`] or [`bare`]. Admin requests have a result for each item, and [`all`] fails if any of them has failed.
+//! Changing users, ACLs and quotas.
 
 use std::collections::BTreeMap;
 
@@ -260,7 +256,6 @@ fn require_authority(context: &PageContext, acl: &Acl) -> Result<(), PageError> 
     require(&context.access, Operation::Alter, ResourceType::Cluster, CLUSTER_NAME)
 }
 
-/// The three forms in which a preview shows an ACL.
 struct AclDescription {
     words: String,
     command: Vec<String>,
@@ -416,7 +411,6 @@ fn quota_command(entity: &QuotaEntity, key: &str, value: Option<f64>) -> Vec<Str
     command
 }
 
-/// The Terraform resource of an entity with these quotas.
 fn quota_resource(entity: &QuotaEntity, values: &BTreeMap<String, f64>) -> String {
     if values.is_empty() {
         return "# Remove the resource lockgate_quota of this entity.".to_owned();

@@ -1,5 +1,4 @@
-//! Resetting offsets and deleting groups. Each change reads its form and returns a [`Plan`], which is applied when the
-//! user confirms its preview. Admin requests have a result for each item, and [`all`] fails if any of them has failed.
+//! Resetting offsets and deleting groups.
 
 use std::collections::BTreeMap;
 

@@ -39,7 +39,6 @@ const TYPED_NAME: &str = "typed_name";
 const VALIDATE_ONLY: bool = true;
 const EXECUTE: bool = false;
 
-/// A kind of change, with its form.
 struct ChangeKind {
     name: &'static str,
     title: &'static str,
@@ -47,7 +46,6 @@ struct ChangeKind {
     plan: for<'a> fn(&'a PageContext) -> BoxFuture<'a, Result<Plan<'a>, PageError>>,
 }
 
-/// The definition of a field in a change's form.
 struct FormField {
     name: &'static str,
     label: &'static str,

@@ -73,7 +73,6 @@ impl MovedOffsets {
             .collect()
     }
 
-    /// Returns an error if a partition has failed.
     pub(super) fn into_result(self) -> Result<(), PageError> {
         let total = self.results.len();
         let done = self.results.values().filter(|result| result.is_ok()).count();

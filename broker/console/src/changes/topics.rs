@@ -1,5 +1,4 @@
-//! Creating, configuring, enlarging, emptying and deleting topics. Each change reads its form and returns a [`Plan`].
-//! Nothing changes until the user confirms the preview, and the plan's `apply` future is awaited.
+//! Creating, configuring, enlarging, emptying and deleting topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -107,7 +106,6 @@ fn config_value(config: &str, value: &str) -> Result<String, PageError> {
         .map_err(|error| PageError::invalid(format!("{value:?} is not a valid {config}: {error}.")))
 }
 
-/// The configs that the form of a new topic sets.
 fn new_configs(context: &PageContext) -> Result<BTreeMap<String, String>, PageError> {
     let mut configs = BTreeMap::new();
     for (field, config) in [("retention", "retention.ms"), ("cleanup_policy", "cleanup.policy")] {

@@ -125,7 +125,6 @@ struct QuotaRow<'a> {
     entity: String,
     key: &'a str,
     value: &'a str,
-    /// The link to change the quota.
     change: String,
 }
 
@@ -215,7 +214,7 @@ fn principals_and_hosts<'a>(context: &'a PageContext, acls: &[&'a Arc<AclBinding
     clients.extend(context.services.config.super_users.iter().map(|user| (user.as_str(), WILDCARD)));
 
     let mut clients = Vec::from_iter(clients);
-    // `false` sorts first, so this moves the rows for all other users to the end.
+    // The rows for all other users come last.
     clients.sort_by_key(|(principal, _)| *principal == ANY_USER);
     clients
 }
@@ -259,7 +258,6 @@ fn access_row<'a>(
     }
 }
 
-/// Describes an ACL in words, as the reason for a row's permissions.
 fn reason(acl: &AclBinding) -> String {
     let topics = match acl.pattern_type {
         PatternType::Prefixed => format!("topics that begin with {}", acl.resource_name),

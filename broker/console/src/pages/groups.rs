@@ -1,6 +1,6 @@
 //! The list of groups, the consumers of a topic, and a group's members, lag and deliveries.
 //!
-//! The numbers come from several brokers. If some are missing, a page shows the rest, with a *note* that says so.
+//! The numbers come from several brokers. If some are missing, a page shows the rest, with a note that says so.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -339,7 +339,6 @@ fn lag_chart(context: &PageContext, histories: Vec<(i32, Vec<LagSample>)>, curre
     Charts { charts: vec![chart("Lag in records", &Vec::from_iter(points), |value| count(value as i64))] }
 }
 
-/// The page of one group.
 pub(super) async fn details(context: &PageContext) -> Page {
     let name = context.request.field("group");
     let group = describe(context, name).await?;
@@ -407,7 +406,6 @@ pub(super) async fn details(context: &PageContext) -> Page {
     Ok(with_group_actions(view, context, name, may_reset).into())
 }
 
-/// Adds the buttons for the changes that the user may make to the group.
 fn with_group_actions(view: View, context: &PageContext, name: &str, may_reset: bool) -> View {
     let reset = Action::new("Reset offsets", link("change", [("kind", "reset-offsets"), ("group", name)]));
     let delete = link("change", [("kind", "delete-group"), ("preview", "1"), ("group", name)]);

@@ -81,7 +81,7 @@ pub(super) async fn list(context: &PageContext) -> Page {
 
 pub(super) async fn details(context: &PageContext) -> Page {
     let mut mirror = context.admin.mirror_status(context.request.field("mirror")).await?;
-    // Topics with a problem come first (`false` sorts first), so that they are on the first page.
+    // Topics with a problem come first, so that they are on the first page.
     mirror.topics.sort_by_key(|topic| !has_problem(topic));
     let (topics, paging) = context.page_of(&mirror.topics)?;
     Ok(details_view(&mirror, topics, paging).into())

@@ -53,7 +53,6 @@ impl TopicHead {
     }
 }
 
-/// The tabs that the user may open.
 fn tabs(context: &PageContext, name: &str) -> Vec<Tab> {
     let tab = |path, label| Tab { path, label, is_current: path == context.request.path };
 
@@ -84,7 +83,6 @@ async fn size(context: &PageContext, topic: &Topic) -> TopicSize {
 
     let mut sum = TopicSize::default();
     for answer in answers {
-        // Skip a leader that has timed out or failed.
         let Ok(Ok(size)) = answer else { continue };
         sum.partitions += size.partitions;
         sum.offsets = sum.offsets.saturating_add(size.offsets);

@@ -20,7 +20,6 @@ use crate::view::{Action, Paging, Search, View};
 
 struct TopicLoads {
     loads: HashMap<String, TopicLoad>,
-    /// A note about each broker that has not answered.
     notes: Vec<String>,
 }
 
@@ -183,7 +182,6 @@ async fn offsets(context: &PageContext, partitions: &[TopicPartition]) -> HashMa
     offsets
 }
 
-/// The note that the offsets of this many partitions are missing.
 pub(super) fn missing_partitions(number: usize) -> String {
     let partitions = if number == 1 { "1 partition".to_owned() } else { format!("{number} partitions") };
     format!(

@@ -140,7 +140,6 @@ pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl 
     alerts
 }
 
-/// Whether `LockgateGroupLags` fires for a group.
 fn lags(group: &ObservedGroup, history: &History) -> bool {
     let committed_partitions = group.lags.iter().filter(|lag| !lag.is_uncommitted);
     let seconds_behind = committed_partitions.filter_map(|lag| lag.seconds).max().unwrap_or(0);

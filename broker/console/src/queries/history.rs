@@ -65,7 +65,6 @@ pub(crate) struct History {
     pub(super) unassigned: UnassignedPartitions,
 }
 
-/// Appends an item, and drops the oldest one if the buffer is full.
 fn push_bounded<T>(buffer: &mut VecDeque<T>, item: T, capacity: usize) {
     if buffer.len() == capacity {
         buffer.pop_front();
@@ -128,7 +127,6 @@ impl Totals {
         }
     }
 
-    /// The sample with the rates between the `earlier` totals and these.
     fn since(&self, earlier: &Self, at_ms: i64) -> Sample {
         let seconds = (self.at - earlier.at).as_secs_f64();
         let rate = |counter: fn(&Self) -> u64| counter(self).saturating_sub(counter(earlier)) as f64 / seconds;

@@ -24,7 +24,6 @@ fn silent_ms(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> i64 {
     now_ms.saturating_sub(image.mirror_contacts.get(&mirror.id).copied().unwrap_or(mirror.created_ms))
 }
 
-/// Whether it is time to store a new contact.
 pub(super) fn is_due(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> bool {
     silent_ms(image, mirror, now_ms) >= INTERVAL_MS
 }
@@ -78,7 +77,6 @@ pub(super) fn stop_overdue(
     records
 }
 
-/// For each topic with partitions that cannot be fetched, the longest lag among them.
 fn longest_failures_ms(progress: &[PartitionProgress]) -> HashMap<Uuid, i64> {
     let mut failing_ms: HashMap<Uuid, i64> = HashMap::new();
     for partition in progress.iter().filter(|partition| partition.error.is_some() && !partition.verified) {

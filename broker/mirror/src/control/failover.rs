@@ -1,7 +1,7 @@
 //! The controller's task that carries out failovers, also for the topics of deleted mirrors. It never contacts a source.
 //!
-//! A failover first *seals* a topic, so that nothing more is copied into it. It then asks the leaders for the final end offsets of
-//! the partitions, and stores these in the catalog, which makes the topic writable.
+//! A failover seals a topic, asks the leaders for the final end offsets of its partitions, and stores these in the catalog, which
+//! makes the topic writable.
 
 use std::sync::Arc;
 

@@ -1,19 +1,17 @@
 //! Requests about mirrors, and the work of the controller that carries them out.
 //!
-//! A *mirror* copies topics from another cluster, its *source*. A *promotion* makes the copies writable once they have caught up.
-//! A *failover* does so without waiting for the source.
+//! A *promotion* makes the copies writable once they have caught up with the source. A *failover* does so without waiting for the
+//! source.
 //!
-//! A request only changes the *catalog* (the cluster's metadata). The controller then takes each topic through these states,
-//! so a crash loses no step:
+//! A request only changes the catalog. The controller then takes each topic through these states, so a crash loses no step:
 //!
 //! ```text
 //! Mirroring ──promote──▶ Promoting ◀──▶ Sealed ──▶ Ended (promoted)       `promote`, with the source
 //!     any ──failover, delete──────────▶ Sealed ──▶ Ended (failed over)    `failover`, without it
 //! ```
 //!
-//! A *sealed* topic takes no records from producers or the mirror, so that its final end offsets can be recorded.
-//! An *ended* topic is writable.
-//! A topic's *origin* is its entry in the catalog that names its mirror and holds this state.
+//! A *sealed* topic takes no records from producers or the mirror, so that its final end offsets can be recorded. An *ended*
+//! topic is writable.
 
 mod contact;
 mod failover;
@@ -62,7 +60,6 @@ pub struct Mirrors {
     control: OnceLock<Weak<Control>>,
 }
 
-/// The state that the requests and the background tasks of this broker's mirrors share.
 struct Control {
     services: Arc<Services>,
     fetchers: Arc<Fetchers>,
@@ -147,7 +144,8 @@ pub(crate) async fn stop_topic(services: &Services, topic: Uuid, reason: String)
     Ok(())
 }
 
-/// Stores the records that `decide` returns for the newest snapshot (*image*) of the catalog. Returns whether there were any.
+/// Stores the records that `decide` returns for the newest image. Returns whether there were any. A step that is
+/// outdated has none.
 async fn store(
     services: &Services,
     decide: impl Fn(&CatalogImage) -> Vec<CatalogRecord> + Send + Sync,

@@ -1,9 +1,7 @@
-//! Queries between brokers about *mirrors*, which copy topics and group offsets from another cluster. Only the leader of a
-//! partition knows its progress and its *end* (end offset), and only the coordinator of a group has its offsets.
+//! Queries between brokers about mirrors. Only the leader of a partition knows its progress and its end, and only the coordinator
+//! of a group has its offsets.
 //!
 //! Most queries go to all other brokers, and a function with `own` in its name computes this broker's part of the answer.
-//! A *sealed* topic takes no more records, so its ends are final.
-//! A leader may answer only while it has its *lease*, the time-limited right to serve a partition.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -36,10 +34,8 @@ const ANY_LEADER_EPOCH: i32 = -1;
 /// The JSON of this many limits fits into a request between brokers.
 const TRIM_LIMITS_PER_QUERY: usize = 5_000;
 
-/// Which end offset of a partition is wanted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EndKind {
-    /// The current high watermark, which may still move.
     HighWatermark,
     /// The end of a sealed partition. It is unknown until it is final and durable.
     Sealed,
@@ -53,8 +49,8 @@ enum Query {
         id: Uuid,
         name: String,
     },
-    /// Asks for the ends of these topics' partitions. A broker gives none if its *catalog* (the cluster's metadata) is older than
-    /// `version`, because it may have sealed the topics for another purpose.
+    /// Asks for the ends of these topics' partitions. A broker gives none if its catalog is older than `version`, because it may
+    /// have sealed the topics for another purpose.
     Ends {
         topics: Vec<Uuid>,
         /// Whether only the final ends of sealed partitions are wanted, instead of the high watermarks.
@@ -79,7 +75,6 @@ impl PeerQuery for Query {
     const API: PeerApi = PeerApi::Mirrors;
 }
 
-/// A group's id, and the topics for which it has copied offsets.
 type GroupTopics = (String, BTreeSet<Uuid>);
 
 /// The progress of a mirror, as one broker reports it, or merged from all brokers.
@@ -94,7 +89,6 @@ pub(super) struct MirrorProgress {
 /// It stays a tuple, because brokers send it to each other as a JSON array.
 type PartitionEnd = (Uuid, i32, i64);
 
-/// Answers another broker's [`Query`] with JSON.
 pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, String> {
     let services = &control.services;
     let query = serde_json::from_slice(query).map_err(|error| format!("invalid query about mirrors: {error}"))?;

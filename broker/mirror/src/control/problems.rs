@@ -1,10 +1,7 @@
-//! The *problems* of a mirror: reasons why its *copies* (local topics) may differ from the *source* cluster that it copies from.
-//! They block a *promotion*, the planned switch that makes the copies writable.
+//! The *problems* of a mirror: reasons why its copies may differ from its source. They block a promotion.
 //!
-//! Problems are stored in the *catalog* (the cluster's metadata), so they survive restarts and the loss of the source:
-//!
-//! - Those of one copy are in its *origin*, the topic's entry with its mirror and its mirroring state.
-//! - The others are in the mirror's *findings*, the problems and warnings from the last comparison with the source.
+//! Problems are stored in the catalog, so they survive restarts and the loss of the source. Those of one copy are in its origin.
+//! The others are in the mirror's *findings*, the problems and warnings from the last comparison with the source.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +14,6 @@ use super::{Control, limits, peers};
 use crate::follow::{self, FollowError, Mode};
 use crate::source::Source;
 
-/// The topics of a mirror whose problems are wanted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TopicScope {
     All,
@@ -25,7 +21,6 @@ pub(crate) enum TopicScope {
     NotWritable,
 }
 
-/// The problems of a mirror that are stored in the catalog.
 pub(crate) fn stored(image: &CatalogImage, mirror: &Mirror, scope: TopicScope, now_ms: i64) -> Vec<MirrorProblem> {
     let mut problems = Vec::new();
     for problem in &mirror.findings.problems {
@@ -58,7 +53,6 @@ fn is_about_partitions_of_writable_topic(image: &CatalogImage, problem: &MirrorP
     }
 }
 
-/// The problems that are stored with one copy.
 fn of_topic(topic: &Topic, origin: &TopicMirror, now_ms: i64) -> Vec<MirrorProblem> {
     let name = topic.name.as_str();
     let history = &origin.history;
@@ -129,9 +123,7 @@ pub(crate) fn diverged_message(old: &str, copy: &str) -> String {
     format!("{old} has diverged: clients that use this name get the old records, and the source's are in {copy}")
 }
 
-/// The result of inspecting a source for a promotion.
 pub(super) struct Inspection {
-    /// The mirror's new findings about its source.
     pub(super) findings: Findings,
     /// All problems that block the promotion: those among the findings, and those stored with the topics.
     pub(super) problems: Vec<MirrorProblem>,

@@ -1,14 +1,8 @@
-//! Carries out a [`MirrorRequest`], and writes its audit entry.
+//! Carries out a [`MirrorRequest`], and writes its audit entry. In a promotion or failover, an empty list of topics means the
+//! whole mirror.
 //!
-//! A *mirror* fills local topics (*copies*) from another cluster, its *source*. A *promotion* makes the copies writable once they
-//! have caught up, and a *failover* does so without the source. For both, an empty list of topics means the whole mirror.
-//!
-//! A request is checked, and then stores records in the *catalog* (the cluster's metadata). The controller does the rest.
-//! The catalog may change during the checks, so the records are computed in a closure that gets its newest snapshot (*image*).
-//! A copy's *origin* is its catalog entry with the mirror and the mirroring state.
-//!
-//! The functions of `transitions` and `contact` only compute records, and store nothing. `validate::source` makes a client for a
-//! mirror's source, and `status::visible` removes what the caller may not see.
+//! A request is checked, and then stores records in the catalog. The controller does the rest. The catalog may change during the
+//! checks, so the records are computed in a closure that gets the newest image.
 
 use std::sync::Arc;
 
@@ -106,7 +100,7 @@ fn find<'a>(image: &'a CatalogImage, name: &str) -> Result<&'a Arc<Mirror>, Cont
         .ok_or_else(|| refusal(ResponseError::ResourceNotFound, format!("mirror '{}' does not exist", printable(name))))
 }
 
-/// Refuses a promotion if there are *problems*, reasons why a copy may differ from its source. Names the first ones.
+/// Refuses a promotion if there are problems, and names the first ones.
 fn refuse_problems(mirror: &str, problems: &[MirrorProblem]) -> Result<(), ControlError> {
     if problems.is_empty() {
         return Ok(());
@@ -135,7 +129,6 @@ fn source_detail(spec: &MirrorSpec) -> String {
     }
 }
 
-/// Runs a check that contacts the source, and fails it after [`limits::CHECK_TIMEOUT`].
 async fn in_time<T>(check: impl Future<Output = Result<T, ControlError>>) -> Result<T, ControlError> {
     timeout(limits::CHECK_TIMEOUT, check).await.unwrap_or_else(|_| {
         let seconds = limits::CHECK_TIMEOUT.as_secs();
@@ -187,7 +180,6 @@ async fn with_preview(mut status: MirrorStatus, mirror: &Mirror, source: &Source
     status::with_problems(status, findings.problems, &findings.warnings)
 }
 
-/// Whether `new` turns on the copying of ACLs, quotas or users.
 fn follows_more_access(old: &MirrorSpec, new: &MirrorSpec) -> bool {
     (new.acls && !old.acls)
         || (new.cluster_acls && !old.cluster_acls)
@@ -280,7 +272,6 @@ impl Caller<'_> {
     async fn pause(&self, name: &str, now_ms: i64) -> Result<(), ControlError> {
         self.change("pause mirror", name, "", |image, mirror| {
             let mut records = transitions::pause(image, mirror)?;
-            // The start of the pause counts as the last contact with the source, unless that was silent already.
             records.extend(contact::at_pause(image, mirror, now_ms));
             Ok(records)
         })
@@ -292,7 +283,6 @@ impl Caller<'_> {
         self.change("resume mirror", name, "", |image, mirror| {
             let mut records = transitions::resume(mirror)?;
             if mirror.state == MirrorState::Paused {
-                // Stop the compacted topics that may have missed tombstones during the pause.
                 let defaults = services.topic_defaults(image);
                 let no_fetch_progress = &[];
                 records.extend(contact::stop_overdue(image, &defaults, mirror, no_fetch_progress, now_ms));
@@ -410,8 +400,7 @@ impl Caller<'_> {
         .await
     }
 
-    /// Checks that the caller may delete a copy, and also its *diverged* topic, if any: the local topic with other records
-    /// that already had the name.
+    /// Checks that the caller may delete a copy, and also the diverged topic beside it, if any.
     fn check_may_delete_copy(&self, topic: &str, origin: &TopicMirror) -> Result<(), ControlError> {
         let mut names = vec![topic];
         if let Some(old) = &origin.diverged {
@@ -473,7 +462,7 @@ impl Caller<'_> {
         }
     }
 
-    /// Creates a mirror. The returned status has the topics that the mirror is about to create.
+    /// The returned status has the topics that the mirror is about to create.
     async fn create(&self, mut mirror: Mirror, dry_run: bool, own_login: bool) -> Result<MirrorStatus, ControlError> {
         let services = &self.control.services;
         validate::new_name(&self.image(), &mirror.name)?;

@@ -1,11 +1,5 @@
-//! The status of *mirrors*, which copy topics from another cluster (the *source*) until a promotion or failover makes them writable.
-//!
-//! A status has three inputs:
-//!
-//! - The *catalog* (the cluster's metadata) has each topic's *origin*: its mirror and its mirroring state. It also has the
-//!   *problems*: reasons why a copy may differ from its source.
-//! - The leader of each partition knows its *progress*: its *end* (end offset) and its lag.
-//! - The controller has a [`MirrorReport`], with the warnings and the skipped topics.
+//! The status of mirrors. It combines the states and problems in the catalog, the progress that each partition's leader reports,
+//! and the controller's [`MirrorReport`].
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -20,7 +14,7 @@ use super::problems::{self, TopicScope};
 use super::promote::Waiting;
 use crate::fetch::PartitionProgress;
 
-/// The results of the controller's periodic comparisons (*rounds*) of a mirror with its source. They are only in memory.
+/// The results of the controller's rounds for one mirror. They are only in memory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct MirrorReport {
@@ -89,7 +83,7 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
             status.reason = report.waiting.topics.get(&topic.id).or(report.waiting.others.as_ref()).cloned();
         }
 
-        // A final state is promoted or failed over. Such a topic is not fetched, so it has no progress.
+        // A topic that is promoted or failed over is not fetched, so it has no progress.
         if !status.state.is_final() {
             let partitions: Vec<_> =
                 (0..topic.partitions).map(|index| progress_by_partition.get(&(topic.id, index)).copied()).collect();
@@ -154,10 +148,7 @@ fn is_shown_by_topic_status(problem: &MirrorProblem) -> bool {
     shown_reasons.contains(&problem.reason.as_str())
 }
 
-/// The state that users see for a topic, and its explanation.
-///
-/// The catalog has two states that users do not see. A *sealed* topic takes no more records, and is about to become writable.
-/// An *adopting* one existed before the mirror, which checks whether it can continue it.
+/// The state that users see for a topic, and its explanation. They do not see the catalog's states `Sealed` and `Adopting`.
 fn shown_state(topic_state: &TopicMirrorState, mirror_state: Option<MirrorState>) -> (MirrorState, Option<String>) {
     let failing_over = || {
         let reason = "waits for the leaders of its partitions to store their ends";

@@ -1,13 +1,10 @@
-//! The controller's task for each *mirror*, which copies topics from another cluster (its *source*). The task copies everything
-//! but records, and carries out a *promotion*: the planned switch that makes the copies writable.
+//! The controller's task for each mirror. It copies everything but records, and carries out promotions.
 //!
 //! The task works in *rounds*. Every round copies the groups' offsets. Some rounds also compare the topics with the source, and a
 //! *slow round* also copies ACLs, quotas and users. Between rounds, the task advances the mirror's promotion, if there is one.
 //!
-//! A round has two outputs: *findings* (problems and warnings), which are stored in the *catalog* (the cluster's metadata), and a
-//! *report* for the mirror's status, which is only in memory.
-//!
-//! [`store`] calls its closure with the newest snapshot (*image*) of the catalog, and stores the records that it returns.
+//! A round has two outputs: findings, which are stored in the catalog, and a report for the mirror's status, which is only in
+//! memory.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -66,7 +63,6 @@ pub(super) async fn run(control: &Arc<Control>) {
     }
 }
 
-/// What wakes [`run`] up.
 enum Event {
     CatalogChanged,
     CatalogClosed,
@@ -113,7 +109,6 @@ async fn supervise(control: Arc<Control>, id: Uuid) {
         match task.promote().await {
             PromotionStatus::Waiting => sleep(limits::PROMOTE_INTERVAL).await,
             PromotionStatus::Idle => {
-                // Sleep until the next round, or until the catalog changes.
                 let _ = timeout_at(task.next_round, versions.changed()).await;
             }
         }
@@ -136,17 +131,14 @@ struct MirrorTask<'a> {
     mirror: Arc<Mirror>,
     /// Created by the first round that needs it. It stays `None` while the mirror is paused, so that it has no connections.
     source: Option<Source>,
-    /// Copies the source's topics and their configs.
     follower: Follower,
     promotion: Promotion,
     next_round: Instant,
     /// When the topics are looked at next. Rounds before that time only copy the groups' offsets.
     topics_due: Instant,
-    /// When ACLs, quotas and users are copied next, and *stale* offsets are removed: copied ones that the source no longer has.
+    /// When ACLs, quotas and users are copied next, and stale offsets are removed.
     slow_round_due: Instant,
-    /// Copies ACLs, quotas and users.
     access: AccessFollower,
-    /// The findings of the last round that compared the topics.
     topic_findings: Findings,
     /// The findings of the last slow round, about ACLs, quotas and users.
     access_findings: Findings,
@@ -189,7 +181,6 @@ impl<'a> MirrorTask<'a> {
         }
     }
 
-    /// Changes this mirror's report, under its lock.
     fn report<T>(&self, change: impl FnOnce(&mut MirrorReport) -> T) -> T {
         change(self.control.reports.lock().entry(self.mirror.id).or_default())
     }
@@ -208,15 +199,13 @@ impl<'a> MirrorTask<'a> {
         }
     }
 
-    /// Does the work of one round.
     async fn follow(&mut self) -> Result<(), FollowError> {
         let services = &self.control.services;
         let mirror = self.mirror.clone();
 
         let are_topics_due = self.topics_due <= Instant::now();
         if are_topics_due {
-            // Stop compacted topics that may have missed tombstones. With the empty list of partitions, only the time since
-            // the source last answered counts.
+            // With the empty list of partitions, only the time since the source last answered counts.
             self.stop_overdue(&[]).await?;
         }
         if mirror.state == MirrorState::Paused {
@@ -349,7 +338,6 @@ impl<'a> MirrorTask<'a> {
         let services = &self.control.services;
         let topics = self.follower.follow_topics(services, &self.mirror, source, RoundKind::Periodic).await?;
         let topic_count = services.cluster.catalog.image().topics_of_mirror(self.mirror.id).count();
-        // The pause grows with the number of topics, so that many idle topics cost little.
         self.topics_due = Instant::now() + limits::ROUND_INTERVAL_PER_TOPIC * topic_count as u32;
 
         self.topic_findings = topics.findings;

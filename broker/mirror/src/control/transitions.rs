@@ -1,13 +1,7 @@
-//! Computes the records that change the states of *mirrors*, which copy topics from another cluster (the *source*). The functions
-//! store nothing. They only read an *image*: a snapshot of the *catalog*, the cluster's metadata.
+//! Computes the records that change the states of mirrors and their topics, and stores nothing.
 //!
-//! A *promotion* makes topics writable once they have caught up, and a *failover* does so without the source.
-//! A topic's *origin* is its catalog entry with its mirror and its state. A topic can be:
-//!
-//! - *active*: not writable yet.
-//! - *adopting*: it existed before the mirror, which checks whether it can continue in it.
-//! - *sealed*: nothing more is copied into it. Once its *ends* (end offsets) are known, it becomes `Ended`, and writable.
-//! - *released*: promoted or failed over on its own. The mirror goes on, and does not copy it again.
+//! A topic is *active* while it is not writable yet. It is *released* if it was promoted or failed over on its own: the mirror
+//! goes on, and does not copy it again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -48,7 +42,6 @@ pub(super) fn is_ending(state: MirrorState) -> bool {
     state == MirrorState::FailingOver || state.is_final()
 }
 
-/// The record that sets the mirror's state, or no record if it has that state already.
 fn state_record(mirror: &Mirror, state: MirrorState) -> Vec<CatalogRecord> {
     if mirror.state == state { Vec::new() } else { vec![with_state(mirror, state).into_record()] }
 }

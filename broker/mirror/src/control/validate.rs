@@ -1,7 +1,4 @@
 //! Checks new and changed mirrors, without contacting their source.
-//!
-//! A *mirror* copies topics from another cluster, its *source*, until a promotion or failover makes them writable. Its *spec* is
-//! its settings. An *image* is a snapshot of the cluster's metadata, in which a topic's *origin* holds its mirroring state.
 
 use kafka_protocol::ResponseError;
 use lockgate_catalog::CatalogImage;
@@ -40,7 +37,6 @@ pub(super) fn new_name(image: &CatalogImage, name: &str) -> Result<(), ControlEr
     Ok(())
 }
 
-/// Checks the size and the values of a mirror's settings.
 pub(super) fn spec(spec: &MirrorSpec, secrets: &MirrorSecrets) -> Result<(), ControlError> {
     // Settings that cannot be serialized are refused as too large.
     let bytes = serde_json::to_vec(&(spec, secrets)).map_or(usize::MAX, |json| json.len());
@@ -101,8 +97,7 @@ pub(super) fn updated(
     // Removing the last group from the selection says that none is wanted.
     new_mirror.no_groups = spec.groups.is_empty() && (mirror.no_groups || !mirror.spec.groups.is_empty());
 
-    // `released` lists the topics that were promoted or failed over, and are not copied again. A topic that the spec no longer
-    // selects is taken off that list, so that selecting it later does copy it again.
+    // A released topic that the spec no longer selects is taken off the list, so that selecting it later copies it again.
     new_mirror.released.retain(|name| follow::selects(spec, name));
     Ok(new_mirror)
 }
@@ -130,7 +125,7 @@ fn updated_secrets(
     Ok(secrets)
 }
 
-/// Refuses a change of the mirror's stop (the point up to which it copies) that may contradict the records copied so far.
+/// Refuses a change of the mirror's stop that may contradict the records copied so far.
 fn check_stop_change(
     image: &CatalogImage,
     mirror: &Mirror,
@@ -161,8 +156,7 @@ fn check_stop_change(
 /// Refuses a spec that no longer selects a topic which the mirror is still copying or promoting.
 fn check_no_topic_dropped(image: &CatalogImage, mirror: &Mirror, spec: &MirrorSpec) -> Result<(), ControlError> {
     for (topic, origin) in active_topics(image, mirror) {
-        // Two states count although nothing is fetched in them: an existing topic that the mirror is taking over (adopting),
-        // and one that is closed to appends for the end of its promotion (sealed).
+        // Two states count although nothing is fetched in them: adopting, and sealed for a promotion.
         let is_adopting = matches!(origin.state, TopicMirrorState::Adopting { .. });
         let is_followed = origin.state.is_mirrored() || is_adopting || origin.state == PROMOTION_SEALED;
         if is_followed && !follow::selects(spec, &origin.source_name) {

@@ -1,13 +1,9 @@
-//! An *assignment* has the partitions of one mirror that this broker leads, and the tasks that fetch them from the source cluster.
+//! An *assignment* has the partitions of one mirror that this broker leads, and the tasks that fetch them.
 //!
-//! The [`Router`] is the task that starts the fetches. It gets each partition as a [`Replica`], which shares a [`PartitionStatus`]
-//! with the assignment.
+//! The [`Router`] gets each partition as a [`Replica`], which shares a [`PartitionStatus`] with the assignment.
 //!
 //! - To *release* a partition sets a flag in that status, and the task that has the replica drops it. New ones begin as released.
 //! - To *resume* it hands out a new replica with a new status.
-//!
-//! In a cluster, partitions are grouped into *shards*, and a broker leads those of the shards that it owns. A topic's *origin* is
-//! its entry about its mirror in the *catalog*, the cluster's metadata.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,7 +25,6 @@ use super::status::PartitionStatus;
 
 pub(super) struct Assignment {
     pub(super) mirror: Arc<Mirror>,
-    /// The mirror's bandwidth limit and counters.
     pub(super) usage: Arc<MirrorUsage>,
     /// The partitions that this broker leads. Those that are not being fetched stay here until their topics are writable.
     pub(super) partitions: HashMap<PartitionId, LedPartition>,
@@ -50,7 +45,6 @@ struct OwnShard {
     view: ShardView,
 }
 
-/// The partitions of a mirror that are to be fetched.
 #[derive(Default)]
 struct FetchedPartitions {
     count_here: usize,
@@ -66,7 +60,6 @@ pub(super) struct LedPartition {
     pub(super) status: Arc<Mutex<PartitionStatus>>,
 }
 
-/// Why a partition is no longer fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReleaseReason {
     /// The topic is about to become writable. Until then it takes no records, so its comparison with the source stays valid.
@@ -97,10 +90,8 @@ impl LedPartition {
         Arc::clone(&self.status)
     }
 
-    /// Marks the partition as released, so that the task that fetches it lets go of it.
     fn release(&self, reason: ReleaseReason) {
         let mut status = self.status.lock();
-        // From now on, the partition's lag grows.
         status.lose_contact();
         status.released = true;
         status.error = None;
@@ -151,7 +142,6 @@ impl Assignment {
             return;
         }
 
-        // This broker's share of the mirror's partitions sets its share of the bandwidth limit.
         self.usage.budget.set_limit(mirror.spec.max_bytes_per_second, count_here, count_in_cluster, Instant::now());
         let router = self.router.get_or_insert_with(|| start_router(broker, mirror, &self.usage));
         // New replicas reach the router through the same queue as those that have failed.

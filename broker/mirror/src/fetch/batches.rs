@@ -1,5 +1,4 @@
 //! Splits the records of a fetch response into batches, and finds those that a consumer with `read_committed` sees.
-//! The response comes from the *source*, the cluster that a mirror copies from.
 //!
 //! A response lists the producer and the first offset of each aborted transaction. From that offset up to the producer's abort
 //! marker, the producer's transactional batches are aborted.
@@ -53,7 +52,6 @@ pub enum BatchKind {
     Empty,
     /// Records of an aborted transaction.
     Aborted,
-    /// A control batch, such as a transaction marker.
     Control,
 }
 
@@ -73,7 +71,6 @@ impl SourceBatch<'_> {
 /// The whole batches of one partition in a response, in ascending order. The first ones may end before the
 /// fetch offset. An error is the last item.
 pub struct SourceBatches<'a> {
-    /// The bytes that are not parsed yet.
     rest: &'a [u8],
     /// The offsets from the fetch offset to the last stable offset.
     wanted: Range<Offset>,
@@ -101,7 +98,6 @@ impl<'a> SourceBatches<'a> {
         Self { rest: records, wanted, previous_end: 0, upcoming, aborting: HashSet::new() }
     }
 
-    /// The batches of one partition in a fetch response.
     pub(super) fn of_response(data: &'a PartitionData, wanted: Range<Offset>) -> Self {
         let records = data.records.as_deref().unwrap_or_default();
         let aborted = data.aborted_transactions.iter().flatten().map(|it| (it.producer_id.0, it.first_offset));
@@ -141,7 +137,6 @@ impl<'a> SourceBatches<'a> {
         has_returned_wanted_batch || self.wanted.is_empty()
     }
 
-    /// Moves the transactions that begin at or before `offset` from `upcoming` to `aborting`.
     fn begin_aborted_transactions(&mut self, offset: Offset) {
         while let Some(transaction) = self.upcoming.pop_if(|next| next.first_offset <= offset) {
             self.aborting.insert(transaction.producer_id);
@@ -184,7 +179,6 @@ impl<'a> Iterator for SourceBatches<'a> {
 struct FirstBatch<'a> {
     header: BatchHeader,
     bytes: Cow<'a, [u8]>,
-    /// The bytes after the batch.
     rest: &'a [u8],
 }
 

@@ -73,7 +73,6 @@ impl FetchBudget {
         }
     }
 
-    /// Time until the next fetch is allowed.
     pub(super) fn delay(&self, now: Instant) -> Duration {
         self.0.lock().covered_at.saturating_duration_since(now)
     }

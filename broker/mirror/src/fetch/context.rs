@@ -1,9 +1,4 @@
-//! The state that the fetch tasks of a mirror share. A *mirror* copies topics from another cluster, its *source*.
-//!
-//! A *replica* is one mirrored partition. The *router* task finds its leader at the source, and hands it to the *fetcher* task for
-//! that leader. After a failure, it returns to the router.
-//!
-//! The *catalog* is the cluster's metadata, and an *image* is a snapshot of it.
+//! The state that the fetch tasks of a mirror share.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -72,7 +67,7 @@ pub(super) struct BrokerContext {
     pub(super) stop_topic: StopTopic,
 }
 
-/// The bandwidth limit (`budget`) and the counters of a mirror, which outlive its tasks.
+/// The state of a mirror that outlives its tasks.
 pub(super) struct MirrorUsage {
     pub(super) budget: FetchBudget,
     pub(super) fetched_bytes: AtomicU64,
@@ -106,8 +101,8 @@ pub(super) struct MirrorContext {
 }
 
 impl MirrorContext {
-    /// Shows a failure in the partition's status, and hands the partition back to the router.
-    /// A released partition, which this broker is no longer to fetch, is dropped instead.
+    /// Shows a failure in the partition's status, and hands the partition back to the router. A released partition is dropped
+    /// instead.
     pub(super) fn fail(&self, mut replica: Replica, failure: &Failure) {
         let error = failure.to_string();
         let now = Instant::now();
@@ -129,7 +124,6 @@ impl MirrorContext {
         self.retry(replica);
     }
 
-    /// Remembers when the partition began to fail, and logs a warning if that was at least [`WARNING_DELAY`] ago.
     fn warn_if_lasting(&self, replica: &mut Replica, error: &str, now: Instant) {
         let failing_since = *replica.failing_since.get_or_insert(now);
         if now - failing_since >= WARNING_DELAY
@@ -147,7 +141,6 @@ impl MirrorContext {
         let _ = self.waiting.send(replica);
     }
 
-    /// Returns the point up to which the partition is copied, or `None` if the mirror copies without end.
     pub(super) fn stop(&self, replica: &Replica) -> Option<Stop> {
         let at_ms = self.mirror.stop_at_ms()?;
         Some(Stop { at_ms, offset: self.mirror.spec.stop_offset(&replica.key.topic, replica.key.index) })
@@ -233,7 +226,6 @@ pub(super) fn may_have_compacted_source(config: &LogConfig) -> bool {
 /// The catalog record that applies `change` to a topic's history. `None` if it has no effect, or the topic is writable or deleted.
 fn history_record(image: &CatalogImage, topic_id: Uuid, change: &impl Fn(&mut CopyHistory)) -> Option<CatalogRecord> {
     let topic = image.topic_by_id(topic_id)?;
-    // `origin` is the topic's entry about its mirror.
     let mut origin = topic.active_mirror()?.clone();
     change(&mut origin.history);
 

@@ -1,5 +1,5 @@
-//! A cursor tracks how far a mirror has read one partition of another cluster (the *source*), and copies fetched batches into the
-//! local log. Records have the same offsets in both logs.
+//! A cursor tracks how far a mirror has read one partition of its source, and copies fetched batches into the local log. Records
+//! have the same offsets in both logs.
 //!
 //! A cursor goes through these phases:
 //!
@@ -7,7 +7,7 @@
 //!    The partition is *verified* once the cursor has reached the local log end offset.
 //! 2. **Copying.** It appends committed records. All other offsets, such as those of aborted records and transaction markers,
 //!    become a *gap* in the local log: offsets without records.
-//! 3. **Finished.** This happens only if the mirror has a [`Stop`], a point in time up to which it copies.
+//! 3. **Finished.** This happens only if the mirror has a [`Stop`].
 //!
 //! For example, the last local record has offset 7, and offset 8 was a marker. The cursor begins with `position` 7 and `end` 9:
 //!
@@ -19,13 +19,11 @@
 //! | 12-14, aborted      | leaves it out                                | 15         | 12    |
 //! | end of the response | writes a gap                                 | 15         | 15    |
 //!
-//! With a stop, a transaction is copied only if it is *in time*: its commit marker is not later than the stop. The marker comes
-//! after the records, so the cursor may have to *look ahead*. It then keeps its position, fetches on until it has seen the marker,
-//! and fetches from its position again.
+//! With a stop, a transaction is copied only if its commit marker is in time. The marker comes after the records, so the cursor
+//! may have to *look ahead*. It then keeps its position, fetches on until it has seen the marker, and fetches from its position
+//! again.
 //!
 //! A *hole* is a range of offsets whose records the source no longer has, usually because of compaction.
-//!
-//! `mirror.record` stores in a topic's metadata (its *history*) how the copy may differ from its source.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -52,9 +50,7 @@ const CLOCK_MARGIN_MS: i64 = 60_000;
 
 /// A partition that is being fetched from one leader of the source. After any failure, a new cursor replaces this one.
 pub(super) struct Cursor {
-    /// The partition's name, status and other state that outlives a cursor.
     pub(super) replica: Replica,
-    /// The local log.
     pub(super) log: Arc<Partition>,
     /// The epoch of the source's leader, if the source reports one.
     pub(super) leader_epoch: Option<i32>,
@@ -104,7 +100,6 @@ impl SourceBounds {
     }
 }
 
-/// The result of processing one batch of the source.
 enum BatchOutcome {
     /// The batch was compared, copied or left out. The cursor continues at `next_position`.
     Done { next_position: Offset },
@@ -114,11 +109,9 @@ enum BatchOutcome {
     AwaitsMarker,
 }
 
-/// The appends of one response.
 pub(super) struct Appends {
     /// An append requests its flush only when it is awaited or dropped. Collecting the appends lets them share one flush.
     pub(super) unflushed: Vec<LogAppendInfo>,
-    /// When the current time slice began.
     running_since: Instant,
 }
 
@@ -127,7 +120,6 @@ impl Appends {
         Self { unflushed: Vec::new(), running_since: Instant::now() }
     }
 
-    /// Yields to other tasks if the time slice is used up.
     async fn share_thread(&mut self) {
         if self.running_since.elapsed() >= TIME_SLICE {
             tokio::task::yield_now().await;
@@ -335,7 +327,6 @@ impl Cursor {
         }
     }
 
-    /// The offset before which the copy ends, or `None` if this batch does not reach the stop.
     fn find_stop_offset(&self, batch: &SourceBatch<'_>, stop: Stop) -> Result<Option<Offset>, Failure> {
         stop.in_batch(batch, self.next_offset_to_copy()).map_err(|error| Failure::Records(self.position, error))
     }
@@ -408,7 +399,6 @@ impl Cursor {
     /// Since when a copy that has never caught up may have missed tombstones. They are newer than its last record (`newest_ms`).
     fn behind_since_ms(&self, mirror: &MirrorContext, newest_ms: i64) -> i64 {
         let Some(origin) = &self.replica.topic.mirror else { return newest_ms.max(0) };
-        // `adopted_ends` are the end offsets that an existing topic had when the mirror took it over.
         let topic_existed_before_mirror = !origin.adopted_ends.is_empty();
         if topic_existed_before_mirror {
             return newest_ms.max(0);

@@ -1,5 +1,5 @@
-//! Finds the last record of a mirrored partition, and compares it with the *source*, the cluster that it was copied from. After a
-//! restart of this broker, only this can show that the source's log was truncated or recreated and has grown again.
+//! Finds the last record of a mirrored partition, and compares it with the source. After a restart of this broker, only this can
+//! show that the source's log was truncated or recreated and has grown again.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
@@ -23,7 +23,6 @@ pub(super) struct LastRecord {
     hash: u64,
 }
 
-/// A batch of the local log that has records.
 struct LocalBatch {
     header: BatchHeader,
     bytes: Bytes,
@@ -85,7 +84,6 @@ impl LastRecord {
         }
     }
 
-    /// Works like [`Self::difference`] for a batch of committed records.
     fn difference_in_records(
         &self,
         batch: &SourceBatch<'_>,
@@ -180,7 +178,6 @@ fn last_batch_with_records(bytes: &Bytes) -> Result<Option<LocalBatch>, RecordEr
 /// Calls `visit` with the offset, timestamp and hash of each record of a batch.
 fn hash_records(header: &BatchHeader, batch: &[u8], mut visit: impl FnMut(LastRecord)) -> Result<(), RecordError> {
     let mut buffer = Vec::new();
-    // `plain` decompresses the records into `buffer` if necessary, and `views` iterates over them.
     for record in records::views(records::plain(header, batch, &mut buffer)?, header.count) {
         let record = record?;
         let mut hasher = DefaultHasher::new();

@@ -1,4 +1,4 @@
-//! Copies records from another cluster, the *source*: each broker fetches the mirrored partitions that it leads.
+//! Copies records from the source: each broker fetches the mirrored partitions that it leads.
 //!
 //! ```text
 //! assignment ──▶ router ──▶ start ──▶ fetcher ──▶ cursor ──▶ local log
@@ -7,9 +7,6 @@
 //!                   ▲                                │
 //!                   └────────── any failure ─────────┘
 //! ```
-//!
-//! A mirror's *assignment* is the set of its partitions that this broker leads, with the tasks that fetch them. It follows from
-//! the *catalog* (the cluster's metadata) and from the *shards*: groups of partitions that are all led by one broker, their owner.
 //!
 //! Two rules keep a copy equal to its source:
 //!
@@ -61,13 +58,11 @@ pub(crate) use self::preview::preview;
 pub use self::report::PartitionProgress;
 use crate::control::stop_topic;
 
-/// The names of Kafka Streams' repartition topics end with this.
 pub(crate) const REPARTITION_SUFFIX: &str = "-repartition";
 
 /// How often the owners of the shards are polled while there is a mirror. No notification tells of their changes.
 const OWNER_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The fetches of all mirrors on this broker.
 pub struct Fetchers {
     broker: Arc<BrokerContext>,
     /// The assignment of each mirror that is not yet promoted or failed over, by the mirror's name.
@@ -89,7 +84,6 @@ struct AssignmentInputs {
 }
 
 impl AssignmentInputs {
-    /// Whether the topics, the mirrors and this broker's shards are still the same.
     fn matches(&self, image: &CatalogImage, shards: &OwnShards) -> bool {
         Arc::ptr_eq(&self.image.topics, &image.topics)
             && Arc::ptr_eq(&self.image.mirrors, &image.mirrors)
@@ -192,8 +186,7 @@ impl Fetchers {
         }
     }
 
-    /// The progress of a mirror's read-only partitions on this broker. A partition is left out unless the broker has its
-    /// *lease*, the time-limited right to answer as its leader.
+    /// The progress of a mirror's read-only partitions on this broker. A partition is left out unless the broker has its lease.
     pub fn progress(&self, mirror: &str, leases: &ConfirmedLeases) -> Vec<PartitionProgress> {
         let assignments = self.assignments.lock();
         match assignments.get(mirror) {

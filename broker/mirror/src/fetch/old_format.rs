@@ -31,7 +31,6 @@ const LZ4_CHECKSUM_AT: usize = 6;
 /// The encoded headers of a record that has none: a count of 0.
 const NO_HEADERS: &[u8] = &[0];
 
-/// A message. The value of a compressed one has further messages, and its offset is that of the last of them.
 struct Message<'a> {
     offset: Offset,
     format: u8,
@@ -65,7 +64,6 @@ pub(super) fn convert(message: &[u8]) -> Option<(BatchHeader, Vec<u8>)> {
     header.base_offset = outer.offset.checked_sub(header.last_offset_delta.into())?;
     header.attributes = Attributes::new(codec, outer.attributes.log_append_time());
     let body = codec::compress(codec, &encoded_records).ok().filter(|body| body.len() < BODY_BYTES)?;
-    // This sets the header's length and CRC.
     header.seal(&body);
     Some((header, [&header.encode()[..], &body].concat()))
 }
@@ -149,7 +147,6 @@ impl<'a> Message<'a> {
     }
 }
 
-/// A message ends in the middle of a field.
 struct TruncatedField;
 
 /// Takes a length and that many bytes. Returns `None` for null, which has a negative length.

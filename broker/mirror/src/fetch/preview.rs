@@ -1,4 +1,4 @@
-//! Previews a mirror's *stop*, the point in time up to which it copies from another cluster (the *source*).
+//! Previews a mirror's stop.
 //!
 //! A partition's *cut* is the offset at which its copy will end. Timestamps need not ascend, so records from before the stop can
 //! have offsets after the cut. They are not copied, and the preview warns of them. It reads only the batches near the cut.
@@ -38,7 +38,6 @@ const FETCH_WAIT_MS: i32 = 1_000;
 
 /// The offset at which the stop ends one partition, and the records and transactions that the copy will lack.
 struct Cut {
-    /// The offset before which the copy ends.
     end: Offset,
     /// The source's high watermark.
     source_end: Offset,
@@ -90,7 +89,6 @@ impl CutSearch {
     fn visit(&mut self, batch: &SourceBatch<'_>, fetch_offset: Offset, stop: Stop) -> Result<(), RecordError> {
         self.position = self.position.max(batch.offsets().end);
 
-        // This is `None` unless the batch reaches the stop.
         let end_in_batch = stop.in_batch(batch, fetch_offset)?;
         if self.end.is_none() {
             self.end = end_in_batch;

@@ -1,7 +1,6 @@
 //! A mirrored partition that this broker leads, and why an attempt to fetch it has failed.
 //!
-//! The *source* is the cluster that it is copied from. The two logs have *diverged* if the source's was truncated or recreated,
-//! so that it no longer continues the local one.
+//! The two logs have *diverged* if the source's was truncated or recreated, so that it no longer continues the local one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +23,8 @@ use super::session::FetchKey;
 use super::status::PartitionStatus;
 use crate::source::{Backoff, SourceError};
 
-/// A mirrored partition on this broker.
-/// One task owns it at a time: the *router*, which looks up its leader at the source, and then the fetcher for that leader.
+/// A mirrored partition on this broker. One task owns it at a time: the router, and then the fetcher for its leader at the
+/// source.
 pub(super) struct Replica {
     /// The local topic.
     pub(super) topic: Arc<Topic>,
@@ -92,7 +91,6 @@ pub(super) enum Failure {
 }
 
 impl Replica {
-    /// `origin` is the topic's metadata about where it is copied from.
     pub(super) fn new(
         topic: Arc<Topic>,
         origin: &TopicMirror,

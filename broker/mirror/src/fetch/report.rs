@@ -1,7 +1,4 @@
 //! The progress of a mirror's partitions on this broker, for its status and for the metrics.
-//!
-//! A *mirror* copies topics from another cluster, its *source*, without end or up to the time `stop_at_ms`. Its *assignment* has
-//! the partitions that this broker leads. A *lease* is the broker's time-limited right to answer as their leader.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -96,7 +93,6 @@ fn led_bounds(
     Some(bounds)
 }
 
-/// Collects the metrics of a mirror on this broker.
 pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> ObservedMirror {
     let cluster = &broker.cluster;
     let image = cluster.catalog.image();
@@ -133,8 +129,7 @@ pub(super) fn observe(assignment: &Assignment, broker: &BrokerContext) -> Observ
         }
     }
 
-    // Problems are reasons why a copy may differ from its source. Only the controller (`catalog.leads()`) reports them, so that
-    // they are counted once.
+    // Only the controller reports problems, so that they are counted once.
     let mut problem_counts = Vec::new();
     if cluster.catalog.leads() {
         let problems = stored_problems(&image, &assignment.mirror, TopicScope::NotWritable, broker.clock.now_ms());

@@ -1,11 +1,11 @@
-//! The task that routes a mirror's partitions (*replicas*). It finds their leaders in the *source*, the cluster that the mirror
-//! copies from, and hands them to the *fetcher* task for each leader.
+//! The task that finds the leaders of a mirror's partitions at the source, and hands the partitions to the fetcher for each
+//! leader.
 //!
 //! Partitions arrive in the router's inbox when this broker begins to mirror them, and again after each failure. They are routed
 //! after a back-off, with two exceptions:
 //!
-//! - A *released* partition is no longer to be fetched here, and is dropped.
-//! - A *diverged* partition has a log that contradicts the source's, so the mirroring of its topic is stopped.
+//! - A released partition is dropped.
+//! - The mirroring of a diverged partition's topic is stopped.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -162,7 +162,6 @@ impl Router {
 
     /// Sends new metadata to all fetchers, so that they notice changed leaders.
     async fn refresh(&mut self) {
-        // `image` is this cluster's metadata, in which a topic's `origin` says where it is copied from.
         let image = self.context.broker.cluster.catalog.image();
         let mirrored = image.topics_of_mirror(self.context.mirror.id).filter(|(_, origin)| origin.state.is_mirrored());
         let topics = mirrored.map(|(_, origin)| origin.source_name.as_str()).collect();
@@ -210,13 +209,11 @@ impl Router {
         let (sender, inbox) = unbounded_channel();
         self.tasks.spawn(Fetcher::new(Arc::clone(&self.context), source.clone(), server).run(inbox));
         self.fetchers.insert(server.to_owned(), sender.clone());
-        // The fetchers share the mirror's bandwidth limit equally.
         self.context.usage.budget.set_source_brokers(self.fetchers.len());
         Some(sender)
     }
 }
 
-/// The address of a partition's leader.
 pub(super) fn leader_of<'a>(metadata: &'a SourceMetadata, replica: &Replica) -> Result<&'a str, Failure> {
     let topic = metadata.topics.get(replica.key.topic.as_str());
     let topic = topic.ok_or_else(|| replica.refused(ResponseError::UnknownTopicOrPartition))?;
@@ -234,7 +231,7 @@ pub(super) fn leader_of<'a>(metadata: &'a SourceMetadata, replica: &Replica) -> 
     }
 }
 
-/// Opens the cursors (read positions) of partitions, a limited number at a time, and sends them to their fetcher.
+/// Opens the cursors of partitions, a limited number at a time, and sends them to their fetcher.
 async fn start(
     context: Arc<MirrorContext>,
     source: Source,

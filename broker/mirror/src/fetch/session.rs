@@ -1,4 +1,4 @@
-//! The client's side of a fetch session (KIP-227) with a broker of the *source*, the cluster that a mirror copies from.
+//! The client's side of a fetch session (KIP-227) with a broker of the source.
 //!
 //! The first request names all partitions. Each later one names only the partitions that were added or have a new fetch offset, and
 //! those that the source should forget. The session's *epoch* numbers these requests.
@@ -43,7 +43,6 @@ pub(super) struct FetchPosition {
 
 #[derive(Default)]
 pub(super) struct FetchSession {
-    /// The session id that the source has assigned.
     id: i32,
     /// The epoch of the next request.
     epoch: i32,
@@ -100,7 +99,6 @@ impl FetchSession {
         }
     }
 
-    /// Whether the source has yet to answer the request that begins this session.
     fn is_beginning(&self) -> bool {
         self.epoch == FIRST_EPOCH
     }

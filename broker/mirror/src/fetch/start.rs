@@ -1,9 +1,7 @@
-//! Decides at which offset a mirror continues to copy a partition from another cluster, the *source*. It compares the offsets
-//! and leader epochs of the source's leader with the local log. This runs again after each failure.
+//! Decides at which offset a mirror continues to copy a partition. It compares the offsets and leader epochs of the source's
+//! leader with the local log. This runs again after each failure.
 //!
-//! Records have the same offsets in both logs. Offsets that the source has deleted before they were copied become a *gap* in the
-//! local log: offsets without records. The result is a [`Cursor`], with which a fetcher reads the partition.
-//! A [`Replica`] has the state of a partition that lasts from one attempt to the next.
+//! Offsets that the source has deleted before they were copied become a gap in the local log.
 //!
 //! For example, if the local log has records and ends at offset 100:
 //!
@@ -54,11 +52,9 @@ pub(super) async fn open_cursors(
         .zip(leader_logs)
         .map(|(replica, leader_log)| open(Arc::clone(mirror), replica, leader_log))
         .collect();
-    // `filter_map` drops the `None` of each partition that has failed.
     stream::iter(jobs).buffer_unordered(LOCAL_JOBS).filter_map(future::ready).collect().await
 }
 
-/// The leader epoch of a partition in the metadata.
 pub(super) fn leader_epoch(metadata: &SourceMetadata, replica: &Replica) -> Option<i32> {
     metadata.partition(replica.key.topic.as_str(), replica.key.index)?.leader_epoch
 }
@@ -149,7 +145,6 @@ async fn open(mirror: Arc<MirrorContext>, mut replica: Replica, leader: LeaderLo
 /// A local log whose end is within the source's bounds.
 struct AlignedLog {
     log: Arc<Partition>,
-    /// The local log end offset.
     end: Offset,
     last_record: Option<LastRecord>,
     source: SourceBounds,
@@ -165,7 +160,6 @@ async fn align(mirror: &MirrorContext, replica: &mut Replica, leader: LeaderLog)
     let local_end = local_bounds.log_end;
 
     check_epoch_end(replica, leader.epoch_end, local_end)?;
-    // This fails if the source ends below the local log, and for good once that has lasted for the delay.
     replica.check_source_end(source_end, local_end, mirror.broker.timing.truncation_delay)?;
     if source_start > source_end {
         // The two offsets come from separate requests, so they can contradict each other. The next attempt asks again.

@@ -1,4 +1,4 @@
-//! The status of a partition that is mirrored from another cluster, the *source*: its end offset there, its last error, and its lag.
+//! The status of a mirrored partition: its end offset at the source, its last error, and its lag.
 //!
 //! A partition has *caught up* when it has all records that the source had at some time. Its *lag* is how long ago that time is:
 //!
@@ -58,7 +58,7 @@ pub(super) struct PartitionStatus {
     pub(super) trim_limit: Offset,
     /// Whether the end of the local log was found to match the log of the source's present leader.
     pub(super) verified: bool,
-    /// If the mirror copies only up to a point in time (its *stop*): where that ends the partition, once it is reached.
+    /// Where the mirror's stop ends the partition, once it is reached.
     pub(super) stop_offset: Option<Offset>,
     /// The number of offsets that the source deleted before they were copied.
     pub(super) lost_offsets: u64,

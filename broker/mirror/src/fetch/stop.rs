@@ -39,7 +39,6 @@ impl Stop {
         if is_reached { Ok(Some(configured_offset.max(from))) } else { Ok(None) }
     }
 
-    /// [`Self::in_batch`] for a partition without a configured offset.
     fn in_batch_by_time(self, batch: &SourceBatch<'_>, from: Offset) -> Result<Option<Offset>, RecordError> {
         let offsets = batch.offsets();
         let is_all_before_stop = batch.header.max_timestamp <= self.at_ms;
@@ -109,7 +108,6 @@ impl TransactionalBatch {
 /// The transaction markers of a partition, as far as they were fetched.
 #[derive(Default)]
 pub(super) struct Markers {
-    /// The markers by producer id.
     producers: HashMap<i64, ProducerMarkers>,
     /// All markers below this offset are known.
     pub(super) known_until: Offset,
@@ -145,7 +143,6 @@ impl Markers {
         }
     }
 
-    /// Whether the batch's transaction is in time.
     pub(super) fn is_in_time(&self, batch: TransactionalBatch, high_watermark: Offset) -> InTime {
         if let Some(markers) = self.producers.get(&batch.producer_id) {
             // The batch's own marker is the producer's next one, so it is in time if any marker after the batch is.

@@ -1,7 +1,7 @@
-//! Copies ACLs, quotas and users, which this file calls *items*, from the *source*: the cluster that a mirror copies from.
+//! Copies ACLs, quotas and users, which this file calls *items*, from the source.
 //!
-//! Items are stored in the *catalog*, the cluster's metadata, of which an *image* is a snapshot. Its `copied_access` lists the
-//! copied items with the ids of their source clusters. A mirror changes no existing item that is not from its source.
+//! The catalog's `copied_access` lists the copied items with the ids of their source clusters. A mirror changes no existing item
+//! that is not from its source.
 
 use std::collections::BTreeMap;
 
@@ -68,8 +68,8 @@ impl AccessChange<'_> {
 }
 
 impl AccessFollower {
-    /// Reads the source's items, and returns the problems and warnings (*findings*). With [`Mode::Apply`], it also makes the
-    /// local copies equal to the items.
+    /// Reads the source's items, and returns the problems and warnings. With [`Mode::Apply`], it also makes the local copies
+    /// equal to the items.
     pub(crate) async fn follow(
         &mut self,
         services: &Services,
@@ -248,7 +248,7 @@ impl SourceAccess {
             }
         }
 
-        // `false` sorts before `true`, so the changes that may allow more come last.
+        // The changes that may allow more come last.
         changes.sort_by_key(AccessChange::may_allow_more);
         changes.into_iter().take(ACCESS_AT_ONCE).map(|change| change.item.clone()).collect()
     }
@@ -279,7 +279,6 @@ impl SourceAccess {
         // The audit log shows the mirror as the author of the changes.
         let session = mirror_session(&mirror.name);
         while !self.changes(&services.cluster.catalog.image(), mirror).is_empty() {
-            // The catalog stores `records`, and passes `changes` on as the result.
             let catalog_change = services.cluster.catalog.change(|image| {
                 let changes = self.changes_if_still_wanted(image, mirror);
                 let records = self.records(image, mirror, &changes);

@@ -1,9 +1,7 @@
-//! Adoption: a mirror copies from another cluster (its *source*) into an existing topic, instead of creating one.
+//! Adoption: a mirror copies into an existing topic, instead of creating one.
 //!
-//! The topic is first *sealed*, so that it refuses producers. It is adopted if its *ends* (the end offsets of its partitions) are
-//! then still those that were compared with the source.
-//!
-//! `topic.mirror`, the topic's *origin*, holds this state in the *catalog* (the cluster's metadata).
+//! The topic is first sealed, so that it refuses producers. It is adopted if its ends are then still those that were compared
+//! with the source.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -20,7 +18,6 @@ use super::configs::overrides;
 use super::limits::TOPICS_AT_ONCE;
 use crate::control::{EndKind, local_ends};
 
-/// A change of a topic in the catalog.
 pub(super) struct TopicChange {
     pub(super) before: Arc<Topic>,
     pub(super) after: Topic,
@@ -93,7 +90,6 @@ fn decide(mirror: &Mirror, topic: &Topic, ends: &[i64]) -> Option<Topic> {
     }
 
     let mut adopted = topic.with_mirror_state(TopicMirrorState::Mirroring);
-    // The overrides are the configs that the mirror sets regardless of the source's.
     adopted.configs.extend(overrides(&mirror.spec, topic.name.as_str()));
     Some(adopted)
 }

@@ -1,5 +1,5 @@
-//! Computes the configs of a mirrored topic from the mirror's settings (its *spec*), and from the topic's configs in the *source*,
-//! the cluster that it is copied from. To *follow* a config means to copy its later changes too.
+//! Computes the configs of a copy from the mirror's spec, and from the topic's configs at the source. To *follow* a config means
+//! to copy its later changes too.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,6 @@ const SET_IF_DIFFERENT: [&str; 8] = [
 const RETENTION: [&str; 5] =
     [CLEANUP_POLICY, "max.compaction.lag.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 
-/// What to do with one config of the local topic.
 enum ConfigAction {
     Set(String),
     UseDefault,

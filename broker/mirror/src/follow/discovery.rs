@@ -1,7 +1,7 @@
-//! Finds the topics of a mirror's *source* (the cluster that it copies from) that have no local topic yet, and gives them one.
+//! Finds the topics of a mirror's source that have no local topic yet, and gives them one.
 //!
-//! Usually the local topic is created. If its name is taken, [`way_back`] decides whether the mirror *adopts* the existing topic
-//! and continues it, creates a second topic because the two have *diverged*, or skips it.
+//! Usually the local topic is created. If its name is taken, [`way_back`] decides whether the mirror adopts the existing topic
+//! and continues it, creates a second topic because the two have diverged, or skips it.
 //!
 //! A topic that is skipped for a temporary reason is *postponed*. A *copy at the source* is a topic that the source has itself
 //! mirrored from this cluster. Names are usually taken for that reason: the mirror is the way back after a failover.
@@ -17,8 +17,6 @@
 //!
 //! In a topic's *status*, `name` is its name in the cluster that mirrors it, and `source_name` the one that it is copied from.
 //! For a copy at the source, `source_name` is thus a name in this cluster.
-//!
-//! An *image* is a snapshot of the *catalog*, this cluster's metadata. In it, a topic's *origin* says where it is copied from.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -73,7 +71,7 @@ pub(crate) async fn inspect_topics(
     Ok(findings)
 }
 
-/// The *findings* (problems and warnings) that follow from the statuses of topics that the mirror does not have.
+/// The findings that follow from the statuses of topics that the mirror does not have.
 pub(crate) fn topic_findings(topics: &[MirrorTopicStatus]) -> Findings {
     let mut findings = Findings::default();
     for MirrorTopicStatus { name, state, reason, diverged, .. } in topics {
@@ -116,7 +114,7 @@ pub(super) fn missing_topics(catalog: &Catalog, mirror: &Mirror, metadata: &Sour
     Findings { problems, warnings: Vec::new() }
 }
 
-/// Reads the source's metadata for the mirror's topics. It asks for all topics only if the settings (`spec`) have a wildcard.
+/// Reads the source's metadata for the mirror's topics. It asks for all topics only if the spec has a wildcard.
 pub(super) async fn read_metadata(
     catalog: &Catalog,
     mirror: &Mirror,
@@ -147,7 +145,6 @@ struct NewTopics<'m> {
     skipped_topics: Vec<MirrorTopicStatus>,
 }
 
-/// The changes of the catalog that give candidates their local topics.
 struct TopicPlan<'m> {
     creations: Vec<Candidate<'m>>,
     adoptions: Vec<TopicChange>,
@@ -162,7 +159,7 @@ pub(super) struct Discovery<'a> {
     source: &'a Source,
     is_dry_run: bool,
     pub(super) warnings: Vec<String>,
-    /// Why the first postponed topic was postponed. A *promotion*, which makes the copies writable, waits while there is one.
+    /// Why the first postponed topic was postponed. A promotion waits while there is one.
     pub(super) postponed: Option<String>,
 }
 
@@ -226,7 +223,7 @@ impl<'a> Discovery<'a> {
                 ExistingTopic { topic: local_topic, config, ends: end_offsets.remove(&local_topic.id) };
             match way_back::place(self.mirror, source_topic, copy, existing_topic) {
                 Placement::InPlace(adopted_ends) => {
-                    // A sealed topic refuses producers. `adoption::finish` later checks that it still ends at `adopted_ends`.
+                    // `adoption::finish` later checks that the sealed topic still ends at `adopted_ends`.
                     let origin = TopicMirror::new(self.mirror, &status.source_name, source_topic.id);
                     let sealed_topic = adoption::sealed(local_topic, TopicMirror { adopted_ends, ..origin });
                     adoptions.push(TopicChange { before: Arc::clone(local_topic), after: sealed_topic });
@@ -277,7 +274,6 @@ impl<'a> Discovery<'a> {
 
     /// Picks the source's topics that the mirror has to add, and warns of named ones that the source lacks.
     fn new_topics<'m>(&mut self, image: &CatalogImage, metadata: &'m SourceMetadata) -> NewTopics<'m> {
-        // The released topics were promoted or failed over, and are not mirrored again.
         let Mirror { spec, released: released_names, .. } = self.mirror;
         let mirrored_names: HashSet<_> =
             image.topics_of_mirror(self.mirror.id).map(|(_, origin)| origin.source_name.as_str()).collect();
@@ -415,7 +411,6 @@ impl<'a> Discovery<'a> {
         status: &MirrorTopicStatus,
         configs_result: Result<SourceConfigs, SourceError>,
     ) -> Result<NewTopic, String> {
-        // `problem` is the explanation in case `cleanup.policy` turns out to be missing.
         let (source_configs, problem) = match configs_result {
             Ok(configs) => (configs, format!("the source reports no valid {CLEANUP_POLICY}")),
             Err(error) => (SourceConfigs::new(), error.to_string()),

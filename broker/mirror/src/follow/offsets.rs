@@ -1,4 +1,4 @@
-//! Copies group offsets from a mirror's *source*, the cluster whose topics it copies. One *round* takes these steps:
+//! Copies group offsets from a mirror's source. One round takes these steps:
 //!
 //! 1. Find the groups that the mirror selects.
 //! 2. Read their offsets, a few groups at a time, and collect those of mirrored partitions in a batch.
@@ -7,8 +7,8 @@
 //!
 //! A problem with one group becomes a warning, and the round goes on with the others. There are two kinds:
 //!
-//! - A *lasting* problem, such as a missing right, needs an operator. It is also one of the round's *findings*, which block a
-//!   *promotion*: the planned switch that makes the copies writable.
+//! - A *lasting* problem, such as a missing right, needs an operator. It is also one of the round's findings, and so blocks a
+//!   promotion.
 //! - A *transient* problem, such as a partition without a leader, is left to the next round. The last round before a promotion
 //!   cannot leave anything, so it fails.
 
@@ -37,10 +37,8 @@ use crate::source::{GroupOffset, OffsetQuery, Source, SourceError, SourceMetadat
 
 /// Protocol types of groups that have no offsets: those of Kafka Connect and of the schema registry.
 const WITHOUT_OFFSETS: [&str; 2] = ["connect", "sr"];
-/// The protocol type of share groups.
 const SHARE: &str = "share";
 
-/// The result of one round.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OffsetsRound {
     /// The number of groups whose offsets were copied. A group that has committed in this cluster is no longer copied.
@@ -83,7 +81,6 @@ pub(crate) async fn unmatched_groups(mirror: &Mirror, source: &Source) -> Result
     Ok(unmatched(&mirror.spec.groups, &names))
 }
 
-/// A warning for each pattern that matches none of the groups.
 fn unmatched(patterns: &[String], groups: &BTreeSet<String>) -> Vec<String> {
     patterns
         .iter()
@@ -97,7 +94,6 @@ fn unmatched(patterns: &[String], groups: &BTreeSet<String>) -> Vec<String> {
         .collect()
 }
 
-/// Why offsets are read from the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// A periodic round.
@@ -182,7 +178,6 @@ fn may_have_offsets(read_result: &Result<ReadOffsets, SourceError>) -> bool {
     }
 }
 
-/// Reads the offsets of these groups concurrently. Returns each group's name with its result.
 pub(super) async fn read_groups(
     source: &Source,
     groups: &[SelectedGroup],
@@ -209,7 +204,6 @@ pub(super) fn topics_by_source_name(
     }
 
     let only_ids: Option<BTreeSet<_>> = only_topics.map(|ids| ids.iter().collect());
-    // `image` is this cluster's metadata, in which a topic's `origin` has its name at the source and its mirroring state.
     let image = catalog.image();
     image
         .topics_of_mirror(mirror.id)
@@ -241,7 +235,6 @@ pub(super) async fn selected_groups(patterns: &[String], source: &Source) -> Res
     Ok(groups.into_iter().map(|(name, kind)| SelectedGroup { name, kind }).collect())
 }
 
-/// The offsets of one group at the source.
 pub(super) struct ReadOffsets {
     pub(super) offsets: Vec<GroupOffset>,
     /// Whether they are the start offsets of a share group, and not committed offsets.
@@ -276,7 +269,6 @@ async fn read_share_group(source: &Source, group: &str) -> Result<ReadOffsets, S
     Ok(ReadOffsets { offsets: source.share_start_offsets(group).await?, is_share: true })
 }
 
-/// The state of a round while it runs.
 struct OffsetCopy<'a> {
     services: &'a Services,
     mirror: &'a Mirror,
@@ -314,7 +306,7 @@ impl<'a> OffsetCopy<'a> {
         }
     }
 
-    /// Ends the round. The last copy before a promotion fails if it has had a transient problem.
+    /// The last copy before a promotion fails if it has had a transient problem.
     fn into_result(self) -> Result<OffsetsRound, FollowError> {
         if self.purpose == Purpose::LastCopy
             && let Some(problem) = self.transient
@@ -372,7 +364,6 @@ impl<'a> OffsetCopy<'a> {
         }
     }
 
-    /// Sends the batch to the coordinators, and empties it.
     async fn store(&mut self) -> Result<(), SourceError> {
         let mut batch = std::mem::take(&mut self.batch);
         self.bytes = 0;

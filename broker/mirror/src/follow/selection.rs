@@ -1,5 +1,4 @@
-//! Which topics and groups a mirror's settings (its *spec*) select, and the local names of the topics.
-//! The *source* is the cluster that the mirror copies from.
+//! Which topics and groups a mirror's spec selects, and the local names of the topics.
 
 use lockgate_catalog::{TopicName, topic_config};
 use lockgate_coordinator::group::limits::MAX_NAME_BYTES;

@@ -1,4 +1,4 @@
-//! Stores the group offsets that a mirror has copied from another cluster (its *source*) at their coordinators in this cluster.
+//! Stores the group offsets that a mirror has copied at their coordinators in this cluster.
 //!
 //! [`store_offsets`] sorts the groups by coordinator and sends requests of limited size. The coordinator's broker handles each
 //! request in [`answer_store_offsets`].
@@ -85,7 +85,6 @@ type Stored = Result<bool, StoreOffsetsError>;
 /// One result for each group of the request.
 pub(crate) type StoreOffsetsResponse = Vec<Stored>;
 
-/// The broker that coordinates a group.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Destination {
     ThisBroker,
@@ -163,7 +162,6 @@ async fn send(
     results
 }
 
-/// Divides offsets into requests of limited size.
 fn split(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
     let mut requests = Vec::new();
     let mut request = Vec::<GroupOffsets>::new();

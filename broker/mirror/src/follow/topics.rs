@@ -1,10 +1,5 @@
-//! Keeps a mirror's topics in line with the cluster that it copies, its *source*. Each pass (a *round*) adds new topics and
-//! partitions, copies configs, and stops the topics that were recreated at the source.
-//!
-//! - In an *adoption*, the mirror continues in an existing local topic, which is *sealed* (takes no records) until that is done.
-//! - A *promotion* is the planned switch that makes the copies writable.
-//! - A mirror's *spec* is its settings. A topic's *origin*, `topic.mirror`, says where it is copied from.
-//! - The *catalog* is the cluster's metadata, and an *image* is one version of it.
+//! Keeps a mirror's topics in line with its source. Each round adds new topics and partitions, copies configs, and stops the
+//! topics that were recreated at the source.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -47,7 +42,6 @@ pub(crate) struct Follower {
     shrunk: HashSet<Uuid>,
 }
 
-/// The result of one round.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopicsRound {
     /// The selected topics of the source that are not mirrored, with the reasons.
@@ -100,7 +94,6 @@ fn mirrored_topics(catalog: &Catalog, mirror: &Mirror) -> Vec<Arc<Topic>> {
 }
 
 impl Follower {
-    /// Runs one round.
     pub(crate) async fn follow_topics(
         &mut self,
         services: &Services,
@@ -115,7 +108,6 @@ impl Follower {
         let mut round = TopicsRound::default();
         let may_add_topics = kind == RoundKind::Thorough || mirror.state == MirrorState::Mirroring;
         if may_add_topics {
-            // The discovery starts to mirror the source's new topics.
             let mut discovery = Discovery::new(services, mirror, source, Mode::Apply);
             let new_topics = discovery.run(&metadata).await?;
             if kind == RoundKind::Thorough
@@ -287,7 +279,7 @@ impl Follower {
     }
 }
 
-/// Warns if the schema registry's topic has *diverged*: it could not be continued, so the source's is copied under another name.
+/// Warns if the schema registry's topic has diverged, so that the source's is copied under another name.
 fn diverged_registry_warning(catalog: &Catalog, mirror: &Mirror) -> Option<String> {
     let image = catalog.image();
     let (copy, _) = image

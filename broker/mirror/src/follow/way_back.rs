@@ -1,9 +1,8 @@
-//! The *way back* (failback): after clients have switched to another cluster, this cluster copies (*mirrors*) its former topics
-//! from there. That other cluster is now the *source*.
+//! The *way back* (failback): after clients have switched to another cluster, this cluster mirrors its former topics from there.
 //!
 //! The local topics then still exist. One is continued only if it has exactly the records that the other cluster had copied.
-//! Otherwise it has *diverged*, and the mirror copies into a new topic. *Ends* are the end offsets of a topic's partitions.
-//! In this file, a *copy* is the source's topic, which the source once mirrored from the local one.
+//! Otherwise it has *diverged*, and the mirror copies into a new topic. In this file, a *copy* is the source's topic, which the
+//! source once mirrored from the local one.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,4 @@
-//! A connection to a broker of the *source*, the cluster that a mirror copies. It is reopened after a failure, and before its
-//! login expires.
+//! A connection to a broker of the source. It is reopened after a failure, and before its login expires.
 //!
 //! A [`SourceConnection`] carries one request at a time. All connections of a source share a [`Dialer`], which logs in and checks
 //! that the broker belongs to the right cluster.
@@ -44,7 +43,6 @@ const FETCH_BY_ID: Api = Api::new("Fetch", 13, 17);
 /// The next login waits this many times as long as the last one took, up to the longest back-off.
 const LOGIN_PAUSE_FACTOR: u32 = 4;
 
-/// Opens the connections of one source.
 pub(super) struct Dialer {
     pub(super) settings: SourceSettings,
     /// The id that every broker has to report. If none was given, the first broker that answers sets it.
@@ -123,7 +121,6 @@ struct ConnectionState {
 }
 
 impl ConnectionState {
-    /// Returns the servers in turn, and wraps around after the last one.
     fn next_server<'a>(&mut self, servers: &'a [String]) -> &'a str {
         let index = self.attempts % servers.len();
         self.attempts += 1;
@@ -161,7 +158,6 @@ impl SourceConnection {
         self.fetch_with(api, request).await
     }
 
-    /// Works like [`Self::fetch`] with a version that names topics by their names.
     pub(crate) async fn fetch_by_name(&self, request: &FetchRequest) -> Result<FetchResponse> {
         self.fetch_with(FETCH_BY_NAME, request).await
     }

@@ -31,7 +31,6 @@ pub enum SourceError {
 }
 
 impl SourceError {
-    /// The source's error code, if it sent one.
     pub fn code(&self) -> Option<ResponseError> {
         match self {
             Self::Refused { error, .. } => Some(*error),

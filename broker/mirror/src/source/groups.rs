@@ -1,4 +1,4 @@
-//! Reads the groups and their committed offsets from the *source*, the cluster that a mirror copies.
+//! Reads the source's groups and their committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,6 @@ pub struct GroupOffset {
     pub metadata: String,
 }
 
-/// The groups of the brokers that have answered.
 #[derive(Default)]
 struct ListedGroups {
     /// The protocol type of each group, by the group's id.

@@ -1,4 +1,4 @@
-//! Reads the brokers, topics and leaders of the *source*, the cluster that a mirror copies.
+//! Reads the source's brokers, topics and leaders.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -138,7 +138,6 @@ impl Source {
         let response = connection.call(METADATA, &metadata_request(topics)).await?;
         let metadata = SourceMetadata::from_response(connection.server(), response, topics)?;
 
-        // The dialer opens all connections to the source, and knows which cluster id to expect.
         dialer.check_cluster_id("A bootstrap server", &metadata.cluster_id)?;
         *dialer.known_brokers.lock() = metadata.brokers.values().cloned().collect();
         Ok(metadata)

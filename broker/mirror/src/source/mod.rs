@@ -1,4 +1,4 @@
-//! A client for the *source*: the other Kafka cluster, from which a *mirror* copies topics into this one.
+//! A client for a mirror's source.
 //!
 //! A source is not trusted. Each connection is checked against the cluster id, responses are bounded in size and time, and
 //! its texts reach errors only through [`printable`], which shortens them and removes control characters.
@@ -54,7 +54,6 @@ pub struct Source {
 }
 
 struct SourceShared {
-    /// Opens connections: logs in, and checks the cluster id.
     dialer: Arc<Dialer>,
     /// The connection for requests that every broker can answer, such as Metadata.
     any_broker: SourceConnection,

@@ -1,4 +1,4 @@
-//! Asks partition leaders for offsets in the *source*, the cluster that a mirror copies.
+//! Asks the source's partition leaders for offsets.
 //!
 //! A caller passes a list of partitions. [`LeaderQuestions`] groups them by leader, so that each leader gets one request, and puts
 //! the answers back into the caller's order. A partition's *place* is its index in the caller's list.
@@ -34,7 +34,6 @@ pub enum OffsetQuery {
     Timestamp(i64),
 }
 
-/// Asks where a leader epoch ends in one partition.
 pub struct EpochQuery {
     pub topic: String,
     pub partition: i32,

@@ -1,4 +1,4 @@
-//! Validates how a mirror reaches its *source*, the cluster that it copies. The result is a `Connector`, which opens connections.
+//! Validates how a mirror reaches its source. The result is a `Connector`, which opens connections.
 //!
 //! A *named credential* is a section `[mirror_credentials.NAME]` of the broker's config file. It has the addresses and the login of
 //! a source, with the secrets in files. These files are read again for each new connection, so that they can be rotated.
@@ -138,7 +138,6 @@ impl ResolvedSettings {
         let connector = Connector {
             tls: source.tls.as_ref().map(|tls| tls_credentials(tls, secrets.client_key.as_ref())).transpose()?,
             login,
-            // Refuses link-local, multicast and cloud metadata addresses.
             is_allowed: address::is_allowed,
             limits: DECODE_LIMITS,
             connect_timeout: SOURCE_CONNECT_TIMEOUT,

@@ -1,5 +1,4 @@
-//! The page of one record, and its downloads. Key and value are the record's *parts*. Each is shown as a JSON tree,
-//! raw and in hex.
+//! The page of one record, and its downloads. Key and value are each shown as a JSON tree, raw and in hex.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
@@ -162,7 +161,6 @@ impl PartView {
 }
 
 impl TreeLine {
-    /// The line's CSS class.
     fn class(&self) -> &'static str {
         match self.kind {
             LineKind::Open => "open",
@@ -231,7 +229,6 @@ impl Source {
         let id = format!("{}-{}", self.partition, self.offset);
         let decoders = decoders(&context.request);
 
-        // The decoding runs on a blocking thread, with the schemas that the user may read.
         with_schemas(&context.console, &context.access, async move |mut schemas| {
             let view = stored.record.view();
             let mut parts = Vec::new();

@@ -25,7 +25,6 @@ struct Advice {
 #[derive(Default)]
 struct Export {
     lines: Vec<Line>,
-    /// The size of all lines.
     bytes: usize,
     /// The number of records from aborted or open transactions.
     uncommitted: usize,

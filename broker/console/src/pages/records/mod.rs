@@ -1,7 +1,7 @@
 //! The list of a topic's records. The leaders scan their partitions, and `paging` merges the results.
 //!
-//! A *tail* is the live view, which starts at the end offsets and shows new records. The *cursor* is the field of a
-//! link that says where each partition continues on the next page. Its offsets belong to the topic in the field `topic_id`.
+//! A *tail* is the live view, which starts at the end offsets and shows new records. The offsets in the field `cursor` belong to
+//! the topic in the field `topic_id`.
 
 pub(super) mod detail;
 pub(super) mod export;
@@ -285,7 +285,6 @@ fn leader(context: &PageContext, topic: &Topic, partition: i32) -> Result<i32, P
     leader.map(|leader| leader.id).ok_or_else(|| PageError::unavailable("the partition has no leader"))
 }
 
-/// Has the partition's leader run a scan.
 async fn scan(context: &PageContext, topic: &Topic, scan: Scan) -> Result<ScanResult, PageError> {
     let leader = leader(context, topic, scan.partition)?;
     context.ask(leader, &Query::Records(scan)).await
@@ -427,7 +426,6 @@ fn next_page(fields: &[(String, String)], label: &'static str, cursor: &str) -> 
     NextPage { label, link: (link.len() <= MAX_LINK_BYTES).then_some(link), fields }
 }
 
-/// The notes about partitions that cannot be read.
 fn notes(pager: &Pager) -> Vec<String> {
     let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
     for (partition, reason) in pager.failures() {

@@ -4,9 +4,9 @@
 //! [`Pager`] repeatedly picks the partition whose timestamp comes first, and takes a record from its buffer. If that is
 //! empty, the partition is scanned first, or the page ends if the partition has failed.
 //!
-//! The *cursor* is a text in the link to the next page. It has each partition's offset and timestamp, so the next page
-//! scans only the partitions that come next. A [`PartitionCursor`] is one partition's entry in it, with the buffer.
-//! A *tail* is the live view of new records. A page's *budget* is [`PAGE_BYTES`] and [`PAGE_TIME`].
+//! The *cursor* is a text in the link to the next page. It has each partition's offset and timestamp, so the next page scans only
+//! the partitions that come next. A [`PartitionCursor`] is one partition's entry in it, with the buffer. A page's *budget* is
+//! [`PAGE_BYTES`] and [`PAGE_TIME`].
 //!
 //! For example, the cursor `0-40-90-1000_1-7-20-1500` says that partition 0 continues at offset 40, ends at 90, and has
 //! reached the time 1000. Partition 1 has reached 1500. If its scan fails, a page that reads forwards still shows the
@@ -38,7 +38,6 @@ enum State {
     Failed { reason: String, treatment: FailedPartitions },
 }
 
-/// How far one partition is read.
 #[derive(Default)]
 pub(super) struct PartitionCursor {
     pub(super) partition: i32,
@@ -199,7 +198,6 @@ pub(super) enum FailedPartitions {
     Overtake,
 }
 
-/// How much of its budget a page has used.
 struct Budget {
     started_at: Instant,
     successful_scans: usize,
@@ -223,7 +221,6 @@ impl Budget {
     }
 }
 
-/// What the merge has to do next.
 enum Step {
     /// The first of the buffered records is the page's next one.
     TakeRecord,
@@ -372,12 +369,10 @@ impl Pager {
         Progress { offsets_passed, offsets_left }
     }
 
-    /// The number of offsets that were deleted before this page could read them.
     pub(super) fn deleted_offsets(&self) -> u64 {
         self.partitions.iter().map(|cursor| cursor.deleted).fold(0, u64::saturating_add)
     }
 
-    /// Each partition whose scan has failed, with the reason.
     pub(super) fn failures(&self) -> impl Iterator<Item = (i32, &str)> {
         self.partitions.iter().filter_map(|cursor| match &cursor.state {
             State::Failed { reason, .. } => Some((cursor.partition, reason.as_str())),

@@ -118,11 +118,9 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
         .into())
 }
 
-/// The parts of the page that a check fills in.
 #[derive(Default)]
 struct CheckOutcome {
     verdict: Option<Verdict>,
-    /// The latest version, and the differences from it.
     differences: Option<(i32, Listing)>,
     /// Why there is no verdict.
     problem: Option<String>,

@@ -45,7 +45,6 @@ struct SubjectRow {
     latest: Result<Facts, String>,
 }
 
-/// The summary of one version of a subject.
 struct Facts {
     kind: &'static str,
     version: i32,

@@ -2,9 +2,6 @@
 //!
 //! Those views format the same data differently. So a [`Pattern`] is tried in three forms: exactly as typed,
 //! without layout whitespace ([`Compact`]), and as the bytes that its hex digits stand for.
-//!
-//! A [`Part`] is a key, a value, or a header's name or value. It has its *stored* bytes, and perhaps the JSON that was
-//! *decoded* from them. Its [`Content`] is what a page shows of it: JSON, text or binary data.
 
 use lockgate_log::records::RecordView;
 use memchr::memmem;
@@ -25,9 +22,7 @@ pub(super) struct Filter<'a> {
 }
 
 struct Pattern<'a> {
-    /// The text as the user has entered it.
     typed: &'a str,
-    /// The typed text without its layout; see [`Compact`].
     compact: String,
     /// The bytes that the pattern stands for, if it consists of pairs of hex digits.
     bytes: Option<Vec<u8>>,
@@ -40,7 +35,6 @@ impl<'a> Filter<'a> {
         Self { key: Pattern::new(key, ignores_case), text: Pattern::new(text, ignores_case) }
     }
 
-    /// Whether the key pattern matches the whole key.
     pub(super) fn has_key(&self, key: &Part<'_>) -> bool {
         let pattern = &self.key;
         if pattern.typed.is_empty() || key.stored == Some(pattern.typed.as_bytes()) {
@@ -175,7 +169,6 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// The integer that data of 4 or 8 bytes may stand for.
 fn integer_in(bytes: &[u8]) -> Option<i64> {
     Content::Binary(bytes).number()
 }
@@ -230,7 +223,6 @@ impl Compact {
         self.text.drain(..kept_from);
     }
 
-    /// Appends a letter, in lower case if case is ignored.
     fn push_folded(&mut self, letter: char) {
         if !self.ignores_case {
             self.text.push(letter);

@@ -24,10 +24,8 @@ pub(super) fn tokens(json: &str) -> impl Iterator<Item = Cow<'_, str>> {
 /// The length of the token with which `json` begins (bytes), or `None` if it is empty.
 fn first_token_length(json: &str) -> Option<usize> {
     let length = match *json.as_bytes().first()? {
-        // A string reaches up to its closing quote.
         b'"' => string_length(json),
         byte if is_punctuation(byte) => 1,
-        // A number, `true`, `false` or `null` reaches up to the next separator.
         _ => json.bytes().position(|byte| is_punctuation(byte) || byte.is_ascii_whitespace()).unwrap_or(json.len()),
     };
     Some(length)
@@ -133,7 +131,6 @@ pub(crate) enum LineKind {
 }
 
 impl LineKind {
-    /// The kind of the line that a bracket or a scalar begins.
     fn of_token(token: &str) -> Self {
         match token.as_bytes()[0] {
             b'{' | b'[' => Self::Open,

@@ -102,7 +102,6 @@ impl DecodedRecords {
         self.records.is_empty() || self.memory + record.memory() <= STEP_BYTES
     }
 
-    /// Adds a record when reading forwards.
     fn append(&mut self, record: StoredRecord) {
         self.memory += record.memory();
         self.records.push_back(record);

@@ -118,7 +118,6 @@ pub(crate) struct ScanResult {
     pub(crate) bytes_read: usize,
 }
 
-/// What a running scan has found so far.
 #[derive(Default)]
 struct Findings {
     records: VecDeque<ShownRecord>,
@@ -184,7 +183,6 @@ impl Scan {
             // Most scans of the live view find no new records, and need not wait for a thread.
             ScanStart::From(offset) if offset >= end => Ok(ScanResult { offsets: end..end, ..Default::default() }),
             _ => {
-                // This runs the search on a blocking thread, with the schemas that the user may read.
                 with_schemas(console, access, async move |schemas| self.search(partition, schemas, deadline).await)
                     .await?
             }
@@ -232,7 +230,6 @@ impl Scan {
 
         let mut findings = Findings::default();
         let unexamined_offsets = loop {
-            // `reader.left` has the offsets that are not read yet. A step reads the next records of at most one batch.
             let left_before_step = reader.left.clone();
             if left_before_step.is_empty() {
                 break left_before_step;
@@ -292,7 +289,6 @@ impl Scan {
         Some(if self.start.is_backwards() { offsets_left.end } else { offsets_left.start })
     }
 
-    /// The most records that the scan returns.
     fn record_limit(&self) -> usize {
         let max_records = if self.options.is_export { EXPORT_RECORDS } else { RECORDS_PER_PAGE };
         self.limit.unwrap_or(max_records).min(max_records)

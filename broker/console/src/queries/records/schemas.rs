@@ -130,7 +130,6 @@ impl Schemas {
             Some(data) if matches!(decoder, Decoder::Auto | Decoder::Schema) && data.len() <= MAX_DECODED_BYTES => {
                 self.decode_with_schema(topic, side, decoder, data, record.header(header_name)).await
             }
-            // This decodes numbers and text. For `Auto` and `Schema` it leaves the bytes as they are.
             _ => decoder.apply(side, stored),
         }
     }

@@ -17,7 +17,6 @@ pub(crate) enum Content<'a> {
     Binary(&'a [u8]),
 }
 
-/// A [`Content`] formatted for a page.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Shown {
     /// How the data is shown: `null`, `text`, `JSON`, `hex`, or the name of its schema.

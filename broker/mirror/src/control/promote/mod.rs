@@ -1,24 +1,19 @@
-//! Promotion makes the topics that a *mirror* copies from another cluster (its *source*) writable, once they have caught up.
+//! Carries out promotions.
 //!
 //! The steps are:
 //!
-//! 1. `equal_ends`: wait until each partition has the same end offset (its *end*) as at the source. The ends then have to stand
-//!    still for a while.
+//! 1. `equal_ends`: wait until each partition has the same end as at the source. The ends then have to stand still for a while.
 //! 2. `seal`: the topics take no more records, so their ends are final.
 //! 3. `finish`: copy the groups' offsets, and compare this cluster's `sealed_ends` with the `source_ends` again. If the source
 //!    has grown, `unseal` the topics and start over.
 //! 4. `end_or_cancel`: make the topics writable. A problem that is found now cancels the promotion, unless it is forced.
 //!
 //! A promotion is for some topics, or for the whole mirror. All its topics take these steps together, because a transaction can
-//! span them. A topic's state is in its *origin*: its entry in the *catalog* (the cluster's metadata) that ties it to its mirror.
+//! span them.
 //!
-//! A mirror may have a *stop*, a point in time up to which it copies. A partition that has reached it is complete, even if the
-//! source grows afterwards.
+//! A partition that has reached the mirror's stop is complete, even if the source grows afterwards.
 //!
 //! A step that cannot finish yet returns [`Waiting`] as its error. The mirror's status shows the reason, and the step is tried again.
-//!
-//! [`store`] calls its closure with the newest snapshot (*image*) of the catalog. The closure returns no records if the step is
-//! outdated, and `store` then returns false.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -42,7 +37,6 @@ use crate::fetch::PartitionProgress;
 use crate::follow::{AccessFollower, Follower, Mode, RoundKind, copy_offsets, remove_stale_offsets, source_name};
 use crate::source::{OffsetQuery, Source, SourceError, SourceMetadata, code_name};
 
-/// The reasons for which a promotion waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Waiting {
     /// The reasons of single topics, by topic id.
@@ -57,7 +51,6 @@ impl Waiting {
         Self::default()
     }
 
-    /// Makes all topics wait for the same reason.
     fn on(reason: impl Display) -> Self {
         Self { topics: BTreeMap::new(), others: Some(reason.to_string()) }
     }
@@ -103,7 +96,6 @@ impl StillEnds {
     }
 }
 
-/// The context of one attempt to advance a promotion.
 struct Step<'a> {
     control: &'a Control,
     mirror: &'a Mirror,
@@ -151,7 +143,6 @@ impl Promotion {
     }
 }
 
-/// Whether all partitions of these topics have reached the mirror's stop.
 fn have_reached_stop(topics: &[Arc<Topic>], progress: &Progress) -> bool {
     topics.iter().flat_map(|topic| partitions(topic)).all(|id| has_partition_reached_stop(id, progress))
 }
@@ -281,17 +272,14 @@ impl Step<'_> {
     /// Copies the source's topics, configs, offsets and access rights once more, and then seals the topics.
     /// Waits instead if that has added topics or partitions, which have not been compared yet.
     async fn seal(&self, topics: &[Arc<Topic>], follower: &mut Follower) -> Result<(), Waiting> {
-        // The follower copies topics and configs. `Thorough` makes it look for new topics, and compare all configs.
         let services = &self.control.services;
         follower.follow_topics(services, self.mirror, self.source, RoundKind::Thorough).await.map_err(Waiting::on)?;
 
         // This is an ordinary copy for all topics. `finish` makes the last one, for the promoted topics.
         let last_copy_for = None;
         let offsets = copy_offsets(services, self.mirror, self.source, last_copy_for).await.map_err(Waiting::on)?;
-        // Stale offsets were copied earlier, and are gone at the source. `seen` has each group's topics there.
         remove_stale_offsets(services, self.mirror, self.source, &offsets.seen).await.map_err(Waiting::on)?;
 
-        // Copy ACLs, quotas and users.
         AccessFollower::default().follow(services, self.mirror, self.source, Mode::Apply).await.map_err(Waiting::on)?;
 
         let is_stored = store(services, |image| self.seal_records(image, topics)).await.map_err(Waiting::on)?;
@@ -428,7 +416,6 @@ impl Step<'_> {
 
         let is_cancelled = !inspection.problems.is_empty() && !stored_mirror.is_forced;
         let mut new_mirror = Mirror::clone(stored_mirror);
-        // The findings are the problems and warnings that the mirror's status shows.
         if self.promotes_whole_mirror() || is_cancelled {
             new_mirror.findings = inspection.findings.clone();
         }

@@ -1,20 +1,16 @@
-//! The periodic check of a *fetcher*, the task that mirrors partitions from one broker of another cluster (the *source*).
-//! It finds changes that fetch responses do not show:
+//! The periodic check of a fetcher. It finds changes that fetch responses do not show:
 //!
-//! - partitions that are *released*, which means that this broker is no longer to fetch them,
+//! - partitions that are released,
 //! - local logs that have lost records,
-//! - idle partitions that have reached the mirror's *stop*, the point in time up to which it copies,
+//! - idle partitions that have reached the mirror's stop,
 //! - log start offsets that have to follow the source's,
 //! - source logs that end in offsets without records.
 //!
-//! A partition is *stalled* if its position has not moved since the last check, although the source has more offsets. A *probe* is
-//! an extra fetch of that partition alone, which finds out whether those offsets have no records and can be skipped.
+//! A partition is *stalled* if its position has not moved since the last check, although the source has more offsets. A *probe*
+//! is an extra fetch of that partition alone, which finds out whether those offsets have no records and can be skipped.
 //!
 //! For example, the copy is at offset 90 and the source ends at 100, but compaction has removed 90 to 99. Every fetch comes back
 //! empty, so the copy would lag by 10 forever. After [`STALLED_CHECKS`] checks without progress, a probe moves it to 100.
-//!
-//! A *cursor* is the fetcher's state for one partition. To *fail* a partition hands it back to the mirror's *router*, which looks
-//! up its leader and starts it again with a new cursor.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -80,7 +76,6 @@ impl Fetcher {
             self.fail(key, &obsolete_cursor_failure());
         }
         for key in &keys_at_stop {
-            // This shows the stop in the partition's status, and moves its cursor to `finished`.
             self.publish(key);
         }
 
@@ -217,7 +212,6 @@ impl Fetcher {
         let Some(cursor) = self.cursors.get_mut(key) else { return };
         // The skipped offsets have no batch from which their leader epoch could be known.
         cursor.replica.last_epoch = None;
-        // This notes in the topic's metadata if the offsets may have had a tombstone that the copy has missed.
         if let Err(failure) = cursor.pass_hole(&self.mirror).await {
             self.fail(key, &failure);
             return;
@@ -279,7 +273,6 @@ impl Fetcher {
         let started = Instant::now();
         let response = self.connection.fetch(&request, by_topic_id).await.ok()?;
         let has_waited = started.elapsed() >= STORED_RECORDS_WAIT || response.throttle_time_ms != 0;
-        // This counts the response towards the bandwidth limit.
         let record_bytes = self.charge(&response);
         if record_bytes > 0 || response.error_code != 0 || has_waited {
             return None;
@@ -304,7 +297,6 @@ fn update_stalled_checks(cursor: &mut Cursor) {
     cursor.stalled_checks = if is_stalled { cursor.stalled_checks + 1 } else { 0 };
 }
 
-/// Whether the cursor must not be used any more.
 fn is_obsolete(cursor: &Cursor) -> bool {
     cursor.replica.is_released() || has_lost_records(cursor)
 }

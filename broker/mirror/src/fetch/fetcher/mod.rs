@@ -1,12 +1,11 @@
-//! The task that fetches a mirror's partitions from one broker of the *source*, the cluster that the mirror copies from.
-//! A fetch visits only the partitions in its response; all others are visited by the periodic check.
+//! The task that fetches a mirror's partitions from one broker of the source. A fetch visits only the partitions in its response;
+//! all others are visited by the periodic check.
 //!
-//! The *router* is the task that finds the source's leaders. It sends the fetcher a [`Cursor`] for each partition, with its read
-//! position and its `replica`: the name and status that outlive a failure. The fetcher then repeats these steps: wait for the
-//! bandwidth limit (*budget*), fetch, let each cursor copy its records, publish the progress, and flush in the background.
+//! The router sends the fetcher a [`Cursor`] for each partition. The fetcher then repeats these steps: wait for the bandwidth
+//! limit, fetch, let each cursor copy its records, publish the progress, and flush in the background.
 //!
-//! A partition is no longer fetched when it fails (it goes back to the router), when it reaches the time at which the mirror stops,
-//! or when it is *released*, which means that this broker is no longer to fetch it.
+//! A partition is no longer fetched when it fails and goes back to the router, when it reaches the mirror's stop, or when it is
+//! released.
 
 mod check;
 
@@ -52,7 +51,6 @@ pub(super) struct Fetcher {
     cursors: HashMap<FetchKey, Cursor>,
     /// Partitions that have reached the time at which the mirror stops. They are fetched again if their logs lose records.
     finished: Vec<Cursor>,
-    /// When the source broker last answered a fetch.
     contact: Contact,
     /// When the last fetch was sent that was answered in full, and not withheld by throttling (ms since 1970).
     requested_ms: Option<i64>,
@@ -145,7 +143,6 @@ impl Fetcher {
         }
 
         for cursor in self.cursors.into_values().chain(self.finished) {
-            // From now on, the partition's lag grows.
             cursor.replica.status.lock().lose_contact();
             self.mirror.retry(cursor.replica);
         }
@@ -215,7 +212,7 @@ impl Fetcher {
         let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64).min(MIRROR_SOURCE_THROTTLE);
         // A source that throttles withholds its response (KIP-219).
         let is_withheld = !throttle.is_zero() && record_bytes == 0;
-        // This advances the session. Only the first response of a session can be incomplete: it has to report all partitions.
+        // Only the first response of a session can be incomplete: it has to report all partitions.
         let is_complete = self.session.accept(&response);
         if !is_complete && !is_withheld {
             let server = self.connection.server().to_owned();
@@ -295,7 +292,6 @@ impl Fetcher {
             return Copied::NOTHING;
         }
 
-        // This sets `cursor.stop_offset` if nothing is left to copy before the mirror's stop.
         cursor.stop_if_complete(&self.mirror, Some(requested_ms));
         let has_advanced = cursor.fetch_offset() != previous_offset;
         let has_backlog = cursor.position < cursor.source.last_stable;
@@ -323,7 +319,6 @@ impl Fetcher {
     /// Flushes in another task, so that the next fetch does not wait for it. The periodic check finds a failed flush.
     /// `permits` are held until the appends are durable.
     fn flush(&mut self, appends: Vec<LogAppendInfo>, permits: impl Send + 'static) {
-        // Remove the tasks that have finished.
         while self.flushes.try_join_next().is_some() {}
 
         if !appends.is_empty() {
@@ -350,7 +345,7 @@ fn update_status(cursor: &mut Cursor, contact: &Contact) -> PartitionState {
         return PartitionState::Released;
     }
 
-    // `observe` updates the lag. Records beyond the mirror's stop do not count for it.
+    // Records beyond the mirror's stop do not count for the lag.
     let source_end = cursor.stop_offset.unwrap_or(cursor.source.high_watermark);
     status.observe(cursor.position, source_end, contact, Instant::now());
     status.verified = cursor.is_verified();

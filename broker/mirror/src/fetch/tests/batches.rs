@@ -5,7 +5,6 @@ use rand::rngs::StdRng;
 use super::*;
 use crate::fetch::{BatchError, BatchKind, SourceBatches};
 
-/// The producer and the first offset of an aborted transaction.
 type AbortedTransaction = (i64, i64);
 
 /// The offsets of committed batches.
@@ -14,8 +13,6 @@ fn committed(bytes: &[u8], aborted: &[AbortedTransaction], from: i64, until: i64
     Ok(batches.iter().filter(|batch| batch.kind == BatchKind::Records).map(|batch| batch.header.base_offset).collect())
 }
 
-/// Interleaved transactions of three producers: the batches, the committed offsets, and the aborted transactions with
-/// the offsets of their markers.
 fn random_log(random: &mut StdRng) -> (Vec<Bytes>, Vec<i64>, Vec<(AbortedTransaction, i64)>) {
     let mut batches = Vec::new();
     let mut visible = Vec::new();

@@ -23,7 +23,6 @@ fn response(session_id: i32, partitions: usize) -> FetchResponse {
     FetchResponse::default().with_session_id(session_id).with_responses(vec![topic])
 }
 
-/// Session id, epoch, named partitions and forgotten ones of the next request.
 fn next(session: &mut FetchSession) -> (i32, i32, Vec<i32>, Vec<i32>) {
     let (FetchRequest { session_id, session_epoch, topics, forgotten_topics_data, .. }, _) = session.request(1, true);
     let named = topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.partition).collect();

@@ -105,7 +105,6 @@ impl MockSource {
     }
 }
 
-/// Whether the partition has an error or records to send.
 fn has_news(data: &PartitionData) -> bool {
     data.error_code != 0 || data.records.as_ref().is_some_and(|records| !records.is_empty())
 }
@@ -159,7 +158,6 @@ impl MockState {
         if wants_session { self.last_session_id } else { NO_SESSION }
     }
 
-    /// Reads each partition of the session, in the session's order.
     fn read_all(&self, broker: i32, fetch: &FetchRequest, session: &MockSession) -> Vec<PartitionData> {
         let only_committed = fetch.isolation_level == READ_COMMITTED;
         let mut results = Vec::new();

@@ -36,7 +36,6 @@ pub struct MockState {
     pub mirrors: Option<Vec<MirrorStatus>>,
     /// The highest version of each API. A value below the API's oldest version makes the API unsupported.
     pub max_versions: HashMap<ApiKey, i16>,
-    /// Fetch sessions by id.
     pub sessions: HashMap<i32, MockSession>,
     last_session_id: i32,
 }
@@ -68,7 +67,6 @@ pub struct MockPartition {
     pub aborted: Vec<(i64, i64, i64)>,
 }
 
-/// The fields of a record batch's header that the mock needs.
 struct BatchHeader {
     base_offset: i64,
     end_offset: i64,
@@ -278,7 +276,6 @@ impl MockSource {
     }
 }
 
-/// Puts the length prefix and the response header in front of a response's body.
 fn response_frame(request: &MockRequest, correlation_id: i32, body: &[u8]) -> BytesMut {
     const PREFIX_BYTES: usize = 4;
     let mut frame = BytesMut::zeroed(PREFIX_BYTES);

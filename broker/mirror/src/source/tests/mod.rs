@@ -1,5 +1,3 @@
-//! Tests of a [`Source`] against the mock.
-
 mod logins;
 mod nonsense;
 mod requests;

@@ -32,7 +32,6 @@ use crate::render::link;
 /// The pause before a partition's leader is looked for again.
 const LEADER_PAUSE: Duration = Duration::from_millis(250);
 
-/// A record that is to be sent to a topic.
 struct Delivery {
     topic: String,
     topic_id: Uuid,

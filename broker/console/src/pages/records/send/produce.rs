@@ -1,4 +1,4 @@
-//! Producing a typed record. A *side* is a record's key or its value.
+//! Producing a typed record.
 
 use askama::Template;
 use futures_util::FutureExt;
@@ -97,7 +97,6 @@ async fn subject_in_form(context: &PageContext, topic: &str, side: Side) -> Stri
     if exists { usual_subject } else { String::new() }
 }
 
-/// The record that the user has entered in the form.
 struct TypedRecord {
     record: OwnedRecord,
     /// Set if key or value would not be stored exactly as entered.
@@ -137,7 +136,6 @@ fn parse_headers(headers: &str) -> Result<Vec<Header<'_>>, PageError> {
     Ok(pairs)
 }
 
-/// A key or value as it will be stored.
 struct EncodedPart {
     /// `None` for null.
     bytes: Option<Vec<u8>>,
@@ -158,7 +156,6 @@ async fn encoded(context: &PageContext, side: Side, text: Option<String>) -> Res
     }
 
     let id = registry.version(&subject, LATEST_VERSION).await?.id;
-    // The encoding runs on a blocking thread, with the schemas that the user may read.
     with_schemas(&context.console, &context.access, async move |mut schemas| {
         let Some(schema) = schemas.get(SchemaId::Id(id), &subject).await else {
             return Err(PageError::unavailable(format!("The schema {id} of {subject} cannot be loaded; try again.")));
