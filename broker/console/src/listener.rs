@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use askama::Template;
+use futures_util::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use lockgate_auth::credentials::HttpCredentials;
@@ -119,14 +120,14 @@ impl ConsoleListener {
         Self { url, guard: BrowserGuard::new(site, cluster_name(services)), attempts: Mutex::default() }
     }
 
-    pub async fn respond(
-        &self,
-        console: &Arc<Console>,
-        services: &Arc<Services>,
+    pub fn respond<'a>(
+        &'a self,
+        console: &'a Arc<Console>,
+        services: &'a Arc<Services>,
         request: Request<Incoming>,
         host: IpAddr,
-    ) -> HttpResponse {
-        self.guard.serve(request, |request, login| self.route(console, services, request, login, host)).await
+    ) -> BoxFuture<'a, HttpResponse> {
+        Box::pin(self.guard.serve(request, move |request, login| self.route(console, services, request, login, host)))
     }
 
     async fn route(

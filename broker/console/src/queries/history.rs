@@ -6,6 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use lockgate_monitoring::metrics::{ProcessUsage, TrafficTotals};
 use lockgate_services::Services;
 use parking_lot::Mutex;
@@ -163,7 +164,11 @@ fn next_sample_ms(now_ms: i64) -> i64 {
 }
 
 /// Takes samples for the console's charts and alerts, until the task is dropped.
-pub async fn record_history(console: Arc<Console>, services: Arc<Services>) {
+pub fn record_history(console: Arc<Console>, services: Arc<Services>) -> BoxFuture<'static, ()> {
+    Box::pin(take_samples(console, services))
+}
+
+async fn take_samples(console: Arc<Console>, services: Arc<Services>) {
     let history = &console.history;
     let mut earlier = Totals::read(&services);
     for number in 0..=usize::MAX {
