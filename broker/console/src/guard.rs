@@ -157,7 +157,7 @@ impl BrowserRequest {
 
     /// The console's root path, below which the paths of all sessions are.
     pub(super) fn root(&self) -> SessionPath {
-        SessionPath::of(&self.address.root, /* secret */ "")
+        SessionPath::root(&self.address.root)
     }
 
     /// The response with a page whose links stay in this request's session.

@@ -16,10 +16,15 @@ const RANDOM_BYTES: usize = 12;
 pub(super) struct SessionPath(String);
 
 impl SessionPath {
+    /// The path outside of any session.
+    pub(super) fn root(root: &str) -> Self {
+        Self(root.to_owned())
+    }
+
     /// The path of the session with this secret, which the path does not reveal. Without a secret it is the root.
     pub(super) fn of(root: &str, secret: &str) -> Self {
         if secret.is_empty() {
-            return Self(root.to_owned());
+            return Self::root(root);
         }
         let hash = Sha256::digest(secret);
         Self(format!("{root}/{MARK}{}", BASE64_URL_SAFE_NO_PAD.encode(&hash[..RANDOM_BYTES])))
@@ -95,7 +100,7 @@ mod tests {
     #[test]
     fn links_of_the_login_follow_the_public_path() {
         for (root, home) in [("", "/"), ("/kafka", "/kafka")] {
-            let page = SessionPath::of(root, "").apply(Frame::default().error(&PageError::new(401, "")));
+            let page = SessionPath::root(root).apply(Frame::default().error(&PageError::new(401, "")));
             let PageResponse::Html { body, .. } = page else { panic!("not a page") };
             assert!(
                 body.contains(&format!("href=\"{home}\"")) && body.contains(&format!("src=\"{root}/console.js\"")),

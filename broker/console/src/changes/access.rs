@@ -14,8 +14,8 @@ use lockgate_common::hcl::HclExpression;
 use lockgate_services::access::{acls, users};
 
 use super::{
-    Apply, ChangeKind, Details, EXECUTE, FormField, Plan, State, VALIDATE_ONLY, bare, command, not_empty, required,
-    required_exactly, resource, text, visible,
+    Apply, ChangeKind, Details, EXECUTE, FormField, Plan, State, VALIDATE_ONLY, bare, command,
+    command_without_argument, not_empty, required, required_exactly, resource, text, visible,
 };
 use crate::PageError;
 use crate::context::{PageContext, all};
@@ -265,10 +265,9 @@ struct AclDescription {
 /// Describes an ACL. Its command begins with `subcommand`, such as `acl create`.
 fn describe_acl(acl: &Acl, subcommand: &str) -> Result<AclDescription, PageError> {
     let Acl { resource_type, resource_name: name, pattern_type, principal, host, operation, permission } = acl;
-    let mut command = command(
+    let mut command = command_without_argument(
         subcommand,
         &[("principal", principal), ("operation", operation.name()), ("host", host)],
-        /* argument */ "",
     );
     command.push(match resource_type {
         AclResourceType::Cluster => "--cluster-resource".to_owned(),

@@ -248,11 +248,8 @@ fn visible(name: &str) -> String {
     if typed::name(name) == name { name.to_owned() } else { format!("{name:?}") }
 }
 
-/// Lists the words of a command, its options, and its argument if that is not empty.
 fn command(words: &str, options: &[(&str, &str)], argument: &str) -> Vec<String> {
-    let mut command: Vec<_> = words.split_whitespace().map(str::to_owned).collect();
-    command.extend(options.iter().map(|(name, value)| format!("--{name}={value}")));
-
+    let mut command = command_without_argument(words, options);
     // Without `--`, such a name would be read as an option.
     if argument.starts_with('-') {
         command.push("--".to_owned());
@@ -260,6 +257,12 @@ fn command(words: &str, options: &[(&str, &str)], argument: &str) -> Vec<String>
     if !argument.is_empty() {
         command.push(argument.to_owned());
     }
+    command
+}
+
+fn command_without_argument(words: &str, options: &[(&str, &str)]) -> Vec<String> {
+    let mut command: Vec<_> = words.split_whitespace().map(str::to_owned).collect();
+    command.extend(options.iter().map(|(name, value)| format!("--{name}={value}")));
     command
 }
 

@@ -132,12 +132,15 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     let plural = if partitions == 1 { "" } else { "s" };
     let mut summary = format!("Create the topic {name} with {partitions} partition{plural}");
-    let mut arguments = command("topic create", &[("partitions", &partitions.to_string())], /* argument */ "");
+    let mut config_values = Vec::new();
     for (config, value) in &configs {
         summary += &format!(", {config} {}", typed::shown_value(config, value));
-        arguments.push(format!("--config={config}={value}"));
+        config_values.push(format!("{config}={value}"));
     }
-    arguments.extend(command(/* words */ "", &[], name));
+
+    let partitions_text = partitions.to_string();
+    let mut options = vec![("partitions", partitions_text.as_str())];
+    options.extend(config_values.iter().map(|value| ("config", value.as_str())));
 
     let mut warnings = Vec::new();
     if configs.contains_key("retention.ms") && configs.get("cleanup.policy").is_some_and(|policy| policy == "compact") {
@@ -148,7 +151,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     Ok(Plan {
         summary: summary + ".",
-        command: arguments,
+        command: command("topic create", &options, name),
         terraform: topic_resource(name, partitions, config_attribute(&configs)),
         details: Details { warnings, ..Details::default() },
         state: State::default().with(partitions, "the default number of partitions was changed"),

@@ -140,8 +140,14 @@ struct PartitionRow {
     index: i32,
     leader: String,
     size: String,
-    /// The first offset and the end offset, if the leader has answered.
-    offsets: Option<(i64, i64)>,
+    /// `None` if the leader has not answered.
+    offsets: Option<PartitionOffsets>,
+}
+
+#[derive(Clone, Copy)]
+struct PartitionOffsets {
+    first: i64,
+    end: i64,
 }
 
 struct ConfigRow<'a> {
@@ -163,8 +169,8 @@ enum ConfigRank {
     Default,
 }
 
-/// Lists the first offset and the end offset of each partition whose leader answers.
-async fn offsets(context: &PageContext, partitions: &[TopicPartition]) -> HashMap<i32, (i64, i64)> {
+/// Lists the offsets of each partition whose leader answers.
+async fn offsets(context: &PageContext, partitions: &[TopicPartition]) -> HashMap<i32, PartitionOffsets> {
     let first_offsets = context.admin.list_offsets(partitions, OffsetSpec::Earliest).await.unwrap_or_default();
     // A leader that has not answered is not waited for a second time.
     let available_partitions: Vec<_> =
@@ -176,7 +182,7 @@ async fn offsets(context: &PageContext, partitions: &[TopicPartition]) -> HashMa
         if let Some(Ok(first)) = first_offsets.get(&partition)
             && let Ok(end) = end
         {
-            offsets.insert(partition.partition, (*first, end));
+            offsets.insert(partition.partition, PartitionOffsets { first: *first, end });
         }
     }
     offsets

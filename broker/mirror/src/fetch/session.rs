@@ -109,9 +109,9 @@ impl FetchSession {
         self.forgotten.clear();
     }
 
-    /// The next request, and whether it names topics by their ids. The caller has to pass the response to [`Self::accept`],
-    /// or else remove all partitions, which restarts the session.
-    pub(super) fn request(&mut self, max_bytes: usize, supports_topic_ids: bool) -> (FetchRequest, bool) {
+    /// The next request. The caller has to pass the response to [`Self::accept`], or else remove all partitions, which restarts
+    /// the session.
+    pub(super) fn request(&mut self, max_bytes: usize, supports_topic_ids: bool) -> FetchRequest {
         let changed = std::mem::take(&mut self.changed);
         let forgotten = std::mem::take(&mut self.forgotten);
 
@@ -123,7 +123,12 @@ impl FetchSession {
             let positions = changed.iter().filter_map(|key| self.positions.get_key_value(key));
             fetch_request(positions, max_bytes).with_forgotten_topics_data(forgotten_topics(forgotten))
         };
-        (request.with_session_id(self.id).with_session_epoch(self.epoch), self.by_topic_id)
+        request.with_session_id(self.id).with_session_epoch(self.epoch)
+    }
+
+    /// Whether the last request has named topics by their ids.
+    pub(super) fn is_by_topic_id(&self) -> bool {
+        self.by_topic_id
     }
 
     /// A request with all partitions, in which the one that was served last comes last.
@@ -151,10 +156,10 @@ impl FetchSession {
         if self.by_topic_id { self.names.get(&topic.topic_id).cloned() } else { Some(topic.topic.0.clone()) }
     }
 
-    /// A request for the next batch of one partition, outside of the session, and whether it names the topic by its id.
-    pub(super) fn single_request(&self, key: &FetchKey) -> (FetchRequest, bool) {
+    /// A request for the next batch of one partition, outside of the session.
+    pub(super) fn single_request(&self, key: &FetchKey) -> FetchRequest {
         let only_partition = self.positions.get_key_value(key);
-        (sessionless_request(only_partition, ONE_BATCH_BYTES), self.by_topic_id)
+        sessionless_request(only_partition, ONE_BATCH_BYTES)
     }
 }
 

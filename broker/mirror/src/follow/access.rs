@@ -120,16 +120,14 @@ impl AccessFollower {
         source: &Source,
         access: &mut SourceAccess,
     ) -> Result<(), SourceError> {
-        // By the fingerprint, the source tells whether its users have changed since the last read. It is 0 before the first.
-        let (fingerprint, _) = self.users;
+        let fingerprint = self.users.fingerprint;
         let last_fingerprint = if fingerprint == 0 { None } else { Some(fingerprint) };
         if let Some(changed_users) = source.users(last_fingerprint).await? {
             self.users = changed_users;
         }
 
-        let (_, users) = &self.users;
         // The users that each cluster creates at its first start are not copied, nor are the logins of mirrors.
-        for (name, credentials) in users {
+        for (name, credentials) in &self.users.by_name {
             if FIRST_USERS.contains(&name.as_str()) || is_mirror_login(name) {
                 continue;
             }

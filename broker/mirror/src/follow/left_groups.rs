@@ -92,7 +92,7 @@ async fn hidden_groups(mirror: &Mirror, source: &Source) -> Result<Vec<MirrorPro
     let mut problems = Vec::new();
     for pattern in mirror.spec.groups.iter().filter(|pattern| pattern.contains('*')) {
         let name = pattern.replacen('*', UNUSED_NAME, 1).replace('*', "");
-        let Err(error) = source.group_offsets(&name, /* require_stable */ false).await else { continue };
+        let Err(error) = source.group_offsets(&name).await else { continue };
         match error.code() {
             Some(ResponseError::GroupAuthorizationFailed) => {
                 let message = format!(

@@ -259,9 +259,11 @@ pub(super) async fn read_group(
 }
 
 async fn read_consumer_group(source: &Source, group: &str, purpose: Purpose) -> Result<ReadOffsets, SourceError> {
-    // The last copy must not miss offsets that an open transaction is about to commit.
-    let require_stable = purpose == Purpose::LastCopy;
-    let offsets = source.group_offsets(group, require_stable).await?;
+    let offsets = match purpose {
+        // The last copy must not miss offsets that an open transaction is about to commit.
+        Purpose::LastCopy => source.stable_group_offsets(group).await?,
+        Purpose::Copy | Purpose::Compare => source.group_offsets(group).await?,
+    };
     Ok(ReadOffsets { offsets, is_share: false })
 }
 

@@ -16,8 +16,12 @@ const DESCRIBE_QUOTAS: Api = Api::new("DescribeClientQuotas", 0, 1);
 /// The code that matches everything, in each field of a filter.
 const ANY: i8 = 1;
 
-/// The fingerprint of the source's users, and their credentials by name.
-pub type SourceUsers = (u64, BTreeMap<String, UserCredentials>);
+#[derive(Default)]
+pub struct SourceUsers {
+    /// By this, the source tells whether its users have changed since they were read. It is 0 before the first read.
+    pub fingerprint: u64,
+    pub by_name: BTreeMap<String, UserCredentials>,
+}
 
 impl Source {
     pub async fn acls(&self) -> Result<Vec<AclCreation>> {
@@ -78,7 +82,7 @@ impl Source {
         let malformed = |_| SourceError::malformed(self.shared.any_broker.server(), "its users cannot be read");
         let Credentials { fingerprint, users } = serde_json::from_slice(&json).map_err(malformed)?;
         let Some(users) = users else { return Ok(None) };
-        let users = serde_json::from_value(users).map_err(malformed)?;
-        Ok(Some((fingerprint, users)))
+        let by_name = serde_json::from_value(users).map_err(malformed)?;
+        Ok(Some(SourceUsers { fingerprint, by_name }))
     }
 }

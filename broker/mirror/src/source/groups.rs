@@ -86,10 +86,15 @@ impl Source {
         }
     }
 
-    /// All committed offsets of a group. With `require_stable` it fails with `UNSTABLE_OFFSET_COMMIT` while a transaction has
-    /// pending ones, if the source can tell.
-    pub async fn group_offsets(&self, group: &str, require_stable: bool) -> Result<Vec<GroupOffset>> {
-        self.read_offsets(group, OffsetKind::Committed { require_stable }).await
+    /// All committed offsets of a group.
+    pub async fn group_offsets(&self, group: &str) -> Result<Vec<GroupOffset>> {
+        self.read_offsets(group, OffsetKind::Committed { require_stable: false }).await
+    }
+
+    /// Works like [`Self::group_offsets`], but fails with `UNSTABLE_OFFSET_COMMIT` while a transaction has pending offsets, if the
+    /// source can tell.
+    pub async fn stable_group_offsets(&self, group: &str) -> Result<Vec<GroupOffset>> {
+        self.read_offsets(group, OffsetKind::Committed { require_stable: true }).await
     }
 
     /// The start offsets of a share group. The list is empty for other groups, and if the source has no share groups.

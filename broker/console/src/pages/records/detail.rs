@@ -15,9 +15,9 @@ use crate::context::PageContext;
 use crate::limits::{SHOWN_HEADER_BYTES, SHOWN_HEADERS, SHOWN_HEX_BYTES, SHOWN_TEXT_BYTES, WHOLE_RECORD_BYTES};
 use crate::pages::Page;
 use crate::queries::Query;
-use crate::queries::records::json::{LineKind, TreeLine, tree};
+use crate::queries::records::json::{LineKind, Tree, TreeLine, tree};
 use crate::queries::records::{
-    Content, Lookup, LookupResult, Part, Scan, ScanStart, Shown, Side, StoredRecord, shortened, with_schemas,
+    Content, Lookup, LookupResult, Part, Scan, ScanStart, Shortened, Shown, Side, StoredRecord, shortened, with_schemas,
 };
 use crate::render::{self, link};
 use crate::view::{Action, Reply, View};
@@ -83,8 +83,7 @@ impl Hex {
         let shown = &bytes[..bytes.len().min(SHOWN_HEX_BYTES)];
         for (index, row) in shown.chunks(HEX_ROW_BYTES).enumerate() {
             positions.push(format!("{:04x}", index * HEX_ROW_BYTES));
-            let hex_pairs = Content::Binary(row).line(/* limit */ usize::MAX);
-            digits.push(hex_pairs.text);
+            digits.push(Content::Binary(row).whole_line());
             text.push(row.iter().copied().map(printable).collect::<String>());
         }
 
@@ -101,14 +100,14 @@ fn printable(byte: u8) -> char {
     if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '·' }
 }
 
-/// The text of a part's raw view, and whether it is cut off. Null and binary data have no such view.
-fn raw_text(content: Content<'_>, is_decoded: bool) -> Option<(String, bool)> {
+/// The text of a part's raw view. Null and binary data have no such view.
+fn raw_text(content: Content<'_>, is_decoded: bool) -> Option<Shortened> {
     match content {
         Content::Null | Content::Binary(_) => None,
         // Decoded data has no stored text, so its raw view is the JSON in one line.
         Content::Json(_) if is_decoded => {
             let line = content.line(SHOWN_TEXT_BYTES);
-            Some((line.text, line.is_cut))
+            Some(Shortened { text: line.text, is_cut: line.is_cut })
         }
         Content::Json(text) | Content::Text(text) => Some(shortened([text], SHOWN_TEXT_BYTES)),
     }
@@ -117,12 +116,12 @@ fn raw_text(content: Content<'_>, is_decoded: bool) -> Option<(String, bool)> {
 impl PartView {
     fn new(side: Side, part: Part<'_>) -> Self {
         let content = part.content();
-        let (tree_lines, is_tree_cut) = match content {
+        let json_tree = match content {
             Content::Json(json) => tree(json, SHOWN_TEXT_BYTES),
-            Content::Null | Content::Text(_) | Content::Binary(_) => (Vec::new(), false),
+            Content::Null | Content::Text(_) | Content::Binary(_) => Tree::default(),
         };
         let raw = raw_text(content, part.decoded.is_some());
-        let is_raw_cut = raw.as_ref().is_some_and(|(_, is_cut)| *is_cut);
+        let is_raw_cut = raw.as_ref().is_some_and(|raw| raw.is_cut);
 
         Self {
             name: side.name(),
@@ -132,9 +131,9 @@ impl PartView {
             number: part.stored.and_then(|stored| Content::Binary(stored).number()),
             problem: part.problem.clone(),
             hex: part.stored.filter(|stored| !stored.is_empty()).map(Hex::new),
-            tree: tree_lines,
-            raw: raw.map(|(text, _)| text),
-            is_cut: is_tree_cut || is_raw_cut,
+            tree: json_tree.lines,
+            raw: raw.map(|raw| raw.text),
+            is_cut: json_tree.is_cut || is_raw_cut,
         }
     }
 

@@ -36,8 +36,11 @@ struct Form {
 }
 
 enum Verdict {
-    /// The version with an equivalent schema, and a warning if it is not the latest one.
-    Known(i32, Option<String>),
+    /// The subject has an equivalent schema. There is a warning if that is not its latest version.
+    Known {
+        version: i32,
+        warning: Option<String>,
+    },
     FirstVersion,
     /// The schema is compatible at the level with this name.
     Compatible(&'static str),
@@ -54,9 +57,9 @@ impl Form {
 
     /// Fills the form with a stored schema, for the user to change.
     fn fill(&mut self, schema: &SchemaDefinition) {
-        let (text, is_cut) = readable_text(schema);
+        let shown = readable_text(schema);
         self.kind = schema.schema_type.name().to_owned();
-        self.schema = if is_cut { String::new() } else { text };
+        self.schema = if shown.is_cut { String::new() } else { shown.text };
         let lines = schema.references.iter().map(|one| format!("{}={}@{}", one.name, one.subject, one.version));
         self.references = lines.collect::<Vec<_>>().join("\n");
     }
@@ -137,7 +140,7 @@ async fn check_posted_schema(
         Err(error) => return Ok(CheckOutcome { problem: Some(error.message), ..CheckOutcome::default() }),
     };
 
-    let is_registered = matches!(verdict, Verdict::Known(..));
+    let is_registered = matches!(verdict, Verdict::Known { .. });
     let differences = match latest {
         Some(latest) if !is_registered => Some((latest.version, Listing::between(latest.definition, schema).await?)),
         _ => None,
@@ -159,7 +162,7 @@ async fn judge(
     // As in a registration, a schema that the subject already has is not checked for compatibility.
     if let Some(known) = registry.look_up(subject, &schema).await.map_err(refusal)? {
         let warning = registry.older_version_warning(&known.subject, known.version).await.map_err(refusal)?;
-        return Ok((Verdict::Known(known.version, warning), schema));
+        return Ok((Verdict::Known { version: known.version, warning }, schema));
     }
 
     let problems = registry.incompatibilities(subject, &schema, level).await.map_err(refusal)?;

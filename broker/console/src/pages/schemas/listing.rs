@@ -10,7 +10,7 @@ use similar::{Algorithm, DiffTag, capture_diff_slices_deadline, group_diff_ops};
 
 use crate::PageError;
 use crate::limits::{DIFF_TIME, SHOWN_SCHEMA_BYTES, SHOWN_SCHEMA_LINES};
-use crate::queries::records::{Content, shortened};
+use crate::queries::records::{Content, Shortened, shortened};
 
 /// How many unchanged lines are shown around a change: enough to show the name of a field whose attribute has changed.
 const CONTEXT_LINES: usize = 6;
@@ -76,12 +76,12 @@ fn line_number(index: Option<usize>) -> String {
     index.map_or_else(String::new, |index| (index + 1).to_string())
 }
 
-/// The text, and whether its end is cut off. JSON is indented, because it is stored in one line.
-pub(super) fn readable_text(schema: &SchemaDefinition) -> (String, bool) {
+/// JSON is indented, because it is stored in one line.
+pub(super) fn readable_text(schema: &SchemaDefinition) -> Shortened {
     let content = Content::of(Some(schema.schema.as_bytes()));
-    let (mut text, mut is_cut) = if matches!(content, Content::Json(_)) {
+    let Shortened { mut text, mut is_cut } = if matches!(content, Content::Json(_)) {
         let shown = content.indented(SHOWN_SCHEMA_BYTES);
-        (shown.text, shown.is_cut)
+        Shortened { text: shown.text, is_cut: shown.is_cut }
     } else {
         shortened([schema.schema.trim_end()], SHOWN_SCHEMA_BYTES)
     };
@@ -90,12 +90,12 @@ pub(super) fn readable_text(schema: &SchemaDefinition) -> (String, bool) {
         text.truncate(end_of_last_line);
         is_cut = true;
     }
-    (text, is_cut)
+    Shortened { text, is_cut }
 }
 
 impl Listing {
     pub(super) fn of(schema: &SchemaDefinition) -> Self {
-        let (text, is_cut) = readable_text(schema);
+        let Shortened { text, is_cut } = readable_text(schema);
         let lines = text.lines().enumerate().map(|(index, line)| Line::new(Mark::Same, None, Some(index), line));
         Self { is_comparison: false, changes: Vec::new(), lines: lines.collect(), is_cut }
     }
@@ -105,10 +105,11 @@ impl Listing {
     }
 
     fn compare(old: &SchemaDefinition, new: &SchemaDefinition) -> Self {
-        let (old_text, is_old_cut) = readable_text(old);
-        let (new_text, is_new_cut) = readable_text(new);
-        let lines = changed_lines(&old_text, &new_text);
-        Self { is_comparison: true, changes: other_changes(old, new), lines, is_cut: is_old_cut || is_new_cut }
+        let old_shown = readable_text(old);
+        let new_shown = readable_text(new);
+        let lines = changed_lines(&old_shown.text, &new_shown.text);
+        let is_cut = old_shown.is_cut || new_shown.is_cut;
+        Self { is_comparison: true, changes: other_changes(old, new), lines, is_cut }
     }
 
     fn count(&self, mark: Mark) -> usize {

@@ -270,7 +270,7 @@ mod tests {
         for _ in 0..1_000 {
             let stored = format!("[{}]", random_json(&mut random, 4)).replace('ä', "\\u00E4");
             let content = Content::of(Some(stored.as_bytes()));
-            for shown in [content.line(usize::MAX).text, content.indented(usize::MAX).text, stored.clone()] {
+            for shown in [content.whole_line(), content.indented(usize::MAX).text, stored.clone()] {
                 let mut ends = [(); 2].map(|()| shown.floor_char_boundary(random.random_range(0..=shown.len())));
                 ends.sort_unstable();
                 // A field of a form has no line breaks.

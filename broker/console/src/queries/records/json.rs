@@ -159,25 +159,31 @@ pub(crate) struct TreeLine {
     pub(crate) has_comma: bool,
 }
 
-/// Lays JSON out as the lines of a tree. Also returns whether the tree was cut off: at `max_bytes` of text, at
-/// [`TREE_LINES`] or at [`TREE_DEPTH`]. Even then, every `Open` has its `Close`.
-pub(crate) fn tree(json: &str, max_bytes: usize) -> (Vec<TreeLine>, bool) {
+#[derive(Default)]
+pub(crate) struct Tree {
+    pub(crate) lines: Vec<TreeLine>,
+    pub(crate) is_cut: bool,
+}
+
+/// Lays JSON out as the lines of a tree, which is cut off at `max_bytes` of text, at [`TREE_LINES`] or at [`TREE_DEPTH`].
+/// Even then, every `Open` has its `Close`.
+pub(crate) fn tree(json: &str, max_bytes: usize) -> Tree {
     let mut builder = TreeBuilder::default();
     let mut tokens = tokens(json).peekable();
     let mut bytes_left = max_bytes;
 
     while let Some(token) = tokens.next() {
-        let (text, is_shortened) = shortened([&token], bytes_left);
-        bytes_left -= text.len();
+        let shown = shortened([&token], bytes_left);
+        bytes_left -= shown.text.len();
         let is_at_line_limit = builder.lines.len() >= TREE_LINES;
 
         // The token that reaches a limit is still added, as far as it fits.
-        builder.add(Element::read(&token, text, &mut tokens));
-        if is_shortened || is_at_line_limit || builder.depth > TREE_DEPTH {
-            return (builder.finish(), /* is_cut */ true);
+        builder.add(Element::read(&token, shown.text, &mut tokens));
+        if shown.is_cut || is_at_line_limit || builder.depth > TREE_DEPTH {
+            return Tree { lines: builder.finish(), is_cut: true };
         }
     }
-    (builder.finish(), /* is_cut */ false)
+    Tree { lines: builder.finish(), is_cut: false }
 }
 
 /// What one or two tokens add to a tree.
@@ -289,21 +295,21 @@ pub(super) mod tests {
         let mut random = lockgate_seed::rng(2);
         for _ in 0..500 {
             let json = format!("{:#}", random_json(&mut random, 4));
-            let (lines, is_cut) = tree(&json, usize::MAX);
+            let Tree { lines, is_cut } = tree(&json, usize::MAX);
             let printed = lines.iter().map(|TreeLine { key, text, has_comma, .. }| {
                 format!("{key}{}{text}{}", if key.is_empty() { "" } else { ": " }, if *has_comma { "," } else { "" })
             });
             assert!(!is_cut && printed.eq(json.lines().map(str::trim_start)), "{json}");
-            let (lines, _) = tree(&json, random.random_range(0..json.len()));
+            let Tree { lines, .. } = tree(&json, random.random_range(0..json.len()));
             assert_eq!(count(&lines, LineKind::Open), count(&lines, LineKind::Close), "{json}");
         }
     }
 
     #[test]
     fn deep_and_long_trees_are_cut() {
-        let (lines, is_cut) = tree(&("[".repeat(100_000) + &"]".repeat(100_000)), usize::MAX);
+        let Tree { lines, is_cut } = tree(&("[".repeat(100_000) + &"]".repeat(100_000)), usize::MAX);
         assert_eq!((count(&lines, LineKind::Close), is_cut), (TREE_DEPTH + 1, true));
-        let (lines, is_cut) = tree(&format!("[{}1]", "1,".repeat(100_000)), usize::MAX);
+        let Tree { lines, is_cut } = tree(&format!("[{}1]", "1,".repeat(100_000)), usize::MAX);
         assert!(is_cut && lines.len() <= TREE_LINES + 2);
     }
 

@@ -20,7 +20,7 @@ pub(crate) use produce::{Produce, ProduceResult};
 pub(crate) use reader::{StoredRecord, Uncommitted};
 pub(crate) use scan::{Scan, ScanOptions, ScanResult, ScanStart, ShownRecord};
 pub(crate) use schemas::{Part, Side, with_schemas};
-pub(crate) use text::{Content, Shown, shortened};
+pub(crate) use text::{Content, Shortened, Shown, shortened};
 
 /// Serializes a record as a base64 string, for the JSON of a query.
 mod base64_record {
@@ -49,7 +49,7 @@ pub fn fuzz_record_text(data: &[u8], limit: usize) {
     }
 
     let record = lockgate_log::owned_record::OwnedRecord::new(None, Some(data), &[]);
-    let line = content.line(usize::MAX).text;
+    let line = content.whole_line();
     for ignores_case in [false, true] {
         let filter = filter::Filter::new("", &line, ignores_case);
         assert!(filter.has_text(&Part::plain(None), &Part::plain(Some(data)), &record.view()));

@@ -121,6 +121,12 @@ impl DecodedRecords {
     }
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct ReadOptions {
+    pub(super) is_backwards: bool,
+    pub(super) skips_aborted: bool,
+}
+
 pub(super) struct RecordReader {
     partition: Arc<Partition>,
     /// The offsets that no step has covered yet.
@@ -138,14 +144,15 @@ pub(super) struct RecordReader {
 }
 
 impl RecordReader {
-    pub(super) fn new(partition: Arc<Partition>, left: Range<i64>, is_backwards: bool, skips_aborted: bool) -> Self {
+    pub(super) fn new(partition: Arc<Partition>, left: Range<i64>, options: ReadOptions) -> Self {
+        let ReadOptions { is_backwards, skips_aborted } = options;
         let batches = VecDeque::new();
         Self { partition, left, bytes_read: 0, is_backwards, skips_aborted, batches, fetched_to: 0, window: 1 }
     }
 
     /// A reader for the one record at `offset`, even if its transaction was aborted.
     pub(super) fn at(partition: Arc<Partition>, offset: i64) -> Self {
-        Self::new(partition, offset..offset + 1, /* is_backwards */ false, /* skips_aborted */ false)
+        Self::new(partition, offset..offset + 1, ReadOptions { is_backwards: false, skips_aborted: false })
     }
 
     /// The next records in the order of reading, perhaps none. Call it only while `self.left` is not empty.

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::decoder::Decoders;
 use super::filter::Filter;
 use super::json_line::json_line;
-use super::reader::{RecordReader, StoredRecord, Uncommitted};
+use super::reader::{ReadOptions, RecordReader, StoredRecord, Uncommitted};
 use super::schemas::{Schemas, Side, with_schemas};
 use super::text::{Content, Shown};
 use crate::limits::{DOWNLOAD_BYTES, LINE_BYTES, PAGE_BYTES, PAGE_TIME, RECORDS_PER_PAGE};
@@ -223,8 +223,8 @@ impl Scan {
     ) -> Result<ScanResult, LogError> {
         let offsets = self.offsets(&partition).await?;
         let is_backwards = self.start.is_backwards();
-        let skips_aborted = self.read_committed;
-        let mut reader = RecordReader::new(partition, offsets.clone(), is_backwards, skips_aborted);
+        let options = ReadOptions { is_backwards, skips_aborted: self.read_committed };
+        let mut reader = RecordReader::new(partition, offsets.clone(), options);
         let filter = Filter::new(&self.key, &self.text, self.options.ignores_case);
         let max_bytes_read = PAGE_BYTES / usize::from(self.shares.max(1));
 

@@ -76,6 +76,10 @@ impl<'a> Content<'a> {
         self.shown(self.pieces(), limit)
     }
 
+    pub(crate) fn whole_line(self) -> String {
+        self.line(usize::MAX).text
+    }
+
     /// Like [`Self::line`], but JSON is indented over several lines.
     pub(crate) fn indented(self, limit: usize) -> Shown {
         match self {
@@ -85,7 +89,7 @@ impl<'a> Content<'a> {
     }
 
     fn shown(self, pieces: impl Iterator<Item = Cow<'a, str>>, limit: usize) -> Shown {
-        let (text, is_cut) = shortened(pieces, limit);
+        let Shortened { text, is_cut } = shortened(pieces, limit);
         Shown { format: self.format().to_owned(), text, is_cut, number: self.number() }
     }
 }
@@ -99,18 +103,24 @@ fn is_control(letter: char) -> bool {
     letter.is_control() && !matches!(letter, '\n' | '\r' | '\t')
 }
 
-/// Joins pieces up to `limit` bytes. Returns the text, and whether it was cut off.
-pub(crate) fn shortened(pieces: impl IntoIterator<Item = impl AsRef<str>>, limit: usize) -> (String, bool) {
+/// Text that fits a limit.
+pub(crate) struct Shortened {
+    pub(crate) text: String,
+    pub(crate) is_cut: bool,
+}
+
+/// Joins pieces up to `limit` bytes.
+pub(crate) fn shortened(pieces: impl IntoIterator<Item = impl AsRef<str>>, limit: usize) -> Shortened {
     let mut text = String::new();
     for piece in pieces {
         let piece = piece.as_ref();
         let length = piece.floor_char_boundary(limit - text.len());
         text.push_str(&piece[..length]);
         if length < piece.len() {
-            return (text, true);
+            return Shortened { text, is_cut: true };
         }
     }
-    (text, false)
+    Shortened { text, is_cut: false }
 }
 
 #[cfg(test)]

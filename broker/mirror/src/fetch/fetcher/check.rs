@@ -46,7 +46,7 @@ struct StalledPartition {
 }
 
 /// The partitions that need attention after a check.
-struct CursorSurvey {
+struct CheckResult {
     /// The partitions that are released, or whose local logs have lost records.
     obsolete_keys: Vec<FetchKey>,
     keys_at_stop: Vec<FetchKey>,
@@ -71,7 +71,7 @@ impl Fetcher {
     pub(super) async fn check(&mut self) {
         self.fail_obsolete_finished_cursors();
 
-        let CursorSurvey { obsolete_keys, keys_at_stop, stalled_partitions } = self.survey_cursors();
+        let CheckResult { obsolete_keys, keys_at_stop, stalled_partitions } = self.check_cursors();
         for key in &obsolete_keys {
             self.fail(key, &obsolete_cursor_failure());
         }
@@ -92,7 +92,7 @@ impl Fetcher {
     }
 
     /// Updates each cursor's stop offset and its count of stalled checks.
-    fn survey_cursors(&mut self) -> CursorSurvey {
+    fn check_cursors(&mut self) -> CheckResult {
         let mut obsolete_keys = Vec::new();
         let mut keys_at_stop = Vec::new();
         let mut stalled_partitions = Vec::new();
@@ -116,7 +116,7 @@ impl Fetcher {
             }
         }
 
-        CursorSurvey { obsolete_keys, keys_at_stop, stalled_partitions }
+        CheckResult { obsolete_keys, keys_at_stop, stalled_partitions }
     }
 
     /// Hands the partitions whose leader has changed back to the router.
@@ -269,9 +269,9 @@ impl Fetcher {
     /// Fetches one partition alone. If the source answers promptly, without records and without an error, returns the offsets from
     /// the cursor's position to the source's last stable offset. Otherwise returns `None`.
     async fn fetch_empty_offsets(&self, key: &FetchKey, cursor: &Cursor) -> Option<Range<Offset>> {
-        let (request, by_topic_id) = self.session.single_request(key);
+        let request = self.session.single_request(key);
         let started = Instant::now();
-        let response = self.connection.fetch(&request, by_topic_id).await.ok()?;
+        let response = self.connection.fetch(&request, self.session.is_by_topic_id()).await.ok()?;
         let has_waited = started.elapsed() >= STORED_RECORDS_WAIT || response.throttle_time_ms != 0;
         let record_bytes = self.charge(&response);
         if record_bytes > 0 || response.error_code != 0 || has_waited {

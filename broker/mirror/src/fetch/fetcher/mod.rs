@@ -196,12 +196,12 @@ impl Fetcher {
 
     async fn try_fetch(&mut self) -> Result<Instant, SourceError> {
         let supports_topic_ids = self.connection.supports_topic_ids().await?;
-        let (request, by_topic_id) = self.session.request(self.mirror.usage.budget.fetch_bytes(), supports_topic_ids);
+        let request = self.session.request(self.mirror.usage.budget.fetch_bytes(), supports_topic_ids);
         let request = request.with_max_wait_ms(self.mirror.broker.timing.fetch_wait.as_millis() as i32);
 
         let sent_at = Instant::now();
         let requested_ms = self.mirror.broker.clock.now_ms();
-        let response = self.connection.fetch(&request, by_topic_id).await?;
+        let response = self.connection.fetch(&request, self.session.is_by_topic_id()).await?;
         let received_at = Instant::now();
         let record_bytes = self.charge(&response);
 

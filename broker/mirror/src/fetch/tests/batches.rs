@@ -13,7 +13,16 @@ fn committed(bytes: &[u8], aborted: &[AbortedTransaction], from: i64, until: i64
     Ok(batches.iter().filter(|batch| batch.kind == BatchKind::Records).map(|batch| batch.header.base_offset).collect())
 }
 
-fn random_log(random: &mut StdRng) -> (Vec<Bytes>, Vec<i64>, Vec<(AbortedTransaction, i64)>) {
+struct RandomLog {
+    batches: Vec<Bytes>,
+    /// The offsets of the committed batches.
+    visible: Vec<i64>,
+    /// Each aborted transaction comes with the offset of its marker.
+    aborts: Vec<(AbortedTransaction, i64)>,
+}
+
+/// Interleaves the transactions of three producers.
+fn random_log(random: &mut StdRng) -> RandomLog {
     let mut batches = Vec::new();
     let mut visible = Vec::new();
     let mut aborts = Vec::new();
@@ -40,14 +49,14 @@ fn random_log(random: &mut StdRng) -> (Vec<Bytes>, Vec<i64>, Vec<(AbortedTransac
         });
     }
     visible.sort_unstable();
-    (batches, visible, aborts)
+    RandomLog { batches, visible, aborts }
 }
 
 #[test]
 fn exactly_the_committed_batches_are_found_wherever_responses_are_cut() {
     for seed in 0..100 {
         let mut random = lockgate_seed::rng(seed);
-        let (batches, visible, aborts) = random_log(&mut random);
+        let RandomLog { batches, visible, aborts } = random_log(&mut random);
         let mut position = 0;
         let mut found = Vec::new();
         let end = batches.len() as i64;
@@ -67,7 +76,7 @@ fn exactly_the_committed_batches_are_found_wherever_responses_are_cut() {
 fn damaged_bytes_give_an_error_or_ascending_offsets_below_the_last_stable_one() {
     for seed in 0..500 {
         let mut random = lockgate_seed::rng(seed);
-        let mut bytes = random_log(&mut random).0.concat();
+        let mut bytes = random_log(&mut random).batches.concat();
         for _ in 0..5 {
             let at = random.random_range(0..bytes.len());
             bytes[at] = [0, 0x7f, 0xff, random.random()][random.random_range(0..4)];

@@ -8,7 +8,7 @@ use lockgate_catalog::mirrors::MirrorOutcome;
 use lockgate_extensions::MirrorState;
 
 use super::*;
-use crate::source::mock::{MockRequest, Reply};
+use crate::source::mock::{MockAbort, MockRequest, Reply};
 
 #[tokio::test]
 async fn only_committed_records_are_copied_and_the_end_follows_the_last_stable_offset() {
@@ -17,7 +17,7 @@ async fn only_committed_records_are_copied_and_the_end_follows_the_last_stable_o
     target.append([transactional(4, 2, "b"), batch(5, "c")]);
     target.source.change(|state| {
         let partition = state.partition(TOPIC, 0);
-        partition.aborted = vec![(2, 1, 2)];
+        partition.aborted = vec![MockAbort { producer_id: 2, first_offset: 1, marker_offset: 2 }];
         partition.last_stable = Some(4);
     });
     target.start().await;

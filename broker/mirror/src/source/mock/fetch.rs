@@ -11,7 +11,7 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use super::{BatchHeader, MockPartition, MockRequest, MockSource, MockState, Reply};
+use super::{BatchHeader, MockAbort, MockPartition, MockRequest, MockSource, MockState, Reply};
 
 /// The session id of a fetch without a session.
 const NO_SESSION: i32 = 0;
@@ -224,7 +224,7 @@ fn read_batches(partition: &MockPartition, asked: &FetchPartition, end_offset: i
 /// The aborted transactions whose marker is at or after the fetch offset.
 fn aborted_transactions(partition: &MockPartition, fetch_offset: i64) -> Vec<AbortedTransaction> {
     let mut aborted = Vec::new();
-    for &(producer_id, first_offset, marker_offset) in &partition.aborted {
+    for &MockAbort { producer_id, first_offset, marker_offset } in &partition.aborted {
         if marker_offset >= fetch_offset {
             aborted.push(
                 AbortedTransaction::default().with_producer_id(producer_id.into()).with_first_offset(first_offset),

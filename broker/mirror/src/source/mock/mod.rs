@@ -63,8 +63,14 @@ pub struct MockPartition {
     /// The last stable offset. `None` stands for the high watermark.
     pub last_stable: Option<i64>,
     pub batches: Vec<Bytes>,
-    /// The aborted transactions, each with its producer id, its first offset and the offset of its marker.
-    pub aborted: Vec<(i64, i64, i64)>,
+    pub aborted: Vec<MockAbort>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct MockAbort {
+    pub producer_id: i64,
+    pub first_offset: i64,
+    pub marker_offset: i64,
 }
 
 struct BatchHeader {

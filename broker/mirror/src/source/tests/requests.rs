@@ -129,7 +129,7 @@ async fn configs_groups_and_mirrors_are_read_and_a_coordinator_is_followed() {
         for coordinator in [1, 1, 0] {
             mock.change(|state| state.coordinator = coordinator);
             assert_eq!(source.list_groups(&metadata).await.expect("groups").keys().next().expect("a group"), "app");
-            assert_eq!(source.group_offsets("app", true).await.as_ref(), Ok(&offsets));
+            assert_eq!(source.stable_group_offsets("app").await.as_ref(), Ok(&offsets));
         }
         assert_eq!(mock.requests(ApiKey::FindCoordinator).len(), 2);
         assert_eq!(
@@ -155,7 +155,7 @@ async fn another_cluster_at_the_address_is_refused_on_every_connection() {
     let errors = [
         source.metadata(None).await.map(drop),
         source.connection(&metadata.brokers[&1]).fetch(&FetchRequest::default(), false).await.map(drop),
-        pinned.expect("valid").group_offsets("app", false).await.map(drop),
+        pinned.expect("valid").group_offsets("app").await.map(drop),
     ];
     for error in errors {
         assert!(matches!(&error, Err(SourceError::OtherCluster { found, .. }) if found == "other"), "{error:?}");

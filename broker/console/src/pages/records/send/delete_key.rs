@@ -172,7 +172,7 @@ async fn locate(context: &PageContext, topic: &Topic, key: &[u8]) -> KeyLocation
 /// Whether the newest record with this key in the partition has a value.
 async fn has_value(context: &PageContext, topic: &Topic, partition: i32, key: &[u8]) -> Result<bool, PageError> {
     let mut search = Scan::new(topic, partition, ScanStart::Before(i64::MAX));
-    search.key = Content::Binary(key).line(/* limit */ usize::MAX).text;
+    search.key = Content::Binary(key).whole_line();
     search.limit = Some(1);
     search.options.decoders.key = Decoder::Hex;
     search.options.decoders.value = Decoder::Hex;
