@@ -5,11 +5,11 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use flate2::Compression;
-use flate2::write::GzEncoder;
 use tar::{Builder, EntryType, Header};
 
 use crate::files::{NEEDRESTART, SERVICE_FILES};
 use crate::glibc::GlibcVersion;
+use crate::gzip;
 use crate::payload::{Payload, PayloadKind};
 
 /// The path and content of the config that the package installs.
@@ -104,16 +104,13 @@ fn control_file(program: &Payload) -> String {
 
 /// Builds a reproducible `.tar.gz`: the same files always give the same bytes.
 struct Archive {
-    tar: Builder<GzEncoder<Vec<u8>>>,
+    tar: Builder<Vec<u8>>,
     folders: BTreeSet<String>,
 }
 
 impl Default for Archive {
     fn default() -> Self {
-        // A development build is several times as large, and compresses slowly.
-        let level = if cfg!(debug_assertions) { Compression::fast() } else { Compression::default() };
-        let tar = Builder::new(GzEncoder::new(Vec::new(), level));
-        Self { tar, folders: BTreeSet::new() }
+        Self { tar: Builder::new(Vec::new()), folders: BTreeSet::new() }
     }
 }
 
@@ -139,7 +136,9 @@ impl Archive {
     }
 
     fn finish(self) -> io::Result<Vec<u8>> {
-        self.tar.into_inner()?.finish()
+        // A development build is several times as large, and compresses slowly.
+        let level = if cfg!(debug_assertions) { Compression::fast() } else { Compression::default() };
+        gzip::compress(&self.tar.into_inner()?, level)
     }
 }
 

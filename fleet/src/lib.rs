@@ -31,6 +31,7 @@ mod error;
 mod files;
 mod fleet;
 mod glibc;
+mod gzip;
 mod health;
 mod home;
 mod host;

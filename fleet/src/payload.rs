@@ -1,16 +1,15 @@
 //! The *payload* that is installed on the hosts: the program `lockgate` itself, or a package.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, OnceLock};
 
 use flate2::Compression;
-use flate2::write::GzEncoder;
 use lockgate_common::text;
 use lockgate_common::version::ProgramVersion;
 
 use crate::glibc::GlibcVersion;
+use crate::gzip;
 use crate::package::{self, PackageFormat};
 
 /// The size limit of a payload (bytes), far above that of the program and of its packages.
@@ -95,7 +94,7 @@ impl Payload {
 
         let content = self.content.clone();
         let packed = self.packed.clone();
-        tokio::task::spawn_blocking(move || packed.get_or_init(|| gzip(&content)).clone())
+        tokio::task::spawn_blocking(move || packed.get_or_init(|| pack(&content)).clone())
             .await
             .expect("packing does not panic")
     }
@@ -171,10 +170,8 @@ pub fn sha256(content: &[u8]) -> String {
     hex::encode(ring::digest::digest(&ring::digest::SHA256, content))
 }
 
-fn gzip(content: &[u8]) -> Arc<[u8]> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    let packed = encoder.write_all(content).and_then(|()| encoder.finish());
-    packed.expect("writing to a Vec cannot fail").into()
+fn pack(program: &[u8]) -> Arc<[u8]> {
+    gzip::compress(program, Compression::fast()).expect("writing to a Vec cannot fail").into()
 }
 
 /// The architecture of a little-endian ELF file with 64 bits, if brokers run on it.
