@@ -239,7 +239,7 @@ dist: ## Build the files of a release in target/dist, with checksums (signed wit
 	$(BUILD_DIST) --package lockgate --bin lockgate
 	$(CARGO) build $(WORKSPACE) --example manual
 	@for target in $(OTHER_TARGETS); do \
-		CARGO_PROFILE_RELEASE_STRIP=symbols $(BUILD_DIST) --package lockgate --bin lockgate --target $$target || exit 1; \
+		$(BUILD_DIST) --package lockgate --bin lockgate --target $$target || exit 1; \
 	done
 	scripts/static target/static/linux_$$(dpkg --print-architecture) --release --locked --package lockgate --bin lockgate
 	@scripts/dist $(OTHER_TARGETS)
@@ -269,7 +269,7 @@ PORTABLE_GLIBC := 2.34
 portable: $(ZIG)/done ## Build the packages for systems with glibc 2.34, also on a newer one; PORTABLE=aarch64-unknown-linux-gnu builds them for ARM
 	@scripts/requirements dist
 	$(CARGO) build $(WORKSPACE) --example manual
-	PATH=$(CURDIR)/$(ZIG)/bin:$$PATH CARGO_PROFILE_RELEASE_STRIP=symbols \
+	PATH=$(CURDIR)/$(ZIG)/bin:$$PATH \
 		cargo-zigbuild zigbuild --release --locked --package lockgate --bin lockgate --target $(PORTABLE).$(PORTABLE_GLIBC)
 	LOCKGATE_BIN=target/$(PORTABLE)/release LOCKGATE_MANUAL=$(MANUAL) scripts/package
 

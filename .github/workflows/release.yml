@@ -10,7 +10,6 @@ permissions:
 
 env:
   ASSUME_YES: "1"
-  CARGO_PROFILE_RELEASE_STRIP: symbols
 
 defaults:
   run:
