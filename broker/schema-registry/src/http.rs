@@ -3,6 +3,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
@@ -40,13 +41,18 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const ACCEPTED_TYPES: [&str; 4] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
 
+/// A connection with or without TLS.
+pub trait HttpStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> HttpStream for S {}
+
 /// Serves the requests of one connection. `peer` has the principal of the client's certificate, or the anonymous one.
-pub async fn serve(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+pub fn serve(
+    stream: Box<dyn HttpStream>,
     peer: Session,
     registry: Arc<SchemaRegistry>,
     services: Arc<Services>,
-) {
+) -> BoxFuture<'static, ()> {
     let stop = services.stopping.clone();
     let respond = move |request| {
         let registry = registry.clone();
@@ -62,7 +68,7 @@ pub async fn serve(
         }
     };
     let max_header_bytes = HTTP_HEADER_BYTES + TOKEN_BYTES;
-    serve_requests(stream, respond, IDLE_TIMEOUT, max_header_bytes, stop).await;
+    Box::pin(serve_requests(stream, respond, IDLE_TIMEOUT, max_header_bytes, stop))
 }
 
 /// Authenticates a request, reads its body, and passes it to the registry. Fails if the request is refused before that last step.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use lockgate_log::records::{Record, read_records};
 use lockgate_log::store::Offset;
 use lockgate_services::Services;
@@ -139,16 +140,18 @@ impl Replica {
     }
 
     /// Follows the topic. If the registry is off, it begins only at the first use.
-    pub async fn follow(self: Arc<Self>, services: Arc<Services>) {
-        if !services.config.schema_registry.enabled {
-            self.first_use.notified().await;
-        }
-        loop {
-            if let Err(reason) = self.update_catalog(&services).await {
-                tracing::debug!(%reason, "schemas not read");
+    pub fn follow(self: Arc<Self>, services: Arc<Services>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            if !services.config.schema_registry.enabled {
+                self.first_use.notified().await;
             }
-            tokio::time::sleep(FOLLOW_INTERVAL).await;
-        }
+            loop {
+                if let Err(reason) = self.update_catalog(&services).await {
+                    tracing::debug!(%reason, "schemas not read");
+                }
+                tokio::time::sleep(FOLLOW_INTERVAL).await;
+            }
+        })
     }
 
     /// Catches up, and records the highest schema id in the catalog. The catalog may be behind, because the topic can have
@@ -162,7 +165,11 @@ impl Replica {
     }
 
     /// Reads all changes that were acknowledged before the call.
-    pub async fn catch_up(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
+    pub fn catch_up<'a>(self: &'a Arc<Self>, services: &'a Services) -> BoxFuture<'a, Result<(), SchemaLogError>> {
+        Box::pin(self.read_acknowledged(services))
+    }
+
+    async fn read_acknowledged(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
         self.first_use.notify_one();
         let called_at = Instant::now();
         let mut last_catch_up = self.current_at.lock().await;

@@ -40,6 +40,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use connection_limiter::ConnectionLimiter;
 use forwarding::Forwarder;
+use futures_util::FutureExt;
 use listener::{BoundListener, ListenerApi, ListenerTask};
 use lockgate_auth::quota::ConnectionRateLimiter;
 use lockgate_auth::token::TokenVerifier;
@@ -299,7 +300,8 @@ impl Server {
 
     /// Starts a background task that has to end by itself when the broker stops.
     fn spawn(&self, name: &'static str, task: impl Future<Output: Send> + Send + 'static) {
-        self.tasks.spawn(essential(name, task));
+        // The box gives all tasks one type, so that Tokio's code for a task is compiled once.
+        self.tasks.spawn(essential(name, task.map(drop).boxed()));
     }
 
     /// Starts a background task that is dropped when the broker stops.

@@ -43,7 +43,7 @@ pub(super) struct Relay(pub(super) RelayedRequests);
 
 impl RelayHandler for Relay {
     fn answer(&self, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
-        Box::pin(self.0.answer(request))
+        self.0.answer(request)
     }
 }
 

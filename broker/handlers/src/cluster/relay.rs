@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;
 use kafka_protocol::protocol::StrBytes;
@@ -79,12 +80,14 @@ impl RelayedRequests {
     }
 
     /// Returns the body of the response, or why there is none.
-    pub async fn answer(&self, request: RelayedRequest) -> Result<Bytes, String> {
-        match PeerApi::from_key(request.api_key) {
-            Some(PeerApi::ForwardedWrite) => self.append_forwarded(request).await,
-            Some(PeerApi::ForwardedOutcome) => self.forwarded_writes.outcome(&request.body).await,
-            _ => answer_relayed(Arc::clone(&self.services), request).await,
-        }
+    pub fn answer(&self, request: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            match PeerApi::from_key(request.api_key) {
+                Some(PeerApi::ForwardedWrite) => self.append_forwarded(request).await,
+                Some(PeerApi::ForwardedOutcome) => self.forwarded_writes.outcome(&request.body).await,
+                _ => answer_relayed(Arc::clone(&self.services), request).await,
+            }
+        })
     }
 
     async fn append_forwarded(&self, request: RelayedRequest) -> Result<Bytes, String> {

@@ -26,9 +26,10 @@ use lockgate_auth::quota::ConnectionRateLimiter;
 use lockgate_common::limits;
 use lockgate_config::{SaslMechanism, Subnet};
 use lockgate_connection as connection;
-use lockgate_connection::{ConnectionInfo, ConnectionSlot, MemoryBudget, TcpSocket, TlsSocket, Transport};
+use lockgate_connection::{ClientStream, ConnectionInfo, ConnectionSlot, MemoryBudget, TcpSocket, TlsSocket};
 use lockgate_monitoring::http::read_proxy_header;
 use lockgate_schema_registry::SchemaRegistry;
+use lockgate_schema_registry::http::HttpStream;
 use lockgate_services::Services;
 use lockgate_trust::tls::{ListenerTls, subject_rfc2253, with_refusal_reason};
 use rustls::pki_types::CertificateDer;
@@ -386,7 +387,12 @@ impl Admission {
         Ok(Some(OpenedConnection { host, route, permit }))
     }
 
-    async fn serve_api(&self, stream: impl Transport, info: ConnectionInfo, stop: CancellationToken) {
+    async fn serve_api(
+        &self,
+        stream: impl Into<ClientStream> + HttpStream + 'static,
+        info: ConnectionInfo,
+        stop: CancellationToken,
+    ) {
         let services = self.services.clone();
         match &self.api {
             ListenerApi::Kafka => connection::serve(stream, info, services, self.budget.clone(), stop).await,
@@ -394,7 +400,7 @@ impl Admission {
                 // The slot is kept, so that the connection is counted until it ends.
                 let ConnectionInfo { principal, host, listener, slot: _slot, .. } = info;
                 let session = Session { principal, host, listener };
-                Box::pin(lockgate_schema_registry::http::serve(stream, session, registry.clone(), services)).await;
+                lockgate_schema_registry::http::serve(Box::new(stream), session, registry.clone(), services).await;
             }
         }
     }
