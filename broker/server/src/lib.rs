@@ -41,15 +41,15 @@ use anyhow::Context as _;
 use connection_limiter::ConnectionLimiter;
 use forwarding::Forwarder;
 use futures_util::FutureExt;
+use listener::secured::{ListenerKind, SecuredListener, certificate_names, secure_listeners, tls_by_listener_name};
 use listener::{BoundListener, ListenerApi, ListenerTask};
 use lockgate_auth::quota::ConnectionRateLimiter;
 use lockgate_auth::token::TokenVerifier;
 use lockgate_bucket::Bucket;
 use lockgate_cluster::runtime::{ClusterRuntime, StartObstacle};
 use lockgate_common::clock::Clock;
-use lockgate_common::listeners::HTTP_LISTENER_NAME;
 use lockgate_common::tasks::essential;
-use lockgate_config::{Config, host_and_port};
+use lockgate_config::Config;
 use lockgate_connection::MemoryBudget;
 use lockgate_console::Console;
 use lockgate_console::record_history;
@@ -98,20 +98,6 @@ pub struct Server {
     cluster: Option<ClusterRuntime>,
     /// The time limit for each step of the stop, except for closing the storage.
     grace: Duration,
-}
-
-/// A listener with its TLS configuration.
-struct SecuredListener {
-    bound: BoundListener,
-    kind: ListenerKind,
-    /// `None` for a plaintext listener.
-    tls: Option<Arc<ListenerTls>>,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum ListenerKind {
-    Kafka,
-    SchemaRegistry,
 }
 
 /// Interval between checks for readiness.
@@ -499,65 +485,4 @@ async fn open_token_verifier(config: &Config, clock: &Arc<dyn Clock>) -> anyhow:
     }
     let tokens = TokenVerifier::open(&config.oauthbearer, &config.issuers, &config.super_users, clock.clone()).await?;
     Ok(tokens)
-}
-
-/// Lists the TLS of each listener that has it. The operations listener is named `http`.
-fn tls_by_listener_name(
-    listeners: &[SecuredListener],
-    http_tls: Option<Arc<ListenerTls>>,
-) -> Vec<(Arc<str>, Arc<ListenerTls>)> {
-    let mut tls = Vec::new();
-    for listener in listeners {
-        if let Some(listener_tls) = &listener.tls {
-            tls.push((listener.bound.name.clone(), listener_tls.clone()));
-        }
-    }
-    if let Some(http_tls) = http_tls {
-        tls.push((HTTP_LISTENER_NAME.into(), http_tls));
-    }
-    tls
-}
-
-/// Sets up TLS for each listener whose protocol has it.
-fn secure_listeners(
-    listeners: Vec<BoundListener>,
-    kind: ListenerKind,
-    trust: &Arc<ClusterTrust>,
-    config: &Config,
-    clock: &Arc<dyn Clock>,
-) -> anyhow::Result<Vec<SecuredListener>> {
-    let mut descriptions: Vec<_> = listeners.iter().map(|listener| listener.describe(Default::default())).collect();
-    if kind == ListenerKind::Kafka {
-        lockgate_trust::listeners::add_load_balancers(&mut descriptions, config);
-    }
-
-    let mut secured_listeners = Vec::new();
-    for (listener, description) in listeners.into_iter().zip(descriptions) {
-        let tls = listener.tls(trust, &description.addresses, config.tls_min_version, clock.clone())?;
-        secured_listeners.push(SecuredListener { bound: listener, kind, tls });
-    }
-    Ok(secured_listeners)
-}
-
-/// Hosts for the broker's certificate: those of its listeners and, in a cluster, of the internal listener and the load
-/// balancer.
-fn certificate_names(config: &Config, listeners: &[BoundListener]) -> Vec<String> {
-    let mut names = Vec::new();
-    for listener in listeners {
-        let (advertised_host, _) = &listener.advertised;
-        names.push(listener.host().to_owned());
-        names.push(advertised_host.as_str().to_owned());
-    }
-
-    let cluster = &config.cluster;
-    if cluster.url.is_some() {
-        for address in cluster.advertised.iter().chain(&cluster.bootstrap_servers) {
-            if let Ok((host, _)) = host_and_port(address) {
-                names.push(host.to_owned());
-            }
-        }
-    }
-
-    names.extend(config.certificate_names.iter().cloned());
-    names
 }

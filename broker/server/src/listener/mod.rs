@@ -1,6 +1,7 @@
 //! A listener for clients: its socket, its advertised address and its TLS. [`admission`] accepts its connections.
 
 mod admission;
+pub(super) mod secured;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -15,6 +15,8 @@
 //! rustls reports one state per step, and offers to encrypt only when it has no received record left to process. So a
 //! write may have to decrypt first. That plaintext waits in `decrypted` for the next read.
 
+mod buffers;
+
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,17 +25,13 @@ use std::task::{Context, Poll, ready};
 use futures_util::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
 use rustls::server::UnbufferedServerConnection;
-use rustls::unbuffered::{ConnectionState, EncodeError, EncryptError, InsufficientSizeError, UnbufferedStatus};
+use rustls::unbuffered::{ConnectionState, UnbufferedStatus};
 use rustls::{ProtocolVersion, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
+use self::buffers::{ReceiveBuffer, SendBuffer};
 use super::socket::{Socket, TcpSocket};
 
-/// Buffers are small until a read fills them, because thousands of connections may be idle.
-const BUFFER_SMALL: usize = 4 << 10;
-const BUFFER_LARGE: usize = 256 << 10;
-/// Limit for unauthenticated clients: the same as that of rustls's own buffers.
-const BUFFER_HANDSHAKE: usize = 64 << 10;
 /// Maximum plaintext that is encrypted at once.
 const MAX_WRITE: usize = 64 << 10;
 
@@ -47,48 +45,6 @@ pub struct TlsSocket<S> {
     send_buffer: SendBuffer,
     /// The number of plaintext bytes that the reader still needs. The socket need not wake it for fewer.
     expected: usize,
-}
-
-/// Received bytes: `buffer[start..end]` is not processed yet.
-struct ReceiveBuffer {
-    buffer: Vec<u8>,
-    start: usize,
-    end: usize,
-    /// The buffer grows up to this size.
-    max_size: usize,
-}
-
-/// Encrypted bytes: `buffer[start..end]` is not sent yet.
-#[derive(Default)]
-struct SendBuffer {
-    buffer: Vec<u8>,
-    start: usize,
-    end: usize,
-}
-
-/// Why rustls has written nothing into the send buffer.
-enum WriteError {
-    /// The buffer needs room for this many bytes.
-    NeedsRoom(usize),
-    Failed,
-}
-
-impl From<EncodeError> for WriteError {
-    fn from(error: EncodeError) -> Self {
-        match error {
-            EncodeError::InsufficientSize(InsufficientSizeError { required_size }) => Self::NeedsRoom(required_size),
-            _ => Self::Failed,
-        }
-    }
-}
-
-impl From<EncryptError> for WriteError {
-    fn from(error: EncryptError) -> Self {
-        match error {
-            EncryptError::InsufficientSize(InsufficientSizeError { required_size }) => Self::NeedsRoom(required_size),
-            _ => Self::Failed,
-        }
-    }
 }
 
 /// The data to encrypt when the connection is ready for it.
@@ -129,15 +85,13 @@ impl TlsSocket<TcpSocket> {
 }
 
 impl<S: Socket> TlsSocket<S> {
-    async fn accept_on(config: Arc<ServerConfig>, socket: S, mut buffer: Vec<u8>) -> Result<Self, (io::Error, S)> {
+    async fn accept_on(config: Arc<ServerConfig>, socket: S, buffer: Vec<u8>) -> Result<Self, (io::Error, S)> {
         let tls = match UnbufferedServerConnection::new(config) {
             Ok(tls) => tls,
             Err(error) => return Err((io::Error::other(error), socket)),
         };
 
-        let end = buffer.len();
-        buffer.resize(end.max(BUFFER_SMALL), 0);
-        let receive_buffer = ReceiveBuffer { buffer, start: 0, end, max_size: BUFFER_HANDSHAKE };
+        let receive_buffer = ReceiveBuffer::for_handshake(buffer);
         let mut tls_socket = Self {
             socket,
             tls,
@@ -165,7 +119,7 @@ impl<S: Socket> TlsSocket<S> {
             }
         }
 
-        self.receive_buffer.max_size = BUFFER_LARGE;
+        self.receive_buffer.end_handshake();
         // In TLS 1.2 the client waits for the server's last message, so it is sent now. In TLS 1.3 only session tickets
         // are left. They are sent with the first read, because the client may not be reading yet.
         if self.tls.protocol_version() == Some(ProtocolVersion::TLSv1_2) {
@@ -197,7 +151,7 @@ impl<S: Socket> TlsSocket<S> {
 
     /// The encrypted bytes that the socket has not taken yet.
     pub(super) fn unsent_bytes(&self) -> usize {
-        self.send_buffer.end - self.send_buffer.start
+        self.send_buffer.unsent_bytes()
     }
 
     /// Sends the alert for an error, as far as the socket accepts it without waiting.
@@ -351,87 +305,6 @@ fn deliver_plaintext(plaintext: &[u8], out: Option<&mut ReadBuf<'_>>, overflow: 
     overflow.extend_from_slice(rest);
 }
 
-impl ReceiveBuffer {
-    /// The bytes that rustls has yet to process. It decrypts them in place.
-    fn unprocessed(&mut self) -> &mut [u8] {
-        &mut self.buffer[self.start..self.end]
-    }
-
-    fn consume(&mut self, processed_bytes: usize) {
-        self.start += processed_bytes;
-    }
-
-    /// Reads more bytes and returns their number, which is 0 if the client has closed its side.
-    fn poll_fill(
-        &mut self,
-        socket: &mut (impl AsyncRead + Unpin),
-        context: &mut Context<'_>,
-    ) -> Poll<io::Result<usize>> {
-        self.move_unprocessed_to_front();
-        self.grow_if_full();
-        if self.is_full() {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "a TLS message without an end")));
-        }
-
-        let mut free_space = ReadBuf::new(&mut self.buffer[self.end..]);
-        ready!(Pin::new(socket).poll_read(context, &mut free_space))?;
-        let count = free_space.filled().len();
-        self.end += count;
-
-        // A read that fills the small buffer shows a busy client, whose next reads get the large one.
-        self.grow_if_full();
-        Poll::Ready(Ok(count))
-    }
-
-    fn move_unprocessed_to_front(&mut self) {
-        if self.start > 0 {
-            self.buffer.copy_within(self.start..self.end, 0);
-            self.end -= self.start;
-            self.start = 0;
-        }
-    }
-
-    /// Grows a full buffer to its maximum size, in one step.
-    fn grow_if_full(&mut self) {
-        if self.is_full() && self.buffer.len() < self.max_size {
-            self.buffer.resize(self.max_size, 0);
-        }
-    }
-
-    fn is_full(&self) -> bool {
-        self.end == self.buffer.len()
-    }
-}
-
-impl SendBuffer {
-    /// Adds the bytes that `write` puts into the buffer. If `write` needs more room, the buffer grows and it is called
-    /// again.
-    fn extend(&mut self, mut write: impl FnMut(&mut [u8]) -> Result<usize, WriteError>) -> io::Result<()> {
-        let mut result = write(&mut self.buffer[self.end..]);
-        if let Err(WriteError::NeedsRoom(required_bytes)) = result {
-            self.buffer.resize(self.end + required_bytes, 0);
-            result = write(&mut self.buffer[self.end..]);
-        }
-
-        let written_bytes = result.map_err(|_| io::Error::other("the connection's keys are used up"))?;
-        self.end += written_bytes;
-        Ok(())
-    }
-
-    /// Sends all bytes.
-    fn poll_send(&mut self, socket: &mut (impl AsyncWrite + Unpin), context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.start < self.end {
-            match ready!(Pin::new(&mut *socket).poll_write(context, &self.buffer[self.start..self.end]))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                count => self.start += count,
-            }
-        }
-        self.start = 0;
-        self.end = 0;
-        Poll::Ready(Ok(()))
-    }
-}
-
 impl<S: Socket> Socket for TlsSocket<S> {
     fn expect(&mut self, bytes: usize) {
         self.expected = bytes;
@@ -488,9 +361,7 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         ready!(this.send_buffer.poll_send(&mut this.socket, context))?;
-        if this.send_buffer.buffer.len() > BUFFER_SMALL {
-            this.send_buffer.buffer = Vec::new();
-        }
+        this.send_buffer.release_if_large();
         Pin::new(&mut this.socket).poll_flush(context)
     }
 
