@@ -12,11 +12,11 @@
 //!
 //! ```text
 //! SaslHandshake    -> handshake
-//! SaslAuthenticate -> token      -> authenticate
-//! bare frame       -> bare_token -> authenticate
+//! SaslAuthenticate -> sasl_authenticate -> check_token
+//! bare frame       -> bare_token        -> check_token
 //! ```
 //!
-//! `authenticate` checks the token. Its two callers only unwrap the token and wrap the answer.
+//! The two callers of `check_token` only unwrap the token and wrap the answer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,7 +190,7 @@ impl Authentication {
             ApiKey::ApiVersions => Ok(api_versions_response(&request, &services.cluster)?.into()),
             ApiKey::SaslHandshake => self.handshake(&request, info, services),
             // SaslAuthenticate is the only other API of this handler.
-            _ => self.token(&request, info, services).await,
+            _ => self.sasl_authenticate(&request, info, services).await,
         }
     }
 
@@ -245,7 +245,7 @@ impl Authentication {
     }
 
     /// Handles SaslAuthenticate, which carries one token.
-    async fn token(
+    async fn sasl_authenticate(
         &mut self,
         request: &EncodedRequest,
         info: &ConnectionInfo,
@@ -257,7 +257,7 @@ impl Authentication {
 
         let message: SaslAuthenticateRequest = request.decode()?;
         let response = SaslAuthenticateResponse::default();
-        let result = self.authenticate(&message.auth_bytes, info, services).await;
+        let result = self.check_token(&message.auth_bytes, info, services).await;
         let failed = matches!(result, TokenResult::Failed(_));
         let response = match result {
             TokenResult::Continue(token) => response.with_auth_bytes(token),
@@ -281,7 +281,7 @@ impl Authentication {
         info: &ConnectionInfo,
         services: &Services,
     ) -> AuthenticationResponse {
-        match self.authenticate(message, info, services).await {
+        match self.check_token(message, info, services).await {
             // GSSAPI ends with the client's token, so nothing is sent. The client would mistake even an empty frame for
             // the response to its first request.
             TokenResult::Authenticated { .. } if self.session_mechanism() == Some(SaslMechanism::Gssapi) => {
@@ -293,7 +293,7 @@ impl Authentication {
     }
 
     /// Handles the client's next token, and creates the session after the last one.
-    async fn authenticate(&mut self, message: &[u8], info: &ConnectionInfo, services: &Services) -> TokenResult {
+    async fn check_token(&mut self, message: &[u8], info: &ConnectionInfo, services: &Services) -> TokenResult {
         let session_mechanism = self.session_mechanism();
         // Both callers have checked that an exchange is in progress.
         let Some(exchange) = &mut self.exchange else { return TokenResult::Continue(Bytes::new()) };

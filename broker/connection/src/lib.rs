@@ -85,7 +85,7 @@ pub struct ConnectionSlot {
     pub holding: Holding,
     /// Set if the connection was accepted beyond a limit. It then stays only if its principal has at most this many
     /// connections.
-    pub most_held: Option<u64>,
+    pub max_per_principal: Option<u64>,
     /// Whether the TLS server name selects no broker, although all brokers share the address that the client has used.
     /// The flag is cleared after the warning about it.
     pub names_no_broker: bool,
@@ -97,7 +97,7 @@ impl ConnectionSlot {
         self.holding.assign(principal);
 
         // The limit is taken out, so that it is not checked again when the client reauthenticates.
-        let Some(max_connections) = self.most_held.take() else { return Ok(()) };
+        let Some(max_connections) = self.max_per_principal.take() else { return Ok(()) };
         let has_too_many = self.holding.held().is_some_and(|connections| connections > max_connections);
         if has_too_many { Err(CloseReason::Limit) } else { Ok(()) }
     }

@@ -36,9 +36,9 @@ pub struct MemoryBudget {
     reserve: Arc<Semaphore>,
     spare: Arc<Semaphore>,
     /// A principal gets spare memory only if its requests then hold at most this many bytes.
-    limit: u64,
+    max_principal_bytes: u64,
     /// The number of the pool's permits that one address may have.
-    per_address: usize,
+    units_per_address: usize,
     addresses: Mutex<AddressShares>,
     /// Responses are counted apart from requests, and take nothing from their budget.
     pub(super) responses: UnsentMemory,
@@ -85,10 +85,10 @@ impl MemoryBudget {
 
         Arc::new(Self {
             spare: Arc::new(Semaphore::new(spare_units)),
-            limit: shared_limit.little(),
+            max_principal_bytes: shared_limit.little(),
             pool: Arc::new(Semaphore::new(pool_units)),
             reserve: Arc::new(Semaphore::new(1)),
-            per_address: pool_units.div_ceil(2),
+            units_per_address: pool_units.div_ceil(2),
             addresses: Mutex::default(),
             responses: UnsentMemory::default(),
         })
@@ -98,7 +98,7 @@ impl MemoryBudget {
     pub(super) fn for_address(self: &Arc<Self>, address: IpAddr) -> AddressBudget {
         let mut addresses = self.addresses.lock();
         addresses.prune_if_due();
-        let address_share = addresses.get_or_create(address, self.per_address);
+        let address_share = addresses.get_or_create(address, self.units_per_address);
         drop(addresses);
 
         AddressBudget { budget: Arc::clone(self), address_share, principal: None }
@@ -194,8 +194,7 @@ impl AddressBudget {
     fn try_take_spare(&self, missing_units: usize) -> Option<OwnedSemaphorePermit> {
         let principal_bytes = self.principal.as_ref()?.held()?;
         let missing_bytes = (missing_units * UNIT) as u64;
-        let max_principal_bytes = self.budget.limit;
-        if principal_bytes + missing_bytes > max_principal_bytes {
+        if principal_bytes + missing_bytes > self.budget.max_principal_bytes {
             return None;
         }
         Arc::clone(&self.budget.spare).try_acquire_many_owned(permit_count(missing_units)).ok()

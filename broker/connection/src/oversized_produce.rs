@@ -17,11 +17,11 @@ use super::frames::{FrameError, FrameLimit, RequestFrame};
 use super::{CloseReason, Connection, Transport};
 
 /// First version with topic ids instead of names.
-const TOPIC_IDS: i16 = 13;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 /// First version with compact lengths.
-const FLEXIBLE: i16 = 9;
+const FIRST_VERSION_WITH_COMPACT_LENGTHS: i16 = 9;
 /// First version with error messages.
-const ERROR_MESSAGES: i16 = 8;
+const FIRST_VERSION_WITH_ERROR_MESSAGES: i16 = 8;
 
 /// The start of a produce request for one partition, up to its records.
 pub(super) struct OversizedProduce {
@@ -44,14 +44,15 @@ impl OversizedProduce {
             return None;
         }
 
-        let mut fields = PartialRequest { rest: &request.body, flexible: request.version >= FLEXIBLE };
+        let mut fields =
+            PartialRequest { rest: &request.body, flexible: request.version >= FIRST_VERSION_WITH_COMPACT_LENGTHS };
         let _transactional_id = fields.read_string()?;
         let acks = fields.rest.try_get_i16().ok()?;
         let _timeout = fields.rest.try_get_i32().ok()?;
 
         let topic_count = fields.read_count()?;
         let topic = TopicProduceResponse::default();
-        let topic = if request.version >= TOPIC_IDS {
+        let topic = if request.version >= FIRST_VERSION_WITH_TOPIC_IDS {
             topic.with_topic_id(Uuid::from_u128(fields.rest.try_get_u128().ok()?))
         } else {
             let NullableString::Text(name) = fields.read_string()? else { return None };
@@ -73,7 +74,7 @@ impl OversizedProduce {
             .with_index(self.partition)
             .with_error_code(ResponseError::MessageTooLarge.code())
             .with_base_offset(-1);
-        if version >= ERROR_MESSAGES {
+        if version >= FIRST_VERSION_WITH_ERROR_MESSAGES {
             let message =
                 format!("the request has {size} bytes, more than the broker accepts (limits.request_bytes = {limit})");
             partition.error_message = Some(StrBytes::from_string(message));
@@ -174,7 +175,7 @@ mod tests {
             PartitionProduceData::default().with_index(index).with_records(Some(records))
         };
         let topic = TopicProduceData::default().with_partition_data((5..5 + partitions).map(data).collect());
-        let topic = if version >= TOPIC_IDS {
+        let topic = if version >= FIRST_VERSION_WITH_TOPIC_IDS {
             topic.with_topic_id(Uuid::from_u128(9))
         } else {
             topic.with_name(TopicName(StrBytes::from_static_str("größe")))
@@ -201,7 +202,7 @@ mod tests {
             let mut body = response.into_body(ApiKey::Produce.response_header_version(version)).expect("in memory");
             let decoded = ProduceResponse::decode(&mut body, version).expect("decodable");
             let topic = &decoded.responses[0];
-            if version >= TOPIC_IDS {
+            if version >= FIRST_VERSION_WITH_TOPIC_IDS {
                 assert_eq!(topic.topic_id, Uuid::from_u128(9))
             } else {
                 assert_eq!(topic.name.as_str(), "größe")
@@ -209,7 +210,11 @@ mod tests {
             let partition = &topic.partition_responses[0];
             assert_eq!((partition.index, partition.error_code), (5, ResponseError::MessageTooLarge.code()));
             let message = partition.error_message.as_ref().map(|message| message.to_string()).unwrap_or_default();
-            assert_eq!(message.contains("limits.request_bytes = 2000"), version >= ERROR_MESSAGES, "version {version}");
+            assert_eq!(
+                message.contains("limits.request_bytes = 2000"),
+                version >= FIRST_VERSION_WITH_ERROR_MESSAGES,
+                "version {version}"
+            );
         }
     }
 

@@ -294,7 +294,8 @@ impl<T: Transport> Connection<T> {
         let api = request.api;
         if api.key == ApiKey::SaslHandshake {
             let response = self.authentication.reauthenticate(&request, &self.info, &self.services)?;
-            return self.send_authentication_response(response, /* deadline */ None).await;
+            let no_deadline = None;
+            return self.send_authentication_response(response, no_deadline).await;
         }
 
         // There is always a context here, because frames before the login go to `authenticate`.

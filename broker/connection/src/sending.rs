@@ -147,8 +147,14 @@ mod tests {
         UnsentParts::from([ByteSource::Memory(Bytes::from(vec![0; bytes]))])
     }
 
+    #[derive(PartialEq)]
+    enum StoreMemory {
+        Enough,
+        Short,
+    }
+
     /// Sends a response to a client that reads at this rate.
-    async fn send(bytes: usize, bytes_per_second: usize, memory: &UnsentMemory, is_store_short: bool) -> Outcome {
+    async fn send(bytes: usize, bytes_per_second: usize, memory: &UnsentMemory, store: StoreMemory) -> Outcome {
         let (mut server, mut client) = duplex(1 << 10);
         let reading = async {
             let mut buffer = vec![0; bytes_per_second];
@@ -160,7 +166,7 @@ mod tests {
 
         let began = Instant::now();
         let result = tokio::select! {
-            result = send_response(&mut server, response(bytes), began, memory, || is_store_short) => result,
+            result = send_response(&mut server, response(bytes), began, memory, || store == StoreMemory::Short) => result,
             () = reading => unreachable!("the client never ends"),
         };
         Outcome { error: result.err().map(|reason| reason.to_string()), seconds: began.elapsed().as_secs() }
@@ -169,23 +175,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_client_is_disconnected_early_only_if_memory_is_short() {
         let memory = UnsentMemory::default();
-        assert_eq!(send(7 * MIB, 0, &memory, /* is_store_short */ false).await, closed(TIMED_OUT, 60));
-        assert_eq!(send(7 * MIB, 0, &memory, /* is_store_short */ true).await, closed(STALLED, 2));
+        assert_eq!(send(7 * MIB, 0, &memory, StoreMemory::Enough).await, closed(TIMED_OUT, 60));
+        assert_eq!(send(7 * MIB, 0, &memory, StoreMemory::Short).await, closed(STALLED, 2));
         assert_eq!(memory.0.into_inner(), 0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_client_stays_if_it_can_finish_in_time() {
         let memory = UnsentMemory::default();
-        assert_eq!(send(MIB, MIB / 50, &memory, /* is_store_short */ true).await, Outcome { error: None, seconds: 50 });
-        assert_eq!(send(MIB, MIB / 100, &memory, /* is_store_short */ true).await, closed(STALLED, 2));
+        assert_eq!(send(MIB, MIB / 50, &memory, StoreMemory::Short).await, Outcome { error: None, seconds: 50 });
+        assert_eq!(send(MIB, MIB / 100, &memory, StoreMemory::Short).await, closed(STALLED, 2));
     }
 
     #[tokio::test(start_paused = true)]
     async fn stalled_clients_are_disconnected_until_their_responses_fit() {
         let memory = UnsentMemory::default();
-        let small_response = send(MIN_FREED_BYTES / 2, 0, &memory, false);
-        let large_responses = join_all((0..20).map(|_| send(7 * MIB, 0, &memory, false)));
+        let small_response = send(MIN_FREED_BYTES / 2, 0, &memory, StoreMemory::Enough);
+        let large_responses = join_all((0..20).map(|_| send(7 * MIB, 0, &memory, StoreMemory::Enough)));
         let (small_outcome, outcomes) = tokio::join!(small_response, large_responses);
 
         assert_eq!(small_outcome, closed(TIMED_OUT, 60));

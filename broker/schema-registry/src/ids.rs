@@ -12,20 +12,20 @@ use crate::{Position, log};
 /// Brings the catalog up to date with a replica.
 pub(crate) async fn store(services: &Services, position: Position) -> Result<(), SchemaLogError> {
     let catalog = &services.cluster.catalog;
-    if changes(services, &catalog.image(), position).is_empty() {
+    if missing_records(services, &catalog.image(), position).is_empty() {
         return Ok(());
     }
 
     // The records are computed again, because the catalog may have changed since the check above.
     let change = catalog.change(|image| {
-        let records = changes(services, image, position);
+        let records = missing_records(services, image, position);
         Ok::<_, Infallible>((records, ()))
     });
     change.await.map_err(|ChangeError::Catalog(error)| error.into())
 }
 
 /// The records that the catalog lacks. Empty if it is up to date.
-fn changes(services: &Services, image: &CatalogImage, position: Position) -> Vec<CatalogRecord> {
+fn missing_records(services: &Services, image: &CatalogImage, position: Position) -> Vec<CatalogRecord> {
     let own_topic = position.topic.and_then(|id| image.topic_by_id(id)).filter(|topic| is_own(topic, position));
     let mut records = Vec::new();
 

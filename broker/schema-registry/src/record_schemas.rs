@@ -20,8 +20,8 @@ pub struct RecordSchemas {
     replica: Arc<Replica>,
     access: Access,
     /// The small schemas.
-    parsed: HashMap<SchemaId, Schema>,
-    /// The one budget that all schemas in `parsed` were parsed within.
+    small: HashMap<SchemaId, Schema>,
+    /// The one budget that all schemas in `small` were parsed within.
     work: Work,
     /// The last schema that was too large for that budget, with its permit.
     large: Option<LargeSchema>,
@@ -37,7 +37,7 @@ struct LargeSchema {
 
 impl RecordSchemas {
     pub fn new(replica: Arc<Replica>, access: Access) -> Self {
-        Self { replica, access, parsed: HashMap::new(), work: Work::small(), large: None, failed_ids: HashSet::new() }
+        Self { replica, access, small: HashMap::new(), work: Work::small(), large: None, failed_ids: HashSet::new() }
     }
 
     /// The schema of a record that may belong to `subject`. It parses small schemas on the calling thread.
@@ -47,7 +47,7 @@ impl RecordSchemas {
             return None;
         }
 
-        let is_loaded = self.large.as_ref().is_some_and(|large| large.id == id) || self.parsed.contains_key(&id);
+        let is_loaded = self.large.as_ref().is_some_and(|large| large.id == id) || self.small.contains_key(&id);
         if !is_loaded {
             let is_small = self.load_small(id, subject);
             if !is_small {
@@ -57,7 +57,7 @@ impl RecordSchemas {
 
         match &self.large {
             Some(large) if large.id == id => Some(&large.schema),
-            _ => self.parsed.get(&id),
+            _ => self.small.get(&id),
         }
     }
 
@@ -74,17 +74,17 @@ impl RecordSchemas {
             if !self.work.is_exceeded() {
                 // Unknown ids are not kept, because records may have any number of them.
                 if let Some(schema) = schema {
-                    self.parsed.insert(id, schema);
+                    self.small.insert(id, schema);
                 }
                 return true;
             }
 
             // The budget is used up. If other schemas had a share in that, drop them and try again with a new budget.
             self.work = Work::small();
-            if self.parsed.is_empty() {
+            if self.small.is_empty() {
                 return false;
             }
-            self.parsed.clear();
+            self.small.clear();
         }
     }
 
@@ -143,7 +143,7 @@ mod tests {
         let mut schemas = with_schemas(std::iter::repeat_n(1 << 20, 16).chain([MAX_SCHEMA_BYTES; 2]));
         for id in 1..=18 {
             assert!(schemas.get(SchemaId::Id(id), "a").await.is_some(), "schema {id}");
-            assert!(schemas.parsed.len() < 16);
+            assert!(schemas.small.len() < 16);
             assert_eq!(schemas.large.as_ref().map(|large| large.id), (id > 16).then_some(SchemaId::Id(id)));
         }
         assert!(schemas.get(SchemaId::Id(19), "a").await.is_none());

@@ -83,12 +83,12 @@ struct PartCheck {
 }
 
 impl PartCheck {
-    /// Checks this part of the record with the index `number` in its batch. `data` is the record's key or value.
+    /// Checks this part of the record with the index `record_index` in its batch. `data` is the record's key or value.
     fn check(
         &mut self,
         data: Option<&[u8]>,
         record: &RecordView<'_>,
-        number: usize,
+        record_index: usize,
         batch: &SchemaBatch,
         replica: &Replica,
     ) -> Result<(), Fault> {
@@ -100,7 +100,7 @@ impl PartCheck {
         let bytes_with_id = record.header(self.header).unwrap_or(data);
         let Some((id, _payload)) = framing::split(bytes_with_id) else {
             return Err(Fault::Invalid(format!(
-                "the {part} of record {number} has no schema id, which the topic requires"
+                "the {part} of record {record_index} has no schema id, which the topic requires"
             )));
         };
 
@@ -108,7 +108,7 @@ impl PartCheck {
             self.last_valid_id == Some(id) || replica.read(|state, _| is_registered(batch, state, id, strategy, part));
         if !is_valid {
             return Err(Fault::UnknownSchema(format!(
-                "the schema of the {part} of record {number} is not registered for this topic"
+                "the schema of the {part} of record {record_index} is not registered for this topic"
             )));
         }
         self.last_valid_id = Some(id);
@@ -125,10 +125,10 @@ fn check_batch(batch: &SchemaBatch, replica: &Replica) -> Result<(), Fault> {
     let mut keys = PartCheck { part: "key", header: KEY_HEADER, strategy: key_strategy, last_valid_id: None };
     let mut values = PartCheck { part: "value", header: VALUE_HEADER, strategy: value_strategy, last_valid_id: None };
 
-    for (number, record) in records::views(uncompressed_records, header.count).enumerate() {
+    for (record_index, record) in records::views(uncompressed_records, header.count).enumerate() {
         let record = record?;
-        keys.check(record.key, &record, number, batch, replica)?;
-        values.check(record.value, &record, number, batch, replica)?;
+        keys.check(record.key, &record, record_index, batch, replica)?;
+        values.check(record.value, &record, record_index, batch, replica)?;
     }
     Ok(())
 }

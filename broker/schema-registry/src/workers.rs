@@ -14,20 +14,20 @@ use crate::model::{ApiError, Work};
 
 pub(crate) struct Workers {
     /// The permits for small work.
-    small: Arc<Semaphore>,
+    small_permits: Arc<Semaphore>,
     /// The permits for large work.
-    large: Arc<Semaphore>,
-    /// A lock for each user, its *place*, which a request holds while it waits for and runs large work. So each user has only one
+    large_permits: Arc<Semaphore>,
+    /// A lock for each user, which a request holds while it waits for and runs large work. So each user has only one
     /// request in the queue for a permit, and cannot delay other users by sending many requests.
-    places: parking_lot::Mutex<HashMap<Principal, Weak<Mutex<()>>>>,
+    user_locks: parking_lot::Mutex<HashMap<Principal, Weak<Mutex<()>>>>,
 }
 
 impl Default for Workers {
     fn default() -> Self {
         Self {
-            small: Arc::new(Semaphore::new(CONCURRENT_DECISIONS)),
-            large: Arc::new(Semaphore::new(CONCURRENT_LARGE_DECISIONS)),
-            places: parking_lot::Mutex::default(),
+            small_permits: Arc::new(Semaphore::new(CONCURRENT_DECISIONS)),
+            large_permits: Arc::new(Semaphore::new(CONCURRENT_LARGE_DECISIONS)),
+            user_locks: parking_lot::Mutex::default(),
         }
     }
 }
@@ -51,7 +51,7 @@ impl Workers {
         &self,
         job: impl FnOnce(&Work) -> T + Send + 'static,
     ) -> Result<Option<T>, ApiError> {
-        let permit = self.small.clone().acquire_owned().await;
+        let permit = self.small_permits.clone().acquire_owned().await;
         let work = Arc::new(Work::small());
         let _cancel = CancelOnDrop(work.clone());
 
@@ -69,8 +69,8 @@ impl Workers {
         user: &Principal,
         job: impl FnOnce(&Work) -> T + Send + 'static,
     ) -> Result<(T, OwnedSemaphorePermit), ApiError> {
-        let _place = self.place_of(user).lock_owned().await;
-        let permit = self.large.clone().acquire_owned().await.map_err(|_| failure())?;
+        let _user_guard = self.lock_of(user).lock_owned().await;
+        let permit = self.large_permits.clone().acquire_owned().await.map_err(|_| failure())?;
         let work = Arc::new(Work::large());
         let _cancel = CancelOnDrop(work.clone());
 
@@ -89,16 +89,16 @@ impl Workers {
     }
 
     /// Returns the user's lock, and creates it if needed. Locks that are no longer in use are removed on the way.
-    fn place_of(&self, user: &Principal) -> Arc<Mutex<()>> {
-        let mut places = self.places.lock();
-        places.retain(|_, place| place.strong_count() > 0);
-        if let Some(place) = places.get(user).and_then(Weak::upgrade) {
-            return place;
+    fn lock_of(&self, user: &Principal) -> Arc<Mutex<()>> {
+        let mut user_locks = self.user_locks.lock();
+        user_locks.retain(|_, lock| lock.strong_count() > 0);
+        if let Some(lock) = user_locks.get(user).and_then(Weak::upgrade) {
+            return lock;
         }
 
-        let place = Arc::default();
-        places.insert(user.clone(), Arc::downgrade(&place));
-        place
+        let lock = Arc::default();
+        user_locks.insert(user.clone(), Arc::downgrade(&lock));
+        lock
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
     async fn users_take_turns_at_large_work() {
         let workers = Workers::default();
         let users = ["a", "a", "a", "b"].map(Principal::user);
-        let running = workers.large.clone().acquire_owned().await;
+        let running = workers.large_permits.clone().acquire_owned().await;
         let (sender, order) = mpsc::channel();
         let run = |(number, user)| {
             let sender = sender.clone();

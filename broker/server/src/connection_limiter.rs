@@ -82,17 +82,17 @@ struct AddressCounts {
 pub(super) struct ConnectionLimiter {
     counts: Arc<Mutex<Counts>>,
     /// Limits the log messages about refusals.
-    refusals: Arc<LogLimiter<ConnectionLimit>>,
+    refusal_log: Arc<LogLimiter<ConnectionLimit>>,
     /// The setting `limits.connections`.
-    limit: usize,
+    max_total: usize,
     /// The setting `limits.connections_per_address`.
-    per_address: usize,
+    max_per_address: usize,
 }
 
 impl ConnectionLimiter {
-    pub(super) fn new(limit: usize, per_address: usize) -> Self {
-        let refusals = Arc::new(LogLimiter::new(LOG_INTERVAL, MAX_LOGGED_REASONS));
-        Self { counts: Arc::default(), refusals, limit, per_address }
+    pub(super) fn new(max_total: usize, max_per_address: usize) -> Self {
+        let refusal_log = Arc::new(LogLimiter::new(LOG_INTERVAL, MAX_LOGGED_REASONS));
+        Self { counts: Arc::default(), refusal_log, max_total, max_per_address }
     }
 
     /// Admits a connection until the permit is dropped.
@@ -103,14 +103,14 @@ impl ConnectionLimiter {
     /// Logs a refusal, at most once per reason and [`LOG_INTERVAL`]. The message counts the refusals that were not logged.
     fn log_refusal(&self, host: IpAddr, reason: ConnectionLimit) {
         // `None` means that this message is to be omitted too.
-        let Some(omitted) = self.refusals.admit(reason, Instant::now()) else { return };
+        let Some(omitted) = self.refusal_log.admit(reason, Instant::now()) else { return };
         tracing::warn!(%host, %reason, refused = omitted + 1, "connections refused");
     }
 
     /// Admits a connection from a load balancer or another broker, whose client is not known yet. Such connections are counted
     /// under the placeholder address 0.0.0.0, to which the limit per address does not apply.
     pub(super) fn admit_unknown(&self) -> Result<ConnectionPermit, ConnectionLimit> {
-        let without_address_limit = Self { per_address: usize::MAX, ..self.clone() };
+        let without_address_limit = Self { max_per_address: usize::MAX, ..self.clone() };
         without_address_limit.admit(Ipv4Addr::UNSPECIFIED.into())
     }
 
@@ -122,7 +122,7 @@ impl ConnectionLimiter {
         }
         counts.add(host, room);
 
-        let most_held = match room {
+        let max_per_principal = match room {
             Room::WithinLimit => None,
             Room::InReserve { max_per_principal } => Some(max_per_principal),
         };
@@ -130,7 +130,7 @@ impl ConnectionLimiter {
             counts: Arc::clone(&self.counts),
             host,
             room,
-            most_held,
+            max_per_principal,
             _descriptor: ConnectionDescriptor::acquire(),
         })
     }
@@ -143,9 +143,9 @@ impl ConnectionLimiter {
         let is_client_unknown = host.is_unspecified();
         let held_in_reserve = if is_client_unknown { 0 } else { address_counts.in_reserve };
 
-        let total_room = check_limit(self.limit, counts.total, held_in_reserve, ConnectionLimit::Total)?;
+        let total_room = check_limit(self.max_total, counts.total, held_in_reserve, ConnectionLimit::Total)?;
         let address_room =
-            check_limit(self.per_address, address_counts.all, held_in_reserve, ConnectionLimit::Address)?;
+            check_limit(self.max_per_address, address_counts.all, held_in_reserve, ConnectionLimit::Address)?;
 
         // If the connection is in both reserves, the maximum for its address applies.
         match address_room {
@@ -194,7 +194,7 @@ pub(super) struct ConnectionPermit {
     /// Where the connection is counted.
     room: Room,
     /// Maximum number of connections that its principal may hold, if the connection was admitted into the reserve.
-    pub(super) most_held: Option<u64>,
+    pub(super) max_per_principal: Option<u64>,
     _descriptor: ConnectionDescriptor,
 }
 

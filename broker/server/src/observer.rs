@@ -26,7 +26,7 @@ use tokio::sync::watch;
 
 use super::lag::LagRound;
 use super::metrics_targets::{metrics_address, targets};
-use super::problems::Wakefulness;
+use super::problems::PauseDetector;
 
 const NO_CONTACT: &str = "no recent contact with the controller";
 
@@ -46,7 +46,7 @@ pub(super) struct ServerObserver {
     pub(super) schemas: Arc<Replica>,
     pub(super) store: Arc<dyn Store>,
     /// Requests to the cluster's bucket.
-    pub(super) requests: Option<Arc<RequestStats>>,
+    pub(super) bucket_requests: Option<Arc<RequestStats>>,
     /// The TLS of each listener that has it, with the listener's name.
     pub(super) tls: Vec<(Arc<str>, Arc<ListenerTls>)>,
     pub(super) stage: watch::Sender<StartStage>,
@@ -58,12 +58,12 @@ pub(super) struct ServerObserver {
     /// The newest measurements of the groups' lags.
     pub(super) lag_round: ArcSwap<LagRound>,
     /// Tells for how long the process has run without a pause.
-    pub(super) wakefulness: Wakefulness,
+    pub(super) pause_detector: PauseDetector,
 }
 
 impl ServerObserver {
     /// All metrics in Prometheus' text format.
-    pub(super) fn text(&self) -> String {
+    pub(super) fn metrics_text(&self) -> String {
         self.services.metrics.text(&self.observe())
     }
 
@@ -112,7 +112,7 @@ impl ServerObserver {
             return format!("{NO_CONTACT}: {reason}");
         }
 
-        let latency_ms = self.requests.as_ref().map_or(0, |requests| requests.latency().as_millis() as u64);
+        let latency_ms = self.bucket_requests.as_ref().map_or(0, |requests| requests.latency().as_millis() as u64);
         if latency_ms >= SLOW_BUCKET_MS {
             format!("the bucket is slow ({latency_ms} ms per request), which delays the controller or its election")
         } else {
@@ -203,7 +203,7 @@ impl ServerObserver {
             oldest_transaction_seconds,
             problems: self.services.admin.health.problems.lock().clone(),
             bucket_outage: self.bucket_outage().map(|outage| (outage.error, outage.duration.as_secs())),
-            bucket_requests: self.requests.as_deref().map(bucket_requests).unwrap_or_default(),
+            bucket_requests: self.bucket_requests.as_deref().map(bucket_requests).unwrap_or_default(),
         }
     }
 

@@ -100,7 +100,7 @@ impl Server {
         let cluster_observer = self.observer.cluster.clone();
         let trust = self.trust.clone();
         let operations = OperationsSources {
-            metrics: Box::new(move || metrics_observer.text()),
+            metrics: Box::new(move || metrics_observer.metrics_text()),
             targets: Box::new(move || targets_observer.targets()),
             authorities: Box::new(move || trust.last_read_authorities()),
             not_ready: Box::new(move || readiness_observer.not_ready()),

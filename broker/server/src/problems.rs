@@ -34,7 +34,7 @@ const MAX_FIRST_REQUEST: u32 = 256;
 
 /// Notices pauses of the process, as during the migration of its machine, so that they do not count as outages of the bucket.
 #[derive(Default)]
-pub(super) struct Wakefulness {
+pub(super) struct PauseDetector {
     /// `None` before the first check.
     period: Mutex<Option<AwakePeriod>>,
 }
@@ -45,7 +45,7 @@ struct AwakePeriod {
     last_check: Instant,
 }
 
-impl Wakefulness {
+impl PauseDetector {
     /// A gap of this length between two checks is a pause.
     const PAUSE: Duration = Duration::from_secs(5);
 
@@ -79,7 +79,7 @@ pub(super) struct BucketOutage {
 impl ServerObserver {
     /// Describes the current outage of the bucket, if there is one that has lasted for [`BUCKET_TIMEOUT`].
     pub(super) fn bucket_outage(&self) -> Option<BucketOutage> {
-        let requests = self.requests.as_ref()?;
+        let requests = self.bucket_requests.as_ref()?;
 
         // An outage has three symptoms, and the one that has lasted longest counts. Pending writes alone are not enough, because
         // they disappear when their shard is released after a long wait.
@@ -89,7 +89,7 @@ impl ServerObserver {
         let longest_symptom = [unanswered_for, pending_write_age, writes_failing_for].into_iter().flatten().max()?;
 
         // Only the time since the last pause of the process counts.
-        let duration = longest_symptom.min(self.wakefulness.awake_for(Instant::now()));
+        let duration = longest_symptom.min(self.pause_detector.awake_for(Instant::now()));
         if duration < BUCKET_TIMEOUT {
             return None;
         }
@@ -133,7 +133,7 @@ impl ServerObserver {
         let interval = if self.cluster.is_some() { CHECK_INTERVAL } else { SINGLE_BROKER_CHECK_INTERVAL };
 
         loop {
-            self.wakefulness.check(Instant::now());
+            self.pause_detector.check(Instant::now());
             let problems = self.problems();
             for BrokerProblem { kind, message } in &problems {
                 let may_log = limiter.admit(message.clone(), Instant::now()).is_some();
@@ -148,7 +148,7 @@ impl ServerObserver {
 
     /// Logs how many requests have failed in spite of their retries. Never returns.
     pub(super) async fn summarize_bucket_failures(&self) {
-        let Some(requests) = &self.requests else { return std::future::pending().await };
+        let Some(requests) = &self.bucket_requests else { return std::future::pending().await };
         let mut logged_failures = 0;
         loop {
             sleep_about(SUMMARY_INTERVAL).await;
@@ -204,14 +204,14 @@ mod tests {
     fn time_awake_begins_again_after_a_pause() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let wakefulness = Wakefulness::default();
+        let pause_detector = PauseDetector::default();
         for second in 0..=30 {
-            wakefulness.check(at(second));
+            pause_detector.check(at(second));
         }
-        assert_eq!(wakefulness.awake_for(at(31)).as_secs(), 31);
-        assert_eq!(wakefulness.awake_for(at(50)).as_secs(), 0, "a scrape may come before the next check");
-        wakefulness.check(at(50));
-        assert_eq!(wakefulness.awake_for(at(51)).as_secs(), 1);
+        assert_eq!(pause_detector.awake_for(at(31)).as_secs(), 31);
+        assert_eq!(pause_detector.awake_for(at(50)).as_secs(), 0, "a scrape may come before the next check");
+        pause_detector.check(at(50));
+        assert_eq!(pause_detector.awake_for(at(51)).as_secs(), 1);
     }
 
     #[tokio::test]

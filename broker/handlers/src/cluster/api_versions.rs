@@ -8,9 +8,9 @@ use lockgate_protocol::api::APIS;
 use lockgate_protocol::features::FEATURES;
 
 /// First version with features.
-const WITH_FEATURES: i16 = 3;
+const FIRST_VERSION_WITH_FEATURES: i16 = 3;
 /// First version in which a feature may have level 0.
-const LEVEL_ZERO: i16 = 4;
+const FIRST_VERSION_WITH_LEVEL_ZERO: i16 = 4;
 /// Constant, because features do not change while the broker runs.
 const FEATURES_EPOCH: i64 = 0;
 /// The node id of a client that expects no particular broker.
@@ -23,11 +23,11 @@ pub fn api_versions(version: i16, is_supported: bool) -> ApiVersionsResponse {
     });
     let error_code = if is_supported { 0 } else { ResponseError::UnsupportedVersion.code() };
     let response = ApiVersionsResponse::default().with_error_code(error_code).with_api_keys(apis.collect());
-    if version < WITH_FEATURES {
+    if version < FIRST_VERSION_WITH_FEATURES {
         return response;
     }
 
-    let min_level = if version < LEVEL_ZERO { 1 } else { 0 };
+    let min_level = if version < FIRST_VERSION_WITH_LEVEL_ZERO { 1 } else { 0 };
     let supported = FEATURES.iter().map(|feature| {
         let key = SupportedFeatureKey::default().with_name(StrBytes::from_static_str(feature.name));
         key.with_min_version(feature.min.max(min_level)).with_max_version(feature.max)
@@ -84,8 +84,13 @@ mod tests {
         for version in versions.min..=versions.max {
             let response = api_versions(version, true);
             response.encode(&mut BytesMut::new(), version).expect("an answer");
-            assert_eq!(response.finalized_features.is_empty(), version < WITH_FEATURES);
-            assert!(response.supported_features.iter().all(|feature| version >= LEVEL_ZERO || feature.min_version > 0));
+            assert_eq!(response.finalized_features.is_empty(), version < FIRST_VERSION_WITH_FEATURES);
+            assert!(
+                response
+                    .supported_features
+                    .iter()
+                    .all(|feature| version >= FIRST_VERSION_WITH_LEVEL_ZERO || feature.min_version > 0)
+            );
         }
     }
 }

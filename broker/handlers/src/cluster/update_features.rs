@@ -12,7 +12,7 @@ use crate::conversions::error_message;
 use crate::{RequestContext, RequestHandler};
 
 /// First version without a result for each feature.
-const WITHOUT_RESULTS: i16 = 2;
+const FIRST_VERSION_WITHOUT_RESULTS: i16 = 2;
 
 impl RequestHandler for UpdateFeaturesRequest {
     async fn handle(
@@ -26,7 +26,7 @@ impl RequestHandler for UpdateFeaturesRequest {
         }
 
         let response = UpdateFeaturesResponse::default().with_error_message(None);
-        if context.version >= WITHOUT_RESULTS {
+        if context.version >= FIRST_VERSION_WITHOUT_RESULTS {
             return response;
         }
         let results = updates.into_iter().map(|update| UpdatableFeatureResult::default().with_feature(update.feature));

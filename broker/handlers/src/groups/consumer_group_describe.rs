@@ -20,7 +20,7 @@ use crate::conversions::{wire_optional_str, wire_str, wire_topic};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with the protocol of each member.
-const MEMBER_TYPE: i16 = 1;
+const FIRST_VERSION_WITH_MEMBER_TYPE: i16 = 1;
 /// The codes of member types.
 const UNKNOWN: i8 = -1;
 const CLASSIC: i8 = 0;
@@ -126,7 +126,7 @@ fn member(description: ConsumerGroupMemberDescription, image: &CatalogImage, ver
         .with_subscribed_topic_regex(wire_optional_str(&description.regex))
         .with_assignment(assignment(description.assignment, image))
         .with_target_assignment(assignment(description.target, image))
-        .with_member_type(if version >= MEMBER_TYPE { kind } else { UNKNOWN })
+        .with_member_type(if version >= FIRST_VERSION_WITH_MEMBER_TYPE { kind } else { UNKNOWN })
 }
 
 /// Converts an assignment for the response. Deleted topics are left out, because they have no name.

@@ -12,7 +12,7 @@ use crate::conversions::{owned_optional_str, owned_str, requester, wire_str};
 use crate::{RequestContext, RequestHandler};
 
 /// First version whose clients generate their member ids.
-const OWN_MEMBER_ID: i16 = 1;
+const FIRST_VERSION_WITH_OWN_MEMBER_ID: i16 = 1;
 
 impl RequestHandler for ConsumerGroupHeartbeatRequest {
     async fn handle(
@@ -62,7 +62,7 @@ fn member_heartbeat(request: &ConsumerGroupHeartbeatRequest, context: &RequestCo
         regex: owned_optional_str(&request.subscribed_topic_regex),
         assignor: owned_optional_str(&request.server_assignor),
         owned,
-        generates_member_id: context.version >= OWN_MEMBER_ID,
+        generates_member_id: context.version >= FIRST_VERSION_WITH_OWN_MEMBER_ID,
     }
 }
 

@@ -17,7 +17,7 @@ use crate::conversions::{wire_optional_str, wire_str};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with an error for groups that do not exist. Before, they are described as dead.
-const NOT_FOUND: i16 = 6;
+const FIRST_VERSION_WITH_NOT_FOUND: i16 = 6;
 
 impl RequestHandler for DescribeGroupsRequest {
     async fn handle(
@@ -82,7 +82,7 @@ fn not_found(group: GroupId, version: i16) -> DescribedGroup {
     let dead = DescribedGroup::default()
         .with_group_id(group)
         .with_group_state(StrBytes::from_static_str(GroupState::Dead.name()));
-    if version < NOT_FOUND {
+    if version < FIRST_VERSION_WITH_NOT_FOUND {
         return dead.with_error_message(None);
     }
 

@@ -15,11 +15,11 @@ use lockgate_services::cluster::{ClusterServices, CoordinatorKey};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with several keys.
-const BATCHED: i16 = 4;
+const FIRST_VERSION_WITH_BATCHING: i16 = 4;
 /// The key type with which a client asks for the coordinator of one partition of a share group.
 const SHARE_KEY_TYPE: i8 = 2;
 /// First version with that key type.
-const SHARE_KEYS: i16 = 6;
+const FIRST_VERSION_WITH_SHARE_KEYS: i16 = 6;
 
 impl RequestHandler for FindCoordinatorRequest {
     async fn handle(
@@ -29,7 +29,7 @@ impl RequestHandler for FindCoordinatorRequest {
     ) -> FindCoordinatorResponse {
         let AuthorizedRequest { request, denied, .. } = request;
         let find_key = |key| find(&services.cluster, context, request.key_type, key);
-        if context.version < BATCHED {
+        if context.version < FIRST_VERSION_WITH_BATCHING {
             return unbatched_response(find_key(request.key));
         }
 
@@ -39,7 +39,7 @@ impl RequestHandler for FindCoordinatorRequest {
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, context: &RequestContext) -> FindCoordinatorResponse {
-        if context.version < BATCHED {
+        if context.version < FIRST_VERSION_WITH_BATCHING {
             return unbatched_response(coordinator_error(request.key.clone(), refusal.0));
         }
         let coordinators = request.coordinator_keys.iter().map(|key| coordinator_error(key.clone(), refusal.0));
@@ -49,7 +49,9 @@ impl RequestHandler for FindCoordinatorRequest {
 
 fn find(cluster: &ClusterServices, context: &RequestContext, key_type: i8, key: StrBytes) -> Coordinator {
     let coordinator_key = match key_type {
-        SHARE_KEY_TYPE if context.version >= SHARE_KEYS => group_of_share_key(&key).map(CoordinatorKey::Group),
+        SHARE_KEY_TYPE if context.version >= FIRST_VERSION_WITH_SHARE_KEYS => {
+            group_of_share_key(&key).map(CoordinatorKey::Group)
+        }
         other => CoordinatorKind::from_key_type(other).map(|kind| CoordinatorKey::new(kind, &key)),
     };
     let Some(coordinator_key) = coordinator_key else {
@@ -94,7 +96,7 @@ fn coordinator_error(key: StrBytes, error: ResponseError) -> Coordinator {
         .with_error_message(Some(error.to_string().into()))
 }
 
-/// The response of versions before `BATCHED`.
+/// The response of versions before `FIRST_VERSION_WITH_BATCHING`.
 fn unbatched_response(coordinator: Coordinator) -> FindCoordinatorResponse {
     FindCoordinatorResponse::default()
         .with_error_code(coordinator.error_code)
@@ -124,7 +126,7 @@ mod tests {
         let versions = FindCoordinatorRequest::VERSIONS;
         for version in versions.min..=versions.max {
             let refused = coordinator_error(StrBytes::from_static_str("g"), ResponseError::GroupAuthorizationFailed);
-            let response = if version < BATCHED {
+            let response = if version < FIRST_VERSION_WITH_BATCHING {
                 unbatched_response(refused)
             } else {
                 FindCoordinatorResponse::default().with_coordinators(vec![refused])

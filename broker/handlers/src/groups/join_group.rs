@@ -14,13 +14,13 @@ use crate::conversions::{owned_optional_str, owned_str, requester, wire_optional
 use crate::{RequestContext, RequestHandler};
 
 /// First version with a rebalance timeout of its own.
-const REBALANCE_TIMEOUT: i16 = 1;
+const FIRST_VERSION_WITH_REBALANCE_TIMEOUT: i16 = 1;
 /// First version whose clients join again with the member id that they are given.
-const MEMBER_ID_REQUIRED: i16 = 4;
+const FIRST_VERSION_WITH_MEMBER_ID_REQUIRED: i16 = 4;
 /// First version in which the protocol name may be null.
-const NULL_PROTOCOL: i16 = 7;
+const FIRST_VERSION_WITH_NULL_PROTOCOL_NAME: i16 = 7;
 /// First version in which the group's leader can be told to skip the assignment.
-const SKIP_ASSIGNMENT: i16 = 9;
+const FIRST_VERSION_WITH_SKIP_ASSIGNMENT: i16 = 9;
 
 impl RequestHandler for JoinGroupRequest {
     async fn handle(
@@ -55,11 +55,12 @@ impl RequestHandler for JoinGroupRequest {
 }
 
 fn join_parameters(request: JoinGroupRequest, context: &RequestContext) -> JoinRequest {
-    let rebalance_timeout_ms = if context.version < REBALANCE_TIMEOUT || request.rebalance_timeout_ms < 0 {
-        request.session_timeout_ms
-    } else {
-        request.rebalance_timeout_ms
-    };
+    let rebalance_timeout_ms =
+        if context.version < FIRST_VERSION_WITH_REBALANCE_TIMEOUT || request.rebalance_timeout_ms < 0 {
+            request.session_timeout_ms
+        } else {
+            request.rebalance_timeout_ms
+        };
     let protocols = request.protocols.iter().map(|protocol| GroupProtocol {
         name: owned_str(&protocol.name),
         metadata: Bytes::copy_from_slice(&protocol.metadata),
@@ -76,8 +77,8 @@ fn join_parameters(request: JoinGroupRequest, context: &RequestContext) -> JoinR
         rebalance_timeout: duration_from_ms(rebalance_timeout_ms),
         protocol_type: owned_str(&request.protocol_type),
         protocols: protocols.collect(),
-        require_known_member_id: context.version >= MEMBER_ID_REQUIRED,
-        may_skip_assignment: context.version >= SKIP_ASSIGNMENT,
+        require_known_member_id: context.version >= FIRST_VERSION_WITH_MEMBER_ID_REQUIRED,
+        may_skip_assignment: context.version >= FIRST_VERSION_WITH_SKIP_ASSIGNMENT,
         reason: owned_str(request.reason.as_deref().unwrap_or_default()),
     }
 }
@@ -111,7 +112,7 @@ fn error_response(error: &JoinError, version: i16) -> JoinGroupResponse {
 
 /// Replaces a missing name with an empty one, in the versions that do not allow null.
 fn protocol_name(name: Option<StrBytes>, version: i16) -> Option<StrBytes> {
-    if version < NULL_PROTOCOL { Some(name.unwrap_or_default()) } else { name }
+    if version < FIRST_VERSION_WITH_NULL_PROTOCOL_NAME { Some(name.unwrap_or_default()) } else { name }
 }
 
 #[cfg(test)]
@@ -132,7 +133,7 @@ mod tests {
                 protocol: Some("range".into()),
                 leader: "a".into(),
                 member: "a".into(),
-                skip_assignment: version >= SKIP_ASSIGNMENT,
+                skip_assignment: version >= FIRST_VERSION_WITH_SKIP_ASSIGNMENT,
                 members: vec![JoinResponseMember {
                     id: "a".into(),
                     instance: Some("i".into()),

@@ -11,7 +11,7 @@ use crate::conversions::{error_code, owned_optional_str, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with several members.
-const BATCHED: i16 = 3;
+const FIRST_VERSION_WITH_BATCHING: i16 = 3;
 
 impl RequestHandler for LeaveGroupRequest {
     async fn handle(
@@ -21,7 +21,7 @@ impl RequestHandler for LeaveGroupRequest {
     ) -> LeaveGroupResponse {
         let AuthorizedRequest { request, access, .. } = request;
         let requester = requester(&access);
-        let members: Vec<_> = if context.version < BATCHED {
+        let members: Vec<_> = if context.version < FIRST_VERSION_WITH_BATCHING {
             vec![(owned_str(&request.member_id), None)]
         } else {
             request
@@ -53,7 +53,7 @@ impl RequestHandler for LeaveGroupRequest {
             }
         }
 
-        if context.version < BATCHED {
+        if context.version < FIRST_VERSION_WITH_BATCHING {
             return LeaveGroupResponse::default().with_error_code(results.first().map_or(0, error_code));
         }
         let members = request.members.into_iter().zip(&results).map(|(member, result)| {

@@ -21,9 +21,9 @@ use crate::conversions::{error_code, identity, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
 /// First version in which members of consumer groups commit offsets, with their member epoch.
-const MEMBER_EPOCHS: i16 = 9;
+const FIRST_VERSION_WITH_MEMBER_EPOCHS: i16 = 9;
 /// First version with topic ids, so that a late commit cannot land on a recreated topic.
-const TOPIC_IDS: i16 = 10;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 /// An audit entry lists at most this many offsets.
 const AUDITED_OFFSETS: usize = 20;
 
@@ -66,7 +66,7 @@ impl RequestHandler for OffsetCommitRequest {
         let audit_entry = if may_be_reset { begin_audit(services, context, &committer.group, &offsets) } else { None };
 
         let commit = async {
-            let has_member_epochs = context.version >= MEMBER_EPOCHS;
+            let has_member_epochs = context.version >= FIRST_VERSION_WITH_MEMBER_EPOCHS;
             services.groups.check_commit_version(&committer, has_member_epochs)?;
             if offsets.is_empty() {
                 Ok(())
@@ -109,7 +109,7 @@ fn check_topics(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let check_result = match catalog_topic {
-                None if version >= TOPIC_IDS => Err(ResponseError::UnknownTopicId),
+                None if version >= FIRST_VERSION_WITH_TOPIC_IDS => Err(ResponseError::UnknownTopicId),
                 _ => check_partition(catalog_topic, partition.partition_index, partition.committed_metadata.as_deref()),
             };
             if check_result.is_ok() {

@@ -31,11 +31,11 @@ use crate::conversions::{wire_str, wire_topic};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with several groups.
-const BATCHED: i16 = 8;
+const FIRST_VERSION_WITH_BATCHING: i16 = 8;
 /// First version with topic ids in place of names.
-const TOPIC_IDS: i16 = 10;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 /// First version with an error for the whole group.
-const GROUP_ERROR: i16 = 2;
+const FIRST_VERSION_WITH_GROUP_ERROR: i16 = 2;
 /// The offset of partitions without a committed offset.
 const NO_OFFSET: i64 = -1;
 const NO_LEADER_EPOCH: i32 = -1;
@@ -56,7 +56,7 @@ impl RequestHandler for OffsetFetchRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> OffsetFetchResponse {
-        if context.version < BATCHED {
+        if context.version < FIRST_VERSION_WITH_BATCHING {
             unbatched_response(services, context, request).await
         } else {
             batched_response(services, context, request).await
@@ -65,7 +65,7 @@ impl RequestHandler for OffsetFetchRequest {
 
     fn answer_bytes(services: &Services, context: &RequestContext, request: &AuthorizedRequest<Self>) -> usize {
         let request = &request.request;
-        if context.version < BATCHED {
+        if context.version < FIRST_VERSION_WITH_BATCHING {
             let topics = request.topics.as_ref();
             let partition_count = topics.map(|topics| topics.iter().map(|topic| topic.partition_indexes.len()).sum());
             return offset_bytes(services, &request.group_id, partition_count);
@@ -83,11 +83,11 @@ impl RequestHandler for OffsetFetchRequest {
 
     fn refuse(refusal: AuthorizationError, request: &Self, context: &RequestContext) -> OffsetFetchResponse {
         let response = OffsetFetchResponse::default();
-        if context.version >= BATCHED {
+        if context.version >= FIRST_VERSION_WITH_BATCHING {
             let groups = request.groups.iter().map(|group| group_error(group.group_id.clone(), refusal.0));
             return response.with_groups(groups.collect());
         }
-        if context.version >= GROUP_ERROR {
+        if context.version >= FIRST_VERSION_WITH_GROUP_ERROR {
             return response.with_error_code(refusal.0.code());
         }
 
@@ -105,7 +105,7 @@ fn offset_bytes(services: &Services, group: &str, partition_count: Option<usize>
     }
 }
 
-/// Answers versions before `BATCHED`, which ask for one group.
+/// Answers versions before `FIRST_VERSION_WITH_BATCHING`, which ask for one group.
 async fn unbatched_response(
     services: &Services,
     context: &RequestContext,
@@ -121,7 +121,9 @@ async fn unbatched_response(
         fetch_offsets(&services.groups, &access, &request.group_id, requested_topics.clone(), require_stable);
     let mut topics = match services.cluster.as_coordinator(group, &context.leases, read_offsets).await {
         Ok(topics) => topics,
-        Err(error) if context.version < GROUP_ERROR => topic_errors(requested_topics.unwrap_or_default(), error),
+        Err(error) if context.version < FIRST_VERSION_WITH_GROUP_ERROR => {
+            topic_errors(requested_topics.unwrap_or_default(), error)
+        }
         Err(error) => return OffsetFetchResponse::default().with_error_code(error.code()),
     };
 
@@ -163,7 +165,7 @@ async fn group_response(
     denied: Vec<OffsetFetchRequestTopics>,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    let has_ids = context.version >= TOPIC_IDS;
+    let has_ids = context.version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let mut unknown_topics = Vec::new();
     if has_ids && let Some(topics) = &mut group.topics {
         // Authorization has filled in the name for each known topic id, so the topics without a name are unknown.
@@ -325,7 +327,7 @@ fn batched_topic_indexes(topic: OffsetFetchRequestTopics) -> RequestedTopic {
     RequestedTopic { name: topic.name, indexes: topic.partition_indexes }
 }
 
-/// Converts a topic of the response to the type that versions before `BATCHED` use.
+/// Converts a topic of the response to the type that versions before `FIRST_VERSION_WITH_BATCHING` use.
 fn unbatched_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| {
         OffsetFetchResponsePartition::default()
@@ -362,7 +364,7 @@ mod tests {
                 wire_topic("t"),
                 vec![partition_response(0, Some(&value)), partition_response(1, None)],
             )];
-            let response = if version < BATCHED {
+            let response = if version < FIRST_VERSION_WITH_BATCHING {
                 OffsetFetchResponse::default().with_topics(found.into_iter().map(unbatched_topic).collect())
             } else {
                 OffsetFetchResponse::default().with_groups(vec![OffsetFetchResponseGroup::default().with_topics(found)])

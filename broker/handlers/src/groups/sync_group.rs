@@ -12,7 +12,7 @@ use crate::conversions::{identity, owned_optional_str, owned_str, requester, wir
 use crate::{RequestContext, RequestHandler};
 
 /// First version with the protocol that the member expects.
-const NAMES_PROTOCOL: i16 = 5;
+const FIRST_VERSION_WITH_EXPECTED_PROTOCOL: i16 = 5;
 
 impl RequestHandler for SyncGroupRequest {
     async fn handle(
@@ -22,7 +22,9 @@ impl RequestHandler for SyncGroupRequest {
     ) -> SyncGroupResponse {
         let AuthorizedRequest { request, access, .. } = request;
         let requester = requester(&access);
-        if context.version >= NAMES_PROTOCOL && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
+        if context.version >= FIRST_VERSION_WITH_EXPECTED_PROTOCOL
+            && (request.protocol_type.is_none() || request.protocol_name.is_none())
+        {
             return error_response(ResponseError::InconsistentGroupProtocol);
         }
 

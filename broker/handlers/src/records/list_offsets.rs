@@ -39,7 +39,7 @@ const NO_TIMESTAMP: i64 = -1;
 const NOT_FOUND: TimestampOffset =
     TimestampOffset { timestamp: NO_TIMESTAMP, offset: -1, leader_epoch: NO_LEADER_EPOCH };
 /// First version with leader epochs in request and response.
-const LEADER_EPOCH: i16 = 4;
+const FIRST_VERSION_WITH_LEADER_EPOCH: i16 = 4;
 /// The partitions of a request that are looked up at once. A lookup by time may wait for the bucket, and holds a batch in memory.
 const CONCURRENT_LOOKUPS: usize = 16;
 
@@ -176,7 +176,7 @@ async fn offset_in_partition(
     is_read_committed: bool,
     version: i16,
 ) -> Result<Option<TimestampOffset>, LogError> {
-    if version >= LEADER_EPOCH {
+    if version >= FIRST_VERSION_WITH_LEADER_EPOCH {
         partition.check_epoch(requested.current_leader_epoch)?;
     }
 
@@ -217,7 +217,7 @@ fn lookup_response(
     version: i16,
 ) -> ListOffsetsPartitionResponse {
     match lookup {
-        Ok(Some(record)) if version >= LEADER_EPOCH => partition_response(index, NO_ERROR, record),
+        Ok(Some(record)) if version >= FIRST_VERSION_WITH_LEADER_EPOCH => partition_response(index, NO_ERROR, record),
         Ok(Some(record)) => {
             partition_response(index, NO_ERROR, TimestampOffset { leader_epoch: NO_LEADER_EPOCH, ..record })
         }

@@ -24,7 +24,7 @@ use crate::{RequestContext, RequestHandler};
 /// The value of authorized operations that were not requested.
 const NOT_REQUESTED: i32 = i32::MIN;
 /// First version with `allow_auto_topic_creation`. Earlier ones always allow it.
-const OPTIONAL_CREATION: i16 = 4;
+const FIRST_VERSION_WITH_OPTIONAL_CREATION: i16 = 4;
 /// The memory of a topic in the answer, with the longest name and without its partitions.
 const TOPIC_BYTES: usize = size_of::<MetadataResponseTopic>() + TopicName::MAX_LEN;
 /// The memory of a partition in the answer. Its two lists of replicas each take the smallest block of the allocator.
@@ -50,7 +50,8 @@ impl RequestHandler for MetadataRequest {
             responses.extend(describer.visible_topics());
         } else {
             let request_topics = request.topics.unwrap_or_default();
-            let expects_creation = context.version < OPTIONAL_CREATION || request.allow_auto_topic_creation;
+            let expects_creation =
+                context.version < FIRST_VERSION_WITH_OPTIONAL_CREATION || request.allow_auto_topic_creation;
             responses.extend(describer.requested_topics(request_topics, expects_creation).await);
         }
 

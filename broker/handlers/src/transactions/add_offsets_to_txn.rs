@@ -10,7 +10,7 @@ use super::{TRANSACTION_VERSION_1, error_for_version};
 use crate::{RequestContext, RequestHandler};
 
 /// First version whose clients know PRODUCER_FENCED.
-const FENCED: i16 = 2;
+const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 
 impl RequestHandler for AddOffsetsToTxnRequest {
     async fn handle(
@@ -33,7 +33,7 @@ impl RequestHandler for AddOffsetsToTxnRequest {
 
         let code = match result {
             Ok(()) => 0,
-            Err(error) => error_for_version(error, context.version, FENCED).code(),
+            Err(error) => error_for_version(error, context.version, FIRST_VERSION_WITH_PRODUCER_FENCED).code(),
         };
         AddOffsetsToTxnResponse::default().with_error_code(code)
     }

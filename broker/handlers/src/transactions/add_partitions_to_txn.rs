@@ -18,13 +18,13 @@ use crate::conversions::{error_code, owned_str};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with several transactions.
-const BATCHED: i16 = 4;
+const FIRST_VERSION_WITH_BATCHING: i16 = 4;
 /// First version whose clients know PRODUCER_FENCED.
-const FENCED: i16 = 2;
+const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 /// First version whose clients know TRANSACTION_ABORTABLE.
-const ABORTABLE: i16 = 5;
+const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 5;
 /// First version whose partitions are added under transaction version 2 (KIP-890).
-const WITH_TRANSACTION_VERSION_2: i16 = 5;
+const FIRST_VERSION_WITH_TRANSACTION_V2: i16 = 5;
 
 impl RequestHandler for AddPartitionsToTxnRequest {
     async fn handle(
@@ -33,7 +33,7 @@ impl RequestHandler for AddPartitionsToTxnRequest {
         request: AuthorizedRequest<Self>,
     ) -> AddPartitionsToTxnResponse {
         let AuthorizedRequest { request, access, .. } = request;
-        if context.version < BATCHED {
+        if context.version < FIRST_VERSION_WITH_BATCHING {
             let transaction = AddPartitionsToTxnTransaction::default()
                 .with_transactional_id(request.v3_and_below_transactional_id)
                 .with_producer_id(request.v3_and_below_producer_id)
@@ -53,7 +53,7 @@ impl RequestHandler for AddPartitionsToTxnRequest {
     }
 
     fn refuse(refusal: AuthorizationError, request: &Self, context: &RequestContext) -> AddPartitionsToTxnResponse {
-        if context.version < BATCHED {
+        if context.version < FIRST_VERSION_WITH_BATCHING {
             let results = topic_results(&request.v3_and_below_topics, |_, _| Err(refusal.0));
             return AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results);
         }
@@ -86,7 +86,7 @@ async fn add_or_verify(
     let producer = (transaction.producer_id.0, transaction.producer_epoch);
     let id = &*transaction.transactional_id;
     let key = CoordinatorKey::TransactionalId(id);
-    let client_error = |error| error_for_version(error, context.version, FENCED);
+    let client_error = |error| error_for_version(error, context.version, FIRST_VERSION_WITH_PRODUCER_FENCED);
 
     if transaction.verify_only {
         let verification = services.transactions.verify_partitions(id, producer, &partitions);
@@ -96,8 +96,11 @@ async fn add_or_verify(
         };
     }
 
-    let transaction_version =
-        if context.version >= WITH_TRANSACTION_VERSION_2 { TRANSACTION_VERSION_2 } else { TRANSACTION_VERSION_1 };
+    let transaction_version = if context.version >= FIRST_VERSION_WITH_TRANSACTION_V2 {
+        TRANSACTION_VERSION_2
+    } else {
+        TRANSACTION_VERSION_1
+    };
     let addition = services.transactions.add_partitions(id, producer, partitions, transaction_version);
     let result = services.cluster.as_coordinator(key, &context.leases, addition).await;
     topic_results(topics, |_, _| result.map_err(client_error))
@@ -109,7 +112,11 @@ fn verification_results(
     missing_partitions: &TransactionPartitions,
     version: i16,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let error = if version >= ABORTABLE { ResponseError::TransactionAbortable } else { ResponseError::InvalidTxnState };
+    let error = if version >= FIRST_VERSION_WITH_TRANSACTION_ABORTABLE {
+        ResponseError::TransactionAbortable
+    } else {
+        ResponseError::InvalidTxnState
+    };
     topic_results(topics, |topic, index| {
         let is_missing = missing_partitions.get(topic).is_some_and(|indexes| indexes.contains(&index));
         if is_missing { Err(error) } else { Ok(()) }
@@ -118,7 +125,7 @@ fn verification_results(
 
 fn check_partition(access: &Access, version: i16, topic: &str, index: i32) -> Result<(), ResponseError> {
     // The batched form needs no check of the topic's ACLs: it comes from a broker, which has authorized the client.
-    if version < BATCHED && !access.allows(Operation::Write, ResourceType::Topic, topic) {
+    if version < FIRST_VERSION_WITH_BATCHING && !access.allows(Operation::Write, ResourceType::Topic, topic) {
         return Err(ResponseError::TopicAuthorizationFailed);
     }
 

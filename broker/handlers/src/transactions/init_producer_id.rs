@@ -11,7 +11,7 @@ use crate::conversions::requester;
 use crate::{RequestContext, RequestHandler};
 
 /// First version whose clients know PRODUCER_FENCED.
-const FENCED: i16 = 4;
+const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 4;
 
 impl RequestHandler for InitProducerIdRequest {
     async fn handle(
@@ -39,7 +39,9 @@ impl RequestHandler for InitProducerIdRequest {
                     }
                     InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
                 }
-                Err(error) => error_response(error_for_version(error, context.version, FENCED)),
+                Err(error) => {
+                    error_response(error_for_version(error, context.version, FIRST_VERSION_WITH_PRODUCER_FENCED))
+                }
             };
         }
 

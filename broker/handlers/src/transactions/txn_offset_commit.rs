@@ -26,13 +26,13 @@ use crate::groups::offset_commit::{CheckedPartition, check_partition};
 use crate::{RequestContext, RequestHandler};
 
 /// First version with the member of the group (KIP-447).
-const MEMBERS: i16 = 3;
+const FIRST_VERSION_WITH_GROUP_MEMBER: i16 = 3;
 /// First version whose clients know TRANSACTION_ABORTABLE.
-const ABORTABLE: i16 = 4;
+const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 4;
 /// First version whose clients leave adding the group to the broker.
-const IMPLICIT: i16 = 5;
+const FIRST_VERSION_WITH_IMPLICIT_ADD: i16 = 5;
 /// First version with topic ids, and whose clients know STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
-const TOPIC_IDS: i16 = 6;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 const NO_GENERATION: i32 = -1;
 
 /// The result of checking all partitions of a request.
@@ -103,7 +103,7 @@ fn check_topics<'a>(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             let index = partition.partition_index;
-            let check_result = if catalog_topic.is_none() && version >= TOPIC_IDS {
+            let check_result = if catalog_topic.is_none() && version >= FIRST_VERSION_WITH_TOPIC_IDS {
                 Err(ResponseError::UnknownTopicId)
             } else {
                 check_partition(catalog_topic, index, partition.committed_metadata.as_deref())
@@ -120,9 +120,9 @@ fn check_topics<'a>(
     CheckedRequest { checked_topics, offsets }
 }
 
-/// The group member in whose name the offsets are committed. Versions before `MEMBERS` name only the group.
+/// The group member in whose name the offsets are committed. Versions before `FIRST_VERSION_WITH_GROUP_MEMBER` name only the group.
 fn committer(request: &TxnOffsetCommitRequest, version: i16) -> MemberIdentity {
-    if version >= MEMBERS {
+    if version >= FIRST_VERSION_WITH_GROUP_MEMBER {
         identity(
             &request.group_id,
             request.generation_id_or_member_epoch,
@@ -154,7 +154,7 @@ async fn verify_and_commit(
             id: owned_str(&request.transactional_id),
             producer,
             partitions: offsets_partition(&request.group_id, &services.groups)?,
-            add: context.version >= IMPLICIT,
+            add: context.version >= FIRST_VERSION_WITH_IMPLICIT_ADD,
         };
         let (verified_guard, missing_partitions) = services
             .transaction_checks()
@@ -163,7 +163,7 @@ async fn verify_and_commit(
             .map_err(client_error)?;
         if !missing_partitions.is_empty() {
             return Err(match context.version {
-                ABORTABLE.. => ResponseError::TransactionAbortable,
+                FIRST_VERSION_WITH_TRANSACTION_ABORTABLE.. => ResponseError::TransactionAbortable,
                 _ => ResponseError::InvalidTxnState,
             });
         }
@@ -172,7 +172,7 @@ async fn verify_and_commit(
         None
     };
 
-    if context.version >= TOPIC_IDS {
+    if context.version >= FIRST_VERSION_WITH_TOPIC_IDS {
         // This fails with GROUP_ID_NOT_FOUND for a member of a missing group, and for a share group.
         let has_member_epochs = true;
         services.groups.check_commit_version(&committer, has_member_epochs)?;
@@ -180,7 +180,9 @@ async fn verify_and_commit(
 
     let commit = TransactionalOffsetCommit { member: committer, producer, guard, offsets };
     match services.groups.commit_transactional_offsets(requester, commit).await {
-        Err(ResponseError::StaleMemberEpoch) if context.version < TOPIC_IDS => Err(ResponseError::IllegalGeneration),
+        Err(ResponseError::StaleMemberEpoch) if context.version < FIRST_VERSION_WITH_TOPIC_IDS => {
+            Err(ResponseError::IllegalGeneration)
+        }
         result => result,
     }
 }

@@ -94,7 +94,7 @@ impl Referenced {
 }
 
 /// The lowest possible key, at which the scan of an index starts.
-fn first_key() -> VersionKey {
+fn lowest_key() -> VersionKey {
     VersionKey { subject: Arc::default(), number: i32::MIN }
 }
 
@@ -258,7 +258,7 @@ impl RegistryState {
 
     /// The versions that have this id, in all contexts.
     pub(crate) fn with_id(&self, id: i32) -> impl Iterator<Item = Entry<'_>> {
-        let start = IdKey { id, version: first_key() };
+        let start = IdKey { id, version: lowest_key() };
         let keys = self.ids.keys_from(&start).take_while(move |key| key.id == id);
         keys.filter_map(|key| self.entry(&key.version.subject, key.version.number))
     }
@@ -280,7 +280,7 @@ impl RegistryState {
     /// The versions that refer to this one.
     pub(crate) fn referrers<'a>(&'a self, entry: Entry<'_>) -> impl Iterator<Item = Entry<'a>> + use<'a> {
         let target = VersionKey { subject: entry.subject.into(), number: entry.version };
-        let start = ReferenceKey { target: target.clone(), referrer: first_key() };
+        let start = ReferenceKey { target: target.clone(), referrer: lowest_key() };
         let keys = self.references.keys_from(&start).take_while(move |key| key.target == target);
         keys.filter_map(|key| self.entry(&key.referrer.subject, key.referrer.number))
     }

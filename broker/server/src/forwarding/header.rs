@@ -125,7 +125,7 @@ pub(super) struct Claim<'a> {
 
 impl Claim<'_> {
     /// The bytes that are signed.
-    fn text(&self, time_ms: i64) -> Vec<u8> {
+    fn signed_bytes(&self, time_ms: i64) -> Vec<u8> {
         [format!("{} {} {} {time_ms} ", self.client, self.target, self.listener).as_bytes(), self.hello].concat()
     }
 }
@@ -140,7 +140,7 @@ impl SigningKey {
 
     /// Builds a PROXY header of version 2 with the client's address and a [`Signature`] of the claim.
     pub(super) fn header(&self, claim: &Claim<'_>, now_ms: i64) -> io::Result<Vec<u8>> {
-        let mac = hmac::sign(&self.0, &claim.text(now_ms));
+        let mac = hmac::sign(&self.0, &claim.signed_bytes(now_ms));
         let hello_bytes = claim.hello.len() as u32;
         let signature = Signature::encode(now_ms, hello_bytes, mac.as_ref());
 
@@ -152,7 +152,7 @@ impl SigningKey {
 
     pub(super) fn verify(&self, claim: &Claim<'_>, signature: &Signature, now_ms: i64) -> io::Result<()> {
         let time_ms = signature.time_ms;
-        hmac::verify(&self.0, &claim.text(time_ms), &signature.mac)
+        hmac::verify(&self.0, &claim.signed_bytes(time_ms), &signature.mac)
             .map_err(|_| invalid("the PROXY header is not signed by a broker of this cluster for this one"))?;
 
         let is_recent = u128::from(now_ms.abs_diff(time_ms)) <= FORWARD_HEADER_AGE.as_millis();

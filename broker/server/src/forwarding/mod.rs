@@ -61,7 +61,7 @@ pub(super) struct Forwarder {
     /// Copies bytes from one socket to another.
     pipes: Pipes,
     /// The metric of forwarded bytes.
-    bytes: Counter,
+    forwarded_bytes: Counter,
     /// The IP addresses at which the other brokers were last reached. Their registrations may have only host names.
     peers: Mutex<HashMap<BrokerId, IpAddr>>,
 }
@@ -81,7 +81,7 @@ pub(super) struct Route {
 
 impl Forwarder {
     pub(super) fn new(listener: Arc<str>, domain: &str, key: &str, services: Arc<Services>) -> Self {
-        let bytes = services.metrics.forwarded_bytes(&listener);
+        let forwarded_bytes = services.metrics.forwarded_bytes(&listener);
         let domain = domain.to_ascii_lowercase();
         Self {
             listener,
@@ -89,7 +89,7 @@ impl Forwarder {
             key: SigningKey::new(key),
             services,
             pipes: Pipes::default(),
-            bytes,
+            forwarded_bytes,
             peers: Mutex::default(),
         }
     }
@@ -155,7 +155,7 @@ impl Forwarder {
         let stall_timeout = Duration::from_secs(self.services.config.limits.idle_seconds);
         tokio::select! {
             result = self.forward_requests(client, &broker, stall_timeout) => result,
-            result = self.pipes.copy(&broker, client, stall_timeout, &self.bytes) => result,
+            result = self.pipes.copy(&broker, client, stall_timeout, &self.forwarded_bytes) => result,
             () = wait_for_staggered_stop(stop) => Ok(()),
             () = self.wait_until_left(target) => Ok(()),
         }
@@ -168,7 +168,7 @@ impl Forwarder {
         broker: &TcpStream,
         stall_timeout: Duration,
     ) -> io::Result<()> {
-        self.pipes.copy(client, broker, stall_timeout, &self.bytes).await?;
+        self.pipes.copy(client, broker, stall_timeout, &self.forwarded_bytes).await?;
         sleep(FORWARD_DRAIN_TIME).await;
         Ok(())
     }

@@ -11,9 +11,9 @@ const SERVICE_AFTER: Duration = Duration::from_secs(3_600);
 
 /// For how long this broker has seen a group with members.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Membership(Duration);
+pub(super) struct TimeWithMembers(Duration);
 
-impl Membership {
+impl TimeWithMembers {
     pub(super) fn after_round(self, members: usize) -> Self {
         if members > 0 { Self(self.0 + ROUND_INTERVAL) } else { self }
     }
@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn group_that_has_had_members_for_an_hour_is_not_abandoned() {
-        let mut membership = Membership::default();
+        let mut membership = TimeWithMembers::default();
         assert!(!membership.is_abandoned(0, false), "its commits span an hour");
         assert!(!membership.is_abandoned(1, true), "it has a member");
 

@@ -30,7 +30,7 @@ use lockgate_services::cluster::LeaderLocation;
 use tokio::time::sleep;
 
 use self::absence::Absences;
-use self::membership::Membership;
+use self::membership::TimeWithMembers;
 use self::progress::{Progress, Retention};
 use super::observer::ServerObserver;
 
@@ -47,7 +47,7 @@ pub(super) struct LagRound {
     groups: HashMap<Arc<str>, HashMap<PartitionId, Progress>>,
     /// Lost records by group and topic.
     lost: HashMap<(Arc<str>, Arc<str>), i64>,
-    memberships: HashMap<Arc<str>, Membership>,
+    times_with_members: HashMap<Arc<str>, TimeWithMembers>,
     absences: Absences,
 }
 
@@ -73,7 +73,7 @@ struct Question<'a> {
 struct NewRound<'a> {
     image: &'a CatalogImage,
     /// The results of the previous round.
-    last: &'a LagRound,
+    previous: &'a LagRound,
     result: LagRound,
     /// The first step collects these, and the second step sends them to the leaders.
     questions: Vec<Question<'a>>,
@@ -85,7 +85,7 @@ impl NewRound<'_> {
     /// Carries the total of a group's lost records in a topic over from the last round, and adds the new loss to it.
     fn count_loss(&mut self, group: &Arc<str>, topic: &Arc<str>, loss: Option<Loss>, has_alerts: bool) {
         let key = (group.clone(), topic.clone());
-        let previous_total = self.last.lost.get(&key).copied();
+        let previous_total = self.previous.lost.get(&key).copied();
         // A topic comes here twice in a round if only some of its partitions have commits.
         let total = self.result.lost.entry(key).or_insert(previous_total.unwrap_or(0));
 
@@ -178,12 +178,12 @@ impl ServerObserver {
         }
     }
 
-    async fn next_round(&self, last: &LagRound) -> LagRound {
+    async fn next_round(&self, previous: &LagRound) -> LagRound {
         let image = self.services.cluster.catalog.image();
         let (groups, omitted_series) = self.services.groups.series(&image, MAX_GROUP_SERIES);
         let mut round = NewRound {
             image: &image,
-            last,
+            previous,
             result: LagRound::default(),
             questions: Vec::new(),
             retentions: HashMap::new(),
@@ -198,7 +198,7 @@ impl ServerObserver {
             let present = present.map(|series| &*series.group).collect();
             let is_coordinated =
                 |group: &str| self.services.cluster.group_coordinator_location(group) == LeaderLocation::ThisBroker;
-            round.result.absences = last.absences.after_round(&image, &present, is_coordinated);
+            round.result.absences = previous.absences.after_round(&image, &present, is_coordinated);
         }
 
         for questions in round.questions.chunks(BacklogQuery::MAX_POSITIONS) {
@@ -227,9 +227,9 @@ impl ServerObserver {
     /// Adds one group's progress and lost records to the round.
     fn advance_group<'a>(&self, series: &'a GroupSeries, round: &mut NewRound<'a>) {
         let group = &series.group;
-        let has_alerts = !self.is_exempt(series, round.image, round.last);
-        let membership = round.last.memberships.get(group).copied().unwrap_or_default();
-        round.result.memberships.insert(group.clone(), membership.after_round(series.members));
+        let has_alerts = !self.is_exempt(series, round.image, round.previous);
+        let time_with_members = round.previous.times_with_members.get(group).copied().unwrap_or_default();
+        round.result.times_with_members.insert(group.clone(), time_with_members.after_round(series.members));
 
         let mut partitions = HashMap::with_capacity(series.offsets.len() + series.uncommitted.len());
         // `series.uncommitted` has the assigned partitions without a commit, each with the offset -1.
@@ -251,7 +251,7 @@ impl ServerObserver {
     ) -> Option<Loss> {
         let topic = &offsets[0].topic;
         let retention = *round.retentions.entry(topic).or_insert_with(|| self.retention(topic, round.image));
-        let last_partitions = round.last.groups.get(&series.group);
+        let last_partitions = round.previous.groups.get(&series.group);
 
         let mut loss = None;
         for committed in offsets {
@@ -308,9 +308,9 @@ impl ServerObserver {
         }
 
         let patterns = &self.services.config.groups.alert_exempt;
-        let membership = round.memberships.get(&series.group).copied().unwrap_or_default();
+        let time_with_members = round.times_with_members.get(&series.group).copied().unwrap_or_default();
         patterns.iter().any(|pattern| matches_pattern(pattern, &series.group))
-            || membership.is_abandoned(series.members, series.is_short_lived)
+            || time_with_members.is_abandoned(series.members, series.is_short_lived)
     }
 
     /// Builds a group's metrics from its current offsets and the results of the last round.

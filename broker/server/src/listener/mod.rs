@@ -36,11 +36,11 @@ pub(super) struct BoundListener {
 }
 
 pub(super) fn bind_all(listeners: &[ListenerSettings]) -> anyhow::Result<Vec<BoundListener>> {
-    listeners.iter().map(|listener| bind(listener).with_context(|| failure(listener))).collect()
+    listeners.iter().map(|listener| bind(listener).with_context(|| bind_failure_message(listener))).collect()
 }
 
 /// The error message for a listener that cannot be bound.
-fn failure(listener: &ListenerSettings) -> String {
+fn bind_failure_message(listener: &ListenerSettings) -> String {
     format!("cannot bind listener `{}` to {}", listener.name, listener.bind)
 }
 

@@ -11,7 +11,7 @@
 //! once it has them all.
 //!
 //! A *gap* is a read that returns nothing but an empty batch, which moves the client past offsets that have no records.
-//! Gaps get special treatment only for old clients: see [`EMPTY_BATCHES`] and [`GAP_DELAY`].
+//! Gaps get special treatment only for old clients: see [`FIRST_VERSION_WITH_EMPTY_BATCHES`] and [`GAP_DELAY`].
 //!
 //! A fetch has three deadlines, which differ only if the client asks for no wait or a very long one:
 //!
@@ -51,10 +51,10 @@ use crate::RequestContext;
 
 const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
 /// First version with topic ids instead of names.
-const TOPIC_IDS: i16 = 13;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 /// First version whose clients are known to handle empty batches. Older ones get as few of them as possible, and an empty
 /// batch alone does not end their wait: they may not move past it, and would ask again at once.
-const EMPTY_BATCHES: i16 = 12;
+const FIRST_VERSION_WITH_EMPTY_BATCHES: i16 = 12;
 /// A response that has only gaps is sent this long after the client's maximum wait, which the client has rounded down.
 /// If segmentio/kafka-go gets such a response before its wait is over, it goes back to offset 1.
 const GAP_DELAY: Duration = Duration::from_millis(5);
@@ -180,7 +180,7 @@ struct ReadResult {
     partitions: Vec<FetchedPartition>,
     /// Bytes of the records that were read.
     bytes: usize,
-    /// Bytes of the partitions that have only an empty batch, before version [`EMPTY_BATCHES`]. They are not in `bytes`.
+    /// Bytes of the partitions that have only an empty batch, before version [`FIRST_VERSION_WITH_EMPTY_BATCHES`]. They are not in `bytes`.
     gap_bytes: usize,
     /// Whether a partition has an error, or a notice that the client's log diverges. Both are sent without waiting.
     has_errors: bool,
@@ -331,7 +331,8 @@ impl<'a> FetchReader<'a> {
     fn find_partitions(&mut self) {
         let first_added = self.partitions.len();
         let keys = &self.plan.partitions[first_added..];
-        let targets = FetchTargets { keys, by_id: self.context.version >= TOPIC_IDS, topics: Vec::new() };
+        let targets =
+            FetchTargets { keys, by_id: self.context.version >= FIRST_VERSION_WITH_TOPIC_IDS, topics: Vec::new() };
         // This runs `FetchTargets::authorize`, and hands the targets back with their topics.
         let topics = match authorize(targets, self.services.access(&self.context.session)) {
             Ok(authorized) => authorized.request.topics,

@@ -16,10 +16,10 @@ use lockgate_log::{EpochEnd, FilteredFetch, IsolationLevel, LogBounds, LogError,
 use lockgate_protocol::fetch::FetchedPartition;
 use lockgate_services::clients::fetch_sessions::{FetchKey, FetchPosition};
 
-use super::{EMPTY_BATCHES, FetchReader, ReadResult};
+use super::{FIRST_VERSION_WITH_EMPTY_BATCHES, FetchReader, ReadResult};
 
 /// First version with the epoch of the client's last record, by which it learns that its log diverges (KIP-320).
-const LAST_FETCHED_EPOCH: i16 = 12;
+const FIRST_VERSION_WITH_LAST_FETCHED_EPOCH: i16 = 12;
 /// A leader epoch that passes every epoch check.
 const ANY_EPOCH: i32 = -1;
 const NO_ERROR: i16 = 0;
@@ -195,7 +195,9 @@ impl FetchReader<'_> {
         let at_least_one = room.at_least_one_batch;
         let from = position.offset;
         // Older clients may not move past an empty batch, so only their reads tell gaps apart.
-        let FilteredFetch { fetched: log_read, cold, is_gap } = if self.context.version < EMPTY_BATCHES {
+        let FilteredFetch { fetched: log_read, cold, is_gap } = if self.context.version
+            < FIRST_VERSION_WITH_EMPTY_BATCHES
+        {
             partition.fetch_without_empty_batches(from, max_bytes, at_least_one, self.isolation, &self.loaded).await?
         } else {
             let (fetched, cold) =
@@ -222,7 +224,7 @@ impl FetchReader<'_> {
     ///
     /// For example, the client is at offset 120 after a record of epoch 3, but epoch 3 ends at 100 here. It goes back to 100.
     fn diverging_epoch(&self, partition: &Partition, position: &FetchPosition) -> Result<Option<EpochEnd>, LogError> {
-        if self.context.version < LAST_FETCHED_EPOCH || position.last_fetched_epoch < 0 {
+        if self.context.version < FIRST_VERSION_WITH_LAST_FETCHED_EPOCH || position.last_fetched_epoch < 0 {
             return Ok(None);
         }
 

@@ -32,7 +32,7 @@ use crate::limits::{INLINE_APPEND_TIME, INLINE_BATCH_BYTES};
 use crate::{RequestContext, topic_name};
 
 /// First version with the current leader along with NOT_LEADER_OR_FOLLOWER (KIP-951).
-const CURRENT_LEADER: i16 = 10;
+const FIRST_VERSION_WITH_CURRENT_LEADER: i16 = 10;
 /// The log start offset in a response that does not report it.
 const NO_LOG_START: Offset = -1;
 
@@ -223,7 +223,7 @@ impl BatchAppender<'_> {
         }
 
         if error.code() == ResponseError::NotLeaderOrFollower
-            && self.context.version >= CURRENT_LEADER
+            && self.context.version >= FIRST_VERSION_WITH_CURRENT_LEADER
             && let Some(leader) = self.services.cluster.leader_hint(topic, index)
         {
             response.current_leader =

@@ -46,7 +46,7 @@ use crate::RequestContext;
 use crate::client_errors::{NO_DETAIL, NO_TOPIC};
 
 /// First version with topic ids instead of names.
-const TOPIC_IDS: i16 = 13;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// A produce request whose records are appended, and perhaps not durable yet.
 pub struct PendingProduce {
@@ -338,7 +338,7 @@ pub(crate) fn topic_of<'a>(
     data: &TopicProduceData,
     version: i16,
 ) -> Result<&'a Arc<Topic>, ResponseError> {
-    if version >= TOPIC_IDS {
+    if version >= FIRST_VERSION_WITH_TOPIC_IDS {
         image.topic_by_id(data.topic_id).ok_or(ResponseError::UnknownTopicId)
     } else {
         image.topic(&data.name).ok_or(ResponseError::UnknownTopicOrPartition)

@@ -24,9 +24,9 @@ use uuid::Uuid;
 use super::topic_of;
 
 /// First version whose clients know TRANSACTION_ABORTABLE.
-const ABORTABLE: i16 = 11;
+const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 11;
 /// First version whose clients leave adding partitions to the broker.
-const IMPLICIT: i16 = 12;
+const FIRST_VERSION_WITH_IMPLICIT_ADD: i16 = 12;
 
 /// The coordinator's answer for each partition that it was asked about: the guard to append with, or the error for the producer.
 /// A verified partition that needs no guard has no entry.
@@ -104,7 +104,7 @@ impl TransactionVerification {
         };
 
         let not_in_transaction = match self.version {
-            ABORTABLE.. => ResponseError::TransactionAbortable,
+            FIRST_VERSION_WITH_TRANSACTION_ABORTABLE.. => ResponseError::TransactionAbortable,
             _ => ResponseError::InvalidTxnState,
         };
         let mut answers = HashMap::new();
@@ -143,7 +143,12 @@ impl TransactionVerification {
             partitions.entry(Arc::clone(topic_name)).or_default().insert(id.index);
         }
         let id = Arc::from(self.transactional_id.as_str());
-        VerifyPartitionsRequest { id, producer: self.producer, partitions, add: self.version >= IMPLICIT }
+        VerifyPartitionsRequest {
+            id,
+            producer: self.producer,
+            partitions,
+            add: self.version >= FIRST_VERSION_WITH_IMPLICIT_ADD,
+        }
     }
 }
 
@@ -167,7 +172,7 @@ fn starts_transaction(cluster: &ClusterServices, topic: &Topic, index: i32, prod
 fn produce_error(error: ResponseError, version: i16) -> ResponseError {
     match error {
         ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,
-        ResponseError::ConcurrentTransactions if version >= IMPLICIT => error,
+        ResponseError::ConcurrentTransactions if version >= FIRST_VERSION_WITH_IMPLICIT_ADD => error,
         ResponseError::ConcurrentTransactions
         | ResponseError::CoordinatorLoadInProgress
         | ResponseError::CoordinatorNotAvailable

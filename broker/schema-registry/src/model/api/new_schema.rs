@@ -61,7 +61,7 @@ pub(super) enum Search<'a> {
 
 impl NewSchema {
     /// The same schema without the id and the version that the request names.
-    pub(super) fn at_any_place(self) -> Self {
+    pub(super) fn without_id_and_version(self) -> Self {
         Self { id: None, version: None, ..self }
     }
 

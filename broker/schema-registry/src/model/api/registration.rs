@@ -9,7 +9,7 @@
 //!
 //! Similar names have these roles:
 //! - `check` runs both checks: `validate` for the schema alone, and `incompatibilities` against earlier versions.
-//! - `check_inputs` checks nothing. It collects the data on which the checks depend.
+//! - `collect_check_inputs` checks nothing. It collects the data on which the checks depend.
 //! - `with_id` builds a version in the normal mode, and `imported` builds one in import mode.
 
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl Handler<'_> {
         self.require_subject(subject, soft_deleted)?;
 
         // A lookup ignores the id and the version number in the request.
-        let sent_schema = self.new_schema(subject)?.at_any_place();
+        let sent_schema = self.new_schema(subject)?.without_id_and_version();
         match self.search(subject, &sent_schema, soft_deleted)? {
             Search::Found(entry) => Ok(entry),
             // Some Protobuf schemas are stored without their options, so that form is tried too.
@@ -122,7 +122,7 @@ impl Handler<'_> {
     /// The schema that an earlier attempt of this request has checked, if the inputs of the checks are still the same.
     fn reusable_check(&self, subject: &str, sent_schema: &NewSchema) -> Option<&CheckedSchema> {
         let checked = self.checked?;
-        let current_inputs = self.check_inputs(subject, sent_schema).ok()?;
+        let current_inputs = self.collect_check_inputs(subject, sent_schema).ok()?;
         if current_inputs == checked.inputs { Some(checked) } else { None }
     }
 
@@ -136,18 +136,18 @@ impl Handler<'_> {
         let version = version_number(&new_schema, latest)?;
 
         let value = if self.state.effective_mode(subject) == Mode::Import {
-            self.imported(subject, version, &new_schema)?
+            self.imported_version(subject, version, &new_schema)?
         } else {
             check_normal_numbering(subject, &new_schema, version, latest)?;
             if let Checks::Pending(parsed_schema) = checks {
                 self.check(subject, &new_schema, &parsed_schema)?;
             }
-            self.with_id(subject, &new_schema)?
+            self.version_with_assigned_id(subject, &new_schema)?
         };
 
         let body = self.formatted(Entry { subject, version, value: &value })?;
         let record = RegistryRecord::Version { subject: subject.to_owned(), version, value: Some(value) };
-        let checked = CheckedSchema { new: new_schema, inputs: self.check_inputs(subject, sent_schema)? };
+        let checked = CheckedSchema { new: new_schema, inputs: self.collect_check_inputs(subject, sent_schema)? };
         Ok(Response { checked: Some(Arc::new(checked)), ..Response::changing(body, vec![record]) })
     }
 
@@ -179,7 +179,7 @@ impl Handler<'_> {
     }
 
     /// Collects the current inputs of the checks.
-    fn check_inputs(&self, subject: &str, sent_schema: &NewSchema) -> Result<CheckInputs, ApiError> {
+    fn collect_check_inputs(&self, subject: &str, sent_schema: &NewSchema) -> Result<CheckInputs, ApiError> {
         Ok(CheckInputs {
             subject: subject.to_owned(),
             sent: sent_schema.stored.clone(),
@@ -233,7 +233,7 @@ impl Handler<'_> {
     }
 
     /// Gives a new version its id: the one that the same schema has in any subject of the context, or else the next free one.
-    fn with_id(&self, subject: &str, new_schema: &NewSchema) -> Result<SubjectVersion, ApiError> {
+    fn version_with_assigned_id(&self, subject: &str, new_schema: &NewSchema) -> Result<SubjectVersion, ApiError> {
         let id = match self.same_schema(subject, new_schema) {
             Some(entry) => entry.value.id,
             None => self
@@ -245,7 +245,12 @@ impl Handler<'_> {
     }
 
     /// Builds a version with the id that the request names. Fails if the version or the id belongs to another schema.
-    fn imported(&self, subject: &str, version: i32, new_schema: &NewSchema) -> Result<SubjectVersion, ApiError> {
+    fn imported_version(
+        &self,
+        subject: &str,
+        version: i32,
+        new_schema: &NewSchema,
+    ) -> Result<SubjectVersion, ApiError> {
         let Some(id) = new_schema.id else {
             return Err(ApiError::not_permitted(format!("Subject {subject} is in import mode, which needs an id")));
         };

@@ -85,7 +85,7 @@ impl ListenerTask {
         let allowed_super_users = settings.allowed_super_users;
         let admission = Admission {
             api,
-            name,
+            listener_name: name,
             advertised,
             proxies,
             mechanisms,
@@ -114,8 +114,7 @@ impl ListenerTask {
 /// The state that all connections of a listener share.
 struct Admission {
     api: ListenerApi,
-    /// The listener's name.
-    name: Arc<str>,
+    listener_name: Arc<str>,
     /// The host and port that clients are told.
     advertised: (StrBytes, i32),
     /// The load balancers whose PROXY headers are trusted.
@@ -174,7 +173,7 @@ impl Admission {
                     self.admit(stream, address.ip().to_canonical(), connections);
                 }
                 Err(error) => {
-                    tracing::warn!(listener = &*self.name, %error, "listener failed to accept a connection");
+                    tracing::warn!(listener = &*self.listener_name, %error, "listener failed to accept a connection");
                     tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
                 }
             }
@@ -199,7 +198,7 @@ impl Admission {
         connections.spawn(async move {
             lockgate_common::tasks::panic_in_test("connection");
             if let Err(error) = admission.serve(stream, peer, permit).await {
-                tracing::debug!(host = %peer.address, listener = &*admission.name, %error, "connection lost");
+                tracing::debug!(host = %peer.address, listener = &*admission.listener_name, %error, "connection lost");
             }
         });
     }
@@ -216,8 +215,8 @@ impl Admission {
     }
 
     fn note_refusal(&self, host: IpAddr, reason: &str) {
-        self.services.metrics.count_refused_connection(&self.name);
-        tracing::debug!(%host, listener = &*self.name, reason, "connection refused");
+        self.services.metrics.count_refused_connection(&self.listener_name);
+        tracing::debug!(%host, listener = &*self.listener_name, reason, "connection refused");
     }
 
     /// Takes a connection through steps 2 to 5 of the module's description. Returns when the connection has ended.
@@ -283,7 +282,7 @@ impl Admission {
     fn anonymous_connection_info(&self, host: IpAddr, slot: ConnectionSlot) -> ConnectionInfo {
         ConnectionInfo {
             host,
-            listener: self.name.clone(),
+            listener: self.listener_name.clone(),
             advertised: self.advertised.clone(),
             sasl: self.mechanisms.clone(),
             principal: Principal::anonymous(),
@@ -320,7 +319,7 @@ impl Admission {
         ConnectionSlot {
             holding: self.services.clients.connections.take(unknown_principal, 1),
             // A connection that was accepted beyond a limit stays only if its principal has at most this many.
-            most_held: permit.most_held,
+            max_per_principal: permit.max_per_principal,
             // Whether the TLS server name lacks a broker id, which is expected only of a bootstrap connection.
             names_no_broker: route.names_no_broker,
         }
@@ -335,7 +334,7 @@ impl Admission {
 
     /// Logs a failed authentication of a client that has not named a user.
     fn audit_failure(&self, host: IpAddr, reason: &str) {
-        self.services.audit().log_authentication_failure(None, host, &self.name, reason);
+        self.services.audit().log_authentication_failure(None, host, &self.listener_name, reason);
     }
 
     /// Ends a connection that cannot be served. If the bucket is the cause, Lockgate's own client is told first.

@@ -48,7 +48,12 @@ impl Admission {
                 let principal = &info.principal;
                 let reason =
                     format!("{principal} needs its password, unless it is in the listener's allowed_super_users");
-                self.services.audit().log_authentication_failure(Some(principal.name()), host, &self.name, &reason);
+                self.services.audit().log_authentication_failure(
+                    Some(principal.name()),
+                    host,
+                    &self.listener_name,
+                    &reason,
+                );
                 return;
             }
         }
@@ -105,7 +110,7 @@ impl Admission {
     ) {
         // Port scans and health probes close the connection early, which is not an authentication failure.
         if error.kind() != io::ErrorKind::InvalidData {
-            tracing::debug!(%host, listener = &*self.name, %error, "connection lost during the TLS handshake");
+            tracing::debug!(%host, listener = &*self.listener_name, %error, "connection lost during the TLS handshake");
             return;
         }
 
