@@ -1,22 +1,9 @@
-//! SASL authentication of a connection, at its start and when the client reauthenticates (KIP-368). A client has to
-//! reauthenticate before its session expires.
+//! SASL authentication of a connection, at its start and when the client reauthenticates before its session expires
+//! (KIP-368).
 //!
-//! An *exchange* is one authentication, in which client and server send each other SASL *tokens*. During an exchange,
-//! only ApiVersions and SASL requests are allowed.
-//!
-//! An exchange begins with SaslHandshake, which selects the mechanism. The tokens follow in SaslAuthenticate requests,
-//! or, from old clients, as *bare* frames without a request header. The last token creates the *session*, which has the
-//! principal.
-//!
-//! [`Authentication::handle_frame`] passes each frame of an exchange to the method for its kind:
-//!
-//! ```text
-//! SaslHandshake    -> handshake
-//! SaslAuthenticate -> sasl_authenticate -> check_token
-//! bare frame       -> bare_token        -> check_token
-//! ```
-//!
-//! The two callers of `check_token` only unwrap the token and wrap the answer.
+//! An *exchange* is one authentication, during which only ApiVersions and SASL requests are allowed. It begins with
+//! SaslHandshake, which selects the mechanism. The tokens follow in SaslAuthenticate requests, or, from old clients, as
+//! *bare* frames without a request header. The last token creates the session.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,18 +40,15 @@ use super::processing::api_versions_response;
 pub(super) struct Authentication {
     login: Option<Login>,
     exchange: Option<SaslExchange>,
-    /// When the last reauthentication began. It limits how often a client can start one.
     last_reauthentication: Option<Instant>,
     /// Closes the connection.
     stop: CancellationToken,
 }
 
-/// The result of the last successful authentication.
 struct Login {
     session: Arc<Session>,
-    /// The mechanism that authenticated the session. It is `None` without SASL.
+    /// `None` without SASL.
     mechanism: Option<SaslMechanism>,
-    /// When the session expires, unless the client reauthenticates.
     expires: Option<Instant>,
     /// It is `None` unless the client has logged in with a password.
     password_watch: Option<PasswordWatch>,
@@ -85,7 +69,6 @@ pub(super) struct AuthenticationResponse {
 }
 
 impl From<EncodedResponse> for AuthenticationResponse {
-    /// A response after which the connection stays open.
     fn from(response: EncodedResponse) -> Self {
         Self { response, failed: false }
     }
@@ -120,7 +103,6 @@ impl Authentication {
             };
         }
 
-        // A *proof* records the credential with which the principal has authenticated.
         let proof = certificate.and_then(|certificate| Proof::of_certificate(certificate, info.is_revoked.clone()));
         let principal = match proof {
             Some(proof) => info.principal.clone().with_proof(proof),
@@ -135,7 +117,6 @@ impl Authentication {
         self.login.as_ref().map(|login| &login.session)
     }
 
-    /// The mechanism that authenticated the session. It is `None` before that, and without SASL.
     fn session_mechanism(&self) -> Option<SaslMechanism> {
         self.login.as_ref().and_then(|login| login.mechanism)
     }
@@ -168,7 +149,6 @@ impl Authentication {
         login.password_watch.as_ref().is_some_and(PasswordWatch::has_ended_session)
     }
 
-    /// Handles one frame of the exchange in progress.
     pub(super) async fn handle_frame(
         &mut self,
         frame: Bytes,
@@ -212,7 +192,6 @@ impl Authentication {
         self.handshake(request, info, services)
     }
 
-    /// Handles SaslHandshake: selects the client's mechanism, and answers with all that the listener offers.
     fn handshake(
         &mut self,
         request: &EncodedRequest,
@@ -233,7 +212,6 @@ impl Authentication {
             // Version 0 is older than SaslAuthenticate, so its tokens come as bare frames.
             Ok(()) => exchange.has_bare_tokens = request.version == 0,
             Err(error) => {
-                // The client has not named a user yet.
                 let audit = services.clients.authorizer.audit();
                 audit.log_authentication_failure(None, info.host, &info.listener, "mechanism is not offered");
                 response.error_code = error.code();
@@ -244,7 +222,6 @@ impl Authentication {
         Ok(AuthenticationResponse { response, failed })
     }
 
-    /// Handles SaslAuthenticate, which carries one token.
     async fn sasl_authenticate(
         &mut self,
         request: &EncodedRequest,
@@ -359,7 +336,6 @@ async fn fail_after_delay(failure: SaslFailure, info: &ConnectionInfo, services:
 }
 
 impl SaslExchange {
-    /// Starts an exchange. Returns `None` on a listener without SASL.
     fn start(info: &ConnectionInfo, services: &Services) -> Option<Self> {
         let mechanisms = info.sasl.as_ref()?;
         let sasl = services.clients.authenticator.session(Arc::clone(mechanisms));
@@ -424,7 +400,6 @@ fn session_lifetime(credential_expiry_ms: Option<i64>, services: &Services) -> O
     Some(Duration::from_millis(lifetime_ms).min(limits::SESSION))
 }
 
-/// The failure for a client that reauthenticates with another mechanism.
 fn other_mechanism(before: SaslMechanism) -> SaslFailure {
     SaslFailure {
         error: ResponseError::SaslAuthenticationFailed,
@@ -438,7 +413,6 @@ fn other_mechanism(before: SaslMechanism) -> SaslFailure {
     }
 }
 
-/// The failure for a client that reauthenticates as another principal.
 fn other_principal(before: &Principal, now: &Principal) -> SaslFailure {
     SaslFailure {
         error: ResponseError::SaslAuthenticationFailed,
@@ -452,7 +426,6 @@ fn new_session(info: &ConnectionInfo, principal: Principal) -> Arc<Session> {
     Arc::new(Session { principal, host: info.host, listener: Arc::clone(&info.listener) })
 }
 
-/// A frame with only the length and the token.
 fn bare_response(token: &[u8]) -> EncodedResponse {
     let mut frame = BytesMut::with_capacity(size_of::<u32>() + token.len());
     frame.put_u32(token.len() as u32);

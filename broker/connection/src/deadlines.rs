@@ -1,6 +1,4 @@
 //! Deadlines of a connection: authentication, slow and idle clients, the broker's stop, and the end of throttling.
-//!
-//! A client that exceeds a quota is throttled by *muting* its connection: no requests are read or started for a time.
 
 use std::time::Duration;
 
@@ -18,7 +16,6 @@ const KAFKAJS_PAUSE: Duration = Duration::from_millis(250);
 /// If there is no such pause, the connection takes no more requests for this time before its deadline, so that the last ones finish.
 const LAST_REQUESTS_TIME: Duration = Duration::from_secs(2);
 
-/// When and why a connection is closed.
 struct Deadline {
     at: Instant,
     reason: &'static str,
@@ -114,7 +111,7 @@ impl<T: Transport> Connection<T> {
         Duration::from_secs(limits::TRANSFER_START_SECONDS + extra_seconds).min(max_timeout)
     }
 
-    /// Stops reading and starting requests for a time.
+    /// Throttles the client: no requests are read or started for this time.
     pub(super) fn mute(&mut self, throttle_ms: i32) {
         if throttle_ms > 0 {
             self.activity.add(Count::ThrottledMs, throttle_ms as usize);

@@ -1,7 +1,5 @@
 //! Splits the received bytes into request frames without copying them. The buffer grows as bytes arrive.
 //!
-//! Reads from the socket have two sizes: *small* for a quiet client, and *large* after a read has filled the buffer.
-//!
 //! A *frame* is a length followed by one request. If a small read cannot complete it, it is a *large frame*, whose
 //! bytes count towards the [memory budget](super::memory_budget). A frame above the [`FrameLimit`] can be discarded as
 //! it arrives.
@@ -41,7 +39,6 @@ pub(super) struct FrameLimit {
 }
 
 impl FrameLimit {
-    /// The end of the error message, which says where the limit comes from.
     fn origin(self) -> &'static str {
         if self.is_authenticated { " (limits.request_bytes)" } else { " before authentication" }
     }
@@ -53,7 +50,6 @@ pub(super) struct RequestFrame {
     pub(super) memory: Option<MemoryShare>,
 }
 
-/// The size of the reads from the socket.
 #[derive(Clone, Copy, PartialEq)]
 enum ReadSize {
     /// For a client that is quiet or not authenticated.
@@ -71,7 +67,6 @@ impl ReadSize {
     }
 }
 
-/// The receive buffer of one connection.
 pub(super) struct FrameReader {
     buffer: BytesMut,
     /// The memory of the frame that is being received, if it is large.
@@ -111,12 +106,10 @@ impl FrameReader {
         self.discard_received();
     }
 
-    /// Whether the rest of a discarded frame has not arrived yet.
     pub(super) fn is_discarding(&self) -> bool {
         self.to_discard > 0
     }
 
-    /// Drops the buffered bytes that belong to a discarded frame, if there are any.
     fn discard_received(&mut self) {
         let count = self.to_discard.min(self.buffer.len());
         self.buffer.advance(count);
@@ -147,12 +140,10 @@ impl FrameReader {
         !self.buffer.is_empty() || self.is_discarding()
     }
 
-    /// Received bytes of the partial frame.
     pub(super) fn received_bytes(&self) -> usize {
         if self.is_discarding() { self.discarded } else { self.buffer.len() }
     }
 
-    /// Whether the next read waits until other requests release memory.
     pub(super) fn waits_for_memory(&self) -> bool {
         self.waits_for_memory
     }
@@ -205,7 +196,6 @@ impl FrameReader {
         self.waits_for_memory = false;
     }
 
-    /// Reserves `growth_bytes`, unless the buffer has enough room for the next read of a frame that lacks `missing_bytes`.
     fn make_room(&mut self, missing_bytes: usize, growth_bytes: usize) {
         self.release_idle_buffer(growth_bytes);
         if self.free_bytes() < self.room_needed(missing_bytes) {

@@ -3,9 +3,6 @@
 //! One task owns the socket and both directions. In a loop, it starts all requests that have arrived and may start, and
 //! then waits for a response, more bytes or a deadline. Several requests run at once if their [`Pipelining`] classes
 //! allow it.
-//!
-//! That loop is `Connection::run`. The module `pipeline` has its methods that start and finish requests, and `deadlines`
-//! those for the timer.
 
 mod authentication;
 mod client;
@@ -63,7 +60,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timer's interval without a deadline.
 const IDLE_TIMER_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The listener's information about a new connection.
 pub struct ConnectionInfo {
     pub host: IpAddr,
     pub listener: Arc<str>,
@@ -103,7 +99,6 @@ impl ConnectionSlot {
     }
 }
 
-/// Why the broker closes a connection.
 #[derive(Debug, Error)]
 enum CloseReason {
     #[error("{0}")]
@@ -121,7 +116,6 @@ enum CloseReason {
 }
 
 impl CloseReason {
-    /// Whether the close has to be added to the errors in the client's statistics.
     fn counts_as_client_error(&self) -> bool {
         match self {
             Self::Timeout(deadlines::IDLE_TIMEOUT) => false,
@@ -278,7 +272,6 @@ impl<T: Transport> Connection<T> {
     }
 
     async fn run(&mut self) -> Result<(), CloseReason> {
-        // The metrics count the connection as open for as long as this guard lives.
         let _open_guard = self.traffic.open();
         self.count_for_principal()?;
 
@@ -316,17 +309,14 @@ impl<T: Transport> Connection<T> {
             tokio::select! {
                 biased;
                 response = next_response(&mut self.pending) => self.finish_request(response).await?,
-                // After the append, the next turn of the loop can start requests again.
                 () = appended(&mut self.appending), if self.appending.is_some() => {}
                 read_result = self.frames.read(&mut self.transport, frame_limit), if may_read => {
                     let received_bytes = read_result?;
                     if received_bytes == 0 {
-                        // The client has closed the connection.
                         return Ok(());
                     }
                     self.traffic.received.inc_by(received_bytes as u64);
                 }
-                // The next turn of the loop sets the deadline for the stop.
                 () = &mut stop_signal, if !self.is_stopping() => {}
                 reason = self.stalled_transaction.detected(), if self.pending.is_empty() => return Err(reason),
                 () = &mut timer => {
@@ -369,7 +359,6 @@ impl<T: Transport> Connection<T> {
         let Some(slot) = self.info.slot.as_mut() else { return Ok(()) };
 
         let principal = session.principal.as_str();
-        // A *holding* counts bytes towards a principal's total. This one stays at 0, and each large request derives its own from it.
         let memory_holding = self.services.clients.request_memory.take(Some(principal), 0);
         self.frames.budget.principal = Some(memory_holding);
         slot.assign_to(principal)?;

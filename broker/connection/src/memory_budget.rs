@@ -11,8 +11,7 @@
 //! For example, with a budget of 500 MiB and requests of up to 100 MiB, the reserve is 100 MiB and the pool 400 MiB.
 //! One address can take 200 MiB of the pool. The spare memory is another 50 MiB.
 //!
-//! Each source is a semaphore. A [`MemoryShare`] has the permits of one request. It also has a [`Holding`], which adds
-//! the request's bytes to the total of its principal. That total decides whether the principal may use spare memory.
+//! Each source is a semaphore. A [`MemoryShare`] has the permits of one request.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -29,7 +28,6 @@ const UNIT: usize = 1 << 10;
 /// Addresses without connections are not removed while there are fewer addresses than this.
 const MIN_PRUNE_AT: usize = 64;
 
-/// The budget of all connections.
 pub struct MemoryBudget {
     pool: Arc<Semaphore>,
     /// Its only permit stands for the whole reserve.
@@ -37,7 +35,6 @@ pub struct MemoryBudget {
     spare: Arc<Semaphore>,
     /// A principal gets spare memory only if its requests then hold at most this many bytes.
     max_principal_bytes: u64,
-    /// The number of the pool's permits that one address may have.
     units_per_address: usize,
     addresses: Mutex<AddressShares>,
     /// Responses are counted apart from requests, and take nothing from their budget.
@@ -61,7 +58,6 @@ impl AddressShares {
         }
     }
 
-    /// Returns the semaphore of an address. A new one starts with `units` permits.
     fn get_or_create(&mut self, address: IpAddr, units: usize) -> Arc<Semaphore> {
         if let Some(semaphore) = self.shares.get(&address).and_then(Weak::upgrade) {
             return semaphore;
@@ -94,7 +90,6 @@ impl MemoryBudget {
         })
     }
 
-    /// The budget for connections of this address.
     pub(super) fn for_address(self: &Arc<Self>, address: IpAddr) -> AddressBudget {
         let mut addresses = self.addresses.lock();
         addresses.prune_if_due();
@@ -110,8 +105,8 @@ pub(super) struct AddressBudget {
     budget: Arc<MemoryBudget>,
     /// Limits how much of the pool all connections of this address have together.
     address_share: Arc<Semaphore>,
-    /// The connection's principal, once that is known. This [`Holding`] stays at 0 bytes: it shows how much the
-    /// principal holds in total. Each request counts its bytes in a *sibling*, another holding of the same principal.
+    /// The connection's principal, once that is known. It stays at 0 bytes, and shows how much the principal holds in
+    /// total. Each request counts its bytes in a [`Holding::sibling`].
     pub(super) principal: Option<Holding>,
 }
 
@@ -126,17 +121,14 @@ pub(super) struct MemoryShare {
     /// Set while it is this request's turn to use the reserve.
     reserve: Option<OwnedSemaphorePermit>,
     spare: Option<OwnedSemaphorePermit>,
-    /// Counts the request's bytes towards the total of its principal.
     holding: Option<Holding>,
 }
 
-/// Memory from the pool, which also counts towards the limit of the client's address.
 struct PoolPermits {
     address: OwnedSemaphorePermit,
     pool: OwnedSemaphorePermit,
 }
 
-/// The memory that a request has been given, by its source.
 enum Grant {
     Pool(PoolPermits),
     Spare(OwnedSemaphorePermit),
@@ -182,7 +174,6 @@ impl AddressBudget {
         }
     }
 
-    /// Waits for room within the address's limit, and then for room in the pool.
     async fn wait_for_pool(&self, missing_units: usize) -> PoolPermits {
         let permits = permit_count(missing_units);
         let address = acquire(&self.address_share, permits).await;
@@ -209,7 +200,6 @@ async fn acquire(semaphore: &Arc<Semaphore>, permits: u32) -> OwnedSemaphorePerm
     Arc::clone(semaphore).acquire_many_owned(permits).await.expect("the budget's semaphores are never closed")
 }
 
-/// Adds permits to those that a request already has from the same semaphore.
 fn merge(held_permits: &mut Option<OwnedSemaphorePermit>, new_permits: OwnedSemaphorePermit) {
     match held_permits {
         Some(held_permits) => held_permits.merge(new_permits),

@@ -16,11 +16,8 @@ use uuid::Uuid;
 use super::frames::{FrameError, FrameLimit, RequestFrame};
 use super::{CloseReason, Connection, Transport};
 
-/// First version with topic ids instead of names.
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
-/// First version with compact lengths.
 const FIRST_VERSION_WITH_COMPACT_LENGTHS: i16 = 9;
-/// First version with error messages.
 const FIRST_VERSION_WITH_ERROR_MESSAGES: i16 = 8;
 
 /// The start of a produce request for one partition, up to its records.
@@ -134,14 +131,12 @@ enum NullableString {
 /// Reads fields of a request that is not complete. Each method returns `None` if its field is incomplete or invalid.
 struct PartialRequest<'a> {
     rest: &'a [u8],
-    /// Whether the request's version has compact lengths.
     flexible: bool,
 }
 
 impl PartialRequest<'_> {
     fn read_string(&mut self) -> Option<NullableString> {
         let length = if self.flexible { self.read_compact()? } else { i64::from(self.rest.try_get_i16().ok()?) };
-        // A negative length stands for null.
         let Ok(length) = usize::try_from(length) else { return Some(NullableString::Null) };
 
         let (bytes, rest) = self.rest.split_at_checked(length)?;

@@ -1,20 +1,11 @@
 //! Starts requests in the order in which they came, and sends their responses in the same order.
 //!
 //! A request runs beside earlier ones as far as its [`Pipelining`] class allows. Otherwise it is *held* until all of
-//! them are answered, as in Kafka. From the start of a request until it is answered, its response is *pending*.
-//!
-//! No request starts while one is held, while a produce request is still *appending* its records, or while the
-//! connection is *muted* because the client has exceeded a quota.
+//! them are answered, as in Kafka. No request starts while one is held, while a produce request is still appending its
+//! records, or while the connection is muted.
 //!
 //! For example, a client sends two Produce requests and a CreateTopics. The second Produce starts as soon as the first
 //! has appended its records. CreateTopics is held until both are answered.
-//!
-//! The connection's loop calls this module in three places:
-//!
-//! 1. [`Connection::start_requests`] takes the received frames. `start_or_hold` parses each, and `start_request` hands
-//!    it to its handler, and queues the pending response.
-//! 2. [`next_response`] drives the pending responses until the oldest is ready.
-//! 3. [`Connection::finish_request`] sends that response.
 
 use std::collections::VecDeque;
 use std::future::{poll_fn, ready};
@@ -44,7 +35,6 @@ use super::{CloseReason, Connection, Transport};
 /// Responses are sent together up to this size.
 const MAX_JOINED_BYTES: usize = 16 << 10;
 
-/// The result of an attempt to start the next request.
 enum StartProgress {
     /// The attempt has made progress, so another one may succeed at once.
     Continue,
@@ -52,21 +42,17 @@ enum StartProgress {
     Blocked,
 }
 
-/// A produce request whose records are not appended yet.
 pub(super) struct Appending {
-    /// Ready when the records are appended.
     appended: oneshot::Receiver<()>,
     /// The request's share of the memory budget, which is held until then.
     _memory: Option<MemoryShare>,
 }
 
-/// A request that waits until all earlier ones are answered.
 pub(super) struct HeldRequest {
     request: EncodedRequest,
     memory: Option<MemoryShare>,
 }
 
-/// A response that is not sent yet.
 pub(super) struct PendingResponse {
     future: ResponseFuture,
     /// The result of `future`, until all earlier responses are sent.
@@ -85,7 +71,6 @@ impl PendingResponse {
         Self { future, ready: None, api, is_large: false, is_read: false, started: Instant::now() }
     }
 
-    /// Whether the response is ready, has succeeded, and is small enough to be sent together with others.
     fn is_ready_and_small(&self) -> bool {
         matches!(&self.ready, Some(Ok(reply)) if reply.response.len() < MAX_JOINED_BYTES)
     }
@@ -99,7 +84,6 @@ impl PendingResponse {
 }
 
 impl<T: Transport> Connection<T> {
-    /// Starts all requests that have arrived and may start.
     pub(super) async fn start_requests(&mut self) -> Result<(), CloseReason> {
         loop {
             match self.start_next_request().await? {
@@ -129,7 +113,6 @@ impl<T: Transport> Connection<T> {
         self.start_next_frame().await
     }
 
-    /// Handles the next frame, if all of it has arrived.
     async fn start_next_frame(&mut self) -> Result<StartProgress, CloseReason> {
         let Some(frame) = self.next_frame()? else {
             self.update_frame_start();
@@ -150,7 +133,6 @@ impl<T: Transport> Connection<T> {
         Ok(StartProgress::Continue)
     }
 
-    /// Starts the held request if all earlier ones are answered.
     async fn start_held_request(&mut self) -> Result<StartProgress, CloseReason> {
         if !self.pending.is_empty() {
             return Ok(StartProgress::Blocked);
@@ -171,7 +153,6 @@ impl<T: Transport> Connection<T> {
         self.push_ready(ApiKey::Produce, Ok(response));
     }
 
-    /// Notes when the first bytes of an incomplete frame came, which starts its timeout.
     fn update_frame_start(&mut self) {
         if !self.frames.has_partial_frame() {
             self.frame_started = None;
@@ -196,7 +177,6 @@ impl<T: Transport> Connection<T> {
         }
 
         let response = self.authentication.handle_frame(frame.bytes, &self.info, &self.services).await?;
-        // If this frame has completed the login, the connection now counts towards its principal's limit.
         self.count_for_principal()?;
         self.send_authentication_response(response, deadline).await
     }
@@ -231,7 +211,6 @@ impl<T: Transport> Connection<T> {
             }
         };
 
-        // The first requests give the client's id and software.
         self.identify(&request);
         self.activity.count_request(request.api.key, size);
         let is_large = frame.memory.is_some();
@@ -301,9 +280,7 @@ impl<T: Transport> Connection<T> {
         // There is always a context here, because frames before the login go to `authenticate`.
         let Some(context) = self.request_context(&request) else { return Ok(()) };
         self.pipelining = api.pipelining;
-        // This only warns if the request is for one broker, but the client's TLS server name selects none.
         self.check_server_name(api, &context);
-        // From AddOffsetsToTxn on, this watches whether the client's transaction gets stuck.
         self.stalled_transaction.observe(&self.services, &request);
 
         let pending_response = match api.handler {
@@ -337,7 +314,6 @@ impl<T: Transport> Connection<T> {
         PendingResponse::new(api.key, response)
     }
 
-    /// Starts any request other than Produce and those of the authentication.
     fn start_handler(
         &self,
         context: RequestContext,
@@ -393,7 +369,6 @@ impl<T: Transport> Connection<T> {
         ThrottledResponse { response, throttle_ms }
     }
 
-    /// Removes the first pending response, and records its request in the metrics.
     fn remove_first(&mut self, outcome: RequestOutcome, now: Instant) {
         if let Some(finished) = self.pending.pop_front() {
             self.services.metrics.record_request(finished.api as i16, outcome, now - finished.started);

@@ -1,9 +1,7 @@
 //! Processes requests within the client's quotas. The connection polls the futures of their responses.
 //!
-//! A client that exceeds a quota gets a *throttle time*, during which its connection is *muted*: it starts no requests.
-//!
-//! A produce request has two phases. First its records are *appended* to the log, which the connection's next request
-//! has to wait for. Then they become durable, while later requests already run.
+//! A produce request has two phases. First its records are appended to the log, which the connection's next request has
+//! to wait for. Then they become durable, while later requests already run.
 //!
 //! An expensive request gets a task of its own. The connection's task may be blocked by a client that does not read, and other
 //! clients' requests would then wait behind this one for memory and threads.
@@ -67,7 +65,6 @@ fn process(
     }
 }
 
-/// Waits for the response of a task.
 async fn joined(
     task: impl Future<Output = Result<Result<ThrottledResponse, ProtocolError>, JoinError>>,
 ) -> Result<ThrottledResponse, ProtocolError> {
@@ -87,8 +84,8 @@ pub(super) fn process_in_order(
     memory: Option<MemoryShare>,
 ) -> ResponseFuture {
     Box::pin(async move {
-        // A coordinator answers only during its *lease*, the time for which this broker is sure to lead its partition. Confirming
-        // the leases may have to wait, and meanwhile the lock keeps later requests from overtaking this one.
+        // A coordinator answers only under its lease. Confirming the leases may have to wait, and meanwhile the lock
+        // keeps later requests from overtaking this one.
         let (order_guard, leases) = join(order.lock_owned(), services.cluster.confirm_leases()).await;
         context.leases = leases;
 
@@ -140,7 +137,6 @@ fn milliseconds(duration: Duration) -> f64 {
 pub(super) struct ProduceTask {
     /// Ready when the records are as durable as the client's acks demand.
     pub(super) response: ResponseFuture,
-    /// The time for which quotas mute the connection.
     pub(super) throttle_ms: i32,
     /// Set if the records are appended later, and ready when they are. The next request has to wait for that.
     pub(super) appended: Option<oneshot::Receiver<()>>,
@@ -268,7 +264,6 @@ async fn finish_produce(
     if appended_request.failed_without_response() {
         return Err(ProtocolError::Unacknowledged);
     }
-    // The records are appended, so the connection may start its next request.
     drop(append_sender);
 
     appended_request.set_throttle_time(throttle_ms);
@@ -292,7 +287,6 @@ pub(super) fn api_versions_response(
         return encode(&api_versions(version, is_supported), version, request.correlation_id);
     }
 
-    // The client may name the cluster and the broker that it means to reach.
     let response = match check_expected_broker(&request.decode()?, &cluster.id, cluster.membership.id()) {
         Ok(()) => api_versions(request.version, is_supported),
         Err(error) => ApiVersionsResponse::default().with_error_code(error.code()),

@@ -11,7 +11,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The default *low-water mark*, which is the number of received bytes that wakes the reader.
+/// The default low-water mark: the number of received bytes that wakes the reader.
 const WAKE_AT_ANY_BYTE: usize = 1;
 /// A smaller low-water mark is not worth a system call (bytes).
 const MIN_LOW_WATER: usize = 16 << 10;
@@ -28,7 +28,6 @@ pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {
 /// A client's TCP connection.
 pub struct TcpSocket {
     stream: TcpStream,
-    /// Number of bytes that wakes the reader.
     low_water: usize,
 }
 

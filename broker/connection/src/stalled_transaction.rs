@@ -14,7 +14,6 @@ use lockgate_services::groups::wait_for_stalled_offset_commit;
 
 use super::CloseReason;
 
-/// Watches the time between AddOffsetsToTxn and the end of the transaction.
 #[derive(Default)]
 pub(super) struct StalledTransaction {
     /// Completes when the client looks stuck. `None` while no transaction is watched.

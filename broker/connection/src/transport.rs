@@ -22,10 +22,8 @@ const MAX_SLICES: usize = 64;
 /// The most bytes of a file that are brought into the page cache at once. A paused send checks them again.
 const FILE_STEP_BYTES: usize = 4 << 20;
 
-/// The rest of a response.
 pub type UnsentParts = VecDeque<ByteSource>;
 
-/// Why a response is not sent completely.
 #[derive(Debug)]
 pub enum SendError {
     /// The socket was full at the time for a pause. Another call continues.

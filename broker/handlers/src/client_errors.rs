@@ -21,9 +21,7 @@ use crate::RequestContext;
 static RECORDS_LOG: LazyLock<LogLimiter<[String; 3]>> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60), 100));
 /// A client id in the log is cut at this length.
 const CLIENT_ID_CHARACTERS: usize = 128;
-/// The topic name to pass for an error that concerns no particular topic.
 pub(crate) const NO_TOPIC: &str = "";
-/// The detail to pass for an error that has no explanation besides its code.
 pub(crate) const NO_DETAIL: &str = "";
 
 /// The name of a topic that a request gives by name or by id. It is empty if there is no such topic.
@@ -80,12 +78,10 @@ fn top_level_error_code(response: &dyn Any) -> Option<i16> {
 }
 
 impl RequestContext {
-    /// Counts the error code of a whole request.
     pub(crate) fn count_request_error(&self, api: ApiKey, code: i16) {
         self.count_error(api, code, NO_TOPIC, NO_DETAIL);
     }
 
-    /// Counts the error code of one topic, or of one of its partitions.
     pub(crate) fn count_topic_error(&self, api: ApiKey, code: i16, topic: &str) {
         self.count_error(api, code, topic, NO_DETAIL);
     }

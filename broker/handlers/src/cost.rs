@@ -7,7 +7,6 @@ use lockgate_services::work::SMALL_WORK_BYTES;
 
 use crate::limits::{ELEMENT_BYTES, INLINE_ELEMENTS, INLINE_REQUEST_BYTES};
 
-/// Where a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cost {
     /// It takes little time and memory, and runs on a thread that also serves sockets.

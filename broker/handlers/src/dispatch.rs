@@ -1,15 +1,13 @@
-//! Routes each request to the code that answers it.
+//! Routes each request to the code that answers it, by its kind of [`Handler`] in the table of APIs.
 //!
-//! The table of APIs in [`lockgate_protocol::api`] has one row for each Kafka API, which names its kind of [`Handler`]:
-//!
-//! - `Service`, for most APIs: the request's type implements [`RequestHandler`], and [`handle`] calls it.
-//! - `Fetch` and `ShareFetch`: these may wait a long time for records, so they have functions of their own, which release the
-//!   request's memory before they wait.
-//! - The other kinds (Produce, and the requests before authentication) are answered by the connection, not here.
+//! Most requests go to their [`RequestHandler`]. Fetch and ShareFetch may wait a long time for records, so they have
+//! functions of their own, which release the request's memory before they wait. The connection itself answers Produce
+//! and the requests before authentication.
 //!
 //! A request whose [`Cost`] is low runs inline. Any other first reserves its memory, and then runs as
-//! [`RequestWork`](lockgate_services::work::RequestWork), off the threads that serve sockets. If its answer turns out to need more
-//! memory, the *attempt* ends before the handler is called. It releases all that it has, and is repeated with a larger reservation.
+//! [`RequestWork`](lockgate_services::work::RequestWork), off the threads that serve sockets. If its answer turns out
+//! to need more memory, the *attempt* ends before the handler is called. It releases all that it has, and is repeated
+//! with a larger reservation.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -59,8 +57,8 @@ pub async fn dispatch<M: Send>(
     request: EncodedRequest,
     admission: Admission<M>,
 ) -> Result<ThrottledResponse, ProtocolError> {
-    // Handlers may answer only under a lease, which proves that no other broker has taken over. Wait for the leases once here,
-    // unless the caller has done so. Metadata and FindCoordinator must not wait: clients need them to find another broker.
+    // Handlers may answer only under a lease. Wait for the leases once here, unless the caller has done so. Metadata
+    // and FindCoordinator must not wait: clients need them to find another broker.
     let needs_lease = !matches!(request.api.key, ApiKey::Metadata | ApiKey::FindCoordinator);
     if needs_lease && !context.leases.has_waited() {
         context.leases = services.cluster.confirm_leases().await;
@@ -82,7 +80,6 @@ pub async fn dispatch<M: Send>(
     }
 }
 
-/// How an attempt at a request has ended.
 enum Attempt {
     Answered(ThrottledResponse),
     /// It has changed nothing, and has to be repeated with this many bytes reserved for its answer.
@@ -110,7 +107,6 @@ async fn handle_within_budget(
     handle_as_work(services, context, request, WorkBytes { request: bytes, answer: 0 }, order).await
 }
 
-/// The memory that an attempt needs.
 struct WorkBytes {
     /// For the decoded request, and all that grows with it.
     request: usize,
@@ -182,7 +178,6 @@ struct RequestMemory<M> {
     _permit: Option<M>,
 }
 
-/// Bundles the request's memory so that a single drop releases it.
 fn prepare_release<M>(context: &mut RequestContext, request: EncodedRequest, permit: Option<M>) -> RequestMemory<M> {
     if permit.is_some() {
         // The context's client id points into the request's bytes, and would keep them alive after the permit is gone. Copy it.

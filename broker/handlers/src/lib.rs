@@ -42,7 +42,6 @@ pub struct RequestContext {
     pub session: Arc<Session>,
     pub connection: ConnectionId,
     pub activity: Arc<ClientActivity>,
-    /// Name of the listener that the client is connected to.
     pub listener: Arc<str>,
     /// Host and port that this listener advertises.
     pub advertised: (StrBytes, i32),

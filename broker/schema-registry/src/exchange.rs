@@ -1,7 +1,5 @@
 //! Takes one request to its response: catches up with the topic, decides, and stores the change.
 //!
-//! The registry's changes are records in the topic `_schemas`. The *replica* is this broker's copy of the state that they make.
-//!
 //! To *decide* is to compute the response, and the records that it needs, from the replica's state. The records are appended only
 //! if the topic still ends at that state's position. Otherwise the request is decided again.
 //!
@@ -14,11 +12,6 @@
 //!
 //! For example, two brokers both decide at offset 40 to give the id 7 to a new schema. The leader appends only the first one's
 //! records. The second broker reads them, decides again, and gives its schema the id 8.
-//!
-//! A decision first runs as *small* [`Work`], with a low budget. If it exceeds that, it is repeated as *large* work.
-//!
-//! Each write ends with an [`OwnerMark`](crate::model::OwnerMark). If the topic does not end with one, another registry has written to it, and changes are
-//! refused until a *take-over*: a request that only appends such a mark. Otherwise the topic is Lockgate's *own*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +59,6 @@ pub(crate) async fn run(
     }
 }
 
-/// The outcome of one pass through the steps 1 to 4.
 enum Attempt {
     /// The request changes nothing.
     Answered {
@@ -113,9 +105,8 @@ struct Decision {
 }
 
 impl Decision {
-    /// Whether the topic has to be written before the response is sent.
     fn needs_append(&self, request: &Request) -> bool {
-        // A take-over has no records of its own, but has to append the owner mark that makes the topic Lockgate's.
+        // A take-over has no records of its own, but has to append the owner mark.
         let takes_over = request.is_take_over() && !self.position.is_own();
         takes_over || !self.response.records.is_empty()
     }
@@ -135,7 +126,6 @@ impl DecisionJob {
     }
 }
 
-/// One request on its way to a response.
 struct Exchange<'a> {
     registry: &'a SchemaRegistry,
     services: &'a Services,
@@ -163,7 +153,6 @@ impl Exchange<'_> {
         }
     }
 
-    /// Catches up, decides, and stores the change.
     async fn attempt(&mut self) -> Result<Attempt, ApiError> {
         let changes = &self.registry.changes;
         let arrival = changes.arrive();
@@ -357,7 +346,6 @@ impl Exchange<'_> {
         let replica = &self.registry.replica;
         let workers = &replica.workers;
         let job = self.decision_job(replica.snapshot());
-        // `?` passes on a failure of the worker. `None` means that the job has exceeded the small budget.
         if let Some(job_result) = workers.run_small(move |work| job.run(work)).await? {
             return job_result;
         }
@@ -372,7 +360,6 @@ impl Exchange<'_> {
         job_result
     }
 
-    /// Collects the inputs for one decision.
     fn decision_job(&self, snapshot: Arc<Snapshot>) -> DecisionJob {
         DecisionJob {
             snapshot,
@@ -407,7 +394,6 @@ impl Exchange<'_> {
                 return GroupOutcome::Outdated;
             }
 
-            // The replica sends the request, and applies the records that the leader returns.
             match self.registry.replica.exchange(self.services, request.clone()).await {
                 Ok(outcome) if outcome.is_stored => return GroupOutcome::Stored,
                 Ok(_) => return GroupOutcome::Outdated,

@@ -25,9 +25,7 @@ use crate::{Reply, SchemaRegistry};
 pub(super) const MAX_BODY_BYTES: usize = 5 << 20;
 /// The largest size of all bodies in memory, over all connections (bytes).
 const BODY_BYTES: usize = 64 << 20;
-/// Derives two sizes from that limit: a `reserve` on top of it, and how `little` a principal has to hold to use the reserve.
 const BODY_LIMIT: SharedLimit = SharedLimit(BODY_BYTES as u64);
-/// Has one permit for each of the `BODY_BYTES`.
 static BODY_BUDGET: Semaphore = Semaphore::const_new(BODY_BYTES);
 /// Further memory that only principals with few bytes in flight may use. So they need not wait if another principal's slow requests
 /// have taken all of `BODY_BUDGET`.
@@ -61,7 +59,6 @@ pub fn serve(
         async move {
             let reply = match answer(&registry, &services, peer, request).await {
                 Ok(reply) => reply,
-                // `finish` turns the error into a reply, and counts the request in the metrics.
                 Err(error) => super::finish(&services.metrics, Err(error)),
             };
             response(reply)

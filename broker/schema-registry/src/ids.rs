@@ -24,7 +24,6 @@ pub(crate) async fn store(services: &Services, position: Position) -> Result<(),
     change.await.map_err(|ChangeError::Catalog(error)| error.into())
 }
 
-/// The records that the catalog lacks. Empty if it is up to date.
 fn missing_records(services: &Services, image: &CatalogImage, position: Position) -> Vec<CatalogRecord> {
     let own_topic = position.topic.and_then(|id| image.topic_by_id(id)).filter(|topic| is_own(topic, position));
     let mut records = Vec::new();

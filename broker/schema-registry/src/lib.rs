@@ -110,7 +110,6 @@ fn field_request(method: &str, target: &str, body: Vec<u8>) -> Result<Request, A
     Request::new(method, target, body)
 }
 
-/// The HTTP status and the body of a response of the REST API.
 struct Reply {
     status: u16,
     body: String,
@@ -140,7 +139,6 @@ async fn respond(
     finish(&services.metrics, answer)
 }
 
-/// Turns an answer into an HTTP status and a body, and counts the request in the metrics.
 fn finish(metrics: &Metrics, answer: Result<String, ApiError>) -> Reply {
     let reply = Reply::from(answer);
     metrics.count_registry_request(reply.status);

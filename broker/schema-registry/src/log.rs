@@ -24,7 +24,6 @@ use uuid::Uuid;
 
 use crate::model::ApiError;
 
-/// The topic's only partition.
 const PARTITION: i32 = 0;
 /// Kafka's value for "use the broker's default".
 const DEFAULT_REPLICATION_FACTOR: i16 = -1;
@@ -109,8 +108,8 @@ impl SchemaLog {
         let next_offset = if fetch.slice.is_empty() { high_watermark } else { fetch.slice.next_offset };
         let batches = read_slice(fetch.slice).await?;
 
-        // Records are returned only once they are in the bucket. Until then they may be only in the journal, the copies that
-        // brokers keep. If they were lost with it, their schema ids would be given to other schemas.
+        // Records are returned only once they are in the bucket. If they were lost with the journal, their schema ids
+        // would be given to other schemas.
         if !self.is_persisted_up_to(topic.id, next_offset) {
             partition.persist().await?;
             *self.persisted.lock() = PersistedEnd { topic: topic.id, offset: high_watermark };
@@ -160,7 +159,6 @@ impl SchemaLog {
     }
 }
 
-/// Waits until all records that the partition has now are durable.
 async fn wait_until_log_is_durable(partition: &Partition) -> Result<(), LogError> {
     let mut durability = partition.watch();
     let log_end = partition.bounds().log_end;
@@ -191,7 +189,6 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
     Ok(())
 }
 
-/// The topic's config with the brokers' defaults.
 pub(super) fn topic_log_config(topic: &Topic, services: &Services, image: &CatalogImage) -> LogConfig {
     // As in Kafka, `_schemas` is an ordinary topic.
     let is_internal = false;

@@ -1,7 +1,7 @@
 //! A cache of parsed schemas for one reader that decodes records. Its memory is bounded.
 //!
-//! *Small* schemas share the budget of one small [`Work`], and are all dropped when it is used up. A schema that exceeds this budget
-//! on its own is *large*. Only one of those is kept, and it holds a permit for large work for that time.
+//! Small schemas share the budget of one small [`Work`], and are all dropped when it is used up. Of the schemas that
+//! exceed this budget on their own, only one is kept, and it holds a permit for large work for that time.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -19,7 +19,6 @@ use crate::{Replica, SubjectAccess};
 pub struct RecordSchemas {
     replica: Arc<Replica>,
     access: Access,
-    /// The small schemas.
     small: HashMap<SchemaId, Schema>,
     /// The one budget that all schemas in `small` were parsed within.
     work: Work,
@@ -104,7 +103,6 @@ impl RecordSchemas {
         {
             self.large = Some(LargeSchema { id, schema, _permit: permit });
         } else {
-            // The job has timed out or failed, or has found no schema.
             self.failed_ids.insert(id);
         }
     }

@@ -54,7 +54,6 @@ impl Position {
     }
 }
 
-/// The registry's state, and the position in the topic that it belongs to.
 #[derive(Clone, Default)]
 pub(crate) struct Snapshot {
     pub(crate) state: RegistryState,
@@ -67,7 +66,6 @@ impl Snapshot {
         self.position.topic == Some(request.topic) && request.offset <= self.position.next_offset
     }
 
-    /// Applies the changes that were read from `topic`, and moves the position forward to `next_offset`.
     fn advance(&mut self, topic: Uuid, changes: Vec<(Offset, RegistryRecord)>, next_offset: Offset) {
         let Self { state, position } = self;
         for (offset, change) in changes {
@@ -102,7 +100,6 @@ pub struct Replica {
     first_use: Notify,
 }
 
-/// Why a catch-up has to read the topic from its start.
 #[derive(PartialEq)]
 enum ResetReason {
     /// The topic was created, deleted or replaced.
@@ -111,7 +108,6 @@ enum ResetReason {
     TooOld,
 }
 
-/// The result of a request to the topic's leader.
 pub(super) struct ExchangeOutcome {
     /// The topic has the request's records at its offset. This has no meaning for a request without records.
     pub(super) is_stored: bool,
@@ -264,7 +260,6 @@ impl Replica {
         let records = read_records(response.batches)?;
         // The leader does not say whether it has appended the request's records. If it has, it returns them first.
         let is_stored = begin_with(&records, request);
-        // The records are decoded before the lock is taken.
         let changes = decode_changes(&records);
 
         let mut content = self.content.write();
@@ -302,7 +297,6 @@ fn begin_with(records: &[Record], request: &SchemaLogRequest) -> bool {
     true
 }
 
-/// The changes that the records make to the registry, each with its offset.
 fn decode_changes(records: &[Record]) -> Vec<(Offset, RegistryRecord)> {
     let mut changes = Vec::new();
     for record in records {

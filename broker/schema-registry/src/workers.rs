@@ -1,7 +1,5 @@
-//! Parses and compares schemas on separate threads, and limits the cores and the memory that this takes.
-//!
-//! Several jobs can run at once as *small* [`Work`], with a low budget. A job that exceeds it is repeated as *large* work, for which
-//! there are fewer permits.
+//! Parses and compares schemas on separate threads, and limits the cores and the memory that this takes. Large [`Work`]
+//! has fewer permits than small work.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -13,9 +11,7 @@ use crate::limits::{CONCURRENT_DECISIONS, CONCURRENT_LARGE_DECISIONS};
 use crate::model::{ApiError, Work};
 
 pub(crate) struct Workers {
-    /// The permits for small work.
     small_permits: Arc<Semaphore>,
-    /// The permits for large work.
     large_permits: Arc<Semaphore>,
     /// A lock for each user, which a request holds while it waits for and runs large work. So each user has only one
     /// request in the queue for a permit, and cannot delay other users by sending many requests.
@@ -81,7 +77,6 @@ impl Workers {
         thread
             .spawn(move || {
                 let result = job(&work);
-                // Sending fails only if the request was dropped, and then the result is not needed.
                 let _ = sender.send((result, permit));
             })
             .map_err(|_| failure())?;

@@ -19,7 +19,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(super) struct CatalogWait {
     membership: Arc<Membership>,
-    /// When the broker last had a lease.
     leased_at: watch::Sender<Option<Instant>>,
 }
 

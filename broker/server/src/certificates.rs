@@ -51,7 +51,6 @@ impl ServerObserver {
         problems
     }
 
-    /// When the certificate that the listener serves expires. `None` if the listener has no TLS.
     fn certificate_expiry_ms(&self, listener: &ListenerSettings) -> Option<i64> {
         let (_, tls) = self.tls.iter().find(|(name, _)| **name == *listener.name)?;
         Some(tls.expires_at_ms())
@@ -83,7 +82,6 @@ impl ServerObserver {
         }
     }
 
-    /// The message for the operator if the listener's certificate file has expired.
     fn expired_file_reason(&self, listener: &ListenerSettings, path: &Path, now_seconds: i64) -> Option<String> {
         let expires_at_seconds = self.certificate_expiry_ms(listener)? / 1_000;
         if now_seconds < expires_at_seconds {
@@ -113,7 +111,6 @@ impl ServerObserver {
         ))
     }
 
-    /// Logs an invalid certificate immediately and then every hour.
     pub(super) async fn watch_certificates(&self) {
         let now_seconds = self.services.clock.now_ms() / 1_000;
         if now_seconds < EARLIEST_CLOCK_SECONDS {
@@ -136,7 +133,6 @@ impl ServerObserver {
         }
     }
 
-    /// The first listener whose certificate clients refuse, with the reason.
     fn first_refused_listener(&self) -> Option<(&ListenerSettings, String)> {
         for listener in &self.services.config.listeners {
             if let Some(reason) = self.refusal(listener) {

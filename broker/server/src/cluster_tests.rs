@@ -41,7 +41,6 @@ fn config() -> Config {
     }
 }
 
-/// Starts a cluster of one broker, and returns it with the statistics of its requests to the bucket.
 async fn start(store: Arc<dyn ObjectStore>) -> (Server, Arc<RequestStats>) {
     let bucket = Bucket { store, prefix: Path::default(), url: "s3://memory".to_owned(), local: false };
     let (bucket, requests) = count_requests(bucket);

@@ -1,14 +1,8 @@
 //! Limits the number of clients, in total and per address, and keeps file descriptors for storage.
 //!
-//! Each limit has a *reserve* above it (see [`SharedLimit`]), so that one client cannot lock out all others. A connection in
-//! the reserve is closed after its authentication if its principal turns out to have many connections.
-//!
-//! So each of the two limits treats a new connection in one of three ways:
-//!
-//! - Below the limit, the connection is admitted.
-//! - Beyond the limit, it is admitted into the reserve, if that has room and its address holds only a small part of it.
-//!   [`SharedLimit::little`] is the size of that part, and also the number of connections that its principal may have.
-//! - Otherwise it is refused.
+//! Each limit is a [`SharedLimit`], so that one client cannot lock out all others. Beyond a limit, a connection is
+//! admitted into the reserve if that has room and its address holds little of it. It is closed after its authentication
+//! if its principal turns out to have more than [`SharedLimit::little`] connections.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -23,7 +17,6 @@ use lockgate_monitoring::metrics::LogLimiter;
 
 /// Interval between log messages with the same reason.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// There are only a few reasons, so the number of different ones in the log needs no limit.
 const MAX_LOGGED_REASONS: usize = usize::MAX;
 
 /// Why a connection is refused.
@@ -55,7 +48,6 @@ impl Counts {
         self.total += 1;
     }
 
-    /// Undoes [`Self::add`]. An address without connections is forgotten.
     fn remove(&mut self, host: IpAddr, room: Room) {
         self.total -= 1;
         let Some(address_counts) = self.by_address.get_mut(&host) else { return };
@@ -69,23 +61,17 @@ impl Counts {
     }
 }
 
-/// The open connections from one address.
 #[derive(Clone, Copy, Default)]
 struct AddressCounts {
     all: usize,
-    /// How many of them were admitted into the reserve.
     in_reserve: u64,
 }
 
-/// Counts connections; shared by all listeners.
 #[derive(Clone)]
 pub(super) struct ConnectionLimiter {
     counts: Arc<Mutex<Counts>>,
-    /// Limits the log messages about refusals.
     refusal_log: Arc<LogLimiter<ConnectionLimit>>,
-    /// The setting `limits.connections`.
     max_total: usize,
-    /// The setting `limits.connections_per_address`.
     max_per_address: usize,
 }
 
@@ -100,9 +86,8 @@ impl ConnectionLimiter {
         self.admit_with(host, &Descriptors::now()).inspect_err(|reason| self.log_refusal(host, *reason))
     }
 
-    /// Logs a refusal, at most once per reason and [`LOG_INTERVAL`]. The message counts the refusals that were not logged.
+    /// Logs a refusal, at most once per reason and [`LOG_INTERVAL`].
     fn log_refusal(&self, host: IpAddr, reason: ConnectionLimit) {
-        // `None` means that this message is to be omitted too.
         let Some(omitted) = self.refusal_log.admit(reason, Instant::now()) else { return };
         tracing::warn!(%host, %reason, refused = omitted + 1, "connections refused");
     }
@@ -135,7 +120,6 @@ impl ConnectionLimiter {
         })
     }
 
-    /// Checks both limits for one more connection from `host`.
     fn find_room(&self, counts: &Counts, host: IpAddr) -> Result<Room, ConnectionLimit> {
         let address_counts = counts.by_address.get(&host).copied().unwrap_or_default();
         // The reserve is only for principals with few connections. The principal is not known yet, so the address is judged
@@ -191,9 +175,8 @@ fn check_limit(
 pub(super) struct ConnectionPermit {
     counts: Arc<Mutex<Counts>>,
     host: IpAddr,
-    /// Where the connection is counted.
     room: Room,
-    /// Maximum number of connections that its principal may hold, if the connection was admitted into the reserve.
+    /// Set if the connection was admitted into the reserve.
     pub(super) max_per_principal: Option<u64>,
     _descriptor: ConnectionDescriptor,
 }

@@ -1,12 +1,10 @@
-//! Reads the keytab at the start.
-
 use std::sync::Arc;
 
 use lockgate_auth::kerberos::{KerberosVerifier, read_keytab};
 use lockgate_common::clock::Clock;
 use lockgate_config::{Config, keytab_warnings};
 
-/// Creates the verifier of tickets. Returns `None` without a keytab.
+/// Returns `None` without a keytab.
 pub(super) fn open(config: &Config, clock: &Arc<dyn Clock>) -> anyhow::Result<Option<KerberosVerifier>> {
     let settings = &config.kerberos;
     let Some(path) = &settings.keytab else { return Ok(None) };

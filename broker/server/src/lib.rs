@@ -9,9 +9,6 @@
 //! 2. `stop_tasks` ends the background tasks.
 //! 3. `leave_cluster`, which the cluster's runtime holds, ends the broker's part in the cluster.
 //!
-//! The *operations listener*, `http` in the config, serves health checks, metrics and the console. The *observer* gathers the
-//! broker's state for them.
-//!
 //! Invariants: clients are served only after the catalog is complete, and storage closes after the last connection.
 
 mod catalog_wait;
@@ -79,7 +76,6 @@ pub struct Components {
     pub obstacle: StartObstacle,
 }
 
-/// A running broker.
 pub struct Server {
     services: Arc<Services>,
     schemas: Arc<SchemaRegistry>,
@@ -100,7 +96,6 @@ pub struct Server {
     grace: Duration,
 }
 
-/// Interval between checks for readiness.
 const READY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a rollout waits for a ready broker's shards. It goes on without them, because none move while the bucket is slow.
 const SHARE_OF_SHARDS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -113,14 +108,11 @@ impl Server {
         let clock = components.clock.clone();
         let kerberos = kerberos::open(&config, &clock)?;
 
-        // Bind the sockets.
         let kafka_listeners = listener::bind_all(&config.listeners)?;
         let hosts = certificate_names(&config, &kafka_listeners);
-        // This list has one listener, or none if the schema registry is off.
         let registry_listeners = listener::bind_all(config.schema_registry.listener().as_slice())?;
         let http = operations::bind(&config.http).await?;
 
-        // Open the data folder, or join the cluster.
         let metrics = Arc::new(Metrics::new(clock.now_ms()));
         let leave_cluster = CancellationToken::new();
         let obstacle = components.obstacle.subscribe();
@@ -133,7 +125,6 @@ impl Server {
             _ => open_storage.await?,
         };
 
-        // Set up TLS, which needs the certificate authority from the storage.
         let mut listeners = secure_listeners(kafka_listeners, ListenerKind::Kafka, &storage.trust, &config, &clock)?;
         let registry_listeners =
             secure_listeners(registry_listeners, ListenerKind::SchemaRegistry, &storage.trust, &config, &clock)?;
@@ -146,7 +137,6 @@ impl Server {
             None
         };
 
-        // Build the services that request handlers use.
         let tokens = open_token_verifier(&config, &clock).await?;
         let schemas = Arc::new(SchemaRegistry::default());
         let console = Arc::new(Console::new(schemas.replica.clone()));
@@ -154,7 +144,7 @@ impl Server {
         let services = services::build(&config, &clock, &storage, metrics, tokens.clone(), kerberos, &layers);
         let UpperLayers { schemas, console, mirrors } = layers;
 
-        // Start the background tasks. Two of them are prepared first, because `Self::new` consumes the storage.
+        // These tasks are prepared first, because `Self::new` consumes the storage.
         let record_clock = storage.record_clock(&clock);
         let purge_task =
             lockgate_services::deleted_topics::purge_deleted_topics(services.clone(), record_clock.clone());
@@ -279,7 +269,6 @@ impl Server {
         });
     }
 
-    /// Lets the console read the broker's state.
     fn connect_console_to_observer(&self) {
         self.console.source.get_or_init(|| Arc::<ServerObserver>::downgrade(&self.observer));
     }
@@ -361,7 +350,6 @@ impl Server {
         });
     }
 
-    /// Names and bound addresses of the listeners.
     pub fn addresses(&self) -> &[(Arc<str>, SocketAddr)] {
         &self.addresses
     }
@@ -406,12 +394,10 @@ impl Server {
         let _ = stages.wait_for(|stage| *stage == StartStage::Started).await;
     }
 
-    /// Why the broker is not ready, if so.
     pub fn not_ready(&self) -> Option<String> {
         self.observer.not_ready()
     }
 
-    /// Waits until the broker is ready.
     pub async fn ready(&self) {
         while self.not_ready().is_some() {
             tokio::time::sleep(READY_CHECK_INTERVAL).await;
@@ -478,7 +464,6 @@ impl Server {
     }
 }
 
-/// Creates the verifier of OAuth tokens, and warns of an issuer that is open to everyone.
 async fn open_token_verifier(config: &Config, clock: &Arc<dyn Clock>) -> anyhow::Result<Option<Arc<TokenVerifier>>> {
     if let Some(problem) = config.token_warning() {
         tracing::warn!(%problem, "token issuer is open to everyone");

@@ -1,4 +1,4 @@
-//! Collects the broker's state for metrics and for the readiness check, when they are requested.
+//! Collects the broker's state for metrics, the console and the readiness check, when they are requested.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,12 +40,10 @@ pub(super) enum StartStage {
     Started,
 }
 
-/// The parts of the broker that are observed.
 pub(super) struct ServerObserver {
     pub(super) services: Arc<Services>,
     pub(super) schemas: Arc<Replica>,
     pub(super) store: Arc<dyn Store>,
-    /// Requests to the cluster's bucket.
     pub(super) bucket_requests: Option<Arc<RequestStats>>,
     /// The TLS of each listener that has it, with the listener's name.
     pub(super) tls: Vec<(Arc<str>, Arc<ListenerTls>)>,
@@ -55,14 +53,11 @@ pub(super) struct ServerObserver {
     pub(super) trust: Arc<ClusterTrust>,
     /// The host that the first listener advertises.
     pub(super) host: String,
-    /// The newest measurements of the groups' lags.
     pub(super) lag_round: ArcSwap<LagRound>,
-    /// Tells for how long the process has run without a pause.
     pub(super) pause_detector: PauseDetector,
 }
 
 impl ServerObserver {
-    /// All metrics in Prometheus' text format.
     pub(super) fn metrics_text(&self) -> String {
         self.services.metrics.text(&self.observe())
     }
@@ -129,7 +124,6 @@ impl ServerObserver {
         })
     }
 
-    /// The metrics addresses of all brokers, for Prometheus.
     pub(super) fn targets(&self) -> String {
         let http = &self.services.config.http;
         targets(&self.services.cluster.membership, http, metrics_address(http, &self.host))
@@ -184,7 +178,6 @@ impl ServerObserver {
             // When the keys that verify tokens were read (seconds since 1970).
             token_keys: tokens.and_then(|tokens| tokens.keys_read_ms()).map(|read_at_ms| read_at_ms / 1000),
             expiring_token_keys: tokens.map(|tokens| Vec::from_iter(tokens.expiring_keys())).unwrap_or_default(),
-            // `false` omits the names of the principals that use up a limit: finding them would read much of the catalog.
             usage: self.services.usage_reports().of_this_broker(Holders::Omitted),
             authentication_failures,
             denied_operations,
@@ -207,7 +200,6 @@ impl ServerObserver {
         }
     }
 
-    /// How many requests each kind of quota has delayed, and for how long.
     fn throttle_totals(&self) -> Vec<ObservedThrottle> {
         self.services
             .clients

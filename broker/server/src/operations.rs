@@ -1,4 +1,5 @@
-//! The HTTP listener for operations: health, metrics, and the list of metrics addresses.
+//! The HTTP listener for operations, `http` in the config: health, metrics, the list of metrics addresses, and the
+//! console.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -118,7 +119,6 @@ impl Server {
         Ok(())
     }
 
-    /// Creates the console's listener, stores it in the console, and returns the route that passes requests to it.
     fn console_route(&self, bound_address: SocketAddr, hosts: Vec<String>) -> ConsoleRoute {
         let address = if bound_address.ip().is_unspecified() {
             format!("{}:{}", self.observer.host, bound_address.port())

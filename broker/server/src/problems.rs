@@ -39,7 +39,6 @@ pub(super) struct PauseDetector {
     period: Mutex<Option<AwakePeriod>>,
 }
 
-/// A time in which the process has run without a pause.
 struct AwakePeriod {
     start: Instant,
     last_check: Instant,
@@ -58,7 +57,6 @@ impl PauseDetector {
         }
     }
 
-    /// Records that the process runs at `now`. After a pause, a new period begins.
     fn check(&self, now: Instant) {
         let mut current_period = self.period.lock();
         match &mut *current_period {
@@ -77,7 +75,6 @@ pub(super) struct BucketOutage {
 }
 
 impl ServerObserver {
-    /// Describes the current outage of the bucket, if there is one that has lasted for [`BUCKET_TIMEOUT`].
     pub(super) fn bucket_outage(&self) -> Option<BucketOutage> {
         let requests = self.bucket_requests.as_ref()?;
 
@@ -118,7 +115,6 @@ impl ServerObserver {
             problems.push(BrokerProblem::new("journal", message));
         }
 
-        // A starting broker has not checked its clock yet, so an untrusted clock is a problem only afterwards.
         let has_joined = *self.stage.borrow() != StartStage::Starting;
         if has_joined && self.cluster.as_ref().is_some_and(|cluster| !cluster.trusts_clock()) {
             let message = "the system clock is wrong, so the broker accepts no shards; check the time service";

@@ -15,7 +15,6 @@ use super::{ListenerKind, SecuredListener};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// Describes the listeners for Kafka's clients.
 pub(super) fn describe(listeners: &[SecuredListener], config: &Config) -> Vec<PublishedListener> {
     let mut descriptions = Vec::new();
     for listener in listeners.iter().filter(|listener| listener.kind == ListenerKind::Kafka) {
@@ -46,7 +45,6 @@ pub(super) async fn follow_trust(
     }
 }
 
-/// Publishes the listeners of a single broker.
 pub(super) async fn publish(trust: &ClusterTrust) -> Result<(), TrustError> {
     let listeners = merge_listeners(trust.own_listeners().borrow().iter());
     trust.publish_listeners(&listeners).await

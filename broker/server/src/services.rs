@@ -141,7 +141,6 @@ pub(super) fn build(
     })
 }
 
-/// Creates the log of the internal topic in which a coordinator stores its state.
 fn state_log(kind: CoordinatorKind, config: &Config, storage: &BrokerStorage) -> Arc<StateTopicLog> {
     let BrokerStorage { catalog, logs, membership, .. } = storage;
     let topic = kind.topic();
@@ -150,7 +149,6 @@ fn state_log(kind: CoordinatorKind, config: &Config, storage: &BrokerStorage) ->
     Arc::new(log.with_journal(is_journal_default(config)))
 }
 
-/// Returns the service that answers requests of operators, for a cluster or a single broker.
 fn cluster_control(config: &Config, clock: &Arc<dyn Clock>, storage: &BrokerStorage) -> Arc<dyn ClusterControl> {
     match &storage.joined {
         Some(joined) => joined.admin(),

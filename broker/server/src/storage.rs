@@ -35,12 +35,10 @@ use super::{Components, certificate_names};
 /// Delay of the first check for damage, because the start needs the disk.
 const SCRUB_DELAY: Duration = Duration::from_secs(60);
 
-/// A broker's open storage.
 pub(super) struct BrokerStorage {
     pub(super) trust: Arc<ClusterTrust>,
     pub(super) store: Arc<dyn Store>,
     pub(super) catalog: Arc<Catalog>,
-    /// The logs of the partitions.
     pub(super) logs: Arc<LogManager>,
     pub(super) membership: Arc<Membership>,
     /// The cluster that this broker has joined; `None` for a single broker.
@@ -64,7 +62,6 @@ pub(super) async fn open(
         return BrokerStorage::open_data_folder(config, &names, clock, file_system, metrics).await;
     }
 
-    // If the start has to wait for an operator, it publishes the reason in `obstacle`.
     let bootstrap = ClusterBootstrap::open(bucket, config, &names, clock, &obstacle).await?;
     Ok(BrokerStorage::join_cluster(bootstrap, config, listeners, metrics, leave))
 }
@@ -218,7 +215,6 @@ async fn check_no_catalog_has_existed(trust: &ClusterTrust, config: &Config) -> 
     Ok(())
 }
 
-/// Opens the catalog and all of its partitions.
 async fn open_catalog(
     config: &Config,
     trust: &ClusterTrust,
@@ -247,19 +243,16 @@ async fn open_catalog(
     Ok((catalog, logs))
 }
 
-/// Makes the catalog changes with which a single broker starts.
 async fn prepare_catalog(catalog: &Catalog, trust: &ClusterTrust, config: &Config) -> anyhow::Result<()> {
     legacy_lz4::mark_new_catalog(catalog).await.context("writing the catalog")?;
     let format = if config.hold_features { Format::BASE } else { Format::NEWEST };
     catalog.raise_format(format).await.context("writing the catalog")?;
-    // Add the first users, such as `admin`, if they are missing.
     trust.install_users(catalog).await?;
     // Remember the config file's defaults for topics. A failure is only logged.
     remembered_defaults::update_on_single_broker(catalog, &config.topic_defaults).await;
     Ok(())
 }
 
-/// All partitions that the catalog lists, each with its log's config.
 fn known_partitions(image: &CatalogImage, config: &Config) -> Vec<(PartitionId, Arc<LogConfig>)> {
     let defaults = image.config_defaults(&config.topic_defaults);
     let mut partitions = Vec::new();

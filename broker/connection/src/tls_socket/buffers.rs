@@ -72,7 +72,6 @@ impl ReceiveBuffer {
         }
     }
 
-    /// Grows a full buffer to its maximum size, in one step.
     fn grow_if_full(&mut self) {
         if self.is_full() && self.buffer.len() < self.max_size {
             self.buffer.resize(self.max_size, 0);
@@ -118,7 +117,6 @@ impl SendBuffer {
         Ok(())
     }
 
-    /// Sends all bytes.
     pub(super) fn poll_send(
         &mut self,
         socket: &mut (impl AsyncWrite + Unpin),
@@ -136,7 +134,6 @@ impl SendBuffer {
     }
 }
 
-/// Why rustls has written nothing into the send buffer.
 pub(super) enum WriteError {
     /// The buffer needs room for this many bytes.
     NeedsRoom(usize),

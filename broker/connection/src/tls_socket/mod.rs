@@ -56,7 +56,6 @@ enum OutgoingData<'a> {
     CloseNotify,
 }
 
-/// The result of processing the received records once.
 enum TlsProgress {
     /// There may be more to process.
     Continue,
@@ -140,7 +139,6 @@ impl<S: Socket> TlsSocket<S> {
         Ok(())
     }
 
-    /// The client's certificate chain.
     pub fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
         self.tls.peer_certificates()
     }
@@ -193,7 +191,6 @@ impl<S: Socket> TlsSocket<S> {
         }
     }
 
-    /// Gives the reader the bytes that were decrypted earlier, as far as they fit.
     fn read_decrypted(&mut self, out: &mut ReadBuf<'_>) {
         let count = self.decrypted.len().min(out.remaining());
         out.put_slice(&self.decrypted[..count]);
@@ -228,7 +225,6 @@ impl<S: Socket> TlsSocket<S> {
         self.receive_buffer.poll_fill(&mut self.socket, context)
     }
 
-    /// Processes received records once, and keeps any decrypted bytes for the next read.
     fn process_without_reader(&mut self, outgoing: &OutgoingData<'_>) -> io::Result<TlsProgress> {
         self.process_records(None, outgoing)
     }
@@ -246,7 +242,6 @@ impl<S: Socket> TlsSocket<S> {
             tls.process_tls_records(receive_buffer.unprocessed());
 
         let progress = match state.map_err(tls_error)? {
-            // Records with application data have arrived.
             ConnectionState::ReadTraffic(mut traffic) => {
                 while let Some(record) = traffic.next_record() {
                     let record = record.map_err(tls_error)?;
@@ -255,7 +250,6 @@ impl<S: Socket> TlsSocket<S> {
                 }
                 TlsProgress::Continue
             }
-            // rustls has a message of its own to send, such as a part of the handshake or an alert.
             ConnectionState::EncodeTlsData(mut data) => {
                 send_buffer.extend(|buffer| Ok(data.encode(buffer)?))?;
                 TlsProgress::Continue

@@ -1,7 +1,5 @@
 //! AlterPartitionReassignments: moves each partition to a shard of the first broker in its list of replicas. The other brokers
 //! in the list only have to exist, because Lockgate's partitions have no replicas.
-//!
-//! A *shard* is a database in the bucket that stores many partitions, and that one broker owns.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +27,6 @@ use crate::{RequestContext, RequestHandler};
 /// The catalog stores who requested a move. The principal's name is cut at this length.
 const PRINCIPAL_CHARACTERS: usize = 256;
 
-/// Why a partition is not reassigned.
 #[derive(Clone)]
 struct Refusal {
     code: ResponseError,
@@ -163,17 +160,17 @@ async fn reassign(
         }
     }
 
-    // A target broker may have no shard yet. This adds shards for such brokers, and waits a limited time for them.
+    // A target broker may have no shard yet, so this may wait a limited time for new shards.
     let view = services.cluster.provide_shards(&target_brokers).await?;
 
     let principal: String = context.session.principal.as_str().chars().take(PRINCIPAL_CHARACTERS).collect();
     let reason = format!("requested by {principal}");
 
-    // Look for damage now, because the closure below cannot wait. `start_move` adds a move to a plan, unless its partition is damaged.
+    // Look for damage now, because the closure below cannot wait.
     let start_move = services.cluster.admit_moves(partitions).await;
     let damage_by_shard = damage::offline_shards(&*services.admin.control, &services.cluster.catalog, &view).await;
 
-    // `plan_moves` stores what the closure adds to `plan`. It calls the closure again if another catalog change comes first.
+    // The closure runs again if another catalog change comes first.
     let planning = services.cluster.plan_moves(services.clock.now_ms(), |image, plan| {
         let mut add_to_plan = |Reassignment { partition, action }: Reassignment| -> Result<(), Refusal> {
             let reason = reason.clone();

@@ -7,9 +7,7 @@ use kafka_protocol::protocol::StrBytes;
 use lockgate_protocol::api::APIS;
 use lockgate_protocol::features::FEATURES;
 
-/// First version with features.
 const FIRST_VERSION_WITH_FEATURES: i16 = 3;
-/// First version in which a feature may have level 0.
 const FIRST_VERSION_WITH_LEVEL_ZERO: i16 = 4;
 /// Constant, because features do not change while the broker runs.
 const FEATURES_EPOCH: i64 = 0;

@@ -1,6 +1,4 @@
 //! Runs Lockgate's own [`Command`]s, which arrive as JSON in tagged fields of DescribeCluster.
-//!
-//! A *guard* is the right that a command needs. Each type of command has one, and may need a further one depending on its content.
 
 use std::future::ready;
 
@@ -116,7 +114,7 @@ where
     Ok(to_json(&handle(command).await?))
 }
 
-/// Checks that the client has the right that `guard` names. `subject` is what the command is about, for the error message.
+/// `subject` is what the command is about, for the error message.
 fn check(access: &Access, guard: Guard, subject: &str) -> Result<(), ControlError> {
     let denied = |reason| Err(ControlError { code: ResponseError::ClusterAuthorizationFailed, reason });
     let operation = match guard {

@@ -11,7 +11,6 @@ use lockgate_services::control::{ClusterControl, ControlError, invalid};
 const DRAIN: u8 = 1;
 const RESUME: u8 = 0;
 
-/// A command, with the tagged field that holds its arguments.
 enum CommandField<'a> {
     Drain(&'a Bytes),
     Rotate(&'a Bytes),
@@ -33,7 +32,6 @@ fn command_field(request: &ElectLeadersRequest) -> Option<CommandField<'_>> {
     }
 }
 
-/// Adds the result of a command to the response, or its error.
 pub(super) fn with_result(
     response: DescribeClusterResponse,
     result: Result<Bytes, ControlError>,

@@ -1,7 +1,7 @@
 //! ElectLeaders: tells for each partition whether it has a leader. An election cannot help, because the controller finds a new owner
 //! for a shard by itself.
 //!
-//! The request also carries some of Lockgate's own commands in tagged fields (`control_fields.rs`). It then runs only that command.
+//! The request also carries some of Lockgate's own commands in tagged fields. It then runs only that command.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;

@@ -28,7 +28,6 @@ use crate::{Cost, RequestContext};
 
 const TAG: i32 = RELAY_TAG;
 
-/// The tagged field with the request to relay.
 pub(crate) fn relay_field(request: &DescribeClusterRequest) -> Option<Bytes> {
     request.unknown_tagged_fields.get(&TAG).cloned()
 }
@@ -116,7 +115,6 @@ async fn answer_relayed(services: Arc<Services>, request: RelayedRequest) -> Res
     let request = EncodedRequest { api, version, correlation_id: 0, client_id: None, body };
     let context = relayed_context(session, version);
 
-    // There is no memory permit to pass on, so `()` stands in for its type.
     let admission = Admission::<()> { cost: Cost::of(&request), memory_permit: None, order: None };
     let answer = dispatch(services, context, request, admission).await.map_err(|error| error.to_string())?;
     let header_version = api.key.response_header_version(version);

@@ -11,7 +11,6 @@ use lockgate_services::Services;
 use crate::conversions::error_message;
 use crate::{RequestContext, RequestHandler};
 
-/// First version without a result for each feature.
 const FIRST_VERSION_WITHOUT_RESULTS: i16 = 2;
 
 impl RequestHandler for UpdateFeaturesRequest {

@@ -19,7 +19,6 @@ use super::answer_size::description_bytes;
 use crate::conversions::{wire_optional_str, wire_str, wire_topic};
 use crate::{RequestContext, RequestHandler};
 
-/// First version with the protocol of each member.
 const FIRST_VERSION_WITH_MEMBER_TYPE: i16 = 1;
 /// The codes of member types.
 const UNKNOWN: i8 = -1;

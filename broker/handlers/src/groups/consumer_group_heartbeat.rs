@@ -11,7 +11,6 @@ use lockgate_services::cluster::CoordinatorKey;
 use crate::conversions::{owned_optional_str, owned_str, requester, wire_str};
 use crate::{RequestContext, RequestHandler};
 
-/// First version whose clients generate their member ids.
 const FIRST_VERSION_WITH_OWN_MEMBER_ID: i16 = 1;
 
 impl RequestHandler for ConsumerGroupHeartbeatRequest {

@@ -1,7 +1,7 @@
 //! DescribeShareGroupOffsets: the start offsets of share groups, with their lag.
 //!
-//! The *start offset* is the group's position in a partition. It is part of the *snapshot* of the group's state there, which exists
-//! from the first fetch on. The lag is computed from that snapshot and the partition's high watermark.
+//! A group has a snapshot of its state in a partition from its first fetch on. The lag is computed from that snapshot
+//! and the partition's high watermark.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -84,7 +84,6 @@ async fn describe(
     let id = &group.group_id;
     let image = access.image();
     services.groups.wait_if_busy(id).await;
-    // This fails unless this broker is the group's coordinator, both before and after the read.
     let offsets = services
         .cluster
         .as_coordinator(CoordinatorKey::Group(id), &context.leases, services.groups.share_offsets(id))

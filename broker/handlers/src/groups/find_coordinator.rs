@@ -14,11 +14,9 @@ use lockgate_services::cluster::{ClusterServices, CoordinatorKey};
 
 use crate::{RequestContext, RequestHandler};
 
-/// First version with several keys.
 const FIRST_VERSION_WITH_BATCHING: i16 = 4;
 /// The key type with which a client asks for the coordinator of one partition of a share group.
 const SHARE_KEY_TYPE: i8 = 2;
-/// First version with that key type.
 const FIRST_VERSION_WITH_SHARE_KEYS: i16 = 6;
 
 impl RequestHandler for FindCoordinatorRequest {
@@ -96,7 +94,6 @@ fn coordinator_error(key: StrBytes, error: ResponseError) -> Coordinator {
         .with_error_message(Some(error.to_string().into()))
 }
 
-/// The response of versions before `FIRST_VERSION_WITH_BATCHING`.
 fn unbatched_response(coordinator: Coordinator) -> FindCoordinatorResponse {
     FindCoordinatorResponse::default()
         .with_error_code(coordinator.error_code)

@@ -13,13 +13,9 @@ use lockgate_services::cluster::CoordinatorKey;
 use crate::conversions::{owned_optional_str, owned_str, requester, wire_optional_str, wire_str};
 use crate::{RequestContext, RequestHandler};
 
-/// First version with a rebalance timeout of its own.
 const FIRST_VERSION_WITH_REBALANCE_TIMEOUT: i16 = 1;
-/// First version whose clients join again with the member id that they are given.
 const FIRST_VERSION_WITH_MEMBER_ID_REQUIRED: i16 = 4;
-/// First version in which the protocol name may be null.
 const FIRST_VERSION_WITH_NULL_PROTOCOL_NAME: i16 = 7;
-/// First version in which the group's leader can be told to skip the assignment.
 const FIRST_VERSION_WITH_SKIP_ASSIGNMENT: i16 = 9;
 
 impl RequestHandler for JoinGroupRequest {

@@ -10,7 +10,6 @@ use lockgate_services::cluster::CoordinatorKey;
 use crate::conversions::{error_code, owned_optional_str, owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
-/// First version with several members.
 const FIRST_VERSION_WITH_BATCHING: i16 = 3;
 
 impl RequestHandler for LeaveGroupRequest {

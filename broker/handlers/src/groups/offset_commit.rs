@@ -30,14 +30,12 @@ const AUDITED_OFFSETS: usize = 20;
 /// A topic's name and a partition's index, with the offset to commit for them.
 type PartitionOffset = ((Arc<str>, i32), OffsetCommitValue);
 
-/// A topic of the request, after its partitions have been checked.
 struct CheckedTopic {
     name: TopicName,
     id: Uuid,
     partitions: Vec<CheckedPartition>,
 }
 
-/// A partition of a commit request, and whether its offset may be committed.
 pub(crate) struct CheckedPartition {
     pub(crate) index: i32,
     pub(crate) check_result: Result<(), ResponseError>,
@@ -74,7 +72,6 @@ impl RequestHandler for OffsetCommitRequest {
                 services.groups.commit_offsets(&requester, &committer, offsets).await
             }
         };
-        // This runs the commit, and checks before and after it that this broker is the group's coordinator.
         let outcome =
             services.cluster.as_coordinator(CoordinatorKey::Group(&request.group_id), &context.leases, commit).await;
         if let Some(entry) = audit_entry {

@@ -3,8 +3,6 @@
 //!
 //! *Batched* versions ask for several groups, *unbatched* ones for one. Kafka's types for the batched versions have plural names,
 //! such as `OffsetFetchResponseTopics` for one topic. Responses are built with those, and converted at the end for older versions.
-//!
-//! Offsets are read through `as_coordinator`, which fails unless this broker coordinates the group before and after the read.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -30,17 +28,13 @@ use super::answer_size::SeenPartitions;
 use crate::conversions::{wire_str, wire_topic};
 use crate::{RequestContext, RequestHandler};
 
-/// First version with several groups.
 const FIRST_VERSION_WITH_BATCHING: i16 = 8;
-/// First version with topic ids in place of names.
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
-/// First version with an error for the whole group.
 const FIRST_VERSION_WITH_GROUP_ERROR: i16 = 2;
 /// The offset of partitions without a committed offset.
 const NO_OFFSET: i64 = -1;
 const NO_LEADER_EPOCH: i32 = -1;
 
-/// A topic of the request with its partition indexes, in any version.
 #[derive(Clone)]
 struct RequestedTopic {
     name: TopicName,
@@ -105,7 +99,6 @@ fn offset_bytes(services: &Services, group: &str, partition_count: Option<usize>
     }
 }
 
-/// Answers versions before `FIRST_VERSION_WITH_BATCHING`, which ask for one group.
 async fn unbatched_response(
     services: &Services,
     context: &RequestContext,
@@ -258,7 +251,6 @@ fn all_offsets(
     while let Some(&StoredOffset { topic: name, .. }) = remaining_offsets.peek() {
         let offsets_of_topic = std::iter::from_fn(|| remaining_offsets.next_if(|offset| offset.topic == name));
         if !access.sees_topic(name) {
-            // Skip to the next topic.
             offsets_of_topic.for_each(drop);
             continue;
         }
@@ -327,7 +319,6 @@ fn batched_topic_indexes(topic: OffsetFetchRequestTopics) -> RequestedTopic {
     RequestedTopic { name: topic.name, indexes: topic.partition_indexes }
 }
 
-/// Converts a topic of the response to the type that versions before `FIRST_VERSION_WITH_BATCHING` use.
 fn unbatched_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| {
         OffsetFetchResponsePartition::default()

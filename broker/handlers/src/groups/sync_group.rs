@@ -11,7 +11,6 @@ use lockgate_services::cluster::CoordinatorKey;
 use crate::conversions::{identity, owned_optional_str, owned_str, requester, wire_optional_str};
 use crate::{RequestContext, RequestHandler};
 
-/// First version with the protocol that the member expects.
 const FIRST_VERSION_WITH_EXPECTED_PROTOCOL: i16 = 5;
 
 impl RequestHandler for SyncGroupRequest {

@@ -18,7 +18,6 @@ use crate::{RequestContext, RequestHandler};
 /// On a bucket, each deletion waits for two flushes of its shard. Deletions that run at once share these flushes.
 const DELETIONS_AT_ONCE_ON_BUCKET: usize = 1_024;
 
-/// Asks to delete the records of one partition before an offset.
 struct Deletion {
     topic: TopicName,
     index: i32,

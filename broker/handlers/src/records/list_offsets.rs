@@ -38,7 +38,6 @@ const NO_TIMESTAMP: i64 = -1;
 /// The fields of a response that has no offset.
 const NOT_FOUND: TimestampOffset =
     TimestampOffset { timestamp: NO_TIMESTAMP, offset: -1, leader_epoch: NO_LEADER_EPOCH };
-/// First version with leader epochs in request and response.
 const FIRST_VERSION_WITH_LEADER_EPOCH: i16 = 4;
 /// The partitions of a request that are looked up at once. A lookup by time may wait for the bucket, and holds a batch in memory.
 const CONCURRENT_LOOKUPS: usize = 16;
@@ -165,7 +164,7 @@ async fn find_offset(
     let code = |error: LogError| error.code();
     let partition = cluster.partition(topic, requested.partition_index).map_err(code)?;
     let lookup = offset_in_partition(&partition, requested, is_read_committed, version).await;
-    // If this broker has lost its right to serve the partition (its lease), that error replaces any result of the lookup.
+    // If the lease is lost, its error replaces any result of the lookup.
     cluster.check_lease(topic, requested.partition_index, &context.leases).map_err(code)?;
     lookup.map_err(code)
 }

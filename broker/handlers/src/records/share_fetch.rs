@@ -1,10 +1,6 @@
 //! ShareFetch: applies the request's acknowledgements, and then acquires records.
 //!
-//! A member of a share group *acquires* records, which locks them for a time, and later *acknowledges* them as accepted, released
-//! or rejected. Its *session* remembers its partitions between requests. The *outcomes* collect each partition's result.
-//!
-//! A request with [`INITIAL_EPOCH`] opens a session, and one with [`FINAL_EPOCH`] closes it. The work is done in
-//! `lockgate_share_groups`, which sees this broker's services through the trait [`Broker`].
+//! A request with [`INITIAL_EPOCH`] opens a session, and one with [`FINAL_EPOCH`] closes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,7 +158,6 @@ fn start(
         }
     };
 
-    // The rules are the group's configs, which may have changed since the session's last request.
     session.group.refresh_rules(&**broker);
     let applied = if has_acknowledgements {
         acknowledge(&**broker, access, &context.leases, &session, acknowledgements, request.is_renew_ack)

@@ -1,4 +1,4 @@
-//! Builds the responses of ShareFetch and ShareAcknowledge from the *outcome* of each partition: its acquired records and its errors.
+//! Builds the responses of ShareFetch and ShareAcknowledge from each partition's acquired records and errors.
 
 use indexmap::IndexMap;
 use kafka_protocol::ResponseError;
@@ -24,7 +24,6 @@ type LeaderHint = Option<Leader>;
 /// The hint for a partition that has moved to a leader that this broker does not know.
 const UNKNOWN_LEADER: Leader = Leader { id: -1, epoch: -1 };
 
-/// The parts that both responses have. `P` is the response's type for a partition.
 struct ResponseContent<P> {
     topics: IndexMap<Uuid, Vec<P>>,
     /// The addresses of the brokers that the partitions name as their new leaders.
@@ -134,7 +133,6 @@ fn leader_hint(cluster: &ClusterServices, id: PartitionId) -> LeaderHint {
     cluster.leader_hint(topic, id.index)
 }
 
-/// The error code and the error message of a partition.
 fn fields(error: Option<ShareError>) -> (i16, Option<StrBytes>) {
     error.map_or((0, None), |error| (error.code.code(), error.message))
 }

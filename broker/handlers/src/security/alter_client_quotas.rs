@@ -1,6 +1,4 @@
 //! AlterClientQuotas: sets and removes quotas in one catalog change. An entity with an error keeps its quotas; the others change.
-//!
-//! An *entity* is the subject of a quota, such as a user or a client id. Each *entry* of the request changes one entity.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -22,9 +20,7 @@ use crate::{RequestContext, RequestHandler};
 /// The catalog records for one entry of the request, or why the entry is invalid.
 type EntryChange = Result<Vec<CatalogRecord>, String>;
 
-/// The changes of a whole request.
 struct Plan {
-    /// The catalog records of all valid entries.
     records: Vec<CatalogRecord>,
     /// For each entry of the request, whether it is valid.
     entry_results: Vec<Result<(), String>>,

@@ -27,7 +27,6 @@ type CredentialError = (ResponseError, String);
 /// The catalog records of each user in the request, or the error.
 type UserChanges = BTreeMap<StrBytes, Result<Vec<CatalogRecord>, CredentialError>>;
 
-/// One deletion or upsertion of the request.
 struct Alteration<'a> {
     user: &'a StrBytes,
     mechanism: i8,
@@ -42,7 +41,6 @@ impl RequestHandler for AlterUserScramCredentialsRequest {
         request: AuthorizedRequest<Self>,
     ) -> AlterUserScramCredentialsResponse {
         let AuthorizedRequest { request, access: _access, .. } = request;
-        // The closure returns the records to store, and a value that `change` passes on once they are stored.
         let catalog_change = services.cluster.catalog.change::<_, Infallible>(|image| {
             let mut records = Vec::new();
             let mut results = Vec::new();
@@ -185,7 +183,6 @@ fn too_many_users() -> CredentialError {
     (ResponseError::PolicyViolation, format!("User limit reached: a cluster can have at most {MAX_USERS} users."))
 }
 
-/// Checks the user name, and parses the code of the mechanism.
 fn mechanism_of(name: &str, code: i8) -> Result<ScramMechanism, CredentialError> {
     let unacceptable = |message: String| Err((ResponseError::UnacceptableCredential, message));
     if name.is_empty() {
@@ -199,7 +196,6 @@ fn mechanism_of(name: &str, code: i8) -> Result<ScramMechanism, CredentialError>
         .ok_or_else(|| (ResponseError::UnsupportedSaslMechanism, "Unknown SCRAM mechanism".to_owned()))
 }
 
-/// Validates a deletion, and returns its catalog record.
 fn delete(image: &CatalogImage, deletion: &ScramCredentialDeletion) -> Result<CatalogRecord, CredentialError> {
     let mechanism = mechanism_of(&deletion.name, deletion.mechanism)?;
     let user = deletion.name.to_string();
@@ -210,7 +206,6 @@ fn delete(image: &CatalogImage, deletion: &ScramCredentialDeletion) -> Result<Ca
     }
 }
 
-/// Validates an upsertion, which creates or replaces a credential, and returns its catalog record.
 fn upsert(image: &CatalogImage, upsertion: &ScramCredentialUpsertion) -> Result<CatalogRecord, CredentialError> {
     let mechanism = mechanism_of(&upsertion.name, upsertion.mechanism)?;
     let unacceptable = |message: String| Err((ResponseError::UnacceptableCredential, message));

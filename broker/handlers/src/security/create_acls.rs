@@ -1,11 +1,10 @@
 //! CreateAcls: creates all valid bindings of a request in one catalog change. The owner of a namespace may create Allow bindings
 //! for the resources in it.
 //!
-//! A *creation* is an entry of the request, and a *binding* is the ACL that it describes. A creation is *admitted* if it is valid
-//! and the client may make it.
+//! An entry of the request is *admitted* if it is valid and the client may make it.
 //!
-//! A *namespace* is all resources whose names have a certain prefix. A creation that is not admitted fails alone. But if the
-//! admitted ones exceed the limit of a namespace or of the cluster, they all fail.
+//! An entry that is not admitted fails alone. But if the admitted ones exceed the limit of a namespace or of the
+//! cluster, they all fail.
 
 use std::collections::BTreeSet;
 
@@ -44,8 +43,8 @@ impl RequestHandler for CreateAclsRequest {
         let admissions: Vec<_> = request.creations.iter().map(|creation| admit_creation(authority, creation)).collect();
         let valid_acls: Vec<_> = admissions.iter().filter_map(|admission| admission.as_ref().ok()).cloned().collect();
 
-        // The closure returns the records to store, and runs again if another broker's change comes first. It also notes which
-        // of the ACLs exist already, for the audit log.
+        // The closure runs again if another broker's change comes first. It notes which of the ACLs exist already, for
+        // the audit log.
         let mut existing_acls = BTreeSet::new();
         let change = services.cluster.catalog.change(|image| {
             existing_acls = valid_acls.iter().filter(|acl| image.acls.contains(*acl)).collect();

@@ -1,7 +1,5 @@
 //! DeleteAcls: deletes all bindings that match one of the filters, in one catalog change. The owner of a namespace may delete
 //! only the Allow bindings in it.
-//!
-//! A *binding* is one ACL. A *namespace* is all resources whose names have a certain prefix.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +47,7 @@ impl RequestHandler for DeleteAclsRequest {
             request.filters.iter().map(parse_filter).collect()
         };
 
-        // `change` stores the records and returns the results. A copy of the records is kept, to audit them even if that fails.
+        // A copy of the records is kept, to audit them even if the change fails.
         let mut planned_records = Vec::new();
         let outcome = services
             .cluster
@@ -202,7 +200,6 @@ fn filter_error(error: ResponseError, message: String) -> DeleteAclsFilterResult
     DeleteAclsFilterResult::default().with_error_code(error.code()).with_error_message(Some(message.into()))
 }
 
-/// Converts a binding into an entry of the response.
 fn matching(binding: &AclBinding) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl::default()
         .with_error_message(None)

@@ -80,7 +80,6 @@ pub(super) fn refused(error: ResponseError) -> Result<(), ConfigsError> {
     Err((error, error.to_string()))
 }
 
-/// The error code and the error message of a resource.
 pub(super) fn error_fields(result: Result<(), ConfigsError>) -> (i16, Option<StrBytes>) {
     match result {
         Ok(()) => (0, None),

@@ -1,7 +1,7 @@
 //! CreateTopics: validates the topics of a request, charges the quota, and creates them together.
 //!
-//! The quota limits how fast a client creates and deletes partitions. Each topic is charged before its creation, and refunded
-//! if that fails. A dry run (`validate_only`) costs nothing.
+//! Each topic is charged to the quota before its creation, and refunded if that fails. A dry run (`validate_only`)
+//! costs nothing.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

@@ -1,7 +1,6 @@
 //! DeleteTopics: deletes topics by name or by id.
 //!
-//! A quota limits how fast a client creates and deletes partitions. Each topic is charged before its deletion, and refunded
-//! if that fails.
+//! Each topic is charged to the quota before its deletion, and refunded if that fails.
 
 use std::collections::{HashMap, HashSet};
 
@@ -70,7 +69,6 @@ impl RequestHandler for DeleteTopicsRequest {
         let ids: Vec<_> = admitted_topics.iter().filter_map(|topic| topic_id(topic, image)).collect();
         let mut deletions = topics::delete_topics(services, &ids, &context.session).await;
 
-        // Audit and answer each topic, and refund the quota for those that were not deleted.
         for topic in admitted_topics {
             let id = topic_id(&topic, image);
             let catalog_topic = find_topic(&topic, image);
@@ -196,7 +194,6 @@ struct SplitTopics {
     error_results: Vec<DeletableTopicResult>,
 }
 
-/// Separates the valid topics of a request from the malformed and duplicate ones.
 fn split_invalid(topics: Vec<DeleteTopicState>, image: &CatalogImage) -> SplitTopics {
     let mentions = Mentions::count(&topics, image);
 

@@ -84,7 +84,6 @@ impl RequestHandler for DescribeTopicPartitionsRequest {
     }
 }
 
-/// The cursor of a request or a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PageStart<'a> {
     topic: &'a str,
@@ -97,7 +96,6 @@ struct TopicSlice {
     partitions: Range<i32>,
 }
 
-/// A requested topic that does not exist.
 struct MissingTopic<'a> {
     name: &'a str,
     error: ResponseError,

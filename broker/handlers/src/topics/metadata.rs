@@ -108,7 +108,6 @@ fn wants_all_topics(request: &AuthorizedRequest<MetadataRequest>, version: i16) 
     }
 }
 
-/// Describes topics for one client.
 struct TopicDescriber<'a> {
     services: &'a Services,
     context: &'a RequestContext,
@@ -126,7 +125,6 @@ impl TopicDescriber<'_> {
         }
     }
 
-    /// All topics that the client may describe.
     fn visible_topics(&self) -> Vec<MetadataResponseTopic> {
         let image = self.access.image();
         let topics = image.topics.values().filter(|topic| self.access.sees_topic(topic.name.as_str()));
@@ -249,7 +247,6 @@ fn find_topic<'a>(image: &'a CatalogImage, topic: &MetadataRequestTopic) -> Opti
     }
 }
 
-/// The error for a topic that was requested by name.
 fn named_topic_error(name: WireName, error: ResponseError) -> MetadataResponseTopic {
     topic_error(Some(name), Uuid::nil(), error)
 }

@@ -9,7 +9,6 @@ use lockgate_services::transactions::offsets_partition;
 use super::{TRANSACTION_VERSION_1, error_for_version};
 use crate::{RequestContext, RequestHandler};
 
-/// First version whose clients know PRODUCER_FENCED.
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 
 impl RequestHandler for AddOffsetsToTxnRequest {

@@ -17,11 +17,8 @@ use super::{TRANSACTION_VERSION_1, error_for_version};
 use crate::conversions::{error_code, owned_str};
 use crate::{RequestContext, RequestHandler};
 
-/// First version with several transactions.
 const FIRST_VERSION_WITH_BATCHING: i16 = 4;
-/// First version whose clients know PRODUCER_FENCED.
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
-/// First version whose clients know TRANSACTION_ABORTABLE.
 const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 5;
 /// First version whose partitions are added under transaction version 2 (KIP-890).
 const FIRST_VERSION_WITH_TRANSACTION_V2: i16 = 5;
@@ -140,7 +137,6 @@ fn check_partition(access: &Access, version: i16, topic: &str, index: i32) -> Re
     Ok(())
 }
 
-/// Builds the results of all partitions, by calling `result` with each topic name and partition index.
 fn topic_results(
     topics: &[AddPartitionsToTxnTopic],
     result: impl Fn(&str, i32) -> Result<(), ResponseError>,

@@ -9,7 +9,6 @@ use lockgate_services::cluster::CoordinatorKey;
 use super::{TRANSACTION_VERSION_1, error_for_version};
 use crate::{RequestContext, RequestHandler};
 
-/// First version whose clients know PRODUCER_FENCED.
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 2;
 /// First version with the producer epoch of the next transaction.
 const FIRST_VERSION_WITH_NEXT_EPOCH: i16 = 5;

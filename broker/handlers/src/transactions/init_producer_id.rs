@@ -10,7 +10,6 @@ use super::error_for_version;
 use crate::conversions::requester;
 use crate::{RequestContext, RequestHandler};
 
-/// First version whose clients know PRODUCER_FENCED.
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 4;
 
 impl RequestHandler for InitProducerIdRequest {

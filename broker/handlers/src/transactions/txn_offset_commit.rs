@@ -27,7 +27,6 @@ use crate::{RequestContext, RequestHandler};
 
 /// First version with the member of the group (KIP-447).
 const FIRST_VERSION_WITH_GROUP_MEMBER: i16 = 3;
-/// First version whose clients know TRANSACTION_ABORTABLE.
 const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 4;
 /// First version whose clients leave adding the group to the broker.
 const FIRST_VERSION_WITH_IMPLICIT_ADD: i16 = 5;
@@ -35,7 +34,6 @@ const FIRST_VERSION_WITH_IMPLICIT_ADD: i16 = 5;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 const NO_GENERATION: i32 = -1;
 
-/// The result of checking all partitions of a request.
 struct CheckedRequest<'a> {
     checked_topics: Vec<CheckedTopic<'a>>,
     /// The offsets of the partitions that have passed.
@@ -74,7 +72,6 @@ impl RequestHandler for TxnOffsetCommitRequest {
             Ok(())
         } else {
             let commit = verify_and_commit(services, context, &requester, &request, offsets);
-            // This fails unless this broker coordinates the group before and after the commit.
             services.cluster.as_coordinator(group, &context.leases, commit).await
         };
 

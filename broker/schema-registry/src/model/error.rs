@@ -22,7 +22,6 @@ pub(crate) mod code {
     pub(crate) const TIMEOUT: u32 = 50002;
 }
 
-/// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ApiError {
     /// The HTTP status, which two more digits may follow.

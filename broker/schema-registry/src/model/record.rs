@@ -88,7 +88,8 @@ pub enum Mode {
     Import,
 }
 
-/// Ends each write of Lockgate. If the topic ends with anything else, another registry has written to it.
+/// Ends each write of Lockgate. If the topic ends with anything else, another registry has written to it, and changes
+/// are refused until a *take-over*: a request that only appends such a mark.
 ///
 /// It is the value of a NOOP record, which other registries skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,7 +19,6 @@ pub(crate) struct SharedMap<K, V> {
 /// The place at which a key is, or at which it would be inserted.
 struct Location {
     chunk: usize,
-    /// The index within that chunk.
     index: usize,
     is_present: bool,
 }

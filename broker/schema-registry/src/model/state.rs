@@ -1,7 +1,6 @@
 //! All subjects, schemas, configs and modes in memory, with indexes by id, GUID and reference.
 //!
-//! The indexes are sorted sets of keys with two fields. A lookup scans the keys that have the wanted first field. A *context* is a
-//! namespace of subjects, which is a prefix of their names. A *soft-deleted* version is hidden from lists, but keeps its id.
+//! The indexes are sorted sets of keys with two fields. A lookup scans the keys that have the wanted first field.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -14,28 +13,24 @@ use crate::model::shared_map::SharedMap;
 use crate::model::stored_schema::StoredSchema;
 use crate::model::{ApiError, Work, subject, work};
 
-/// A subject and one of its versions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct VersionKey {
     subject: Arc<str>,
     number: i32,
 }
 
-/// A schema id, and a version that has it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct IdKey {
     id: i32,
     version: VersionKey,
 }
 
-/// A schema's GUID, and an id that the schema has.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct GuidKey {
     guid: [u8; 16],
     id: i32,
 }
 
-/// A version, and another version that refers to it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ReferenceKey {
     target: VersionKey,
@@ -56,7 +51,6 @@ pub struct RegistryState {
     max_id: i32,
 }
 
-/// A version, with its subject and its number.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
     pub(crate) subject: &'a str,
@@ -64,7 +58,6 @@ pub(crate) struct Entry<'a> {
     pub(crate) value: &'a SubjectVersion,
 }
 
-/// Whether a lookup also finds soft-deleted versions.
 #[derive(Clone, Copy)]
 pub(crate) enum SoftDeleted {
     Include,
@@ -93,7 +86,6 @@ impl Referenced {
     }
 }
 
-/// The lowest possible key, at which the scan of an index starts.
 fn lowest_key() -> VersionKey {
     VersionKey { subject: Arc::default(), number: i32::MIN }
 }
@@ -106,7 +98,6 @@ fn referenced_keys<'a>(subject: &'a str, references: &'a [SchemaReference]) -> i
     })
 }
 
-/// A reference that has yet to be followed.
 struct PendingReference<'a> {
     /// The name by which the referring schema imports the target.
     name: &'a str,
@@ -228,7 +219,6 @@ impl RegistryState {
         subject: &str,
         soft_deleted: SoftDeleted,
     ) -> impl DoubleEndedIterator<Item = Entry<'a>> + Clone + use<'a> {
-        // An unknown subject gives an empty iterator.
         let entries = self.subjects.get_key_value(subject).into_iter().flat_map(|(subject, versions)| {
             versions.iter().map(|(version, value)| Entry { subject, version: *version, value })
         });
@@ -301,7 +291,6 @@ impl RegistryState {
         let mut config = SubjectConfig::default();
         for scope in Self::scopes(subject) {
             if let Some(wider_config) = self.configs.get(&scope) {
-                // `or` fills in only the settings that are still unset.
                 config = config.or(wider_config);
             }
         }
@@ -314,7 +303,6 @@ impl RegistryState {
         if modes.contains(&Some(Mode::ReadOnlyOverride)) {
             return Mode::ReadOnlyOverride;
         }
-        // The narrowest scope with a mode wins.
         modes.into_iter().flatten().next().unwrap_or_default()
     }
 

@@ -1,4 +1,5 @@
-//! Names of subjects. `:.team:orders` is the subject `orders` in the context `.team`; the default context `.` has no prefix.
+//! Names of subjects. A *context* is a namespace of subjects, in which equal schemas share an id. `:.team:orders` is
+//! the subject `orders` in the context `.team`; the default context `.` has no prefix.
 
 use crate::model::ApiError;
 
@@ -23,7 +24,6 @@ pub(crate) fn context_of(subject: &str) -> &str {
     context
 }
 
-/// The subject's name without its context.
 pub(crate) fn name_of(subject: &str) -> &str {
     let (_, name) = split(subject);
     name

@@ -1,6 +1,7 @@
 //! Limits the parsing and comparing of schemas for one request.
 //!
-//! Parsers and comparisons charge their *steps* and their memory to a [`Budget`], and fail when it is used up or cancelled.
+//! Parsers and comparisons charge their steps and their memory to a [`Budget`], and fail when it is used up or
+//! cancelled.
 //!
 //! A request first runs as *small* [`Work`], with low limits. If that is marked as *exceeded*, the caller discards the result and
 //! repeats the request as *large* work. There, the limits depend on the job:
@@ -16,8 +17,7 @@ use lockgate_schema_formats::{Budget, Cost, Schema, SchemaError, SchemaType};
 use crate::limits::{SMALL_WORK_BYTES, SMALL_WORK_STEPS};
 use crate::model::state::Referenced;
 
-/// A request is first tried as [`small`](Self::small) work. The few that exceed it are repeated as [`large`](Self::large) work,
-/// which a broker does for one request at a time.
+/// The budget of one attempt at a request, which is [`small`](Self::small) or [`large`](Self::large).
 #[derive(Debug)]
 pub struct Work {
     pub(crate) budget: Budget,
@@ -33,11 +33,8 @@ pub(crate) enum WorkSize {
     Large,
 }
 
-/// The text of a new version that is to be parsed.
 pub(crate) enum SchemaText<'a> {
-    /// The text in the request.
     Sent,
-    /// The text that the registry would store.
     ToStore(&'a str),
 }
 
@@ -169,7 +166,6 @@ fn units_needed(cost: usize, unit: usize) -> usize {
     if unit == 0 { 1 } else { cost.div_ceil(unit).max(1) }
 }
 
-/// Decompresses the referenced texts, and parses a schema with them.
 pub(crate) fn parse(
     kind: SchemaType,
     text: &str,

@@ -1,7 +1,7 @@
 //! Finds a client's address in the PROXY protocol header at the start of a connection.
 //!
-//! A header is believed in two cases: it comes from the address of a trusted load balancer, or another broker has signed it
-//! when it forwarded the connection. The *peer* is the other end of the TCP connection.
+//! A header is believed in two cases: it comes from the address of a trusted load balancer, or another broker has
+//! signed it when it forwarded the connection.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -38,7 +38,6 @@ impl Signature {
         [&time_ms.to_be_bytes()[..], &hello_bytes.to_be_bytes(), mac].concat()
     }
 
-    /// Returns `None` if the value has the wrong size.
     fn decode(value: &[u8], target: BrokerId) -> Option<Self> {
         let (time_ms, rest) = value.split_first_chunk::<8>()?;
         let (hello_bytes, mac) = rest.split_first_chunk::<4>()?;
@@ -109,7 +108,6 @@ fn client_in_version_2(header: &[u8], peer: IpAddr, is_trusted: bool) -> io::Res
     Ok(Client { address, signature })
 }
 
-/// Returns `None` if the value has the wrong size.
 fn decode_target(value: &[u8]) -> Option<BrokerId> {
     Some(BrokerId::from_be_bytes(value.try_into().ok()?))
 }
@@ -124,13 +122,11 @@ pub(super) struct Claim<'a> {
 }
 
 impl Claim<'_> {
-    /// The bytes that are signed.
     fn signed_bytes(&self, time_ms: i64) -> Vec<u8> {
         [format!("{} {} {} {time_ms} ", self.client, self.target, self.listener).as_bytes(), self.hello].concat()
     }
 }
 
-/// The key with which the brokers of a cluster sign and verify headers.
 pub(super) struct SigningKey(hmac::Key);
 
 impl SigningKey {

@@ -58,9 +58,7 @@ pub(super) struct Forwarder {
     domain: String,
     key: SigningKey,
     services: Arc<Services>,
-    /// Copies bytes from one socket to another.
     pipes: Pipes,
-    /// The metric of forwarded bytes.
     forwarded_bytes: Counter,
     /// The IP addresses at which the other brokers were last reached. Their registrations may have only host names.
     peers: Mutex<HashMap<BrokerId, IpAddr>>,
@@ -173,8 +171,9 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Returns when the broker's current process (its *incarnation*) is no longer registered. The socket alone would not show that: a
-    /// broker that is frozen or without power closes no connection. The id alone would not either, since a new process may get it.
+    /// Returns when the broker's current incarnation is no longer registered. The socket alone would not show that: a
+    /// broker that is frozen or without power closes no connection. The id alone would not either, since a new process
+    /// may get it.
     async fn wait_until_left(&self, id: BrokerId) {
         let Some(incarnation) = self.registered(id).map(|broker| broker.incarnation) else { return };
         while self.registered(id).is_some_and(|broker| broker.incarnation == incarnation) {
@@ -182,7 +181,6 @@ impl Forwarder {
         }
     }
 
-    /// The broker that has this id in the current view.
     fn registered(&self, id: BrokerId) -> Option<BrokerView> {
         self.services.cluster.membership.view()?.brokers.get(&id).cloned()
     }
@@ -213,13 +211,11 @@ impl Forwarder {
         }
     }
 
-    /// Probes a broker, and returns the message for the operator if that fails.
     async fn forwarding_problem(&self, id: BrokerId) -> Option<String> {
         let error = self.probe(id).await.err()?;
         Some(format!("cannot forward listener `{}` to broker {id}: {error}", self.listener))
     }
 
-    /// Makes a test connection to a broker, and records its IP address in `peers`.
     async fn probe(&self, id: BrokerId) -> io::Result<()> {
         let broker = self.connect(id).await?;
         self.peers.lock().insert(id, broker.peer_addr()?.ip());
@@ -241,7 +237,6 @@ async fn wait_for_staggered_stop(stop: &CancellationToken) {
     sleep(FORWARD_DRAIN_TIME.mul_f64(rand::random())).await;
 }
 
-/// The first message of a TLS client.
 #[derive(Debug, PartialEq)]
 struct ClientHello {
     /// All bytes that were read from the connection.
@@ -263,7 +258,6 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<ClientH
         parsed_bytes += acceptor.read_tls(&mut unparsed)?;
 
         match acceptor.accept() {
-            // The ClientHello is not complete yet.
             Ok(None) => {}
             Ok(Some(accepted)) => {
                 let server_name = accepted.client_hello().server_name().map(str::to_owned);

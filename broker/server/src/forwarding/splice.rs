@@ -25,7 +25,6 @@ struct Pipe {
     _descriptors: [ConnectionDescriptor; 2],
 }
 
-/// Empty pipes that are kept for the next bytes to forward.
 #[derive(Default)]
 pub(super) struct Pipes(Mutex<Vec<Pipe>>);
 
@@ -73,7 +72,6 @@ impl Pipes {
         }
     }
 
-    /// Returns an idle pipe, or creates one.
     fn take(&self) -> io::Result<Pipe> {
         if let Some(pipe) = self.0.lock().pop() {
             return Ok(pipe);

@@ -4,9 +4,8 @@
 //! All groups are measured in regular *rounds*. A scrape combines the current offsets with the results of the last round, so
 //! it causes no request to another broker or to the bucket.
 //!
-//! A round has two steps. First, the [`Progress`] of each group in each partition is advanced from the last round. Then,
-//! wherever a group is behind, the partition's leader is asked for the *backlog*: the age of the group's next record, and how
-//! close that record is to being deleted. A [`GroupSeries`] is the coordinator's data about one group.
+//! A round has two steps. First, the [`Progress`] of each group in each partition is advanced from the last round.
+//! Then, wherever a group is behind, the partition's leader is asked for the backlog.
 //!
 //! A partition's *readable* offsets are those from its log start offset to its high watermark.
 
@@ -69,10 +68,8 @@ struct Question<'a> {
     retention: Retention,
 }
 
-/// The working state of the round that is in progress.
 struct NewRound<'a> {
     image: &'a CatalogImage,
-    /// The results of the previous round.
     previous: &'a LagRound,
     result: LagRound,
     /// The first step collects these, and the second step sends them to the leaders.
@@ -82,7 +79,6 @@ struct NewRound<'a> {
 }
 
 impl NewRound<'_> {
-    /// Carries the total of a group's lost records in a topic over from the last round, and adds the new loss to it.
     fn count_loss(&mut self, group: &Arc<str>, topic: &Arc<str>, loss: Option<Loss>, has_alerts: bool) {
         let key = (group.clone(), topic.clone());
         let previous_total = self.previous.lost.get(&key).copied();
@@ -100,14 +96,11 @@ impl NewRound<'_> {
     }
 }
 
-/// The unread records of one topic that were deleted since the last round.
 struct Loss {
-    /// The first partition in which a loss was found, for the log message.
     first_partition: i32,
     records: i64,
 }
 
-/// Splits the offsets into runs of one topic each. No run is empty.
 fn by_topic(offsets: &[CommittedOffset]) -> impl Iterator<Item = &[CommittedOffset]> {
     offsets.chunk_by(|one, other| one.topic_id == other.topic_id)
 }
@@ -125,10 +118,8 @@ fn partition_id(committed: &CommittedOffset) -> PartitionId {
     PartitionId { topic: committed.topic_id, index: committed.partition }
 }
 
-/// The result of a round's first step for one group in one partition.
 struct PartitionStep {
     progress: Progress,
-    /// The unread records that were deleted since the last round.
     lost_records: i64,
     must_ask_leader: bool,
 }
@@ -153,7 +144,6 @@ fn advance_partition(
     PartitionStep { progress, lost_records, must_ask_leader: needs_backlog && !is_extrapolated }
 }
 
-/// Names the member that owns the partition, if the group has been stuck at its offset for unusually long.
 fn stall(owner: Option<&PartitionOwner>, progress: Option<&Progress>, offset: Offset) -> Option<Stall> {
     let owner = owner?;
     let duration = progress?.stall(offset)?;
@@ -207,7 +197,6 @@ impl ServerObserver {
         round.result
     }
 
-    /// Asks the partitions' leaders for the backlogs, and records their answers in `result`.
     async fn ask_leaders(&self, questions: &[Question<'_>], result: &mut LagRound) {
         let mut positions = Vec::new();
         for Question { committed, .. } in questions {
@@ -215,7 +204,7 @@ impl ServerObserver {
             positions.push(ReadPosition { topic, partition: committed.partition, offset: committed.offset });
         }
 
-        // The closure selects the visible topics. The result has an entry for each position, which is `None` if it is unknown.
+        // The result has an entry for each position, which is `None` if it is unknown.
         let backlogs = self.services.backlogs().measure(&positions, |_topic| true).await;
         for (question, backlog) in questions.iter().zip(backlogs) {
             let partitions = result.groups.entry(question.group.clone()).or_default();
@@ -224,7 +213,6 @@ impl ServerObserver {
         }
     }
 
-    /// Adds one group's progress and lost records to the round.
     fn advance_group<'a>(&self, series: &'a GroupSeries, round: &mut NewRound<'a>) {
         let group = &series.group;
         let has_alerts = !self.is_exempt(series, round.image, round.previous);
@@ -241,7 +229,6 @@ impl ServerObserver {
         round.result.groups.insert(group.clone(), partitions);
     }
 
-    /// Adds the progress at a group's offsets in one topic to `partitions`. Returns the newly lost records, if there are any.
     fn advance_topic<'a>(
         &self,
         series: &'a GroupSeries,
@@ -313,7 +300,6 @@ impl ServerObserver {
             || time_with_members.is_abandoned(series.members, series.is_short_lived)
     }
 
-    /// Builds a group's metrics from its current offsets and the results of the last round.
     pub(super) fn observe_group(&self, series: GroupSeries, image: &CatalogImage) -> ObservedGroup {
         ObservedGroup {
             state: series.state.name(),

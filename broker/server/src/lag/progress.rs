@@ -5,8 +5,8 @@
 //! - The *lag in seconds* is the age of the group's next record.
 //! - The *used retention* is the fraction of the topic's retention that this record has used up. At 1 it is due for deletion.
 //!
-//! Records are *lost* if they were deleted before the group read them. A *marker* is a transaction marker, which has an offset
-//! but is not delivered, so it is never lost. A negative offset means that the group has not committed one.
+//! A transaction marker has an offset but is not delivered, so it never counts as lost. A negative offset means that
+//! the group has not committed one.
 //!
 //! Each round calls [`Progress::newly_lost`] and then [`Progress::advance`]. If the backlog is needed, the leader's answer goes
 //! to [`Progress::measure`], unless [`Progress::extrapolate`] can derive the backlog from the previous answer.
@@ -82,9 +82,7 @@ struct Delay {
     measured: Option<Measurement>,
     /// The basis for [`Progress::extrapolate`]. It is dropped when the group's offset changes.
     reported_lag: Option<ReportedLag>,
-    /// The lag in seconds, or `None` if it is unknown.
     seconds: Option<u64>,
-    /// The used retention of the group's next record.
     retention_used: f64,
     /// The offsets ahead of the group that the partition has skipped, as the leader last reported them.
     gaps: Vec<Range<Offset>>,
@@ -135,7 +133,6 @@ enum Estimate {
 
 /// What a group that is behind has done since the last round.
 enum Activity {
-    /// Its offset has changed.
     Moved,
     /// Only markers and aborted records were left.
     NothingToRead,
@@ -145,7 +142,6 @@ enum Activity {
     Absent,
 }
 
-/// The number of offsets in the range that the group has not read.
 fn unread_in(offsets: Range<Offset>, committed: &CommittedOffset) -> i64 {
     committed.lag(&offsets)
 }
@@ -167,7 +163,6 @@ impl Progress {
         Self { readable: count_loss_from..readable.end, delay: None }
     }
 
-    /// The lag in seconds, or `None` if it is unknown.
     pub(super) fn seconds(&self) -> Option<u64> {
         match &self.delay {
             Some(delay) => delay.seconds,
@@ -358,7 +353,6 @@ impl Delay {
         Estimate::Aged { seconds: answer.seconds + elapsed.as_secs() }
     }
 
-    /// Sets the lag, and raises the used retention to match that age.
     fn set_extrapolated_lag(&mut self, seconds: u64, retention: Retention) {
         self.seconds = Some(seconds);
 
@@ -385,7 +379,6 @@ impl Delay {
         self.measured = Some(Measurement { offset, at: Instant::now(), retention_used, has_lost_ground, next_offset });
     }
 
-    /// Records a round in which the group keeps up.
     fn clear_lag(&mut self, now: Instant) {
         self.last_round_at = now;
         self.stalled_for = Duration::ZERO;

@@ -1,4 +1,4 @@
-//! A listener for clients: its socket, its advertised address and its TLS. [`admission`] accepts its connections.
+//! A listener for clients: its socket, its advertised address and its TLS.
 
 mod admission;
 pub(super) mod secured;
@@ -25,7 +25,6 @@ pub(super) use self::admission::{ListenerApi, ListenerTask, set_socket_options};
 /// Size of the kernel's queue of connections that are not accepted yet.
 const BACKLOG: i32 = 1024;
 
-/// A listener with its bound socket.
 pub(super) struct BoundListener {
     pub(super) name: Arc<str>,
     pub(super) address: SocketAddr,
@@ -39,7 +38,6 @@ pub(super) fn bind_all(listeners: &[ListenerSettings]) -> anyhow::Result<Vec<Bou
     listeners.iter().map(|listener| bind(listener).with_context(|| bind_failure_message(listener))).collect()
 }
 
-/// The error message for a listener that cannot be bound.
 fn bind_failure_message(listener: &ListenerSettings) -> String {
     format!("cannot bind listener `{}` to {}", listener.name, listener.bind)
 }
@@ -95,7 +93,6 @@ impl BoundListener {
         self.settings.domain()
     }
 
-    /// The listener as it is published. `trust` verifies its certificate.
     pub(super) fn describe(&self, trust: ListenerTrust) -> PublishedListener {
         describe_listener(&self.settings, self.advertised_text(), trust)
     }

@@ -10,7 +10,6 @@ use lockgate_trust::tls::ListenerTls;
 
 use super::BoundListener;
 
-/// A listener with its TLS configuration.
 pub(crate) struct SecuredListener {
     pub(crate) bound: BoundListener,
     pub(crate) kind: ListenerKind,
@@ -24,7 +23,6 @@ pub(crate) enum ListenerKind {
     SchemaRegistry,
 }
 
-/// Sets up TLS for each listener whose protocol has it.
 pub(crate) fn secure_listeners(
     listeners: Vec<BoundListener>,
     kind: ListenerKind,
@@ -45,7 +43,6 @@ pub(crate) fn secure_listeners(
     Ok(secured_listeners)
 }
 
-/// Lists the TLS of each listener that has it. The operations listener is named `http`.
 pub(crate) fn tls_by_listener_name(
     listeners: &[SecuredListener],
     http_tls: Option<Arc<ListenerTls>>,

@@ -50,7 +50,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::RequestContext;
 
 const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
-/// First version with topic ids instead of names.
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 /// First version whose clients are known to handle empty batches. Older ones get as few of them as possible, and an empty
 /// batch alone does not end their wait: they may not move past it, and would ask again at once.
@@ -174,7 +173,6 @@ struct FetchReader<'a> {
     client_zone: Option<ClientZone>,
 }
 
-/// The result of reading the partitions of a plan.
 #[derive(Default)]
 struct ReadResult {
     partitions: Vec<FetchedPartition>,
@@ -196,7 +194,6 @@ impl ReadResult {
     }
 }
 
-/// Why a fetch has stopped waiting.
 enum WakeUp {
     /// The subscription of this partition has completed.
     Changed(FetchKey),
@@ -333,7 +330,6 @@ impl<'a> FetchReader<'a> {
         let keys = &self.plan.partitions[first_added..];
         let targets =
             FetchTargets { keys, by_id: self.context.version >= FIRST_VERSION_WITH_TOPIC_IDS, topics: Vec::new() };
-        // This runs `FetchTargets::authorize`, and hands the targets back with their topics.
         let topics = match authorize(targets, self.services.access(&self.context.session)) {
             Ok(authorized) => authorized.request.topics,
             Err((refusal, _)) => vec![Err(refusal.0); keys.len()],
@@ -402,8 +398,7 @@ impl<'a> FetchReader<'a> {
         key
     }
 
-    /// Checks that this broker still has its *lease*, the time-limited right to serve the partition. This follows every read,
-    /// because another broker may have taken over while this one was suspended.
+    /// Checks the lease after every read, because another broker may have taken over while this one was suspended.
     fn check_lease(&self, at: usize) -> Result<(), LogError> {
         let topic = self.topics[at].as_ref().ok_or(LogError::UnknownPartition)?;
         self.services.cluster.check_lease(topic, self.key(at).index, &self.context.leases)

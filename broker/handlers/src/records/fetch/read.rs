@@ -1,8 +1,5 @@
 //! One pass of a fetch over its partitions: reads the available records, and starts to load those that are only in the bucket.
 //!
-//! The *plan* lists the partitions to read, and `at` is a position in it. A partition is *cold* if its next records are only in
-//! the bucket; a *load* brings them into memory in the background. A *gap* is a read that returns only an empty batch.
-//!
 //! A response has limited room, so the partitions of a fetch session take turns: the next fetch starts after `last_served`, the
 //! last partition that has returned records.
 //!
@@ -24,11 +21,8 @@ const FIRST_VERSION_WITH_LAST_FETCHED_EPOCH: i16 = 12;
 const ANY_EPOCH: i32 = -1;
 const NO_ERROR: i16 = 0;
 
-/// The result of reading one partition.
 struct PartitionRead {
-    /// The partition's part of the response.
     fetched: FetchedPartition,
-    /// Set if the partition is cold.
     cold: Option<ColdRead>,
     is_gap: bool,
 }
@@ -102,7 +96,6 @@ impl ReadResult {
 impl FetchReader<'_> {
     /// Reads all partitions of the plan, except those that were at their end in `previous` and have not changed.
     pub(super) async fn read_partitions(&mut self, previous: ReadResult) -> ReadResult {
-        // The plan may have grown. This fills `self.partitions` for its new entries.
         self.find_partitions();
 
         let mut result = ReadResult { partitions: Vec::with_capacity(self.partitions.len()), ..ReadResult::default() };
@@ -132,8 +125,8 @@ impl FetchReader<'_> {
         result
     }
 
-    /// Passes a successful read on if this broker still has its *lease*, the right to serve the partition.
-    /// Otherwise the partition is answered with an error, and that of the lease takes precedence.
+    /// Passes a successful read on if this broker still has its lease. The lease's error takes precedence over that of
+    /// the read.
     fn confirm_read(&self, at: usize, read: Result<PartitionRead, LogError>) -> PartitionRead {
         if let Err(lease_error) = self.check_lease(at) {
             return PartitionRead::without_records(self.partition_error(at, &lease_error));
@@ -149,7 +142,6 @@ impl FetchReader<'_> {
 
     /// Starts loading the records of cold partitions from the bucket, and adjusts where the session's next fetch starts.
     fn read_ahead(&self, result: &mut ReadResult) {
-        // Starts one load, and returns its size in bytes.
         let start_load = |cold: &ColdPartition, bytes: usize| match &self.partitions[cold.at] {
             Ok(partition) => partition.read_ahead(cold.next_offset, bytes, &self.loaded),
             Err(_) => 0,

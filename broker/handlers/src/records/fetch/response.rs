@@ -1,8 +1,7 @@
 //! Ends a fetch: charges the quota, updates the session, and builds the response.
 //!
-//! The *plan* lists the partitions of the fetch, and `at` is a position in it. A fetch *session* (KIP-227) remembers the client's
-//! partitions between its fetches. A partition is *unfinished* unless the fetch has found it at its end. The next fetch reads the
-//! unfinished partitions, and *subscriptions* tell it which of the others have changed.
+//! A partition is *unfinished* unless the fetch has found it at its end. The next fetch reads the unfinished
+//! partitions, and subscriptions tell it which of the others have changed.
 
 use lockgate_protocol::fetch::{FetchResponse, FetchedPartition, FetchedTopic, NodeEndpoint};
 use lockgate_services::clients::fetch_sessions::{FetchKey, Subscriptions};
@@ -10,7 +9,6 @@ use lockgate_services::usage::Direction;
 
 use super::{FetchReader, QUOTA_KEY, ReadResult, is_empty};
 
-/// The parts of a response that are built from the reads of its partitions.
 struct ResponseContent {
     topics: Vec<FetchedTopic>,
     /// The brokers that are named as new leaders.

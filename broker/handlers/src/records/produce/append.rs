@@ -71,7 +71,6 @@ pub(super) fn append(
     PendingProduce { response, undurable, parts: Vec::new(), acks, deadline, _sample: sample }
 }
 
-/// The addresses of the brokers with these ids.
 fn leader_endpoints(membership: &Membership, context: &RequestContext, leader_ids: Vec<i32>) -> Vec<NodeEndpoint> {
     context
         .nodes(membership, leader_ids)
@@ -86,7 +85,6 @@ fn leader_endpoints(membership: &Membership, context: &RequestContext, leader_id
         .collect()
 }
 
-/// Appends the batches of one request.
 struct BatchAppender<'a> {
     services: &'a Services,
     context: &'a RequestContext,
@@ -94,9 +92,7 @@ struct BatchAppender<'a> {
     /// Set if the request's `acks` has an invalid value. Every partition then gets this error.
     invalid_acks: Option<ResponseError>,
     has_transactional_id: bool,
-    /// The results of the steps before the append: schema validation, transaction verification and back pressure.
     checks: &'a Checks,
-    /// The appends that have to become durable before the response is sent.
     undurable: Vec<UndurableAppend>,
     /// The ids of the brokers that the response names as the current leaders of partitions.
     leader_hints: Vec<i32>,
@@ -106,8 +102,7 @@ struct BatchAppender<'a> {
     seen: HashSet<(Uuid, i32)>,
     appended_bytes: u64,
     started: Instant,
-    /// Statistics of this request, from which the broker chooses whether a write is acknowledged once it is in the journal (on other
-    /// brokers) or in the bucket. `None` on a single broker.
+    /// Statistics of this request, for topics with `acknowledge = "auto"`. `None` on a single broker.
     sample: Option<ProduceSample>,
 }
 
@@ -286,8 +281,8 @@ impl BatchAppender<'_> {
 
     /// Decides which error and log start offset the client gets when the log has refused its batch.
     fn append_error(&self, topic: &Topic, index: i32, partition: &Partition, log_error: LogError) -> AppendError {
-        // If this broker has lost its right to serve the partition (its lease), the state that refused the batch may be
-        // out of date. So the lease's error takes precedence.
+        // Without the lease, the state that refused the batch may be out of date. So the lease's error takes
+        // precedence.
         let error = match self.services.cluster.check_lease(topic, index, &self.context.leases) {
             Ok(()) => log_error,
             Err(lease_error) => lease_error,
@@ -338,7 +333,6 @@ impl BatchAppender<'_> {
     }
 }
 
-/// Why a batch was not appended.
 struct AppendError {
     error: LogError,
     /// The log start offset to report along with the error, or [`NO_LOG_START`].
@@ -382,7 +376,6 @@ fn topic_response(topic: &TopicProduceData) -> TopicProduceResponse {
     TopicProduceResponse::default().with_name(name.into()).with_topic_id(topic.topic_id)
 }
 
-/// The response for a topic whose partitions all get the same error.
 pub(super) fn refuse(topic: &TopicProduceData, error: ResponseError) -> TopicProduceResponse {
     let partitions = topic.partition_data.iter().map(|partition| partition_error(partition.index, error));
     topic_response(topic).with_partition_responses(partitions.collect())

@@ -15,7 +15,6 @@ use super::topic_of;
 /// The shards that a request has to wait for: the number of each, and a future that is ready when it has room.
 pub(crate) struct BackPressure(Vec<(u32, BoxFuture<'static, ()>)>);
 
-/// The bytes that a request wants to append to one shard.
 #[derive(Default)]
 struct ShardDemand {
     /// Any open partition of the shard, since they all share its limit.

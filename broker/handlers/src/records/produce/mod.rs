@@ -8,9 +8,6 @@
 //! 4. Append the batches (`append.rs`).
 //! 5. Wait until they are durable ([`PendingProduce::response`]).
 //!
-//! A *shard* stores a set of partitions in the bucket. `MoveWait::of` and `BackPressure::of` return `None` if the request does not
-//! need their step.
-//!
 //! A request of KafkaJS is first split among the leaders of its partitions ([`forward`]), each of which takes these steps.
 
 mod append;
@@ -45,7 +42,6 @@ use self::verification::{TransactionVerification, VerifiedPartitions};
 use crate::RequestContext;
 use crate::client_errors::{NO_DETAIL, NO_TOPIC};
 
-/// First version with topic ids instead of names.
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// A produce request whose records are appended, and perhaps not durable yet.
@@ -116,7 +112,6 @@ impl PendingProduce {
     }
 }
 
-/// How far a produce request has come.
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one, and a box would cost each request")]
 pub enum ProduceProgress {
     Appended(PendingProduce),
@@ -226,7 +221,6 @@ impl WaitingRequest {
         options: ProduceOptions,
     ) -> Self {
         let mut context = context.clone();
-        // This copies the client id out of the request's buffer, which the context would otherwise keep in memory.
         context.detach();
         Self { services: Arc::clone(services), context, authorized_request, options }
     }

@@ -1,7 +1,6 @@
 //! Makes a produce request wait while one of its partitions is between two shards, so that the response names the new leader.
 //!
-//! A *move* closes a partition in one shard and opens it in another, usually on another broker. The catalog lists the running
-//! moves. A partition has *arrived* when its move has ended, but the new leader still needs a moment to open it.
+//! A partition has *arrived* when its move has ended, but the new leader still needs a moment to open it.
 
 use std::time::Duration;
 
@@ -21,7 +20,6 @@ pub(crate) const MOVE_WAIT: Duration = Duration::from_secs(2);
 /// How often a request checks whether this broker has opened a partition that has arrived.
 const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The partitions that a request waits for.
 pub(crate) struct MoveWait {
     partitions: Vec<PartitionId>,
     deadline: Instant,

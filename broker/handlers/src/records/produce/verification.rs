@@ -23,9 +23,7 @@ use uuid::Uuid;
 
 use super::topic_of;
 
-/// First version whose clients know TRANSACTION_ABORTABLE.
 const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 11;
-/// First version whose clients leave adding partitions to the broker.
 const FIRST_VERSION_WITH_IMPLICIT_ADD: i16 = 12;
 
 /// The coordinator's answer for each partition that it was asked about: the guard to append with, or the error for the producer.
@@ -95,7 +93,7 @@ impl TransactionVerification {
     pub(crate) async fn ask_coordinator(self, services: &Services) -> VerifiedPartitions {
         // `verify_transaction` decides when to read the guards, because the markers of the previous transaction change them.
         let read_guards = || Ok(self.begin_verifications(&services.cluster.logs));
-        // No leases, by which a broker knows that it is still the coordinator, have been confirmed for this call yet.
+        // No leases have been confirmed for this call yet.
         let answer =
             services.transaction_checks().verify(self.verify_request(), &ConfirmedLeases::NONE, read_guards).await;
         let (guards, missing_partitions) = match answer {

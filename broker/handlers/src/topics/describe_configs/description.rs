@@ -22,7 +22,6 @@ pub(super) struct ConfigDescription {
     values: Vec<Synonym>,
 }
 
-/// The value of a config in one source.
 struct Synonym {
     source: ConfigSource,
     /// The config's name in that source.
@@ -59,7 +58,6 @@ pub(super) fn describe_own_config(
     ConfigDescription { name: definition.name, kind: definition.kind, doc: definition.doc, read_only: false, values }
 }
 
-/// Describes a dynamic broker config.
 pub(super) fn describe_broker_config(
     definition: &'static ConfigDefinition,
     defaults: &TopicDefaults,
@@ -94,8 +92,8 @@ pub(super) fn describe_setting(setting: FixedConfig, image: &CatalogImage) -> Co
 }
 
 impl ConfigDescription {
-    /// Like [`Self::into_result`], but *masks* `min.insync.replicas` if the setting `mask_min_insync_replicas` applies: clients see
-    /// [`min_insync::MASKED_VALUE`], and the configured value follows as the second synonym.
+    /// Like [`Self::into_result`], but masks `min.insync.replicas` if the setting `mask_min_insync_replicas` applies:
+    /// clients see [`min_insync::MASKED_VALUE`], and the configured value follows as the second synonym.
     pub(super) fn into_masked_result(
         mut self,
         config: &Config,

@@ -122,7 +122,6 @@ fn requested_keys(resource: &DescribeConfigsResource) -> Option<&[StrBytes]> {
     resource.configuration_keys.as_deref().filter(|keys| !keys.is_empty())
 }
 
-/// The details that the request asks for in addition to values.
 #[derive(Clone, Copy)]
 struct DescribeOptions {
     synonyms: bool,
@@ -157,10 +156,8 @@ fn describe_resource(
     })
 }
 
-/// Describes the requested configs of one resource.
 struct Describer<'a> {
     image: &'a CatalogImage,
-    /// The broker's config file.
     config: &'a Config,
     defaults: TopicDefaults<'a>,
     /// The names of the requested configs, or `None` for all.
@@ -233,7 +230,6 @@ impl Describer<'_> {
         self.keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name))
     }
 
-    /// Converts a description for the response. See [`ConfigDescription::into_masked_result`].
     fn masked_result(&self, description: ConfigDescription) -> DescribeConfigsResourceResult {
         description.into_masked_result(self.config, self.options)
     }

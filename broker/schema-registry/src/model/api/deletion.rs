@@ -1,10 +1,7 @@
 //! Deletes versions, subjects and contexts.
 //!
-//! A deletion has two steps. After the *soft* deletion, consumers still get the schema by its id. Only then may a *permanent*
-//! deletion follow. A *referrer* of a version is another version that refers to it.
-//!
-//! A *context* is a namespace of subjects, and an *alias* is a name that stands for another subject. The handlers change nothing
-//! themselves: they return the records to store, in which `value: None` is a tombstone.
+//! A deletion has two steps. After the *soft* deletion, consumers still get the schema by its id. Only then may a
+//! *permanent* deletion follow.
 
 use serde_json::json;
 
@@ -105,7 +102,6 @@ impl Handler<'_> {
 
     /// Deletes a context without subjects. Nothing is left of such a context but its config and its mode.
     pub(super) fn delete_context(&self, context: &str) -> Answer {
-        // The scope is the name under which the context has its settings, such as `:.team:`.
         let scope = subject::context_scope(&context_name(context));
         self.require(Action::Configure, &scope)?;
         match self.state.entries_in(&scope).next() {
@@ -130,7 +126,6 @@ impl Handler<'_> {
         Err(ApiError::new(code::REFERENCE_EXISTS, message))
     }
 
-    /// The records that remove the config and the mode of a subject or context, if it has any.
     fn settings_removal(&self, subject: &str) -> Vec<RegistryRecord> {
         let mut records = Vec::new();
         if self.state.configs.get(subject).is_some() {

@@ -20,7 +20,6 @@ pub use access::{Action, Permissions};
 pub use registration::CheckedSchema;
 pub use request::Request;
 
-/// A successful answer.
 #[derive(Debug, Default)]
 pub struct Response {
     pub body: String,
@@ -38,7 +37,6 @@ impl From<Value> for Response {
 }
 
 impl Response {
-    /// The response to a request that changes the registry.
     fn changing(body: Value, records: Vec<RegistryRecord>) -> Self {
         Self { body: body.to_string(), records, checked: None }
     }
@@ -46,7 +44,6 @@ impl Response {
 
 type Answer = Result<Response, ApiError>;
 
-/// The inputs of an answer, besides the request and the state.
 pub struct Context<'a> {
     pub permissions: &'a dyn Permissions,
     pub cluster_id: &'a str,
@@ -57,7 +54,6 @@ pub struct Context<'a> {
     pub checked: Option<&'a CheckedSchema>,
 }
 
-/// One request with all inputs of its answer.
 struct Handler<'a> {
     state: &'a RegistryState,
     request: &'a Request,
@@ -138,7 +134,6 @@ impl Handler<'_> {
         Some(subject::qualified(alias, subject::context_of(subject)))
     }
 
-    /// Routes the requests below `/subjects/NAME`. `rest` has the path's segments after the name.
     fn route_subject(&self, subject: &str, rest: &[&str]) -> Answer {
         let (_, name) = subject::split(subject);
         if name.is_empty() {

@@ -5,10 +5,7 @@
 //! 2. The text as it would be stored.
 //! 3. The hash of the normalized text, which is the same for all *equivalent* schemas.
 //!
-//! If the parser refuses the schema, plain JSON or text is compared instead of 2 and 3. *Annotations* are metadata and rules.
-//!
-//! Parsing is charged to the budget of the request's *work*. The work has *ended* if it was cancelled or has exceeded that budget,
-//! and the answer is then discarded.
+//! If the parser refuses the schema, plain JSON or text is compared instead of 2 and 3.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -40,7 +37,6 @@ struct SchemaBody {
     version: Option<i32>,
 }
 
-/// The schema of a request.
 #[derive(Clone, Debug)]
 pub(super) struct NewSchema {
     /// The schema in the form for storing. It has the text as it was sent, until [`Handler::parse_new`] replaces that.
@@ -60,12 +56,10 @@ pub(super) enum Search<'a> {
 }
 
 impl NewSchema {
-    /// The same schema without the id and the version that the request names.
     pub(super) fn without_id_and_version(self) -> Self {
         Self { id: None, version: None, ..self }
     }
 
-    /// Whether a version has the id and the number that the request names, if it names any.
     fn has_id_and_version_of(&self, entry: &Entry<'_>) -> bool {
         self.id.is_none_or(|id| id == entry.value.id) && self.version.is_none_or(|version| version == entry.version)
     }
@@ -139,13 +133,12 @@ impl Handler<'_> {
     }
 
     fn checked_reference(&self, subject: &str, reference: SchemaReference) -> Result<SchemaReference, ApiError> {
-        // A reference that names no context (a namespace of subjects) means the context of `subject`.
+        // A reference that names no context means the context of `subject`.
         let target = subject::qualified(&reference.subject, subject::context_of(subject));
         let version = if reference.version == LATEST_VERSION { None } else { Some(reference.version) };
         let search_result = self
             .find_version(&target, version, self.request.soft_deleted())
             .map_err(|error| ApiError::invalid_schema(format!("reference '{}': {}", reference.name, error.message)));
-        // A client without the right to read gets a refusal instead of either result.
         let entry = self.readable(&target, search_result)?;
         Ok(SchemaReference { version: entry.version, ..reference })
     }
@@ -197,7 +190,6 @@ impl Handler<'_> {
         Ok((NewSchema { stored: Arc::new(stored_schema), ..*new_schema }, parsed_schema))
     }
 
-    /// The cost of parsing the subject's latest version. Zero if there is none.
     fn cost_of_latest_version(&self, subject: &str) -> Cost {
         match self.state.live_versions(subject).next_back() {
             Some(latest) => self.state.cost(latest, self.work),

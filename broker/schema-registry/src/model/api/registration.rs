@@ -1,16 +1,11 @@
 //! Requests with a schema in their body: registration, lookup, and tests of compatibility.
 //!
-//! A registration returns the existing version if the subject has the schema. Otherwise it numbers a new version. In import mode,
-//! the request names the id, and the checks are skipped. In the normal mode, the schema has to pass the *checks*, which are
-//! validity and compatibility, and the registry chooses the id.
+//! A registration returns the existing version if the subject has the schema. Otherwise it numbers a new version. In
+//! import mode, the request names the id, and the checks are skipped. In the normal mode, the schema has to pass the
+//! *checks*, which are validity and compatibility, and the registry chooses the id.
 //!
-//! A request's schema appears in three forms: `sent_schema` has the text as it was sent, `new_schema` has the text that would be
-//! stored, and `parsed_schema` is the parser's result. A *context* is a namespace of subjects, in which equal schemas share an id.
-//!
-//! Similar names have these roles:
-//! - `check` runs both checks: `validate` for the schema alone, and `incompatibilities` against earlier versions.
-//! - `collect_check_inputs` checks nothing. It collects the data on which the checks depend.
-//! - `with_id` builds a version in the normal mode, and `imported` builds one in import mode.
+//! A request's schema appears in three forms: `sent_schema` has the text as it was sent, `new_schema` has the text that
+//! would be stored, and `parsed_schema` is the parser's result.
 
 use std::sync::Arc;
 
@@ -41,7 +36,6 @@ pub struct CheckedSchema {
 #[derive(Debug, PartialEq)]
 struct CheckInputs {
     subject: String,
-    /// The schema as the request has it.
     sent: Arc<StoredSchema>,
     referenced: Vec<Referenced>,
     versions: Vec<SubjectVersion>,
@@ -49,7 +43,6 @@ struct CheckInputs {
     mode: Mode,
 }
 
-/// Whether the schema of a registration still has to be checked.
 enum Checks {
     Pending(Schema),
     /// An earlier attempt has checked it with the same inputs.
@@ -80,7 +73,6 @@ fn check_normal_numbering(subject: &str, new_schema: &NewSchema, version: i32, l
 impl Handler<'_> {
     pub(super) fn look_up(&self, subject: &str) -> Answer {
         let search_result = self.find_sent_schema(subject);
-        // A client without the right to read gets a refusal instead of either result.
         let entry = self.readable(subject, search_result)?;
         let version_json = self.formatted(entry)?;
         Ok(version_json.into())
@@ -90,7 +82,6 @@ impl Handler<'_> {
         let soft_deleted = self.request.soft_deleted();
         self.require_subject(subject, soft_deleted)?;
 
-        // A lookup ignores the id and the version number in the request.
         let sent_schema = self.new_schema(subject)?.without_id_and_version();
         match self.search(subject, &sent_schema, soft_deleted)? {
             Search::Found(entry) => Ok(entry),
@@ -103,7 +94,6 @@ impl Handler<'_> {
 
     pub(super) fn register(&self, subject: &str) -> Answer {
         self.require(Action::Register, subject)?;
-        // Refuse an invalid name.
         subject::check(subject)?;
         let sent_schema = self.new_schema(subject)?;
 
@@ -165,7 +155,6 @@ impl Handler<'_> {
         let limit = SharedLimit::fixed(MAX_VERSIONS);
         let (_, version_count) = self.state.counts();
         let max_versions_for_reserve = limit.little();
-        // The client's versions are counted only if the reserve is needed.
         let client_versions = || Some(self.count_client_versions(max_versions_for_reserve));
         let added_versions = 1;
         let is_admitted = limit.admits(version_count as u64, added_versions, client_versions);
@@ -178,7 +167,6 @@ impl Handler<'_> {
         Ok(())
     }
 
-    /// Collects the current inputs of the checks.
     fn collect_check_inputs(&self, subject: &str, sent_schema: &NewSchema) -> Result<CheckInputs, ApiError> {
         Ok(CheckInputs {
             subject: subject.to_owned(),
@@ -190,7 +178,6 @@ impl Handler<'_> {
         })
     }
 
-    /// Checks that a new schema is valid, and compatible with the subject's versions.
     fn check(&self, subject: &str, new_schema: &NewSchema, parsed_schema: &Schema) -> Result<(), ApiError> {
         self.validate(subject, new_schema, parsed_schema)?;
 
@@ -225,7 +212,6 @@ impl Handler<'_> {
 
     /// A version with this schema in the subject's context.
     fn same_schema(&self, subject: &str, new_schema: &NewSchema) -> Option<Entry<'_>> {
-        // The GUID is a hash of the schema, so it finds the candidates in all contexts.
         let mut candidates = self.state.with_schema_id(SchemaId::Guid(new_schema.stored.guid));
         let context = subject::context_of(subject);
         candidates

@@ -1,5 +1,3 @@
-//! A request's method, path, parameters and body.
-
 use lockgate_common::text;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
@@ -106,7 +104,6 @@ impl Request {
         self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// The parameter `deleted`.
     pub(super) fn soft_deleted(&self) -> SoftDeleted {
         if self.flag("deleted") { SoftDeleted::Include } else { SoftDeleted::Skip }
     }

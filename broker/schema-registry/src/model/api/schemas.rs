@@ -1,7 +1,7 @@
 //! `/schemas`: schemas by id and GUID.
 //!
-//! A *context* is a namespace of subjects. An id can mean different schemas in different contexts, so a lookup by id takes a
-//! *hint*: the subject for which the client needs the schema.
+//! An id can mean different schemas in different contexts, so a lookup by id takes a *hint*: the subject for which the
+//! client needs the schema.
 
 use std::collections::BTreeSet;
 
@@ -161,7 +161,6 @@ impl Handler<'_> {
         Ok(json)
     }
 
-    /// Answers with the schema's bare text, without the other fields of the version.
     pub(super) fn only_text(&self, entry: Entry<'_>) -> Answer {
         Ok(Response {
             body: self.formatted(entry)?["schema"].as_str().unwrap_or_default().to_owned(),

@@ -11,7 +11,6 @@ use crate::model::{ApiError, RegistryRecord, code, subject};
 /// These settings are refused. They can carry rules for encryption, so ignoring them could silently leave fields unencrypted.
 const UNSUPPORTED: [&str; 4] = ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
 
-/// The parsed body of `PUT /config`.
 struct ConfigChange {
     /// The settings to change. Those that are not set keep their values.
     settings: SubjectConfig,
@@ -95,7 +94,6 @@ impl Handler<'_> {
         if is_unchanged { Ok(()) } else { self.require(Action::Configure, &target) }
     }
 
-    /// Parses the body of a PUT.
     fn config_change(&self) -> Result<ConfigChange, ApiError> {
         let request_body = Value::from(self.request.json::<Map<_, _>>()?);
         if let Some(name) = UNSUPPORTED.into_iter().find(|name| !request_body[name].is_null()) {
@@ -181,7 +179,6 @@ impl Handler<'_> {
         Ok(mode)
     }
 
-    /// Checks that the scope may get the import mode as its own.
     fn check_start_of_import(&self, scope: &str) -> Result<(), ApiError> {
         // An import chooses ids, which all subjects share, so it needs the right for the whole registry. That holds even if the
         // scope already inherits the import mode, because a mode of its own would outlast the inherited one.

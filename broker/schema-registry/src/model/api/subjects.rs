@@ -80,7 +80,6 @@ impl Handler<'_> {
         self.request.page(entries.map(|entry| entry.version))
     }
 
-    /// Fails with "subject not found" unless the subject has a version.
     pub(super) fn require_subject(&self, subject: &str, soft_deleted: SoftDeleted) -> Result<(), ApiError> {
         self.latest_version(subject, soft_deleted)?;
         Ok(())

@@ -12,7 +12,7 @@
 //! A connection that ends before step 5 is reset. Clients take that for a failure of the network, and try again. If it is closed in
 //! the usual way, franz-go takes it for wrong TLS settings, and gives up its records.
 //!
-//! A connection is counted in two places: its permit counts it for its address, and its *slot* counts it for its principal.
+//! The permit counts a connection for its address, and its [`ConnectionSlot`] for its principal.
 
 mod tls;
 
@@ -53,13 +53,11 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// With this interval, a vanished client is detected within a few minutes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What clients speak on a listener.
 pub(crate) enum ListenerApi {
     Kafka,
     SchemaRegistry(Arc<SchemaRegistry>),
 }
 
-/// Accepts connections of one listener.
 pub(crate) struct ListenerTask {
     pub(crate) api: ListenerApi,
     pub(crate) bound: BoundListener,
@@ -111,11 +109,9 @@ impl ListenerTask {
     }
 }
 
-/// The state that all connections of a listener share.
 struct Admission {
     api: ListenerApi,
     listener_name: Arc<str>,
-    /// The host and port that clients are told.
     advertised: (StrBytes, i32),
     /// The load balancers whose PROXY headers are trusted.
     proxies: Vec<Subnet>,
@@ -143,14 +139,11 @@ struct Peer {
 /// A connection whose client and target broker are known.
 struct OpenedConnection {
     host: IpAddr,
-    /// Its `target` is the other broker to forward to, if any. Its `hello` has the bytes of the TLS handshake that were read to
-    /// find that out. The default route leads to this broker, with no bytes read.
     route: Route,
     permit: ConnectionPermit,
 }
 
 impl Admission {
-    /// Keeps checking that the other brokers are reachable, if the listener forwards connections. Never returns.
     async fn monitor_forwarding(&self) {
         match &self.forwarder {
             Some(forwarder) => forwarder.monitor().await,
@@ -219,7 +212,7 @@ impl Admission {
         tracing::debug!(%host, listener = &*self.listener_name, reason, "connection refused");
     }
 
-    /// Takes a connection through steps 2 to 5 of the module's description. Returns when the connection has ended.
+    /// Takes a connection through steps 2 to 5. Returns when the connection has ended.
     async fn serve(&self, mut stream: TcpStream, peer: Peer, permit: ConnectionPermit) -> io::Result<()> {
         set_socket_options(&stream)?;
 
@@ -278,7 +271,6 @@ impl Admission {
         matches!(self.api, ListenerApi::Kafka) && !self.services.cluster.membership.has_current_catalog()
     }
 
-    /// Describes a connection whose client has not authenticated yet.
     fn anonymous_connection_info(&self, host: IpAddr, slot: ConnectionSlot) -> ConnectionInfo {
         ConnectionInfo {
             host,
@@ -308,19 +300,16 @@ impl Admission {
             }
             Some(Ok(open_result)) => open_result.inspect_err(|error| self.audit_if_invalid(peer.address, error)),
             Some(Err(elapsed)) => Err(elapsed.into()),
-            // The broker is stopping.
             None => Ok(None),
         }
     }
 
-    /// Adds the connection to the count of connections by principal. Its principal is filled in after the authentication.
+    /// The slot's principal is filled in after the authentication.
     fn take_slot(&self, permit: &ConnectionPermit, route: &Route) -> ConnectionSlot {
         let unknown_principal = None;
         ConnectionSlot {
             holding: self.services.clients.connections.take(unknown_principal, 1),
-            // A connection that was accepted beyond a limit stays only if its principal has at most this many.
             max_per_principal: permit.max_per_principal,
-            // Whether the TLS server name lacks a broker id, which is expected only of a bootstrap connection.
             names_no_broker: route.names_no_broker,
         }
     }
@@ -332,7 +321,6 @@ impl Admission {
         }
     }
 
-    /// Logs a failed authentication of a client that has not named a user.
     fn audit_failure(&self, host: IpAddr, reason: &str) {
         self.services.audit().log_authentication_failure(None, host, &self.listener_name, reason);
     }

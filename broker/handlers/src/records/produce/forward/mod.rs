@@ -181,7 +181,6 @@ fn is_retried(code: i16) -> bool {
     code == ResponseError::NotLeaderOrFollower.code() || code == ResponseError::NotEnoughReplicas.code()
 }
 
-/// Gets the batches of one request appended.
 struct Forwarder {
     services: Arc<Services>,
     context: RequestContext,
