@@ -1,4 +1,4 @@
-//! Limits of schemas and of the work on them. All are in docs/limits.md.
+//! Limits of schemas and of the work on them.
 
 /// Largest schema (bytes). Confluent's registry stores 1 MB.
 pub const MAX_SCHEMA_BYTES: usize = 2 << 20;

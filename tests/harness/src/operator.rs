@@ -53,11 +53,6 @@ impl Operator {
         self.runtime.block_on(future)
     }
 
-    /// Another name of [`Self::create_topic`].
-    pub fn topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<Uuid> {
-        self.create_topic(name, partitions, configs)
-    }
-
     /// Returns the new topic's id.
     pub fn create_topic(
         &self,

@@ -10,6 +10,7 @@ use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::*;
 use lockgate_common::limits::REQUEST_ELEMENTS;
 use lockgate_extensions::{CONSOLE_TAG, DEAD_LETTER_CHECK_TAG, LOCKGATE_TAG, NAMESPACE_TAG, REGISTRY_TAG};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::requests::topic_name;
 use serde_json::json;
 
@@ -113,7 +114,7 @@ fn violations_that_quote_a_long_pattern(fixture: &mut Fixture) -> Result<()> {
     const CLIENTS: usize = 70;
     let operator = fixture.operator()?;
     for number in 0..TOPICS {
-        operator.topic(&format!("shop.{number}"), 1, &[])?;
+        operator.create_topic(&format!("shop.{number}"), Partitions(1), &[])?;
     }
     let created = create_namespace(fixture, &format!("(?x)shop#{}\n", "x".repeat(30_000)))?;
     ensure!(created.error_code == 0, "{:?}", created.error_message);
@@ -166,7 +167,7 @@ fn reassign_unknown_partitions(fixture: &mut Fixture) -> Result<()> {
 }
 
 fn list_reassignments_of_many_partitions(fixture: &mut Fixture) -> Result<()> {
-    fixture.operator()?.topic("still", 1, &[])?;
+    fixture.operator()?.create_topic("still", Partitions(1), &[])?;
     let topic =
         ListPartitionReassignmentsTopics::default().with_name(topic_name("still")).with_partition_indexes(indexes());
     let response = fixture.answered(&ListPartitionReassignmentsRequest::default().with_topics(Some(vec![topic])), 0)?;

@@ -15,6 +15,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, Request, StrBytes};
 use lockgate_common::limits::REQUEST_ELEMENTS;
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
@@ -92,7 +93,7 @@ impl Fixture {
         let top = vec!["worker_threads = 1".to_owned()];
         let options = Options { plaintext: true, data: Some(data.path().join("data")), top, ..Options::default() };
         let broker = Broker::start(&options)?;
-        Operator::plain(broker.plaintext_address())?.topic(TOPIC, 1, &[])?;
+        Operator::plain(broker.plaintext_address())?.create_topic(TOPIC, Partitions(1), &[])?;
 
         let mut producer = Connection::plain(broker.plaintext_address())?;
         let before = broker.usage()?.cpu_seconds;

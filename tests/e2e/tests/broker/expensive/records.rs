@@ -15,6 +15,7 @@ use kafka_protocol::messages::share_acknowledge_request::{
 };
 use kafka_protocol::messages::*;
 use lockgate_common::limits::REQUEST_ELEMENTS;
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::batch::{Batch, HEAD, seal};
 use lockgate_harness::requests::{FETCH, PRODUCE, topic_name};
 use lockgate_harness::share::{self, AcknowledgeType, ShareMember};
@@ -92,14 +93,14 @@ fn produce_to_unknown_partitions(fixture: &mut Fixture) -> Result<()> {
 
 fn produce_largest_request(fixture: &mut Fixture) -> Result<()> {
     const BATCHES: usize = 100;
-    fixture.operator()?.topic(TOPIC, BATCHES as i32, &[])?;
+    fixture.operator()?.create_topic(TOPIC, BATCHES as i32, &[])?;
     let batch = Batch::of(vec![Bytes::new(); 115_000]).encode().freeze();
     let response = fixture.answered(&produce_request(topic_name(TOPIC), BATCHES, Some(batch)), PRODUCE)?;
     ensure_all(produce_codes(&response), BATCHES, None)
 }
 
 fn produce_small_batches_that_decompress_to_much(fixture: &mut Fixture) -> Result<()> {
-    fixture.operator()?.topic(TOPIC, COMPRESSED_PARTITIONS as i32, &[])?;
+    fixture.operator()?.create_topic(TOPIC, COMPRESSED_PARTITIONS as i32, &[])?;
     let request = produce_request(topic_name(TOPIC), COMPRESSED_PARTITIONS, Some(compressed_batch()?));
     let response = fixture.answered(&request, PRODUCE)?;
     ensure_all(produce_codes(&response), COMPRESSED_PARTITIONS, None)
@@ -107,7 +108,11 @@ fn produce_small_batches_that_decompress_to_much(fixture: &mut Fixture) -> Resul
 
 /// The batch is small enough to begin on the socket's thread, and its topic compresses it again.
 fn produce_one_small_batch_that_decompresses_to_much(fixture: &mut Fixture) -> Result<()> {
-    fixture.operator()?.topic(TOPIC, 1, &[("compression.type", "zstd"), ("compression.zstd.level", "19")])?;
+    fixture.operator()?.create_topic(
+        TOPIC,
+        Partitions(1),
+        &[("compression.type", "zstd"), ("compression.zstd.level", "19")],
+    )?;
     let batch = gzip_batch_of_zeros(30 << 20)?;
     ensure!(batch.len() <= lockgate_log::limits::INLINE_DECOMPRESSION_BYTES, "{} bytes", batch.len());
 
@@ -118,7 +123,7 @@ fn produce_one_small_batch_that_decompresses_to_much(fixture: &mut Fixture) -> R
 /// To be compressed again, each batch has to be in memory whole. All of them together would take 6 GiB.
 fn many_producers_of_batches_that_decompress_to_much(fixture: &mut Fixture) -> Result<()> {
     const PRODUCERS: usize = 100;
-    fixture.operator()?.topic(TOPIC, 1, &[("compression.type", "zstd")])?;
+    fixture.operator()?.create_topic(TOPIC, Partitions(1), &[("compression.type", "zstd")])?;
     let request = produce_request(topic_name(TOPIC), 1, Some(gzip_batch_of_zeros(60 << 20)?));
 
     let responses = fixture.at_once(PRODUCERS, &request, PRODUCE)?;
@@ -149,7 +154,7 @@ fn fetch_below_a_huge_name(fixture: &mut Fixture) -> Result<()> {
 
 /// A member of a share group, whose topic has one partition.
 fn share_member(fixture: &Fixture) -> Result<ShareMember> {
-    let topic_id = fixture.operator()?.topic(TOPIC, 1, &[])?;
+    let topic_id = fixture.operator()?.create_topic(TOPIC, Partitions(1), &[])?;
     let member = ShareMember::new("workers", TOPIC, topic_id);
     member.join(&mut fixture.connect()?)?;
     Ok(member)
@@ -208,7 +213,7 @@ fn list_offsets_of_unknown_partitions(fixture: &mut Fixture) -> Result<()> {
 }
 
 fn list_offsets_by_time_in_compressed_batches(fixture: &mut Fixture) -> Result<()> {
-    fixture.operator()?.topic(TOPIC, COMPRESSED_PARTITIONS as i32, &[])?;
+    fixture.operator()?.create_topic(TOPIC, COMPRESSED_PARTITIONS as i32, &[])?;
     let request = produce_request(topic_name(TOPIC), COMPRESSED_PARTITIONS, Some(compressed_batch()?));
     let response = fixture.connect()?.call(&request, PRODUCE)?;
     ensure_all(produce_codes(&response), COMPRESSED_PARTITIONS, None)?;
@@ -217,7 +222,7 @@ fn list_offsets_by_time_in_compressed_batches(fixture: &mut Fixture) -> Result<(
 }
 
 fn end_offset_of_one_partition_again_and_again(fixture: &mut Fixture) -> Result<()> {
-    fixture.operator()?.topic(TOPIC, 1, &[])?;
+    fixture.operator()?.create_topic(TOPIC, Partitions(1), &[])?;
     let partitions = vec![OffsetForLeaderPartition::default(); PARTITIONS];
     let topic = OffsetForLeaderTopic::default().with_topic(topic_name(TOPIC)).with_partitions(partitions);
     let response = fixture.answered(&OffsetForLeaderEpochRequest::default().with_topics(vec![topic]), 4)?;
@@ -235,7 +240,7 @@ fn delete_records_of_unknown_partitions(fixture: &mut Fixture) -> Result<()> {
 }
 
 fn delete_records_of_one_partition_again_and_again(fixture: &mut Fixture) -> Result<()> {
-    fixture.operator()?.topic(TOPIC, 1, &[])?;
+    fixture.operator()?.create_topic(TOPIC, Partitions(1), &[])?;
     let partitions = vec![DeleteRecordsPartition::default(); PARTITIONS];
     let topic = DeleteRecordsTopic::default().with_name(topic_name(TOPIC)).with_partitions(partitions);
     let response = fixture.answered(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2)?;

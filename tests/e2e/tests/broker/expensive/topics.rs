@@ -8,6 +8,7 @@ use kafka_protocol::messages::describe_topic_partitions_request::TopicRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::*;
 use lockgate_common::limits::REQUEST_ELEMENTS;
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::requests::topic_name;
 use uuid::Uuid;
 
@@ -34,7 +35,7 @@ fn invalid_names() -> impl Iterator<Item = TopicName> {
 
 /// The ids are ignored, but they make each entry different.
 fn metadata_of_one_topic_with_many_ids(fixture: &mut Fixture) -> Result<()> {
-    fixture.operator()?.topic("wide", 1_000, &[])?;
+    fixture.operator()?.create_topic("wide", Partitions(1_000), &[])?;
     let topic = MetadataRequestTopic::default().with_name(Some(topic_name("wide")));
     let topics = (1..=50_000).map(|id| topic.clone().with_topic_id(Uuid::from_u128(id)));
     let response = fixture.answered(&MetadataRequest::default().with_topics(Some(topics.collect())), 12)?;
