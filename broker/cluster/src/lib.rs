@@ -3,7 +3,6 @@
 //! * [`runtime`] carries the decisions out, with timers, the bucket, and the shards.
 //! * [`rpc`] connects the brokers.
 
-pub mod backup;
 pub mod damage;
 pub mod last_cluster;
 mod limits;

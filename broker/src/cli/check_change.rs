@@ -4,15 +4,14 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use lockgate_backup::{BackupError, check_backup_url};
 use lockgate_bucket::{Bucket, ClusterUrl};
 use lockgate_cli::{CliError, CliResult};
-use lockgate_cluster::backup::{BackupError, PointStore};
 use lockgate_common::text;
 use lockgate_fleet::{BrokerHome, ServiceUse};
-use lockgate_store_bucket::check_start;
+use lockgate_store_bucket::{PointStore, check_start};
 
 use super::check_config::{self, in_time};
-use super::direct::check_backup_url;
 
 /// The line that the command prints if this program's file differs from the installed one.
 const ANOTHER_PROGRAM: &str = "another program";

@@ -22,7 +22,7 @@ use lockgate_store_bucket::{
 use object_store::ObjectStoreExt;
 use tokio::sync::watch;
 
-pub(crate) use self::report::describe;
+pub use self::report::describe;
 use self::report::{LOST_CATALOG, is_catalog_gone};
 
 /// How many of a shard's damaged objects an audit entry names.
@@ -50,7 +50,7 @@ pub enum DamageError {
 }
 
 /// The text of an error, without its prefix about the outcome of a write.
-pub(crate) fn reason(error: &StoreError) -> String {
+pub fn reason(error: &StoreError) -> String {
     match error {
         StoreError::Unknown(reason) | StoreError::Rejected(reason) | StoreError::Corrupt(reason) => reason.to_string(),
         other => other.to_string(),
@@ -111,7 +111,7 @@ async fn find_damaged_points(
 }
 
 /// Checks the shards within `scope`, and repairs the damaged ones if the task says so.
-pub(crate) fn run_on_shards<'a>(
+pub fn run_on_shards<'a>(
     bucket: &'a Bucket,
     task: DamageTask,
     scope: Scope,

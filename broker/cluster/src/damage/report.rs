@@ -47,7 +47,7 @@ fn topic_name(catalog: &CatalogImage, id: PartitionId) -> String {
     }
 }
 
-pub(crate) fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogImage) -> DamagedShard {
+pub fn describe(bucket: &Bucket, report: &ShardReport, catalog: &CatalogImage) -> DamagedShard {
     let objects = report.objects.iter().map(|(path, fault)| fault.of_object(bucket, path)).collect();
     let records = unreadable_records(report, catalog);
     let consequences = consequences(report, &records);

@@ -44,7 +44,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Limit for a shard to save its memory to the bucket before a repair.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a broker checks that its bucket was not emptied. Each check is a paid request. A restore waits for it:
-/// see [`crate::limits::RESTORE_WAIT_FOR_BROKERS`].
+/// see `RESTORE_WAIT_FOR_BROKERS` in `lockgate_backup`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(15);
 
 // The next two texts appear in `/readyz`, which needs no login, so they do not name the bucket.

@@ -56,6 +56,7 @@ pub use self::bucket_access::StartObstacle;
 pub use self::joined::JoinedCluster;
 pub use self::observer::ClusterObserver;
 pub use self::peers::RelayHandler;
+pub use self::restore_points::CATALOG_ID;
 pub use self::startup_check::StartupCheck;
 use crate::rpc::{BucketCheck, PeerMesh};
 use crate::runtime::driver::DriverHandle;

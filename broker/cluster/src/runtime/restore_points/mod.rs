@@ -46,10 +46,12 @@ use uuid::Uuid;
 
 use self::schedule::UsablePoints;
 use super::driver::DriverHandle;
-use crate::backup::CATALOG_ID;
 use crate::damage::reason as error_text;
 use crate::limits::{RESTORE_POINT_RETRY_TIME, RESTORE_POINT_TIMEOUT, RESTORE_POINTS};
 use crate::rpc::PeerMesh;
+
+/// The hidden broker config with a random id of the catalog.
+pub const CATALOG_ID: &str = "lockgate.catalog.id";
 
 /// Pause after a void attempt (ms). It is random, because simultaneous attempts of two brokers make each other fail.
 const RETRY_PAUSE_MS: std::ops::Range<u64> = 500..1_500;

@@ -9,13 +9,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use lockgate_cli::{CliError, CliResult};
 use lockgate_client::ErrorCode;
 use lockgate_client::admin::PartitionLeader;
 use tokio::sync::mpsc::Receiver;
 
 use super::target::TargetTopic;
 use super::{RETRY_PAUSE, retry};
+use crate::{BackupError, BackupResult};
 
 /// How often a batch that is refused as too large is retried. A raised size limit takes a moment to reach the leader.
 const SIZE_RETRIES: usize = 20;
@@ -35,7 +35,7 @@ pub(super) struct BatchSender<'a> {
 
 impl BatchSender<'_> {
     /// Returns when the channel is closed and all its batches are durable.
-    pub(super) async fn run(mut self, mut batches: Receiver<OutgoingBatch>) -> CliResult {
+    pub(super) async fn run(mut self, mut batches: Receiver<OutgoingBatch>) -> BackupResult {
         while let Some(first) = batches.recv().await {
             self.send_alone(&first).await?;
             for unacknowledged in self.send_pipelined(&mut batches).await? {
@@ -46,7 +46,7 @@ impl BatchSender<'_> {
     }
 
     /// Sends batches until there are no more or one fails. Returns those that have to be sent again.
-    async fn send_pipelined(&self, batches: &mut Receiver<OutgoingBatch>) -> CliResult<VecDeque<OutgoingBatch>> {
+    async fn send_pipelined(&self, batches: &mut Receiver<OutgoingBatch>) -> BackupResult<VecDeque<OutgoingBatch>> {
         let mut unacknowledged: VecDeque<OutgoingBatch> = VecDeque::new();
         let mut responses = FuturesOrdered::new();
         loop {
@@ -69,7 +69,7 @@ impl BatchSender<'_> {
         Ok(unacknowledged)
     }
 
-    async fn send_alone(&mut self, batch: &OutgoingBatch) -> CliResult {
+    async fn send_alone(&mut self, batch: &OutgoingBatch) -> BackupResult {
         let mut size_retries = 0;
         loop {
             // `retry` repeats the request after transient errors. This loop repeats it while the batch is too large.
@@ -80,7 +80,7 @@ impl BatchSender<'_> {
             match error.code() {
                 Some(ErrorCode::MessageTooLarge) if size_retries < SIZE_RETRIES => size_retries += 1,
                 Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::DuplicateSequenceNumber) => {
-                    return Err(CliError::Text("another run of this command has written meanwhile".to_owned()));
+                    return Err(BackupError::Text("another run of this command has written meanwhile".to_owned()));
                 }
                 _ => return Err(error.into()),
             }
@@ -88,7 +88,7 @@ impl BatchSender<'_> {
         }
     }
 
-    fn check_offset(&self, batch: &OutgoingBatch, offset: i64) -> CliResult {
+    fn check_offset(&self, batch: &OutgoingBatch, offset: i64) -> BackupResult {
         // A broker acknowledges an old duplicate with a negative offset, which cannot be checked.
         if offset >= 0 && offset != batch.offset {
             return Err(self.target.changed(&format!("a record got the offset {offset} instead of {}", batch.offset)));

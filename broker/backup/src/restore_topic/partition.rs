@@ -11,19 +11,19 @@
 use std::slice;
 
 use bytes::Bytes;
-use lockgate_cli::{CliError, CliResult};
 use lockgate_client::Admin;
 use lockgate_client::admin::{OffsetSpec, PartitionLeader, TopicPartition};
 use lockgate_client::transfer::RestoredPartition;
-use lockgate_cluster::backup::{PointTopic, SourcePartition};
 use lockgate_log::header::BatchHeader;
 use lockgate_log::records::{self, RecordView};
 use lockgate_log::store::committed::BatchBuilder;
 use tokio::sync::mpsc;
 
 use super::sender::{BatchSender, OutgoingBatch};
+use super::source::{PointTopic, SourcePartition};
 use super::target::TargetTopic;
-use super::{failed, only, retry};
+use super::{only, retry};
+use crate::{BackupError, BackupResult};
 
 /// What happens to a committed record of the source.
 enum RecordAction {
@@ -50,7 +50,7 @@ impl RecordAction {
 /// How far the source could be read.
 enum SourceEnd {
     Complete,
-    Unreadable(CliError),
+    Unreadable(BackupError),
 }
 
 pub(super) struct PartitionRestore<'a> {
@@ -80,7 +80,7 @@ impl<'a> PartitionRestore<'a> {
         Self { admin, target, source, report, partition, outgoing: None, count: 0, batch: BatchBuilder::default() }
     }
 
-    pub(super) async fn run(mut self, topic: &PointTopic, window_bytes: usize) -> CliResult {
+    pub(super) async fn run(mut self, topic: &PointTopic, window_bytes: usize) -> BackupResult {
         self.check_log_start().await?;
         let restored_before = self.offset(OffsetSpec::Latest).await?;
         self.report.restored_before = restored_before;
@@ -92,7 +92,7 @@ impl<'a> PartitionRestore<'a> {
         // The sender's error comes first, because it also stops the packing.
         send_result?;
         if let SourceEnd::Unreadable(error) = source_end? {
-            return Err(CliError::Text(format!("stopped after {} records: {error}", self.count)));
+            return Err(BackupError::Text(format!("stopped after {} records: {error}", self.count)));
         }
         self.report.records = Some(self.count);
 
@@ -110,7 +110,7 @@ impl<'a> PartitionRestore<'a> {
     }
 
     /// Passes all missing records to the sender, and then lets it finish.
-    async fn pack_all(&mut self, topic: &PointTopic, restored_before: i64) -> CliResult<SourceEnd> {
+    async fn pack_all(&mut self, topic: &PointTopic, restored_before: i64) -> BackupResult<SourceEnd> {
         let result = match self.add_all_batches(topic, restored_before).await {
             // The last batch is sent even after a failed read, to save the records before a damaged object.
             Ok(source_end) => self.send().await.map(|()| source_end),
@@ -121,14 +121,14 @@ impl<'a> PartitionRestore<'a> {
     }
 
     /// Goes through the source from its start. The last records stay in the outgoing batch.
-    async fn add_all_batches(&mut self, topic: &PointTopic, restored_before: i64) -> CliResult<SourceEnd> {
+    async fn add_all_batches(&mut self, topic: &PointTopic, restored_before: i64) -> BackupResult<SourceEnd> {
         let mut reader = topic.read(self.source);
         let mut read_result = reader.next_batches().await;
         loop {
             let batches = match read_result {
                 Ok(Some(batches)) => batches,
                 Ok(None) => return Ok(SourceEnd::Complete),
-                Err(error) => return Ok(SourceEnd::Unreadable(failed(error))),
+                Err(error) => return Ok(SourceEnd::Unreadable(error.into())),
             };
 
             // The next batches are read while the current ones are sent.
@@ -139,7 +139,7 @@ impl<'a> PartitionRestore<'a> {
         }
     }
 
-    async fn add_batches(&mut self, batches: &[Bytes], restored_before: i64) -> CliResult {
+    async fn add_batches(&mut self, batches: &[Bytes], restored_before: i64) -> BackupResult {
         for batch in batches {
             let header = BatchHeader::parse(batch).map_err(unreadable)?;
             if !header.attributes.control() && header.count > 0 {
@@ -151,10 +151,9 @@ impl<'a> PartitionRestore<'a> {
     }
 
     /// Counts the committed records of one source batch, and restores those that the new topic lacks.
-    async fn add_records(&mut self, header: &BatchHeader, batch: &[u8], restored_before: i64) -> CliResult {
+    async fn add_records(&mut self, header: &BatchHeader, batch: &[u8], restored_before: i64) -> BackupResult {
         let log_start = self.source.stored.log_start;
         let batch_records = i64::from(header.count);
-        // This batch belongs to a transaction that is not committed.
         if self.source.uncommitted.contains(header) {
             self.report.uncommitted += batch_records;
             return Ok(());
@@ -189,7 +188,7 @@ impl<'a> PartitionRestore<'a> {
     }
 
     /// Adds a record to the outgoing batch. If it does not fit, that batch is sent first.
-    async fn queue_record(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> CliResult {
+    async fn queue_record(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> BackupResult {
         // An empty batch takes any record, so this sends at most once.
         while !self.batch.try_add(header, record, self.target.batch_bytes) {
             self.send().await?;
@@ -199,7 +198,7 @@ impl<'a> PartitionRestore<'a> {
 
     /// Checks that the new topic ends with this source record. If another producer has written to the topic, a
     /// different record is at that offset.
-    async fn compare_last(&mut self, source_header: &BatchHeader, source_record: &RecordView<'_>) -> CliResult {
+    async fn compare_last(&mut self, source_header: &BatchHeader, source_record: &RecordView<'_>) -> BackupResult {
         let offset = self.count;
         let mut leader = self.leader();
         let fetched_batches = retry(async || leader.fetch(offset).await).await?;
@@ -221,7 +220,7 @@ impl<'a> PartitionRestore<'a> {
     }
 
     /// Passes the outgoing batch to the sender, if it has records, and begins a new one.
-    async fn send(&mut self) -> CliResult {
+    async fn send(&mut self) -> BackupResult {
         let builder = std::mem::take(&mut self.batch);
         if builder.count() == 0 {
             return Ok(());
@@ -230,15 +229,14 @@ impl<'a> PartitionRestore<'a> {
         // The offset of the batch's first record is also its sequence number.
         let offset = self.count - i64::from(builder.count());
         let encoded = Bytes::from(builder.finish(self.target.producer_id, offset).map_err(unreadable)?);
-        // This raises the topic's `max.message.bytes` if the batch needs it.
         self.target.allow_batch(encoded.len()).await?;
 
         let outgoing = self.outgoing.as_ref().expect("batches are packed only while the sender runs");
-        outgoing.send(OutgoingBatch { encoded, offset }).await.map_err(|_| CliError::Interrupted)
+        outgoing.send(OutgoingBatch { encoded, offset }).await.map_err(|_| BackupError::Interrupted)
     }
 
     /// Fails if records were deleted from the new topic's partition.
-    async fn check_log_start(&self) -> CliResult {
+    async fn check_log_start(&self) -> BackupResult {
         let start = self.offset(OffsetSpec::Earliest).await?;
         if start > 0 {
             return Err(self.target.changed(&format!("its first {start} records were deleted")));
@@ -247,9 +245,8 @@ impl<'a> PartitionRestore<'a> {
     }
 
     /// Asks for the start or end offset of the new topic's partition.
-    async fn offset(&self, spec: OffsetSpec) -> CliResult<i64> {
+    async fn offset(&self, spec: OffsetSpec) -> BackupResult<i64> {
         let partitions = slice::from_ref(&self.partition);
-        // `only` takes the result of the single partition out of the response.
         let offset = retry(async || only(self.admin.list_offsets(partitions, spec).await?)).await?;
         Ok(offset)
     }
@@ -259,6 +256,6 @@ fn has_same_content(one: &RecordView<'_>, other: &RecordView<'_>) -> bool {
     one.key == other.key && one.value == other.value && one.headers == other.headers
 }
 
-fn unreadable(error: impl std::fmt::Display) -> CliError {
-    CliError::Text(format!("a batch cannot be converted: {error}"))
+fn unreadable(error: impl std::fmt::Display) -> BackupError {
+    BackupError::Text(format!("a batch cannot be converted: {error}"))
 }

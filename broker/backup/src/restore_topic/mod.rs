@@ -9,23 +9,24 @@
 
 mod partition;
 mod sender;
+mod source;
 mod target;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lockgate_cli::{CliError, CliResult};
 use lockgate_client::Admin;
 use lockgate_client::transfer::{RestoredPartition, TopicRestore, TopicRestoreReport};
-use lockgate_cluster::backup::{PointStore, PointTopic, SourcePartition};
-use lockgate_store_bucket::RestorePoint;
+use lockgate_store_bucket::{PointStore, RestorePoint};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::partition::PartitionRestore;
+use self::source::{PointTopic, SourcePartition};
 use self::target::{Marker, TargetTopic};
-use super::{failed, open_points};
+use crate::buckets::open_points;
+use crate::{BackupError, BackupFuture, BackupResult, Notice, Notify};
 
 /// The least memory for one partition (MiB): [`READ_MIB`], and its unacknowledged batches, each of which is also in a request.
 const PARTITION_MIB: usize = 16;
@@ -47,13 +48,18 @@ struct PartitionJob<'a> {
     report: &'a mut RestoredPartition,
 }
 
-pub(super) async fn run(restore: &TopicRestore) -> CliResult<TopicRestoreReport> {
+/// A partition that fails has its error in the report, and does not stop the others.
+pub fn restore_topic(restore: &TopicRestore, notify: Notify) -> BackupFuture<'_, TopicRestoreReport> {
+    Box::pin(run(restore, notify))
+}
+
+async fn run(restore: &TopicRestore, notify: Notify) -> BackupResult<TopicRestoreReport> {
     let point_store = open_points(&restore.transfer.from).await?;
     let existing_marker = Marker::read(restore).await?;
-    let point = choose_point(restore, &point_store, existing_marker).await?;
-    let source = match PointTopic::open(&point_store, &point, &restore.topic).await.map_err(failed)? {
+    let point = choose_point(restore, &point_store, existing_marker, notify).await?;
+    let source = match PointTopic::open(&point_store, &point, &restore.topic).await? {
         Some(source) if !source.is_empty() => source,
-        _ => return Err(CliError::Text(explain_absence(restore, &point_store, &point).await?)),
+        _ => return Err(BackupError::Text(explain_absence(restore, &point_store, &point).await?)),
     };
 
     let mut reports = Vec::new();
@@ -67,7 +73,7 @@ pub(super) async fn run(restore: &TopicRestore) -> CliResult<TopicRestoreReport>
         None => Marker::create_topic(restore, &point, source.topic.partitions).await?,
     };
     if !restore.dry_run {
-        eprintln!("Restoring {} from the point {} into {}.", restore.topic, point.id, restore.new_topic);
+        notify(Notice::RestoringTopic { topic: &restore.topic, point: &point.id, new_topic: &restore.new_topic });
         let target = TargetTopic::open(restore, marker).await?;
         restore_partitions(&target, &source, jobs).await;
     }
@@ -97,7 +103,7 @@ async fn open_partitions<'a>(
                 restore.transfer.progress.send_modify(|progress| progress.total_bytes += partition.stored.bytes());
                 jobs.push(PartitionJob { partition, report });
             }
-            Err(error) => report.error = Some(failed(error).to_string()),
+            Err(error) => report.error = Some(BackupError::from(error).to_string()),
         }
     }
     jobs
@@ -140,17 +146,18 @@ async fn choose_point(
     restore: &TopicRestore,
     point_store: &PointStore,
     marker: Option<Marker>,
-) -> CliResult<RestorePoint> {
+    notify: Notify,
+) -> BackupResult<RestorePoint> {
     let requested_id = restore.transfer.id.as_deref();
-    let Some(marker) = marker else { return point_store.choose(requested_id).await.map_err(failed) };
+    let Some(marker) = marker else { return Ok(point_store.choose(requested_id).await?) };
 
     // The points are sorted from the oldest to the newest.
-    let mut points = point_store.read_valid().await.map_err(failed)?;
+    let mut points = point_store.read_valid().await?;
     let marked_index = points
         .iter()
         .position(|point| marker.is_of(point, &restore.topic) && requested_id.is_none_or(|id| id == point.id));
     let Some(marked_index) = marked_index else {
-        return Err(CliError::Text(format!(
+        return Err(BackupError::Text(format!(
             "The topic {} exists, and was restored from another topic or point; choose a new name with --as.",
             restore.new_topic
         )));
@@ -160,10 +167,11 @@ async fn choose_point(
     if requested_id.is_none()
         && let Some(newest_point) = newer_points.last()
     {
-        eprintln!(
-            "warning: {} was begun from the point {}. To restore the newer {}, choose a new name with --as.",
-            restore.new_topic, points[marked_index].id, newest_point.id
-        );
+        notify(Notice::ContinuingOlderPoint {
+            new_topic: &restore.new_topic,
+            point: &points[marked_index].id,
+            newest_point: &newest_point.id,
+        });
     }
     Ok(points.remove(marked_index))
 }
@@ -173,9 +181,9 @@ async fn explain_absence(
     restore: &TopicRestore,
     point_store: &PointStore,
     chosen_point: &RestorePoint,
-) -> CliResult<String> {
+) -> BackupResult<String> {
     let problem = format!("The restore point {} has no records of a topic {}", chosen_point.id, restore.topic);
-    let mut other_points = point_store.read_valid().await.map_err(failed)?;
+    let mut other_points = point_store.read_valid().await?;
     other_points.retain(|point| point.id != chosen_point.id);
 
     let mut searched_count = 0;

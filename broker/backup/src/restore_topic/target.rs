@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_cli::{CliError, CliResult};
 use lockgate_client::admin::{Alteration, ConfigChange, ConfigEntry, ConfigResource, NewTopic};
 use lockgate_client::transfer::TopicRestore;
 use lockgate_store_bucket::RestorePoint;
@@ -10,6 +9,7 @@ use ring::digest::{SHA256, digest};
 use tokio::sync::Mutex;
 
 use super::{only, retry};
+use crate::{BackupError, BackupResult};
 
 /// The two topic configs that hold a [`Marker`]. These were chosen because Lockgate ignores their values,
 /// and configs are set atomically with the topic's creation.
@@ -46,7 +46,7 @@ pub(super) struct Marker {
 
 impl Marker {
     /// Returns `None` if the new topic does not exist yet. Fails if no restore has created it.
-    pub(super) async fn read(restore: &TopicRestore) -> CliResult<Option<Self>> {
+    pub(super) async fn read(restore: &TopicRestore) -> BackupResult<Option<Self>> {
         let configs = match describe(restore).await {
             Ok(configs) => configs,
             Err(error) if error.is_not_found() => return Ok(None),
@@ -55,7 +55,7 @@ impl Marker {
 
         match Self::from_configs(&configs) {
             Some(marker) => Ok(Some(marker)),
-            None => Err(CliError::Text(format!(
+            None => Err(BackupError::Text(format!(
                 "The topic {} exists, and this command did not create it; choose a new name with --as.",
                 restore.new_topic
             ))),
@@ -74,7 +74,11 @@ impl Marker {
     }
 
     /// Creates the new topic with a marker, and returns the marker. A dry run only validates the request.
-    pub(super) async fn create_topic(restore: &TopicRestore, point: &RestorePoint, partitions: i32) -> CliResult<Self> {
+    pub(super) async fn create_topic(
+        restore: &TopicRestore,
+        point: &RestorePoint,
+        partitions: i32,
+    ) -> BackupResult<Self> {
         let source = hash_source(point, &restore.topic);
         let producer_id =
             if restore.dry_run { 0 } else { retry(async || restore.admin.new_producer_id().await).await? };
@@ -114,7 +118,7 @@ pub(super) struct TargetTopic<'a> {
 }
 
 impl<'a> TargetTopic<'a> {
-    pub(super) async fn open(restore: &'a TopicRestore, marker: Marker) -> CliResult<Self> {
+    pub(super) async fn open(restore: &'a TopicRestore, marker: Marker) -> BackupResult<Self> {
         let configs = describe(restore).await.map_err(|error| refused(restore, &error))?;
         let max_bytes = number(&configs, MAX_BYTES_CONFIG).map_or(BATCH_BYTES, |bytes| bytes as usize);
         // Records get 90% of the topic's limit. The rest is for the batch header, and for a codec that enlarges them.
@@ -124,7 +128,7 @@ impl<'a> TargetTopic<'a> {
 
     /// Raises the topic's `max.message.bytes` if a batch needs that.
     /// Copying the original topic's limit would not be enough: its records may date from a time with a higher limit.
-    pub(super) async fn allow_batch(&self, bytes: usize) -> CliResult {
+    pub(super) async fn allow_batch(&self, bytes: usize) -> BackupResult {
         let mut limit = self.max_message_bytes.lock().await;
         if bytes <= *limit {
             return Ok(());
@@ -136,15 +140,15 @@ impl<'a> TargetTopic<'a> {
         }];
         retry(async || only(self.restore.admin.alter_configs(&alterations, false).await?))
             .await
-            .map_err(|error| CliError::Text(format!("a record needs {MAX_BYTES_CONFIG}={bytes}: {error}")))?;
+            .map_err(|error| BackupError::Text(format!("a record needs {MAX_BYTES_CONFIG}={bytes}: {error}")))?;
         *limit = bytes;
         Ok(())
     }
 
     /// The error for a new topic that another client has changed.
-    pub(super) fn changed(&self, how: &str) -> CliError {
+    pub(super) fn changed(&self, how: &str) -> BackupError {
         let topic = &self.restore.new_topic;
-        CliError::Text(format!(
+        BackupError::Text(format!(
             "{topic} was changed by others: {how}; to restore the records again, choose a new name with --as"
         ))
     }
@@ -162,6 +166,6 @@ fn number(configs: &[ConfigEntry], name: &str) -> Option<i64> {
     config.value.as_ref()?.parse().ok()
 }
 
-fn refused(restore: &TopicRestore, error: &lockgate_client::Error) -> CliError {
-    CliError::Text(format!("topic {}: {error}", restore.new_topic))
+fn refused(restore: &TopicRestore, error: &lockgate_client::Error) -> BackupError {
+    BackupError::Text(format!("topic {}: {error}", restore.new_topic))
 }

@@ -1,5 +1,4 @@
-//! Reads one topic of a *restore point*, a saved state of the cluster, for `lockgate backup restore-topic`.
-//! The topic is looked up in the point's *catalog*: the log of the cluster's metadata.
+//! Reads one topic of a restore point, and tells which of its records are committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,11 +14,11 @@ use lockgate_log::store::committed::Uncommitted;
 use lockgate_store_bucket::{PartitionReader, PointPartition, PointReader, PointStore, RestorePoint};
 use tokio::sync::OnceCell;
 
-use super::BackupError;
+use crate::BackupError;
 
 /// A topic as it was when a restore point was created.
-pub struct PointTopic {
-    pub topic: Arc<Topic>,
+pub(super) struct PointTopic {
+    pub(super) topic: Arc<Topic>,
     reader: PointReader,
     transaction_log: Option<Arc<Topic>>,
     /// The ids of the producers whose transactions were committing when the point was created. Their records count as
@@ -28,16 +27,16 @@ pub struct PointTopic {
 }
 
 /// One partition of a [`PointTopic`].
-pub struct SourcePartition {
+pub(super) struct SourcePartition {
     /// The partition as the restore point has it.
-    pub stored: PointPartition,
+    pub(super) stored: PointPartition,
     /// Tells which of its batches belong to transactions that are not committed.
-    pub uncommitted: Uncommitted,
+    pub(super) uncommitted: Uncommitted,
 }
 
 impl PointTopic {
-    /// Finds the topic with this name, or else the last deleted one whose records were still kept (*retained*).
-    pub async fn open(from: &PointStore, point: &RestorePoint, name: &str) -> Result<Option<Self>, BackupError> {
+    /// Finds the topic with this name, or else the last deleted one whose records were still kept.
+    pub(super) async fn open(from: &PointStore, point: &RestorePoint, name: &str) -> Result<Option<Self>, BackupError> {
         let reader = PointReader::open(from, point).await?;
         let catalog = read_catalog(&reader).await?;
 
@@ -54,13 +53,13 @@ impl PointTopic {
     }
 
     /// Whether all partitions are known to be empty.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         (0..self.topic.partitions)
             .all(|index| self.stored(&self.topic, index).is_ok_and(|partition| partition.bytes() == 0))
     }
 
     /// Looks a partition of this topic up, and works out which of its transactions are not committed.
-    pub async fn partition(&self, index: i32) -> Result<SourcePartition, StoreError> {
+    pub(super) async fn partition(&self, index: i32) -> Result<SourcePartition, StoreError> {
         let stored = self.stored(&self.topic, index)?;
         let mut uncommitted = Uncommitted::from_state(&stored.state)?;
         if uncommitted.has_open_transactions() {
@@ -72,13 +71,12 @@ impl PointTopic {
         Ok(SourcePartition { stored, uncommitted })
     }
 
-    pub fn read<'a>(&'a self, partition: &'a SourcePartition) -> PartitionReader<'a> {
+    pub(super) fn read<'a>(&'a self, partition: &'a SourcePartition) -> PartitionReader<'a> {
         self.reader.read(&partition.stored)
     }
 
     /// Looks a partition of any topic up in the restore point.
     fn stored(&self, topic: &Topic, index: i32) -> Result<PointPartition, StoreError> {
-        // The shard is the database that holds the partition.
         let shard = topic.shard(index).ok_or(StoreError::NotFound)?;
         self.reader.partition(topic.partition_id(index), shard)
     }

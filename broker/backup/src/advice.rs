@@ -1,23 +1,30 @@
 //! Advice of the `lockgate backup` commands. An advised command is complete, so that it runs as printed.
 //!
-//! A backup has copies of a cluster's restore points. A damaged copy can be *mended*, by copying it again, as long as
-//! the cluster has its *original* intact.
+//! A damaged point in a backup can be *mended*, by copying it again, as long as the cluster has its original intact.
 
 use std::collections::BTreeSet;
 
-use lockgate_cli::CliResult;
-use lockgate_cluster::backup::PointStore;
 use lockgate_common::display::shell_quoted;
 use lockgate_extensions::RestorePointStatus;
+use lockgate_store_bucket::PointStore;
 
-use super::{failed, open_points};
+use crate::buckets::open_points;
+use crate::{BackupFuture, BackupResult};
 
 /// Returns lines of advice on the damaged restore points at `url`, which is a backup or a cluster.
-pub(super) async fn for_damaged_points(
+pub fn advise_on_damage<'a>(
+    url: &'a str,
+    damaged_points: &'a [RestorePointStatus],
+    cluster_url: Option<&'a str>,
+) -> BackupFuture<'a, Vec<String>> {
+    Box::pin(advise(url, damaged_points, cluster_url))
+}
+
+async fn advise(
     url: &str,
     damaged_points: &[RestorePointStatus],
     cluster_url: Option<&str>,
-) -> CliResult<Vec<String>> {
+) -> BackupResult<Vec<String>> {
     let points = open_points(url).await?;
     if !points.is_backup() {
         // These points are the originals, so there is no source to mend them from.
@@ -79,8 +86,8 @@ fn is_copy_of(point: &RestorePointStatus, original: &RestorePointStatus) -> bool
 }
 
 /// Verifies all points at `url`, without comparing checksums, and returns those that are not damaged.
-async fn intact_points(url: &str) -> CliResult<Vec<RestorePointStatus>> {
-    let mut points = open_points(url).await?.verify(None, None).await.map_err(failed)?;
+async fn intact_points(url: &str) -> BackupResult<Vec<RestorePointStatus>> {
+    let mut points = open_points(url).await?.verify(None, None).await?;
     points.retain(|point| !point.is_damaged());
     Ok(points)
 }
