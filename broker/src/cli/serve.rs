@@ -301,7 +301,6 @@ async fn serve(
     let components = Components { clock: Arc::new(SystemClock), file_system: Arc::new(RealFs), bucket: None, obstacle };
 
     let file_limit = raise_file_limit();
-    // The channel reports panics of *essential* tasks, without which the broker cannot continue.
     let mut task_panics = panics::watch();
     systemd::start_watchdog();
 

@@ -8,8 +8,8 @@ use log::{Level, LevelFilter, Log, Metadata, Record, SetLoggerError};
 
 use super::limits::{LIBRARY_LOG_INTERVAL, LIBRARY_LOG_PLACES, LIBRARY_MESSAGE_CHARACTERS};
 
-/// Parts of SlateDB's messages about a *takeover*: another broker has opened the shard. The broker reports that itself,
-/// so these are logged only at the level `debug`. A failed WAL flush can also have other causes, but SlateDB then names
+/// Parts of SlateDB's messages that say that another broker has opened the shard. The broker reports that itself, so
+/// these are logged only at the level `debug`. A failed WAL flush can also have other causes, but SlateDB then names
 /// the cause in its next message, which keeps its level.
 const TAKEOVER_TEXTS: [&str; 4] =
     ["error=Fenced", "Closed(Fenced)", "detected newer DB client", "failed to flush WAL [wal_id="];

@@ -1,8 +1,7 @@
 //! `lockgate cluster check` and `lockgate cluster repair`, which run in a broker or in the command line.
 //!
-//! `lockgate_store_bucket` finds and repairs the damage of each *shard*, a database in the bucket with many partitions.
-//! This module names the affected topics from the *catalog* (the cluster's metadata), writes an audit entry before each
-//! repair, and puts the results together in one report.
+//! `lockgate_store_bucket` finds and repairs the damage of each shard. This module names the affected topics from the
+//! catalog, writes an audit entry before each repair, and puts the results together in one report.
 
 mod report;
 

@@ -1,5 +1,4 @@
 //! The damage of a shard in an operator's terms: names of topics, and the consequences of a repair.
-//! A *shard* is a database with many partitions. One shard has the *catalog*, the cluster's metadata.
 //!
 //! *Lost* offsets become gaps in a repair. *Offline* offsets are not served now, and a repair brings them back unless
 //! they are lost too. If a shard *lacks writes*, the content of these writes is unknown, so the offsets after the

@@ -1,9 +1,4 @@
 //! Requests to other brokers for administration, quotas, schemas and metrics.
-//!
-//! `ask` sends one request with a time limit; its closure makes the gRPC call.
-//!
-//! A *shard* is a database of partitions that one broker, its *owner*, writes. Its *journal members* are other brokers
-//! that keep its newest writes until the bucket has them. An *incarnation* identifies one run of a broker's process.
 
 use std::ops::Range;
 

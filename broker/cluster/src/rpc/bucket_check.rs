@@ -1,9 +1,9 @@
 //! Checks that two brokers use the same bucket.
 //!
 //! A copy of a bucket has the cluster's certificate authority, so TLS alone would admit a broker that runs on it. Each
-//! process therefore keeps a *probe* in its bucket: a small object named after its *incarnation*, an id that is new at
-//! each start. Both ends of a connection look for the other's probe in their own bucket. One direction is not enough: a
-//! copy has the probes of the brokers that ran when it was made.
+//! process therefore keeps a *probe* in its bucket: a small object named after its incarnation. Both ends of a
+//! connection look for the other's probe in their own bucket. One direction is not enough: a copy has the probes of the
+//! brokers that ran when it was made.
 //!
 //! The check runs before a new connection is used. In a *round*, each end looks the other's probe up, and sends the
 //! result as one byte. If the first round fails, each end writes its probe again if it is missing, and a second round

@@ -1,4 +1,4 @@
-//! Requests to the controller about the *catalog*, the cluster's metadata: proposing a change, and following updates.
+//! Requests to the controller about the catalog: proposing a change, and following updates.
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt, TryStreamExt};
@@ -35,7 +35,6 @@ impl PeerMesh {
 
         let mut has_retried = false;
         loop {
-            // `proposals` keeps one connection for reuse, until `forget` drops it. `late` is the text for a timeout.
             let connection = match timeout_at(deadline, peer.proposals.connection()).await {
                 Ok(Ok(connection)) => connection,
                 Ok(Err(error)) => return Err(ProposeError::NoController(error.to_string())),

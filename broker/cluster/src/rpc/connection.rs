@@ -1,10 +1,7 @@
 //! Connections to other brokers, and their reuse.
 //!
-//! A [`PeerConnector`] makes a [`PeerSocket`] with TCP, TLS and the *bucket check*, which tests that both brokers use
-//! the same bucket. HTTP/2 on that socket makes a [`PeerConnection`]. A [`PeerLink`] keeps one connection for reuse.
-//!
-//! An *incarnation* identifies one run of a broker's process. [`checked_peer`] reads it from the peer's certificate.
-//! Errors pass it on as `running`, to show that this process is alive.
+//! A [`PeerConnector`] makes a [`PeerSocket`] with TCP, TLS and the [bucket check](super::bucket_check). HTTP/2 on that
+//! socket makes a [`PeerConnection`]. A [`PeerLink`] keeps one connection for reuse.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

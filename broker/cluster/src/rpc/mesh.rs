@@ -113,19 +113,18 @@ struct Shared {
 
 /// The connections to one broker. Each kind of traffic has its own, so that none delays the heartbeats.
 pub(super) struct RemoteBroker {
-    /// The messages that wait for their delivery.
     queue: MessageQueue,
     /// A message was taken from the queue and is not delivered yet.
     is_sending: AtomicBool,
     /// Whether the last message has arrived, or why not. It is `None` before the first result.
     last_delivery: Mutex<Option<Result<(), Arc<str>>>>,
     messages: PeerLink,
-    /// The connection for proposed changes of the *catalog*, the cluster's metadata.
+    /// For proposed changes of the catalog.
     pub(super) proposals: PeerLink,
     pub(super) requests: PeerLink,
-    /// The connection, once opened, for *journals*: writes that the other broker keeps until the bucket has them.
+    /// For the journals of which the other broker is a member, once it is opened.
     pub(super) journal_frames: tokio::sync::Mutex<Option<JournalLink>>,
-    /// The connection for requests between *shards*, the databases that hold partitions. Their responses are large.
+    /// For requests between shards, whose responses are large.
     pub(super) shards: PeerLink,
     /// When this entry was last looked up for a message or a request.
     used: Mutex<Instant>,
@@ -275,7 +274,6 @@ impl Shared {
                 () = report_refusals(&peer.messages, &shared.refusals) => {}
             }
         };
-        // `essential` reports a panic of the task.
         self.connector.tasks.spawn_on(essential("peer", work), &self.runtime);
     }
 
@@ -298,7 +296,6 @@ impl Shared {
     /// Delivers the peer's queued messages in order. Returns when it has removed the peer as unused.
     async fn deliver(&self, peer: &RemoteBroker) {
         let mut time_limit = DeliveryLimit { timeouts: &self.timeouts, extended_until: Instant::now() };
-        // Logs when the peer becomes unreachable, and lengthens the pause after each failure.
         let mut outage = PeerOutage::default();
 
         while let QueueWait::MessageQueued = self.wait_for_message(peer).await {
@@ -391,7 +388,6 @@ pub(super) fn failed(address: &Address, status: &Status) -> PeerError {
     if refused(status) { PeerError::Refused { address, reason } } else { PeerError::Broken { address, reason } }
 }
 
-/// The text for a request that has timed out.
 pub(super) fn late(to: &Address) -> String {
     format!("broker {to} did not answer in time")
 }

@@ -1,8 +1,7 @@
 //! Requests between brokers about moves of partitions, as defined in `proto/moves.proto`.
 //!
-//! A *shard* is a database of partitions that one broker, its *owner*, writes. The controller moves partitions from one
-//! shard to another in two [steps](MoveStep). Their old records stay in the source shard, and the target shard reads
-//! them with [`PeerMesh::call_shard`].
+//! The controller moves partitions from one shard to another in two [steps](MoveStep). Their old records stay in the
+//! source shard, and the target shard reads them with [`PeerMesh::call_shard`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +26,7 @@ pub(super) const MOVES_PATH: &str = "/lockgate.cluster.v1.Moves/";
 /// Partitions that move together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MoveBatch {
-    /// A version of the cluster's metadata that has these moves.
+    /// A version of the catalog that has these moves.
     pub catalog_version: u64,
     pub source: ShardId,
     pub target: ShardId,
@@ -84,7 +83,6 @@ impl PeerMesh {
                 }
             }
         };
-        // The first argument chooses among the connections to the broker. `call` may run twice.
         let response = self.ask_over(|peer| &peer.requests, limits::MOVE_STEP_TIMEOUT, to, call).await?;
 
         let answer = StepResults::decode(response).map_err(|malformed| PeerError::broken(to, malformed))?;

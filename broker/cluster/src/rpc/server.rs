@@ -1,8 +1,7 @@
 //! The internal listener, which receives messages and requests from other brokers.
 //!
-//! A new connection has to pass the TLS handshake, the connection limit and the *bucket check*, which tests that both
-//! brokers use the same bucket. As agreed in the handshake, it then carries either gRPC or *journal frames*: the
-//! caller's newest writes, which this broker keeps until the bucket has them.
+//! A new connection has to pass the TLS handshake, the connection limit and the [`BucketCheck`]. As agreed in the
+//! handshake, it then carries either gRPC or journal frames.
 
 use std::collections::VecDeque;
 use std::io;
@@ -174,7 +173,6 @@ async fn handshake(stream: TcpStream, config: Arc<ServerConfig>) -> io::Result<P
     })
 }
 
-/// Checks that the caller uses the same bucket.
 async fn check_bucket(stream: &mut PeerStream, check: &Arc<BucketCheck>) -> Result<(), BucketCheckError> {
     let (socket, tls_session) = stream.get_ref();
     let address = socket.get_ref().peer_addr()?.to_string();
@@ -213,7 +211,6 @@ async fn serve_grpc(stream: PeerStream, service: PeerService, stop: &Cancellatio
     let cluster =
         TowerToHyperService::new(ClusterServer::new(service).max_decoding_message_size(limits::PEER_REQUEST_BYTES));
     let router = service_fn(move |request: hyper::Request<Incoming>| {
-        // Each branch has its own type of future, and `Either` makes one type of them.
         let path = request.uri().path();
         if path.starts_with(MOVES_PATH) {
             Either::Left(moves.call(request))

@@ -25,7 +25,7 @@ use super::wire::{self, WireFormat, proto};
 use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerRequestHandler};
 use crate::limits::RESTORE_POINT_TIMEOUT;
 
-/// Limit for a *proposal*: a change of the *catalog*, the cluster's metadata. The sender does not wait longer.
+/// Limit for a proposed change of the catalog. The sender does not wait longer.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -136,7 +136,6 @@ impl Cluster for PeerService {
         Ok(Response::new(proto::RestorePointMessage { body: self.within(RESTORE_POINT_TIMEOUT, answer).await? }))
     }
 
-    /// Has this broker hand all its partitions over, or accept partitions again.
     async fn drain(&self, request: Request<proto::DrainRequest>) -> Reply<proto::DrainResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
@@ -164,7 +163,6 @@ impl Cluster for PeerService {
         Ok(Response::new(wire::watermarks_response(offset_ranges)))
     }
 
-    /// Answers a client's request that another broker has forwarded.
     async fn answer_client(&self, request: Request<proto::AnswerClientRequest>) -> Reply<proto::AnswerClientResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
@@ -202,12 +200,10 @@ impl Cluster for PeerService {
 
     type ReadWritesStream = BoxStream<'static, Result<proto::ReadWritesResponse, Status>>;
 
-    /// Returns the kept writes to the broker that takes their partitions over.
     async fn read_writes(&self, request: Request<proto::ReadWritesRequest>) -> Reply<Self::ReadWritesStream> {
         self.handler.journal_keeper().read_writes(request.into_inner()).map(Response::new)
     }
 
-    /// Declares the journal members at an address lost, except for the process (*incarnation*) that runs there now.
     async fn forget_members(
         &self,
         request: Request<proto::ForgetMembersRequest>,
@@ -221,7 +217,6 @@ impl Cluster for PeerService {
         Ok(Response::new(proto::ForgetMembersResponse {}))
     }
 
-    /// Records or lists the journal members whose writes other brokers are waiting for.
     async fn await_members(&self, request: Request<proto::AwaitMembersRequest>) -> Reply<proto::AwaitMembersResponse> {
         let proto::AwaitMembersRequest { version, report } = request.into_inner();
         wire::check_version(version)?;

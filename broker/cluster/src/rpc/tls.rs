@@ -2,9 +2,6 @@
 //!
 //! Each process issues its own certificate with the cluster's certificate authority. [`PeerTls::watch`] replaces it
 //! when it gets old or the authorities change. Open connections are closed only when an authority is no longer trusted.
-//!
-//! A certificate names the process by its *incarnation*, an id that is new at each start. The *bucket check* follows
-//! the handshake, and tests that both brokers use the same bucket.
 
 use std::fmt;
 use std::ops::Range;
@@ -34,8 +31,8 @@ use super::verifier::{BrokerVerifier, incarnation_of};
 const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The ALPN name for HTTP/2 after a [`BucketCheck`].
 pub(super) const CHECKED_HTTP2: &[u8] = b"lockgate-bucket-check";
-/// The ALPN name for a [`BucketCheck`] followed by *journal frames*: writes that the other broker keeps until the bucket
-/// has them. A caller offers it only when it connects to send those.
+/// The ALPN name for a [`BucketCheck`] followed by journal frames. A caller offers it only when it connects to send
+/// those.
 pub(super) const JOURNAL_FRAMES: &[u8] = b"lockgate-journal";
 
 #[derive(Debug, Error)]
@@ -50,7 +47,6 @@ pub enum PeerTlsError {
 
 /// This process's certificate, and the authorities that it accepts.
 pub struct PeerTls {
-    /// The cluster's certificate authorities, which are stored in the bucket.
     trust: Arc<ClusterTrust>,
     pub bucket_check: Arc<BucketCheck>,
     clock: Arc<dyn Clock>,

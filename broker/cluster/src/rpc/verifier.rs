@@ -1,5 +1,5 @@
 //! Authentication of brokers. A broker's certificate has to be valid and signed by an authority of the cluster. Its
-//! only name has to be a URI that names the cluster and the broker's *incarnation*: a UUID that is new at each start.
+//! only name has to be a URI that names the cluster and the broker's incarnation.
 //!
 //! Host names are not checked, since brokers advertise various addresses. The certificates of the listeners for clients
 //! come from the same authority but lack the URI, so they are refused.

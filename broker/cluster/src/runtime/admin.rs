@@ -1,9 +1,5 @@
 //! Administration of a cluster: status, draining of brokers, rebalancing, and rotation of secrets.
 //!
-//! A *shard* is a database of partitions that one broker, its *owner*, writes. Its *journal members* are the brokers
-//! that keep its newest writes until the bucket has them. The *view* is the controller's list of brokers and owners.
-//! An *incarnation* identifies one run of a broker's process.
-//!
 //! Any broker accepts these commands. It forwards a request for the status to the controller, and a request to *drain*
 //! a broker (to hand all its shards over to others) to that broker.
 
@@ -37,9 +33,7 @@ use crate::runtime::driver::{DriverHandle, DriverStatus};
 const DRAIN_VISIBLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct ClusterAdmin {
-    /// Access to the cluster's state machine.
     pub(super) handle: DriverHandle,
-    /// The connections to the other brokers.
     pub(super) mesh: Arc<PeerMesh>,
     pub(super) cluster: ClusterServices,
     pub(super) trust: Arc<ClusterTrust>,
@@ -54,7 +48,6 @@ pub(super) struct ClusterAdmin {
 impl ClusterAdmin {
     /// The cluster's status; `None` unless this broker is the controller.
     pub(super) async fn status_as_controller(&self) -> Option<Result<Bytes, ControlError>> {
-        // The image is the cluster's metadata in memory. `shard_loads` has the number of partitions in each shard.
         let image = self.cluster.catalog.image();
         let mut description = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.view();

@@ -3,9 +3,6 @@
 //! 1. [`ClusterBootstrap::open`] binds the internal listener, and opens the bucket and the journal folder.
 //! 2. [`ClusterBootstrap::join`] starts the [`driver`], which runs the cluster's state machine and so registers the
 //!    broker. It also creates the catalog, the store and the services for operators.
-//!
-//! The *catalog* is the cluster's metadata. A *shard* is a database of partitions that one broker, its *owner*, writes.
-//! Brokers keep its newest writes, the *journal*, in their journal folders until the bucket has them.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -62,13 +59,11 @@ pub struct AdvertisedListeners {
 /// The opened bucket, internal listener and certificates of a broker that has not joined its cluster yet.
 pub struct ClusterBootstrap {
     bucket: Bucket,
-    /// Statistics of the requests to `bucket`.
     requests: Arc<RequestStats>,
     /// The same bucket, for requests whose failures must not affect readiness.
     pub uncounted_bucket: Bucket,
     listener: TcpListener,
     address: Address,
-    /// Identifies this run of the process.
     incarnation: Incarnation,
     /// This machine's wall clock.
     clock: Arc<dyn Clock>,
@@ -142,7 +137,7 @@ impl ClusterBootstrap {
     /// Starts the driver, which keeps the broker registered until `stop`, and creates the parts that depend on it.
     /// Shards are served only after [`JoinedCluster::start`].
     pub fn join(self, config: &Config, advertised: AdvertisedListeners, stop: CancellationToken) -> JoinedCluster {
-        // Connect to the other brokers, and set up the journals. Cancelling `disconnect` closes the connections.
+        // Cancelling `disconnect` closes the connections to other brokers.
         let disconnect = CancellationToken::new();
         let mesh = Arc::new(PeerMesh::new(self.address.clone(), self.tls.clone(), disconnect.clone()));
         let losses = JournalLosses::new(self.clock.clone());
@@ -150,7 +145,7 @@ impl ClusterBootstrap {
             PeerJournalReader::new(mesh.clone(), self.journal_keeper.clone(), self.incarnation, losses.clone());
         let environment = bucket_environment(config, self.cluster_clock.clone(), journal_reader.clone());
 
-        // Start the driver, and the tasks that exchange information with it. `essential` reports a task's panic.
+        // Start the driver, and the tasks that exchange information with it.
         let driver_config = self.driver_config(config, &advertised, &environment, &mesh);
         let StartedDriver { handle, notices, task } = driver::start(driver_config, stop);
         let driver = tokio::spawn(essential("driver", task));
@@ -401,8 +396,7 @@ fn bucket_store(catalog: Arc<Catalog>) -> Arc<BucketStore> {
     }))
 }
 
-/// Creates the request handlers' view of the cluster. It asks the driver for *leases*, the times in which this broker
-/// may answer reads of a shard. Requests wait for *late* ones, which a slow bucket has delayed.
+/// Creates the request handlers' view of the cluster, which asks the driver for leases.
 fn membership(handle: DriverHandle) -> Arc<Membership> {
     let late_leases = Arc::new(handle.clone());
     Membership::with_late_leases(Arc::new(move |shard| handle.has_lease(shard)), Some(late_leases))

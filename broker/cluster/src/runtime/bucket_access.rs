@@ -42,7 +42,6 @@ const DENIED: &str =
 /// while the start is not blocked.
 pub type StartObstacle = watch::Sender<Option<&'static str>>;
 
-/// Opens the bucket of a starting broker.
 pub(super) struct BucketOpener<'a> {
     /// The bucket of a test. Otherwise each attempt opens `cluster.url`, and so reads the credentials again.
     pub(super) bucket: Option<Bucket>,
@@ -50,7 +49,6 @@ pub(super) struct BucketOpener<'a> {
     pub(super) certificate_names: &'a [String],
     /// The journal files that earlier processes have left.
     pub(super) found_copies: &'a FoundCopies,
-    /// Identifies this run of the process.
     pub(super) incarnation: Incarnation,
     pub(super) clock: Arc<dyn Clock>,
 }

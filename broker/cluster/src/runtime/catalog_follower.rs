@@ -1,4 +1,4 @@
-//! Keeps this broker's copy of the *catalog*, the cluster's metadata, up to date, and proposes changes to the controller.
+//! Keeps this broker's copy of the catalog up to date, and proposes changes to the controller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +21,8 @@ const NO_CATALOG_VERSION: u64 = 0;
 
 /// Applies the controller's catalog updates on a broker that is not the controller.
 pub(super) struct CatalogFollower {
-    /// Access to the cluster's state machine, which knows the controller.
     pub(super) handle: DriverHandle,
     pub(super) catalog: Arc<Catalog>,
-    /// The connections to the other brokers.
     pub(super) mesh: Arc<PeerMesh>,
 }
 
@@ -59,8 +57,7 @@ impl CatalogFollower {
     }
 
     /// Reports each applied version to the state machine: the controller acknowledges a change when all brokers have
-    /// it. The format and the number of *shards* (databases of partitions) are reported too, in case this broker
-    /// becomes controller.
+    /// it. The format and the number of shards are reported too, in case this broker becomes controller.
     async fn report_versions(&self) {
         let mut versions = self.catalog.watch();
         loop {

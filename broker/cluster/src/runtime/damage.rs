@@ -1,8 +1,5 @@
 //! Reports the damage in the bucket that this broker has noticed, and runs checks and repairs for clients.
 //!
-//! A *shard* is a database of partitions in the bucket. Shard 0 has the *catalog*, the cluster's metadata. The *view* is
-//! the controller's list of brokers and their shards.
-//!
 //! A broker *notices* damage in its normal work: a shard that cannot be opened and so stays *offline*, missing or
 //! unreadable objects, or an *emptied* bucket, from which the cluster's objects were deleted. An emptied bucket raises
 //! an *alarm*, which stops this broker's shards.
@@ -77,7 +74,6 @@ pub(super) struct PolledJob {
 
 impl PolledJob {
     fn is_running(&self) -> bool {
-        // Polls a clone once, without waiting. A finished job returns its result at once.
         self.job.clone().now_or_never().is_none()
     }
 }
@@ -157,7 +153,7 @@ impl DamageService {
         last_restore(&self.bucket).await.is_ok_and(|restore| restore == *restore_at_start)
     }
 
-    /// Records that the bucket is emptied, logs that once, and stops all shards of this broker.
+    /// Stops all shards of this broker. Only the first call logs.
     fn raise_emptied_alarm(&self) {
         let was_emptied = self.environment.offline.is_emptied.swap(true, Ordering::Relaxed);
         if !was_emptied {
@@ -209,7 +205,6 @@ impl DamageService {
             let number = shard.number();
             let missing_objects = shard.missing_objects();
             let read_errors = shard.unreadable();
-            // Merges are SlateDB's compactions of the shard's files.
             let failing_merges = shard.failing_merges();
 
             // If the whole cluster is lost, its entry above stands for the missing objects of all shards.
@@ -329,7 +324,6 @@ impl DamageService {
 
         let job_result = work.map(|join_result| match join_result {
             Ok(job_result) => job_result,
-            // The task was aborted, or has panicked.
             Err(join_error) => Err(failed(join_error)),
         });
         PolledJob { job: job_result.boxed().shared(), progress, polled_at: Instant::now() }
@@ -350,7 +344,6 @@ impl DamageService {
             self.save_memory_of_all_shards().await;
         }
 
-        // `damage::run` expects an audit function that is async and can fail.
         let async_audit = move |resource: String| {
             audit(&resource);
             ready(Ok(())).boxed()

@@ -47,7 +47,6 @@ type OpenTransactions = HashMap<TransactionKey, OpenTransaction>;
 
 pub(super) struct HangingTransactionCheck {
     pub(super) services: Arc<Services>,
-    /// The connections to other brokers.
     pub(super) mesh: Arc<PeerMesh>,
 }
 
@@ -149,7 +148,6 @@ impl HangingTransactionCheck {
 
     /// Writes the commit or abort marker of a hanging transaction.
     async fn end(&self, transaction: &OpenTransaction, commit: bool) {
-        // This fails unless the broker can be sure that it still leads the partition.
         let lease_result = self.services.cluster.confirm_lease(&transaction.topic, transaction.index).await;
         // The transaction may have ended in the usual way while the coordinators were asked.
         let has_changed = !self.open_producers(&transaction.topic, transaction.index).contains(&transaction.producer);

@@ -1,12 +1,10 @@
-//! A broker that has joined its cluster, and does not serve *shards* yet. A shard is a database of partitions in the bucket, owned by
-//! one broker. Shard 0 has the *catalog*, the cluster's metadata; the others are *data shards*.
+//! A broker that has joined its cluster, and does not serve shards yet.
 //!
 //! The caller builds the broker's [`Services`] from the public parts of [`JoinedCluster`]. [`JoinedCluster::start`]
 //! then connects these services to the cluster, and spawns the background tasks.
 //!
-//! The *driver* is the task that runs the cluster's state machine. Its notices go to the [`ShardManager`], which hands each data
-//! shard to the [`ShardServer`], and shard 0 to the [`CatalogLeader`]. While another broker has shard 0, the [`CatalogFollower`]
-//! copies the catalog from there.
+//! The driver's notices go to the [`ShardManager`], which hands each data shard to the [`ShardServer`], and shard 0 to
+//! the [`CatalogLeader`]. While another broker has shard 0, the [`CatalogFollower`] copies the catalog from there.
 
 use std::sync::Arc;
 
@@ -49,29 +47,23 @@ use super::{ClusterObserver, ClusterRuntime, StartupCheck};
 use crate::rpc;
 use crate::rpc::{JournalKeeper, PeerMesh, PeerTls};
 
-/// A broker whose driver runs, and which does not serve shards yet.
 pub struct JoinedCluster {
     pub(super) handle: DriverHandle,
     pub(super) notices: mpsc::UnboundedReceiver<DriverNotice>,
     pub(super) driver: JoinHandle<()>,
-    /// The connections to other brokers.
     pub(super) mesh: Arc<PeerMesh>,
     /// Closes the connections to other brokers.
     pub(super) disconnect: CancellationToken,
-    /// The id of this run of the broker's process.
     pub(super) incarnation: Incarnation,
     pub(super) address: Address,
     pub(super) listener: TcpListener,
     pub(super) tls: Arc<PeerTls>,
     pub(super) trust: Arc<ClusterTrust>,
     pub(super) clock: Arc<dyn Clock>,
-    /// Keeps *journals*: copies of shards' newest writes, until the bucket has them.
     pub(super) journal_keeper: Arc<JournalKeeper>,
-    /// Fetches those copies when this broker takes a shard over.
     pub(super) journal_reader: Arc<PeerJournalReader>,
     /// Timestamps and retention of records follow this clock.
     pub record_clock: Arc<dyn Clock>,
-    /// Statistics of requests to the bucket.
     pub requests: Arc<RequestStats>,
     pub(super) admin: Arc<ClusterAdmin>,
     /// The memory budget and the statistics that all shards share. The metrics read them.
@@ -83,12 +75,10 @@ pub struct JoinedCluster {
 }
 
 impl JoinedCluster {
-    /// Returns the client with which the services send requests to other brokers.
     pub fn peer_client(&self) -> Arc<dyn PeerBrokers> {
         Arc::new(PeerClient(self.mesh.clone()))
     }
 
-    /// Returns the service that answers the requests of operators.
     pub fn admin(&self) -> Arc<dyn ClusterControl> {
         self.admin.clone()
     }
@@ -119,7 +109,7 @@ impl JoinedCluster {
         let request_handler = Arc::new(self.request_handler(services, relay, quotas.clone(), shard_server));
         let follower = self.catalog_follower();
 
-        // Start the background tasks, all of which end at `stop`. `essential` reports the panic of a task.
+        // Start the background tasks, all of which end at `stop`.
         let hanging_transactions = HangingTransactionCheck { services: services.clone(), mesh: self.mesh.clone() };
         let restore_points = self.admin.restore_points.clone().run();
         let peer_listener = rpc::serve(self.listener, self.tls.clone(), request_handler, stop.clone());
@@ -240,7 +230,6 @@ impl JoinedCluster {
         }
     }
 
-    /// Creates the part of the controller that carries out moves of partitions between shards.
     fn mover(&self, services: &Services, steps: OwnerSteps) -> Mover {
         Mover {
             catalog: self.catalog.clone(),

@@ -1,7 +1,6 @@
-//! Recovers the newest writes of a *shard* (a database of partitions) when this broker becomes its *owner*.
+//! Recovers the newest writes of a shard when this broker becomes its owner.
 //!
-//! The *tail* is the writes that have not reached the bucket. The *members* of the previous owner's *journal* have copies,
-//! and are listed in a *row* (an entry) of the shard. All members are asked at once, and again after each failure. Each
+//! All members of the previous owner's journal are asked for the tail at once, and again after each failure. Each
 //! failure is reported to the controller, which shows it to operators.
 //!
 //! The shard stays offline until [`TailSearch`] has enough answers. Only an operator ends the wait for a member.
@@ -37,13 +36,9 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reads the tail of a journal from other brokers, or from this one if it was a member.
 pub(super) struct PeerJournalReader {
-    /// The connections to other brokers.
     mesh: Arc<PeerMesh>,
-    /// The writes that this broker keeps as a member.
     keeper: Arc<JournalKeeper>,
-    /// The incarnation of this broker.
     own: Incarnation,
-    /// Sends reports to the controller, and knows which members an operator has declared lost.
     pub(super) waits: Arc<MemberWaits>,
     pub(super) losses: Arc<JournalLosses>,
 }

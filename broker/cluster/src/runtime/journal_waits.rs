@@ -1,5 +1,4 @@
-//! Decides when the new owner of a *shard* (a database of partitions) stops waiting for a *journal member*: a broker that kept the
-//! previous owner's unflushed writes, and has not returned them.
+//! Decides when the new owner of a shard stops waiting for a journal member that has not returned its writes.
 //!
 //! Without an answer, the wait ends only when an operator *forgets* the member with `lockgate broker forget`. Attempts to open
 //! the shard may run on different brokers, so each attempt sends *reports* on the member to the controller, which lists them.
@@ -18,9 +17,7 @@ use crate::rpc::{PeerError, PeerMesh};
 
 /// This broker's part in the waits of all shards.
 pub(super) struct MemberWaits {
-    /// The connections to other brokers.
     mesh: Arc<PeerMesh>,
-    /// This broker's *incarnation*: the id of this run of its process.
     own: Incarnation,
     /// The zero point of the times that are passed to [`JournalWaits`].
     started: Instant,
@@ -29,7 +26,6 @@ pub(super) struct MemberWaits {
 
 #[derive(Default)]
 struct WaitState {
-    /// The controller's list of brokers and of the shards' owners.
     view: Arc<View>,
     /// The members that shards wait for. It is empty unless this broker measures the waits.
     waits: JournalWaits,

@@ -1,9 +1,5 @@
 //! A broker's part in its cluster: joins it on the shared bucket, serves the shards that the controller assigns, and leaves.
 //!
-//! A *shard* is a set of partitions with one owner. The *members* of its *journal* are the brokers whose *keepers* have its newest
-//! writes until the bucket does. The *catalog* is the cluster's metadata, and the *view* is the controller's list of brokers and
-//! shards. A *lease* is the time for which a broker may answer reads without asking the controller again.
-//!
 //! A broker goes through three stages: [`ClusterBootstrap`] opens the bucket, [`JoinedCluster`] provides the store and
 //! the catalog for the request handlers, and [`ClusterRuntime`] owns the background tasks. The decisions come from the
 //! state machines in [`lockgate_cluster_state`], which the [`driver`] runs.
@@ -83,7 +79,6 @@ pub struct ClusterRuntime {
     handle: DriverHandle,
     catalog: Arc<Catalog>,
     driver: JoinHandle<()>,
-    /// The connections to other brokers.
     mesh: Arc<PeerMesh>,
     /// Closes the connections to other brokers.
     disconnect: CancellationToken,
@@ -196,7 +191,6 @@ impl ClusterRuntime {
         for task in self.tasks {
             let _ = task.await;
         }
-        // The *probe* is the object by which other brokers check that this one uses their bucket.
         self.bucket_check.delete_probe().await;
 
         for shard in &shards {

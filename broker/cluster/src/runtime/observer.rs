@@ -1,8 +1,4 @@
 //! Values for the metrics of a broker in a cluster.
-//!
-//! A *shard* is a database of partitions in the bucket, owned by one broker. Its *journal* is the copies of its writes that
-//! brokers keep while they are *undurable*: not in the bucket yet. The *catalog* is the cluster's metadata. A *lease* is the time for
-//! which a broker may answer reads without asking the controller again.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -83,9 +79,6 @@ impl ClusterObserver {
     }
 
     /// The memory and the space in the bucket that the records of this broker's shards use.
-    ///
-    /// Batches are stored *inline*, in the shard's database, or in separate *data objects*, where deleted ones count as *dead*. A
-    /// *loan* is the batches that a partition has left behind when it moved to another shard.
     pub fn records(&self) -> ObservedRecords {
         let ShardEnvironment { stats, memory, .. } = &self.environment;
         let usages: Vec<_> = self.store.shards().iter().map(|shard| shard.data_object_usage()).collect();

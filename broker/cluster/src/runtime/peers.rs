@@ -1,7 +1,4 @@
 //! Requests to other brokers and from them, translated between the services of this broker and [`rpc`](crate::rpc).
-//!
-//! The *catalog* is the cluster's metadata. A *shard* is a database of partitions, owned by one broker. The *members* of its *journal*
-//! are other brokers, which keep its newest writes until the bucket has them. An *incarnation* is one run of a broker's process.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -144,7 +141,6 @@ impl PeerRequestHandler for BrokerRequestHandler {
         async move { self.admin.status_as_controller().await?.ok() }.boxed()
     }
 
-    /// With `saves_memory`, the in-memory data of this broker's shards is first written to new files, to prepare a repair.
     fn describe_damage(&self, saves_memory: bool) -> BoxFuture<'_, Bytes> {
         async move {
             let damage = self.admin.damage.answer(saves_memory).await;
@@ -161,7 +157,6 @@ impl PeerRequestHandler for BrokerRequestHandler {
         self.admin.set_draining(drain).boxed()
     }
 
-    /// As the controller, returns the share of each quota that `broker` may use.
     fn share_quotas(&self, broker: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
         self.quotas.deal(broker, usages)
     }
@@ -179,7 +174,7 @@ impl PeerRequestHandler for BrokerRequestHandler {
     }
 
     fn exchange_share(&self, request: SharePeerRequest) -> BoxFuture<'_, Result<SharePeerResponse, ResponseError>> {
-        // A lease is the time for which this broker may answer as a leader. No renewal was awaited, so only those valid now count.
+        // No renewal of a lease was awaited, so only those that are valid now count.
         self.services.share_requests().answer(request, &ConfirmedLeases::NONE)
     }
 
@@ -200,12 +195,10 @@ impl PeerRequestHandler for BrokerRequestHandler {
         self.moves.clone()
     }
 
-    /// Declares the processes at this address lost, except for the one that runs there now.
     fn forget_broker(&self, address: Address, live_incarnation: Option<Incarnation>) {
         self.journal_reader.waits.forget(address, live_incarnation);
     }
 
-    /// Lists the journal members that new owners of shards wait for. With a report, it records and lists only that member.
     fn await_members(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
         self.journal_reader.waits.keep_time(report)
     }

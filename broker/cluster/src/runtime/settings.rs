@@ -1,8 +1,6 @@
 //! Tells the cluster this broker's settings, and learns those of the others, so that no broker deletes records that another
 //! broker's retention would keep.
 //!
-//! The *catalog* is the cluster's metadata, and an *image* is a snapshot of it. The *view* lists the registered brokers.
-//!
 //! Each broker stores its settings as a *report* in the catalog, so they also outlast a restart of all brokers.
 //! A broker that has a report but is not registered is *absent*, and its report is removed after some time.
 //!
@@ -58,16 +56,15 @@ pub(super) struct SettingsExchange {
     pub(super) listeners: watch::Receiver<Vec<PublishedListener>>,
     /// This broker's file defaults.
     pub(super) own_defaults: DefaultsSection,
-    /// The time for which the report of an absent broker still counts.
     pub(super) max_absence: Duration,
-    /// Passes the file defaults of all brokers to the tasks that serve *shards*, the databases that store the partitions.
+    /// Passes the file defaults of all brokers to the tasks that serve shards.
     pub(super) file_defaults: watch::Sender<FileDefaults>,
 }
 
 /// What the exchange keeps from one check to the next.
 #[derive(Default)]
 struct Observations {
-    /// Since when each broker is absent, by its incarnation: the id of one run of its process.
+    /// Since when each broker is absent, by its incarnation.
     absent_since: HashMap<Uuid, Instant>,
     /// When the catalog first showed this broker's report.
     own_report_seen_at: Option<Instant>,
@@ -146,7 +143,6 @@ impl SettingsExchange {
         absent_since.elapsed() >= self.max_absence
     }
 
-    /// Returns the records that remove the reports of the brokers that have been absent for too long.
     fn removals_of_expired_reports(
         &self,
         image: &CatalogImage,

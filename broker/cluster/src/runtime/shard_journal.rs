@@ -1,5 +1,5 @@
-//! The *journal* of a *shard* (a database of partitions) that this broker owns. It streams the shard's writes to its *members*:
-//! this broker and up to two others. They flush the newest writes to their disks, so that producers need not wait for the bucket.
+//! The journal of a shard that this broker owns. It streams the shard's writes to the members: this broker and up to
+//! two others.
 //!
 //! The owner *names* members by writing a *row* with their list to the shard, where the next owner finds it. A *follower*
 //! is a member to which writes are being streamed. A write is *durable* when the bucket has it.
@@ -19,8 +19,6 @@
 //! | Write 9 is deferred. | nothing | 7 |
 //! | The bucket has write 8. | write 9, and "8 is durable" | 8 |
 //! | All followers answer. | nothing | 9 |
-//!
-//! Each message of a stream is a *part*: it has any number of writes, and the sequence number of the last durable write.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -55,11 +53,9 @@ const PART_BYTES: usize = 512 << 10;
 #[derive(Clone)]
 pub(super) struct JournalSettings {
     pub(super) handle: DriverHandle,
-    /// The connections to other brokers.
     pub(super) mesh: Arc<PeerMesh>,
     /// Keeps this broker's own copy.
     pub(super) keeper: Arc<JournalKeeper>,
-    /// This broker's *incarnation*: the id of this run of its process.
     pub(super) own: Incarnation,
 }
 
@@ -192,7 +188,6 @@ impl OwnedJournal {
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         let mut status = self.settings.handle.status();
         loop {
-            // The *view* is the controller's list of brokers and shards.
             let view = status.borrow_and_update().view.clone();
             if view.has_journals {
                 self.propose_members(&view);
@@ -299,7 +294,6 @@ impl OwnedJournal {
     fn add_followers(&self, state: &mut JournalState, row_sequence: Sequence, members: &[JournalMember]) {
         let Some(journal) = self.itself.upgrade() else { return };
 
-        // This records the row in the state machine.
         let new_members = state.owner.named(row_sequence, members);
         for member in new_members {
             let (parts, receiver) = mpsc::unbounded_channel();
@@ -336,7 +330,6 @@ impl OwnedJournal {
                 journal.held(id, last_held);
             }
         };
-        // This sends the parts, calls `on_held` for each answer, and returns why the stream has ended.
         let end = if member.incarnation == self.settings.own {
             self.settings.keeper.keep_own_writes(membership, parts, on_held).await
         } else {
@@ -366,8 +359,8 @@ impl OwnedJournal {
         self.acknowledge(last_acknowledged);
     }
 
-    /// Acknowledges the writes up to `sequence`, but only during the *lease*, the time for which this broker is sure to own the shard.
-    /// If the process was paused, the members' answers may date from before another broker took the shard over.
+    /// Acknowledges the writes up to `sequence`, but only during the lease. If the process was paused, the members'
+    /// answers may date from before another broker took the shard over.
     fn acknowledge(&self, sequence: Sequence) {
         let Some(shard) = self.shard.upgrade() else { return };
         let has_lease = self.settings.handle.may_read(self.number);

@@ -1,5 +1,4 @@
-//! Runs one task per *shard* (a database of partitions) that the controller assigned to this broker. One shard has the *catalog*,
-//! the cluster's metadata. A shard's *epoch* rises each time a broker opens it.
+//! Runs one task for each shard that the controller has assigned to this broker.
 //!
 //! Invariant: the task of a shard's earlier epoch has ended before the next one starts.
 
@@ -21,14 +20,13 @@ use super::shard_server::ShardServer;
 use crate::rpc::JournalKeeper;
 use crate::runtime::driver::{DriverHandle, DriverNotice};
 
-/// Handles the notices of the *driver*, the task that runs the cluster's state machine.
+/// Handles the notices of the driver.
 pub(crate) struct ShardManager {
     pub(super) handle: DriverHandle,
     pub(super) membership: Arc<Membership>,
     pub(super) catalog_leader: Arc<CatalogLeader>,
     pub(super) shard_server: Arc<ShardServer>,
     pub(super) metrics: Arc<Metrics>,
-    /// Keeps copies of shards' newest writes, until the bucket has them.
     pub(super) journal_keeper: Arc<JournalKeeper>,
     /// The newest catalog version that all serving brokers have applied.
     pub(super) replicated: watch::Sender<u64>,
@@ -90,7 +88,7 @@ impl ShardManager {
         }
     }
 
-    /// Passes the newest *view*, the controller's list of brokers and shards, to the parts of the broker that need it.
+    /// Passes the newest view to the parts of the broker that need it.
     fn apply_status(&self) {
         let status = self.handle.status();
         let status = status.borrow();

@@ -1,9 +1,9 @@
 //! Checks after the start of a broker that clients can use the cluster, before the broker reports that it is ready.
 //!
-//! Scripts rely on this: the next command must not fail because a *shard* (a database of partitions) has no broker as its owner yet.
+//! Scripts rely on this: the next command must not fail because a shard has no owner yet.
 //!
-//! The checks give up after a timeout, unless a shard waits for a *journal member*: a broker that has kept the previous owner's
-//! unflushed writes. This broker then stays unready, which keeps a rollout from replacing the machines that have the last copies.
+//! The checks give up after a timeout, unless a shard waits for a journal member. This broker then stays unready, which
+//! keeps a rollout from replacing the machines that have the last copies.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,7 +30,6 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 #[derive(Clone)]
 pub struct StartupCheck {
     pub handle: DriverHandle,
-    /// The cluster's metadata. An *image* is a snapshot of it.
     pub catalog: Arc<Catalog>,
     pub logs: Arc<LogManager>,
     pub membership: Arc<Membership>,
@@ -71,15 +70,12 @@ impl StartupCheck {
             return TIMEOUT;
         }
 
-        // Opening a shard takes `OPENING_REQUESTS` times as long as one request to the bucket.
         let opening_time = Duration::from_millis(OPENING_REQUESTS * self.handle.bucket_ms());
         TIMEOUT + opening_time
     }
 
-    /// Returns a message if a shard waits, or may wait, for a journal member. The broker must not report ready then: a
-    /// rollout would go on to replace a machine, and lose the records that only its disk has.
+    /// Returns a message if a shard waits, or may wait, for a journal member.
     async fn awaited_member(&self) -> Option<String> {
-        // Without a report, the controller only lists the members that shards wait for.
         let members = match self.admin.journal_reader.waits.ask(/* report */ None).await {
             Ok(members) => members,
             Err(error) => return Some(format!("the controller does not answer: {error}")),

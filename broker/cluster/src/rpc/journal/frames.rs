@@ -1,10 +1,7 @@
 //! Sends writes to another broker as length-prefixed Protobuf messages (*frames*), on a TLS connection of their own.
 //!
-//! The *owner* of a *shard*, a database of partitions, sends its writes to a *journal member*, which keeps them until
-//! the bucket has them. The member answers with the sequence number up to which it *holds* them.
-//!
-//! The connection carries one numbered *stream* for each *membership*: each shard whose writes the member keeps. A
-//! single task at each end serves all streams, whereas with gRPC each write would pass through six tasks.
+//! The connection carries one numbered *stream* for each [`JournalMembership`]. A single task at each end serves all
+//! streams, whereas with gRPC each write would pass through six tasks.
 //!
 //! | frame of the owner | answer of the member |
 //! | --- | --- |
@@ -229,7 +226,6 @@ pub(in crate::rpc) async fn run_member(
 
 /// The member's end of a connection.
 struct Member {
-    /// Keeps the writes of all this broker's memberships.
     keeper: Arc<JournalKeeper>,
     /// The open streams, by their ids.
     streams: BTreeMap<u64, OwnerStream>,
@@ -325,7 +321,7 @@ impl FrameReader {
         Self { buffer: BytesMut::new(), codec }
     }
 
-    /// Waits for more bytes, and appends them to the buffer. Fails if the other end has closed the connection.
+    /// Fails if the other end has closed the connection.
     async fn read(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
         self.buffer.reserve(MIN_READ_BYTES);
         match socket.read_buf(&mut self.buffer).await? {

@@ -1,17 +1,14 @@
 //! Keeps the newest writes of shards until the bucket has them.
 //!
-//! A *shard* is a database of partitions that one broker, its *owner*, writes. Each new owner has a higher *epoch*. The
-//! owner streams its writes to the *members* of its *journal*, and is one of them.
-//!
-//! This file has the member's side, the [`JournalKeeper`]. A *membership* is one period in which this process keeps the
-//! writes of one shard for one owner, and a shard's *tail* is the kept writes that the bucket may still lack.
+//! This file has the member's side of a journal, the [`JournalKeeper`]. A shard's *tail* is the kept writes that the
+//! bucket may still lack.
 //!
 //! 1. The owner opens a stream, whose first request starts the membership.
 //! 2. Each further request has new writes, and says up to which write the bucket has them (`durable`). The member drops
 //!    the durable writes, keeps the new ones in memory, and answers when its log has flushed them.
 //! 3. If the owner fails, the next owner reads the tail. That *seals* it: the member refuses earlier owners from then
 //!    on.
-//! 4. The tail is forgotten when the *view*, the controller's list of owners, shows a later owner.
+//! 4. The tail is forgotten when the view shows a later owner.
 //!
 //! The log outlives the process. The tails that earlier processes have left are *inherited*.
 
@@ -56,7 +53,6 @@ const CLOSED: &str = "it has closed the journal";
 
 /// The writes that this broker keeps as a journal member.
 pub struct JournalKeeper {
-    /// This process.
     own: Incarnation,
     folder: Option<JournalFolder>,
     /// The log of this process, or why it has none.

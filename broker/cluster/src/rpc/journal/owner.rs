@@ -1,7 +1,4 @@
 //! The requests of a shard's owner to journal members.
-//!
-//! A *shard* is a database of partitions that one broker, its *owner*, writes. Its *journal members* are the brokers
-//! that keep its *tail*: the writes that the bucket does not have yet. A new owner asks a member for that tail.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -44,7 +41,7 @@ impl RemoteBroker {
         }
 
         let (link, new_streams) = mpsc::unbounded_channel();
-        // The connection ends when a certificate authority is removed, or the broker stops. `essential` reports a panic.
+        // The connection ends when a certificate authority is removed, or the broker stops.
         let while_trusted = trust_ended.run_until_cancelled_owned(run_owner(stream, new_streams));
         let until_stop = connector.stop.clone().run_until_cancelled_owned(while_trusted);
         connector.tasks.spawn(essential("journal connection", until_stop));

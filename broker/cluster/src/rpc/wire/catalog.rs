@@ -1,4 +1,4 @@
-//! Encoding of proposals and updates of the *catalog*, the cluster's metadata.
+//! Encoding of proposals and updates of the catalog.
 //!
 //! A *proposal* is a change that a broker asks the controller to commit. An *update* brings a broker's catalog from a
 //! *base* version to a newer one. It can be as large as the whole catalog, so [`UpdateParts`] splits it into *parts*,

@@ -1,11 +1,4 @@
 //! Encoding of [`Message`]: the heartbeats, answers and election messages of the cluster's state machine.
-//!
-//! Each type is converted field by field. The helpers check one field, and their first argument names it in the error:
-//! `present` requires a value, and `name`, `text` and `list` limit a length.
-//!
-//! A *shard* is a database of partitions. A broker's heartbeat has a *claim* for each shard that it has. The controller's
-//! *answer* has *orders* to open or release shards, *grants* that allow reads for a time (a *lease*), and the *view*:
-//! all brokers with their shards. An *incarnation* identifies one run of a broker's process.
 
 use lockgate_cluster_state::{
     Action, Address, Answer, Claim, ControllerRef, Heartbeat, Identity, ListenerAddress, Message, Order, OrderId,

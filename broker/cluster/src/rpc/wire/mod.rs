@@ -51,8 +51,7 @@ pub(super) mod proto {
 /// that includes it.
 pub(super) const PROTOCOL: u32 = 1;
 
-/// The version in requests about the *journal*: the writes that other brokers keep until the bucket has them. Heartbeats
-/// and views name it to say that journals are allowed.
+/// The version in requests about journals. Heartbeats and views name it to say that journals are allowed.
 pub(super) const JOURNAL_PROTOCOL: u32 = 2;
 
 fn protocol_version(with_journals: bool) -> u32 {
@@ -171,7 +170,6 @@ fn uuid_bytes(value: Uuid) -> Bytes {
     Bytes::copy_from_slice(value.as_bytes())
 }
 
-/// Decodes the id of one run of a broker's process.
 pub(super) fn incarnation(field: &'static str, value: &Bytes) -> Result<Incarnation, MalformedMessage> {
     uuid(field, value).map(Incarnation)
 }

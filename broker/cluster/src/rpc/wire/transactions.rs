@@ -15,7 +15,6 @@ impl WireFormat for MarkerRequest {
     type Proto = proto::WriteMarkerRequest;
 
     fn encode(&self) -> proto::WriteMarkerRequest {
-        // `attempt` lets the leader refuse a delayed copy of an earlier attempt. `decided_ms` is the marker's timestamp.
         let EndMarker { producer_id, producer_epoch, coordinator_epoch, commit, attempt, decided_ms } = self.marker;
         proto::WriteMarkerRequest {
             version: PROTOCOL,
@@ -169,7 +168,6 @@ fn coordinator_error(code: i32) -> ResponseError {
     }
 }
 
-/// Checks a producer's id and epoch.
 fn producer(id: i64, epoch: i32) -> Result<(i64, i16), MalformedMessage> {
     let epoch = match i16::try_from(epoch) {
         Ok(epoch) if epoch >= 0 => epoch,
@@ -178,7 +176,6 @@ fn producer(id: i64, epoch: i32) -> Result<(i64, i16), MalformedMessage> {
     if id < 0 { Err(MalformedMessage::new("producer_id", "is negative")) } else { Ok((id, epoch)) }
 }
 
-/// Checks a partition's index.
 fn index(partition: i32) -> Result<i32, MalformedMessage> {
     if partition < 0 { Err(MalformedMessage::new("partition", "is negative")) } else { Ok(partition) }
 }

@@ -1,8 +1,5 @@
 //! Runs the [`Balancer`] on the controller: polls the loads of all brokers, adds shards, and starts moves.
 //!
-//! A *shard* is a database of partitions, all led by one broker. A *move* takes a partition to another shard. The
-//! *catalog* is the cluster's metadata, and an *image* is one version of it in memory.
-//!
 //! The balancer works in *rounds*, each of which makes one decision and writes it to the catalog. A round that the
 //! timer starts first polls the *loads*: the traffic of each partition. Other rounds start when the next batch of moves
 //! is due.
@@ -41,9 +38,7 @@ use crate::rpc::{BalancerHandler, PeerMesh, TrafficReport};
 const POLLS_AFTER_COMMAND: u32 = 6;
 
 pub(super) struct Balancing {
-    /// Access to the cluster's state machine, and to its *view*: the brokers and their shards.
     handle: DriverHandle,
-    /// The connections to the other brokers.
     mesh: Arc<PeerMesh>,
     cluster: ClusterServices,
     clock: Arc<dyn Clock>,

@@ -1,8 +1,5 @@
 //! Reports which partitions have moved and why: in the cluster's status, in metrics, and to
 //! `lockgate cluster rebalance`.
-//!
-//! Partitions move between *shards*, databases that each have one broker as their *owner*. The *view* lists the owners.
-//! Moves are recorded in the *catalog*, the cluster's metadata, of which an *image* is one version in memory.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,5 @@
-//! The controller's work on the *catalog*, the cluster's metadata: opens it, publishes the listeners, adds
-//! shards, and finishes moves of partitions.
-//!
-//! A *shard* is a database in the bucket. Shard 0 has the catalog, and the *data shards* have the topics. A broker may
-//! rely on its copy of the catalog only for a limited time, its *lease*.
+//! The controller's work on the catalog: opens it, publishes the listeners, adds shards, and finishes moves of
+//! partitions.
 //!
 //! Whenever the catalog has a new [`Format`], the controller *marks* shard 0 with it too, so that a broker without that format
 //! cannot open the shard and become controller.
@@ -156,9 +153,7 @@ impl CatalogLeader {
         self.catalog.raise_format(if is_new_cluster { Format::NEWEST } else { Format::BASE }).await?;
         shard.enable_format(Format::DataObjects).await?;
 
-        // This adds the cluster's initial users, if they are missing.
         self.trust.install_users(&self.catalog).await?;
-        // A new catalog gets a random id, which tells its restore points from those of a lost one.
         identify_new_catalog(&self.catalog).await?;
         limit_retention_pause(&self.catalog, self.clock.now_ms()).await?;
 

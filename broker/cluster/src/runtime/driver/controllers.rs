@@ -31,7 +31,6 @@ const DIGITS: usize = 20;
 /// Why a controller object cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 enum ObjectError {
-    /// A request to the bucket has failed.
     #[error(transparent)]
     Request(#[from] Error),
     /// The content is too large, or cannot be converted from or to JSON.
@@ -46,7 +45,6 @@ const PROBE_RETENTION: Duration = Duration::from_secs(3600);
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ControllerObject {
     broker: Option<BrokerId>,
-    /// Identifies one run of the broker's process.
     incarnation: Uuid,
     address: String,
 }
@@ -163,7 +161,6 @@ async fn clean_up(bucket: &Bucket) {
     }
 }
 
-/// Deletes all controller objects but the newest [`MAX_STORED_OBJECTS`].
 async fn delete_old(bucket: &Bucket) -> Result<(), Error> {
     for epoch in epochs(bucket).await?.into_iter().skip(MAX_STORED_OBJECTS) {
         bucket.store.delete(&path_of(bucket, epoch)).await?;

@@ -1,14 +1,7 @@
 //! The driver's interface for the rest of the broker: events go in, and copies of leases and status come out.
-//! The *driver* is the task that runs the cluster's state machine, the [`ClusterNode`].
 //!
-//! A *shard* is a database of partitions that one broker, its *owner*, writes. Each opening raises its *writer epoch*.
-//! Shard 0 has the *catalog*, the cluster's metadata.
-//!
-//! A [`Lease`] is the time for which this broker may answer reads of a shard, or rely on its copy of the catalog. It
-//! counts from the moment at which the bucket showed who the owner is.
-//!
-//! Usually each lease arrives before the previous one expires. On a slow bucket it arrives afterwards, as a [`LateLease`], and
-//! requests wait for it. For example, with leases of 1.4 s and a bucket that takes 2 s:
+//! Usually each [`Lease`] arrives before the previous one expires. On a slow bucket it arrives afterwards, as a
+//! [`LateLease`], and requests wait for it. For example, with leases of 1.4 s and a bucket that takes 2 s:
 //!
 //! * At 0 s, the broker asks the bucket whether it still owns the shard.
 //! * At 1 s, a Fetch request arrives. No lease is valid, so the request waits.
@@ -92,7 +85,6 @@ enum Coverage {
 pub struct DriverStatus {
     /// This broker's id, once it is registered.
     pub id: Option<BrokerId>,
-    /// The controller's list of brokers and shard owners.
     pub view: Arc<View>,
     /// The newest known controller.
     pub controller: Option<ControllerRef>,
@@ -285,7 +277,6 @@ impl DriverHandle {
         self.shared.status.subscribe()
     }
 
-    /// The newest known view of the cluster.
     pub fn view(&self) -> Arc<View> {
         self.shared.status.borrow().view.clone()
     }

@@ -1,8 +1,5 @@
 //! Runs a [`ClusterNode`] with the real bucket, clocks and connections: feeds it events and carries out its effects.
 //!
-//! A *shard* is a database of partitions in the bucket, owned by one broker. The controller owns shard 0, which has the *catalog*
-//! (the cluster's metadata). A *lease* is the time for which a broker may answer reads without asking the controller again.
-//!
 //! The *node* is the cluster's state machine, which does no I/O. One task, the *driver*, owns it. Slow operations run
 //! in their own tasks, and their results return as events. Request handlers read leases and status from copies, which
 //! are published before any effect is carried out.
@@ -150,11 +147,10 @@ struct Driver {
     config: DriverConfig,
     node: ClusterNode,
     clocks: MachineClocks,
-    /// The interface that the rest of the broker uses. The tasks of slow operations send their results through it.
+    /// The tasks of slow operations send their results through it.
     handle: DriverHandle,
     shards: OpenShards,
     publisher: StatusPublisher,
-    /// Has the reason, if any, why this broker has no contact with a controller that is alive.
     isolation: Isolation,
     /// When the last warning about slow requests to the bucket was logged.
     warned_of_latency: Option<Instant>,
@@ -239,7 +235,6 @@ impl Driver {
         TURNS_PER_REQUEST * self.tick_delay
     }
 
-    /// Warns of slow requests to the bucket, at most once in [`SLOW_WARNING_INTERVAL`].
     fn warn_of_latency(&mut self, latency_ms: u64, cause: &str) {
         if self.warned_of_latency.is_some_and(|warned_at| warned_at.elapsed() < SLOW_WARNING_INTERVAL) {
             return;
@@ -264,7 +259,6 @@ impl Driver {
     /// While the controller does not answer, finds out whether messages reach it, and why this broker is isolated.
     fn check_contact(&mut self) {
         let Some(controller) = self.silent_controller() else {
-            // This broker is not isolated, so any earlier reason is cleared.
             self.isolation = Isolation::default();
             return;
         };
@@ -317,7 +311,6 @@ impl Driver {
                 }
             }
 
-            // Through small objects in the bucket, brokers find the controller, read the time, and ask whether the controller is alive.
             Effect::ListControllers => controllers::list(bucket, &self.handle),
             Effect::CreateController(object) => controllers::create(bucket, &self.handle, object),
             Effect::ReadStoreClock => controllers::read_clock(bucket, &self.handle, self.config.identity.incarnation),

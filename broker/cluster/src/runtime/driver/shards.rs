@@ -1,10 +1,9 @@
-//! The *shards* (SlateDB databases of partitions) that this broker has open, and the slow operations on them. Opening a shard makes
-//! the broker its *owner*, and raises its *epoch*. Shard 0 has the *catalog*, the cluster's metadata; the others are *data shards*.
+//! The shards that this broker has open, and the slow operations on them.
 //!
 //! Slow operations run in tasks, and report their results to the cluster's state machine as events.
 //!
-//! A *proof* is a request to the bucket which shows that no other broker had opened the shard when the request began. A *lease*, the
-//! time for which reads may be answered, counts from that moment. So new proofs are needed all the time. There are two kinds:
+//! A *proof* is a request to the bucket which shows that no other broker had opened the shard when the request began. A
+//! lease counts from that moment, so new proofs are needed all the time. There are two kinds:
 //!
 //! - [`run_proofs`] is the usual one. This task, of which a shard has at most one, asks SlateDB for one proof at a time.
 //! - [`prove_by_listing`] lists the bucket instead. It *overlaps* (runs beside) a proof of the first kind that is slow.
@@ -53,7 +52,7 @@ struct OpenShard {
     shard: Arc<Shard>,
     /// Whether the last [`Event::WritesPending`] said that the shard has unflushed writes.
     has_pending_writes: bool,
-    /// The last reported number of copies of the *journal*: the newest writes, which brokers keep until the bucket has them.
+    /// The last reported number of copies of the journal.
     journal_copies: u32,
     /// The requests for a proof that [`run_proofs`] has yet to answer.
     requested_proofs: Arc<ProofRequests>,

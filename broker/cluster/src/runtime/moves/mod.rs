@@ -1,9 +1,7 @@
-//! The controller's part in moving partitions between *shards*: databases in the bucket, each owned by one broker. The moves to
-//! make are listed in the *catalog*, the cluster's metadata, of which an *image* is a snapshot.
+//! The controller's part in moving partitions between shards. The catalog lists the moves to make.
 //!
-//! The *seal* stops a partition's writes in the source shard, and the *import* takes it over in the target shard. Moves
-//! between the same two shards go through these steps together, as a *batch*.
-//! A move is finished when the catalog has the partition's new shard, its *placement*.
+//! Moves between the same two shards go through their [steps](MoveStep) together, as a [`MoveBatch`]. A move is
+//! finished when the catalog has the partition's new placement.
 //!
 //! One task drives all batches, and each move passes these places:
 //!
@@ -84,7 +82,7 @@ struct ImportedMove {
 
 /// The result of one step for a batch.
 struct StepOutcome {
-    /// The epoch of the shard that did the step. It rises each time a broker opens the shard.
+    /// The epoch of the shard that did the step.
     epoch: i32,
     /// The moves for which the step has succeeded.
     succeeded: MoveBatch,
@@ -141,7 +139,6 @@ impl Mover {
             let image = self.catalog.image();
             batch.moves.retain(|move_id| is_running(&image, move_id));
             let Some((first_partition, _)) = batch.moves.first() else {
-                // No move is left.
                 return;
             };
 

@@ -1,8 +1,7 @@
-//! Creates *restore points*: states to which the whole cluster can be set back. Any broker can create one while the cluster runs.
+//! Creates restore points. Any broker can create one while the cluster runs.
 //!
-//! The data is in *shards*: databases that each have one broker as their *owner*. Shard 0 has the *catalog*, the cluster's metadata;
-//! the others are *data shards*. All owners *hold* (pause) their writers at the same time, and take a *checkpoint* (a snapshot) of
-//! each shard. So a point is a state that a crash of all brokers could have left.
+//! All owners *hold* (pause) their writers at the same time, and take a checkpoint of each shard. So a point is a state
+//! that a crash of all brokers could have left.
 //!
 //! The creating broker sends each owner three [steps](PeerRequest): `Prepare`, `Hold` and `Release`. It then writes the
 //! point's record, which lists the checkpoints. If any step fails, the attempt is *void*, and is repeated.
@@ -14,8 +13,6 @@
 //!
 //! For its own shards, the creating broker calls `step` directly. Points are created for an operator (`respond`), by the
 //! [`schedule`], and before the first broker of a rollout joins (`before_join`).
-//!
-//! A checkpoint is identified by the id of a *manifest*, which lists the files of the shard's database at that moment.
 
 mod schedule;
 
@@ -90,7 +87,6 @@ struct OwnedShards {
 }
 
 impl OwnedShards {
-    /// Adds the answer of another owner.
     fn merge(&mut self, other: Self) {
         if self.catalog_id.is_none() {
             self.catalog_id = other.catalog_id;
@@ -126,7 +122,6 @@ pub(super) struct RestorePoints {
     pub(super) bucket: Bucket,
     pub(super) cluster: ClusterServices,
     pub(super) handle: DriverHandle,
-    /// The connections to other brokers.
     pub(super) mesh: Arc<PeerMesh>,
     pub(super) store: Arc<BucketStore>,
     pub(super) clock: Arc<ClusterClock>,
@@ -224,7 +219,6 @@ impl RestorePoints {
             return Err(ControlError { code: ResponseError::PolicyViolation, reason });
         }
 
-        // The *trust files* are the cluster's secrets in the bucket, such as the key of its certificate authority.
         let has_ca_key = self.points().trust_files().await.map_err(failed)?.contains_key(CA_KEY);
         if !has_ca_key {
             let reason = format!("{CA_KEY} is missing in the bucket, and no broker can start without it; restore it");
@@ -328,7 +322,6 @@ impl RestorePoints {
         }
     }
 
-    /// Has one owner do a step.
     async fn ask(&self, owner: &Owner, request: &PeerRequest) -> Result<OwnedShards, StoreError> {
         let Owner::Peer(address) = owner else { return self.step(request.clone()).await };
         let answer = self.mesh.exchange_restore_point(address, request).await.map_err(void)?;
@@ -478,7 +471,6 @@ fn void(reason: impl std::fmt::Display) -> StoreError {
     StoreError::Rejected(reason.to_string().into())
 }
 
-/// Converts an error of the store into the error that the operator gets.
 fn failed(error: StoreError) -> ControlError {
     let is_refused = matches!(error, StoreError::Rejected(_));
     let code = if is_refused { ResponseError::InvalidRequest } else { ResponseError::UnknownServerError };

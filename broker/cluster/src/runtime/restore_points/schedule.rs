@@ -1,5 +1,4 @@
-//! The controller's schedule of *restore points*, the states to which the cluster can be set back. It creates those that are due, and
-//! deletes the expired ones. It runs on the broker that *leads* (writes) the *catalog*, the cluster's metadata.
+//! The controller's schedule of restore points. It creates those that are due, and deletes the expired ones.
 //!
 //! Each round also updates the numbers for the metrics: how many points are usable, how old the newest one is, and how old
 //! the one is that `lockgate backup copy` has last copied to another bucket.
@@ -29,7 +28,6 @@ pub(super) struct UsablePoints {
     copied_ms: i64,
 }
 
-/// How a round of the schedule has ended.
 enum RoundOutcome {
     ScheduleOff,
     NextPointDueIn(Duration),

@@ -1,5 +1,4 @@
-//! Serves one *shard*, a database of partitions. It keeps those partitions open that the *catalog* (the cluster's metadata) assigns
-//! to the shard.
+//! Serves one shard: keeps those partitions open that the catalog assigns to it.
 //!
 //! After each change of the catalog, [`ShardServer::sync`] opens or reconfigures the assigned partitions, *releases* (closes
 //! without deleting) those that have moved, and deletes those of deleted topics. It is repeated until all of that succeeds.
@@ -11,13 +10,12 @@
 //! | open, and its topic is deleted | `remove_others` | deleted |
 //! | only stored, and its topic is deleted | `delete_leftovers` | deleted |
 //!
-//! An *image* is a snapshot of this broker's copy of the catalog, which may lag behind the controller's.
+//! This broker's copy of the catalog may lag behind the controller's.
 //!
 //! Invariants:
 //!
 //! - A partition is deleted only when its topic has been deleted, and any grace period is over.
-//! - A partition that the catalog assigns to another shard is only released. Its batches stay here as a *loan*, which
-//!   the new shard reads.
+//! - A partition that the catalog assigns to another shard is only released. Its batches stay here as a loan.
 //! - A partition that has ever moved is never created empty: it has to be *imported* from its previous shard.
 
 mod coordinators;
@@ -58,7 +56,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Opens, configures and deletes the partitions of data shards.
 pub(super) struct ShardServer {
-    /// A *journal* acknowledges writes once its *members* have flushed copies. `None` if the bucket acknowledges all writes.
+    /// `None` if the bucket acknowledges all writes.
     pub(super) journal: Option<JournalSettings>,
     /// Is cancelled when the broker stops serving clients.
     pub(super) stopping: CancellationToken,
@@ -113,7 +111,6 @@ struct ConfigSources {
     defaults: Defaults,
 }
 
-/// The outcome of opening one partition.
 struct OpeningOutcome {
     id: PartitionId,
     topic: Arc<Topic>,
@@ -338,7 +335,6 @@ impl ShardServer {
         mut partitions: Vec<(PartitionId, &Arc<Topic>)>,
         open_partitions: &mut OpenPartitions,
     ) -> SyncOutcome {
-        // There is nothing to do for partitions that are up to date, or that have left the shard.
         partitions.retain(|(id, topic)| {
             let needs_nothing = open_partitions.is_configured(*id, topic, image) || shard.has_moved_away(*id);
             !needs_nothing

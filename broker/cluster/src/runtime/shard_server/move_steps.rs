@@ -1,8 +1,7 @@
-//! This broker's part in moving partitions between *shards* (databases of partitions). The source shard *seals* a partition, which
-//! ends its writes there, and the target shard *imports* it. A *batch* is several moves between the same two shards.
+//! This broker's part in moving partitions between shards: it does the [steps](MoveStep) for the shards that it owns.
 //!
-//! A step needs the move to be in the *catalog*, the cluster's metadata. It also needs a *lease*, the time for which this broker is
-//! sure to own the shard. So do the answers to other shards' requests.
+//! A step needs the move to be in the catalog. It also needs a lease for the shard, as do the answers to other shards'
+//! requests.
 //!
 //! The moves of a partition are numbered, so before move `n` the partition is where move `n - 1` has put it.
 
