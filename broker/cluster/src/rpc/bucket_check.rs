@@ -48,8 +48,7 @@ pub(super) enum BucketCheckError {
 /// This process's probe, and the results of its checks of other brokers.
 pub struct BucketCheck {
     bucket: Bucket,
-    /// This process, after which its probe is named.
-    pub(super) own: Incarnation,
+    pub(super) own_incarnation: Incarnation,
     /// Brokers whose probes were found, so that reconnecting works while the bucket is unavailable.
     found: Mutex<HashSet<Incarnation>>,
     /// Brokers on other buckets about which a warning was logged already.
@@ -72,8 +71,8 @@ impl ProbeLookups {
 
 impl BucketCheck {
     /// Writes the probe, which has to exist before the first connection.
-    pub async fn start(bucket: Bucket, own: Incarnation) -> io::Result<Arc<Self>> {
-        let check = Self { bucket, own, found: Mutex::default(), reported: Mutex::default() };
+    pub async fn start(bucket: Bucket, own_incarnation: Incarnation) -> io::Result<Arc<Self>> {
+        let check = Self { bucket, own_incarnation, found: Mutex::default(), reported: Mutex::default() };
         check.write_probe().await?;
         Ok(Arc::new(check))
     }
@@ -89,7 +88,9 @@ impl BucketCheck {
 
     /// Deletes this process's probe. Call it after the last message to other brokers.
     pub async fn delete_probe(&self) {
-        if let Ok(Err(error)) = timeout(DELETE_TIMEOUT, self.bucket.store.delete(&self.path(self.own))).await {
+        if let Ok(Err(error)) =
+            timeout(DELETE_TIMEOUT, self.bucket.store.delete(&self.path(self.own_incarnation))).await
+        {
             tracing::debug!(%error, "probe object not deleted");
         }
     }
@@ -165,14 +166,14 @@ impl BucketCheck {
     }
 
     async fn write_probe_if_missing(&self) -> io::Result<()> {
-        if !self.has_probe(self.own).await? {
+        if !self.has_probe(self.own_incarnation).await? {
             self.write_probe().await?;
         }
         Ok(())
     }
 
     async fn write_probe(&self) -> io::Result<()> {
-        let path = self.path(self.own);
+        let path = self.path(self.own_incarnation);
         let put = self.bucket.store.put(&path, PutPayload::from_static(b"broker"));
         timeout(REQUEST_TIMEOUT, put).await?.map_err(io::Error::other)?;
         Ok(())

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::PeerError;
 use super::connection::{PeerConnection, was_not_sent};
-use super::mesh::{PeerMesh, failed, late, refused};
+use super::mesh::{PeerMesh, failed, timeout_text, was_refused};
 use super::wire::{self, PROTOCOL, UpdateAssembler, proto};
 
 impl PeerMesh {
@@ -38,12 +38,12 @@ impl PeerMesh {
             let connection = match timeout_at(deadline, peer.proposals.connection()).await {
                 Ok(Ok(connection)) => connection,
                 Ok(Err(error)) => return Err(ProposeError::NoController(error.to_string())),
-                Err(_elapsed) => return Err(ProposeError::NoController(late(to))),
+                Err(_elapsed) => return Err(ProposeError::NoController(timeout_text(to))),
             };
 
             let mut client = connection.client();
             let Ok(call_result) = timeout_at(deadline, client.propose(request.clone())).await else {
-                return Err(unknown(late(to)));
+                return Err(unknown(timeout_text(to)));
             };
 
             match call_result {
@@ -57,7 +57,9 @@ impl PeerMesh {
                     }
                     has_retried = true;
                 }
-                Err(status) if refused(&status) => return Err(ProposeError::NoController(status.message().to_owned())),
+                Err(status) if was_refused(&status) => {
+                    return Err(ProposeError::NoController(status.message().to_owned()));
+                }
                 Err(status) => {
                     peer.proposals.forget(&connection).await;
                     return Err(unknown(format!("broker {to} did not answer: {}", status.message())));
@@ -83,9 +85,9 @@ impl PeerMesh {
             let mut client = connection.client();
             let parts = match timeout(connector.timeout, client.watch_catalog(request)).await {
                 Ok(call_result) => call_result.map_err(|status| failed(&address, &status))?.into_inner(),
-                Err(_elapsed) => return Err(PeerError::Broken { reason: late(&address), address }),
+                Err(_elapsed) => return Err(PeerError::Broken { reason: timeout_text(&address), address }),
             };
-            Ok(joined(address, connection, parts))
+            Ok(join_parts(address, connection, parts))
         };
         stream::once(open_stream).try_flatten().take_until(stop).boxed()
     }
@@ -97,7 +99,7 @@ fn unknown(reason: String) -> ProposeError {
 }
 
 /// Joins the parts, in which the controller sends its updates, to whole updates. The stream keeps the connection open.
-fn joined(
+fn join_parts(
     address: Address,
     connection: PeerConnection,
     parts: tonic::Streaming<proto::CatalogPart>,

@@ -57,7 +57,7 @@ impl PeerConnector {
     /// Opens an HTTP/2 connection, and spawns the task that drives it. That task notifies `closed` when the connection
     /// ends.
     async fn connect_watched(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, PeerError> {
-        let PeerSocket { stream, trusted: trust_ended } = self.open(address, /* extra_protocol */ None).await?;
+        let PeerSocket { stream, trust_ended } = self.open(address, /* extra_protocol */ None).await?;
         let (_, tls_session) = stream.get_ref();
         let peer_incarnation = checked_peer(tls_session);
 
@@ -128,7 +128,7 @@ impl PeerConnector {
         stream.set_nodelay(true).map_err(DialError::Tcp)?;
 
         let name = ServerName::try_from(NAME).expect("a valid name");
-        let ConnectionTls { config, trusted } = self.tls.client();
+        let ConnectionTls { config, trust_ended } = self.tls.client();
         let mut protocols = config.alpn_protocols.clone();
         if let Some(protocol) = extra_protocol {
             protocols.push(protocol.to_vec());
@@ -140,7 +140,7 @@ impl PeerConnector {
         let peer = checked_peer(tls_session).ok_or(BucketCheckError::NotOffered)?;
         *stage = DialStage::CheckingBucket { peer };
         self.tls.bucket_check.exchange(&mut stream, peer, address).await?;
-        Ok(PeerSocket { stream, trusted })
+        Ok(PeerSocket { stream, trust_ended })
     }
 }
 
@@ -148,7 +148,7 @@ impl PeerConnector {
 pub(super) struct PeerSocket {
     pub(super) stream: TlsStream<TcpStream>,
     /// This token is cancelled when a certificate authority is no longer trusted. The connection then has to close.
-    pub(super) trusted: CancellationToken,
+    pub(super) trust_ended: CancellationToken,
 }
 
 /// How far [`PeerConnector::dial`] has come.

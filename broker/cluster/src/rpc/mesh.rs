@@ -45,13 +45,13 @@ pub(super) struct PeerTimeouts {
     pub(super) connect: Duration,
     /// Limit for the delivery of a message. Afterwards the connection counts as broken: TCP may take long to recover
     /// after a network failure, and a new connection does not.
-    pub(super) tell: Duration,
+    pub(super) delivery: Duration,
     /// Limit for a catalog change. The controller waits for slow brokers for at most half of this time.
     pub(super) propose: Duration,
     /// Limit for requests that have none of their own.
     pub(super) ask: Duration,
     /// Limit for a transaction marker, which has to become durable in the bucket.
-    pub(super) mark: Duration,
+    pub(super) marker: Duration,
     /// Connections to a broker are removed when they were unused for this time.
     pub(super) unused: Duration,
 }
@@ -60,10 +60,10 @@ impl Default for PeerTimeouts {
     fn default() -> Self {
         Self {
             connect: Duration::from_secs(2),
-            tell: Duration::from_secs(1),
+            delivery: Duration::from_secs(1),
             propose: Duration::from_secs(10),
             ask: ASK_TIMEOUT,
-            mark: MARKER_TIMEOUT,
+            marker: MARKER_TIMEOUT,
             unused: Duration::from_secs(600),
         }
     }
@@ -78,11 +78,11 @@ struct DeliveryLimit<'a> {
 impl DeliveryLimit<'_> {
     /// The time limit for a delivery that starts at `now`.
     fn at(&self, now: Instant) -> Duration {
-        if now < self.extended_until { self.timeouts.tell + self.timeouts.ask } else { self.timeouts.tell }
+        if now < self.extended_until { self.timeouts.delivery + self.timeouts.ask } else { self.timeouts.delivery }
     }
 
     fn extend_if_slow(&mut self, delivery_time: Duration) {
-        if delivery_time >= self.timeouts.tell / SLOW_DELIVERY_DIVISOR {
+        if delivery_time >= self.timeouts.delivery / SLOW_DELIVERY_DIVISOR {
             self.extended_until = Instant::now() + SLOW_DELIVERY_TIME;
         }
     }
@@ -355,12 +355,12 @@ impl Shared {
         let mut client = connection.client();
         let reason = match timeout(time_limit, client.tell(request)).await {
             Ok(Ok(_)) => return Ok(()),
-            Ok(Err(status)) if refused(&status) => {
+            Ok(Err(status)) if was_refused(&status) => {
                 tracing::warn!(%to, reason = status.message(), "peer message refused");
                 return Ok(());
             }
             Ok(Err(status)) => failed(to, &status).to_string(),
-            Err(_elapsed) => late(to),
+            Err(_elapsed) => timeout_text(to),
         };
         peer.messages.forget(&connection).await;
         Err(reason)
@@ -368,7 +368,7 @@ impl Shared {
 }
 
 /// Whether the other broker has refused the request, and so has not carried it out.
-pub(super) fn refused(status: &Status) -> bool {
+pub(super) fn was_refused(status: &Status) -> bool {
     // A status with a source comes from this side's transport, not from the other broker.
     let is_from_peer = std::error::Error::source(status).is_none();
     let refusals = [
@@ -385,9 +385,9 @@ pub(super) fn refused(status: &Status) -> bool {
 pub(super) fn failed(address: &Address, status: &Status) -> PeerError {
     let address = address.clone();
     let reason = status.message().to_owned();
-    if refused(status) { PeerError::Refused { address, reason } } else { PeerError::Broken { address, reason } }
+    if was_refused(status) { PeerError::Refused { address, reason } } else { PeerError::Broken { address, reason } }
 }
 
-pub(super) fn late(to: &Address) -> String {
+pub(super) fn timeout_text(to: &Address) -> String {
     format!("broker {to} did not answer in time")
 }

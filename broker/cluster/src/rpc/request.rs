@@ -8,7 +8,7 @@ use tonic::{Response, Status};
 
 use super::PeerError;
 use super::connection::{PeerConnection, PeerLink, was_not_sent};
-use super::mesh::{PeerMesh, RemoteBroker, failed, late};
+use super::mesh::{PeerMesh, RemoteBroker, failed, timeout_text};
 use super::wire::proto::cluster_client::ClusterClient;
 
 pub(super) type Client = ClusterClient<PeerConnection>;
@@ -55,7 +55,7 @@ impl PeerMesh {
         loop {
             let connection = match timeout_at(deadline, link.connection()).await {
                 Ok(connect_result) => connect_result?,
-                Err(_elapsed) => return Err(PeerError::broken(to, late(to))),
+                Err(_elapsed) => return Err(PeerError::broken(to, timeout_text(to))),
             };
 
             let status = match timeout_at(deadline, call(connection.clone())).await {
@@ -63,7 +63,7 @@ impl PeerMesh {
                 Ok(Err(status)) => status,
                 Err(_elapsed) => {
                     link.forget(&connection).await;
-                    return Err(PeerError::broken(to, late(to)));
+                    return Err(PeerError::broken(to, timeout_text(to)));
                 }
             };
 

@@ -134,7 +134,7 @@ async fn admit_and_serve(
     connection_permits: Arc<Semaphore>,
     stop: CancellationToken,
 ) {
-    let ConnectionTls { config, trusted: trust_ended } = tls.server();
+    let ConnectionTls { config, trust_ended } = tls.server();
     let Some(mut stream) = handshake_slot.accept(stream, config).await else { return };
 
     let Ok(permit) = connection_permits.try_acquire_owned() else {

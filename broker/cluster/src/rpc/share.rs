@@ -17,7 +17,7 @@ impl PeerMesh {
     ) -> Result<SharePeerResponse, ResponseError> {
         // Like a transaction marker, the request waits for an append to become durable.
         let response = self
-            .ask_within(self.timeouts().mark, to, request.encode(), |mut client, request| async move {
+            .ask_within(self.timeouts().marker, to, request.encode(), |mut client, request| async move {
                 client.exchange_share(request).await
             })
             .await

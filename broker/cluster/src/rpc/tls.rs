@@ -60,7 +60,7 @@ struct PeerTlsState {
     /// The authority that signed the current certificate.
     signer: CertificateDer<'static>,
     /// Open connections close when this token is cancelled, which happens when an authority is removed.
-    trusted: CancellationToken,
+    trust_ended: CancellationToken,
     /// The certificate's period of use, in which it needs no renewal (ms since 1970).
     use_ms: Range<i64>,
     expires_at_ms: i64,
@@ -71,7 +71,7 @@ pub(super) struct ConnectionTls<C> {
     pub(super) config: Arc<C>,
     /// This token is cancelled when any authority is removed from the bundle, and the connection then has to close. All
     /// connections close, because it is unknown which of them depend on that authority, and reconnecting is fast.
-    pub(super) trusted: CancellationToken,
+    pub(super) trust_ended: CancellationToken,
 }
 
 impl PeerTls {
@@ -80,7 +80,7 @@ impl PeerTls {
         bucket_check: Arc<BucketCheck>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Self>, PeerTlsError> {
-        let own_incarnation = bucket_check.own;
+        let own_incarnation = bucket_check.own_incarnation;
         let current = build(&trust, own_incarnation, &clock, trust.trusted_authorities().await?)?;
         Ok(Arc::new(Self { trust, bucket_check, clock, current: ArcSwap::from_pointee(current) }))
     }
@@ -88,13 +88,13 @@ impl PeerTls {
     /// The configuration for the next connection from another broker.
     pub(super) fn server(&self) -> ConnectionTls<ServerConfig> {
         let current = self.current.load();
-        ConnectionTls { config: current.server.clone(), trusted: current.trusted.clone() }
+        ConnectionTls { config: current.server.clone(), trust_ended: current.trust_ended.clone() }
     }
 
     /// The configuration for the next connection to another broker.
     pub(super) fn client(&self) -> ConnectionTls<ClientConfig> {
         let current = self.current.load();
-        ConnectionTls { config: current.client.clone(), trusted: current.trusted.clone() }
+        ConnectionTls { config: current.client.clone(), trust_ended: current.trust_ended.clone() }
     }
 
     /// Expiry of the current certificate (ms since 1970).
@@ -123,19 +123,19 @@ impl PeerTls {
         let keeps_all_authorities = current.authorities.iter().all(|authority| next.authorities.contains(authority));
         if keeps_all_authorities {
             // Open connections stay. Their token is carried over, so that a later removal still closes them.
-            next.trusted = current.trusted.clone();
+            next.trust_ended = current.trust_ended.clone();
             self.current.store(Arc::new(next));
         } else {
             // Open connections are closed after the switch, so that they reconnect with the new authorities.
             self.current.store(Arc::new(next));
-            current.trusted.cancel();
+            current.trust_ended.cancel();
         }
         Ok(true)
     }
 
     /// Builds the next state, which accepts `authorities`. It is not in use yet.
     fn with_new_certificate(&self, authorities: Vec<CertificateDer<'static>>) -> Result<PeerTlsState, PeerTlsError> {
-        let own_incarnation = self.bucket_check.own;
+        let own_incarnation = self.bucket_check.own_incarnation;
         build(&self.trust, own_incarnation, &self.clock, authorities)
     }
 
@@ -143,7 +143,7 @@ impl PeerTls {
     fn renew(&self) -> Result<(), PeerTlsError> {
         let current = self.current.load();
         let next = self.with_new_certificate(current.authorities.clone())?;
-        self.current.store(Arc::new(PeerTlsState { trusted: current.trusted.clone(), ..next }));
+        self.current.store(Arc::new(PeerTlsState { trust_ended: current.trust_ended.clone(), ..next }));
         Ok(())
     }
 
@@ -230,8 +230,8 @@ fn build(
 
     let server = Arc::new(server);
     let client = Arc::new(client);
-    let trusted = CancellationToken::new();
-    Ok(PeerTlsState { server, client, authorities, signer, trusted, use_ms, expires_at_ms })
+    let trust_ended = CancellationToken::new();
+    Ok(PeerTlsState { server, client, authorities, signer, trust_ended, use_ms, expires_at_ms })
 }
 
 /// Checks the validity of certificates with the broker's clock.

@@ -26,7 +26,7 @@ impl PeerMesh {
     pub async fn write_marker(&self, to: &Address, marker_request: &MarkerRequest) -> MarkerOutcome {
         let request = marker_request.encode();
         let response = self
-            .ask_within(self.timeouts().mark, to, request, |mut client, request| async move {
+            .ask_within(self.timeouts().marker, to, request, |mut client, request| async move {
                 client.write_marker(request).await
             })
             .await;

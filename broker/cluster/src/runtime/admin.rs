@@ -52,7 +52,7 @@ impl ClusterAdmin {
         let mut description = self.handle.describe(image.shard_loads.clone()).await?;
         let view = self.handle.view();
 
-        let awaited_members = self.awaited_journal_members();
+        let awaited_members = self.journal_reader.waits.awaited_members();
         for shard in &mut description.shards {
             let members = awaited_members.iter().filter(|awaited| awaited.report.shard == shard.shard);
             shard.waits_for = members.map(AwaitedMember::describe).collect();
@@ -83,12 +83,6 @@ impl ClusterAdmin {
         Some(image.retention_resumes_ms(now_ms)?.min(now_ms + RESTORE_RETENTION_PAUSE_MS))
     }
 
-    /// As the controller, lists the journal members whose writes new owners of shards are waiting for.
-    fn awaited_journal_members(&self) -> Vec<AwaitedMember> {
-        // Without a report, this call records nothing.
-        self.journal_reader.waits.keep_time(/* report */ None)
-    }
-
     /// Fetches the cluster's status from the controller.
     async fn ask_controller(&self) -> Result<Bytes, ControlError> {
         let controller = self.handle.status().borrow().controller.clone();
@@ -107,7 +101,7 @@ impl ClusterAdmin {
             return Err("the broker is stopping".to_owned());
         }
         let mut status = self.handle.status();
-        if drain && !has_other_taker(&status.borrow()) {
+        if drain && !can_another_broker_take_shards(&status.borrow()) {
             return Err("cannot drain: no other broker accepts shards".to_owned());
         }
 
@@ -162,7 +156,7 @@ impl ClusterAdmin {
         address: &Address,
         live_incarnation: Incarnation,
     ) -> Result<bool, ControlError> {
-        let answer = self.journal_reader.waits.ask(/* report */ None).await;
+        let answer = self.journal_reader.waits.ask_for_awaited_members().await;
         let awaited_members = answer.map_err(|error| no_controller(error.to_string()))?;
 
         let reports = awaited_members.iter().map(|awaited| &awaited.report);
@@ -195,8 +189,7 @@ impl ClusterAdmin {
     }
 }
 
-/// Whether another broker is registered and not draining, and so can take this broker's shards.
-fn has_other_taker(status: &DriverStatus) -> bool {
+fn can_another_broker_take_shards(status: &DriverStatus) -> bool {
     status.view.brokers.iter().any(|(id, broker)| Some(*id) != status.id && !broker.draining)
 }
 

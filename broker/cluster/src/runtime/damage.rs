@@ -240,7 +240,7 @@ impl DamageService {
 
     /// Calls [`Self::answer`] on all brokers, and combines the answers that arrive in time: one entry for each shard
     /// and kind.
-    pub(super) async fn ask_all(&self, saves_memory: bool) -> Vec<NoticedDamage> {
+    async fn ask_all(&self, saves_memory: bool) -> Vec<NoticedDamage> {
         let status = self.handle.status().borrow().clone();
         let time_limit = if saves_memory { SAVE_TIMEOUT } else { STATUS_TIMEOUT };
         let other_brokers = status.view.brokers.iter().filter(|(id, _)| Some(**id) != status.id);

@@ -273,7 +273,7 @@ impl JoinedCluster {
             handle: self.handle.clone(),
             mesh: self.mesh.clone(),
             keeper: self.journal_keeper.clone(),
-            own: self.incarnation,
+            own_incarnation: self.incarnation,
         };
         ShardServer {
             journal: allows_journals(&services.config).then_some(journal_settings),

@@ -38,7 +38,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct PeerJournalReader {
     mesh: Arc<PeerMesh>,
     keeper: Arc<JournalKeeper>,
-    own: Incarnation,
+    own_incarnation: Incarnation,
     pub(super) waits: Arc<MemberWaits>,
     pub(super) losses: Arc<JournalLosses>,
 }
@@ -60,7 +60,7 @@ impl JournalReader for PeerJournalReader {
             })?;
 
             // This broker comes first, because reading its own memory needs no request.
-            row.members.sort_by_key(|member| if member.incarnation == self.own { 0 } else { 1 });
+            row.members.sort_by_key(|member| if member.incarnation == self.own_incarnation { 0 } else { 1 });
             self.search(shard, epoch, &row, last_durable).await
         }
         .boxed()
@@ -71,11 +71,11 @@ impl PeerJournalReader {
     pub(super) fn new(
         mesh: Arc<PeerMesh>,
         keeper: Arc<JournalKeeper>,
-        own: Incarnation,
+        own_incarnation: Incarnation,
         losses: Arc<JournalLosses>,
     ) -> Arc<Self> {
-        let waits = MemberWaits::new(mesh.clone(), own);
-        Arc::new(Self { mesh, keeper, own, waits, losses })
+        let waits = MemberWaits::new(mesh.clone(), own_incarnation);
+        Arc::new(Self { mesh, keeper, own_incarnation, waits, losses })
     }
 
     /// Returns the writes after the sequence number `after`. There is no time limit other than the caller's.
@@ -144,7 +144,7 @@ impl PeerJournalReader {
                     // The search may go on, without this member. A task sends the report, so that it delays nothing.
                     let waits = self.waits.clone();
                     let settled = report(MemberState::Settled);
-                    tokio::spawn(async move { waits.ask(Some(settled)).await });
+                    tokio::spawn(async move { waits.report(settled).await });
                     return Ok(TailAnswer::Disk(writes));
                 }
                 Ok(TailCopy { source: TailSource::DamagedDisk, writes }) => {
@@ -167,7 +167,7 @@ impl PeerJournalReader {
             }
 
             // The wait does not depend on the controller, so a failed report is only missing in the status.
-            let awaited = self.waits.ask(Some(report(state))).await.unwrap_or_default();
+            let awaited = self.waits.report(report(state)).await.unwrap_or_default();
             if Instant::now() >= next_reminder {
                 next_reminder = Instant::now() + REMINDER_INTERVAL;
                 let member = &*member.address;
@@ -185,7 +185,7 @@ impl PeerJournalReader {
     /// 3. On all other brokers, because a restarted container keeps its journal folder but may get another address.
     async fn ask(&self, member: &JournalMember, request: TailRequest) -> Result<TailCopy<Bytes>, TailError> {
         let local_result = self.keeper.read(member.incarnation, request);
-        if is_intact(&local_result) || member.incarnation == self.own {
+        if is_intact(&local_result) || member.incarnation == self.own_incarnation {
             return local_result;
         }
 
@@ -204,7 +204,7 @@ impl PeerJournalReader {
         let view = self.waits.view();
         let mut answers = FuturesUnordered::new();
         for broker in view.brokers.values() {
-            if broker.incarnation != self.own && broker.address != member.address {
+            if broker.incarnation != self.own_incarnation && broker.address != member.address {
                 let candidate = JournalMember { incarnation: member.incarnation, address: broker.address.clone() };
                 answers.push(async move { self.mesh.read_writes(&candidate, request).await });
             }

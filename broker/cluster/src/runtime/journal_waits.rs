@@ -18,7 +18,7 @@ use crate::rpc::{PeerError, PeerMesh};
 /// This broker's part in the waits of all shards.
 pub(super) struct MemberWaits {
     mesh: Arc<PeerMesh>,
-    own: Incarnation,
+    own_incarnation: Incarnation,
     /// The zero point of the times that are passed to [`JournalWaits`].
     started: Instant,
     state: Mutex<WaitState>,
@@ -27,15 +27,14 @@ pub(super) struct MemberWaits {
 #[derive(Default)]
 struct WaitState {
     view: Arc<View>,
-    /// The members that shards wait for. It is empty unless this broker measures the waits.
     waits: JournalWaits,
     /// The members that an operator has declared lost.
     forgotten: ForgottenMembers,
 }
 
 impl MemberWaits {
-    pub(super) fn new(mesh: Arc<PeerMesh>, own: Incarnation) -> Arc<Self> {
-        Arc::new(Self { mesh, own, started: Instant::now(), state: Mutex::default() })
+    pub(super) fn new(mesh: Arc<PeerMesh>, own_incarnation: Incarnation) -> Arc<Self> {
+        Arc::new(Self { mesh, own_incarnation, started: Instant::now(), state: Mutex::default() })
     }
 
     /// Passes each new view of the cluster to [`Self::observe`], until `stop` or until `status` is closed.
@@ -79,25 +78,38 @@ impl MemberWaits {
         }
     }
 
-    /// Answers as the broker that measures the waits. With a report, it records the member's state, and returns that member
-    /// unless its wait is over. Without a report, it returns all members that shards wait for.
-    pub(super) fn keep_time(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
-        let state = &mut *self.state.lock();
-        let now_ms = self.started.elapsed().as_millis() as u64;
-        match report {
-            Some(report) => state.waits.report(now_ms, &state.view, report).into_iter().collect(),
-            None => state.waits.members().cloned().collect(),
-        }
+    /// The members that shards wait for. It is empty unless this broker measures the waits.
+    pub(super) fn awaited_members(&self) -> Vec<AwaitedMember> {
+        self.state.lock().waits.members().cloned().collect()
     }
 
-    /// Calls [`keep_time`](Self::keep_time) on the controller, or on this broker while the view names none.
-    pub(super) async fn ask(&self, report: Option<MemberReport>) -> Result<Vec<AwaitedMember>, PeerError> {
+    /// Answers as the broker that measures the waits. With a report, it records the member's state, and returns that member
+    /// unless its wait is over. Without a report, it returns all members that shards wait for.
+    pub(super) fn answer(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
+        let Some(report) = report else { return self.awaited_members() };
+        let state = &mut *self.state.lock();
+        let now_ms = self.started.elapsed().as_millis() as u64;
+        state.waits.report(now_ms, &state.view, report).into_iter().collect()
+    }
+
+    /// Asks the controller for all members that shards wait for.
+    pub(super) async fn ask_for_awaited_members(&self) -> Result<Vec<AwaitedMember>, PeerError> {
+        self.ask(None).await
+    }
+
+    /// Tells the controller a member's state. Returns that member unless its wait is over.
+    pub(super) async fn report(&self, report: MemberReport) -> Result<Vec<AwaitedMember>, PeerError> {
+        self.ask(Some(report)).await
+    }
+
+    /// Calls [`answer`](Self::answer) on the controller, or on this broker while the view names none.
+    async fn ask(&self, report: Option<MemberReport>) -> Result<Vec<AwaitedMember>, PeerError> {
         let view = self.view();
         match view.controller_id.and_then(|id| view.brokers.get(&id)) {
-            Some(controller) if controller.incarnation != self.own => {
+            Some(controller) if controller.incarnation != self.own_incarnation => {
                 self.mesh.await_members(&controller.address, report.as_ref()).await
             }
-            _ => Ok(self.keep_time(report)),
+            _ => Ok(self.answer(report)),
         }
     }
 }

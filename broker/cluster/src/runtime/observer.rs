@@ -57,7 +57,7 @@ impl ClusterObserver {
         });
         let image = self.cluster.catalog.image();
         let differences = settings::differences(&image, &status.view);
-        let awaited_members = self.journal_reader.waits.keep_time(/* report */ None);
+        let awaited_members = self.journal_reader.waits.awaited_members();
 
         ObservedCluster {
             brokers: status.view.brokers.len(),

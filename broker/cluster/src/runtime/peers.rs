@@ -158,7 +158,7 @@ impl PeerRequestHandler for BrokerRequestHandler {
     }
 
     fn share_quotas(&self, broker: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
-        self.quotas.deal(broker, usages)
+        self.quotas.divide(broker, usages)
     }
 
     fn answer_client(&self, relayed: RelayedRequest) -> BoxFuture<'_, Result<Bytes, String>> {
@@ -200,6 +200,6 @@ impl PeerRequestHandler for BrokerRequestHandler {
     }
 
     fn await_members(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
-        self.journal_reader.waits.keep_time(report)
+        self.journal_reader.waits.answer(report)
     }
 }

@@ -43,7 +43,7 @@ impl SharedQuotas {
         let controller_address = other_controller(&self.handle.status().borrow());
         let shares = match controller_address {
             // This broker is the controller itself, or knows of none.
-            None => self.deal(self.incarnation, &usages),
+            None => self.divide(self.incarnation, &usages),
             Some(address) => match self.mesh.share_quotas(&address, self.incarnation, &usages).await {
                 Ok(shares) => shares,
                 Err(error) => {
@@ -56,7 +56,7 @@ impl SharedQuotas {
     }
 
     /// As the controller, returns the share of each quota that `broker` may use. On other brokers the list is empty.
-    pub(super) fn deal(&self, broker: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
+    pub(super) fn divide(&self, broker: Incarnation, usages: &[QuotaUsage]) -> Vec<QuotaShare> {
         match self.handle.status().borrow().controller_epoch {
             Some(_) => self.divider.divide(broker.0, usages, self.clock.now_ms()),
             None => Vec::new(),

@@ -56,7 +56,7 @@ pub(super) struct JournalSettings {
     pub(super) mesh: Arc<PeerMesh>,
     /// Keeps this broker's own copy.
     pub(super) keeper: Arc<JournalKeeper>,
-    pub(super) own: Incarnation,
+    pub(super) own_incarnation: Incarnation,
 }
 
 /// The journal of one shard, until it is handed over or fails.
@@ -214,12 +214,13 @@ impl OwnedJournal {
     /// Has the shard write a row that names other members, if the view calls for them and no such row is under way.
     fn propose_members(&self, view: &View) {
         let mut state = self.state.lock();
-        let JournalSettings { keeper, own, .. } = &self.settings;
+        let JournalSettings { keeper, own_incarnation, .. } = &self.settings;
         let excluded_brokers = state.excluded_brokers();
 
         // An empty view has no candidates, so a journal that is not needed, or lacks its own copy, loses its members.
         let candidates = if state.is_needed && keeper.accepts_writes() { view } else { &View::default() };
-        let Some(members) = state.owner.next_members(candidates, self.number, *own, &excluded_brokers) else {
+        let Some(members) = state.owner.next_members(candidates, self.number, *own_incarnation, &excluded_brokers)
+        else {
             // The members stay as they are.
             return;
         };
@@ -330,7 +331,7 @@ impl OwnedJournal {
                 journal.held(id, last_held);
             }
         };
-        let end = if member.incarnation == self.settings.own {
+        let end = if member.incarnation == self.settings.own_incarnation {
             self.settings.keeper.keep_own_writes(membership, parts, on_held).await
         } else {
             self.settings.mesh.keep_writes(&member, membership, parts, on_held).await

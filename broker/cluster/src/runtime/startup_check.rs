@@ -76,7 +76,7 @@ impl StartupCheck {
 
     /// Returns a message if a shard waits, or may wait, for a journal member.
     async fn awaited_member(&self) -> Option<String> {
-        let members = match self.admin.journal_reader.waits.ask(/* report */ None).await {
+        let members = match self.admin.journal_reader.waits.ask_for_awaited_members().await {
             Ok(members) => members,
             Err(error) => return Some(format!("the controller does not answer: {error}")),
         };
@@ -85,7 +85,7 @@ impl StartupCheck {
         }
 
         // Shards that are offline because of damage are skipped: their members are not asked any more, so the state is stale.
-        let damage = self.admin.damage.ask_all(/* saves_memory */ false).await;
+        let damage = self.admin.damage.noticed_by_all_brokers().await;
         let report = members.iter().map(|awaited| &awaited.report).find(|report| !is_offline(&damage, report.shard))?;
         let way_out = JournalMemberStatus::WAY_OUT;
         Some(format!(

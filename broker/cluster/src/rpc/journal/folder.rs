@@ -87,12 +87,12 @@ impl JournalFolder {
     /// Creates the log of this process, for `memory_bytes` of writes.
     pub(super) fn create_log(
         &self,
-        own: Incarnation,
+        own_incarnation: Incarnation,
         origin: &str,
         memory_bytes: usize,
     ) -> Result<JournalLog, JournalFolderError> {
         let settings = JournalLogSettings {
-            folder: self.processes().join(own.0.to_string()),
+            folder: self.processes().join(own_incarnation.0.to_string()),
             origin: origin.to_owned(),
             marker: self.marker(),
             segment_bytes: SEGMENT_BYTES,

@@ -53,7 +53,7 @@ const CLOSED: &str = "it has closed the journal";
 
 /// The writes that this broker keeps as a journal member.
 pub struct JournalKeeper {
-    own: Incarnation,
+    own_incarnation: Incarnation,
     folder: Option<JournalFolder>,
     /// The log of this process, or why it has none.
     log: Result<JournalLog, JournalFolderError>,
@@ -219,9 +219,9 @@ pub enum TailError {
 }
 
 impl JournalKeeper {
-    /// Creates the keeper of the process `own` and its log, which keep up to `max_bytes` of writes.
+    /// Creates the keeper of this process and its log, which keep up to `max_bytes` of writes.
     pub fn new(
-        own: Incarnation,
+        own_incarnation: Incarnation,
         folder: Result<JournalFolder, JournalFolderError>,
         found: FoundCopies,
         origin: &str,
@@ -235,8 +235,13 @@ impl JournalKeeper {
             is_closed: false,
         });
         Arc::new(match folder {
-            Ok(folder) => Self { own, log: folder.create_log(own, origin, max_bytes), folder: Some(folder), state },
-            Err(error) => Self { own, log: Err(error), folder: None, state },
+            Ok(folder) => Self {
+                own_incarnation,
+                log: folder.create_log(own_incarnation, origin, max_bytes),
+                folder: Some(folder),
+                state,
+            },
+            Err(error) => Self { own_incarnation, log: Err(error), folder: None, state },
         })
     }
 
@@ -313,7 +318,7 @@ impl JournalKeeper {
         state.inheritance.unrecovered.retain(|membership| !has_ended(membership));
 
         let is_fenced = state.own_rows.get(&shard).is_some_and(|epoch| *epoch < journal.fencing_epoch);
-        if is_fenced && !journal.members.contains(&self.own) {
+        if is_fenced && !journal.members.contains(&self.own_incarnation) {
             state.own_rows.remove(&shard);
         }
     }
@@ -390,7 +395,7 @@ impl JournalKeeper {
     pub fn read(&self, member: Incarnation, request: TailRequest) -> Result<TailCopy<Bytes>, TailError> {
         let TailRequest { shard, epoch, owner, after } = request;
         let mut state = self.state.lock();
-        if member != self.own {
+        if member != self.own_incarnation {
             return state.inheritance.tails.read(shard, member, owner, after).ok_or(TailError::Lost);
         }
 
@@ -407,7 +412,7 @@ impl JournalKeeper {
         listener: FlushListener,
     ) -> Result<OwnerStream, StreamEnd> {
         let JournalMembership { member, shard, epoch, joined } = membership;
-        if member != self.own {
+        if member != self.own_incarnation {
             return Err(StreamEnd::because("the broker was restarted"));
         }
         let log = self.log()?;

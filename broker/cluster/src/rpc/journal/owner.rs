@@ -14,7 +14,7 @@ use super::frames::{Listener, NewStream, run_owner};
 use super::{JournalPart, StreamEnd, TailError, TailRequest};
 use crate::rpc::PeerError;
 use crate::rpc::connection::{PeerConnection, PeerLink, PeerSocket};
-use crate::rpc::mesh::{PeerMesh, RemoteBroker, failed, late};
+use crate::rpc::mesh::{PeerMesh, RemoteBroker, failed, timeout_text};
 use crate::rpc::tls::JOURNAL_FRAMES;
 use crate::rpc::wire::{JOURNAL_PROTOCOL, JournalMembership, WireFormat, proto};
 
@@ -34,7 +34,7 @@ impl RemoteBroker {
 
         // Frames share the address and the connector of gRPC, but not its connection.
         let PeerLink { address, connector, .. } = &self.requests;
-        let PeerSocket { stream, trusted: trust_ended } = connector.open(address, Some(JOURNAL_FRAMES)).await?;
+        let PeerSocket { stream, trust_ended } = connector.open(address, Some(JOURNAL_FRAMES)).await?;
         let (_, tls_session) = stream.get_ref();
         if tls_session.alpn_protocol() != Some(JOURNAL_FRAMES) {
             return Err(PeerError::Refused { address: address.clone(), reason: "it keeps no journals".to_owned() });
@@ -113,7 +113,7 @@ fn connect_failure(member: &JournalMember, error: PeerError) -> TailError {
 }
 
 fn timed_out(address: &Address) -> PeerError {
-    PeerError::broken(address, late(address))
+    PeerError::broken(address, timeout_text(address))
 }
 
 /// Sends the requests as a new stream on a connection for frames, and returns the reason why the stream has ended.

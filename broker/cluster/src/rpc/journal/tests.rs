@@ -44,7 +44,7 @@ struct Owner {
 impl Owner {
     fn join(keeper: &Arc<JournalKeeper>, joined: Sequence) -> Self {
         let (sender, flushes) = channel();
-        let membership = JournalMembership { member: keeper.own, shard: SHARD, epoch: OWNER, joined };
+        let membership = JournalMembership { member: keeper.own_incarnation, shard: SHARD, epoch: OWNER, joined };
         let stream = keeper.join(membership, Arc::new(move |result| _ = sender.send(result))).expect("joined");
         Self { stream, flushes }
     }

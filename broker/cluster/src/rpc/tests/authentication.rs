@@ -11,7 +11,7 @@ use super::*;
 
 /// Whether a broker with this TLS configuration is accepted.
 async fn is_heard(tls: Arc<PeerTls>, by: &mut Broker) -> bool {
-    let timeouts = PeerTimeouts { connect: LONG, tell: LONG, propose: LONG, ..PeerTimeouts::default() };
+    let timeouts = PeerTimeouts { connect: LONG, delivery: LONG, propose: LONG, ..PeerTimeouts::default() };
     // A refused message must not be repeated when the broker is accepted later.
     let stop = CancellationToken::new();
     let _stop = stop.clone().drop_guard();

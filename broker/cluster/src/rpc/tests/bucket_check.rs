@@ -73,7 +73,7 @@ async fn journal_member_whose_bucket_check_fails_or_times_out_is_running() {
     for store in stores {
         cluster.bucket.store = store;
         let tls = cluster.tls().await;
-        members.push((tls.bucket_check.own, Broker::start("127.0.0.1:0", tls).await));
+        members.push((tls.bucket_check.own_incarnation, Broker::start("127.0.0.1:0", tls).await));
     }
     break_store();
     let request = TailRequest { shard: 1, epoch: 9, owner: 3, after: 0 };

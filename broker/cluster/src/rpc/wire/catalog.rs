@@ -135,11 +135,11 @@ impl UpdateAssembler {
     /// Adds the next part. Returns the whole update if this was its last part.
     pub(in crate::rpc) fn add(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, tonic::Status> {
         super::check_version(part.version)?;
-        self.joined(part).map_err(refusal)
+        self.append(part).map_err(refusal)
     }
 
     /// Appends a part to the current update. Returns the update if it is complete now.
-    fn joined(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, MalformedMessage> {
+    fn append(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, MalformedMessage> {
         let base = part.base;
         let version = part.catalog_version;
         let PartialUpdate { mut update, bytes: earlier_bytes } = match self.begun.take() {

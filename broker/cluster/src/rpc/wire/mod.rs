@@ -135,8 +135,8 @@ fn text(field: &'static str, value: String, limit: usize) -> Result<Arc<str>, Ma
     Ok(value.into())
 }
 
-/// Checks a topic's name, a group id or a transactional id. It must not be empty.
-fn name_of(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage> {
+/// Checks a topic's name, a group id or a transactional id.
+fn non_empty_name(field: &'static str, value: String) -> Result<Arc<str>, MalformedMessage> {
     if value.is_empty() {
         return Err(MalformedMessage::new(field, "is empty"));
     }

@@ -12,7 +12,7 @@ use lockgate_share_groups::state::Snapshot;
 
 use super::proto::exchange_share_request::{DeadLetters, Load, Loads, Request, Write, Writes};
 use super::proto::exchange_share_response::{Outcome, State, States};
-use super::{MalformedMessage, PROTOCOL, WireFormat, name_of, present, proto, uuid, uuid_bytes};
+use super::{MalformedMessage, PROTOCOL, WireFormat, non_empty_name, present, proto, uuid, uuid_bytes};
 
 /// Kafka's error code for success.
 const NO_ERROR: i32 = 0;
@@ -40,11 +40,11 @@ impl WireFormat for SharePeerRequest {
     fn decode(request: Self::Proto) -> Result<Self, MalformedMessage> {
         Ok(match present("request", request.request)? {
             Request::Loads(Loads { group, loads }) => Self::Load {
-                group: name_of("group", group)?,
+                group: non_empty_name("group", group)?,
                 loads: loads.iter().map(decode_load).collect::<Result<_, _>>()?,
             },
             Request::Writes(Writes { group, writes }) => Self::Write {
-                group: name_of("group", group)?,
+                group: non_empty_name("group", group)?,
                 writes: writes.into_iter().map(decode_write).collect::<Result<_, _>>()?,
             },
             Request::DeadLetters(DeadLetters { topic_id, partition, batch }) => {

@@ -9,7 +9,7 @@ use lockgate_log::EndMarker;
 use proto::add_or_verify_response::{Missing, Outcome as WireVerifyOutcome};
 use proto::write_marker_response::Outcome as WireMarkerOutcome;
 
-use super::{MalformedMessage, PROTOCOL, WireFormat, name_of, present, proto};
+use super::{MalformedMessage, PROTOCOL, WireFormat, non_empty_name, present, proto};
 
 impl WireFormat for MarkerRequest {
     type Proto = proto::WriteMarkerRequest;
@@ -32,7 +32,7 @@ impl WireFormat for MarkerRequest {
     fn decode(request: proto::WriteMarkerRequest) -> Result<Self, MalformedMessage> {
         let (producer_id, producer_epoch) = producer(request.producer_id, request.producer_epoch)?;
         Ok(Self {
-            topic: name_of("topic", request.topic)?,
+            topic: non_empty_name("topic", request.topic)?,
             partition: index(request.partition)?,
             marker: EndMarker {
                 producer_id,
@@ -84,7 +84,7 @@ impl WireFormat for VerifyPartitionsRequest {
 
     fn decode(request: proto::AddOrVerifyRequest) -> Result<Self, MalformedMessage> {
         Ok(Self {
-            id: name_of("transactional_id", request.transactional_id)?,
+            id: non_empty_name("transactional_id", request.transactional_id)?,
             producer: producer(request.producer_id, request.producer_epoch)?,
             partitions: TransactionPartitions::decode(request.partitions)?,
             add: request.add,
@@ -128,7 +128,7 @@ impl WireFormat for TransactionPartitions {
 
         let mut partitions = Self::new();
         for proto::TopicPartitions { topic, partitions: indexes } in topics {
-            let topic_partitions = partitions.entry(name_of("partitions.topic", topic)?).or_default();
+            let topic_partitions = partitions.entry(non_empty_name("partitions.topic", topic)?).or_default();
             for partition in indexes {
                 topic_partitions.insert(index(partition)?);
             }

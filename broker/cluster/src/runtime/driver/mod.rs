@@ -52,7 +52,7 @@ const LATENCY_STEP_MS: u64 = 100;
 const MAX_LATENCY_MS: u64 = 5_000;
 /// A request to the bucket waits for the scheduler about this many times. If these waits explain its latency, the cause
 /// is a lack of CPU and not the bucket.
-const TURNS_PER_REQUEST: u32 = 16;
+const SCHEDULER_WAITS_PER_REQUEST: u32 = 16;
 /// The newest tick counts as one of this many in the moving average of the ticks' delays.
 const AVERAGED_TICKS: u32 = 8;
 const SLOW_WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -122,7 +122,7 @@ pub fn start(config: DriverConfig, stop: CancellationToken) -> StartedDriver {
         shards: OpenShards::new(config.bucket.clone(), config.environment.clone(), handle.clone()),
         publisher: StatusPublisher::new(handle.clone()),
         isolation: Isolation::default(),
-        warned_of_latency: None,
+        latency_warned_at: None,
         tick_delay: Duration::ZERO,
         handle: handle.clone(),
         clocks,
@@ -152,8 +152,7 @@ struct Driver {
     shards: OpenShards,
     publisher: StatusPublisher,
     isolation: Isolation,
-    /// When the last warning about slow requests to the bucket was logged.
-    warned_of_latency: Option<Instant>,
+    latency_warned_at: Option<Instant>,
     /// Moving average of the time by which ticks are late.
     tick_delay: Duration,
     notices: mpsc::UnboundedSender<DriverNotice>,
@@ -232,14 +231,14 @@ impl Driver {
 
     /// Estimates how long a request to the bucket waits for the scheduler in total. The delay of ticks shows one such wait.
     fn scheduler_wait_per_request(&self) -> Duration {
-        TURNS_PER_REQUEST * self.tick_delay
+        SCHEDULER_WAITS_PER_REQUEST * self.tick_delay
     }
 
     fn warn_of_latency(&mut self, latency_ms: u64, cause: &str) {
-        if self.warned_of_latency.is_some_and(|warned_at| warned_at.elapsed() < SLOW_WARNING_INTERVAL) {
+        if self.latency_warned_at.is_some_and(|warned_at| warned_at.elapsed() < SLOW_WARNING_INTERVAL) {
             return;
         }
-        self.warned_of_latency = Some(Instant::now());
+        self.latency_warned_at = Some(Instant::now());
 
         let scheduling_delay_ms = self.tick_delay.as_millis() as u64;
         tracing::warn!(
@@ -337,7 +336,7 @@ impl Driver {
             }
             Effect::ShardLost { shard, epoch } => {
                 debug_assert!(!self.handle.may_read(shard), "a lease is withdrawn before its shard is reported lost");
-                self.shards.fail(shard, epoch);
+                self.shards.abort(shard, epoch);
                 self.notify(DriverNotice::ShardLost { shard, epoch });
             }
 

@@ -250,7 +250,7 @@ impl OpenShards {
     }
 
     /// Aborts the shard, so that it acknowledges nothing more. It stays registered until [`Self::close`].
-    pub(super) fn fail(&self, shard: ShardId, epoch: Epoch) {
+    pub(super) fn abort(&self, shard: ShardId, epoch: Epoch) {
         if let Some(open) = self.open.get(&(shard, epoch)) {
             open.shard.abort();
         }

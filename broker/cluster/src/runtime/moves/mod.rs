@@ -66,7 +66,7 @@ pub(super) struct Mover {
 /// The state that all batches of one controller share.
 struct Shared {
     /// Limits the number of batches that seal and import at the same time.
-    turns: Semaphore,
+    batch_slots: Semaphore,
     /// The moves whose placement is not stored yet, from all batches. The next change of the catalog stores them all.
     imported: Mutex<Vec<ImportedMove>>,
     /// Moves whose placement is being stored. [`Mover::run`] logs them as soon as the catalog shows the placement, whereas
@@ -99,7 +99,7 @@ impl Mover {
     /// Runs while this broker leads the catalog, and is dropped when it stops.
     pub(super) async fn run(&self) {
         let shared = Shared {
-            turns: Semaphore::new(limits::MOVE_BATCHES),
+            batch_slots: Semaphore::new(limits::MOVE_BATCHES),
             imported: Mutex::default(),
             finishing: Mutex::default(),
         };
@@ -161,7 +161,7 @@ impl Mover {
 
     /// Finishes as many moves as possible. If some fail, it returns the first error.
     async fn attempt(&self, batch: &MoveBatch, shared: &Shared) -> anyhow::Result<()> {
-        let permit = shared.turns.acquire().await?;
+        let permit = shared.batch_slots.acquire().await?;
         // An empty import tests whether the target is ready. If it is not, nothing is sealed, and the source keeps serving.
         self.steps.run(MoveStep::Import, MoveBatch { moves: Vec::new(), ..*batch }).await?;
 

@@ -141,7 +141,7 @@ pub(super) struct State {
     /// This lock is held while a listing searches for damage. Concurrent listings skip the search, to limit the use of memory.
     verifying: tokio::sync::Mutex<()>,
     /// The number and age of the usable points, for metrics. It is `None` unless this broker is the controller.
-    counted: Mutex<Option<UsablePoints>>,
+    usable_points: Mutex<Option<UsablePoints>>,
 }
 
 /// The shards of this broker while their writers are held for a point. Dropping it lets them continue.

@@ -47,7 +47,7 @@ impl RestorePoints {
             self.start_counting();
             // The pause is limited, because points also expire while no new one is due.
             let max_pause = Duration::from_millis(self.settings.garbage_age_ms);
-            let pause = match self.keep_schedule().await {
+            let pause = match self.run_round().await {
                 Ok(RoundOutcome::ScheduleOff) => max_pause,
                 Ok(RoundOutcome::NextPointDueIn(time_left)) => time_left,
                 // The next round follows at once, so that the metrics show the new point.
@@ -63,7 +63,7 @@ impl RestorePoints {
 
     /// Clears the metrics, which only the controller has, and waits until this broker is the controller.
     async fn wait_to_become_controller(&self) {
-        *self.state.counted.lock() = None;
+        *self.state.usable_points.lock() = None;
         _ = self.handle.status().wait_for(|status| status.controller_epoch.is_some()).await;
         sleep(CATALOG_OPEN_PAUSE).await;
     }
@@ -77,7 +77,7 @@ impl RestorePoints {
     /// Initializes the metrics in the first round of a new controller.
     fn start_counting(&self) {
         let now_ms = self.clock.now_ms();
-        let mut metrics = self.state.counted.lock();
+        let mut metrics = self.state.usable_points.lock();
         if metrics.is_none() {
             *metrics = Some(UsablePoints { count: 0, since_ms: now_ms, copied_ms: now_ms });
         }
@@ -86,14 +86,14 @@ impl RestorePoints {
     /// Reads which point was last copied to a backup, and notes its creation time for the metrics.
     async fn note_last_copy(&self) -> Result<(), ControlError> {
         let Some(copied_point) = self.points().read_last_copy().await.map_err(failed)? else { return Ok(()) };
-        if let Some(metrics) = &mut *self.state.counted.lock() {
+        if let Some(metrics) = &mut *self.state.usable_points.lock() {
             metrics.copied_ms = copied_point.created_ms;
         }
         Ok(())
     }
 
     /// Deletes expired points, updates the metrics, and creates a point if one is due.
-    async fn keep_schedule(&self) -> Result<RoundOutcome, ControlError> {
+    async fn run_round(&self) -> Result<RoundOutcome, ControlError> {
         let _creation_guard = self.state.creating.lock().await;
         if self.settings.backup_copy_max_age_ms > 0 {
             self.note_last_copy().await?;
@@ -101,7 +101,7 @@ impl RestorePoints {
 
         let creation_times_ms = self.delete_expired().await?;
         let newest_ms = creation_times_ms.iter().max().copied();
-        if let Some(metrics) = &mut *self.state.counted.lock() {
+        if let Some(metrics) = &mut *self.state.usable_points.lock() {
             metrics.count = creation_times_ms.len();
             metrics.since_ms = newest_ms.unwrap_or(metrics.since_ms);
         }
@@ -153,7 +153,7 @@ impl RestorePoints {
 
     /// Returns the values for the metrics. They are all 0 unless this broker is the controller.
     pub(in crate::runtime) fn observe(&self) -> ObservedRestorePoints {
-        let UsablePoints { count, since_ms, copied_ms } = match *self.state.counted.lock() {
+        let UsablePoints { count, since_ms, copied_ms } = match *self.state.usable_points.lock() {
             Some(metrics) if self.cluster.catalog.leads() => metrics,
             _ => return ObservedRestorePoints::default(),
         };
