@@ -20,16 +20,16 @@
 
 mod coordinators;
 mod move_steps;
+mod open_partitions;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use lockgate_catalog::moves::{PartitionMove, Placement};
-use lockgate_catalog::retained::RetainedTopic;
-use lockgate_catalog::{Catalog, CatalogImage, Topic, TopicName};
+use lockgate_catalog::moves::Placement;
+use lockgate_catalog::{Catalog, CatalogImage, Topic};
 use lockgate_common::format::Format;
 use lockgate_common::tasks::essential;
 use lockgate_config::Config;
@@ -44,9 +44,9 @@ use lockgate_services::acknowledgement::is_journaled;
 use lockgate_store_bucket::{BucketStore, PartitionPlacement, Shard};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 pub(super) use self::coordinators::CoordinatorClaims;
+use self::open_partitions::{CatalogParts, ConfigSources, OpenPartitions};
 use super::settings::{FileDefaults, agreed_log_config};
 use super::shard_journal::{JournalSettings, OwnedJournal};
 use crate::runtime::driver::DriverHandle;
@@ -73,42 +73,12 @@ pub(super) struct ShardServer {
     pub(super) file_defaults: watch::Receiver<FileDefaults>,
 }
 
-/// The dynamic broker configs, which are the defaults of topics.
-type Defaults = Arc<BTreeMap<String, String>>;
-
 /// The outcome of a sync, or of one of its steps.
 #[derive(Clone, Copy, PartialEq)]
 enum SyncOutcome {
     Complete,
     /// Something has failed or was postponed, so the sync has to be repeated.
     Incomplete,
-}
-
-/// The parts of the catalog that partitions depend on. Unchanged parts are shared between images, so comparing
-/// pointers is enough.
-struct CatalogParts {
-    topics: Arc<BTreeMap<TopicName, Arc<Topic>>>,
-    /// Deleted topics whose grace period is not over yet.
-    retained: Arc<BTreeMap<Uuid, RetainedTopic>>,
-    defaults: Defaults,
-    moves: Arc<BTreeMap<PartitionId, PartitionMove>>,
-}
-
-impl CatalogParts {
-    fn of(image: &CatalogImage) -> Self {
-        Self {
-            topics: image.topics.clone(),
-            retained: image.retained.clone(),
-            defaults: image.broker_configs.clone(),
-            moves: image.moves.running.clone(),
-        }
-    }
-}
-
-/// The topic and the defaults from which a partition's log config was built.
-struct ConfigSources {
-    topic: Arc<Topic>,
-    defaults: Defaults,
 }
 
 struct OpeningOutcome {
@@ -148,44 +118,6 @@ impl FailedOpenings {
             %error,
             "partition not opened, retrying"
         );
-    }
-}
-
-/// The partitions that a shard's task has opened.
-#[derive(Default)]
-struct OpenPartitions {
-    /// The partitions that were opened successfully, each with the sources of its config.
-    partitions: HashMap<PartitionId, ConfigSources>,
-    /// All partitions whose opening has started. A cancelled opening may have succeeded unnoticed, so this set, and
-    /// not `partitions`, says which partitions have to be released.
-    started: HashSet<PartitionId>,
-    /// The catalog's state for which all partitions are up to date.
-    up_to_date_with: Option<CatalogParts>,
-    /// Whether this broker's catalog has all changes that were committed before the shard was opened.
-    has_current_catalog: bool,
-}
-
-impl OpenPartitions {
-    /// Makes the next sync configure all partitions again. They stay open meanwhile.
-    fn forget_configs(&mut self) {
-        self.partitions.clear();
-        self.up_to_date_with = None;
-    }
-
-    /// Whether the partition is open with the current configs of its topic and the current defaults.
-    fn is_configured(&self, id: PartitionId, topic: &Arc<Topic>, image: &CatalogImage) -> bool {
-        let Some(sources) = self.partitions.get(&id) else { return false };
-        Arc::ptr_eq(&sources.topic, topic) && Arc::ptr_eq(&sources.defaults, &image.broker_configs)
-    }
-
-    /// Whether nothing that partitions depend on has changed since the last complete sync.
-    fn is_up_to_date(&self, image: &CatalogImage) -> bool {
-        self.up_to_date_with.as_ref().is_some_and(|CatalogParts { topics, retained, defaults, moves }| {
-            Arc::ptr_eq(topics, &image.topics)
-                && Arc::ptr_eq(retained, &image.retained)
-                && Arc::ptr_eq(defaults, &image.broker_configs)
-                && Arc::ptr_eq(moves, &image.moves.running)
-        })
     }
 }
 

@@ -1,11 +1,10 @@
-//! Reports the damage in the bucket that this broker has noticed, and runs checks and repairs for clients.
+//! Reports the damage in the bucket that this broker has noticed.
 //!
 //! A broker *notices* damage in its normal work: a shard that cannot be opened and so stays *offline*, missing or
 //! unreadable objects, or an *emptied* bucket, from which the cluster's objects were deleted. An emptied bucket raises
 //! an *alarm*, which stops this broker's shards.
-//!
-//! A check or a repair takes longer than a request may, so it runs as a *job*. The client chooses the job's id, and
-//! polls with it until there is a result. A job whose client has stopped polling is *abandoned*, and is removed.
+
+mod jobs;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,29 +12,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared, join_all, ready};
-use kafka_protocol::ResponseError;
+use futures_util::future::join_all;
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{CATALOG_SHARD, ShardId, View};
-use lockgate_extensions::{DamageProgress, DamageReport, DamageRequest, DamageTask, NoticedDamage, TransferProgress};
-use lockgate_services::control::{ControlError, RepairAudit};
+use lockgate_extensions::NoticedDamage;
 use lockgate_store_bucket::{BucketStore, ShardEnvironment, has_lost_catalog, is_emptied, last_restore};
 use parking_lot::Mutex;
-use tokio::sync::watch;
-use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
+use self::jobs::PolledJob;
 use super::driver::DriverHandle;
-use crate::damage::{self, bucket_fingerprint};
 use crate::rpc::PeerMesh;
 
-/// How long one poll of a client waits for the job's result. It is well below the timeout of clients.
-const POLL_TIME: Duration = Duration::from_secs(3);
-/// A job counts as abandoned when its client has not polled for this time.
-const ABANDONED_AFTER: Duration = Duration::from_secs(60);
-/// The number of checks and repairs that may run at once. Each holds the write-ahead logs of some shards in memory.
-const MAX_RUNNING_JOBS: usize = 2;
 /// How long the cluster's status waits for the damage report of another broker, which may be dead.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Limit for a shard to save its memory to the bucket before a repair.
@@ -61,23 +49,6 @@ pub(super) struct DamageService {
     pub(super) jobs: Mutex<BTreeMap<u64, PolledJob>>,
 }
 
-/// The future result of a check or repair. Each poll of the client awaits a clone of it.
-type Job = Shared<BoxFuture<'static, Result<DamageReport, ControlError>>>;
-
-#[derive(Clone)]
-pub(super) struct PolledJob {
-    job: Job,
-    progress: watch::Receiver<TransferProgress>,
-    /// When the client last asked for the result.
-    polled_at: Instant,
-}
-
-impl PolledJob {
-    fn is_running(&self) -> bool {
-        self.job.clone().now_or_never().is_none()
-    }
-}
-
 impl DamageService {
     /// Runs the background work: keeps the list of offline shards up to date with the cluster's view, and watches the
     /// bucket.
@@ -101,8 +72,7 @@ impl DamageService {
         self.environment.offline.without(|shard| self.is_served(&view, shard));
     }
 
-    /// Whether any broker serves the shard. A *lease* on the catalog is the controller's recent confirmation of this
-    /// broker's copy, and so shows that it serves shard 0.
+    /// Whether any broker serves the shard. A lease on the catalog shows that the controller serves shard 0.
     fn is_served(&self, view: &View, shard: ShardId) -> bool {
         if shard == CATALOG_SHARD { self.handle.has_catalog_lease() } else { view.shards.contains_key(&shard) }
     }
@@ -257,120 +227,8 @@ impl DamageService {
         all_damage.dedup_by(|next, previous| next.shard == previous.shard && next.kind == previous.kind);
         all_damage
     }
-
-    /// Answers a client that starts or polls a job.
-    pub(super) async fn respond(
-        self: &Arc<Self>,
-        request: DamageRequest,
-        audit: RepairAudit,
-    ) -> Result<DamageProgress, ControlError> {
-        // The client may name the bucket that it means, by a text that differs between a bucket and its copies.
-        if let Some(expected_fingerprint) = request.bucket
-            && expected_fingerprint != bucket_fingerprint(&self.bucket).await.map_err(failed)?
-        {
-            return Ok(DamageProgress::OtherBucket);
-        }
-
-        let PolledJob { job, progress, .. } = self.find_or_start(request.id, request.start, audit)?;
-        if let Ok(job_result) = timeout(POLL_TIME, job).await {
-            return job_result.map(DamageProgress::Done);
-        }
-
-        let TransferProgress { done_bytes, total_bytes, .. } = *progress.borrow();
-        if total_bytes == 0 {
-            return Ok(DamageProgress::Running);
-        }
-        Ok(DamageProgress::Checking { done_bytes, total_bytes })
-    }
-
-    /// Returns the job with this id, and records the time of the poll. If there is no such job, it starts
-    /// `task_to_start`, or fails if the request was only a poll.
-    fn find_or_start(
-        self: &Arc<Self>,
-        id: u64,
-        task_to_start: Option<DamageTask>,
-        audit: RepairAudit,
-    ) -> Result<PolledJob, ControlError> {
-        let mut jobs = self.jobs.lock();
-        let running_jobs = jobs.values().filter(|entry| entry.is_running()).count();
-        if let Some(entry) = jobs.get_mut(&id) {
-            entry.polled_at = Instant::now();
-            return Ok(entry.clone());
-        }
-
-        let Some(task) = task_to_start else {
-            return Err(failed("outcome unknown: the connection to the broker was lost; run `lockgate cluster check`"));
-        };
-        if running_jobs >= MAX_RUNNING_JOBS {
-            return Err(failed(format_args!(
-                "this broker already runs {running_jobs} checks or repairs; try again later"
-            )));
-        }
-
-        let job = self.start(id, task, audit);
-        jobs.insert(id, job.clone());
-        Ok(job)
-    }
-
-    fn is_abandoned(&self, id: u64) -> bool {
-        self.jobs.lock()[&id].polled_at.elapsed() >= ABANDONED_AFTER
-    }
-
-    /// Spawns the job, and a second task that removes the job when it is abandoned.
-    fn start(self: &Arc<Self>, id: u64, task: DamageTask, audit: RepairAudit) -> PolledJob {
-        let (progress_sender, progress) = watch::channel(TransferProgress::default());
-        let work = tokio::spawn(self.clone().run_job(task, audit, progress_sender));
-        tokio::spawn(self.clone().remove_when_abandoned(id, task, work.abort_handle()));
-
-        let job_result = work.map(|join_result| match join_result {
-            Ok(job_result) => job_result,
-            Err(join_error) => Err(failed(join_error)),
-        });
-        PolledJob { job: job_result.boxed().shared(), progress, polled_at: Instant::now() }
-    }
-
-    /// Has all brokers write the in-memory data of their shards to new files.
-    async fn save_memory_of_all_shards(&self) {
-        self.ask_all(/* saves_memory */ true).await;
-    }
-
-    async fn run_job(
-        self: Arc<Self>,
-        task: DamageTask,
-        audit: RepairAudit,
-        progress: watch::Sender<TransferProgress>,
-    ) -> Result<DamageReport, ControlError> {
-        if task.repair {
-            self.save_memory_of_all_shards().await;
-        }
-
-        let async_audit = move |resource: String| {
-            audit(&resource);
-            ready(Ok(())).boxed()
-        };
-        damage::run(&self.bucket, task, &async_audit, &progress).await.map_err(failed)
-    }
-
-    /// Aborts and removes a job when its client has stopped polling.
-    async fn remove_when_abandoned(self: Arc<Self>, id: u64, task: DamageTask, work: AbortHandle) {
-        // A repair goes on without its client, because its shard is offline until the end.
-        let is_repairing = || task.repair && !work.is_finished();
-        loop {
-            if self.is_abandoned(id) && !is_repairing() {
-                break;
-            }
-            tokio::time::sleep(POLL_TIME).await;
-        }
-
-        work.abort();
-        self.jobs.lock().remove(&id);
-    }
 }
 
 fn damage_entry(shard: ShardId, kind: &str, count: usize, detail: impl ToString) -> NoticedDamage {
     NoticedDamage { shard, kind: kind.to_owned(), count, detail: detail.to_string() }
-}
-
-fn failed(reason: impl std::fmt::Display) -> ControlError {
-    ControlError { code: ResponseError::UnknownServerError, reason: reason.to_string() }
 }
