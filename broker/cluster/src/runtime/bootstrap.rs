@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures_util::future::BoxFuture;
 use lockgate_bucket::Bucket;
 use lockgate_catalog::{CATALOG_PARTITION, Catalog};
 use lockgate_cluster_state::view::Membership;
@@ -86,46 +87,55 @@ struct AdminParts<'a> {
 impl ClusterBootstrap {
     /// Binds the internal listener, and opens the bucket and the journal folder. Tests pass their own `bucket`, which
     /// is then used instead of `cluster.url`.
-    pub async fn open(
+    pub fn open<'a>(
         bucket: Option<Bucket>,
-        config: &Config,
-        certificate_names: &[String],
+        config: &'a Config,
+        certificate_names: &'a [String],
         clock: Arc<dyn Clock>,
-        obstacle: &StartObstacle,
-    ) -> anyhow::Result<Self> {
-        let settings = &config.cluster;
-        let listener = TcpListener::bind(settings.bind).await;
-        let listener = listener.with_context(|| format!("`cluster.bind` cannot be bound to {}", settings.bind))?;
-        let address = advertised_address(settings.advertised.as_deref(), listener.local_addr()?);
+        obstacle: &'a StartObstacle,
+    ) -> BoxFuture<'a, anyhow::Result<Self>> {
+        Box::pin(async move {
+            let settings = &config.cluster;
+            let listener = TcpListener::bind(settings.bind).await;
+            let listener = listener.with_context(|| format!("`cluster.bind` cannot be bound to {}", settings.bind))?;
+            let address = advertised_address(settings.advertised.as_deref(), listener.local_addr()?);
 
-        let incarnation = Incarnation(Uuid::new_v4());
-        let journal_folder = match JournalFolder::open(config) {
-            // Only a folder that the operator has chosen fails the start. Without one, the bucket acknowledges.
-            Err(error) if config.journal_folder.is_some() && !matches!(error, JournalFolderError::NotSet) => {
-                return Err(error.into());
-            }
-            result => result,
-        };
-        let found = FoundCopies::read(config, journal_folder.as_ref().ok());
-        let opener =
-            BucketOpener { bucket, config, certificate_names, found_copies: &found, incarnation, clock: clock.clone() };
-        let BucketAccess { bucket, requests, uncounted_bucket, trust, tls, origin } =
-            open_bucket(&opener, &listener, &address, obstacle).await?;
+            let incarnation = Incarnation(Uuid::new_v4());
+            let journal_folder = match JournalFolder::open(config) {
+                // Only a folder that the operator has chosen fails the start. Without one, the bucket acknowledges.
+                Err(error) if config.journal_folder.is_some() && !matches!(error, JournalFolderError::NotSet) => {
+                    return Err(error.into());
+                }
+                result => result,
+            };
+            let found = FoundCopies::read(config, journal_folder.as_ref().ok());
+            let opener = BucketOpener {
+                bucket,
+                config,
+                certificate_names,
+                found_copies: &found,
+                incarnation,
+                clock: clock.clone(),
+            };
+            let BucketAccess { bucket, requests, uncounted_bucket, trust, tls, origin } =
+                open_bucket(&opener, &listener, &address, obstacle).await?;
 
-        let journal_keeper = JournalKeeper::new(incarnation, journal_folder, found, &origin, settings.journal_bytes);
-        let cluster_clock = ClusterClock::new(clock.clone());
-        Ok(Self {
-            bucket,
-            requests,
-            uncounted_bucket,
-            listener,
-            address,
-            incarnation,
-            clock,
-            cluster_clock,
-            trust,
-            tls,
-            journal_keeper,
+            let journal_keeper =
+                JournalKeeper::new(incarnation, journal_folder, found, &origin, settings.journal_bytes);
+            let cluster_clock = ClusterClock::new(clock.clone());
+            Ok(Self {
+                bucket,
+                requests,
+                uncounted_bucket,
+                listener,
+                address,
+                incarnation,
+                clock,
+                cluster_clock,
+                trust,
+                tls,
+                journal_keeper,
+            })
         })
     }
 

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use lockgate_catalog::Catalog;
 use lockgate_cluster_state::Event;
 use lockgate_common::format::Format;
@@ -75,6 +75,8 @@ pub const UNCLEAN_STOP: &str = "the stop is not clean: the journal folder may ha
     so keep this disk, and start the broker again when it can use the bucket";
 
 /// The tasks of a broker in a cluster, from its registration until it leaves.
+///
+/// Its large futures are boxed, so that the crates that await them do not compile them again.
 pub struct ClusterRuntime {
     handle: DriverHandle,
     catalog: Arc<Catalog>,
@@ -95,12 +97,14 @@ pub struct ClusterRuntime {
 
 impl ClusterRuntime {
     /// Waits until this broker has an id and a complete catalog, of the base format at least. Fails if the cluster refuses the broker.
-    pub async fn ready(&self) -> anyhow::Result<()> {
-        tokio::select! {
-            () = self.wait_for_id_and_catalog() => Ok(()),
-            never = self.log_reminders() => match never {},
-            reason = self.refused() => anyhow::bail!("{reason}"),
-        }
+    pub fn ready(&self) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            tokio::select! {
+                () = self.wait_for_id_and_catalog() => Ok(()),
+                never = self.log_reminders() => match never {},
+                reason = self.refused() => anyhow::bail!("{reason}"),
+            }
+        })
     }
 
     async fn wait_for_id_and_catalog(&self) {
@@ -141,27 +145,33 @@ impl ClusterRuntime {
 
     /// Hands all shards over to other brokers, and waits until the bucket has the writes that this one keeps as a journal
     /// member. Both happen within the time limit.
-    pub async fn drain(&self, time_limit: Duration) {
-        let began = Instant::now();
-        self.admin.stopping.store(true, Ordering::Release);
+    pub fn drain(&self, time_limit: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let began = Instant::now();
+            self.admin.stopping.store(true, Ordering::Release);
 
-        self.handle.send_event(Event::Drain);
-        let mut status = self.handle.status();
-        if tokio::time::timeout(time_limit, status.wait_for(|status| status.drained)).await.is_err() {
-            tracing::warn!("drain timed out: other brokers take the remaining shards over after this one has stopped");
-        }
+            self.handle.send_event(Event::Drain);
+            let mut status = self.handle.status();
+            if tokio::time::timeout(time_limit, status.wait_for(|status| status.drained)).await.is_err() {
+                tracing::warn!(
+                    "drain timed out: other brokers take the remaining shards over after this one has stopped"
+                );
+            }
 
-        self.observer.journal_keeper.close();
-        if tokio::time::timeout_at(began + time_limit, self.wait_until_disk_is_free()).await.is_err() {
-            let shards = self.observer.journal_keeper.needed_by();
-            tracing::warn!(?shards, "drain timed out: this broker keeps journal writes that the bucket may lack");
-        }
+            self.observer.journal_keeper.close();
+            if tokio::time::timeout_at(began + time_limit, self.wait_until_disk_is_free()).await.is_err() {
+                let shards = self.observer.journal_keeper.needed_by();
+                tracing::warn!(?shards, "drain timed out: this broker keeps journal writes that the bucket may lack");
+            }
+        })
     }
 
     /// Waits until no shard needs the disk of this drained broker, however long that takes, and removes the disk's marker.
-    pub async fn release_disk(&self) {
-        self.wait_until_disk_is_free().await;
-        self.observer.journal_keeper.remove_marker();
+    pub fn release_disk(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.wait_until_disk_is_free().await;
+            self.observer.journal_keeper.remove_marker();
+        })
     }
 
     async fn wait_until_disk_is_free(&self) {
@@ -171,7 +181,11 @@ impl ClusterRuntime {
     /// Leaves the cluster and ends all tasks. `time_limit` is for flushing the writes that only journals have so far.
     ///
     /// Fails, after all that, if a shard may still need this broker's disk.
-    pub async fn leave(self, time_limit: Duration) -> anyhow::Result<()> {
+    pub fn leave(self, time_limit: Duration) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(self.flush_and_stop(time_limit))
+    }
+
+    async fn flush_and_stop(self, time_limit: Duration) -> anyhow::Result<()> {
         let shards = self.observer.store.shards();
         let has_journals = self.handle.view().has_journals;
         let flush_timeout = if has_journals { time_limit.max(FINAL_FLUSH_TIMEOUT) } else { FINAL_FLUSH_TIMEOUT };

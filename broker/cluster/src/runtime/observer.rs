@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lockgate_cluster_state::CATALOG_SHARD;
 use lockgate_cluster_state::journal::{common_machine, describe_copies};
 use lockgate_config::Config;
@@ -150,8 +151,8 @@ impl ClusterObserver {
     }
 
     /// Asks the other brokers for the offsets that [`Self::readable`] returns.
-    pub async fn refresh_readable(&self, services: &Services) {
-        self.watermarks.refresh(services, &self.mesh).await;
+    pub fn refresh_readable<'a>(&'a self, services: &'a Services) -> BoxFuture<'a, ()> {
+        Box::pin(self.watermarks.refresh(services, &self.mesh))
     }
 
     /// Expiry of the certificate for connections between brokers (ms since 1970).

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use lockgate_catalog::{Catalog, CatalogImage};
 use lockgate_cluster_state::view::Membership;
 use lockgate_cluster_state::{OPENING_REQUESTS, ShardId};
@@ -41,25 +42,32 @@ pub struct StartupCheck {
 impl StartupCheck {
     /// Waits until all checks pass, and meanwhile calls `on_wait` with the reason for the wait. No check depends on the
     /// readiness of other brokers, because brokers that start together would then wait for each other.
-    pub async fn wait_until_complete(self, on_wait: impl Fn(String)) {
-        let mut timeout_start = Instant::now();
-        while let Some(missing) = self.missing().await {
-            if let Some(reason) = self.awaited_member().await {
-                // The timeout starts again, because a new controller learns of the awaited member only at the next
-                // attempt to open the shard. An expired timeout would let the broker report ready in that gap.
-                timeout_start = Instant::now();
-                on_wait(reason);
-                tokio::time::sleep(MEMBER_CHECK_INTERVAL).await;
-                continue;
-            }
+    pub async fn wait_until_complete(self, on_wait: impl Fn(String) + Sync) {
+        self.repeat_checks(&on_wait).await;
+    }
 
-            if timeout_start.elapsed() >= self.timeout() {
-                tracing::warn!(missing, "startup checks timed out");
-                return;
+    /// Boxed and not generic, so that the caller's crate does not compile the checks again.
+    fn repeat_checks<'a>(&'a self, on_wait: &'a (dyn Fn(String) + Sync)) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut timeout_start = Instant::now();
+            while let Some(missing) = self.missing().await {
+                if let Some(reason) = self.awaited_member().await {
+                    // The timeout starts again, because a new controller learns of the awaited member only at the next
+                    // attempt to open the shard. An expired timeout would let the broker report ready in that gap.
+                    timeout_start = Instant::now();
+                    on_wait(reason);
+                    tokio::time::sleep(MEMBER_CHECK_INTERVAL).await;
+                    continue;
+                }
+
+                if timeout_start.elapsed() >= self.timeout() {
+                    tracing::warn!(missing, "startup checks timed out");
+                    return;
+                }
+                on_wait(missing.to_owned());
+                tokio::time::sleep(CHECK_INTERVAL).await;
             }
-            on_wait(missing.to_owned());
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
+        })
     }
 
     /// With journals, the timeout is extended by the time to open a shard: only then is it known whether the shard waits for a
