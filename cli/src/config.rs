@@ -1,7 +1,9 @@
 //! `lockgate config`.
 
 use clap::{Args, Subcommand};
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigEntry, ConfigResource, loss_warnings, losses_to_confirm};
+use lockgate_client::admin::{
+    AlterMode, Alteration, ConfigChange, ConfigEntry, ConfigResource, loss_warnings, losses_to_confirm,
+};
 use lockgate_client::{Admin, typed};
 use serde::Serialize;
 
@@ -201,7 +203,7 @@ pub(super) async fn confirm_losses(admin: &Admin, alteration: &Alteration, yes: 
 
 async fn alter(admin: &Admin, alteration: Alteration, dry_run: bool, output: Output) -> CliResult {
     let name = alteration.resource.to_string();
-    let results = admin.alter_configs(std::slice::from_ref(&alteration), dry_run).await?;
+    let results = admin.alter_configs(std::slice::from_ref(&alteration), AlterMode::from_dry_run(dry_run)).await?;
     ItemErrors::all(results.into_iter().collect())?;
     warn(admin.alteration_warnings(&alteration).await);
     warn(Vec::from_iter(admin.tiered_storage_warning(&alteration.changes).await));

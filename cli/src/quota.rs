@@ -1,7 +1,7 @@
 //! `lockgate quota`.
 
 use clap::{Args, Subcommand};
-use lockgate_client::admin::{Quota, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_client::admin::{AlterMode, Quota, QuotaAlteration, QuotaEntity, QuotaMatch, QuotaName};
 use lockgate_client::{Admin, typed};
 use serde::Serialize;
 
@@ -9,9 +9,6 @@ use super::config::{key_value, show_unit};
 use super::connection::ConnectionArgs;
 use super::failure::{CliError, CliResult, ItemErrors};
 use super::output::{Output, Table, warn};
-
-/// Makes a listing leave out the entities that have more parts than the given one.
-const EXACT_ENTITY: bool = true;
 
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
@@ -115,8 +112,9 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
     match command {
         QuotaCommand::List { entity, strict } => {
             let admin = connection.admin().await?;
-            let filter = typed::quota_entity(&admin, entity.entity(), strict).await?;
-            let quotas = admin.list_quotas(&filter, strict).await?;
+            let matching = if strict { QuotaMatch::Exact } else { QuotaMatch::Partial };
+            let filter = typed::quota_entity(&admin, entity.entity(), matching).await?;
+            let quotas = admin.list_quotas(&filter, matching).await?;
             output.print(&quotas, || table(&quotas))
         }
         QuotaCommand::Set { entity, rates, dry_run } => {
@@ -125,7 +123,7 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
             warn_of_star(entity.client_id.as_ref(), "--default-client-id");
 
             let admin = connection.admin().await?;
-            let entity = typed::quota_entity(&admin, entity, EXACT_ENTITY).await?;
+            let entity = typed::quota_entity(&admin, entity, QuotaMatch::Exact).await?;
             warn(Vec::from_iter(entity.exact_name_warning()));
             if dry_run {
                 for (key, rate) in &rates {
@@ -139,7 +137,7 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
         QuotaCommand::Remove { entity, keys, dry_run } => {
             let entity = entity.required_entity()?;
             let admin = connection.admin().await?;
-            let entity = typed::quota_entity(&admin, entity, EXACT_ENTITY).await?;
+            let entity = typed::quota_entity(&admin, entity, QuotaMatch::Exact).await?;
 
             let keys = if keys.is_empty() { all_keys_of(&admin, &entity).await? } else { keys };
             if keys.is_empty() {
@@ -156,7 +154,7 @@ pub(super) async fn run(command: QuotaCommand, connection: &ConnectionArgs, outp
 /// The keys of all rates of exactly this entity. The listing is strict, so a user's quotas with a client id are left
 /// out.
 async fn all_keys_of(admin: &Admin, entity: &QuotaEntity) -> CliResult<Vec<String>> {
-    let quotas = admin.list_quotas(entity, EXACT_ENTITY).await?;
+    let quotas = admin.list_quotas(entity, QuotaMatch::Exact).await?;
     Ok(quotas.into_iter().flat_map(|quota| quota.values.into_keys()).collect())
 }
 
@@ -171,7 +169,7 @@ fn warn_of_star(name: Option<&QuotaName>, flag: &str) {
 async fn alter(admin: &Admin, alteration: QuotaAlteration, dry_run: bool, output: Output) -> CliResult {
     let mut failures = ItemErrors::default();
     let entity = alteration.entity.clone();
-    for (entity, result) in admin.alter_quotas(&[alteration], dry_run).await? {
+    for (entity, result) in admin.alter_quotas(&[alteration], AlterMode::from_dry_run(dry_run)).await? {
         failures.collect(&format!("quota of {entity}"), result);
     }
     failures.into_result()?;

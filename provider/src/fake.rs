@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lockgate_client::admin::{
-    Acl, AclFilter, AclOperation, AclScope, Alteration, Broker, BrokerStatus, Cluster, ClusterStatus, ConfigChange,
-    ConfigEntry, ConfigResource, ConfigSource, Group, GroupKind, Lag, MirrorRequest, MirrorSecrets, MirrorState,
-    MirrorStatus, NamespaceRequest, NamespaceStatus, NewTopic, Quota, QuotaEntity, ScramCredential, ScramMechanism,
+    Acl, AclFilter, AclOperation, AclScope, AlterMode, Alteration, Broker, BrokerStatus, Cluster, ClusterStatus,
+    ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Group, GroupKind, Lag, MirrorRequest, MirrorSecrets,
+    MirrorState, MirrorStatus, NamespaceRequest, NamespaceStatus, NewTopic, Quota, QuotaEntity, QuotaMatch,
+    ScramCredential, ScramMechanism,
 };
 use lockgate_client::registry::Registry;
 use lockgate_client::rollout::StartFailure;
 use lockgate_client::{BrokerError, Error, ErrorCode, Result, Secret};
 use tonic::async_trait;
 
-use crate::cluster::{AlterMode, ClusterAdmin, NewCredential, TopicInfo};
+use crate::cluster::{ClusterAdmin, NewCredential, TopicInfo};
 use crate::session::{ClusterConnection, ClusterConnector, ConnectionTimeouts, Session};
 
 #[derive(Clone, Default)]
@@ -395,9 +396,11 @@ impl ClusterAdmin for FakeCluster {
         Ok(())
     }
 
-    async fn list_quotas(&self, filter: &QuotaEntity, strict: bool) -> Result<Vec<Quota>> {
+    async fn list_quotas(&self, filter: &QuotaEntity, matching: QuotaMatch) -> Result<Vec<Quota>> {
         let contents = self.contents_for("list_quotas")?;
-        let part = |wanted: &Option<_>, found: &Option<_>| wanted == found || (!strict && wanted.is_none());
+        let part = |wanted: &Option<_>, found: &Option<_>| {
+            wanted == found || (matching == QuotaMatch::Partial && wanted.is_none())
+        };
         let matches = |entity: &QuotaEntity| {
             part(&filter.user, &entity.user)
                 && part(&filter.client_id, &entity.client_id)

@@ -72,6 +72,13 @@ struct AuditLimits {
     swept_ms: i64,
 }
 
+/// Counts since the start, including suppressed entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuditTotals {
+    pub denied_operations: u64,
+    pub authentication_failures: u64,
+}
+
 /// Writes audit entries. A broker has one.
 pub struct AuditLog {
     clock: Arc<dyn Clock>,
@@ -96,9 +103,11 @@ impl AuditLog {
         }
     }
 
-    /// Denied operations and authentication failures since the start, including suppressed entries.
-    pub fn totals(&self) -> (u64, u64) {
-        (self.denied_operations.load(Ordering::Relaxed), self.authentication_failures.load(Ordering::Relaxed))
+    pub fn totals(&self) -> AuditTotals {
+        AuditTotals {
+            denied_operations: self.denied_operations.load(Ordering::Relaxed),
+            authentication_failures: self.authentication_failures.load(Ordering::Relaxed),
+        }
     }
 
     pub fn log_denied(&self, session: &Session, operation: Operation, resource: ResourceType, name: &str) {

@@ -179,18 +179,20 @@ pub fn compile_whole(java: &str) -> Result<Regex, regex::Error> {
     regex::RegexBuilder::new(&format!("^(?:{})$", convert_pattern(java))).size_limit(MAX_COMPILED).build()
 }
 
-/// Whether a pattern from [`compile_whole`] matches no text that begins with the prefix. `None` if that cannot be decided.
-pub fn excludes_prefix(pattern: &Regex, prefix: &str) -> Option<bool> {
+/// Whether a pattern from [`compile_whole`] is known to match no text that begins with the prefix. The answer is also
+/// `false` if that cannot be decided.
+pub fn excludes_prefix(pattern: &Regex, prefix: &str) -> bool {
     // Feed the prefix to the pattern's automaton, byte by byte.
-    let automaton = DFA::new(pattern.as_str()).ok()?;
+    let Ok(automaton) = DFA::new(pattern.as_str()) else { return false };
     let mut cache = automaton.create_cache();
-    let mut state = automaton.start_state_forward(&mut cache, &prefix.into()).ok()?;
+    let Ok(mut state) = automaton.start_state_forward(&mut cache, &prefix.into()) else { return false };
     for byte in prefix.bytes() {
-        state = automaton.next_state(&mut cache, state, byte).ok()?;
+        let Ok(next_state) = automaton.next_state(&mut cache, state, byte) else { return false };
+        state = next_state;
     }
 
     // No further input leads from a dead state to a match.
-    Some(state.is_dead())
+    state.is_dead()
 }
 
 /// Replaces two constructs that only Java's syntax has: the quotes `\Q…\E` that Hadoop's tools write, and `\p{Alnum}`.
@@ -290,10 +292,10 @@ mod tests {
     fn pattern_excludes_a_prefix_only_if_no_name_with_it_matches() {
         let excludes = |pattern| excludes_prefix(&compile_whole(pattern).expect("valid"), "pay.");
         for pattern in [r"pay\.[a-z]+", ".*", ".*?v1", r"p|pay\.x", r"(?i)PAY\..+", r"\Qpay.\E"] {
-            assert_eq!(excludes(pattern), Some(false), "{pattern}");
+            assert!(!excludes(pattern), "{pattern}");
         }
         for pattern in ["[a-z]+", "pay", r"payments\..*", r"ay\..*"] {
-            assert_eq!(excludes(pattern), Some(true), "{pattern}");
+            assert!(excludes(pattern), "{pattern}");
         }
     }
 

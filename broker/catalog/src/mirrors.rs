@@ -208,8 +208,7 @@ impl Topic {
             None => WriteMode::Writable,
         };
 
-        let is_internal = false;
-        let config = log_config(&self.configs, defaults, is_internal);
+        let config = log_config(&self.configs, defaults);
         // A mirror stores its source's frames as they are.
         let may_have_legacy_lz4 = config.may_have_legacy_lz4 || self.mirror.is_some();
         LogConfig { mode, may_have_legacy_lz4, ..config }

@@ -191,8 +191,7 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
 
 pub(super) fn topic_log_config(topic: &Topic, services: &Services, image: &CatalogImage) -> LogConfig {
     // As in Kafka, `_schemas` is an ordinary topic.
-    let is_internal = false;
-    log_config(&topic.configs, &services.topic_defaults(image), is_internal)
+    log_config(&topic.configs, &services.topic_defaults(image))
 }
 
 /// Returns whether the topic still exists. Fails if its config would lose or refuse a batch of this size.

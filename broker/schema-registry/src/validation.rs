@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use lockgate_catalog::topic_config::SubjectNameStrategy;
+use lockgate_catalog::topic_config::{SchemaValidation, SubjectNameStrategy};
 use lockgate_log::LogError;
 use lockgate_log::header::BatchHeader;
 use lockgate_log::records::{self, RecordError, RecordView};
@@ -121,7 +121,7 @@ fn check_batch(batch: &SchemaBatch, replica: &Replica) -> Result<(), Fault> {
     let mut buffer = Vec::new();
     let uncompressed_records = records::plain(&header, &batch.bytes, &mut buffer)?;
 
-    let [key_strategy, value_strategy] = batch.strategies;
+    let SchemaValidation { key_strategy, value_strategy } = batch.validation;
     let mut keys = PartCheck { part: "key", header: KEY_HEADER, strategy: key_strategy, last_valid_id: None };
     let mut values = PartCheck { part: "value", header: VALUE_HEADER, strategy: value_strategy, last_valid_id: None };
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
+use lockgate_auth::audit::AuditTotals;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster::runtime::ClusterObserver;
 use lockgate_cluster_state::{CATALOG_SHARD, SLOW_BUCKET_MS};
@@ -146,7 +147,8 @@ impl ServerObserver {
         let space = self.store.space();
         let quotas = &self.services.clients.quotas;
         let transaction_counts = self.services.transactions.counts();
-        let (denied_operations, authentication_failures) = self.services.clients.authorizer.audit().totals();
+        let AuditTotals { denied_operations, authentication_failures } =
+            self.services.clients.authorizer.audit().totals();
         let clock_ms = self.services.clock.now_ms();
         let oldest_transaction_seconds = match self.services.transactions.oldest_start_ms() {
             Some(start_ms) => (clock_ms - start_ms).max(0) / 1_000,

@@ -19,7 +19,7 @@ use lockgate_common::format::Format;
 use lockgate_config::{Config, Durability, LogSettings};
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_log::store::{PartitionId, Store};
-use lockgate_log::{LogConfig, LogManager};
+use lockgate_log::{IfMissing, LogConfig, LogManager};
 use lockgate_monitoring::metrics::Metrics;
 use lockgate_services::remembered_defaults;
 use lockgate_store_disk::{LocalSettings, LocalStore};
@@ -224,7 +224,8 @@ async fn open_catalog(
 ) -> anyhow::Result<(Arc<Catalog>, Arc<LogManager>)> {
     let logs = LogManager::new(store, clock.clone());
     let catalog_config = Arc::new(PartitionCatalogLog::config());
-    logs.open(CATALOG_PARTITION, catalog_config, /* create */ is_first_start).await.with_context(|| {
+    let if_missing = if is_first_start { IfMissing::Create } else { IfMissing::Fail };
+    logs.open(CATALOG_PARTITION, catalog_config, if_missing).await.with_context(|| {
         format!("opening the catalog (partition {} must exist in the data folder)", CATALOG_PARTITION.topic)
     })?;
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
 use lockgate_catalog::namespaces::Namespaces;
-use lockgate_catalog::topic_config::{SubjectNameStrategy, list_items};
+use lockgate_catalog::topic_config::{SchemaValidation, list_items};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_config::Config;
 use lockgate_extensions::LimitUsage;
@@ -157,8 +157,7 @@ pub(crate) fn check_configs(
 pub struct SchemaBatch {
     pub topic: Arc<Topic>,
     pub index: i32,
-    /// The strategies for keys and for values, in this order.
-    pub strategies: [Option<SubjectNameStrategy>; 2],
+    pub validation: SchemaValidation,
     pub bytes: Bytes,
 }
 

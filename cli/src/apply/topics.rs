@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use lockgate_client::Admin;
 use lockgate_client::admin::{
-    Alteration, CombinedChanges, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Counting, LossToConfirm,
-    NewPartitions, NewTopic, confirmation_key_problem, loss_warnings, losses_to_confirm,
+    AlterMode, Alteration, CombinedChanges, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, Counting,
+    LossToConfirm, NewPartitions, NewTopic, confirmation_key_problem, loss_warnings, losses_to_confirm,
 };
 use serde::Deserialize;
 
@@ -341,15 +341,15 @@ impl Plan {
 
     /// Sends the changes, and stops at the first request that fails. Changes that can lose records come last.
     async fn send(&self, admin: &Admin, pass: Pass) -> CliResult {
-        let validate_only = pass == Pass::Validate;
+        let mode = AlterMode::from_dry_run(pass == Pass::Validate);
         if !self.to_create.is_empty() {
-            ItemErrors::all(admin.create_topics(&self.to_create, validate_only).await?)?;
+            ItemErrors::all(admin.create_topics(&self.to_create, mode).await?)?;
         }
         if !self.to_grow.is_empty() {
-            ItemErrors::all(admin.create_partitions(&self.to_grow, validate_only).await?)?;
+            ItemErrors::all(admin.create_partitions(&self.to_grow, mode).await?)?;
         }
         if !self.to_alter.is_empty() {
-            let results = admin.alter_configs(&self.to_alter, validate_only).await?;
+            let results = admin.alter_configs(&self.to_alter, mode).await?;
             ItemErrors::all(results.into_iter().collect())?;
         }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_client::admin::{
-    DivergedTopic, MirrorProblem, MirrorSource, MirrorState, MirrorStatus, MirrorTopicStatus, mirror_lag,
+    DivergedTopic, MirrorLag, MirrorProblem, MirrorSource, MirrorState, MirrorStatus, MirrorTopicStatus, mirror_lag,
     mirror_source_name,
 };
 use lockgate_common::duration;
@@ -18,7 +18,7 @@ pub(super) fn list(mirrors: &[MirrorStatus]) -> Table {
         .optional(&["TOPICS", "SOURCE"]);
     for mirror in mirrors {
         let problems = problem_summaries(mirror);
-        let (lag_records, lag_seconds) = mirror_lag(mirror);
+        let MirrorLag { records: lag_records, seconds: lag_seconds } = mirror_lag(mirror);
         table.add_row(vec![
             mirror.name.clone(),
             mirror.state.name().to_owned(),

@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::Subcommand;
 use lockgate_client::Admin;
 use lockgate_client::admin::{
-    Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, Partition, Topic, TopicId,
-    TopicPartition,
+    AlterMode, Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, Partition, Topic,
+    TopicId, TopicPartition,
 };
 use serde::Serialize;
 
@@ -348,7 +348,8 @@ fn partitions(view: &TopicView) -> Table {
 
 async fn create(admin: &Admin, new_topics: &[NewTopic], dry_run: bool, output: Output) -> CliResult {
     let mut failures = ItemErrors::default();
-    let created_names = failures.succeeded("topic", admin.create_topics(new_topics, dry_run).await?);
+    let created_names =
+        failures.succeeded("topic", admin.create_topics(new_topics, AlterMode::from_dry_run(dry_run)).await?);
     warn(Vec::from_iter(admin.creation_warning(new_topics).await));
 
     let verb = if dry_run { "Would create" } else { "Created" };
@@ -380,13 +381,15 @@ async fn alter(
     if let Some(total) = partitions {
         warn(Vec::from_iter(admin.moved_keys_warning(topic, &alteration.changes).await));
         let new_partitions = NewPartitions { topic: topic.to_owned(), total };
-        for (name, result) in admin.create_partitions(&[new_partitions], dry_run).await? {
+        for (name, result) in admin.create_partitions(&[new_partitions], AlterMode::from_dry_run(dry_run)).await? {
             failures.collect(&format!("partitions of {name}"), result);
         }
     }
 
     if !alteration.changes.is_empty() {
-        for (resource, result) in admin.alter_configs(std::slice::from_ref(&alteration), dry_run).await? {
+        for (resource, result) in
+            admin.alter_configs(std::slice::from_ref(&alteration), AlterMode::from_dry_run(dry_run)).await?
+        {
             let is_accepted = result.is_ok();
             failures.collect(&format!("configs of {resource}"), result);
             if is_accepted {

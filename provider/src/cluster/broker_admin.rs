@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lockgate_client::admin::{
-    Acl, AclFilter, AclOperation, AclScope, Alteration, Cluster, ClusterStatus, ConfigChange, ConfigEntry,
+    Acl, AclFilter, AclOperation, AclScope, AlterMode, Alteration, Cluster, ClusterStatus, ConfigChange, ConfigEntry,
     ConfigResource, Group, GroupKind, Lag, MirrorRequest, MirrorStatus, NamespaceRequest, NamespaceStatus,
-    NewPartitions, NewTopic, Quota, QuotaAlteration, QuotaEntity, ScramCredential, ScramMechanism, ScramUpsert,
+    NewPartitions, NewTopic, Quota, QuotaAlteration, QuotaEntity, QuotaMatch, ScramCredential, ScramMechanism,
+    ScramUpsert,
 };
 use lockgate_client::registry::Registry;
 use lockgate_client::{Admin, BrokerError, Error, ErrorCode, Result, SaslSettings, Secret};
@@ -20,8 +21,8 @@ use super::requests::{
     AclOperations, BatchedRequests, QuotaChange, TopicDeletion, UserAlteration, UserCreation, missing_answer,
 };
 use super::{
-    AlterMode, ClusterAdmin, NewCredential, QuotaRates, ReadError, TopicInfo, TopicWithConfigs,
-    describe_topic_with_configs, read_namespace, read_quota_rates,
+    ClusterAdmin, NewCredential, QuotaRates, ReadError, TopicInfo, TopicWithConfigs, describe_topic_with_configs,
+    read_namespace, read_quota_rates,
 };
 use crate::resources::refusals::collision_phrase;
 
@@ -426,8 +427,8 @@ impl ClusterAdmin for BrokerAdmin {
             .await
     }
 
-    async fn list_quotas(&self, entity: &QuotaEntity, strict: bool) -> Result<Vec<Quota>> {
-        self.client.list_quotas(entity, strict).await
+    async fn list_quotas(&self, entity: &QuotaEntity, matching: QuotaMatch) -> Result<Vec<Quota>> {
+        self.client.list_quotas(entity, matching).await
     }
 
     async fn alter_quota(&self, entity: &QuotaEntity, changes: &BTreeMap<String, Option<f64>>) -> Result<()> {

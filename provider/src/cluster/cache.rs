@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use lockgate_client::admin::{
     AclFilter, AclOperation, AclScope, ConfigEntry, ConfigResource, ConfigSource, MirrorStatus, NamespaceRequest,
-    NamespaceStatus, QuotaEntity, ScramCredential,
+    NamespaceStatus, QuotaEntity, QuotaMatch, ScramCredential,
 };
 use lockgate_client::{Admin, Result};
 use tokio::sync::Mutex;
@@ -202,7 +202,7 @@ async fn read_acls(client: &Admin) -> Result<BTreeMap<AclScope, Vec<AclOperation
 }
 
 async fn read_quotas(client: &Admin) -> Result<BTreeMap<QuotaEntity, QuotaRates>> {
-    let quotas = client.list_quotas(&QuotaEntity::default(), /* strict */ false).await?;
+    let quotas = client.list_quotas(&QuotaEntity::default(), QuotaMatch::Partial).await?;
     Ok(quotas.into_iter().map(|quota| (quota.entity, quota.values)).collect())
 }
 

@@ -11,9 +11,9 @@ pub(crate) mod requests;
 use std::collections::BTreeMap;
 
 use lockgate_client::admin::{
-    Acl, AclFilter, AclOperation, AclScope, Alteration, Cluster, ClusterStatus, ConfigChange, ConfigEntry,
+    Acl, AclFilter, AclOperation, AclScope, AlterMode, Alteration, Cluster, ClusterStatus, ConfigChange, ConfigEntry,
     ConfigResource, Group, GroupKind, Lag, MirrorRequest, MirrorStatus, NamespaceRequest, NamespaceStatus, NewTopic,
-    Quota, QuotaEntity, ScramCredential, ScramMechanism, Topic,
+    Quota, QuotaEntity, QuotaMatch, ScramCredential, ScramMechanism, Topic,
 };
 use lockgate_client::registry::Registry;
 use lockgate_client::{Admin, Result, Secret};
@@ -47,12 +47,6 @@ impl From<Topic> for TopicInfo {
             replication_factor: i64::try_from(topic.replication_factor()).unwrap_or(i64::MAX),
         }
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AlterMode {
-    ValidateOnly,
-    Apply,
 }
 
 /// A SCRAM credential to create or replace.
@@ -201,9 +195,8 @@ pub trait ClusterAdmin: Send + Sync {
     /// Sets some credentials and deletes others, all or nothing.
     async fn alter_credentials(&self, user: &str, set: &[NewCredential], delete: &[ScramMechanism]) -> Result<()>;
 
-    /// The quotas of all entities that have the parts (user, client id, IP address) of `entity`. With `strict`, entities
-    /// that have further parts are left out.
-    async fn list_quotas(&self, entity: &QuotaEntity, strict: bool) -> Result<Vec<Quota>>;
+    /// The quotas of all entities that have the parts (user, client id, IP address) of `entity`.
+    async fn list_quotas(&self, entity: &QuotaEntity, matching: QuotaMatch) -> Result<Vec<Quota>>;
 
     async fn cached_quota_rates(&self, entity: &QuotaEntity) -> Result<QuotaRates> {
         read_quota_rates(self, entity).await
@@ -233,7 +226,7 @@ pub(crate) async fn describe_topic_with_configs<A: ClusterAdmin + ?Sized>(
 
 /// The rates that the cluster has for exactly this entity.
 pub(crate) async fn read_quota_rates<A: ClusterAdmin + ?Sized>(admin: &A, entity: &QuotaEntity) -> Result<QuotaRates> {
-    let quotas = admin.list_quotas(entity, /* strict */ true).await?;
+    let quotas = admin.list_quotas(entity, QuotaMatch::Exact).await?;
     let quota = quotas.into_iter().find(|quota| quota.entity == *entity);
     Ok(quota.map(|quota| quota.values).unwrap_or_default())
 }

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use lockgate_client::admin::{
-    Acl, AclFilter, AclOperation, AclScope, Alteration, ConfigEntry, ConfigResource, CreatedTopic, NewPartitions,
-    NewTopic, QuotaAlteration, ScramCredential, ScramMechanism, ScramUpsert,
+    Acl, AclFilter, AclOperation, AclScope, AlterMode, Alteration, ConfigEntry, ConfigResource, CreatedTopic,
+    NewPartitions, NewTopic, QuotaAlteration, ScramCredential, ScramMechanism, ScramUpsert,
 };
 use lockgate_client::{Admin, Error, Result};
 
+use super::TopicInfo;
 use super::cache::ClusterCache;
-use super::{AlterMode, TopicInfo};
 use crate::request_batcher::{BatchItem, BatchResults, RequestBatcher};
 
 /// The most names in a request that looks up or deletes objects. A cluster handles that many in about a second.
@@ -311,14 +311,14 @@ fn topic_names(topics: &[NewTopic]) -> impl Iterator<Item = &str> {
 }
 
 async fn validate_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<()> {
-    let response = client.create_topics(&topics, /* validate_only */ true).await?;
+    let response = client.create_topics(&topics, AlterMode::ValidateOnly).await?;
     let results = response.into_iter().map(|(name, result)| (name, result.map(|_| ()))).collect();
     Ok(results_in_order(topic_names(&topics), &results, "CreateTopics"))
 }
 
 /// Creates topics and describes them. A topic's result is `Ok(None)` if it was created but could not be described.
 async fn create_topics(client: Admin, topics: Vec<NewTopic>) -> BatchResults<Option<TopicInfo>> {
-    let creation_results = client.create_topics(&topics, /* validate_only */ false).await?;
+    let creation_results = client.create_topics(&topics, AlterMode::Apply).await?;
     let is_lockgate = client.is_lockgate().await.unwrap_or(false);
 
     let mut results = BTreeMap::new();
@@ -383,7 +383,7 @@ async fn create_partitions(client: Admin, topics: Vec<NewPartitions>) -> BatchRe
 }
 
 async fn add_partitions(client: Admin, topics: Vec<NewPartitions>, mode: AlterMode) -> BatchResults<()> {
-    let results = client.create_partitions(&topics, mode == AlterMode::ValidateOnly).await?;
+    let results = client.create_partitions(&topics, mode).await?;
     let names = topics.iter().map(|partitions| partitions.topic.as_str());
     Ok(results_in_order(names, &results, "CreatePartitions"))
 }
@@ -397,15 +397,14 @@ async fn apply_configs(client: Admin, alterations: Vec<Alteration>) -> BatchResu
 }
 
 async fn alter_configs(client: Admin, alterations: Vec<Alteration>, mode: AlterMode) -> BatchResults<()> {
-    let validate_only = mode == AlterMode::ValidateOnly;
-    let results = client.alter_configs(&alterations, validate_only).await?;
+    let results = client.alter_configs(&alterations, mode).await?;
     let resources = alterations.iter().map(|alteration| &alteration.resource);
     Ok(listed_results_in_order(resources, results, "IncrementalAlterConfigs"))
 }
 
 async fn alter_quotas(client: Admin, changes: Vec<QuotaChange>) -> BatchResults<()> {
     let alterations = Vec::from_iter(changes.into_iter().map(|change| change.alteration));
-    let results = client.alter_quotas(&alterations, /* validate_only */ false).await?;
+    let results = client.alter_quotas(&alterations, AlterMode::Apply).await?;
     let entities = alterations.iter().map(|alteration| &alteration.entity);
     Ok(listed_results_in_order(entities, results, "AlterClientQuotas"))
 }

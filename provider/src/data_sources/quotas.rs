@@ -1,6 +1,6 @@
 //! `lockgate_quotas`: the quotas that fit a filter.
 
-use lockgate_client::admin::{Quota, QuotaEntity};
+use lockgate_client::admin::{Quota, QuotaEntity, QuotaMatch};
 use lockgate_tfplugin::{Attribute, Diagnostics, Field, Schema, Type, model};
 use tonic::async_trait;
 
@@ -71,7 +71,8 @@ impl Query for QuotasQuery {
     }
 
     async fn read(connection: &ClusterConnection, config: QuotasModel) -> lockgate_client::Result<Option<QuotasModel>> {
-        let quotas = connection.admin.list_quotas(&entity(&config), config.exact.is_true()).await?;
+        let matching = if config.exact.is_true() { QuotaMatch::Exact } else { QuotaMatch::Partial };
+        let quotas = connection.admin.list_quotas(&entity(&config), matching).await?;
         Ok(Some(QuotasModel { quotas: quotas.iter().map(quota_model).collect(), ..config }))
     }
 }

@@ -93,11 +93,12 @@ pub(super) fn info_attributes() -> Vec<Attribute> {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_client::admin::AlterMode;
     use lockgate_client::admin::NewTopic;
 
     use super::super::tests::read;
     use super::*;
-    use crate::cluster::{AlterMode, ClusterAdmin};
+    use crate::cluster::ClusterAdmin;
     use crate::fake::FakeCluster;
 
     #[tokio::test]

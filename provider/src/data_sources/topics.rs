@@ -109,11 +109,12 @@ impl From<(String, TopicInfo)> for FoundTopic {
 
 #[cfg(test)]
 mod tests {
+    use lockgate_client::admin::AlterMode;
     use lockgate_client::admin::NewTopic;
 
     use super::super::tests::read;
     use super::*;
-    use crate::cluster::{AlterMode, ClusterAdmin};
+    use crate::cluster::ClusterAdmin;
     use crate::fake::FakeCluster;
 
     #[tokio::test]

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lockgate_client::ErrorCode;
-use lockgate_client::admin::{ConfigRule, Namespace, NamespaceLimits, NamespaceRequest, NamespaceStatus, TopicRules};
+use lockgate_client::admin::{
+    AlterMode, ConfigRule, Namespace, NamespaceLimits, NamespaceRequest, NamespaceStatus, TopicRules,
+};
 use lockgate_tfplugin::{
     Attribute, Diagnostic, Diagnostics, Field, Number, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
     StringSet, Type, TypedValue, model,
@@ -14,7 +16,6 @@ use tonic::async_trait;
 
 use super::refusals::{Cause, NAMESPACE_OVERLAP_PHRASE, unchecked_warning};
 use super::{connection_for_change, connection_for_read, invalid_attribute, private_state, unreachable_warning};
-use crate::cluster::AlterMode;
 use crate::session::{ChangeKind, PlanConnection, Session};
 
 const MAX_WARNING_LINES: usize = 20;

@@ -7,8 +7,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use lockgate_client::admin::NewTopic;
-use lockgate_harness::arguments::{APPLY, BrokerIndex, Brokers, LifetimeSeconds};
+use lockgate_client::admin::{AlterMode, NewTopic};
+use lockgate_harness::arguments::{BrokerIndex, Brokers, LifetimeSeconds};
 use lockgate_harness::broker::{Broker, Options, binary, free_ports};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};
@@ -221,7 +221,7 @@ fn pages_with_ten_thousand_topics_take_about_as_long_as_listing_them() -> Result
         configs: Default::default(),
     };
     for topics in (0..10_000).map(topic).collect::<Vec<_>>().chunks(250) {
-        assert!(operator.wait(operator.admin().create_topics(topics, APPLY))?.values().all(Result::is_ok));
+        assert!(operator.wait(operator.admin().create_topics(topics, AlterMode::Apply))?.values().all(Result::is_ok));
     }
 
     let timed = |command: &mut Command| {

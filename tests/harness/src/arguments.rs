@@ -2,9 +2,6 @@
 //!
 //! A function that takes `impl Into<Offset>` also accepts a plain number, for variables and constants that have a name already.
 
-/// `validate_only` of an admin request that makes its change.
-pub const APPLY: bool = false;
-
 /// `committed` of EndTxn.
 pub const COMMIT: bool = true;
 pub const ABORT: bool = false;

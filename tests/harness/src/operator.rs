@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use lockgate_client::admin::{
-    Acl, AclOperation, AclPatternType, AclPermission, AclResourceType, Alteration, ConfigChange, ConfigResource,
-    NewTopic, OffsetSpec, ScramMechanism, ScramUpsert, TopicPartition,
+    Acl, AclOperation, AclPatternType, AclPermission, AclResourceType, AlterMode, Alteration, ConfigChange,
+    ConfigResource, NewTopic, OffsetSpec, ScramMechanism, ScramUpsert, TopicPartition,
 };
 use lockgate_client::{Admin, Profile, Settings};
 use uuid::Uuid;
 
-use crate::arguments::{APPLY, Partitions, RecordCount};
+use crate::arguments::{Partitions, RecordCount};
 use crate::broker::Broker;
 use crate::until;
 use crate::wire::Login;
@@ -70,7 +70,7 @@ impl Operator {
                 .map(|(key, value)| (key.to_string(), value.to_string()))
                 .collect::<BTreeMap<_, _>>(),
         };
-        let made = self.wait(self.admin.create_topics(&[topic], APPLY))?;
+        let made = self.wait(self.admin.create_topics(&[topic], AlterMode::Apply))?;
         let id = made.into_values().next().context("the response lacks the topic")??.topic_id;
         Ok(Uuid::from_bytes(id.context("no topic id")?.0))
     }
@@ -118,7 +118,7 @@ impl Operator {
     pub fn configure_group(&self, group: &str, configs: &[(&str, &str)]) -> Result<()> {
         let changes = configs.iter().map(|(key, value)| (key.to_string(), ConfigChange::Set(value.to_string())));
         let alteration = Alteration { resource: ConfigResource::Group(group.to_owned()), changes: changes.collect() };
-        for (_, result) in self.wait(self.admin.alter_configs(&[alteration], APPLY))? {
+        for (_, result) in self.wait(self.admin.alter_configs(&[alteration], AlterMode::Apply))? {
             result?;
         }
         Ok(())

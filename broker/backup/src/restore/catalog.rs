@@ -9,8 +9,8 @@ use lockgate_catalog::{
 };
 use lockgate_coordinator::CoordinatorKind;
 use lockgate_extensions::{MirrorState, RestoreOptions, RestoreReport, RestoredTopic};
-use lockgate_log::LogManager;
 use lockgate_log::store::PartitionId;
+use lockgate_log::{IfMissing, LogManager};
 use lockgate_services::schemas::SCHEMAS_TOPIC;
 use lockgate_store_bucket::{PartitionEnd, Restore, RestorePoint};
 use x509_parser::pem::Pem;
@@ -24,7 +24,7 @@ const UNLIMITED_RETENTION: &str = "-1";
 /// Opens the existing catalog partition of the point in `logs`, and loads the catalog from it.
 pub(super) async fn load_catalog(logs: &Arc<LogManager>, restore: &Restore) -> Result<Arc<Catalog>, BackupError> {
     let config = Arc::new(PartitionCatalogLog::config());
-    logs.open(CATALOG_PARTITION, config, /* create */ false).await.map_err(unusable)?;
+    logs.open(CATALOG_PARTITION, config, IfMissing::Fail).await.map_err(unusable)?;
 
     let log = Box::new(PartitionCatalogLog::new(logs.clone(), restore.clock.clone()));
     Catalog::load(log).await.map_err(unusable)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigEntry, ConfigResource, NewTopic};
+use lockgate_client::admin::{AlterMode, Alteration, ConfigChange, ConfigEntry, ConfigResource, NewTopic};
 use lockgate_client::transfer::TopicRestore;
 use lockgate_store_bucket::RestorePoint;
 use ring::digest::{SHA256, digest};
@@ -89,7 +89,7 @@ impl Marker {
         let name = restore.new_topic.clone();
         let topic = NewTopic { name, partitions: Some(partitions), replication_factor: None, configs };
 
-        let response = restore.admin.create_topics(&[topic], restore.dry_run).await;
+        let response = restore.admin.create_topics(&[topic], AlterMode::from_dry_run(restore.dry_run)).await;
         response.and_then(only).map_err(|error| refused(restore, &error))?;
         Ok(Self { source, producer_id })
     }
@@ -138,7 +138,7 @@ impl<'a> TargetTopic<'a> {
             resource: ConfigResource::Topic(self.restore.new_topic.clone()),
             changes: vec![(MAX_BYTES_CONFIG.to_owned(), ConfigChange::Set(bytes.to_string()))],
         }];
-        retry(async || only(self.restore.admin.alter_configs(&alterations, false).await?))
+        retry(async || only(self.restore.admin.alter_configs(&alterations, AlterMode::Apply).await?))
             .await
             .map_err(|error| BackupError::Text(format!("a record needs {MAX_BYTES_CONFIG}={bytes}: {error}")))?;
         *limit = bytes;

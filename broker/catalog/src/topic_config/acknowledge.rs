@@ -7,8 +7,22 @@ pub const AUTO: &str = "auto";
 pub const BUCKET: &str = "bucket";
 pub const JOURNAL: &str = "journal";
 
-/// Whether a topic with these configs asks for the journal, with the value `journal` or `auto`. Returns `None` if the
-/// topic does not set the config, and so follows the cluster's default.
-pub fn wants_journal(configs: &BTreeMap<String, String>) -> Option<bool> {
-    configs.get(NAME).map(|value| value == JOURNAL || value == AUTO)
+/// What a topic's configs ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acknowledger {
+    /// The value `journal` or `auto`.
+    Journal,
+    Bucket,
+    /// The topic does not set the config.
+    ClusterDefault,
+}
+
+impl Acknowledger {
+    pub fn of(configs: &BTreeMap<String, String>) -> Self {
+        match configs.get(NAME).map(String::as_str) {
+            Some(JOURNAL | AUTO) => Self::Journal,
+            Some(_) => Self::Bucket,
+            None => Self::ClusterDefault,
+        }
+    }
 }

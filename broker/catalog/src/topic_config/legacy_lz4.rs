@@ -48,7 +48,7 @@ mod tests {
             for _start in 0..2 {
                 mark_new_catalog(&catalog).await.expect("stored");
                 let no_configs = BTreeMap::new();
-                let config = log_config(&no_configs, &catalog.image().config_defaults(&no_configs), false);
+                let config = log_config(&no_configs, &catalog.image().config_defaults(&no_configs));
                 assert_eq!(config.may_have_legacy_lz4, !is_new);
             }
         }

@@ -199,12 +199,15 @@ pub enum SubjectNameStrategy {
     RecordName,
 }
 
-/// Returns the subject name strategies as `[for keys, for values]`. An entry is `None` if the topic does not validate
-/// the schema ids in that part of its records.
-pub fn schema_validation(
-    configs: &BTreeMap<String, String>,
-    defaults: &TopicDefaults,
-) -> [Option<SubjectNameStrategy>; 2] {
+/// A topic's subject name strategies. One is `None` if the topic does not validate the schema ids in that part of its
+/// records.
+#[derive(Clone, Copy, Debug)]
+pub struct SchemaValidation {
+    pub key_strategy: Option<SubjectNameStrategy>,
+    pub value_strategy: Option<SubjectNameStrategy>,
+}
+
+pub fn schema_validation(configs: &BTreeMap<String, String>, defaults: &TopicDefaults) -> SchemaValidation {
     let key_strategy =
         validated_strategy(configs, defaults, "confluent.key.schema.validation", "confluent.key.subject.name.strategy");
     let value_strategy = validated_strategy(
@@ -213,7 +216,7 @@ pub fn schema_validation(
         "confluent.value.schema.validation",
         "confluent.value.subject.name.strategy",
     );
-    [key_strategy, value_strategy]
+    SchemaValidation { key_strategy, value_strategy }
 }
 
 /// The strategy that the config `strategy_name` selects; `None` unless the config `switch_name` turns validation on.
@@ -284,9 +287,9 @@ fn compression_and_level(
     }
 }
 
-/// The log settings of a topic's partitions. `internal` is passed on as [`LogConfig::internal`].
-/// [`LogConfig::journaled`] is false; a caller sets it if the journal may acknowledge writes.
-pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, internal: bool) -> LogConfig {
+/// The log settings of a topic's partitions. [`LogConfig::internal`] and [`LogConfig::journaled`] are false; a caller
+/// that needs them sets them.
+pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults) -> LogConfig {
     let text = |name| text_value(configs, defaults, name);
     let long = |name| number::<i64>(configs, defaults, name);
     let size = |name| number::<i64>(configs, defaults, name).max(0) as u64;
@@ -313,7 +316,7 @@ pub fn log_config(configs: &BTreeMap<String, String>, defaults: &TopicDefaults, 
             "LogAppendTime" => TimestampType::LogAppendTime,
             _ => TimestampType::CreateTime,
         },
-        internal,
+        internal: false,
         journaled: false,
         may_have_legacy_lz4: legacy_lz4::may_be_stored(defaults),
         mode: WriteMode::Writable,

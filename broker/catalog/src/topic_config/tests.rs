@@ -22,7 +22,7 @@ fn topic_configs_are_sorted_and_have_valid_defaults() {
 fn log_config_without_configs_has_kafkas_defaults() {
     let none = BTreeMap::new();
     let defaults = TopicDefaults { file: &none, dynamic: &none };
-    assert_eq!(log_config(&none, &defaults, false), default_log_config());
+    assert_eq!(log_config(&none, &defaults), default_log_config());
 }
 
 #[test]
@@ -30,10 +30,10 @@ fn topic_configs_precede_dynamic_defaults_and_those_precede_the_file() {
     let file = map(&[("retention.ms", "1"), ("segment.ms", "2"), ("retention.bytes", "3")]);
     let dynamic = map(&[("log.retention.ms", "10"), ("log.roll.ms", "20")]);
     let defaults = TopicDefaults { file: &file, dynamic: &dynamic };
-    let config = log_config(&map(&[("retention.ms", "100"), ("cleanup.policy", "compact")]), &defaults, true);
+    let config = log_config(&map(&[("retention.ms", "100"), ("cleanup.policy", "compact")]), &defaults);
     assert_eq!((config.retention_ms, config.segment_ms, config.retention_bytes), (100, 20, 3));
     assert_eq!(config.cleanup, CleanupPolicy { delete: false, compact: true });
-    let kept = log_config(&map(&[("cleanup.policy", "")]), &defaults, false);
+    let kept = log_config(&map(&[("cleanup.policy", "")]), &defaults);
     assert_eq!(kept.cleanup, CleanupPolicy { delete: false, compact: false });
     assert!(config.internal);
 }
@@ -120,7 +120,7 @@ fn configs_without_effect_are_accepted_and_described_only_if_set() {
     ] {
         assert_eq!(validate(name, value), Ok(()));
         let configs = map(&[(name, value)]);
-        assert_eq!(log_config(&configs, &defaults, false), default_log_config(), "{name}");
+        assert_eq!(log_config(&configs, &defaults), default_log_config(), "{name}");
         assert_eq!((described(&configs, name).as_deref(), described(&none, name)), (Some(value), None));
     }
 }
@@ -144,10 +144,10 @@ fn compression_level_is_that_of_the_topics_codec() {
     let levels = [("compression.gzip.level", "7"), ("compression.zstd.level", "19"), ("compression.lz4.level", "5")];
     for (codec, level) in [("gzip", Some(7)), ("zstd", Some(19)), ("lz4", None), ("producer", None)] {
         let configs = map(&[&levels[..], &[("compression.type", codec)]].concat());
-        assert_eq!(log_config(&configs, &defaults, false).compression_level, level, "{codec}");
+        assert_eq!(log_config(&configs, &defaults).compression_level, level, "{codec}");
     }
     let gzip = map(&[("compression.type", "gzip")]);
-    assert_eq!(log_config(&gzip, &defaults, false).compression_level, None);
+    assert_eq!(log_config(&gzip, &defaults).compression_level, None);
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn timestamp_difference_sets_the_limits_that_the_topic_lacks() {
     for (after, expected) in [("5", 5), ("9223372036854775807", 1000)] {
         let configs =
             map(&[("message.timestamp.difference.max.ms", "1000"), ("message.timestamp.after.max.ms", after)]);
-        let config = log_config(&configs, &defaults, false);
+        let config = log_config(&configs, &defaults);
         assert_eq!((config.timestamp_before_max_ms, config.timestamp_after_max_ms), (1000, expected));
     }
 }

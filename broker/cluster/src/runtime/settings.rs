@@ -253,7 +253,7 @@ pub(super) fn agreed_log_config(topic: &Topic, own_defaults: &TopicDefaults, all
 
     for file in sections {
         let other_defaults = TopicDefaults { file, ..*own_defaults };
-        let other = topic_config::log_config(&topic.configs, &other_defaults, /* is_internal */ false);
+        let other = topic_config::log_config(&topic.configs, &other_defaults);
         // Deletion and compaction remove different records, so neither policy is the safer one.
         if other.cleanup != config.cleanup {
             return keep_everything(config);
@@ -294,6 +294,6 @@ mod tests {
         }
 
         let none = DefaultsSection::new();
-        assert_eq!(topic_config::log_config(&none, &image.config_defaults(&none), false).retention_ms, -1);
+        assert_eq!(topic_config::log_config(&none, &image.config_defaults(&none)).retention_ms, -1);
     }
 }

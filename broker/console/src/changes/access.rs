@@ -6,16 +6,16 @@ use futures_util::FutureExt;
 use lockgate_auth::GROUP_TYPE;
 use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use lockgate_client::admin::{
-    Acl, AclFilter, AclPatternType, AclPermission, AclResourceType, DEFAULT_ITERATIONS, LiteralStar, QuotaAlteration,
-    QuotaEntity, QuotaName, ScramCredential, ScramMechanism, ScramUpsert,
+    Acl, AclFilter, AclPatternType, AclPermission, AclResourceType, AlterMode, DEFAULT_ITERATIONS, LiteralStar,
+    QuotaAlteration, QuotaEntity, QuotaMatch, QuotaName, ScramCredential, ScramMechanism, ScramUpsert,
 };
 use lockgate_client::{FIRST_USERS, Secret, typed};
 use lockgate_common::hcl::HclExpression;
 use lockgate_services::access::{acls, users};
 
 use super::{
-    Apply, ChangeKind, Details, EXECUTE, FormField, Plan, State, VALIDATE_ONLY, bare, command,
-    command_without_argument, not_empty, required, required_exactly, resource, text, visible,
+    Apply, ChangeKind, Details, FormField, Plan, State, bare, command, command_without_argument, not_empty, required,
+    required_exactly, resource, text, visible,
 };
 use crate::PageError;
 use crate::context::{PageContext, all};
@@ -24,8 +24,6 @@ use crate::render::link;
 
 /// The name of the default user, client id or address, as in Kafka and the provider.
 const DEFAULT_ENTITY: &str = "<default>";
-/// Makes `list_quotas` leave out entities that have more parts than the given one.
-const EXACT_ENTITY: bool = true;
 const ENTITY_FIELDS: [&str; 3] = ["user", "client_id", "ip"];
 const ACL_FIELDS: &[FormField] = &[
     FormField::text("principal", "Principal, such as User:billing or Group:people:ops"),
@@ -437,11 +435,11 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let key = required(context, "key")?;
     let value = quota_value(context, key)?;
     let [user, client_id, ip] = ENTITY_FIELDS.map(|field| quota_name(context.request.field(field)));
-    let entity = typed::quota_entity(&context.admin, QuotaEntity { user, client_id, ip }, EXACT_ENTITY).await?;
+    let entity = typed::quota_entity(&context.admin, QuotaEntity { user, client_id, ip }, QuotaMatch::Exact).await?;
     let alteration = [QuotaAlteration { entity: entity.clone(), changes: [(key.to_owned(), value)].into() }];
-    all(context.admin.alter_quotas(&alteration, VALIDATE_ONLY).await?)?;
+    all(context.admin.alter_quotas(&alteration, AlterMode::ValidateOnly).await?)?;
 
-    let mut quotas = context.admin.list_quotas(&entity, EXACT_ENTITY).await?;
+    let mut quotas = context.admin.list_quotas(&entity, QuotaMatch::Exact).await?;
     let mut values = quotas.pop().map(|quota| quota.values).unwrap_or_default();
     let before = match value {
         Some(value) => values.insert(key.to_owned(), value),
@@ -463,6 +461,6 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
         details: Details { warnings: Vec::from_iter(entity.exact_name_warning()), ..Details::default() },
         state: State::default().with((&entity, before), format!("the {key} of {entity} was changed")),
         next: link("quotas", []),
-        apply: Apply::request(async move { context.admin.alter_quotas(&alteration, EXECUTE).await }),
+        apply: Apply::request(async move { context.admin.alter_quotas(&alteration, AlterMode::Apply).await }),
     })
 }

@@ -35,10 +35,6 @@ pub(super) use topics::{may_lose_records, refuse_internal};
 /// The field in which the user confirms a deletion, by typing the name of the topic, group or principal.
 const TYPED_NAME: &str = "typed_name";
 
-// Values for the admin client's argument `validate_only`. A preview validates a change, and the POST executes it.
-const VALIDATE_ONLY: bool = true;
-const EXECUTE: bool = false;
-
 struct ChangeKind {
     name: &'static str,
     title: &'static str,

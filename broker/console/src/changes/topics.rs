@@ -7,16 +7,15 @@ use futures_util::FutureExt;
 use lockgate_catalog::Topic;
 use lockgate_catalog::acl::Operation;
 use lockgate_client::admin::{
-    Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, OffsetTarget, loss_warnings,
+    AlterMode, Alteration, ConfigChange, ConfigResource, NewPartitions, NewTopic, OffsetSpec, OffsetTarget,
+    loss_warnings,
 };
 use lockgate_client::typed;
 use lockgate_common::hcl::{HclExpression, quoted};
 use lockgate_services::mirrors;
 
 use super::offsets::{MovedOffsets, partitions_of, preview_field, previewed};
-use super::{
-    Apply, ChangeKind, Details, EXECUTE, FormField, Plan, State, VALIDATE_ONLY, bare, command, required, resource, text,
-};
+use super::{Apply, ChangeKind, Details, FormField, Plan, State, bare, command, required, resource, text};
 use crate::PageError;
 use crate::context::{PageContext, all};
 use crate::queries;
@@ -128,7 +127,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         replication_factor: None,
         configs: configs.clone(),
     }];
-    all(context.admin.create_topics(&topic, VALIDATE_ONLY).await?)?;
+    all(context.admin.create_topics(&topic, AlterMode::ValidateOnly).await?)?;
 
     let plural = if partitions == 1 { "" } else { "s" };
     let mut summary = format!("Create the topic {name} with {partitions} partition{plural}");
@@ -156,7 +155,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         details: Details { warnings, ..Details::default() },
         state: State::default().with(partitions, "the default number of partitions was changed"),
         next: link("topics", [("search", name)]),
-        apply: Apply::request(async move { context.admin.create_topics(&topic, EXECUTE).await }),
+        apply: Apply::request(async move { context.admin.create_topics(&topic, AlterMode::Apply).await }),
     })
 }
 
@@ -182,7 +181,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     let alteration =
         [Alteration { resource: ConfigResource::Topic(name.to_owned()), changes: vec![(config.to_owned(), change)] }];
-    all(context.admin.alter_configs(&alteration, VALIDATE_ONLY).await?)?;
+    all(context.admin.alter_configs(&alteration, AlterMode::ValidateOnly).await?)?;
 
     let before = context.config_of(&topic, config);
     let after = context.config_of(&Topic { configs: configs.clone(), ..Topic::clone(&topic) }, config);
@@ -212,7 +211,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
             .with(&topic.configs, format!("the configs of the topic {name} were changed"))
             .with([before, after], format!("the default of {config} was changed")),
         next: link("topic", [("topic", name)]),
-        apply: Apply::request(async move { context.admin.alter_configs(&alteration, EXECUTE).await }),
+        apply: Apply::request(async move { context.admin.alter_configs(&alteration, AlterMode::Apply).await }),
     })
 }
 
@@ -227,7 +226,7 @@ async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
     })?;
 
     let added = [NewPartitions { topic: name.to_owned(), total }];
-    all(context.admin.create_partitions(&added, VALIDATE_ONLY).await?)?;
+    all(context.admin.create_partitions(&added, AlterMode::ValidateOnly).await?)?;
 
     let warning = "Producers choose a record's partition by its key and the number of partitions. New records of a key \
                    can go to another partition, and be read before its older ones.";
@@ -241,7 +240,7 @@ async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
         details: Details { is_final: true, warnings, ..Details::default() },
         state: State::of_partitions(&topic),
         next: link("topic", [("topic", name)]),
-        apply: Apply::request(async move { context.admin.create_partitions(&added, EXECUTE).await }),
+        apply: Apply::request(async move { context.admin.create_partitions(&added, AlterMode::Apply).await }),
     })
 }
 

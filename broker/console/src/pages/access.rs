@@ -9,7 +9,7 @@ use lockgate_auth::acl::{ANY_USER, WILDCARD};
 use lockgate_auth::{GROUP_TYPE, Principal, Session};
 use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, ResourceType};
 use lockgate_client::FIRST_USERS;
-use lockgate_client::admin::{Acl, AclFilter, AclPatternType, QuotaEntity};
+use lockgate_client::admin::{Acl, AclFilter, AclPatternType, QuotaEntity, QuotaMatch};
 
 use super::Page;
 use super::topic_head::TopicHead;
@@ -19,8 +19,6 @@ use crate::queries::require;
 use crate::render::link;
 use crate::view::{Action, Paging, Search, View};
 
-/// Makes `list_quotas` include entities that have more parts than the filter, so that an empty filter lists all.
-const PARTIAL_MATCH: bool = false;
 const TOPIC_OPERATIONS: [Operation; 7] = [
     Operation::Read,
     Operation::Write,
@@ -129,7 +127,7 @@ struct QuotaRow<'a> {
 }
 
 pub(super) async fn quotas(context: &PageContext) -> Page {
-    let quotas = context.admin.list_quotas(&QuotaEntity::default(), PARTIAL_MATCH).await?;
+    let quotas = context.admin.list_quotas(&QuotaEntity::default(), QuotaMatch::Partial).await?;
     let mut values = Vec::new();
     for quota in quotas.iter().filter(|quota| context.matches(&quota.entity.to_string())) {
         for (key, value) in &quota.values {

@@ -1,7 +1,7 @@
 //! The list of mirrors, and a mirror's topics with their lag.
 
 use askama::Template;
-use lockgate_client::admin::{MirrorState, MirrorStatus, MirrorTopicStatus, mirror_lag, mirror_source_name};
+use lockgate_client::admin::{MirrorLag, MirrorState, MirrorStatus, MirrorTopicStatus, mirror_lag, mirror_source_name};
 
 use super::Page;
 use crate::context::PageContext;
@@ -20,8 +20,7 @@ pub(super) async fn all(context: &PageContext) -> lockgate_client::Result<Vec<Mi
 /// The names of the alerts that a mirror causes.
 pub(super) fn alerts(mirror: &MirrorStatus) -> impl Iterator<Item = &'static str> {
     let mut alerts = Vec::new();
-    let (_, lag_seconds) = mirror_lag(mirror);
-    if lag_seconds.is_some_and(|seconds| seconds > MAX_LAG_SECONDS) {
+    if mirror_lag(mirror).seconds.is_some_and(|seconds| seconds > MAX_LAG_SECONDS) {
         alerts.push("LockgateMirrorLagging");
     }
     if mirror.topics.iter().any(|topic| topic.state == MirrorState::Stopped) {
@@ -108,7 +107,7 @@ fn summary(mirror: &MirrorStatus) -> Summary<'_> {
     if mirror.error.is_some() {
         problems += 1;
     }
-    let (lag_records, lag_seconds) = mirror_lag(mirror);
+    let MirrorLag { records: lag_records, seconds: lag_seconds } = mirror_lag(mirror);
 
     Summary {
         name: &mirror.name,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use lockgate_auth::audit::AuditTotals;
 use lockgate_monitoring::metrics::{ProcessUsage, TrafficTotals};
 use lockgate_services::Services;
 use parking_lot::Mutex;
@@ -115,7 +116,7 @@ struct Totals {
 
 impl Totals {
     fn read(services: &Services) -> Self {
-        let (denials, authentication_failures) = services.audit().totals();
+        let AuditTotals { denied_operations: denials, authentication_failures } = services.audit().totals();
         Self {
             at: Instant::now(),
             traffic: services

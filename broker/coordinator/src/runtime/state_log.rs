@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use lockgate_catalog::Catalog;
-use lockgate_catalog::topic_config::acknowledge::wants_journal;
+use lockgate_catalog::topic_config::acknowledge::Acknowledger;
 use lockgate_log::records::NewRecord;
 use lockgate_log::store::PartitionId;
 use lockgate_log::{
@@ -276,8 +276,7 @@ impl StateLog for StateTopicLog {
         };
 
         // A topic whose configs make no choice uses the journal, like this log.
-        let topic_uses_journal = wants_journal(&topic.configs).unwrap_or(true);
-        !topic_uses_journal
+        Acknowledger::of(&topic.configs) == Acknowledger::Bucket
     }
 
     fn persist(&self, partition: i32) -> AppendFuture {

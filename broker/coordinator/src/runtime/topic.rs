@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use lockgate_catalog::{Catalog, CatalogRecord, Topic, TopicName};
 use lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE;
 use lockgate_log::store::StoreError;
-use lockgate_log::{CleanupPolicy, LogConfig, LogError, LogManager};
+use lockgate_log::{CleanupPolicy, IfMissing, LogConfig, LogError, LogManager};
 use uuid::Uuid;
 
 /// `segment.bytes` of these topics. Small, because compaction skips the last segment (Kafka's
@@ -93,7 +93,7 @@ impl StateTopic {
         let ids: Vec<_> = (0..topic.partitions).map(|index| topic.partition_id(index)).collect();
 
         let mut openings = stream::iter(ids.clone())
-            .map(|id| logs.open(id, Arc::clone(&config), /* may_create */ true))
+            .map(|id| logs.open(id, Arc::clone(&config), IfMissing::Create))
             .buffer_unordered(PARTITIONS_OPENED_AT_ONCE);
         // All openings run to their end, and the first error is kept.
         let mut result = Ok(());

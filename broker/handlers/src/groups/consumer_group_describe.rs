@@ -121,7 +121,7 @@ fn member(description: ConsumerGroupMemberDescription, image: &CatalogImage, ver
         .with_member_epoch(description.epoch)
         .with_client_id(wire_str(&description.client_id))
         .with_client_host(wire_str(&description.client_host))
-        .with_subscribed_topic_names(description.names.iter().map(|name| wire_topic(name)).collect())
+        .with_subscribed_topic_names(description.topic_names.iter().map(|name| wire_topic(name)).collect())
         .with_subscribed_topic_regex(wire_optional_str(&description.regex))
         .with_assignment(assignment(description.assignment, image))
         .with_target_assignment(assignment(description.target, image))
@@ -163,7 +163,7 @@ mod tests {
                 epoch: 1,
                 client_id: "c".into(),
                 client_host: "/::1".into(),
-                names: vec!["t".into()],
+                topic_names: vec!["t".into()],
                 regex: Some("t.*".into()),
                 assignment: Vec::new(),
                 target: Vec::new(),

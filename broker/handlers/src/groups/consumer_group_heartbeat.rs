@@ -57,7 +57,7 @@ fn member_heartbeat(request: &ConsumerGroupHeartbeatRequest, context: &RequestCo
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         client_id: owned_str(context.client_id.as_deref().unwrap_or_default()),
         client_host: format!("/{}", context.session.host).into(),
-        names: names.map(|names| names.iter().map(|name| owned_str(name)).collect()),
+        topic_names: names.map(|names| names.iter().map(|name| owned_str(name)).collect()),
         regex: owned_optional_str(&request.subscribed_topic_regex),
         assignor: owned_optional_str(&request.server_assignor),
         owned,

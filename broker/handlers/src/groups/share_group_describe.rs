@@ -91,7 +91,7 @@ fn member(description: ShareGroupMemberDescription, image: &CatalogImage) -> Mem
         .with_member_epoch(description.epoch)
         .with_client_id(wire_str(&description.client_id))
         .with_client_host(wire_str(&description.client_host))
-        .with_subscribed_topic_names(description.names.iter().map(|name| wire_topic(name)).collect())
+        .with_subscribed_topic_names(description.topic_names.iter().map(|name| wire_topic(name)).collect())
         .with_assignment(Assignment::default().with_topic_partitions(assigned_topics.collect()))
 }
 

@@ -32,7 +32,7 @@ impl RequestHandler for ShareGroupHeartbeatRequest {
             rack: owned_optional_str(&request.rack_id),
             client_id: owned_str(context.client_id.as_deref().unwrap_or_default()),
             client_host: format!("/{}", context.session.host).into(),
-            names: names.map(|names| names.iter().map(|name| owned_str(name)).collect()),
+            topic_names: names.map(|names| names.iter().map(|name| owned_str(name)).collect()),
         };
 
         let result = tokio::select! {

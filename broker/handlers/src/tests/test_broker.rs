@@ -17,8 +17,8 @@ use lockgate_cluster_state::view::{ConfirmedLeases, Membership};
 use lockgate_common::clock::ManualClock;
 use lockgate_config::Config;
 use lockgate_coordinator::txn::{MarkerOutcome, MarkerRequest, TransactionPartitions, VerifyPartitionsRequest};
-use lockgate_log::LogConfig;
 use lockgate_log::store::PartitionId;
+use lockgate_log::{IfMissing, LogConfig};
 use lockgate_services::Services;
 use lockgate_services::peers::{PeerBrokers, RelayedRequest};
 use lockgate_services::schemas::{SchemaLogRequest, SchemaLogResponse};
@@ -186,8 +186,11 @@ impl TestBroker {
     /// Opens a partition like the owner of its shard.
     pub(super) async fn open_partition(&self, topic: &str, index: i32) {
         let topic = self.services.cluster.catalog.image().topic(topic).expect("a topic").id;
-        let opened =
-            self.services.cluster.logs.open(PartitionId { topic, index }, Arc::new(LogConfig::default()), true);
+        let opened = self.services.cluster.logs.open(
+            PartitionId { topic, index },
+            Arc::new(LogConfig::default()),
+            IfMissing::Create,
+        );
         opened.await.expect("an open partition");
     }
 }

@@ -11,7 +11,7 @@ mod prices;
 
 use std::collections::BTreeMap;
 
-use lockgate_catalog::topic_config::acknowledge::{AUTO, BUCKET, JOURNAL, NAME, wants_journal};
+use lockgate_catalog::topic_config::acknowledge::{AUTO, Acknowledger, BUCKET, JOURNAL, NAME};
 use lockgate_catalog::{CatalogImage, Topic};
 use lockgate_config::{Acknowledgement, Config};
 
@@ -37,12 +37,20 @@ pub fn allows_journals(config: &Config) -> bool {
 
 /// Whether the settings or a topic ask for the journal, even if this broker cannot provide it.
 pub fn is_journal_wanted(config: &Config, image: &CatalogImage) -> bool {
-    is_journal_default(config) || image.topics.values().any(|topic| wants_journal(&topic.configs) == Some(true))
+    is_journal_default(config)
+        || image.topics.values().any(|topic| Acknowledger::of(&topic.configs) == Acknowledger::Journal)
 }
 
 /// Whether the journal acknowledges the topic's records on this broker. Internal topics always follow the default.
 pub fn is_journaled(config: &Config, topic: &Topic) -> bool {
-    allows_journals(config) && wants_journal(&topic.configs).unwrap_or_else(|| is_journal_default(config))
+    if !allows_journals(config) {
+        return false;
+    }
+    match Acknowledger::of(&topic.configs) {
+        Acknowledger::Journal => true,
+        Acknowledger::Bucket => false,
+        Acknowledger::ClusterDefault => is_journal_default(config),
+    }
 }
 
 /// Whether the topic has `auto`, by its own config or by default. [`is_journaled`] treats `auto` like `journal`.

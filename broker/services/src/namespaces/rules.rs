@@ -104,9 +104,8 @@ impl<'a> Rules<'a> {
         let prefix = &self.namespace.spec.prefix;
         let only_defaults = Effective { own: &Configs::new(), defaults };
         let mut warnings = self.of_configs(&format!("{prefix}*"), Before::NoTopic, only_defaults);
-        // `excludes_prefix` returns `None` if it cannot decide, which gives no warning.
         if let Some(pattern) = &self.name
-            && excludes_prefix(pattern, prefix) == Some(true)
+            && excludes_prefix(pattern, prefix)
         {
             warnings.push(format!("the name pattern matches no name that begins with '{prefix}'; include the prefix"));
         }

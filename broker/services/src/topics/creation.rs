@@ -15,7 +15,7 @@ use lockgate_catalog::mirrors::TopicMirror;
 use lockgate_catalog::topic_config;
 use lockgate_catalog::{CatalogImage, CatalogRecord, ChangeError, Topic, TopicName};
 use lockgate_config::Config;
-use lockgate_log::LogError;
+use lockgate_log::{IfMissing, LogError};
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
@@ -236,7 +236,7 @@ impl<'a> TopicCreation<'a> {
 
         let mut openings = stream::iter(partitions)
             .map(|(topic_position, id, config)| async move {
-                let result = self.cluster.logs.open(id, config, /* create */ true).await;
+                let result = self.cluster.logs.open(id, config, IfMissing::Create).await;
                 result.map_err(|error| PartitionFailure { topic_position, error })
             })
             .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);

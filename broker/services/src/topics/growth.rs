@@ -9,6 +9,7 @@ use futures_util::{StreamExt, stream};
 use lockgate_auth::Session;
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic};
 use lockgate_config::Config;
+use lockgate_log::IfMissing;
 
 use super::{
     TopicAdmission, TopicError, assign_shards, check_topic_partitions, delete_partitions, is_internal,
@@ -102,7 +103,7 @@ async fn grow(
 /// Creates a single broker's partitions from `first` on. If one fails, all of them are deleted again.
 async fn create_new_partitions(services: &Services, topic: &Topic, first: i32) -> Result<(), TopicError> {
     let openings = stream::iter(partitions_from(&services.config, &services.cluster, topic, first))
-        .map(|(id, config)| services.cluster.logs.open(id, config, /* create */ true))
+        .map(|(id, config)| services.cluster.logs.open(id, config, IfMissing::Create))
         .buffer_unordered(lockgate_log::limits::PARTITIONS_OPENED_AT_ONCE);
 
     // Waits for all partitions, so that none is created after the others are deleted.

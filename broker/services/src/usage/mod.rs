@@ -149,7 +149,7 @@ impl<'a> UsageReports<'a> {
         let groups = self.groups.runtime();
         let transactions = self.transactions.runtime();
         let config = self.config;
-        let [sessions, session_partitions] = self.share.session_holdings();
+        let share_holdings = self.share.session_holdings();
         let SharedLimit(max_group_bytes) = SharedLimit::fixed(MAX_BYTES);
         let SharedLimit(max_session_partitions) = SharedLimit::fixed(SHARE_SESSION_PARTITIONS);
 
@@ -157,8 +157,8 @@ impl<'a> UsageReports<'a> {
             coordinator_limit("groups", groups.partitions.entry_count(), &groups.admission),
             limit_from_holdings("group_memory_bytes", self.groups.memory_holdings(), max_group_bytes),
             coordinator_limit("transactional_ids", transactions.partitions.entry_count(), &transactions.admission),
-            limit_from_holdings("share_sessions", &sessions, config.share_groups.max_sessions as u64),
-            limit_from_holdings("share_session_partitions", &session_partitions, max_session_partitions),
+            limit_from_holdings("share_sessions", &share_holdings.sessions, config.share_groups.max_sessions as u64),
+            limit_from_holdings("share_session_partitions", &share_holdings.partitions, max_session_partitions),
             limit_from_holdings("connections", &self.clients.connections, config.limits.connections as u64),
             limit_from_holdings("request_bytes", &self.clients.request_memory, config.limits.in_flight_bytes as u64),
             limit_without_holders(

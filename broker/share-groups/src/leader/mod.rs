@@ -46,7 +46,7 @@ pub use self::acknowledge::{Acknowledgements, Applied, acknowledge};
 pub use self::broker::{Broker, BrokerParts, TopicRefusal};
 pub use self::coordinator::{LoadedShareState, SharePeerRequest, SharePeerResponse, ShareStateLoad, ShareStateWrite};
 pub use self::fetch::{FetchLimits, ShareFetch};
-pub use self::sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionChange, SessionKey, ShareSession};
+pub use self::sessions::{FINAL_EPOCH, HoldingsByPrincipal, INITIAL_EPOCH, SessionChange, SessionKey, ShareSession};
 
 /// The share sessions of this broker, and the states of the partitions that they read. Without sessions it has no task.
 #[derive(Default)]

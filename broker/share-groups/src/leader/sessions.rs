@@ -196,6 +196,12 @@ impl Drop for ShareSession {
     }
 }
 
+/// How many sessions each principal has, and how many partitions are in them.
+pub struct HoldingsByPrincipal {
+    pub sessions: Arc<Holdings>,
+    pub partitions: Arc<Holdings>,
+}
+
 impl ShareLeader {
     /// Opens a session, in place of an earlier one of the member. Returns it with its partitions.
     pub fn open_session(
@@ -232,10 +238,9 @@ impl ShareLeader {
         Ok((session, new_ids))
     }
 
-    /// Returns two counts for each principal: first its sessions, and second the partitions in them.
-    pub fn session_holdings(&self) -> [Arc<Holdings>; 2] {
+    pub fn session_holdings(&self) -> HoldingsByPrincipal {
         let table = self.sessions.lock();
-        [table.held_sessions.clone(), table.held_partitions.clone()]
+        HoldingsByPrincipal { sessions: table.held_sessions.clone(), partitions: table.held_partitions.clone() }
     }
 
     /// Ends the sessions of a connection that has ended.

@@ -7,7 +7,7 @@ use lockgate_common::clock::{Clock, ManualClock};
 use lockgate_log::records::read_records;
 use lockgate_log::store::{PartitionId, Store};
 use lockgate_log::testing::{NOW, legacy_lz4, mirroring, record};
-use lockgate_log::{CleanupPolicy, LogConfig, LogManager, Partition, read_slice};
+use lockgate_log::{CleanupPolicy, IfMissing, LogConfig, LogManager, Partition, read_slice};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -35,7 +35,8 @@ async fn compaction_on_segment_files_keeps_newest_records_across_restarts() {
             LocalSettings { path: folder.path().to_owned(), durability: Durability::Fsync, reserve_bytes: 0 };
         let store = LocalStore::open(settings, Arc::new(RealFs), Arc::clone(&clock) as Arc<dyn Clock>).unwrap();
         let logs = LogManager::new(store, Arc::clone(&clock) as Arc<dyn Clock>);
-        let partition = logs.open(id, Arc::clone(&config), round == 0).await.unwrap();
+        let if_missing = if round == 0 { IfMissing::Create } else { IfMissing::Fail };
+        let partition = logs.open(id, Arc::clone(&config), if_missing).await.unwrap();
         assert_eq!(partition.bounds().log_end, offset);
         for step in 0..100 {
             let key = format!("key {}", (step * 7 + round) % 13);
@@ -105,7 +106,7 @@ impl FilledVolume {
 
         let id = PartitionId { topic: Uuid::from_u128(7), index: 0 };
         let config = LogConfig { retention_ms: Self::RETENTION_MS, ..LogConfig::default() };
-        let partition = logs.open(id, Arc::new(config), true).await.unwrap();
+        let partition = logs.open(id, Arc::new(config), IfMissing::Create).await.unwrap();
         for _ in 0..Self::RECORDS {
             let mut appended = partition.append_records(&[record("key", "value", NOW)]).unwrap();
             appended.wait_until_durable().await.unwrap();

@@ -64,7 +64,7 @@ pub use batch_list::{BatchList, ListedBatch};
 pub use config::{CleanupPolicy, CompressionType, LogConfig, TimestampType, WriteMode};
 pub use empty_batches::FilteredFetch;
 pub use handle::was_compacted;
-pub use log_manager::LogManager;
+pub use log_manager::{IfMissing, LogManager};
 pub use marker::{DecodedBatch, EndMarker, decode_batches};
 pub use partition::Partition;
 pub use producer_state::ActiveProducer;

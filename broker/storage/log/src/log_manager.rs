@@ -36,6 +36,13 @@ const OPENING_LOCKS_ON_BUCKET: usize = 16 * PARTITIONS_SHARING_A_FLUSH;
 /// replaying them at the next start takes no longer than writing a checkpoint.
 const MAX_REPLAY_BYTES_AT_START: u64 = 128 << 10;
 
+/// What [`LogManager::open`] does if the partition does not exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfMissing {
+    Create,
+    Fail,
+}
+
 /// Kafka's `LogManager`: all partitions of this broker.
 pub struct LogManager {
     pub(super) store: Arc<dyn Store>,
@@ -156,13 +163,12 @@ impl LogManager {
         &self.opening_locks[hash % self.opening_locks.len()]
     }
 
-    /// Opens one partition, and creates it first if `create` is set and it does not exist. A partition that is already
-    /// open gets the new settings.
+    /// Opens one partition. A partition that is already open gets the new settings.
     pub async fn open(
         &self,
         id: PartitionId,
         config: Arc<LogConfig>,
-        create: bool,
+        if_missing: IfMissing,
     ) -> Result<Arc<Partition>, LogError> {
         let _opening = self.opening_lock(id).lock().await;
         let existing_partition = self.partitions.read().get(&id).cloned();
@@ -172,6 +178,7 @@ impl LogManager {
             return Ok(partition);
         }
 
+        let create = if_missing == IfMissing::Create;
         if create {
             match self.store.create(id, partition_options(id, &config)).await {
                 // `Rejected` is fine: an interrupted attempt may have created the partition. If not, opening it fails.

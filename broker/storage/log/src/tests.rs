@@ -31,7 +31,7 @@ impl LogFixture {
         let logs = LogManager::new(Arc::clone(&store) as Arc<dyn Store>, Arc::clone(&clock) as Arc<dyn Clock>);
         let id = PartitionId { topic: Uuid::from_u128(1), index: 0 };
         let fixture = Self { store, clock, logs, id, config: Arc::new(config) };
-        let partition = fixture.logs.open(id, Arc::clone(&fixture.config), true).await.unwrap();
+        let partition = fixture.logs.open(id, Arc::clone(&fixture.config), IfMissing::Create).await.unwrap();
         (fixture, partition)
     }
 
@@ -39,7 +39,7 @@ impl LogFixture {
     pub(super) async fn restart(&mut self) -> Arc<Partition> {
         self.logs =
             LogManager::new(Arc::clone(&self.store) as Arc<dyn Store>, Arc::clone(&self.clock) as Arc<dyn Clock>);
-        self.logs.open(self.id, Arc::clone(&self.config), false).await.unwrap()
+        self.logs.open(self.id, Arc::clone(&self.config), IfMissing::Fail).await.unwrap()
     }
 }
 
@@ -265,7 +265,7 @@ async fn load_sets_unknown_partitions_aside_and_keeps_damaged_ones_offline() {
     let (fixture, _) = LogFixture::new(LogConfig::default()).await;
     let other = |index| PartitionId { topic: Uuid::from_u128(2), index };
     for index in 0..4 {
-        fixture.logs.open(other(index), Arc::clone(&fixture.config), true).await.unwrap();
+        fixture.logs.open(other(index), Arc::clone(&fixture.config), IfMissing::Create).await.unwrap();
     }
     fixture.store.corrupt(other(0));
     let logs =

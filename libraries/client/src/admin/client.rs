@@ -93,6 +93,19 @@ pub(super) struct RawResponse {
     pub(super) body: Bytes,
 }
 
+/// What a broker does with a change of topics, configs or quotas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum AlterMode {
+    Apply,
+    ValidateOnly,
+}
+
+impl AlterMode {
+    pub fn from_dry_run(dry_run: bool) -> Self {
+        if dry_run { Self::ValidateOnly } else { Self::Apply }
+    }
+}
+
 /// A handle to a cluster; cheap to clone, shared by concurrent calls.
 #[derive(Clone)]
 pub struct Admin {

@@ -9,6 +9,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest};
 use serde::Serialize;
 
+use super::AlterMode;
 use super::client::{Admin, Api};
 use super::names::str_bytes;
 use crate::error::{Result, check_code};
@@ -307,11 +308,11 @@ impl Admin {
         Ok(descriptions)
     }
 
-    /// Sets and deletes keys. With `validate_only`, the broker only checks the changes.
+    /// Sets and deletes keys.
     pub async fn alter_configs(
         &self,
         alterations: &[Alteration],
-        validate_only: bool,
+        mode: AlterMode,
     ) -> Result<Vec<(ConfigResource, Result<()>)>> {
         let resources = alterations.iter().map(|alteration| {
             let (resource_type, name) = alteration.resource.parts();
@@ -323,8 +324,8 @@ impl Admin {
         });
         let request = IncrementalAlterConfigsRequest::default()
             .with_resources(resources.collect())
-            .with_validate_only(validate_only)
-            .with_unknown_tagged_fields(self.plan_tags(validate_only));
+            .with_validate_only(mode == AlterMode::ValidateOnly)
+            .with_unknown_tagged_fields(self.plan_tags(mode));
         let response = self.call(ALTER, &request).await?;
 
         let mut outcomes = Vec::new();

@@ -82,18 +82,23 @@ impl crate::Profile {
     }
 }
 
-/// A mirror's lag in records and in seconds, over the topics that it still copies.
-///
-/// The records are the sum of all these topics, or `None` if the lag of one is unknown. The seconds are the highest known
-/// lag. Both are `None` if no topic is being copied.
-pub fn mirror_lag(mirror: &MirrorStatus) -> (Option<i64>, Option<u64>) {
+/// A mirror's lag over the topics that it still copies. Both fields are `None` if no topic is being copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MirrorLag {
+    /// The sum of all these topics, or `None` if the lag of one is unknown.
+    pub records: Option<i64>,
+    /// The highest known lag.
+    pub seconds: Option<u64>,
+}
+
+pub fn mirror_lag(mirror: &MirrorStatus) -> MirrorLag {
     let copied_topics =
         mirror.topics.iter().filter(|topic| !topic.state.is_final() && topic.state != MirrorState::Skipped);
     let seconds = copied_topics.clone().filter_map(|topic| topic.lag_seconds).max();
 
     let record_lags: Option<Vec<i64>> = copied_topics.map(|topic| topic.lag_records).collect();
     let records = record_lags.and_then(|lags| lags.into_iter().reduce(i64::saturating_add));
-    (records, seconds)
+    MirrorLag { records, seconds }
 }
 
 /// The addresses of a source, or the name of its credential.

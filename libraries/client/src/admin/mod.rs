@@ -44,7 +44,7 @@ mod users;
 
 pub use acl_scope::AclScope;
 pub use acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, UnknownAcl};
-pub use client::Admin;
+pub use client::{Admin, AlterMode};
 pub use cluster::{Broker, Cluster};
 pub(crate) use configs::DESCRIBE_BATCH_SIZE;
 pub use configs::{Alteration, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
@@ -61,10 +61,10 @@ pub use lockgate_extensions::{
     DivergedTopic, MirrorPartitionStatus, MirrorProblem, MirrorRequest, MirrorSasl, MirrorSecrets, MirrorSource,
     MirrorSpec, MirrorState, MirrorStatus, MirrorTls, MirrorTopicStatus, OffsetRange,
 };
-pub use mirrors::{mirror_lag, mirror_source_name};
+pub use mirrors::{MirrorLag, mirror_lag, mirror_source_name};
 pub use offsets::{CommittedOffset, Lag, OffsetSpec, StartsAndEnds, TopicPartition};
 pub use progress::PartitionProgress;
-pub use quotas::{Quota, QuotaAlteration, QuotaEntity, QuotaName};
+pub use quotas::{Quota, QuotaAlteration, QuotaEntity, QuotaMatch, QuotaName};
 pub use record_batches::{
     AbortedTransaction, Acks, BaseOffsets, Fetch, FetchedBatches, Leader, LeaderConnection, PartitionLeader,
 };

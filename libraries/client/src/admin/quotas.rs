@@ -9,6 +9,7 @@ use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasReq
 use kafka_protocol::protocol::StrBytes;
 use serde::Serialize;
 
+use super::AlterMode;
 use super::client::{Admin, Api};
 use super::names::str_bytes;
 use crate::error::{Result, check_code};
@@ -109,16 +110,27 @@ const ALTER: Api = Api::write("AlterClientQuotas", 0, 1);
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 
+/// Whether a filter matches entities that have further parts (user, client id, IP address).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuotaMatch {
+    /// An entity has no other parts than the filter.
+    Exact,
+    /// An entity may have other parts, so an empty filter matches all entities.
+    Partial,
+}
+
 impl Admin {
-    /// The sorted quotas of the entities that have all parts of the filter. With `strict`, they must have no other parts.
-    pub async fn list_quotas(&self, filter: &QuotaEntity, strict: bool) -> Result<Vec<Quota>> {
+    /// The sorted quotas of the entities that have all parts of the filter.
+    pub async fn list_quotas(&self, filter: &QuotaEntity, matching: QuotaMatch) -> Result<Vec<Quota>> {
         let components = filter.parts().map(|EntityPart { kind, name }| {
             ComponentData::default()
                 .with_entity_type(StrBytes::from_static_str(kind))
                 .with_match_type(if name.is_some() { EXACT } else { DEFAULT })
                 .with_match(name.map(str_bytes))
         });
-        let request = DescribeClientQuotasRequest::default().with_components(components.collect()).with_strict(strict);
+        let request = DescribeClientQuotasRequest::default()
+            .with_components(components.collect())
+            .with_strict(matching == QuotaMatch::Exact);
 
         let response = self.call(DESCRIBE, &request).await?;
         check_code(response.error_code, response.error_message)?;
@@ -134,14 +146,16 @@ impl Admin {
         Ok(quotas)
     }
 
-    /// Sets and removes rates. With `validate_only`, the broker only checks the changes.
+    /// Sets and removes rates.
     pub async fn alter_quotas(
         &self,
         alterations: &[QuotaAlteration],
-        validate_only: bool,
+        mode: AlterMode,
     ) -> Result<Vec<(QuotaEntity, Result<()>)>> {
         let entries = alterations.iter().map(QuotaAlteration::to_entry).collect();
-        let request = AlterClientQuotasRequest::default().with_entries(entries).with_validate_only(validate_only);
+        let request = AlterClientQuotasRequest::default()
+            .with_entries(entries)
+            .with_validate_only(mode == AlterMode::ValidateOnly);
         let response = self.call(ALTER, &request).await?;
 
         let mut results = Vec::new();

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_extensions::LOCKGATE_TAG;
 
+use super::AlterMode;
 use super::acls::AclOperation;
 use super::client::Admin;
 use super::cluster::DESCRIBE;
@@ -25,8 +26,8 @@ impl Admin {
     }
 
     /// The tagged fields of a request that has `validate_only`.
-    pub(super) fn plan_tags(&self, validate_only: bool) -> BTreeMap<i32, Bytes> {
-        if validate_only && self.is_for_plans {
+    pub(super) fn plan_tags(&self, mode: AlterMode) -> BTreeMap<i32, Bytes> {
+        if mode == AlterMode::ValidateOnly && self.is_for_plans {
             BTreeMap::from([(LOCKGATE_TAG, Bytes::new())])
         } else {
             BTreeMap::new()

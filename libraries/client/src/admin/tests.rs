@@ -16,7 +16,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use lockgate_extensions::{LOCKGATE_TAG, RELAY_TAG};
 
 use super::names::{group_id, str_bytes, topic_name};
-use super::{Admin, NewTopic, OffsetSpec, TopicPartition};
+use super::{Admin, AlterMode, NewTopic, OffsetSpec, TopicPartition};
 use crate::error::Error;
 use crate::mock_broker::{MockBroker, PASSWORD, Reply, api_versions};
 use crate::profile::SaslMechanism;
@@ -116,7 +116,9 @@ async fn connect_to_old_broker_negotiates_versions() {
     let admin = Admin::connect(broker.profile().await).await.expect("connected");
     assert_eq!(broker.count(ApiKey::ApiVersions), 2);
     assert!(admin.list_topics().await.expect("listed").is_empty());
-    for unsupported in [admin.create_topics(&new_topic(), false).await.map(drop), admin.list_groups().await.map(drop)] {
+    for unsupported in
+        [admin.create_topics(&new_topic(), AlterMode::Apply).await.map(drop), admin.list_groups().await.map(drop)]
+    {
         let error = unsupported.expect_err("unsupported");
         assert!(matches!(error, Error::Unsupported { .. }), "{error}");
     }
@@ -128,7 +130,7 @@ async fn connection_that_breaks_repeats_reads_and_no_writes() {
     let admin = Admin::connect(broker.profile().await).await.expect("connected");
     admin.list_topics().await.expect_err("closed");
     assert_eq!(broker.count(ApiKey::Metadata), 2);
-    let error = admin.create_topics(&new_topic(), false).await.expect_err("closed");
+    let error = admin.create_topics(&new_topic(), AlterMode::Apply).await.expect_err("closed");
     assert!(matches!(error, Error::Connection { .. }), "{error:?}");
     assert_eq!(broker.count(ApiKey::CreateTopics), 1);
 }
@@ -152,7 +154,7 @@ async fn write_after_idle_connection_ended_uses_another() {
     .await;
     let admin = Admin::connect(broker.profile().await).await.expect("connected");
     tokio::time::sleep(Duration::from_millis(100)).await;
-    admin.create_topics(&new_topic(), false).await.expect("sent over a new connection");
+    admin.create_topics(&new_topic(), AlterMode::Apply).await.expect("sent over a new connection");
     assert_eq!(broker.count(ApiKey::CreateTopics), 1);
 }
 

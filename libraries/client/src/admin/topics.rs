@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
 };
 use serde::{Serialize, Serializer};
 
+use super::AlterMode;
 use super::client::{Admin, Api, BrokerAddress};
 use super::names::{non_negative, str_bytes, topic_name};
 use super::offsets::TopicPartition;
@@ -200,17 +201,17 @@ impl Admin {
         Ok(Metadata { topics, brokers })
     }
 
-    /// Creates topics in one request. With `validate_only`, the broker only checks them.
+    /// Creates topics in one request.
     pub async fn create_topics(
         &self,
         topics: &[NewTopic],
-        validate_only: bool,
+        mode: AlterMode,
     ) -> Result<BTreeMap<String, Result<CreatedTopic>>> {
         let request = CreateTopicsRequest::default()
             .with_topics(topics.iter().map(NewTopic::to_creation).collect())
             .with_timeout_ms(self.broker_timeout_ms())
-            .with_validate_only(validate_only)
-            .with_unknown_tagged_fields(self.plan_tags(validate_only));
+            .with_validate_only(mode == AlterMode::ValidateOnly)
+            .with_unknown_tagged_fields(self.plan_tags(mode));
         let response = self.call(CREATE, &request).await?;
 
         let mut results = BTreeMap::new();
@@ -242,11 +243,11 @@ impl Admin {
         Ok(results)
     }
 
-    /// Raises the partition counts of topics. A count cannot be lowered. With `validate_only`, the broker only checks them.
+    /// Raises the partition counts of topics. A count cannot be lowered.
     pub async fn create_partitions(
         &self,
         topics: &[NewPartitions],
-        validate_only: bool,
+        mode: AlterMode,
     ) -> Result<BTreeMap<String, Result<()>>> {
         let topics = topics.iter().map(|new| {
             CreatePartitionsTopic::default()
@@ -257,8 +258,8 @@ impl Admin {
         let request = CreatePartitionsRequest::default()
             .with_topics(topics.collect())
             .with_timeout_ms(self.broker_timeout_ms())
-            .with_validate_only(validate_only)
-            .with_unknown_tagged_fields(self.plan_tags(validate_only));
+            .with_validate_only(mode == AlterMode::ValidateOnly)
+            .with_unknown_tagged_fields(self.plan_tags(mode));
 
         let response = self.call(CREATE_PARTITIONS, &request).await?;
         Ok(response

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use crate::Admin;
-use crate::admin::{Quota, QuotaEntity, QuotaName};
+use crate::admin::{Quota, QuotaEntity, QuotaMatch, QuotaName};
 use lockgate_common::hcl::labels;
 use lockgate_common::hcl::{HclBlock, HclExpression, is_nfc};
 
@@ -34,9 +34,7 @@ const RATES: [(&str, RateRange); 5] = [
 
 pub async fn export_quotas(admin: &Admin) -> Result<ExportFile> {
     let mut export = ExportFile::new(FILE, "the quotas");
-    // An empty filter that is not strict matches all entities.
-    let strict = false;
-    let response = admin.list_quotas(&QuotaEntity::default(), strict).await;
+    let response = admin.list_quotas(&QuotaEntity::default(), QuotaMatch::Partial).await;
     let Some(quotas) = export.value_or_note("the quotas", response)? else { return Ok(export) };
     add_quotas(&mut export, quotas);
     Ok(export)

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use crate::admin::{Acl, QuotaEntity, QuotaName};
+use crate::admin::{Acl, QuotaEntity, QuotaMatch, QuotaName};
 use crate::registry::Registry;
 use crate::{Admin, Result};
 
@@ -63,10 +63,10 @@ pub async fn subject<'a>(registry: &Registry, typed: &'a str) -> &'a str {
     if meant != typed && registry.versions(typed, with_deleted).await.is_ok() { typed } else { meant }
 }
 
-/// The entity as it was typed if it has a quota, and otherwise as it was meant. `strict` is as in [`Admin::list_quotas`].
-pub async fn quota_entity(admin: &Admin, typed: QuotaEntity, strict: bool) -> Result<QuotaEntity> {
+/// The entity as it was typed if it has a quota, and otherwise as it was meant.
+pub async fn quota_entity(admin: &Admin, typed: QuotaEntity, matching: QuotaMatch) -> Result<QuotaEntity> {
     let meant = meant_entity(&typed);
-    if meant != typed && !admin.list_quotas(&typed, strict).await?.is_empty() {
+    if meant != typed && !admin.list_quotas(&typed, matching).await?.is_empty() {
         return Ok(typed);
     }
     Ok(meant)

@@ -20,7 +20,9 @@ mod tests;
 use std::marker::PhantomData;
 
 use lockgate_client::ErrorCode;
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigEntry, ConfigResource, confirmation_key_problem};
+use lockgate_client::admin::{
+    AlterMode, Alteration, ConfigChange, ConfigEntry, ConfigResource, confirmation_key_problem,
+};
 use lockgate_tfplugin::{
     AttributePath, Diagnostic, Diagnostics, Field, PrivateState, Resource, ResourceOutcome, ResourcePlan, Schema,
     TypedValue,
@@ -36,7 +38,6 @@ use super::{
     check_cluster, connection_for_change, connection_for_read, dead_letter_warning, invalid_attribute, plan_objects,
     private_state, replaced_warning, request_error, unreachable_warning,
 };
-use crate::cluster::AlterMode;
 use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 

@@ -1,13 +1,13 @@
 //! The requests that create, adopt and alter a topic.
 
 use lockgate_client::ErrorCode;
-use lockgate_client::admin::{Alteration, ConfigResource};
+use lockgate_client::admin::{AlterMode, Alteration, ConfigResource};
 use lockgate_tfplugin::{Diagnostic, Field};
 
 use super::TopicResource;
 use super::checks::{existing_topic_error, fewer_partitions_error};
 use super::model::{TopicModel, new_topic, to_i32};
-use crate::cluster::{AlterMode, TopicInfo};
+use crate::cluster::TopicInfo;
 use crate::resources::config_field::config_changes;
 use crate::resources::request_error;
 use crate::session::ClusterConnection;

@@ -1,7 +1,7 @@
 //! The parts of a topic's plan that ask the cluster, or that concern other resources.
 
 use lockgate_client::Error;
-use lockgate_client::admin::{Alteration, ConfigEntry, ConfigResource};
+use lockgate_client::admin::{AlterMode, Alteration, ConfigEntry, ConfigResource};
 use lockgate_common::tiered_storage;
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, PrivateState, ResourcePlan, TypedValue};
 
@@ -10,7 +10,7 @@ use super::checks::{replication_error, restorable_warning, two_resources_error};
 use super::drift::{removed_external_keys, unsafe_removal_error};
 use super::model::{DEFAULT_REPLICATION_FACTOR, TopicModel, new_topic, object_name, to_i32};
 use crate::cluster::requests::missing_answer;
-use crate::cluster::{AlterMode, ClusterAdmin, TopicInfo};
+use crate::cluster::{ClusterAdmin, TopicInfo};
 use crate::resources::config_field::config_changes;
 use crate::resources::record_loss::Protection;
 use crate::resources::refusals::{Cause, is_configuration_error, unchecked_warning};

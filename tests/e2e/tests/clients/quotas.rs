@@ -12,9 +12,11 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest, ProduceRequest};
-use lockgate_client::admin::{AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_client::admin::{
+    AclOperation, AclResourceType, AlterMode, QuotaAlteration, QuotaEntity, QuotaMatch, QuotaName,
+};
 use lockgate_harness::arguments::{
-    APPLY, ApiVersion, Brokers, ByteCount, MaxBytes, NO_OTHER_PARTS, Offset, PartitionIndex, Partitions, WaitMs,
+    ApiVersion, Brokers, ByteCount, MaxBytes, Offset, PartitionIndex, Partitions, WaitMs,
 };
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
@@ -43,7 +45,9 @@ fn client() -> QuotaEntity {
 
 fn set(operator: &Operator, entity: QuotaEntity, key: &str, rate: Option<f64>) -> Result<()> {
     let changes = BTreeMap::from([(key.to_owned(), rate)]);
-    for (_, result) in operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], APPLY))? {
+    for (_, result) in
+        operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], AlterMode::Apply))?
+    {
         result?;
     }
     Ok(())
@@ -135,7 +139,7 @@ fn throttled_client_gets_throttle_time_and_changes_apply_at_once() -> Result<()>
     let mut connection = login(&broker)?;
     ensure!(throttle(&mut connection, ByteCount(400_000))? == 0, "muted without a quota");
     set(&operator, client(), "producer_byte_rate", Some(100_000.0))?;
-    let listed = operator.wait(operator.admin().list_quotas(&client(), NO_OTHER_PARTS))?;
+    let listed = operator.wait(operator.admin().list_quotas(&client(), QuotaMatch::Exact))?;
     ensure!(listed.len() == 1 && listed[0].values.get("producer_byte_rate") == Some(&100_000.0), "{listed:?}");
 
     step("exceed the producer quota");

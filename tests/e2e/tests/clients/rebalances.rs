@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
-use lockgate_harness::arguments::{APPLY, ApiVersion, Partitions};
+use lockgate_client::admin::{AlterMode, Alteration, ConfigChange, ConfigResource};
+use lockgate_harness::arguments::{ApiVersion, Partitions};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::{self, Cluster};
 use lockgate_harness::operator::Operator;
@@ -70,7 +70,7 @@ fn instances_that_restart_together_get_the_tasks_on_their_disks() -> Result<()> 
 fn set_for_all_brokers(operator: &Operator, name: &str, value: &str) -> Result<()> {
     let changes = [(format!("group.streams.{name}"), ConfigChange::Set(value.to_owned()))];
     let alteration = Alteration { resource: ConfigResource::Broker(None), changes: changes.into_iter().collect() };
-    for (_, result) in operator.wait(operator.admin().alter_configs(&[alteration], APPLY))? {
+    for (_, result) in operator.wait(operator.admin().alter_configs(&[alteration], AlterMode::Apply))? {
         result?;
     }
     Ok(())

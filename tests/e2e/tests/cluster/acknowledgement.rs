@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
-use lockgate_harness::arguments::{APPLY, Brokers, ByteCount, PartitionIndex, Partitions};
+use lockgate_client::admin::{AlterMode, Alteration, ConfigChange, ConfigResource};
+use lockgate_harness::arguments::{Brokers, ByteCount, PartitionIndex, Partitions};
 use lockgate_harness::availability::leaders;
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
@@ -34,7 +34,7 @@ fn metric(broker: &Broker, series: &str) -> Result<usize> {
 fn choose(operator: &Operator, topic: &str, value: &str) -> Result<()> {
     let changes = vec![("acknowledge".to_owned(), ConfigChange::Set(value.to_owned()))];
     let alteration = Alteration { resource: ConfigResource::Topic(topic.to_owned()), changes };
-    Ok(operator.wait(operator.admin().alter_configs(&[alteration], APPLY))?.remove(0).1?)
+    Ok(operator.wait(operator.admin().alter_configs(&[alteration], AlterMode::Apply))?.remove(0).1?)
 }
 
 /// Sends a large record, and a small one behind it. Returns what the journal member keeps when the small one is acknowledged.

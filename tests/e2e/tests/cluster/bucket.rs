@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
-use lockgate_harness::arguments::{APPLY, BrokerIndex, Brokers, PartitionIndex, Partitions, RecordCount};
+use lockgate_client::admin::{AlterMode, Alteration, ConfigChange, ConfigResource};
+use lockgate_harness::arguments::{BrokerIndex, Brokers, PartitionIndex, Partitions, RecordCount};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::kcat::{Kcat, KcatRecord};
@@ -216,7 +216,7 @@ fn space_of_expired_records_is_freed() -> Result<()> {
     let set_retention = |milliseconds: &str| -> Result<()> {
         let changes = vec![("retention.ms".to_owned(), ConfigChange::Set(milliseconds.to_owned()))];
         let alteration = Alteration { resource: ConfigResource::Topic(TOPIC.to_owned()), changes };
-        Ok(operator.wait(operator.admin().alter_configs(&[alteration], APPLY))?.remove(0).1?)
+        Ok(operator.wait(operator.admin().alter_configs(&[alteration], AlterMode::Apply))?.remove(0).1?)
     };
 
     step("let the records expire");

@@ -1,9 +1,10 @@
 //! Pasted spaces, `User:` and units, in the console and on the command line.
 
 use anyhow::{Result, ensure};
-use lockgate_client::admin::{AclFilter, AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_client::admin::{
+    AclFilter, AclOperation, AclResourceType, AlterMode, QuotaAlteration, QuotaEntity, QuotaMatch, QuotaName,
+};
 use lockgate_client::registry::SchemaDefinition;
-use lockgate_harness::arguments::{ANY_OTHER_PARTS, APPLY};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::step;
 use serde_json::json;
@@ -20,7 +21,7 @@ fn stored_names(operator: &Operator) -> Result<Vec<String>> {
     for acl in operator.wait(admin.list_acls(&AclFilter::default()))? {
         names.push(format!("acl {:?} {:?} {:?}", acl.principal, acl.resource_name, acl.host));
     }
-    for quota in operator.wait(admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS))? {
+    for quota in operator.wait(admin.list_quotas(&QuotaEntity::default(), QuotaMatch::Partial))? {
         names.push(format!("quota {:?} {:?}", quota.entity.to_string(), Vec::from_iter(quota.values.into_values())));
     }
     Ok(names)
@@ -37,7 +38,7 @@ fn store_mistakes(operator: &Operator) -> Result<()> {
     let alteration = QuotaAlteration { entity, changes: [("producer_byte_rate".to_owned(), Some(5.0))].into() };
     ensure!(
         operator
-            .wait(operator.admin().alter_quotas(&[alteration], APPLY))?
+            .wait(operator.admin().alter_quotas(&[alteration], AlterMode::Apply))?
             .into_iter()
             .all(|(_, result)| result.is_ok())
     );

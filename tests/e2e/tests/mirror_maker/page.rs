@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use lockgate_client::admin::{AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
-use lockgate_harness::arguments::{APPLY, PartitionIndex, Partitions};
+use lockgate_client::admin::{AclOperation, AclResourceType, AlterMode, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_harness::arguments::{PartitionIndex, Partitions};
 use lockgate_harness::guide::shell;
 use lockgate_harness::kcat::Kcat;
 use lockgate_harness::operator::{Operator, login_of};
@@ -29,7 +29,9 @@ fn populate(fixture: &MirrorFixture) -> Result<()> {
     operator.allow("shop", AclResourceType::Topic, TOPIC, &[AclOperation::Write])?;
     let entity = QuotaEntity { user: Some(QuotaName::Named("shop".into())), ..QuotaEntity::default() };
     let changes = [("producer_byte_rate".to_owned(), Some(1e9))].into();
-    for (_, result) in operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], APPLY))? {
+    for (_, result) in
+        operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], AlterMode::Apply))?
+    {
         result?;
     }
     Ok(())

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewPartitions};
+use lockgate_client::admin::{AlterMode, Alteration, ConfigChange, ConfigResource, NewPartitions};
 use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorSpec, MirrorState, MirrorStatus};
-use lockgate_harness::arguments::{APPLY, Offset, PartitionIndex, Partitions, RecordCount};
+use lockgate_harness::arguments::{Offset, PartitionIndex, Partitions, RecordCount};
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::kafka::{Kafka, OldestKafka};
 use lockgate_harness::kcat::Kcat;
@@ -104,7 +104,10 @@ impl Pair {
         source.create_topic(LATE_TOPIC, Partitions(1), &[])?;
         self.from.produce(LATE_TOPIC, PartitionIndex(0), "none", "a:1\n")?;
         let more = [NewPartitions { topic: TOPIC.to_owned(), total: 3 }];
-        source.wait(source.admin().create_partitions(&more, APPLY))?.into_values().collect::<Result<(), _>>()?;
+        source
+            .wait(source.admin().create_partitions(&more, AlterMode::Apply))?
+            .into_values()
+            .collect::<Result<(), _>>()?;
         until(TIMEOUT, "the partition is added", || {
             self.from.produce(TOPIC, PartitionIndex(2), "none", "a:added\n").ok()
         })?;
@@ -112,7 +115,7 @@ impl Pair {
         let changes = vec![("max.message.bytes".to_owned(), ConfigChange::Set("2000000".to_owned()))];
         let alteration = [Alteration { resource: resource.clone(), changes }];
         source
-            .wait(source.admin().alter_configs(&alteration, APPLY))?
+            .wait(source.admin().alter_configs(&alteration, AlterMode::Apply))?
             .into_iter()
             .try_for_each(|(_, result)| result)?;
         delete_records(&mut Connection::plain(self.kafka)?, TOPIC, Offset(50))?;

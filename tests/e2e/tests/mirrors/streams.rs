@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use lockgate_client::admin::{NewTopic, OffsetSpec, TopicPartition};
+use lockgate_client::admin::{AlterMode, NewTopic, OffsetSpec, TopicPartition};
 use lockgate_extensions::{MirrorRequest, MirrorSecrets, MirrorState};
-use lockgate_harness::arguments::{APPLY, Brokers, KafkaNodes};
+use lockgate_harness::arguments::{Brokers, KafkaNodes};
 use lockgate_harness::broker::Options;
 use lockgate_harness::cluster::Cluster;
 use lockgate_harness::command::{Process, stdout_of};
@@ -299,7 +299,7 @@ impl Migration {
         }];
         let operator = &self.source.operator;
         until(TIMEOUT, "all nodes have joined", || {
-            operator.wait(operator.admin().create_topics(&topic, APPLY)).ok()?.remove(name)?.ok()
+            operator.wait(operator.admin().create_topics(&topic, AlterMode::Apply)).ok()?.remove(name)?.ok()
         })
         .map(drop)
     }

@@ -1,8 +1,7 @@
 //! `lockgate_cluster_config` and `lockgate_group_config`.
 
 use anyhow::{Result, ensure};
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, ConfigSource};
-use lockgate_harness::arguments::APPLY;
+use lockgate_client::admin::{AlterMode, Alteration, ConfigChange, ConfigResource, ConfigSource};
 use lockgate_harness::operator::Operator;
 
 use super::fixture::{ProviderFixture, only};
@@ -16,7 +15,7 @@ fn group() -> ConfigResource {
 
 fn alter(operator: &Operator, resource: ConfigResource, key: &str, change: ConfigChange) -> Result<()> {
     let alteration = Alteration { resource, changes: vec![(key.to_owned(), change)] };
-    only(operator.wait(operator.admin().alter_configs(&[alteration], APPLY))?)
+    only(operator.wait(operator.admin().alter_configs(&[alteration], AlterMode::Apply))?)
 }
 
 /// The configs that are set on the cluster and on the group.

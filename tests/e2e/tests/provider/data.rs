@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use lockgate_client::admin::{
-    AclOperation, AclResourceType, GroupKind, QuotaAlteration, QuotaEntity, QuotaName, TopicPartition,
+    AclOperation, AclResourceType, AlterMode, GroupKind, QuotaAlteration, QuotaEntity, QuotaName, TopicPartition,
 };
-use lockgate_harness::arguments::{APPLY, ErrorCount, PartitionIndex, Partitions};
+use lockgate_harness::arguments::{ErrorCount, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, binary};
 use lockgate_harness::operator::{Operator, admin_login};
@@ -105,7 +105,7 @@ fn prepare(broker: &Broker, operator: &Operator) -> Result<()> {
     for client_id in [None, Some(QuotaName::Default)] {
         let entity = QuotaEntity { user: user.clone(), client_id, ip: None };
         let alteration = QuotaAlteration { entity, changes: map(&[("request_percentage", Some(2.5))]) };
-        only(operator.wait(operator.admin().alter_quotas(&[alteration], APPLY))?)?;
+        only(operator.wait(operator.admin().alter_quotas(&[alteration], AlterMode::Apply))?)?;
     }
     let mut connection = Connection::login(broker.address(), tls_config(&broker.ca_path())?, &admin_login(broker)?)?;
     produce(&mut connection, "orders", PartitionIndex(0), Batch::of(["one", "two", "three"]).encode().freeze())?;

@@ -1,8 +1,8 @@
 //! Topic configs and ACLs that were added by hand.
 
 use anyhow::{Result, ensure};
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource};
-use lockgate_harness::arguments::{APPLY, ErrorCount};
+use lockgate_client::admin::{AlterMode, Alteration, ConfigChange, ConfigResource};
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::guide::Guide;
 use lockgate_harness::operator::Operator;
@@ -80,7 +80,7 @@ fn plan_that_stops_at_200_topics_takes_few_requests() -> Result<()> {
             changes: vec![("retention.ms".to_owned(), ConfigChange::Set("-1".to_owned()))],
         })
         .collect();
-    operator.wait(operator.admin().alter_configs(&alterations, APPLY))?;
+    operator.wait(operator.admin().alter_configs(&alterations, AlterMode::Apply))?;
 
     let count_requests = || -> Result<f64> {
         let metrics = broker.metrics()?;

@@ -4,9 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use lockgate_client::admin::{AclFilter, AclOperation, AclResourceType, QuotaAlteration, QuotaEntity};
+use lockgate_client::admin::{
+    AclFilter, AclOperation, AclResourceType, AlterMode, QuotaAlteration, QuotaEntity, QuotaMatch,
+};
 use lockgate_client::registry::SchemaDefinition;
-use lockgate_harness::arguments::{ANY_OTHER_PARTS, APPLY, ErrorCount, Offset, PartitionIndex, Partitions};
+use lockgate_harness::arguments::{ErrorCount, Offset, PartitionIndex, Partitions};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options, free_ports};
 use lockgate_harness::operator::{Operator, login_of};
@@ -163,12 +165,12 @@ impl Fixture {
             result?;
         }
 
-        let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS))?;
+        let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), QuotaMatch::Partial))?;
         let removals = quotas.into_iter().map(|quota| QuotaAlteration {
             entity: quota.entity,
             changes: quota.values.into_keys().map(|key| (key, None)).collect(),
         });
-        for (_, result) in operator.wait(admin.alter_quotas(&removals.collect::<Vec<_>>(), APPLY))? {
+        for (_, result) in operator.wait(admin.alter_quotas(&removals.collect::<Vec<_>>(), AlterMode::Apply))? {
             result?;
         }
         Ok(())

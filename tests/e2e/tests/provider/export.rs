@@ -6,10 +6,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{
-    Acl, AclOperation, AclPatternType, AclPermission, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName,
-    ScramMechanism, ScramUpsert,
+    Acl, AclOperation, AclPatternType, AclPermission, AclResourceType, AlterMode, QuotaAlteration, QuotaEntity,
+    QuotaMatch, QuotaName, ScramMechanism, ScramUpsert,
 };
-use lockgate_harness::arguments::{ANY_OTHER_PARTS, APPLY, Partitions};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::kafka::Kafka;
 use lockgate_harness::operator::Operator;
@@ -51,13 +51,13 @@ fn populate(operator: &Operator) -> Result<()> {
     }
     for alteration in quotas() {
         let entity = alteration.entity.to_string();
-        for (_, result) in operator.wait(operator.admin().alter_quotas(&[alteration], APPLY))? {
+        for (_, result) in operator.wait(operator.admin().alter_quotas(&[alteration], AlterMode::Apply))? {
             result.with_context(|| entity.clone())?;
         }
     }
     // Apache Kafka answers before its broker has applied a change, and applies changes in order.
     lockgate_harness::until(lockgate_harness::mirrors::TIMEOUT, "the last quota is listed", || {
-        let listed = operator.wait(operator.admin().list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS)).ok()?;
+        let listed = operator.wait(operator.admin().list_quotas(&QuotaEntity::default(), QuotaMatch::Partial)).ok()?;
         (listed.len() >= quotas().len()).then_some(())
     })
 }
@@ -141,7 +141,7 @@ fn contents(operator: &Operator) -> Result<String> {
     let topics = operator.wait(admin.list_topics())?;
     let acls = operator.wait(admin.list_acls(&Default::default()))?;
     let users = operator.wait(admin.describe_users(None))?;
-    let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS))?;
+    let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), QuotaMatch::Partial))?;
     Ok(format!("{topics:?}\n{acls:?}\n{users:?}\n{quotas:?}"))
 }
 

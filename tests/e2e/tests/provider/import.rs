@@ -1,8 +1,8 @@
 //! Import blocks with `-generate-config-out`: existing objects become a configuration without changes.
 
 use anyhow::Result;
-use lockgate_client::admin::{AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
-use lockgate_harness::arguments::{APPLY, Partitions};
+use lockgate_client::admin::{AclOperation, AclResourceType, AlterMode, QuotaAlteration, QuotaEntity, QuotaName};
+use lockgate_harness::arguments::Partitions;
 
 use super::PASSWORD;
 use super::fixture::{ProviderFixture, map, only};
@@ -44,7 +44,7 @@ fn generated_configuration_imports_existing_objects_without_changes() -> Result<
     let user = Some(QuotaName::Named("bob".to_owned()));
     let entity = QuotaEntity { user, client_id: Some(QuotaName::Default), ip: None };
     let changes = map(&[("request_percentage", Some(12.1)), ("consumer_byte_rate", Some(1e6))]);
-    only(operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], APPLY))?)?;
+    only(operator.wait(operator.admin().alter_quotas(&[QuotaAlteration { entity, changes }], AlterMode::Apply))?)?;
 
     fixture.write("import.tf", IMPORTS)?;
     let output = fixture.run(&["plan", "-generate-config-out=generated.tf"])?.succeeded()?;

@@ -3,10 +3,10 @@
 
 use anyhow::{Context, Result, ensure};
 use lockgate_client::admin::{
-    AclOperation, AclPatternType, AclPermission, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName,
-    ScramMechanism, ScramUpsert,
+    AclOperation, AclPatternType, AclPermission, AclResourceType, AlterMode, QuotaAlteration, QuotaEntity, QuotaMatch,
+    QuotaName, ScramMechanism, ScramUpsert,
 };
-use lockgate_harness::arguments::{ANY_OTHER_PARTS, APPLY, Partitions};
+use lockgate_harness::arguments::Partitions;
 use lockgate_harness::broker::{Broker, Options, binary};
 use lockgate_harness::guide::Guide;
 use lockgate_harness::operator::{Operator, login_of};
@@ -139,7 +139,7 @@ fn populate(operator: &Operator) -> Result<()> {
         entity: QuotaEntity { user, ..QuotaEntity::default() },
         changes: rates.into_iter().map(|(name, rate)| (name.to_owned(), Some(rate))).collect(),
     };
-    for (_, result) in operator.wait(operator.admin().alter_quotas(&[quota], APPLY))? {
+    for (_, result) in operator.wait(operator.admin().alter_quotas(&[quota], AlterMode::Apply))? {
         result?;
     }
     Ok(())
@@ -151,7 +151,7 @@ fn contents(operator: &Operator) -> Result<String> {
     let topics = operator.wait(admin.list_topics())?;
     let acls = operator.wait(admin.list_acls(&Default::default()))?;
     let users = operator.wait(admin.describe_users(None))?;
-    let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS))?;
+    let quotas = operator.wait(admin.list_quotas(&QuotaEntity::default(), QuotaMatch::Partial))?;
     Ok(format!("{topics:?}\n{acls:?}\n{users:?}\n{quotas:?}"))
 }
 

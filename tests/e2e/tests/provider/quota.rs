@@ -1,8 +1,7 @@
 //! `lockgate_quota`.
 
 use anyhow::{Result, ensure};
-use lockgate_client::admin::{QuotaAlteration, QuotaEntity, QuotaName};
-use lockgate_harness::arguments::{APPLY, NO_OTHER_PARTS};
+use lockgate_client::admin::{AlterMode, QuotaAlteration, QuotaEntity, QuotaMatch, QuotaName};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::step;
 
@@ -26,11 +25,11 @@ fn address() -> QuotaEntity {
 
 fn alter(operator: &Operator, entity: QuotaEntity, changes: &[(&str, Option<f64>)]) -> Result<()> {
     let alteration = QuotaAlteration { entity, changes: map(changes) };
-    only(operator.wait(operator.admin().alter_quotas(&[alteration], APPLY))?)
+    only(operator.wait(operator.admin().alter_quotas(&[alteration], AlterMode::Apply))?)
 }
 
 fn rates(operator: &Operator, entity: &QuotaEntity) -> Result<Vec<(String, f64)>> {
-    let found = operator.wait(operator.admin().list_quotas(entity, NO_OTHER_PARTS))?;
+    let found = operator.wait(operator.admin().list_quotas(entity, QuotaMatch::Exact))?;
     Ok(found.into_iter().flat_map(|quota| quota.values).collect())
 }
 

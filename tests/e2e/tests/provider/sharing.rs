@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use lockgate_harness::arguments::{ANY_OTHER_PARTS, ErrorCount};
+use lockgate_client::admin::QuotaMatch;
+use lockgate_harness::arguments::ErrorCount;
 use lockgate_harness::operator::Operator;
 use lockgate_harness::terraform::Terraform;
 
@@ -82,7 +83,7 @@ fn topic(address: &str) -> String {
 fn present(operator: &Operator) -> Result<BTreeSet<(String, usize, usize, usize)>> {
     let admin = operator.admin();
     let acls = operator.wait(admin.list_acls(&Default::default()))?;
-    let quotas = operator.wait(admin.list_quotas(&Default::default(), ANY_OTHER_PARTS))?;
+    let quotas = operator.wait(admin.list_quotas(&Default::default(), QuotaMatch::Partial))?;
     let users = operator.wait(admin.describe_users(None))?;
     let found = names(0).into_iter().map(|name| {
         let principal = format!("User:{name}");

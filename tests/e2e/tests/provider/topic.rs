@@ -1,8 +1,8 @@
 //! `lockgate_topic`.
 
 use anyhow::{Result, ensure};
-use lockgate_client::admin::{Alteration, ConfigChange, ConfigResource, NewPartitions};
-use lockgate_harness::arguments::{APPLY, ErrorCount, Partitions};
+use lockgate_client::admin::{AlterMode, Alteration, ConfigChange, ConfigResource, NewPartitions};
+use lockgate_harness::arguments::{ErrorCount, Partitions};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::step;
 
@@ -15,7 +15,7 @@ fn config(body: &str) -> String {
 fn alter(operator: &Operator, key: &str, change: ConfigChange) -> Result<()> {
     let resource = ConfigResource::Topic("orders".to_owned());
     let alteration = Alteration { resource, changes: map(&[(key, change)]).into_iter().collect() };
-    only(operator.wait(operator.admin().alter_configs(&[alteration], APPLY))?)
+    only(operator.wait(operator.admin().alter_configs(&[alteration], AlterMode::Apply))?)
 }
 
 fn set(value: &str) -> ConfigChange {
@@ -57,7 +57,7 @@ fn topic_resource_supports_create_import_update_drift_and_delete() -> Result<()>
     fixture.apply()?;
 
     let grown = [NewPartitions { topic: "orders".to_owned(), total: 4 }];
-    only(fixture.operator.wait(fixture.operator.admin().create_partitions(&grown, APPLY))?)?;
+    only(fixture.operator.wait(fixture.operator.admin().create_partitions(&grown, AlterMode::Apply))?)?;
     fixture.run(&["plan"])?.refused(ErrorCount(1), "has 4 partitions, which cannot be reduced to 3")?;
     let third = second.replace("= 3", "= 4");
     fixture.applies(&third, "0 added, 0 changed, 0 destroyed")?;

@@ -6,8 +6,10 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::ResponseError::{
     GroupAuthorizationFailed, InvalidRecordState, ShareSessionNotFound, TopicAuthorizationFailed,
 };
-use lockgate_client::admin::{AclFilter, AclOperation, AclResourceType, QuotaAlteration, QuotaEntity, QuotaName};
-use lockgate_harness::arguments::{APPLY, Batches, ByteCount, PartitionIndex, Partitions, WaitMs};
+use lockgate_client::admin::{
+    AclFilter, AclOperation, AclResourceType, AlterMode, QuotaAlteration, QuotaEntity, QuotaName,
+};
+use lockgate_harness::arguments::{Batches, ByteCount, PartitionIndex, Partitions, WaitMs};
 use lockgate_harness::batch::Batch;
 use lockgate_harness::broker::{Broker, Options};
 use lockgate_harness::operator::Operator;
@@ -125,7 +127,7 @@ fn consumer_byte_rate_throttles_workers() -> Result<()> {
     // The first batch uses up the quota for minutes.
     let entity = QuotaEntity { user: Some(QuotaName::Named("app".to_owned())), ..QuotaEntity::default() };
     let quota = QuotaAlteration { entity, changes: BTreeMap::from([("consumer_byte_rate".to_owned(), Some(10.0))]) };
-    for (_, result) in fixture.operator.wait(fixture.operator.admin().alter_quotas(&[quota], APPLY))? {
+    for (_, result) in fixture.operator.wait(fixture.operator.admin().alter_quotas(&[quota], AlterMode::Apply))? {
         result?;
     }
 

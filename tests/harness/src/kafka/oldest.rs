@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
-use lockgate_client::admin::NewTopic;
+use lockgate_client::admin::{AlterMode, NewTopic};
 
 use super::{TIMEOUT, local, server, wait_ready};
 use crate::broker::free_ports;
@@ -63,10 +63,9 @@ fn wait_until_registered(address: SocketAddr) -> Result<()> {
     let name = "probe";
     let topics =
         [NewTopic { name: name.to_owned(), partitions: Some(1), replication_factor: Some(1), configs: <_>::default() }];
-    let validate_only = true;
     until(TIMEOUT, "Kafka accepts a topic", || {
         let operator = Operator::plain(address).ok()?;
-        let mut results = operator.wait(operator.admin().create_topics(&topics, validate_only)).ok()?;
+        let mut results = operator.wait(operator.admin().create_topics(&topics, AlterMode::ValidateOnly)).ok()?;
         results.remove(name)?.ok().map(drop)
     })
 }

@@ -8,10 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use lockgate_client::admin::{AclFilter, QuotaAlteration, QuotaEntity};
+use lockgate_client::admin::{AclFilter, AlterMode, QuotaAlteration, QuotaEntity, QuotaMatch};
 
 use super::{Kafka, KafkaOptions, Ownership, Ports, QUICK_JVM, java, server};
-use crate::arguments::{ANY_OTHER_PARTS, APPLY};
 use crate::operator::Operator;
 use crate::program::workspace;
 use crate::until;
@@ -140,10 +139,10 @@ async fn delete_all(operator: &Operator) -> Result<usize> {
         }
     }
 
-    let quotas = admin.list_quotas(&QuotaEntity::default(), ANY_OTHER_PARTS).await?;
+    let quotas = admin.list_quotas(&QuotaEntity::default(), QuotaMatch::Partial).await?;
     for quota in &quotas {
         let changes = quota.values.keys().map(|key| (key.clone(), None)).collect();
-        admin.alter_quotas(&[QuotaAlteration { entity: quota.entity.clone(), changes }], APPLY).await?;
+        admin.alter_quotas(&[QuotaAlteration { entity: quota.entity.clone(), changes }], AlterMode::Apply).await?;
     }
     Ok(topics.len() + acls.len() + users.len() + quotas.len())
 }

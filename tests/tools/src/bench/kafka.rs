@@ -4,8 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use lockgate_client::admin::NewTopic;
-use lockgate_harness::arguments::APPLY;
+use lockgate_client::admin::{AlterMode, NewTopic};
 use lockgate_harness::kafka::{Kafka, KafkaNode, KafkaOptions};
 use lockgate_harness::operator::Operator;
 use lockgate_harness::until;
@@ -65,7 +64,7 @@ pub(super) fn create_kafka_topic_with(
         configs: configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
     }];
     until(TIMEOUT, "the topic is created", || {
-        operator.wait(operator.admin().create_topics(&topic, APPLY)).ok()?.remove(name)?.ok()
+        operator.wait(operator.admin().create_topics(&topic, AlterMode::Apply)).ok()?.remove(name)?.ok()
     })?;
     Ok(())
 }

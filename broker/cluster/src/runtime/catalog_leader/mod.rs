@@ -18,7 +18,7 @@ use lockgate_catalog::{CATALOG_PARTITION, Catalog, PartitionCatalogLog};
 use lockgate_cluster_state::Event;
 use lockgate_common::clock::Clock;
 use lockgate_common::format::Format;
-use lockgate_log::LogManager;
+use lockgate_log::{IfMissing, LogManager};
 use lockgate_services::cluster::ClusterServices;
 use lockgate_store_bucket::{BucketStore, Shard};
 use lockgate_trust::ClusterTrust;
@@ -137,7 +137,8 @@ impl CatalogLeader {
             }
         }
 
-        self.logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), is_new_catalog).await?;
+        let if_missing = if is_new_catalog { IfMissing::Create } else { IfMissing::Fail };
+        self.logs.open(CATALOG_PARTITION, Arc::new(PartitionCatalogLog::config()), if_missing).await?;
         let log = Box::new(PartitionCatalogLog::new(self.logs.clone(), self.clock.clone()));
         let version = self.catalog.lead(log, self.replication.clone()).await?;
 

@@ -87,7 +87,7 @@ impl GroupCoordinator {
             }
         };
 
-        let mut topics: Vec<&str> = request.names.iter().flatten().map(|name| &**name).collect();
+        let mut topics: Vec<&str> = request.topic_names.iter().flatten().map(|name| &**name).collect();
         if let Some(RegexMatches { topics: Some(matched), .. }) = &matches {
             topics.extend(matched.iter().map(|name| &**name));
         }

@@ -45,7 +45,7 @@ pub struct ConsumerHeartbeatRequest {
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
     /// The names of the subscribed topics.
-    pub names: Option<Vec<Arc<str>>>,
+    pub topic_names: Option<Vec<Arc<str>>>,
     /// The subscribed regular expression. An empty string ends that subscription.
     pub regex: Option<Arc<str>>,
     pub assignor: Option<Arc<str>>,
@@ -96,7 +96,7 @@ impl ConsumerHeartbeatRequest {
             JOIN_GROUP_EPOCH if !self.reports_no_partitions() => {
                 return invalid("TopicPartitions must be empty when (re-)joining.");
             }
-            JOIN_GROUP_EPOCH if self.names.is_none() && self.regex.is_none() => {
+            JOIN_GROUP_EPOCH if self.topic_names.is_none() && self.regex.is_none() => {
                 return invalid("Either SubscribedTopicNames or SubscribedTopicRegex must be set in first request.");
             }
             LEAVE_GROUP_STATIC_MEMBER_EPOCH if self.instance.is_none() => return invalid("InstanceId can't be null."),
@@ -117,7 +117,7 @@ impl ConsumerHeartbeatRequest {
 
     /// Whether the member stays in the group, and sends nothing that could cause a new assignment.
     pub(super) fn keeps_subscription(&self) -> bool {
-        self.epoch > JOIN_GROUP_EPOCH && self.names.is_none() && self.regex.is_none() && self.assignor.is_none()
+        self.epoch > JOIN_GROUP_EPOCH && self.topic_names.is_none() && self.regex.is_none() && self.assignor.is_none()
     }
 
     fn reports_no_partitions(&self) -> bool {
@@ -146,7 +146,7 @@ impl ConsumerHeartbeatRequest {
             rack: latest(&self.rack, &before.rack),
             client_id: Arc::clone(&self.client_id),
             client_host: Arc::clone(&self.client_host),
-            topic_names: match &self.names {
+            topic_names: match &self.topic_names {
                 Some(names) => names.iter().cloned().collect(),
                 None => before.topic_names.clone(),
             },
@@ -162,7 +162,7 @@ impl ConsumerHeartbeatRequest {
 
     /// The response to a full request always has the member's assignment.
     fn is_full_request(&self) -> bool {
-        let subscribes = self.names.is_some() || self.regex.is_some();
+        let subscribes = self.topic_names.is_some() || self.regex.is_some();
         let has_all_fields = self.rebalance_timeout_ms != TIMEOUT_UNCHANGED && subscribes && self.owned.is_some();
         self.epoch == JOIN_GROUP_EPOCH || has_all_fields
     }

@@ -30,7 +30,7 @@ pub struct ConsumerGroupMemberDescription {
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
     /// The names of the subscribed topics.
-    pub names: Vec<Arc<str>>,
+    pub topic_names: Vec<Arc<str>>,
     pub regex: Option<Arc<str>>,
     /// Includes the partitions that the member has yet to revoke.
     pub assignment: TopicIdPartitions,
@@ -60,7 +60,7 @@ impl ConsumerGroup {
             epoch: member.current.epoch,
             client_id: Arc::clone(&member.metadata.client_id),
             client_host: Arc::clone(&member.metadata.client_host),
-            names: member.metadata.topic_names.iter().cloned().collect(),
+            topic_names: member.metadata.topic_names.iter().cloned().collect(),
             regex: member.metadata.regex.clone(),
             assignment: partitions_by_topic(&member.current.owned().collect()),
             target: self.target_assignments.get(id).map(partitions_by_topic).unwrap_or_default(),

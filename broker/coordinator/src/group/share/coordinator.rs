@@ -108,7 +108,7 @@ impl GroupCoordinator {
             if coordinator.is_quick_share_heartbeat(&entry, &request) {
                 return handle();
             }
-            let topics: Vec<&str> = request.names.iter().flatten().map(|name| &**name).collect();
+            let topics: Vec<&str> = request.topic_names.iter().flatten().map(|name| &**name).collect();
             coordinator.run_heartbeat(&requester, &entry, turn, &topics, handle).await
         });
 
@@ -119,7 +119,7 @@ impl GroupCoordinator {
 
     /// Whether a heartbeat computes no assignment, and its member has few topics and partitions.
     fn is_quick_share_heartbeat(&self, entry: &GroupEntry, request: &ShareHeartbeatRequest) -> bool {
-        if request.epoch <= JOIN_GROUP_EPOCH || request.names.is_some() {
+        if request.epoch <= JOIN_GROUP_EPOCH || request.topic_names.is_some() {
             return false;
         }
 
@@ -168,7 +168,7 @@ impl GroupCoordinator {
 
         let current = &share.members.get(&request.member).ok_or(ResponseError::UnknownMemberId)?.current;
         // A member that sends its subscribed topics gets its assignment even if that has not changed.
-        let sends_assignment = assignment_change == AssignmentChange::NewPartitions || request.names.is_some();
+        let sends_assignment = assignment_change == AssignmentChange::NewPartitions || request.topic_names.is_some();
         Ok(ConsumerHeartbeatResponse {
             member: Arc::clone(&request.member),
             epoch: current.epoch,

@@ -29,7 +29,7 @@ pub struct ShareHeartbeatRequest {
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
     /// The names of the subscribed topics.
-    pub names: Option<Vec<Arc<str>>>,
+    pub topic_names: Option<Vec<Arc<str>>>,
 }
 
 impl ShareHeartbeatRequest {
@@ -46,7 +46,7 @@ impl ShareHeartbeatRequest {
             "GroupId can't be empty."
         } else if self.rack.as_deref() == Some("") {
             "RackId can't be empty."
-        } else if self.is_joining() && self.names.as_ref().is_none_or(Vec::is_empty) {
+        } else if self.is_joining() && self.topic_names.as_ref().is_none_or(Vec::is_empty) {
             "SubscribedTopicNames must be set in first request."
         } else if self.epoch < LEAVE_GROUP_EPOCH {
             "MemberEpoch is invalid."
@@ -63,7 +63,7 @@ impl ShareHeartbeatRequest {
             rack: self.rack.clone().or_else(|| before.rack.clone()),
             client_id: Arc::clone(&self.client_id),
             client_host: Arc::clone(&self.client_host),
-            topic_names: match &self.names {
+            topic_names: match &self.topic_names {
                 Some(names) => names.iter().cloned().collect(),
                 None => before.topic_names.clone(),
             },

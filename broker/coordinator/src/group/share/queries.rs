@@ -24,7 +24,7 @@ pub struct ShareGroupMemberDescription {
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
     /// The names of the subscribed topics.
-    pub names: Vec<Arc<str>>,
+    pub topic_names: Vec<Arc<str>>,
     pub assignment: TopicIdPartitions,
 }
 
@@ -52,7 +52,7 @@ fn describe_member(id: &Arc<str>, member: &ShareMember) -> ShareGroupMemberDescr
         epoch: member.current.epoch,
         client_id: Arc::clone(&member.metadata.client_id),
         client_host: Arc::clone(&member.metadata.client_host),
-        names: member.metadata.topic_names.iter().cloned().collect(),
+        topic_names: member.metadata.topic_names.iter().cloned().collect(),
         assignment: partitions_by_topic(&member.current.partitions),
     }
 }

@@ -64,9 +64,14 @@ impl Fixture {
     }
 
     async fn heartbeat(&self, member: &str, epoch: i32) -> Result<ConsumerHeartbeatResponse, ResponseError> {
-        let names = (epoch == JOIN_GROUP_EPOCH).then(|| vec!["t".into()]);
-        let request =
-            ShareHeartbeatRequest { group: "g".into(), member: member.into(), epoch, names, ..Default::default() };
+        let topic_names = (epoch == JOIN_GROUP_EPOCH).then(|| vec!["t".into()]);
+        let request = ShareHeartbeatRequest {
+            group: "g".into(),
+            member: member.into(),
+            epoch,
+            topic_names,
+            ..Default::default()
+        };
         self.groups.share_heartbeat(Requester::for_tests(), &request).await.map_err(|error| error.code)
     }
 
@@ -235,8 +240,8 @@ async fn request_beyond_the_limits_of_a_group_does_not_create_it() {
         .collect();
     let altered = fixture.groups.alter_share_offsets(Requester::for_tests(), &"g".into(), &offsets).await;
     assert_eq!(altered.map_err(|error| error.code), Err(ResponseError::GroupMaxSizeReached));
-    let names = Some(vec!["t".repeat(MAX_GROUP_BYTES).into()]);
-    let request = ShareHeartbeatRequest { group: "g".into(), member: "a".into(), names, ..Default::default() };
+    let topic_names = Some(vec!["t".repeat(MAX_GROUP_BYTES).into()]);
+    let request = ShareHeartbeatRequest { group: "g".into(), member: "a".into(), topic_names, ..Default::default() };
     let joined = fixture.groups.share_heartbeat(Requester::for_tests(), &request).await;
     assert_eq!(joined.map_err(|error| error.code), Err(ResponseError::GroupMaxSizeReached));
     assert_eq!(fixture.restart().await.groups.list().0, []);

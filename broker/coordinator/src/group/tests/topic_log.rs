@@ -9,7 +9,7 @@ use kafka_protocol::ResponseError;
 use lockgate_catalog::{CATALOG_PARTITION, Catalog, CatalogRecord, PartitionCatalogLog};
 use lockgate_common::clock::{Clock, ManualClock};
 use lockgate_log::store::PartitionId;
-use lockgate_log::{LogConfig, LogManager};
+use lockgate_log::{IfMissing, LogConfig, LogManager};
 use lockgate_store_disk::{Durability, LocalSettings, LocalStore, fs::RealFs};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -37,7 +37,7 @@ async fn open(folder: &Path, clock: Arc<dyn Clock>) -> (Arc<Catalog>, Arc<LogMan
     let store = LocalStore::open(settings, Arc::new(RealFs), clock.clone()).expect("an open store");
     let logs = LogManager::new(store, clock.clone());
     let config = Arc::new(LogConfig { internal: true, ..LogConfig::default() });
-    logs.open(CATALOG_PARTITION, config, true).await.expect("the catalog's partition");
+    logs.open(CATALOG_PARTITION, config, IfMissing::Create).await.expect("the catalog's partition");
     let log = PartitionCatalogLog::new(logs.clone(), clock.clone());
     let catalog = Catalog::load(Box::new(log)).await.expect("a catalog");
     let known = catalog.image().topic(OFFSETS_TOPIC.name).map_or_else(Vec::new, |topic| {

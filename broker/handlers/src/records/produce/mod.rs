@@ -281,15 +281,15 @@ fn batches_to_validate(
     let mut batches = Vec::new();
     for data in &request.topic_data {
         let Ok(topic) = topic_of(image, data, version) else { continue };
-        let strategies = schema_validation(&topic.configs, &services.topic_defaults(image));
-        let validates_keys_or_values = strategies.iter().any(Option::is_some);
+        let validation = schema_validation(&topic.configs, &services.topic_defaults(image));
+        let validates_keys_or_values = validation.key_strategy.is_some() || validation.value_strategy.is_some();
         if !validates_keys_or_values {
             continue;
         }
 
         for partition in &data.partition_data {
             if let Some(bytes) = partition.records.clone() {
-                batches.push(SchemaBatch { topic: topic.clone(), index: partition.index, strategies, bytes });
+                batches.push(SchemaBatch { topic: topic.clone(), index: partition.index, validation, bytes });
             }
         }
     }

@@ -91,7 +91,7 @@ impl TransactionVerification {
 
     /// Asks the coordinator whether the partitions belong to the transaction, or to add them to it.
     pub(crate) async fn ask_coordinator(self, services: &Services) -> VerifiedPartitions {
-        // `verify_transaction` decides when to read the guards, because the markers of the previous transaction change them.
+        // The verification decides when to read the guards, because the markers of the previous transaction change them.
         let read_guards = || Ok(self.begin_verifications(&services.cluster.logs));
         // No leases have been confirmed for this call yet.
         let answer =

@@ -23,7 +23,7 @@ use lockgate_extensions::MirrorSpec;
 use lockgate_log::header::{Attributes, BatchHeader};
 use lockgate_log::records::{NewRecord, build_batch, read_records};
 use lockgate_log::store::PartitionId;
-use lockgate_log::{LogManager, Partition, read_slice};
+use lockgate_log::{IfMissing, LogManager, Partition, read_slice};
 use lockgate_monitoring::metrics::{Metrics, ObservedState};
 use lockgate_services::cluster::ClusterServices;
 use lockgate_store_disk::{Durability, LocalSettings, LocalStore, fs::RealFs};
@@ -153,7 +153,7 @@ impl Target {
         for index in 0..self.topic.partitions {
             let id = PartitionId { topic: self.topic.id, index };
             let config = Arc::new(self.topic.log_config(&defaults));
-            self.cluster.logs.open(id, config, true).await.expect("an open partition");
+            self.cluster.logs.open(id, config, IfMissing::Create).await.expect("an open partition");
         }
         let records = vec![self.mirror.clone().into_record(), CatalogRecord::Topic(self.topic.clone())];
         self.cluster.catalog.change(|_| Ok::<_, Infallible>((records.clone(), ()))).await.expect("a change");

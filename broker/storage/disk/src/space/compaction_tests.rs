@@ -7,7 +7,7 @@ use lockgate_log::records::{NewRecord, read_records};
 use lockgate_log::store::StoreError;
 use lockgate_log::store::conformance::new_id;
 use lockgate_log::testing::{NOW, record};
-use lockgate_log::{CleanupPolicy, LogConfig, LogError, LogManager, Partition, read_slice};
+use lockgate_log::{CleanupPolicy, IfMissing, LogConfig, LogError, LogManager, Partition, read_slice};
 use tokio_util::sync::CancellationToken;
 
 use crate::fault::FaultFs;
@@ -38,7 +38,7 @@ impl CompactedTopic {
 
         let config = LogConfig { cleanup: CleanupPolicy { delete: false, compact: true }, ..config };
         let logs = LogManager::new(store.clone(), clock.clone());
-        let partition = logs.open(new_id(), Arc::new(config), true).await.unwrap();
+        let partition = logs.open(new_id(), Arc::new(config), IfMissing::Create).await.unwrap();
         Self { disk, clock, store, partition }
     }
 

@@ -1,6 +1,7 @@
 //! Stored lz4 frames that some clients cannot read.
 
 use super::*;
+use crate::IfMissing;
 use crate::codec::lz4;
 use crate::header::{HEADER_LEN, RecordBatches, crc_of};
 use crate::partition::partition_options;
@@ -60,7 +61,7 @@ pub async fn opened_with(store: Arc<dyn Store>, config: LogConfig, batches: &[By
     bytes.flush();
     bytes.durable_end().wait_for(|durable| durable.end == next).await.unwrap();
     bytes.close().await.unwrap();
-    LogManager::new(store, Arc::new(ManualClock::at(NOW))).open(id, config, false).await.unwrap()
+    LogManager::new(store, Arc::new(ManualClock::at(NOW))).open(id, config, IfMissing::Fail).await.unwrap()
 }
 
 pub async fn check(store: Arc<dyn Store>) {

@@ -6,6 +6,7 @@ use rand::{RngExt, rngs::StdRng};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::IfMissing;
 use crate::header::RecordBatches;
 use crate::records::RecordView;
 use crate::store::conformance::gaps::GAP_WIDTHS;
@@ -146,7 +147,7 @@ pub async fn run(rng: fn(u64) -> StdRng, open_store: impl AsyncFn() -> Arc<dyn S
         let config = LogConfig { segment_bytes: 600, min_cleanable_dirty_ratio: 0.0, ..mirrored() };
         let open = async |config: LogConfig| {
             let logs = LogManager::new(open_store().await, Arc::new(ManualClock::at(NOW)));
-            let partition = logs.open(id, Arc::new(config), true).await.unwrap();
+            let partition = logs.open(id, Arc::new(config), IfMissing::Create).await.unwrap();
             (logs, partition)
         };
         for _ in 0..2 {

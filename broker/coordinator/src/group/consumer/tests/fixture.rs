@@ -234,7 +234,7 @@ pub(super) struct Client {
     pub(super) instance: Option<Arc<str>>,
     pub(super) rack: Option<Arc<str>>,
     pub(super) epoch: i32,
-    pub(super) names: Vec<Arc<str>>,
+    pub(super) topic_names: Vec<Arc<str>>,
     pub(super) regex: Option<Arc<str>>,
     pub(super) assignor: Option<Arc<str>>,
     pub(super) owned: Assignment,
@@ -244,7 +244,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(id: &str, names: &[&str]) -> Self {
-        Self { id: id.into(), names: names.iter().map(|name| Arc::from(*name)).collect(), ..Self::default() }
+        Self { id: id.into(), topic_names: names.iter().map(|name| Arc::from(*name)).collect(), ..Self::default() }
     }
 
     /// A request with all values, as the Java client sends it when it joins and after changes.
@@ -258,7 +258,7 @@ impl Client {
             rebalance_timeout_ms: 60_000,
             client_id: "client".into(),
             client_host: "/::1".into(),
-            names: Some(self.names.clone()),
+            topic_names: Some(self.topic_names.clone()),
             regex: self.regex.clone(),
             assignor: self.assignor.clone(),
             owned: Some(self.owned.partitions().collect()),
@@ -267,7 +267,7 @@ impl Client {
     }
 
     pub(super) fn leaving(&self, epoch: i32) -> ConsumerHeartbeatRequest {
-        ConsumerHeartbeatRequest { epoch, names: None, owned: None, ..self.request() }
+        ConsumerHeartbeatRequest { epoch, topic_names: None, owned: None, ..self.request() }
     }
 
     pub(super) fn apply(&mut self, response: &ConsumerHeartbeatResponse) {

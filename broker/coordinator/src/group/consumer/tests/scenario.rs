@@ -74,7 +74,8 @@ fn first_member_gets_all_partitions() {
     assert_eq!(fixture.group.state(), GroupState::Stable);
     // A heartbeat without changes writes nothing, and the response has no assignment.
     let written = fixture.log.len();
-    let quiet = ConsumerHeartbeatRequest { rebalance_timeout_ms: -1, names: None, owned: None, ..first.request() };
+    let quiet =
+        ConsumerHeartbeatRequest { rebalance_timeout_ms: -1, topic_names: None, owned: None, ..first.request() };
     let response = fixture.heartbeat(&quiet).expect("alive");
     assert_eq!((response.epoch, response.assignment, fixture.log.len()), (1, None, written));
 }
@@ -209,7 +210,7 @@ fn invalid_requests_are_refused() {
         ConsumerHeartbeatRequest { rack: Some("".into()), ..good.clone() },
         ConsumerHeartbeatRequest { rebalance_timeout_ms: -1, ..good.clone() },
         ConsumerHeartbeatRequest { owned: None, ..good.clone() },
-        ConsumerHeartbeatRequest { names: None, ..good.clone() },
+        ConsumerHeartbeatRequest { topic_names: None, ..good.clone() },
         ConsumerHeartbeatRequest { epoch: -2, ..good.clone() },
         ConsumerHeartbeatRequest { epoch: -3, ..good.clone() },
         ConsumerHeartbeatRequest { client_id: "x".repeat(1_001).into(), ..good.clone() },
@@ -365,7 +366,7 @@ fn regex_matches_whole_names_of_visible_topics() {
     }
     assert_eq!(owned_counts(&clients), [12]);
     // Names are added to the matches. An empty regular expression removes it.
-    clients[0].names = vec!["my-orders".into()];
+    clients[0].topic_names = vec!["my-orders".into()];
     settle(&mut fixture, &mut clients);
     assert_eq!(owned_counts(&clients), [16]);
     clients[0].regex = Some("".into());
@@ -549,7 +550,7 @@ fn topic_that_a_member_has_left_is_revoked_while_the_assignment_is_delayed() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 600), ("u", 1)]);
     let mut a = Client::new("a", &["t", "u"]);
     a.heartbeat(&mut fixture).expect("joined");
-    a.names = vec!["u".into()];
+    a.topic_names = vec!["u".into()];
     a.heartbeat(&mut fixture).expect("alive");
     assert_eq!((fixture.group.state(), a.owned.len()), (GroupState::Assigning, 1));
     assert_eq!(fixture.group.members["a"].current.revoking.len(), 600);

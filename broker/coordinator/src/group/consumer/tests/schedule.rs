@@ -115,7 +115,7 @@ impl RandomSchedule {
         let count = self.clients.len();
         if count > 0 {
             let client = &mut self.clients[self.random.random_range(0..count)];
-            client.names = vec![TOPICS[self.random.random_range(0..TOPICS.len())].into()];
+            client.topic_names = vec![TOPICS[self.random.random_range(0..TOPICS.len())].into()];
         }
     }
 
