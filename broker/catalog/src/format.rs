@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use futures_util::future::BoxFuture;
 use lockgate_common::format::Format;
 
 use super::{Catalog, CatalogError, CatalogImage, CatalogRecord, ChangeError};
@@ -46,8 +47,8 @@ impl CatalogImage {
 }
 
 impl Catalog {
-    pub async fn raise_format(&self, format: Format) -> Result<(), CatalogError> {
-        self.raise_format_if(format, |_image| true).await
+    pub fn raise_format(&self, format: Format) -> BoxFuture<'_, Result<(), CatalogError>> {
+        Box::pin(async move { self.raise_format_if(format, |_image| true).await })
     }
 
     /// Like [`Self::raise_format`], but only if the image on which the change is based meets a condition.

@@ -172,12 +172,14 @@ impl CatalogRole {
 
 impl Catalog {
     /// The catalog of a single broker: reads the whole log and leads.
-    pub async fn load(log: Box<dyn CatalogLog>) -> Result<Arc<Self>, CatalogError> {
-        let (writer, image) = CatalogLogWriter::open(log).await?;
-        let catalog = Self::for_single_broker();
-        catalog.role.lock().begin_term(CatalogLeader::new(writer, Arc::new(NoFollowers)));
-        catalog.publish(image);
-        Ok(catalog)
+    pub fn load(log: Box<dyn CatalogLog>) -> BoxFuture<'static, Result<Arc<Self>, CatalogError>> {
+        Box::pin(async move {
+            let (writer, image) = CatalogLogWriter::open(log).await?;
+            let catalog = Self::for_single_broker();
+            catalog.role.lock().begin_term(CatalogLeader::new(writer, Arc::new(NoFollowers)));
+            catalog.publish(image);
+            Ok(catalog)
+        })
     }
 
     /// The catalog of a broker in a cluster. It is empty and unusable until the first update of the feed, or until it

@@ -91,7 +91,11 @@ impl BrokerStorage {
             let longest_days = catalog.image().broker_settings.longest(Retention::Logs, configured_days);
             u32::try_from(longest_days).unwrap_or(u32::MAX)
         };
-        Some(lockgate_monitoring::logs::run_retention(bucket.clone(), retention_days, cluster.record_clock.clone()))
+        Some(lockgate_monitoring::logs::run_retention(
+            bucket.clone(),
+            Box::new(retention_days),
+            cluster.record_clock.clone(),
+        ))
     }
 
     async fn open_data_folder(

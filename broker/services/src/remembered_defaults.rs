@@ -10,6 +10,7 @@ use std::convert::Infallible;
 use std::slice;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use lockgate_catalog::topic_config::remembered::{self, DefaultsSection, LifetimeConfig};
 use lockgate_catalog::{Catalog, CatalogImage};
 use lockgate_extensions::RememberedDefault;
@@ -45,17 +46,19 @@ fn is_overridden(image: &CatalogImage, config: LifetimeConfig) -> bool {
 
 /// Remembers the defaults with which a single broker starts. A failure is only logged: the broker has to start even on a full
 /// disk, so that topics can be deleted.
-pub async fn update_on_single_broker(catalog: &Catalog, file: &DefaultsSection) {
-    let files = slice::from_ref(file);
-    let mut log = DefaultsLog::default();
-    // Observe the catalog before and after the change, so that the second call logs the difference.
-    log.observe(&catalog.image(), file);
+pub fn update_on_single_broker<'a>(catalog: &'a Catalog, file: &'a DefaultsSection) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let files = slice::from_ref(file);
+        let mut log = DefaultsLog::default();
+        // Observe the catalog before and after the change, so that the second call logs the difference.
+        log.observe(&catalog.image(), file);
 
-    let change = catalog.change(|image| Ok::<_, Infallible>((remembered::records(image, files), ())));
-    if let Err(error) = change.await {
-        tracing::warn!(%error, "topic defaults not remembered: the next start tries again");
-    }
-    log.observe(&catalog.image(), file);
+        let change = catalog.change(|image| Ok::<_, Infallible>((remembered::records(image, files), ())));
+        if let Err(error) = change.await {
+            tracing::warn!(%error, "topic defaults not remembered: the next start tries again");
+        }
+        log.observe(&catalog.image(), file);
+    })
 }
 
 /// Logs each change of the remembered defaults once.

@@ -40,6 +40,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
 use lockgate_catalog::CatalogError;
 use lockgate_common::clock::Clock;
 use lockgate_common::listeners::PublishedListener;
@@ -154,13 +155,13 @@ impl ClusterTrust {
     }
 
     /// The token for reading metrics of all brokers. Created if it is missing.
-    pub async fn metrics_token(&self) -> Result<String, TrustError> {
-        self.secret(METRICS_TOKEN).await
+    pub fn metrics_token(&self) -> BoxFuture<'_, Result<String, TrustError>> {
+        Box::pin(async move { self.secret(METRICS_TOKEN).await })
     }
 
     /// The key with which brokers vouch for the address of a client. Created if it is missing.
-    pub async fn forwarding_key(&self) -> Result<String, TrustError> {
-        self.secret(FORWARDING_KEY).await
+    pub fn forwarding_key(&self) -> BoxFuture<'_, Result<String, TrustError>> {
+        Box::pin(async move { self.secret(FORWARDING_KEY).await })
     }
 
     /// Reads a file that holds a random secret, and creates the file if it is missing.

@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use futures_util::future::BoxFuture;
 use lockgate_bucket::Bucket;
 use lockgate_common::clock::Clock;
 use lockgate_common::listeners::ClusterDescription;
@@ -32,8 +33,12 @@ const MAX_HOST_NAME: usize = 253;
 
 /// Reads the trust files in the data folder, and creates missing ones. `names` are the host names and addresses of this
 /// broker for its certificate, in addition to the local ones.
-pub async fn open_in_folder(data: &Path, names: &[String], clock: Arc<dyn Clock>) -> Result<ClusterTrust, TrustError> {
-    open_storage(TrustStorage::folder(data), names, clock).await
+pub fn open_in_folder<'a>(
+    data: &'a Path,
+    names: &'a [String],
+    clock: Arc<dyn Clock>,
+) -> BoxFuture<'a, Result<ClusterTrust, TrustError>> {
+    Box::pin(async move { open_storage(TrustStorage::folder(data), names, clock).await })
 }
 
 /// Reads the trust files in the cluster's bucket, and creates missing ones, as [`open_in_folder`] does in a folder.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use lockgate_common::listeners::{ClusterDescription, ListenerTrust, PublishedListener};
 use tokio::sync::watch;
 
@@ -41,10 +42,15 @@ impl ClusterTrust {
 
     /// Writes the cluster's listeners, the default one first, to `public/cluster.json`, and updates the client config if there
     /// is one. Unchanged files are not written. In a cluster only the controller does this.
-    pub async fn publish_listeners(&self, listeners: &[PublishedListener]) -> Result<(), TrustError> {
-        let cluster = ClusterDescription::new(self.cluster_id.clone(), listeners.to_vec());
-        self.storage.replace(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
-        self.write_client_config(&cluster).await
+    pub fn publish_listeners<'a>(
+        &'a self,
+        listeners: &'a [PublishedListener],
+    ) -> BoxFuture<'a, Result<(), TrustError>> {
+        Box::pin(async move {
+            let cluster = ClusterDescription::new(self.cluster_id.clone(), listeners.to_vec());
+            self.storage.replace(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
+            self.write_client_config(&cluster).await
+        })
     }
 
     /// Writes the client config for the default listener. Files in a bucket have no local path, so a bucket gets none.

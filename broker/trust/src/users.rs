@@ -5,6 +5,7 @@
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 
+use futures_util::future::BoxFuture;
 use lockgate_auth::sasl::DEFAULT_ITERATIONS;
 use lockgate_catalog::{
     Catalog, CatalogError, CatalogImage, CatalogRecord, ChangeError, ScramCredential, ScramMechanism,
@@ -71,33 +72,35 @@ pub(super) async fn read_or_create_user(storage: &TrustStorage, user: &str) -> R
 impl ClusterTrust {
     /// Adds missing first users to the catalog, and the new passwords of users whose file was lost. Does not overwrite
     /// other passwords.
-    pub async fn install_users(&self, catalog: &Catalog) -> Result<(), TrustError> {
-        let image_before = catalog.image();
-        let credentials = self.credentials_to_install(&image_before).await?;
-        if credentials.is_empty() {
-            return Ok(());
-        }
-
-        let pending_users: Vec<String> = credentials
-            .iter()
-            .filter(|credential| credential.pending)
-            .map(|credential| credential.username.clone())
-            .collect();
-        let is_missing_or_pending = |image: &CatalogImage, user: &str| {
-            !image.users.contains_key(user) || pending_users.iter().any(|name| name == user)
-        };
-        set_passwords(catalog, credentials, is_missing_or_pending).await?;
-
-        for user in &pending_users {
-            self.clear_pending_mark(user).await?;
-
-            // If the user existed before, its file was created to replace a lost one, and not for a new cluster.
-            if image_before.users.contains_key(user.as_str()) {
-                self.is_first_start.store(false, Ordering::Relaxed);
-                tracing::warn!(user, "password replaced, because its file was missing");
+    pub fn install_users<'a>(&'a self, catalog: &'a Catalog) -> BoxFuture<'a, Result<(), TrustError>> {
+        Box::pin(async move {
+            let image_before = catalog.image();
+            let credentials = self.credentials_to_install(&image_before).await?;
+            if credentials.is_empty() {
+                return Ok(());
             }
-        }
-        Ok(())
+
+            let pending_users: Vec<String> = credentials
+                .iter()
+                .filter(|credential| credential.pending)
+                .map(|credential| credential.username.clone())
+                .collect();
+            let is_missing_or_pending = |image: &CatalogImage, user: &str| {
+                !image.users.contains_key(user) || pending_users.iter().any(|name| name == user)
+            };
+            set_passwords(catalog, credentials, is_missing_or_pending).await?;
+
+            for user in &pending_users {
+                self.clear_pending_mark(user).await?;
+
+                // If the user existed before, its file was created to replace a lost one, and not for a new cluster.
+                if image_before.users.contains_key(user.as_str()) {
+                    self.is_first_start.store(false, Ordering::Relaxed);
+                    tracing::warn!(user, "password replaced, because its file was missing");
+                }
+            }
+            Ok(())
+        })
     }
 
     /// The credentials of the first users that are missing from the catalog, and the credentials that are pending.

@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
 use lockgate_catalog::quota::QuotaKey;
 use lockgate_catalog::{Catalog, CatalogImage};
 use lockgate_common::clock::Clock;
@@ -111,23 +112,25 @@ impl ClientQuotas {
     }
 
     /// Applies every change of the catalog until cancelled.
-    pub async fn follow_catalog(self: Arc<Self>, catalog: Arc<Catalog>, stop: CancellationToken) {
-        let mut changes = catalog.watch();
-        let mut applied_quotas = None;
-        loop {
-            let image = catalog.image();
-            let is_applied = applied_quotas.as_ref().is_some_and(|quotas| Arc::ptr_eq(quotas, &image.quotas));
-            if !is_applied {
-                self.apply(&image);
-                applied_quotas = Some(Arc::clone(&image.quotas));
-            }
+    pub fn follow_catalog(self: Arc<Self>, catalog: Arc<Catalog>, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut changes = catalog.watch();
+            let mut applied_quotas = None;
+            loop {
+                let image = catalog.image();
+                let is_applied = applied_quotas.as_ref().is_some_and(|quotas| Arc::ptr_eq(quotas, &image.quotas));
+                if !is_applied {
+                    self.apply(&image);
+                    applied_quotas = Some(Arc::clone(&image.quotas));
+                }
 
-            match stop.run_until_cancelled(changes.changed()).await {
-                Some(Ok(())) => {}
-                // The catalog is gone, or `stop` was cancelled.
-                Some(Err(_)) | None => return,
+                match stop.run_until_cancelled(changes.changed()).await {
+                    Some(Ok(())) => {}
+                    // The catalog is gone, or `stop` was cancelled.
+                    Some(Err(_)) | None => return,
+                }
             }
-        }
+        })
     }
 
     /// Whether the key is set for any client.

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use futures_util::future::BoxFuture;
 use lockgate_common::clock::Clock;
 use lockgate_common::limits;
 use tokio::sync::Mutex;
@@ -172,20 +173,22 @@ impl IssuerKeys {
     }
 
     /// Reads the keys at regular intervals until cancelled, and sooner after a failure.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let regular_interval = self.regular_interval();
-        let retry_interval = limits::JWKS_RETRY.min(regular_interval);
-        loop {
-            let pause = match stop.run_until_cancelled(self.refresh()).await {
-                Some(Ok(())) => regular_interval,
-                Some(Err(_)) => retry_interval,
-                None => return,
-            };
+    pub fn run(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let regular_interval = self.regular_interval();
+            let retry_interval = limits::JWKS_RETRY.min(regular_interval);
+            loop {
+                let pause = match stop.run_until_cancelled(self.refresh()).await {
+                    Some(Ok(())) => regular_interval,
+                    Some(Err(_)) => retry_interval,
+                    None => return,
+                };
 
-            let was_cancelled = stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none();
-            if was_cancelled {
-                return;
+                let was_cancelled = stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none();
+                if was_cancelled {
+                    return;
+                }
             }
-        }
+        })
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lockgate_common::clock::Clock;
 use thiserror::Error;
 
@@ -84,27 +85,31 @@ pub struct TokenVerifier {
 
 impl TokenVerifier {
     /// Returns `None` if no issuer is configured. Fails if a file with keys cannot be read. An endpoint may become available later.
-    pub async fn open(
-        oauthbearer: &OauthBearerSettings,
-        sections: &[IssuerSettings],
-        super_users: &[String],
+    pub fn open<'a>(
+        oauthbearer: &'a OauthBearerSettings,
+        sections: &'a [IssuerSettings],
+        super_users: &'a [String],
         clock: Arc<dyn Clock>,
-    ) -> Result<Option<Arc<Self>>, InvalidIssuer> {
-        let mut issuers = Vec::new();
-        if oauthbearer.jwks.is_some() {
-            let open_result = Issuer::open_oauthbearer(oauthbearer, &clock).await;
-            issuers.push(open_result.map_err(|source| InvalidIssuer { section: "oauthbearer".to_owned(), source })?);
-        }
+    ) -> BoxFuture<'a, Result<Option<Arc<Self>>, InvalidIssuer>> {
+        Box::pin(async move {
+            let mut issuers = Vec::new();
+            if oauthbearer.jwks.is_some() {
+                let open_result = Issuer::open_oauthbearer(oauthbearer, &clock).await;
+                issuers
+                    .push(open_result.map_err(|source| InvalidIssuer { section: "oauthbearer".to_owned(), source })?);
+            }
 
-        for (index, section) in sections.iter().enumerate() {
-            let open_result = Issuer::open_section(section, sections, super_users, &clock).await;
-            issuers.push(open_result.map_err(|source| InvalidIssuer { section: format!("issuers.{index}"), source })?);
-        }
+            for (index, section) in sections.iter().enumerate() {
+                let open_result = Issuer::open_section(section, sections, super_users, &clock).await;
+                issuers
+                    .push(open_result.map_err(|source| InvalidIssuer { section: format!("issuers.{index}"), source })?);
+            }
 
-        if issuers.is_empty() {
-            return Ok(None);
-        }
-        Ok(Some(Arc::new(Self { issuers, clock })))
+            if issuers.is_empty() {
+                return Ok(None);
+            }
+            Ok(Some(Arc::new(Self { issuers, clock })))
+        })
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &Arc<IssuerKeys>> {

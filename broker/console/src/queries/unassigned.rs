@@ -117,7 +117,7 @@ async fn unread_records(services: &Services, partitions: &[(String, i32)]) -> BT
             offset,
         }));
     }
-    let backlogs = services.backlogs().measure(&positions, |_topic| true).await;
+    let backlogs = services.backlogs().measure(&positions, &|_topic| true).await;
 
     let mut unread = BTreeMap::new();
     for (partition, pair) in partitions.iter().zip(backlogs.chunks(2)) {

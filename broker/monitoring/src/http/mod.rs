@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -56,11 +57,18 @@ impl OperationsListener {
     }
 
     /// Serves until cancelled. Returns after the last connection is closed.
-    pub async fn run(self, tls: Option<TlsConfigSource>, operations: OperationsSources, stop: CancellationToken) {
-        let connections = TaskTracker::new();
-        stop.run_until_cancelled(self.accept(tls, operations, &connections, &stop)).await;
-        connections.close();
-        connections.wait().await;
+    pub fn run(
+        self,
+        tls: Option<TlsConfigSource>,
+        operations: OperationsSources,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let connections = TaskTracker::new();
+            stop.run_until_cancelled(self.accept(tls, operations, &connections, &stop)).await;
+            connections.close();
+            connections.wait().await;
+        })
     }
 
     /// Serves while `work` runs, and returns its result.
@@ -80,43 +88,45 @@ impl OperationsListener {
     }
 
     /// Accepts connections forever, and serves each one in a task of `connections`.
-    async fn accept(
-        &self,
+    fn accept<'a>(
+        &'a self,
         tls: Option<TlsConfigSource>,
         operations: OperationsSources,
-        connections: &TaskTracker,
-        stop: &CancellationToken,
-    ) -> Infallible {
-        let operations = Arc::new(operations);
-        // One token for each connection, oldest first. Cancelling a token closes its connection, and a connection that
-        // ends cancels its own.
-        let mut open_connections: VecDeque<CancellationToken> = VecDeque::new();
-        loop {
-            let stream = match self.0.accept().await {
-                Ok((stream, _)) => stream,
-                Err(error) => {
-                    tracing::warn!(%error, "operations listener cannot accept connections");
-                    tokio::time::sleep(limits::ACCEPT_RETRY).await;
-                    continue;
-                }
-            };
+        connections: &'a TaskTracker,
+        stop: &'a CancellationToken,
+    ) -> BoxFuture<'a, Infallible> {
+        Box::pin(async move {
+            let operations = Arc::new(operations);
+            // One token for each connection, oldest first. Cancelling a token closes its connection, and a connection that
+            // ends cancels its own.
+            let mut open_connections: VecDeque<CancellationToken> = VecDeque::new();
+            loop {
+                let stream = match self.0.accept().await {
+                    Ok((stream, _)) => stream,
+                    Err(error) => {
+                        tracing::warn!(%error, "operations listener cannot accept connections");
+                        tokio::time::sleep(limits::ACCEPT_RETRY).await;
+                        continue;
+                    }
+                };
 
-            make_room_for_connection(&mut open_connections);
-            let connection_stop = CancellationToken::new();
-            open_connections.push_back(connection_stop.clone());
+                make_room_for_connection(&mut open_connections);
+                let connection_stop = CancellationToken::new();
+                open_connections.push_back(connection_stop.clone());
 
-            let tls = tls.clone();
-            let operations = Arc::clone(&operations);
-            let stop = stop.clone();
-            connections.spawn(async move {
-                let time_limit = Duration::from_secs(limits::HTTP_CONNECTION_SECONDS);
-                let serving = timeout(time_limit, serve_connection(stream, tls, operations, stop));
-                if let Some(Err(_timed_out)) = connection_stop.run_until_cancelled(serving).await {
-                    tracing::debug!("operations connection timed out");
-                }
-                connection_stop.cancel();
-            });
-        }
+                let tls = tls.clone();
+                let operations = Arc::clone(&operations);
+                let stop = stop.clone();
+                connections.spawn(async move {
+                    let time_limit = Duration::from_secs(limits::HTTP_CONNECTION_SECONDS);
+                    let serving = timeout(time_limit, serve_connection(stream, tls, operations, stop));
+                    if let Some(Err(_timed_out)) = connection_stop.run_until_cancelled(serving).await {
+                        tracing::debug!("operations connection timed out");
+                    }
+                    connection_stop.cancel();
+                });
+            }
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use lockgate_bucket::{Bucket, store_error_reason};
 use lockgate_common::clock::Clock;
@@ -15,18 +16,24 @@ use crate::logs::object::{HOUR_MS, ObjectName, stream_folder};
 const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Deletes expired objects at once, and after that every hour. `days` returns the current retention. Never returns.
-pub async fn run_retention(bucket: Bucket, days: impl Fn() -> u32, clock: Arc<dyn Clock>) {
-    loop {
-        let before_ms = clock.expiry_now_ms() - i64::from(days()) * 24 * HOUR_MS;
-        for stream in [LogStream::Broker, LogStream::Audit] {
-            if let Err(error) = delete_before(&bucket, stream, before_ms).await {
-                let folder = stream_folder(stream);
-                let error = store_error_reason(&error);
-                tracing::warn!(folder, error, "expired logs not deleted: retrying in an hour");
+pub fn run_retention(
+    bucket: Bucket,
+    days: Box<dyn Fn() -> u32 + Send>,
+    clock: Arc<dyn Clock>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            let before_ms = clock.expiry_now_ms() - i64::from(days()) * 24 * HOUR_MS;
+            for stream in [LogStream::Broker, LogStream::Audit] {
+                if let Err(error) = delete_before(&bucket, stream, before_ms).await {
+                    let folder = stream_folder(stream);
+                    let error = store_error_reason(&error);
+                    tracing::warn!(folder, error, "expired logs not deleted: retrying in an hour");
+                }
             }
+            tokio::time::sleep(RETENTION_INTERVAL).await;
         }
-        tokio::time::sleep(RETENTION_INTERVAL).await;
-    }
+    })
 }
 
 /// Deletes the objects whose entries are all older than this time.

@@ -205,7 +205,7 @@ impl ServerObserver {
         }
 
         // The result has an entry for each position, which is `None` if it is unknown.
-        let backlogs = self.services.backlogs().measure(&positions, |_topic| true).await;
+        let backlogs = self.services.backlogs().measure(&positions, &|_topic| true).await;
         for (question, backlog) in questions.iter().zip(backlogs) {
             let partitions = result.groups.entry(question.group.clone()).or_default();
             let progress = partitions.entry(partition_id(question.committed)).or_default();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::retained::RetainedTopic;
 use lockgate_common::clock::Clock;
@@ -15,23 +16,25 @@ use crate::{Services, topics};
 
 /// Runs on every broker, but purges only while the broker is the controller. `clock` has to be the clock by which records expire,
 /// so that a wrong system time on one broker purges nothing early.
-pub async fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>) {
-    let catalog = &services.cluster.catalog;
-    let mut changes = catalog.watch();
-    loop {
-        if catalog.image().retained.is_empty() {
-            if changes.changed().await.is_err() {
-                return;
+pub fn purge_deleted_topics(services: Arc<Services>, clock: Arc<dyn Clock>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let catalog = &services.cluster.catalog;
+        let mut changes = catalog.watch();
+        loop {
+            if catalog.image().retained.is_empty() {
+                if changes.changed().await.is_err() {
+                    return;
+                }
+                continue;
             }
-            continue;
-        }
 
-        let is_controller = catalog.leads();
-        if is_controller {
-            purge_due_or_pause(&services.cluster, &*clock).await;
+            let is_controller = catalog.leads();
+            if is_controller {
+                purge_due_or_pause(&services.cluster, &*clock).await;
+            }
+            tokio::time::sleep(PURGE_CHECK_INTERVAL).await;
         }
-        tokio::time::sleep(PURGE_CHECK_INTERVAL).await;
-    }
+    })
 }
 
 /// Purges the topics that are due. After a failure, it logs the reason and pauses.

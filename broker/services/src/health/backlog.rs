@@ -150,24 +150,30 @@ impl<'a> Backlogs<'a> {
             if query.positions.len() > BacklogQuery::MAX_POSITIONS {
                 return Err(invalid(format!("a query may have at most {} positions", BacklogQuery::MAX_POSITIONS)));
             }
-            Ok(self.measure(&query.positions, |topic| access.sees_topic(topic)).await)
+            Ok(self.measure(&query.positions, &|topic| access.sees_topic(topic)).await)
         })
     }
 
     /// Asks the leaders. The result has one entry for each position, which is `None` if it is not known.
-    pub async fn measure(&self, positions: &[ReadPosition], is_visible: impl Fn(&str) -> bool) -> Vec<Option<Backlog>> {
-        let queries =
-            self.indexes_by_respondent(positions, is_visible).into_iter().map(|(respondent, indexes)| async move {
-                let their_positions = indexes.iter().map(|index| positions[*index].clone()).collect();
-                let their_backlogs = self.backlogs_from(respondent, their_positions).await;
-                indexes.into_iter().zip(their_backlogs)
-            });
+    pub fn measure<'b>(
+        &'b self,
+        positions: &'b [ReadPosition],
+        is_visible: &'b (dyn Fn(&str) -> bool + Sync),
+    ) -> BoxFuture<'b, Vec<Option<Backlog>>> {
+        Box::pin(async move {
+            let queries =
+                self.indexes_by_respondent(positions, is_visible).into_iter().map(|(respondent, indexes)| async move {
+                    let their_positions = indexes.iter().map(|index| positions[*index].clone()).collect();
+                    let their_backlogs = self.backlogs_from(respondent, their_positions).await;
+                    indexes.into_iter().zip(their_backlogs)
+                });
 
-        let mut backlogs = vec![None; positions.len()];
-        for (index, backlog) in join_all(queries).await.into_iter().flatten() {
-            backlogs[index] = backlog;
-        }
-        backlogs
+            let mut backlogs = vec![None; positions.len()];
+            for (index, backlog) in join_all(queries).await.into_iter().flatten() {
+                backlogs[index] = backlog;
+            }
+            backlogs
+        })
     }
 
     /// Groups the indexes of `positions` by the broker to ask. Positions in unknown or invisible topics are left out.

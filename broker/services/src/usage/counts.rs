@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lockgate_auth::Session;
 use lockgate_catalog::Catalog;
 use lockgate_catalog::namespaces::{Namespaces, StoredNamespace};
@@ -60,20 +61,22 @@ fn own_session() -> Session {
 }
 
 /// A background task that recounts the groups and transactional ids of all namespaces. It is idle while there are no namespaces.
-pub async fn count_namespaces(services: Arc<Services>) {
-    let catalog = &services.cluster.catalog;
-    let mut catalog_versions = catalog.watch();
-    loop {
-        let namespaces = recount_namespaces(&services).await;
+pub fn count_namespaces(services: Arc<Services>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let catalog = &services.cluster.catalog;
+        let mut catalog_versions = catalog.watch();
+        loop {
+            let namespaces = recount_namespaces(&services).await;
 
-        let next_change = wait_for_namespace_change(catalog, &mut catalog_versions, &namespaces);
-        if namespaces.is_empty() {
-            next_change.await;
-        } else {
-            // Count again after the interval, or earlier if the namespaces change.
-            let _ = timeout(COUNT_INTERVAL, next_change).await;
+            let next_change = wait_for_namespace_change(catalog, &mut catalog_versions, &namespaces);
+            if namespaces.is_empty() {
+                next_change.await;
+            } else {
+                // Count again after the interval, or earlier if the namespaces change.
+                let _ = timeout(COUNT_INTERVAL, next_change).await;
+            }
         }
-    }
+    })
 }
 
 /// Brings this broker's and the peers' counts up to date. Returns the namespaces that were counted.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream;
 use lockgate_common::clock::Clock;
 use parking_lot::RwLock;
@@ -93,19 +94,21 @@ impl LogManager {
     /// not stop the others.
     ///
     /// Strays are set aside, or deleted if they never had a record. Those in `ids_to_keep` are left alone.
-    pub async fn load(
-        &self,
+    pub fn load<'a>(
+        &'a self,
         catalog_partitions: Vec<(PartitionId, Arc<LogConfig>)>,
-        ids_to_keep: &[PartitionId],
-    ) -> Result<(), LogError> {
-        let mut wanted_ids: HashSet<PartitionId> = catalog_partitions.iter().map(|(id, _)| *id).collect();
-        wanted_ids.extend(ids_to_keep);
-        self.remove_strays(&wanted_ids).await?;
+        ids_to_keep: &'a [PartitionId],
+    ) -> BoxFuture<'a, Result<(), LogError>> {
+        Box::pin(async move {
+            let mut wanted_ids: HashSet<PartitionId> = catalog_partitions.iter().map(|(id, _)| *id).collect();
+            wanted_ids.extend(ids_to_keep);
+            self.remove_strays(&wanted_ids).await?;
 
-        stream::iter(catalog_partitions)
-            .for_each_concurrent(MAX_CONCURRENT, |(id, config)| self.load_one(id, config))
-            .await;
-        Ok(())
+            stream::iter(catalog_partitions)
+                .for_each_concurrent(MAX_CONCURRENT, |(id, config)| self.load_one(id, config))
+                .await;
+            Ok(())
+        })
     }
 
     /// Sets aside or deletes the partitions in the store that are neither wanted nor open.
@@ -292,13 +295,15 @@ impl LogManager {
     }
 
     /// Stores checkpoints where they save time at the next start, closes all partitions, and marks a clean shutdown.
-    pub async fn close(&self) -> Result<(), LogError> {
-        self.changes.close();
-        self.changes.wait().await;
+    pub fn close(&self) -> BoxFuture<'_, Result<(), LogError>> {
+        Box::pin(async move {
+            self.changes.close();
+            self.changes.wait().await;
 
-        let partitions = self.all_partitions();
-        stream::iter(&partitions).for_each_concurrent(MAX_CONCURRENT, |partition| close_partition(partition)).await;
-        Ok(self.store.close().await?)
+            let partitions = self.all_partitions();
+            stream::iter(&partitions).for_each_concurrent(MAX_CONCURRENT, |partition| close_partition(partition)).await;
+            Ok(self.store.close().await?)
+        })
     }
 }
 

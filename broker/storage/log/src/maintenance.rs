@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -35,16 +36,18 @@ type IsPaused = dyn Fn() -> bool + Send + Sync;
 
 impl LogManager {
     /// Maintains all partitions until `stop` is cancelled, with a pause of `interval` between the rounds.
-    pub async fn run_maintenance(
+    pub fn run_maintenance(
         self: Arc<Self>,
         interval: Duration,
         is_paused: Box<IsPaused>,
         stop: CancellationToken,
-    ) {
-        let reopening = self.reopen_failed_partitions(&stop);
-        let rounds = self.maintain_partitions(interval, &*is_paused, &stop);
-        let compactions = self.compact_partitions(interval, &*is_paused, &stop);
-        tokio::join!(reopening, rounds, compactions);
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let reopening = self.reopen_failed_partitions(&stop);
+            let rounds = self.maintain_partitions(interval, &*is_paused, &stop);
+            let compactions = self.compact_partitions(interval, &*is_paused, &stop);
+            tokio::join!(reopening, rounds, compactions);
+        })
     }
 
     /// Reopens failed partitions in a loop of its own: compaction may take minutes, and a failed partition must not wait for it.

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
 use lockgate_auth::Principal;
 use lockgate_auth::mapping::{InvalidMappingRule, MappingRules};
 use lockgate_common::clock::Clock;
@@ -331,18 +332,20 @@ impl ListenerTls {
     }
 
     /// Checks the certificates at regular intervals until cancelled.
-    pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
-        while stop.run_until_cancelled(sleep_about(RELOAD_INTERVAL)).await.is_some() {
-            let tls = self.clone();
-            match tokio::task::spawn_blocking(move || tls.reload_if_stale()).await {
-                Ok(Ok(false)) => {}
-                Ok(Ok(true)) => tracing::info!("certificates reloaded"),
-                Ok(Err(error)) => {
-                    tracing::error!(%error, "certificates cannot be reloaded: keeping the last valid ones")
+    pub fn watch(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            while stop.run_until_cancelled(sleep_about(RELOAD_INTERVAL)).await.is_some() {
+                let tls = self.clone();
+                match tokio::task::spawn_blocking(move || tls.reload_if_stale()).await {
+                    Ok(Ok(false)) => {}
+                    Ok(Ok(true)) => tracing::info!("certificates reloaded"),
+                    Ok(Err(error)) => {
+                        tracing::error!(%error, "certificates cannot be reloaded: keeping the last valid ones")
+                    }
+                    Err(error) => tracing::error!(%error, "certificate reload interrupted: keeping the current ones"),
                 }
-                Err(error) => tracing::error!(%error, "certificate reload interrupted: keeping the current ones"),
             }
-        }
+        })
     }
 
     /// Whether a certificate of a client's chain is revoked.
