@@ -29,7 +29,7 @@ mod tunnel;
 pub mod typed;
 
 pub use admin::Admin;
-pub use error::{BrokerError, Error, Result, UnreachableCause, UnreachableServer, code_name};
+pub use error::{BrokerError, Error, LoginRefusal, Result, UnreachableCause, UnreachableServer, code_name};
 pub use lockgate_bucket::{self as bucket, ClusterUrl};
 pub use lockgate_common::Secret;
 pub use lockgate_common::names::FIRST_USERS;

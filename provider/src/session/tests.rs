@@ -1,5 +1,6 @@
 use std::sync::atomic::AtomicUsize;
 
+use lockgate_client::LoginRefusal;
 use lockgate_ssh::SshError;
 use lockgate_tfplugin::Severity;
 
@@ -258,7 +259,7 @@ async fn wrong_credentials_fail_an_apply_at_once() {
         server: "b1:9093".to_owned(),
         user: "terraform".to_owned(),
         mechanism: "SCRAM-SHA-512",
-        reason: "wrong password".to_owned(),
+        reason: LoginRefusal::Other("wrong password".to_owned()),
     };
     let (session, attempts) = session_failing(ALWAYS, wrong).await;
     let error = session.apply_connection(ChangeKind::CreateOrUpdate).await.err().expect("refused");

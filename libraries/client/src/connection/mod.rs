@@ -63,6 +63,8 @@ pub(crate) enum ConnectionError {
     /// One side refuses the other's certificate, or the server does not speak TLS.
     Tls(String),
     Authentication(String),
+    /// The SASL handshake has reached a listener with the protocol SSL or PLAINTEXT.
+    ListenerWithoutSasl,
     /// There is no token, key or ticket to log in with.
     Credential(Box<crate::Error>),
     /// The server's response makes no sense.

@@ -15,7 +15,7 @@ use super::msk::{MskLogin, SignedMessage};
 use super::stream::MessageStream;
 use super::token::TokenLogin;
 use crate::ErrorCode;
-use crate::error::{LISTENER_WITHOUT_SASL, code_name, error_code};
+use crate::error::{code_name, error_code};
 use crate::profile::{Credential, SaslMechanism};
 use crate::scram::{ScramClient, ScramMechanism};
 
@@ -113,10 +113,12 @@ async fn choose_mechanism(stream: &mut MessageStream, mechanism: &'static str) -
         return Ok(());
     }
 
+    if response.error_code == ErrorCode::IllegalSaslState.code() {
+        return Err(ConnectionError::ListenerWithoutSasl);
+    }
+
     let offered: Vec<_> = response.mechanisms.iter().map(StrBytes::as_str).collect();
-    let reason = if response.error_code == ErrorCode::IllegalSaslState.code() {
-        LISTENER_WITHOUT_SASL.to_owned()
-    } else if offered.is_empty() {
+    let reason = if offered.is_empty() {
         code_name(error_code(response.error_code))
     } else {
         format!("the server offers only {}", offered.join(", "))

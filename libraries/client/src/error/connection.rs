@@ -11,9 +11,16 @@ use crate::tunnel::TunnelError;
 /// How rustls' messages name a certificate of X.509 version 1, for which it has no variant.
 pub(crate) const VERSION_1_CERTIFICATE: &str = "UnsupportedCertVersion";
 
-/// Why a SASL handshake fails on a listener with the protocol SSL or PLAINTEXT. Ansible's module for users searches the
-/// message for `ILLEGAL_SASL_STATE`.
-pub(crate) const LISTENER_WITHOUT_SASL: &str = "this listener has no SASL (ILLEGAL_SASL_STATE)";
+/// Why a server has refused a login.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LoginRefusal {
+    /// The listener has the protocol SSL or PLAINTEXT. Ansible's module for users searches the message for
+    /// `ILLEGAL_SASL_STATE`.
+    #[error("this listener has no SASL (ILLEGAL_SASL_STATE)")]
+    ListenerWithoutSasl,
+    #[error("{0}")]
+    Other(String),
+}
 
 /// The details that turn a low-level error into a useful message. The error comes from a connection, or from krafka.
 pub(crate) struct ErrorContext<'a> {
@@ -37,6 +44,7 @@ impl ErrorContext<'_> {
             ConnectionError::Timeout => Error::Timeout { what, server, after: self.timeout },
             ConnectionError::Tls(reason) => tls_error(server, &reason),
             ConnectionError::Authentication(reason) => self.authentication_error(&reason),
+            ConnectionError::ListenerWithoutSasl => self.refused_login(LoginRefusal::ListenerWithoutSasl),
             ConnectionError::Credential(error) => *error,
             ConnectionError::Malformed(reason) => Error::Answer { what, server, reason },
             ConnectionError::Settings(reason) => Error::Settings(reason),
@@ -46,8 +54,11 @@ impl ErrorContext<'_> {
     }
 
     pub(crate) fn authentication_error(&self, reason: &str) -> Error {
+        self.refused_login(LoginRefusal::Other(reason.trim_end_matches(['.', ' ']).to_owned()))
+    }
+
+    fn refused_login(&self, reason: LoginRefusal) -> Error {
         let (user, mechanism) = self.user.unwrap_or(("", ""));
-        let reason = reason.trim_end_matches(['.', ' ']).to_owned();
         Error::Authentication { server: self.server.to_owned(), user: user.to_owned(), mechanism, reason }
     }
 }
@@ -56,8 +67,8 @@ pub(super) fn client_name(user: &str) -> String {
     if user.is_empty() { "this client".to_owned() } else { format!("the user {user:?}") }
 }
 
-pub(super) fn login_advice(mechanism: &str, reason: &str) -> &'static str {
-    if reason == LISTENER_WITHOUT_SASL {
+pub(super) fn login_advice(mechanism: &str, reason: &LoginRefusal) -> &'static str {
+    if *reason == LoginRefusal::ListenerWithoutSasl {
         return "Remove the SASL settings, or use the port of a listener with SASL. With mutual TLS, the client certificate is the login.";
     }
     match mechanism {

@@ -17,8 +17,8 @@ use lockgate_ssh::SshError;
 pub use self::broker::BrokerError;
 use self::broker::is_retriable;
 pub(crate) use self::broker::{NAMESPACE_LIMIT, check_code, error_code};
-pub(crate) use self::connection::{ErrorContext, LISTENER_WITHOUT_SASL, VERSION_1_CERTIFICATE, tls_error};
-pub use self::connection::{UnreachableCause, UnreachableServer};
+pub(crate) use self::connection::{ErrorContext, VERSION_1_CERTIFICATE, tls_error};
+pub use self::connection::{LoginRefusal, UnreachableCause, UnreachableServer};
 use self::connection::{client_name, list_servers, login_advice, unreachable_advice};
 use crate::ErrorCode;
 pub use lockgate_common::display::code_name;
@@ -64,7 +64,7 @@ pub enum Error {
         client_name(user),
         login_advice(mechanism, reason)
     )]
-    Authentication { server: String, user: String, mechanism: &'static str, reason: String },
+    Authentication { server: String, user: String, mechanism: &'static str, reason: LoginRefusal },
     /// The broker did not answer in time; a change may or may not have been made.
     #[error("{server} did not answer {what} within {}.", duration::format(*after))]
     Timeout { what: String, server: String, after: Duration },
