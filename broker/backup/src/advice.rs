@@ -87,7 +87,7 @@ fn is_copy_of(point: &RestorePointStatus, original: &RestorePointStatus) -> bool
 
 /// Verifies all points at `url`, without comparing checksums, and returns those that are not damaged.
 async fn intact_points(url: &str) -> BackupResult<Vec<RestorePointStatus>> {
-    let mut points = open_points(url).await?.verify(None, None).await?;
+    let mut points = open_points(url).await?.verify_all(None).await?;
     points.retain(|point| !point.is_damaged());
     Ok(points)
 }

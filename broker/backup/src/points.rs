@@ -21,7 +21,7 @@ pub fn verify_points(transfer: &Transfer, checksums: bool) -> BackupFuture<'_, V
     Box::pin(async move {
         let points = open_points(&transfer.from).await?;
         // Only the comparison of checksums transfers objects. It just reads them, so it needs no copier.
-        let transfers = checksums.then(|| Transfers::new(transfer.memory_mib, None, transfer.progress.clone()));
+        let transfers = checksums.then(|| Transfers::without_copier(transfer.memory_mib, transfer.progress.clone()));
         Ok(points.verify(transfer.id.as_deref(), transfers.as_ref()).await?)
     })
 }

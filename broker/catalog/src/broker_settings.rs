@@ -92,10 +92,14 @@ pub struct BrokerSettings {
 }
 
 impl CatalogRecord {
-    /// The record that stores the report of a broker, or removes it.
-    pub fn settings_of(address: &str, report: Option<&SettingsReport>) -> Self {
-        let value = report.map(|report| serde_json::json!(report).to_string());
+    /// The record that stores the report of a broker.
+    pub fn settings_of(address: &str, report: &SettingsReport) -> Self {
+        let value = Some(serde_json::json!(report).to_string());
         Self::BrokerConfig { name: format!("{REPORT_PREFIX}{address}"), value }
+    }
+
+    pub fn remove_settings_of(address: &str) -> Self {
+        Self::BrokerConfig { name: format!("{REPORT_PREFIX}{address}"), value: None }
     }
 }
 
@@ -115,7 +119,7 @@ impl BrokerSettings {
     }
 
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
-        self.reports.iter().map(|(address, report)| CatalogRecord::settings_of(address, Some(report)))
+        self.reports.iter().map(|(address, report)| CatalogRecord::settings_of(address, report))
     }
 
     /// The report of this process, once it has stored one.
@@ -192,7 +196,7 @@ mod tests {
             written_out_defaults: BTreeMap::new(),
             listeners: Vec::new(),
         };
-        CatalogRecord::settings_of(&format!("b{number}:9094"), Some(&report))
+        CatalogRecord::settings_of(&format!("b{number}:9094"), &report)
     }
 
     #[test]
@@ -218,7 +222,7 @@ mod tests {
         ];
         assert_eq!(rows, expected);
 
-        image.apply(&CatalogRecord::settings_of("b2:9094", None));
+        image.apply(&CatalogRecord::remove_settings_of("b2:9094"));
         assert!(image.broker_settings.differences(|_| true).is_empty());
         assert_eq!(image.broker_settings.longest(Retention::DeletedTopics, 5), 5);
     }

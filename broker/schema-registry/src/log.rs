@@ -18,7 +18,7 @@ use lockgate_services::cluster::LeaderLocation;
 use lockgate_services::schemas::{
     CLEANUP_POLICY, COMPACT, SCHEMAS_TOPIC, SchemaLogError, SchemaLogRequest, SchemaLogResponse,
 };
-use lockgate_services::topics::{NewTopic, TopicError};
+use lockgate_services::topics::{CreationMode, NewTopic, TopicError};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -182,15 +182,14 @@ pub(super) async fn create_topic(services: &Services) -> Result<(), TopicError> 
     };
 
     let session = Session::internal("Broker:schema-registry", "broker");
-    let validate_only = false;
-    for result in services.topic_creation().create(&session, vec![topic], validate_only).await {
+    for result in services.topic_creation().create(&session, vec![topic], CreationMode::Create).await {
         result?;
     }
     Ok(())
 }
 
 pub(super) fn topic_log_config(topic: &Topic, services: &Services, image: &CatalogImage) -> LogConfig {
-    // As in Kafka, `_schemas` is an ordinary topic.
+    // As in Kafka, `_schemas` is not an internal topic.
     log_config(&topic.configs, &services.topic_defaults(image))
 }
 

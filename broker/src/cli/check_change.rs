@@ -9,6 +9,7 @@ use lockgate_bucket::{Bucket, ClusterUrl};
 use lockgate_cli::{CliError, CliResult};
 use lockgate_common::text;
 use lockgate_fleet::{BrokerHome, ServiceUse};
+use lockgate_log::IfMissing;
 use lockgate_store_bucket::{PointStore, check_start};
 
 use super::check_config::{self, in_time};
@@ -95,7 +96,7 @@ async fn check_cluster(url: &str, must_exist: bool) -> Result<(), String> {
 
     let url = url.parse::<ClusterUrl>().map_err(|error| error.to_string())?;
     let bucket = url.open().await.map_err(|error| error.to_string())?;
-    check_start(&bucket, /* may_create */ false).await.map_err(|error| format!("{}. {START_EMPTY}", reason(error)))
+    check_start(&bucket, IfMissing::Fail).await.map_err(|error| format!("{}. {START_EMPTY}", reason(error)))
 }
 
 /// Reads where a broker with this config file keeps its data. Returns `None` if the file is missing or damaged: no

@@ -93,8 +93,7 @@ pub(super) fn info_attributes() -> Vec<Attribute> {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_client::admin::AlterMode;
-    use lockgate_client::admin::NewTopic;
+    use lockgate_client::admin::{AlterMode, NewTopic};
 
     use super::super::tests::read;
     use super::*;

@@ -109,8 +109,7 @@ impl From<(String, TopicInfo)> for FoundTopic {
 
 #[cfg(test)]
 mod tests {
-    use lockgate_client::admin::AlterMode;
-    use lockgate_client::admin::NewTopic;
+    use lockgate_client::admin::{AlterMode, NewTopic};
 
     use super::super::tests::read;
     use super::*;

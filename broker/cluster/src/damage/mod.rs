@@ -103,8 +103,8 @@ async fn find_damaged_points(
     task: DamageTask,
     progress: &watch::Sender<TransferProgress>,
 ) -> Result<Vec<RestorePointStatus>, DamageError> {
-    let reads = task.checksums.then(|| Transfers::new(POINT_READS_MIB, /* copier */ None, progress.clone()));
-    let mut statuses = points.verify(/* id */ None, reads.as_ref()).await?;
+    let reads = task.checksums.then(|| Transfers::without_copier(POINT_READS_MIB, progress.clone()));
+    let mut statuses = points.verify_all(reads.as_ref()).await?;
     statuses.retain(RestorePointStatus::is_damaged);
     Ok(statuses)
 }

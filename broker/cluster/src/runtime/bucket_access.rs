@@ -13,6 +13,7 @@ use lockgate_cluster_state::Incarnation;
 use lockgate_common::clock::Clock;
 use lockgate_common::duration;
 use lockgate_config::Config;
+use lockgate_log::IfMissing;
 use lockgate_store_bucket::probe::probe;
 use lockgate_store_bucket::requests::{RequestStats, count_requests};
 use lockgate_store_bucket::{check_no_restore, check_start, guard_against_restores};
@@ -73,7 +74,9 @@ impl BucketOpener<'_> {
         probe(&bucket).await?;
 
         let refused = |error| anyhow::Error::msg(reason(&error));
-        check_start(&bucket, last_cluster::may_create(self.config, &bucket)).await.map_err(refused)?;
+        let if_missing =
+            if last_cluster::may_create(self.config, &bucket) { IfMissing::Create } else { IfMissing::Fail };
+        check_start(&bucket, if_missing).await.map_err(refused)?;
         let bucket = guard_against_restores(bucket, self.clock.clone()).await.map_err(refused)?;
         let trust = Arc::new(trust::open_in_bucket(&bucket, self.certificate_names, self.clock.clone()).await?);
         if trust.is_first_start() {

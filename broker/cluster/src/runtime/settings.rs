@@ -102,7 +102,7 @@ impl SettingsExchange {
         // The whole report is compared, because a controller drops the fields that it does not know.
         let stored_report = settings.report_of(&self.address, self.report.incarnation);
         if stored_report != Some(&self.report) {
-            self.store(|_| vec![CatalogRecord::settings_of(&self.address, Some(&self.report))]).await;
+            self.store(|_| vec![CatalogRecord::settings_of(&self.address, &self.report)]).await;
             return;
         }
 
@@ -153,7 +153,7 @@ impl SettingsExchange {
             if let Some(since) = absent_since.get(&report.incarnation)
                 && self.is_absent_too_long(*since)
             {
-                removals.push(CatalogRecord::settings_of(address, /* report */ None));
+                removals.push(CatalogRecord::remove_settings_of(address));
             }
         }
         removals
@@ -286,10 +286,10 @@ mod tests {
         let mut old_config = Config::default();
         old_config.topic_defaults.insert("retention.ms".to_owned(), "-1".to_owned());
         let mut image = CatalogImage::default();
-        image.apply(&CatalogRecord::settings_of("a:9094", Some(&settings_report(&old_config, Uuid::from_u128(1)))));
+        image.apply(&CatalogRecord::settings_of("a:9094", &settings_report(&old_config, Uuid::from_u128(1))));
 
         let report = settings_report(&Config::default(), Uuid::from_u128(2));
-        for record in with_remembered_defaults(&image, vec![CatalogRecord::settings_of("a:9094", Some(&report))]) {
+        for record in with_remembered_defaults(&image, vec![CatalogRecord::settings_of("a:9094", &report)]) {
             image.apply(&record);
         }
 

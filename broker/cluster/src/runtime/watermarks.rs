@@ -45,7 +45,7 @@ fn partitions_by_leader(services: &Services) -> HashMap<Address, Vec<PartitionId
         }
 
         let shard = image.topic(&offset.topic).and_then(|topic| topic.shard(offset.partition));
-        if let Some(leader) = membership.leader_of(shard, /* local_epoch */ None)
+        if let Some(leader) = shard.and_then(|shard| membership.leader(shard))
             && leader.id != membership.id()
             && let Some(address) = membership.address(leader.id)
         {

@@ -9,7 +9,7 @@ use lockgate_config::Acknowledgement::{self, Bucket, Journal};
 use lockgate_config::Config;
 use lockgate_services::acknowledgement::is_journaled;
 use lockgate_services::configs::TOPIC;
-use lockgate_services::topics::NewTopic;
+use lockgate_services::topics::{CreationMode, NewTopic};
 
 use super::test_broker::TestBroker;
 
@@ -34,7 +34,7 @@ async fn choose(broker: &TestBroker, value: &'static str) -> Result<(), String> 
     let created = broker
         .services
         .topic_creation()
-        .create(&lockgate_auth::Session::internal("root", "clients"), vec![topic], true)
+        .create(&lockgate_auth::Session::internal("root", "clients"), vec![topic], CreationMode::ValidateOnly)
         .await
         .remove(0);
     let config = AlterableConfig::default().with_name("acknowledge".into()).with_value(Some(value.into()));

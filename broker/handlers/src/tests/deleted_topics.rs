@@ -14,7 +14,7 @@ use lockgate_common::limits::PARTITIONS_PER_BROKER;
 use lockgate_config::Config;
 use lockgate_extensions::DELETED_TOPICS_TAG;
 use lockgate_services::deleted_topics::purge_deleted_topics;
-use lockgate_services::topics::{NewTopic, TopicError, delete_topics};
+use lockgate_services::topics::{CreationMode, NewTopic, TopicError, delete_topics};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -66,7 +66,7 @@ async fn partitions_count_for_the_limit_until_they_are_purged() {
         broker
             .services
             .topic_creation()
-            .create(&lockgate_auth::Session::internal("root", "clients"), vec![new.clone()], true)
+            .create(&lockgate_auth::Session::internal("root", "clients"), vec![new.clone()], CreationMode::ValidateOnly)
             .await
             .remove(0)
     };

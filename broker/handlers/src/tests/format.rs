@@ -31,7 +31,7 @@ async fn report(broker: &TestBroker, id: BrokerId, format: Format, features: Fea
         written_out_defaults: BTreeMap::new(),
         listeners: Vec::new(),
     };
-    let record = CatalogRecord::settings_of(&member.address, Some(&report));
+    let record = CatalogRecord::settings_of(&member.address, &report);
     cluster.catalog.change(|_| Ok::<_, Infallible>((vec![record.clone()], ()))).await.expect("stored");
 }
 

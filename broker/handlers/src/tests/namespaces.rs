@@ -12,7 +12,7 @@ use lockgate_catalog::CatalogRecord;
 use lockgate_catalog::acl::{AclBinding, Permission, ResourceType};
 use lockgate_catalog::namespaces::{StoredNamespace, topic_of_subject};
 use lockgate_extensions::SUBJECT_ACLS_TAG;
-use lockgate_services::topics::NewTopic;
+use lockgate_services::topics::{CreationMode, NewTopic};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
@@ -184,7 +184,7 @@ async fn existing_topic_may_only_move_towards_the_rules() {
     let topic = broker
         .services
         .topic_creation()
-        .create(&session("root", ""), vec![wanted], false)
+        .create(&session("root", ""), vec![wanted], CreationMode::Create)
         .await
         .remove(0)
         .expect("created");

@@ -15,7 +15,7 @@ use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest, PlanRequest};
 use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::{Topic, topic_config};
 use lockgate_config::Config;
-use lockgate_services::topics::{self, NewTopic};
+use lockgate_services::topics::{self, CreationMode, NewTopic};
 use lockgate_services::{Services, acknowledgement};
 
 use super::describe_configs::{DEFAULT_VALUE_BYTES, values_bytes};
@@ -68,7 +68,8 @@ impl RequestHandler for CreateTopicsRequest {
             &mut results,
         );
 
-        let outcomes = services.topic_creation().create(&context.session, new_topics, request.validate_only).await;
+        let mode = if request.validate_only { CreationMode::ValidateOnly } else { CreationMode::Create };
+        let outcomes = services.topic_creation().create(&context.session, new_topics, mode).await;
         for (QuotaCharge { name, partitions }, outcome) in charges.into_iter().zip(outcomes) {
             results.push(match outcome {
                 Ok(topic) => {

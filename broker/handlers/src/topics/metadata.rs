@@ -15,7 +15,7 @@ use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::{CatalogImage, Topic, TopicName};
 use lockgate_services::Services;
 use lockgate_services::clients::zones;
-use lockgate_services::topics::{self, NewTopic, TopicError};
+use lockgate_services::topics::{self, CreationMode, NewTopic, TopicError};
 use uuid::Uuid;
 
 use crate::conversions::wire_topic;
@@ -187,9 +187,11 @@ impl TopicDescriber<'_> {
             replication_factor: -1,
             configs: BTreeMap::new(),
         });
-        let validate_only = false;
-        let results =
-            self.services.topic_creation().create(&self.context.session, new_topics.collect(), validate_only).await;
+        let results = self
+            .services
+            .topic_creation()
+            .create(&self.context.session, new_topics.collect(), CreationMode::Create)
+            .await;
 
         let responses = allowed_names.into_iter().zip(results).map(|(name, result)| match result {
             Ok(topic) => self.describe_topic(&topic),

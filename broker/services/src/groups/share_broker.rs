@@ -16,7 +16,7 @@ use lockgate_share_groups::leader::{
 use crate::Services;
 use crate::cluster::{CoordinatorKey, LeaderLocation};
 use crate::dead_letters::{DeadLetterTopicError, new_topic_configs};
-use crate::topics::NewTopic;
+use crate::topics::{CreationMode, NewTopic};
 
 /// As in CreateTopics, this partition count or replication factor asks for the broker's default.
 const USE_DEFAULT: i16 = -1;
@@ -110,9 +110,8 @@ async fn create_dead_letter_topic(services: &Arc<Services>, name: &str) -> Resul
     };
     let task_services = Arc::clone(services);
     let session = lockgate_auth::Session::internal("Broker:dead-letters", "broker");
-    let create = async move {
-        task_services.topic_creation().create(&session, vec![new_topic], /* validate_only */ false).await
-    };
+    let create =
+        async move { task_services.topic_creation().create(&session, vec![new_topic], CreationMode::Create).await };
 
     // The creation runs in a task of its own, because it must not be cancelled halfway.
     let mut results = services.admin.running_changes.spawn(create).await.unwrap_or_default();

@@ -37,6 +37,12 @@ struct PartitionFailure {
     error: LogError,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CreationMode {
+    Create,
+    ValidateOnly,
+}
+
 /// Creates topics, for clients and for the broker itself.
 #[derive(Clone, Copy)]
 pub struct TopicCreation<'a> {
@@ -53,11 +59,11 @@ impl<'a> TopicCreation<'a> {
         self,
         session: &'a Session,
         new_topics: Vec<NewTopic>,
-        validate_only: bool,
+        mode: CreationMode,
     ) -> BoxFuture<'a, Vec<Result<Arc<Topic>, TopicError>>> {
         Box::pin(async move {
             let without_origins = new_topics.into_iter().map(|topic| (topic, None)).collect();
-            self.create_with_origins(session, without_origins, validate_only).await
+            self.create_with_origins(session, without_origins, mode == CreationMode::ValidateOnly).await
         })
     }
 

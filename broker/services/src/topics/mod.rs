@@ -29,8 +29,8 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::admission::{Addition, TopicAdmission, partition_limit, partitions_by_holder};
-pub use self::creation::TopicCreation;
 pub(crate) use self::creation::check_name_is_free;
+pub use self::creation::{CreationMode, TopicCreation};
 pub(crate) use self::deletion::delete_partitions;
 pub use self::deletion::{delete_topics, deletion_grace_ms};
 pub use self::former_shards::FormerShards;

@@ -37,7 +37,7 @@ const OPENING_LOCKS_ON_BUCKET: usize = 16 * PARTITIONS_SHARING_A_FLUSH;
 /// replaying them at the next start takes no longer than writing a checkpoint.
 const MAX_REPLAY_BYTES_AT_START: u64 = 128 << 10;
 
-/// What [`LogManager::open`] does if the partition does not exist.
+/// What to do if the thing to open, such as a partition, does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfMissing {
     Create,

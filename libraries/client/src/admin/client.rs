@@ -94,7 +94,7 @@ pub(super) struct RawResponse {
 }
 
 /// What a broker does with a change of topics, configs or quotas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlterMode {
     Apply,
     ValidateOnly,

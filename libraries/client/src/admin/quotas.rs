@@ -9,8 +9,7 @@ use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasReq
 use kafka_protocol::protocol::StrBytes;
 use serde::Serialize;
 
-use super::AlterMode;
-use super::client::{Admin, Api};
+use super::client::{Admin, AlterMode, Api};
 use super::names::str_bytes;
 use crate::error::{Result, check_code};
 

@@ -7,9 +7,8 @@ use bytes::Bytes;
 use kafka_protocol::messages::DescribeClusterRequest;
 use lockgate_extensions::LOCKGATE_TAG;
 
-use super::AlterMode;
 use super::acls::AclOperation;
-use super::client::Admin;
+use super::client::{Admin, AlterMode};
 use super::cluster::DESCRIBE;
 use super::topics::{METADATA, metadata_request};
 use crate::error::Result;

@@ -14,8 +14,7 @@ use kafka_protocol::messages::{
 };
 use serde::{Serialize, Serializer};
 
-use super::AlterMode;
-use super::client::{Admin, Api, BrokerAddress};
+use super::client::{Admin, AlterMode, Api, BrokerAddress};
 use super::names::{non_negative, str_bytes, topic_name};
 use super::offsets::TopicPartition;
 use crate::ErrorCode;

@@ -44,7 +44,7 @@ pub struct ConsumerHeartbeatRequest {
     pub rebalance_timeout_ms: i32,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
-    /// The names of the subscribed topics.
+    /// The subscribed topics.
     pub topic_names: Option<Vec<Arc<str>>>,
     /// The subscribed regular expression. An empty string ends that subscription.
     pub regex: Option<Arc<str>>,

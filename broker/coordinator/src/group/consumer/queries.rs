@@ -29,7 +29,7 @@ pub struct ConsumerGroupMemberDescription {
     pub epoch: i32,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
-    /// The names of the subscribed topics.
+    /// The subscribed topics.
     pub topic_names: Vec<Arc<str>>,
     pub regex: Option<Arc<str>>,
     /// Includes the partitions that the member has yet to revoke.

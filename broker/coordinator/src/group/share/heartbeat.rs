@@ -28,7 +28,7 @@ pub struct ShareHeartbeatRequest {
     pub rack: Option<Arc<str>>,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
-    /// The names of the subscribed topics.
+    /// The subscribed topics.
     pub topic_names: Option<Vec<Arc<str>>>,
 }
 

@@ -23,7 +23,7 @@ pub struct ShareGroupMemberDescription {
     pub epoch: i32,
     pub client_id: Arc<str>,
     pub client_host: Arc<str>,
-    /// The names of the subscribed topics.
+    /// The subscribed topics.
     pub topic_names: Vec<Arc<str>>,
     pub assignment: TopicIdPartitions,
 }

@@ -15,7 +15,7 @@ use lockgate_common::clock::ManualClock;
 use lockgate_extensions::MirrorSpec;
 use lockgate_log::records::NewRecord;
 use lockgate_log::{LogError, Partition};
-use lockgate_services::topics::NewTopic;
+use lockgate_services::topics::{CreationMode, NewTopic};
 use lockgate_services::{Services, testing};
 use uuid::Uuid;
 
@@ -89,7 +89,7 @@ impl Fixture {
             NewTopic { name: name.to_owned(), partitions: 1, replication_factor: -1, configs: Default::default() };
         self.services
             .topic_creation()
-            .create(&lockgate_auth::Session::internal("root", "clients"), vec![topic], false)
+            .create(&lockgate_auth::Session::internal("root", "clients"), vec![topic], CreationMode::Create)
             .await
             .remove(0)
             .expect("a topic")

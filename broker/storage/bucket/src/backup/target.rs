@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use lockgate_bucket::Bucket;
 use lockgate_extensions::{DamageReport, RestorePointStatus};
+use lockgate_log::IfMissing;
 use lockgate_log::store::StoreError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -65,9 +66,9 @@ async fn read_marker(bucket: &Bucket) -> Result<Option<String>, StoreError> {
     Ok(Some(String::from_utf8_lossy(&marker).into()))
 }
 
-/// Fails if a broker must not start at this URL. `may_create` is the setting `cluster.create`, which matters only where
-/// no catalog has ever existed.
-pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreError> {
+/// Fails if a broker must not start at this URL. `if_missing` follows the setting `cluster.create`, which matters only
+/// where no catalog has ever existed.
+pub async fn check_start(bucket: &Bucket, if_missing: IfMissing) -> Result<(), StoreError> {
     check_no_restore(bucket).await?;
     let url = bucket.object_url("");
     if has_folder(bucket, BACKUP).await? && !has_folder(bucket, "shards/0").await? {
@@ -87,7 +88,7 @@ pub async fn check_start(bucket: &Bucket, may_create: bool) -> Result<(), StoreE
              URL with `lockgate backup restore`. An empty cluster needs an empty URL and `cluster.create = true`"
         )));
     }
-    if may_create {
+    if if_missing == IfMissing::Create {
         return Ok(());
     }
 

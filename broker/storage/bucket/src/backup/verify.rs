@@ -49,6 +49,14 @@ impl PointStore {
         Ok(statuses.map(|status| RestorePointStatus { unverified: true, ..status }).collect())
     }
 
+    /// [`Self::verify`] for all points.
+    pub fn verify_all<'a>(
+        &'a self,
+        checksums: Option<&'a Arc<Transfers>>,
+    ) -> BoxFuture<'a, Result<Vec<RestorePointStatus>, StoreError>> {
+        self.verify(None, checksums)
+    }
+
     /// Verifies one point, or all. With `checksums`, it also reads each object once.
     pub fn verify<'a>(
         &'a self,

@@ -1,5 +1,6 @@
 //! Commands that are killed at each of their requests to the target, and their locks.
 
+use lockgate_log::IfMissing;
 use tokio::time::{Instant, sleep};
 
 use super::super::lock::{LockKind, Locks};
@@ -99,11 +100,11 @@ async fn restore_that_is_killed_at_any_step_keeps_brokers_out_and_can_be_repeate
             return assert!(step > 20, "only {step} steps");
         }
         let is_empty = objects_with(&target, "").await.is_empty();
-        assert_eq!(check_start(&target, true).await.is_ok(), is_empty, "step {step}");
+        assert_eq!(check_start(&target, IfMissing::Create).await.is_ok(), is_empty, "step {step}");
         // In every other round, the source has a newer point by now.
         let (point, offsets) = &points[step % 2];
         restore(&owner.points, point, &target).await.expect("repeated");
-        check_start(&target, false).await.expect("it has finished");
+        check_start(&target, IfMissing::Fail).await.expect("it has finished");
         owner.assert_has(&target, offsets.clone()).await;
     }
 }
@@ -159,7 +160,7 @@ async fn restore_fails_when_a_second_one_has_taken_over() {
     second.begin().await.expect("begun");
     let outcome = RestoreOutcome { point: point.status(), check: Default::default(), disable_retention: false };
     assert!(first.finish(&outcome).await.is_err());
-    assert!(check_start(&bucket, true).await.is_err());
+    assert!(check_start(&bucket, IfMissing::Create).await.is_err());
     second.finish(&outcome).await.expect("finished");
 }
 
@@ -183,7 +184,7 @@ async fn restore_fails_when_a_broker_writes_to_its_target_and_can_be_repeated() 
 
         let error = Box::pin(attempt.write(&target, 100, &transfers())).await.expect_err(late_object);
         assert!(error.to_string().contains("stop all brokers"), "{error}");
-        assert!(check_start(&bucket, true).await.is_err());
+        assert!(check_start(&bucket, IfMissing::Create).await.is_err());
 
         restore(&owner.points, &point, &bucket).await.expect("repeated");
         owner.assert_has(&bucket, offsets.clone()).await;

@@ -46,7 +46,7 @@ async fn data_objects(bucket: &Bucket) -> Vec<Path> {
 }
 
 fn transfers() -> Arc<Transfers> {
-    Transfers::new(32, None, watch::Sender::default())
+    Transfers::without_copier(32, watch::Sender::default())
 }
 
 async fn copy(
@@ -60,7 +60,7 @@ async fn copy(
 }
 
 async fn damaged_points(points: &PointStore, checksums: bool) -> usize {
-    let verified = points.verify(None, checksums.then(transfers).as_ref()).await.expect("verified");
+    let verified = points.verify_all(checksums.then(transfers).as_ref()).await.expect("verified");
     verified.iter().filter(|point| point.is_damaged()).count()
 }
 

@@ -66,6 +66,10 @@ pub(super) enum CorruptObjects {
 }
 
 impl Transfers {
+    pub fn without_copier(memory_mib: usize, progress: watch::Sender<TransferProgress>) -> Arc<Self> {
+        Self::new(memory_mib, None, progress)
+    }
+
     pub fn new(memory_mib: usize, copier: Option<StoreCopier>, progress: watch::Sender<TransferProgress>) -> Arc<Self> {
         // Half of the memory holds objects in transfer. The other half is for the buffers of the connections.
         let window_mib = memory_mib / 2;
