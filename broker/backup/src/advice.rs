@@ -28,7 +28,7 @@ async fn advise(
     let points = open_points(url).await?;
     if !points.is_backup() {
         // These points are the originals, so there is no source to mend them from.
-        return Ok(damaged_points.iter().map(|point| give_up(&points, point)).collect());
+        return Ok(damaged_points.iter().map(|point| advice_to_give_up(&points, point)).collect());
     }
 
     let Some(cluster_url) = cluster_url.filter(|cluster_url| *cluster_url != url) else {
@@ -73,7 +73,7 @@ fn mending_advice(
         if point.damaged_objects.iter().all(|object| mended_objects.contains(&object.name)) {
             lines.push(format!("That also mends the named objects of {}.", point.id));
         } else {
-            lines.push(give_up(backup, point));
+            lines.push(advice_to_give_up(backup, point));
         }
     }
     lines
@@ -92,8 +92,7 @@ async fn intact_points(url: &str) -> BackupResult<Vec<RestorePointStatus>> {
     Ok(points)
 }
 
-/// The advice for a point that cannot be mended.
-fn give_up(points: &PointStore, point: &RestorePointStatus) -> String {
+fn advice_to_give_up(points: &PointStore, point: &RestorePointStatus) -> String {
     format!(
         "The cluster has no intact {}, so put earlier versions of its objects back. A restore still saves the rest of it. \
          Only if you do not need it, give it up with `{}`.",

@@ -9,11 +9,10 @@ use lockgate_store_bucket::Transfers;
 use crate::buckets::open_points;
 use crate::{BackupError, BackupFuture};
 
-/// How long the listing of restore points may spend on checking them for damage.
-const VERIFY_TIME: Duration = Duration::from_secs(20);
+const MAX_VERIFY_TIME_PER_LISTING: Duration = Duration::from_secs(20);
 
 pub fn list_points(url: &str) -> BackupFuture<'_, Vec<RestorePointStatus>> {
-    Box::pin(async move { Ok(open_points(url).await?.list(VERIFY_TIME).await?) })
+    Box::pin(async move { Ok(open_points(url).await?.list(MAX_VERIFY_TIME_PER_LISTING).await?) })
 }
 
 /// Checks that points have all their objects. With `checksums`, it also verifies the objects' content.

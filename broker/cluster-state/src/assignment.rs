@@ -11,13 +11,13 @@
 //!
 //! | Event                           | Phase                      | Lease                           |
 //! |---------------------------------|----------------------------|---------------------------------|
-//! | A serves the shard              | `Held` by A, epoch 7       | A's, until `free_at`            |
+//! | A serves the shard              | `Held` by A, epoch 7       | A's, until `leases_end`         |
 //! | A is ordered to stop            | `Releasing`                | A's, no longer renewed          |
-//! | A's heartbeat lacks the claim   | `Free`, after a clean stop | none: `free_at` is now          |
+//! | A's heartbeat lacks the claim   | `Free`, after a clean stop | none: `leases_end` is now       |
 //! | B is ordered to open the shard  | `Ordered`, expects epoch 7 | none                            |
 //! | B claims the shard in epoch 8   | `Held` by B, epoch 8       | B's, from the next answer on    |
 //!
-//! If A fails instead, its lease is not ended early. B may open the shard, but is confirmed only at `free_at`.
+//! If A fails instead, its lease is not ended early. B may open the shard, but is confirmed only at `leases_end`.
 //! A new controller starts at `Unknown`, and goes straight to `Held` when the present owner claims the shard.
 //! The orders are given in [`super::placement`].
 
@@ -37,9 +37,7 @@ const FIRST_PAUSE_MS: u64 = 250;
 const MAX_PAUSE_MS: u64 = 5_000;
 /// Keeps the doubling of the delay from overflowing. [`MAX_PAUSE_MS`] is reached earlier.
 const MAX_PAUSE_DOUBLINGS: u32 = 8;
-/// An owner that kept the shard for this time resets the count of failures (ms).
-const FAILURE_RESET_MS: u64 = 60_000;
-/// The epoch of a shard that no broker has opened yet.
+const OWNERSHIP_THAT_RESETS_FAILURES_MS: u64 = 60_000;
 const NEVER_OPENED: Epoch = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,8 +46,7 @@ pub(super) enum AssignmentPhase {
     Unknown,
     /// No broker has the shard.
     Free {
-        /// The epoch of the last owner, if its stop was clean.
-        clean_epoch: Option<Epoch>,
+        cleanly_stopped_epoch: Option<Epoch>,
         /// A broker that gets the shard only if there is no other.
         avoid: Option<Incarnation>,
     },
@@ -57,12 +54,12 @@ pub(super) enum AssignmentPhase {
     Ordered {
         to: Incarnation,
         order: OrderId,
-        /// The shard's epoch before the opening. The opening fails if it finds another one.
-        expected: Epoch,
+        /// The opening fails if it finds another one.
+        expected_epoch: Epoch,
         /// For how long the new owner has to settle.
         settle_ms: u64,
-        /// The epoch of the last owner, if its stop was clean. It is kept for the next order, in case this one fails.
-        clean_epoch: Option<Epoch>,
+        /// It is kept for the next order, in case this one fails.
+        cleanly_stopped_epoch: Option<Epoch>,
         /// The start of the order's timeout.
         since: ActiveTime,
     },
@@ -112,7 +109,7 @@ pub(super) struct Assignment {
     /// The last confirmed owner, until it has stopped.
     confirmed_owner: Option<ConfirmedOwner>,
     /// No new owner is confirmed before this time, because an earlier one may still have a lease.
-    free_at: ActiveTime,
+    leases_end: ActiveTime,
     /// The newest epoch whose owner has settled. If an owner stops before it has settled, the next owner has to wait instead.
     settled_epoch: Option<Epoch>,
     /// Start of the last move for balance or because of a stalled store.
@@ -123,11 +120,9 @@ pub(super) struct Assignment {
 /// The failures of a shard's owners, which decide when the next attempt is made, and by which brokers.
 #[derive(Debug)]
 struct Retries {
-    /// Number of consecutive owners that failed to open the shard or lost it.
-    failures: u32,
-    /// The brokers that have failed to open the shard. The set is emptied when the shard gets an owner, and when every
-    /// candidate has failed.
-    tried: BTreeSet<Incarnation>,
+    consecutive_failures: u32,
+    /// The set is emptied when the shard gets an owner, and when every candidate has failed.
+    failed_brokers: BTreeSet<Incarnation>,
     /// When the claim of the last owner was accepted.
     held_since: Option<ActiveTime>,
     /// The end of the pause after the last failure. It applies only after more than [`FAILURES_WITHOUT_PAUSE`] failures.
@@ -136,7 +131,7 @@ struct Retries {
 
 impl Retries {
     fn has_failed_repeatedly(&self) -> bool {
-        self.failures > FAILURES_WITHOUT_PAUSE
+        self.consecutive_failures > FAILURES_WITHOUT_PAUSE
     }
 
     fn is_pausing(&self, at: &Moment) -> bool {
@@ -146,15 +141,15 @@ impl Retries {
     fn change_owner(&mut self, at: &Moment) {
         self.end_ownership(at);
         self.held_since = Some(at.active_time);
-        self.tried.clear();
+        self.failed_brokers.clear();
     }
 
     /// Notes that the current ownership has ended. If it lasted long enough, the count of failures is reset.
     fn end_ownership(&mut self, at: &Moment) {
         let Some(held_since) = self.held_since else { return };
         self.held_since = None;
-        if at.active_time.since(held_since) >= FAILURE_RESET_MS {
-            self.failures = 0;
+        if at.active_time.since(held_since) >= OWNERSHIP_THAT_RESETS_FAILURES_MS {
+            self.consecutive_failures = 0;
         }
     }
 
@@ -162,9 +157,9 @@ impl Retries {
     /// fifth, and so on up to 5 s.
     fn record_failure(&mut self, at: &Moment) {
         self.end_ownership(at);
-        self.failures = self.failures.saturating_add(1);
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
 
-        let earlier_pauses = self.failures.saturating_sub(FAILURES_WITHOUT_PAUSE + 1);
+        let earlier_pauses = self.consecutive_failures.saturating_sub(FAILURES_WITHOUT_PAUSE + 1);
         let doublings = earlier_pauses.min(MAX_PAUSE_DOUBLINGS);
         let pause_ms = (FIRST_PAUSE_MS << doublings).min(MAX_PAUSE_MS);
         self.retry_at = at.active_time + pause_ms;
@@ -172,17 +167,22 @@ impl Retries {
 }
 
 impl Assignment {
-    /// Creates the assignment of a new controller. At `free_at`, all leases of earlier controllers have expired.
-    pub(super) fn new(free_at: ActiveTime) -> Self {
+    /// Creates the assignment of a new controller. At `leases_end`, all leases of earlier controllers have expired.
+    pub(super) fn new(leases_end: ActiveTime) -> Self {
         Self {
             phase: AssignmentPhase::Unknown,
             epoch: None,
             pending_read: None,
             confirmed_owner: None,
-            free_at,
+            leases_end,
             settled_epoch: None,
             moved_at: None,
-            retries: Retries { failures: 0, tried: BTreeSet::new(), held_since: None, retry_at: free_at },
+            retries: Retries {
+                consecutive_failures: 0,
+                failed_brokers: BTreeSet::new(),
+                held_since: None,
+                retry_at: leases_end,
+            },
         }
     }
 
@@ -207,15 +207,15 @@ impl Assignment {
 
         if epoch == NEVER_OPENED {
             // There are no leases, so the first owner need not settle, just as after a clean stop.
-            self.free_at = at.active_time;
-            self.phase = AssignmentPhase::Free { clean_epoch: Some(NEVER_OPENED), avoid: None };
+            self.leases_end = at.active_time;
+            self.phase = AssignmentPhase::Free { cleanly_stopped_epoch: Some(NEVER_OPENED), avoid: None };
         } else if let Some(predecessor) = predecessor
             && predecessor.epoch == epoch
         {
-            // The previous controller was the last owner. `free_at` need not cover the leases that it gave itself, because
+            // The previous controller was the last owner. `leases_end` need not cover the leases that it gave itself, because
             // those expire while the next owner settles.
-            self.free_at = predecessor.leases_end;
-            self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: None };
+            self.leases_end = predecessor.leases_end;
+            self.phase = AssignmentPhase::Free { cleanly_stopped_epoch: None, avoid: None };
         }
     }
 
@@ -235,11 +235,11 @@ impl Assignment {
     /// brokers with copies of the shard's newest writes.
     pub(super) fn narrow_candidates(&mut self, candidates: &mut Vec<PlacementCandidate>) {
         let retries = &mut self.retries;
-        if candidates.iter().all(|candidate| retries.tried.contains(&candidate.incarnation)) {
-            retries.tried.clear();
+        if candidates.iter().all(|candidate| retries.failed_brokers.contains(&candidate.incarnation)) {
+            retries.failed_brokers.clear();
         }
         if retries.has_failed_repeatedly() {
-            candidates.retain(|candidate| !retries.tried.contains(&candidate.incarnation));
+            candidates.retain(|candidate| !retries.failed_brokers.contains(&candidate.incarnation));
         }
     }
 
@@ -256,7 +256,7 @@ impl Assignment {
     fn assert_epoch_is_current(&self) {
         if let AssignmentPhase::Held { epoch, .. }
         | AssignmentPhase::Releasing { epoch, .. }
-        | AssignmentPhase::Ordered { expected: epoch, .. } = self.phase
+        | AssignmentPhase::Ordered { expected_epoch: epoch, .. } = self.phase
         {
             debug_assert!(
                 self.epoch.is_some_and(|known| known >= epoch),
@@ -285,44 +285,44 @@ impl Assignment {
             AssignmentPhase::Unknown => {
                 // No broker has claimed the shard in the time for which a lease of an earlier controller could last.
                 if self.have_leases_expired(at) && self.epoch.is_some() {
-                    self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: None };
+                    self.phase = AssignmentPhase::Free { cleanly_stopped_epoch: None, avoid: None };
                 }
             }
-            AssignmentPhase::Ordered { to, order, clean_epoch, since, .. } => {
+            AssignmentPhase::Ordered { to, order, cleanly_stopped_epoch, since, .. } => {
                 let has_failed =
                     registry.get(to).is_none_or(|broker| broker.heartbeat.failed_orders.contains(&(shard, order)));
                 let has_timed_out = at.active_time.since(since) >= timing.order_timeout_ms;
                 if has_failed || is_suspected(to) || has_timed_out {
-                    self.give_up_order(at, to, clean_epoch);
+                    self.give_up_order(at, to, cleanly_stopped_epoch);
                 }
             }
             AssignmentPhase::Held { by, .. } => {
                 let is_gone = registry.get(by).is_none_or(|owner| !owner.is_reachable());
                 if is_suspected(by) {
-                    // The lease may still be valid. That is safe, because the next owner is not confirmed before `free_at`.
-                    self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: Some(by) };
+                    // The lease may still be valid. That is safe, because the next owner is not confirmed before `leases_end`.
+                    self.phase = AssignmentPhase::Free { cleanly_stopped_epoch: None, avoid: Some(by) };
                 } else if is_gone && self.have_leases_expired(at) {
-                    self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: None };
+                    self.phase = AssignmentPhase::Free { cleanly_stopped_epoch: None, avoid: None };
                 }
             }
             AssignmentPhase::Releasing { by, since, .. } => {
                 // A release has its own timeout, because flushing may take longer than the granted lease lasts.
                 let has_timed_out = at.active_time.since(since) >= release_timeout_ms;
                 if is_suspected(by) || has_timed_out {
-                    self.phase = AssignmentPhase::Free { clean_epoch: None, avoid: Some(by) };
+                    self.phase = AssignmentPhase::Free { cleanly_stopped_epoch: None, avoid: Some(by) };
                 }
             }
         }
     }
 
-    fn give_up_order(&mut self, at: &Moment, broker: Incarnation, clean_epoch: Option<Epoch>) {
+    fn give_up_order(&mut self, at: &Moment, broker: Incarnation, cleanly_stopped_epoch: Option<Epoch>) {
         self.retries.record_failure(at);
-        self.retries.tried.insert(broker);
+        self.retries.failed_brokers.insert(broker);
 
         // The failed opening may have raised the epoch, so it has to be read again.
         self.epoch = None;
         self.pending_read = None;
-        self.phase = AssignmentPhase::Free { clean_epoch, avoid: Some(broker) };
+        self.phase = AssignmentPhase::Free { cleanly_stopped_epoch, avoid: Some(broker) };
     }
 
     /// Accepts the claim with the highest epoch, whose opening has fenced all others.
@@ -342,7 +342,9 @@ impl Assignment {
     /// Records that the claiming broker has settled, if it serves the shard or has opened it directly after a clean stop.
     fn note_if_settled(&mut self, claim: &BrokerClaim) {
         let follows_clean_stop = match self.phase {
-            AssignmentPhase::Ordered { clean_epoch: Some(stopped_epoch), .. } => claim.epoch == stopped_epoch + 1,
+            AssignmentPhase::Ordered { cleanly_stopped_epoch: Some(stopped_epoch), .. } => {
+                claim.epoch == stopped_epoch + 1
+            }
             _ => false,
         };
         let has_settled = claim.is_active || follows_clean_stop;
@@ -357,7 +359,7 @@ impl Assignment {
             // No owner is known, so any claim counts unless a later opening has fenced it.
             AssignmentPhase::Unknown | AssignmentPhase::Free { .. } => claim.epoch >= known_epoch,
             // A claim in the expected epoch is that of the old owner, whom the ordered opening will fence.
-            AssignmentPhase::Ordered { expected, .. } => claim.epoch > expected,
+            AssignmentPhase::Ordered { expected_epoch, .. } => claim.epoch > expected_epoch,
             AssignmentPhase::Held { epoch, .. } | AssignmentPhase::Releasing { epoch, .. } => claim.epoch > epoch,
         }
     }
@@ -365,7 +367,7 @@ impl Assignment {
     /// Ends the lease of an owner that has stopped serving the shard, so that the next owner can be confirmed at once.
     fn end_lease_early(&mut self, at: &Moment) {
         self.confirmed_owner = None;
-        self.free_at = at.active_time;
+        self.leases_end = at.active_time;
     }
 
     /// Frees the shard and its lease when the owner's heartbeat no longer lists it: the broker has stopped serving it.
@@ -377,12 +379,12 @@ impl Assignment {
 
         match self.phase {
             AssignmentPhase::Releasing { by, epoch, .. } if has_released(registry, by, shard, epoch) => {
-                self.phase = AssignmentPhase::Free { clean_epoch: self.clean_stop(epoch), avoid: Some(by) };
+                self.phase = AssignmentPhase::Free { cleanly_stopped_epoch: self.clean_stop(epoch), avoid: Some(by) };
             }
             AssignmentPhase::Held { by, epoch } if has_released(registry, by, shard, epoch) => {
                 // The owner stopped without an order, so the broker or the shard has a problem.
                 self.retries.record_failure(at);
-                self.phase = AssignmentPhase::Free { clean_epoch: self.clean_stop(epoch), avoid: Some(by) };
+                self.phase = AssignmentPhase::Free { cleanly_stopped_epoch: self.clean_stop(epoch), avoid: Some(by) };
             }
             _ => {}
         }
@@ -402,7 +404,7 @@ impl Assignment {
         if let AssignmentPhase::Held { by, epoch } | AssignmentPhase::Releasing { by, epoch, .. } = self.phase
             && by == broker
         {
-            self.phase = AssignmentPhase::Free { clean_epoch: self.clean_stop(epoch), avoid: None };
+            self.phase = AssignmentPhase::Free { cleanly_stopped_epoch: self.clean_stop(epoch), avoid: None };
         }
     }
 
@@ -424,7 +426,7 @@ impl Assignment {
 
     /// Whether all leases that controllers have granted for the shard have ended.
     fn have_leases_expired(&self, at: &Moment) -> bool {
-        at.active_time >= self.free_at
+        at.active_time >= self.leases_end
     }
 
     /// Returns the owner if it is not confirmed yet, and may be confirmed now.
@@ -445,12 +447,12 @@ impl Assignment {
             "leases never return to an older epoch"
         );
         debug_assert!(
-            !self.has_confirmed(by, epoch) || until >= self.free_at,
+            !self.has_confirmed(by, epoch) || until >= self.leases_end,
             "renewing a lease never shortens the wait for its end"
         );
 
         self.confirmed_owner = Some(ConfirmedOwner { by, epoch });
-        self.free_at = until;
+        self.leases_end = until;
     }
 }
 
@@ -495,7 +497,7 @@ mod tests {
 
         // An owner that kept the shard for a while resets the failures, even if the shard was moved afterwards.
         shard.retries.held_since = Some(at(10_000).active_time);
-        shard.retries.end_ownership(&at(10_000 + FAILURE_RESET_MS));
+        shard.retries.end_ownership(&at(10_000 + OWNERSHIP_THAT_RESETS_FAILURES_MS));
         assert_eq!(pause(&mut shard, 100_000), Some(0));
     }
 }

@@ -1,16 +1,15 @@
 //! Chooses the brokers for shards: evenly over brokers first and then over zones, with as few moves as possible.
 //!
-//! The *load* of a broker or a zone is its number of shards. The *size* of a shard is its number of partitions, and
-//! that of a broker is the sum over its shards. Shard 0 causes almost no work, so a controller without a data shard is
-//! *idle*.
+//! Shard 0 causes almost no work, so a controller without a data shard counts as idle.
 //!
-//! Loads decide whether a shard moves:
+//! The numbers of shards decide whether a shard moves:
 //!
 //! * Between brokers with 4 and 2 shards, a move gives 3 and 3, and is always useful.
-//! * Between brokers with 2 and 1 shards, a move only *swaps* the loads. It is useful if it gives an idle controller work, or
+//! * Between brokers with 2 and 1 shards, a move only swaps the numbers. It is useful if it gives an idle controller work, or
 //!   evens out the zones.
 //!
-//! Sizes decide which shard moves. Between brokers of the sizes 100 and 40, a shard of size 30 is best: it gives 70 and 70.
+//! Sizes, in partitions, decide which shard moves. Between brokers of the sizes 100 and 40, a shard of size 30 is
+//! best: it gives 70 and 70.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +17,7 @@ use std::sync::Arc;
 
 use super::message::{BrokerId, CATALOG_SHARD, Incarnation, ShardId};
 
-/// A move makes two loads more even only if they differ by at least this many shards.
+/// A move makes two numbers of shards more even only if they differ by at least this many shards.
 pub(super) const MIN_UNEVEN_DIFFERENCE: usize = 2;
 
 /// A broker that accepts shards.
@@ -49,7 +48,7 @@ impl PlacementCandidate {
     }
 }
 
-fn zone_loads(candidates: &[PlacementCandidate]) -> BTreeMap<&str, usize> {
+fn shards_by_zone(candidates: &[PlacementCandidate]) -> BTreeMap<&str, usize> {
     let mut loads = BTreeMap::new();
     for candidate in candidates {
         *loads.entry(&*candidate.zone).or_default() += candidate.shards.len();
@@ -61,21 +60,21 @@ fn zone_loads(candidates: &[PlacementCandidate]) -> BTreeMap<&str, usize> {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct BrokerRank {
     is_avoided: bool,
-    load: usize,
+    shard_count: usize,
     /// An idle controller comes first among equally loaded brokers.
     is_idle_controller: Reverse<bool>,
-    zone_load: usize,
+    shards_in_zone: usize,
     id: BrokerId,
 }
 
 /// Chooses the broker for a shard without an owner. `avoid` is chosen only if there is no other.
 pub(super) fn choose_broker(candidates: &[PlacementCandidate], avoid: Option<Incarnation>) -> Option<Incarnation> {
-    let zones = zone_loads(candidates);
+    let zones = shards_by_zone(candidates);
     let best = candidates.iter().min_by_key(|candidate| BrokerRank {
         is_avoided: Some(candidate.incarnation) == avoid || candidate.failed_recently,
-        load: candidate.shards.len(),
+        shard_count: candidate.shards.len(),
         is_idle_controller: Reverse(candidate.is_idle_controller()),
-        zone_load: zones.get(&*candidate.zone).copied().unwrap_or(0),
+        shards_in_zone: zones.get(&*candidate.zone).copied().unwrap_or(0),
         id: candidate.id,
     })?;
     Some(best.incarnation)
@@ -111,8 +110,8 @@ struct ShardRank {
 
 /// The best move for balance, if there is one: the shard and its new owner. The sizes of shards are ignored.
 ///
-/// A move either makes the loads of brokers more even, or leaves them as even as they were. In the second case it has to
-/// give the controller its first data shard, or make the loads of zones more even. So every sequence of moves ends, and
+/// A move either makes the shard counts of brokers more even, or leaves them as even as they were. In the second case it has to
+/// give the controller its first data shard, or make those of zones more even. So every sequence of moves ends, and
 /// with as many data shards as brokers each broker has one.
 pub(super) fn choose_move(
     candidates: &[PlacementCandidate],
@@ -152,14 +151,14 @@ fn broker_size(sizes: &BTreeMap<ShardId, u64>, broker: &PlacementCandidate) -> u
 struct MeasuredBroker<'a> {
     broker: &'a PlacementCandidate,
     size: u64,
-    zone_load: usize,
+    shards_in_zone: usize,
 }
 
 fn measure<'a>(candidates: &'a [PlacementCandidate], sizes: &BTreeMap<ShardId, u64>) -> Vec<MeasuredBroker<'a>> {
-    let zones = zone_loads(candidates);
+    let zones = shards_by_zone(candidates);
     candidates
         .iter()
-        .map(|broker| MeasuredBroker { broker, size: broker_size(sizes, broker), zone_load: zones[&*broker.zone] })
+        .map(|broker| MeasuredBroker { broker, size: broker_size(sizes, broker), shards_in_zone: zones[&*broker.zone] })
         .collect()
 }
 
@@ -169,7 +168,7 @@ fn rank_move(from: &MeasuredBroker<'_>, to: &MeasuredBroker<'_>) -> MoveRank {
         evens_out_brokers: shard_difference >= MIN_UNEVEN_DIFFERENCE,
         size_difference: from.size.saturating_sub(to.size),
         shard_difference,
-        zone_difference: from.zone_load.saturating_sub(to.zone_load),
+        zone_difference: from.shards_in_zone.saturating_sub(to.shards_in_zone),
         receiver: Reverse(to.broker.id),
     }
 }
@@ -199,8 +198,8 @@ fn best_pair_of_brokers<'a>(
 }
 
 fn is_useful_move(from: &PlacementCandidate, to: &PlacementCandidate, rank: MoveRank) -> bool {
-    let swaps_loads = rank.shard_difference == 1;
-    if !swaps_loads {
+    let swaps_counts = rank.shard_difference == 1;
+    if !swaps_counts {
         return rank.evens_out_brokers;
     }
 
@@ -285,6 +284,6 @@ mod tests {
             assert!(moves < 20, "balancing does not converge");
         }
         let loads: Vec<_> = cluster.iter().map(|broker| broker.shards.len()).collect();
-        assert!(loads.iter().all(|load| (1..=2).contains(load)), "{loads:?}");
+        assert!(loads.iter().all(|count| (1..=2).contains(count)), "{loads:?}");
     }
 }

@@ -23,39 +23,43 @@ pub(super) struct CatalogReplication {
     max_wait_ms: u64,
     /// Until this time, brokers that are unknown to this controller may have leases from the previous one.
     all_registered_at: ActiveTime,
-    /// The versions that are not acknowledged yet, oldest first.
-    committed: VecDeque<Commit>,
-    /// The newest acknowledged version; no broker has a lease with an older one. `None` until this controller has
-    /// read the catalog.
-    replicated: Option<u64>,
-    newest: u64,
+    unacknowledged_commits: VecDeque<Commit>,
+    /// No broker has a lease with an older version. `None` until this controller has read the catalog.
+    replicated_version: Option<u64>,
+    newest_version: u64,
 }
 
 impl CatalogReplication {
     pub(super) fn new(at: &Moment, max_wait_ms: u64, has_predecessor: bool) -> Self {
         let all_registered_at = if has_predecessor { at.active_time + max_wait_ms } else { at.active_time };
-        Self { max_wait_ms, all_registered_at, committed: VecDeque::new(), replicated: None, newest: 0 }
+        Self {
+            max_wait_ms,
+            all_registered_at,
+            unacknowledged_commits: VecDeque::new(),
+            replicated_version: None,
+            newest_version: 0,
+        }
     }
 
     /// Adds a durable version. The first one is the version that the controller found when it read the catalog.
     pub(super) fn record_commit(&mut self, at: &Moment, version: u64) {
-        if self.replicated.is_none() {
-            self.replicated = Some(version);
-            self.newest = version;
-        } else if version > self.newest {
-            self.newest = version;
-            self.committed.push_back(Commit { version, committed_at: at.active_time });
+        if self.replicated_version.is_none() {
+            self.replicated_version = Some(version);
+            self.newest_version = version;
+        } else if version > self.newest_version {
+            self.newest_version = version;
+            self.unacknowledged_commits.push_back(Commit { version, committed_at: at.active_time });
         }
     }
 
     /// Returns when a broker with `applied_version` was last up to date, in ms after the arrival of its heartbeat (negative:
     /// before). A broker that lacks an acknowledged version gets [`NEVER_MS`], and thus no lease.
-    pub(super) fn offset_ms(&self, at: &Moment, applied_version: u64, heartbeat_arrival: &Moment) -> i64 {
-        if self.replicated.is_none_or(|replicated| applied_version < replicated) {
+    pub(super) fn up_to_date_offset_ms(&self, at: &Moment, applied_version: u64, heartbeat_arrival: &Moment) -> i64 {
+        if self.replicated_version.is_none_or(|replicated| applied_version < replicated) {
             return NEVER_MS;
         }
 
-        let first_missing_commit = self.committed.iter().find(|commit| commit.version > applied_version);
+        let first_missing_commit = self.unacknowledged_commits.iter().find(|commit| commit.version > applied_version);
         let up_to_date_at = match first_missing_commit {
             Some(commit) => commit.committed_at,
             None => at.active_time,
@@ -75,7 +79,7 @@ impl CatalogReplication {
         };
 
         let mut last_acknowledged = None;
-        while let Some(&commit) = self.committed.front() {
+        while let Some(&commit) = self.unacknowledged_commits.front() {
             let is_applied_by_all = commit.version <= applied_by_all;
             let has_timed_out = at.active_time.since(commit.committed_at) >= self.max_wait_ms;
             let may_acknowledge = is_applied_by_all || has_timed_out;
@@ -83,17 +87,17 @@ impl CatalogReplication {
                 break;
             }
 
-            self.committed.pop_front();
+            self.unacknowledged_commits.pop_front();
             last_acknowledged = Some(commit.version);
         }
 
-        let newest = last_acknowledged?;
+        let newest_version = last_acknowledged?;
         debug_assert!(
-            self.replicated.is_none_or(|replicated| newest > replicated),
+            self.replicated_version.is_none_or(|replicated| newest_version > replicated),
             "the replicated catalog version only increases"
         );
-        self.replicated = Some(newest);
-        Some(newest)
+        self.replicated_version = Some(newest_version);
+        Some(newest_version)
     }
 }
 
@@ -101,6 +105,13 @@ impl CatalogReplication {
 mod tests {
     use super::super::time::{ActiveClock, ClockReading, MonotonicTime};
     use super::*;
+
+    const MAX_WAIT_MS: u64 = 5_000;
+
+    fn of_first_controller(at: &Moment) -> CatalogReplication {
+        let has_predecessor = false;
+        CatalogReplication::new(at, MAX_WAIT_MS, has_predecessor)
+    }
 
     fn moments() -> impl FnMut(u64) -> Moment {
         let mut clock = ActiveClock::new(MonotonicTime::default(), u64::MAX);
@@ -110,7 +121,7 @@ mod tests {
     #[test]
     fn version_is_replicated_when_all_applied_it_or_time_is_over() {
         let mut at = moments();
-        let mut replication = CatalogReplication::new(&at(0), 5_000, false);
+        let mut replication = of_first_controller(&at(0));
         replication.record_commit(&at(0), 0);
         replication.record_commit(&at(100), 7);
         assert_eq!(replication.advance(&at(200), [7, 6].into_iter()), None);
@@ -124,32 +135,33 @@ mod tests {
     #[test]
     fn lease_of_slow_broker_counts_from_last_current_version() {
         let mut at = moments();
-        let mut replication = CatalogReplication::new(&at(0), 5_000, false);
+        let mut replication = of_first_controller(&at(0));
         replication.record_commit(&at(0), 0);
         replication.record_commit(&at(100), 1);
         let received = at(600);
-        assert_eq!(replication.offset_ms(&at(600), 1, &received), 0);
-        assert_eq!(replication.offset_ms(&at(600), 0, &received), -500);
+        assert_eq!(replication.up_to_date_offset_ms(&at(600), 1, &received), 0);
+        assert_eq!(replication.up_to_date_offset_ms(&at(600), 0, &received), -500);
         assert_eq!(replication.advance(&at(5_100), [0].into_iter()), Some(1));
-        assert_eq!(replication.offset_ms(&at(5_600), 0, &received), NEVER_MS, "version 1 was acknowledged");
-        assert_eq!(replication.offset_ms(&at(5_600), 1, &received), 5_000);
+        assert_eq!(replication.up_to_date_offset_ms(&at(5_600), 0, &received), NEVER_MS, "version 1 was acknowledged");
+        assert_eq!(replication.up_to_date_offset_ms(&at(5_600), 1, &received), 5_000);
     }
 
     #[test]
     fn no_lease_before_controller_has_read_the_catalog() {
         let mut at = moments();
-        let mut replication = CatalogReplication::new(&at(0), 5_000, false);
+        let mut replication = of_first_controller(&at(0));
         let received = at(100);
-        assert_eq!(replication.offset_ms(&at(100), 9, &received), NEVER_MS);
+        assert_eq!(replication.up_to_date_offset_ms(&at(100), 9, &received), NEVER_MS);
         replication.record_commit(&at(200), 9);
-        assert_eq!(replication.offset_ms(&at(200), 8, &received), NEVER_MS);
-        assert_eq!(replication.offset_ms(&at(200), 9, &received), 100);
+        assert_eq!(replication.up_to_date_offset_ms(&at(200), 8, &received), NEVER_MS);
+        assert_eq!(replication.up_to_date_offset_ms(&at(200), 9, &received), 100);
     }
 
     #[test]
     fn new_controller_waits_for_unknown_brokers() {
+        let has_predecessor = true;
         let mut at = moments();
-        let mut replication = CatalogReplication::new(&at(0), 5_000, true);
+        let mut replication = CatalogReplication::new(&at(0), MAX_WAIT_MS, has_predecessor);
         replication.record_commit(&at(0), 0);
         replication.record_commit(&at(100), 1);
         assert_eq!(replication.advance(&at(4_999), [1].into_iter()), None);

@@ -8,19 +8,17 @@
 
 use lockgate_common::clock::ClockTooFarAhead;
 
-use super::lease::SET_BACK_MS;
+use super::lease::MAX_CLOCK_SET_BACK_MS;
 use super::time::{ClockReading, signed};
 
 #[derive(Clone, Debug)]
 pub(super) struct ClockMonitor {
     max_skew_ms: u64,
-    /// Both clocks of this machine when the wall clock was last trusted.
-    trusted: ClockReading,
-    /// The latest time from another broker, with the monotonic clock at that moment.
-    remote: Option<ClockReading>,
-    /// The last returned time; the cluster's time never goes back (ms since 1970).
-    last_ms: i64,
-    /// Difference between the wall clock and the monotonic clock since `trusted` (ms).
+    last_trusted_reading: ClockReading,
+    latest_remote_reading: Option<ClockReading>,
+    /// It never goes back (ms since 1970).
+    cluster_ms: i64,
+    /// Difference between the wall clock and the monotonic clock since `last_trusted_reading` (ms).
     jump_ms: i64,
     /// How far the wall clock was ahead of the bucket's clock at the last comparison (ms).
     ahead_of_store_ms: i64,
@@ -29,43 +27,50 @@ pub(super) struct ClockMonitor {
 impl ClockMonitor {
     /// Creates a monitor. `max_skew_ms` limits both the difference between clocks and the jumps of the wall clock.
     pub(super) fn new(now: ClockReading, max_skew_ms: u64) -> Self {
-        Self { max_skew_ms, trusted: now, remote: None, last_ms: now.wall_ms, jump_ms: 0, ahead_of_store_ms: 0 }
+        Self {
+            max_skew_ms,
+            last_trusted_reading: now,
+            latest_remote_reading: None,
+            cluster_ms: now.wall_ms,
+            jump_ms: 0,
+            ahead_of_store_ms: 0,
+        }
     }
 
     /// [Advances](Self::advance) to `now`, and returns the cluster's time (ms since 1970).
     pub(super) fn now_ms(&mut self, now: ClockReading) -> i64 {
         self.advance(now);
-        self.last_ms
+        self.cluster_ms
     }
 
     /// Checks whether the wall clock has jumped, and advances the cluster's time.
     pub(super) fn advance(&mut self, now: ClockReading) {
-        let expected_wall_ms = extrapolate(self.trusted, now);
+        let expected_wall_ms = extrapolate(self.last_trusted_reading, now);
         self.jump_ms = now.wall_ms.saturating_sub(expected_wall_ms);
         let own_ms = if self.is_far(self.jump_ms) {
             expected_wall_ms
         } else {
             // Following small corrections keeps them from adding up to a jump.
-            self.trusted = now;
+            self.last_trusted_reading = now;
             now.wall_ms
         };
 
-        let remote_ms = self.remote.map_or(own_ms, |remote| extrapolate(remote, now));
-        self.last_ms = self.last_ms.max(own_ms).max(remote_ms);
+        let remote_ms = self.latest_remote_reading.map_or(own_ms, |remote| extrapolate(remote, now));
+        self.cluster_ms = self.cluster_ms.max(own_ms).max(remote_ms);
     }
 
     /// Records the time of another broker (ms since 1970), so that the cluster's time does not fall behind it. Fails if that
     /// time is too far ahead of this broker's.
     pub(super) fn observe(&mut self, now: ClockReading, remote_ms: i64) -> Result<(), ClockTooFarAhead> {
         // The earlier of the two times counts, so that a forward jump of the wall clock does not let later times in.
-        let own_ms = extrapolate(self.trusted, now).min(now.wall_ms);
+        let own_ms = extrapolate(self.last_trusted_reading, now).min(now.wall_ms);
         let ahead_ms = remote_ms.saturating_sub(own_ms);
         if self.is_far_ahead(ahead_ms) {
             return Err(ClockTooFarAhead { ahead_ms });
         }
 
-        if self.remote.is_none_or(|remote| extrapolate(remote, now) < remote_ms) {
-            self.remote = Some(ClockReading { monotonic: now.monotonic, wall_ms: remote_ms });
+        if self.latest_remote_reading.is_none_or(|remote| extrapolate(remote, now) < remote_ms) {
+            self.latest_remote_reading = Some(ClockReading { monotonic: now.monotonic, wall_ms: remote_ms });
         }
         Ok(())
     }
@@ -79,15 +84,15 @@ impl ClockMonitor {
             return;
         }
 
-        self.trusted = now;
+        self.last_trusted_reading = now;
         self.jump_ms = 0;
 
-        // If the wall clock was far ahead from the start, so is `last_ms`. It may go back in this one case, because a broker
+        // If the wall clock was far ahead from the start, so is `cluster_ms`. It may go back in this one case, because a broker
         // with such a clock has led no partitions.
-        let last_ahead_ms = self.last_ms.saturating_sub(store_ms);
+        let last_ahead_ms = self.cluster_ms.saturating_sub(store_ms);
         if self.is_far_ahead(last_ahead_ms) {
-            self.last_ms = now.wall_ms;
-            self.remote = None;
+            self.cluster_ms = now.wall_ms;
+            self.latest_remote_reading = None;
         }
     }
 
@@ -98,12 +103,12 @@ impl ClockMonitor {
 
     /// Whether the last check found the wall clock set back. Such a clock cannot show for how long the machine was suspended.
     pub(super) fn was_set_back(&self) -> bool {
-        self.jump_ms < -SET_BACK_MS
+        self.jump_ms < -MAX_CLOCK_SET_BACK_MS
     }
 
     /// How far the cluster's time is ahead of this machine's wall clock (ms).
     pub(super) fn skew_ms(&self, now: ClockReading) -> i64 {
-        self.last_ms.saturating_sub(now.wall_ms)
+        self.cluster_ms.saturating_sub(now.wall_ms)
     }
 
     fn is_far_ahead(&self, ahead_ms: i64) -> bool {
@@ -128,6 +133,7 @@ mod tests {
     use super::*;
 
     const WALL: i64 = 1_700_000_000_000;
+    const MAX_SKEW_MS: u64 = 60_000;
     const YEAR: i64 = 365 * 86_400_000;
 
     fn at(monotonic: u64, jump_ms: i64) -> ClockReading {
@@ -135,7 +141,7 @@ mod tests {
     }
 
     fn clock() -> ClockMonitor {
-        ClockMonitor::new(at(0, 0), 60_000)
+        ClockMonitor::new(at(0, 0), MAX_SKEW_MS)
     }
 
     #[test]
@@ -173,7 +179,7 @@ mod tests {
 
     #[test]
     fn clock_wrong_since_start_is_detected_by_bucket() {
-        let mut clock = ClockMonitor::new(at(0, YEAR), 60_000);
+        let mut clock = ClockMonitor::new(at(0, YEAR), MAX_SKEW_MS);
         clock.now_ms(at(0, YEAR));
         assert!(clock.is_trusted());
         clock.compare_with_store(at(0, YEAR), WALL);

@@ -3,7 +3,7 @@
 //! The controller is the broker that has opened shard 0. Each opening raises the shard's epoch, which fences the
 //! previous controller.
 //!
-//! The newest *controller object*, an object under `controller/` in the bucket, names the controller. A broker starts a
+//! The newest [controller object](ControllerRef) in the bucket names the controller. A broker starts a
 //! *pre-vote*, as in Kafka, if the controller has not answered for the failover time or is [suspected](super::suspicion):
 //! the broker asks its peers whether they still hear the controller. If no peer does, the broker opens shard 0 with the
 //! next epoch. If two brokers try that at once, one fails, because both expect to find the same epoch.
@@ -37,20 +37,18 @@ use super::suspicion::ControllerSuspicion;
 use super::time::{ActiveTime, Moment};
 use super::timing::{ClusterTiming, OPENING_REQUESTS};
 
-/// Additional time for responses of the bucket (ms).
-const BUCKET_TIMEOUT_MS: u64 = 5_000;
+const EXTRA_WAIT_FOR_BUCKET_MS: u64 = 5_000;
 /// An opened shard 0 without a controller object counts as abandoned after this time (ms).
 const UNANNOUNCED_TIMEOUT_MS: u64 = 6_000;
 /// An opening lists folders of its shard up to this many times in a row, with a margin. Reading the epoch lists one once.
 const OPENING_LISTINGS: u64 = 8;
-/// Without answers from most peers, the broker waits longer by this factor.
-const MINORITY_FACTOR: u64 = 2;
+const MINORITY_WAIT_FACTOR: u64 = 2;
 /// If no other broker registers while this broker is controller, its wait before the next election doubles, up to this many
 /// times. That lets a broker with better connections go first.
 const MAX_DOUBLINGS: u32 = 3;
 /// The pause before the next pre-vote if a peer still hears a suspected controller (ms). It is short, because the peer may
 /// notice the failure a moment later.
-const ASK_AGAIN_MS: u64 = 200;
+const EARLY_PRE_VOTE_PAUSE_MS: u64 = 200;
 /// [`ControllerElection::list_soon`] shortens the wait for the next list to the usual interval divided by this.
 const EARLY_LIST_DIVISOR: u64 = 5;
 
@@ -87,12 +85,9 @@ enum FirstList {
 struct PreVote {
     round: u64,
     began: ActiveTime,
-    /// The end of the wait for the peers' answers.
-    until: ActiveTime,
-    /// The peers that were asked, with their answers so far.
-    peers: BTreeMap<Address, Vote>,
-    /// Whether the bucket has returned the list of controller objects.
-    listed: bool,
+    votes_due_at: ActiveTime,
+    vote_by_peer: BTreeMap<Address, Vote>,
+    has_controller_list: bool,
     /// The id of the request that reads `epoch`.
     epoch_request: u64,
     /// The writer epoch of shard 0, once the bucket has returned it.
@@ -104,12 +99,12 @@ struct PreVote {
 impl PreVote {
     /// The number of brokers that miss the controller, including this one.
     fn votes(&self) -> usize {
-        1 + self.peers.values().filter(|vote| **vote == Vote::MissesController).count()
+        1 + self.vote_by_peer.values().filter(|vote| **vote == Vote::MissesController).count()
     }
 
     /// Whether at most half of the voters have voted. The voters are this broker and its peers, without the controller.
     fn is_minority(&self) -> bool {
-        let voters = 1 + self.peers.len();
+        let voters = 1 + self.vote_by_peer.len();
         self.votes() * 2 <= voters
     }
 
@@ -120,13 +115,13 @@ impl PreVote {
             return false;
         }
 
-        let has_bucket_answered = self.listed && self.epoch.is_some();
+        let has_bucket_answered = self.has_controller_list && self.epoch.is_some();
         if !has_bucket_answered {
-            return at.active_time >= self.until + at.with_bucket_latency(BUCKET_TIMEOUT_MS);
+            return at.active_time >= self.votes_due_at + at.with_bucket_latency(EXTRA_WAIT_FOR_BUCKET_MS);
         }
 
-        let have_all_voted = self.peers.values().all(|vote| *vote == Vote::MissesController);
-        have_all_voted || at.active_time >= self.until
+        let have_all_voted = self.vote_by_peer.values().all(|vote| *vote == Vote::MissesController);
+        have_all_voted || at.active_time >= self.votes_due_at
     }
 }
 
@@ -152,10 +147,10 @@ enum ElectionStep {
     Asking(PreVote),
     /// The broker opens shard 0, which fences the old controller.
     Opening,
-    /// The broker creates its controller object. The next attempt is at the time `retry`.
+    /// The broker creates its controller object.
     Creating {
         object: ControllerRef,
-        retry: ActiveTime,
+        next_attempt_at: ActiveTime,
     },
     /// The broker is the controller.
     Leading,
@@ -180,15 +175,13 @@ pub(super) struct ControllerElection {
     last_answer: Option<ActiveTime>,
 
     step: ElectionStep,
-    /// No pre-vote starts before this time.
-    not_before: ActiveTime,
+    next_pre_vote_not_before: ActiveTime,
     /// When the controller objects are listed again, if the controller is quiet then.
-    next_list: ActiveTime,
+    next_list_at: ActiveTime,
     first_listed: FirstList,
     unannounced: Option<UnannouncedEpoch>,
     last_round: u64,
-    /// How often the wait before an election is doubled. See [`MAX_DOUBLINGS`].
-    doublings: u32,
+    wait_doublings: u32,
 }
 
 impl ControllerElection {
@@ -204,12 +197,12 @@ impl ControllerElection {
             silent_since: ActiveTime::default(),
             last_answer: None,
             step: ElectionStep::Following,
-            not_before: ActiveTime::default(),
-            next_list: ActiveTime::default(),
+            next_pre_vote_not_before: ActiveTime::default(),
+            next_list_at: ActiveTime::default(),
             first_listed: FirstList::Pending,
             unannounced: None,
             last_round: 0,
-            doublings: 0,
+            wait_doublings: 0,
         }
     }
 
@@ -266,7 +259,7 @@ impl ControllerElection {
     /// Whether a suspicion allows an election before the failover time has passed.
     fn is_early(&self, at: &Moment) -> bool {
         let Some(controller) = &self.controller else { return false };
-        let has_normal_wait = self.doublings == 0;
+        let has_normal_wait = self.wait_doublings == 0;
         let is_before_failover = self.silent_ms(at) < at.with_bucket_latency(self.timing.failover_ms);
         has_normal_wait && is_before_failover && self.suspicion.allows_election(at, controller, &self.timing)
     }
@@ -312,7 +305,7 @@ impl ControllerElection {
             None => false,
         };
         if let ElectionStep::Asking(pre_vote) = &mut self.step {
-            pre_vote.listed = true;
+            pre_vote.has_controller_list = true;
         }
         has_newer_controller
     }
@@ -336,9 +329,9 @@ impl ControllerElection {
 
         if hears_controller {
             let pause_ms = self.pause_after_objection_ms(at);
-            self.not_before = at.active_time + pause_ms;
+            self.next_pre_vote_not_before = at.active_time + pause_ms;
             self.step = ElectionStep::Following;
-        } else if let Some(vote) = pre_vote.peers.get_mut(from) {
+        } else if let Some(vote) = pre_vote.vote_by_peer.get_mut(from) {
             *vote = Vote::MissesController;
         }
     }
@@ -347,7 +340,7 @@ impl ControllerElection {
     /// time between half and all of the failover time.
     fn pause_after_objection_ms(&mut self, at: &Moment) -> u64 {
         if self.is_early(at) {
-            return ASK_AGAIN_MS;
+            return EARLY_PRE_VOTE_PAUSE_MS;
         }
         let min_pause_ms = self.timing.failover_ms / 2;
         min_pause_ms + self.random.random_range(0..=min_pause_ms)
@@ -382,9 +375,9 @@ impl ControllerElection {
                     None
                 }
             }
-            ElectionStep::Creating { object, retry } => {
-                if at.active_time >= *retry {
-                    *retry = at.active_time + self.timing.list_interval_ms;
+            ElectionStep::Creating { object, next_attempt_at } => {
+                if at.active_time >= *next_attempt_at {
+                    *next_attempt_at = at.active_time + self.timing.list_interval_ms;
                     effects.push(Effect::CreateController(object.clone()));
                 }
                 None
@@ -397,7 +390,7 @@ impl ControllerElection {
     fn list_if_silent(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let lacks_controller = self.controller.is_none() || self.is_quiet(at);
         let has_catalog_shard = matches!(self.step, ElectionStep::Leading | ElectionStep::Creating { .. });
-        if lacks_controller && !has_catalog_shard && at.active_time >= self.next_list {
+        if lacks_controller && !has_catalog_shard && at.active_time >= self.next_list_at {
             self.list(at, effects);
         }
     }
@@ -405,14 +398,14 @@ impl ControllerElection {
     fn list(&mut self, at: &Moment, effects: &mut Vec<Effect>) {
         let interval_ms = self.timing.list_interval_ms;
         let jitter_ms = self.random.random_range(0..=interval_ms / 4);
-        self.next_list = at.active_time + interval_ms + jitter_ms;
+        self.next_list_at = at.active_time + interval_ms + jitter_ms;
         effects.push(Effect::ListControllers);
     }
 
     /// Lists the controller objects early, because the known controller may be outdated.
     pub(super) fn list_soon(&mut self, at: &Moment) {
         let soon = at.active_time + self.timing.list_interval_ms / EARLY_LIST_DIVISOR;
-        self.next_list = self.next_list.min(soon);
+        self.next_list_at = self.next_list_at.min(soon);
     }
 
     /// Whether there is no controller, or the controller was an earlier process of this broker.
@@ -431,11 +424,11 @@ impl ControllerElection {
     }
 
     fn with_backoff(&self, wait_ms: u64) -> u64 {
-        wait_ms << self.doublings
+        wait_ms << self.wait_doublings
     }
 
     fn is_due(&self, at: &Moment, own_address: &Address, may_be_early: bool) -> bool {
-        if self.first_listed == FirstList::Pending || at.active_time < self.not_before {
+        if self.first_listed == FirstList::Pending || at.active_time < self.next_pre_vote_not_before {
             return false;
         }
 
@@ -469,9 +462,9 @@ impl ControllerElection {
         self.step = ElectionStep::Asking(PreVote {
             round: self.last_round,
             began: at.active_time,
-            until: at.active_time + self.timing.ask_ms + jitter_ms,
-            peers,
-            listed: false,
+            votes_due_at: at.active_time + self.timing.ask_ms + jitter_ms,
+            vote_by_peer: peers,
+            has_controller_list: false,
             epoch_request,
             epoch: None,
             epoch_read_ms: None,
@@ -504,7 +497,7 @@ impl ControllerElection {
         if self.is_early(at) {
             // The pause after an early pre-vote must not delay the regular one, which is due after the failover time.
             let regular_start = self.silent_since + at.with_bucket_latency(self.timing.failover_ms);
-            self.not_before = self.not_before.min(regular_start);
+            self.next_pre_vote_not_before = self.next_pre_vote_not_before.min(regular_start);
         }
         Some(pre_vote)
     }
@@ -514,7 +507,7 @@ impl ControllerElection {
         let pre_vote = self.end_pre_vote(at)?;
 
         // A takeover needs both answers of the bucket: the controller objects and the epoch.
-        if !pre_vote.listed || candidacy == Candidacy::None {
+        if !pre_vote.has_controller_list || candidacy == Candidacy::None {
             return None;
         }
         let epoch = pre_vote.epoch?;
@@ -538,7 +531,7 @@ impl ControllerElection {
     /// Delays the next pre-vote by a random time, so that brokers do not keep trying at the same moment.
     fn postpone_pre_vote(&mut self, at: &Moment) {
         let interval_ms = self.timing.list_interval_ms;
-        self.not_before = at.active_time + interval_ms + self.random.random_range(0..=interval_ms);
+        self.next_pre_vote_not_before = at.active_time + interval_ms + self.random.random_range(0..=interval_ms);
     }
 
     /// Whether enough brokers miss the controller, and it has been silent for long enough.
@@ -561,7 +554,7 @@ impl ControllerElection {
     fn has_waited_enough(&self, at: &Moment, pre_vote: &PreVote) -> bool {
         let silent_ms = self.silent_ms(at);
         if pre_vote.is_minority() {
-            silent_ms >= self.with_backoff(self.timing.failover_ms * MINORITY_FACTOR)
+            silent_ms >= self.with_backoff(self.timing.failover_ms * MINORITY_WAIT_FACTOR)
         } else {
             silent_ms >= self.with_backoff(self.timing.failover_ms) || self.is_early(at)
         }
@@ -613,7 +606,7 @@ impl ControllerElection {
     /// Shard 0 is open, so its controller object can be created.
     pub(super) fn catalog_opened(&mut self, at: &Moment, object: ControllerRef) {
         if matches!(self.step, ElectionStep::Opening) {
-            self.step = ElectionStep::Creating { object, retry: at.active_time };
+            self.step = ElectionStep::Creating { object, next_attempt_at: at.active_time };
         }
     }
 
@@ -621,7 +614,7 @@ impl ControllerElection {
         if matches!(self.step, ElectionStep::Opening) {
             self.step = ElectionStep::Following;
             self.postpone_pre_vote(at);
-            self.next_list = at.active_time;
+            self.next_list_at = at.active_time;
         }
     }
 
@@ -647,7 +640,7 @@ impl ControllerElection {
     /// Notes that this broker is no longer the controller. `had_followers` says whether other brokers had registered.
     pub(super) fn stepped_down(&mut self, at: &Moment, had_followers: bool) {
         if matches!(self.step, ElectionStep::Leading) {
-            self.doublings = if had_followers { 0 } else { (self.doublings + 1).min(MAX_DOUBLINGS) };
+            self.wait_doublings = if had_followers { 0 } else { (self.wait_doublings + 1).min(MAX_DOUBLINGS) };
             self.silent_since = at.active_time;
             self.last_answer = None;
             self.suspicion.forget_signs();
@@ -657,12 +650,12 @@ impl ControllerElection {
 
     pub(super) fn resume_following(&mut self, at: &Moment) {
         self.step = ElectionStep::Following;
-        self.next_list = at.active_time;
+        self.next_list_at = at.active_time;
     }
 
     /// The broker is registered with a controller, so the next election starts without extra delay.
     pub(super) fn registered(&mut self) {
-        self.doublings = 0;
+        self.wait_doublings = 0;
     }
 
     /// Whether this broker is opening shard 0, or has not announced it yet.

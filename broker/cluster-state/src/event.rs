@@ -1,7 +1,6 @@
 //! Inputs and outputs of the state machine [`ClusterNode`](super::ClusterNode).
 //!
-//! The *driver* is the code that does the state machine's I/O. It carries out each [`Effect`], and reports the result, and
-//! anything else that happens, as an [`Event`].
+//! The caller carries out each [`Effect`], and reports the result, and anything else that happens, as an [`Event`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

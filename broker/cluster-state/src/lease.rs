@@ -4,7 +4,7 @@ use super::time::{ClockReading, signed};
 
 /// If the wall clock is set back further than this, all leases end (ms). Smaller corrections are normal, and stay
 /// within the margin between the end of a lease and the confirmation of the next owner.
-pub(super) const SET_BACK_MS: i64 = 400;
+pub(super) const MAX_CLOCK_SET_BACK_MS: i64 = 400;
 
 /// For this long after a late lease has arrived, requests wait for the next lease. It also limits each such wait (ms).
 pub const LATE_LEASE_MS: u64 = 6_000;
@@ -15,14 +15,13 @@ pub const LATE_LEASE_MS: u64 = 6_000;
 /// request began. For leases that the controller grants, that shard is shard 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// The time from which the lease counts.
-    proven: ClockReading,
+    counts_from: ClockReading,
     length_ms: u64,
 }
 
 impl Lease {
-    pub(super) fn new(proven: ClockReading, length_ms: u64) -> Self {
-        Self { proven, length_ms }
+    pub(super) fn new(counts_from: ClockReading, length_ms: u64) -> Self {
+        Self { counts_from, length_ms }
     }
 
     /// Whether the lease is valid on both the monotonic clock and the wall clock. The monotonic clock alone is not enough,
@@ -33,26 +32,26 @@ impl Lease {
 
     /// Remaining time (ms).
     pub fn remaining_ms(&self, now: ClockReading) -> u64 {
-        let wall_elapsed_ms = now.wall_ms.saturating_sub(self.proven.wall_ms);
-        if wall_elapsed_ms < -SET_BACK_MS {
+        let wall_elapsed_ms = now.wall_ms.saturating_sub(self.counts_from.wall_ms);
+        if wall_elapsed_ms < -MAX_CLOCK_SET_BACK_MS {
             // The wall clock can no longer show whether the machine was suspended.
             return 0;
         }
 
         let wall_remaining_ms = signed(self.length_ms).saturating_sub(wall_elapsed_ms);
-        let monotonic_elapsed_ms = now.monotonic.since(self.proven.monotonic);
+        let monotonic_elapsed_ms = now.monotonic.since(self.counts_from.monotonic);
         let monotonic_remaining_ms = self.length_ms.saturating_sub(monotonic_elapsed_ms);
         monotonic_remaining_ms.min(u64::try_from(wall_remaining_ms).unwrap_or(0))
     }
 
     /// The end of the lease on the monotonic clock.
     fn end_ms(&self) -> u64 {
-        self.proven.monotonic.as_millis().saturating_add(self.length_ms)
+        self.counts_from.monotonic.as_millis().saturating_add(self.length_ms)
     }
 
     /// Whether the lease is based on a proof after `moment`.
     pub fn counts_after(&self, moment: ClockReading) -> bool {
-        self.proven.monotonic > moment.monotonic
+        self.counts_from.monotonic > moment.monotonic
     }
 
     /// The lease with more remaining time. The result is always `Some`, so that it can be assigned in place of `current`.
@@ -79,7 +78,7 @@ impl LateLease {
     /// Stores `lease` in `newest` if it ends later and its proof is recent. The age is checked because a controller without
     /// new proofs keeps repeating its last one.
     pub(super) fn update(newest: &mut Option<Self>, lease: Lease, received: ClockReading) {
-        let is_recent = received.longest_since(lease.proven) < LATE_LEASE_MS as i64;
+        let is_recent = received.longest_since(lease.counts_from) < LATE_LEASE_MS as i64;
         let ends_later = newest.is_none_or(|newest| lease.end_ms() > newest.lease.end_ms());
         if is_recent && ends_later {
             *newest = Some(Self { lease, received });

@@ -4,7 +4,7 @@
 //! A *controller*, which the brokers elect, assigns each shard to one broker, its *owner*, which alone may write it.
 //!
 //! These are pure state machines: no I/O, no clocks. A [`ClusterNode`] takes [`Event`]s with the time at which they
-//! happened and returns [`Effect`]s, which the driver in `lockgate_cluster` carries out. The tests run the same code in
+//! happened and returns [`Effect`]s, which the *driver* in `lockgate_cluster` carries out. The tests run the same code in
 //! a simulation. `docs/failover.md` follows one failover through these modules, from start to end.
 //!
 //! Invariants, even if machines, networks and clocks fail:

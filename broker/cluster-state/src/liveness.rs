@@ -1,7 +1,7 @@
 //! Whether the controller is alive, asked through the bucket.
 //!
-//! To a broker behind a closed port, a healthy controller looks like a dead one. So a broker that *misses* the controller
-//! (its heartbeats get no answers) writes a request into the bucket, and the controller responds there.
+//! To a broker behind a closed port, a healthy controller looks like a dead one. So a broker whose heartbeats get no answers
+//! writes a request into the bucket, and the controller responds there.
 //! Nothing here affects safety: a lost response causes an election, and a stray one delays it.
 //!
 //! Normally, the controller answers heartbeats over the network. A broker that hears from it only through the bucket is
@@ -20,8 +20,7 @@ use super::message::{Address, Identity, Incarnation, Message};
 use super::time::{ActiveTime, Moment};
 use super::timing::ClusterTiming;
 
-/// Minimum time between two reports of isolated brokers (ms).
-const REPORT_INTERVAL_MS: u64 = 60_000;
+const ISOLATION_REPORT_INTERVAL_MS: u64 = 60_000;
 /// An isolated broker waits this many failover times for a response. That gives the other brokers enough time to restart,
 /// and to replace a failed controller themselves.
 const ISOLATED_TIMEOUT_FACTOR: u64 = 5;
@@ -80,8 +79,8 @@ struct Inquiry {
     next_read: ActiveTime,
     response: LastResponse,
     pending: Option<PendingRequest>,
-    /// [`LivenessNote::brokers`] of the newest response; 0 without one.
-    brokers: usize,
+    /// It is 0 without a response.
+    controller_brokers: usize,
 }
 
 impl Inquiry {
@@ -96,7 +95,7 @@ impl Inquiry {
         let is_new = self.response.is_followed_by(&response);
         if is_new {
             self.pending = None;
-            self.brokers = response.brokers;
+            self.controller_brokers = response.brokers;
         }
         self.response = LastResponse::Found(response);
         is_new
@@ -119,22 +118,20 @@ impl Inquiry {
 #[derive(Debug, Default)]
 struct Responder {
     next_poll: ActiveTime,
-    /// The request that was read last.
-    read_request: Option<LivenessNote>,
+    last_read_request: Option<LivenessNote>,
     /// The last request whose response is stored.
     answered_request: Option<LivenessNote>,
-    /// No isolated broker is reported before this time.
-    next_report: ActiveTime,
+    next_isolation_report_at: ActiveTime,
     brokers: usize,
 }
 
 impl Responder {
-    /// Reports the writer of a request if it is isolated, at most once in [`REPORT_INTERVAL_MS`].
+    /// Reports the writer of a request if it is isolated, at most once in [`ISOLATION_REPORT_INTERVAL_MS`].
     fn report_if_isolated(&mut self, at: &Moment, request: &LivenessNote, effects: &mut Vec<Effect>) {
         // The first request that this broker reads may be days old, so it is not reported.
         let is_recent_request = self.answered_request.is_some();
-        if request.isolated && is_recent_request && at.active_time >= self.next_report {
-            self.next_report = at.active_time + REPORT_INTERVAL_MS;
+        if request.isolated && is_recent_request && at.active_time >= self.next_isolation_report_at {
+            self.next_isolation_report_at = at.active_time + ISOLATION_REPORT_INTERVAL_MS;
             effects.push(Effect::PeerIsolated { address: request.address.clone() });
         }
     }
@@ -279,7 +276,7 @@ impl Liveness {
         }
 
         self.responder.report_if_isolated(at, &request, effects);
-        self.responder.read_request = Some(request);
+        self.responder.last_read_request = Some(request);
         self.responder.brokers = brokers;
         effects.push(self.write(LivenessObject::Response));
     }
@@ -294,7 +291,7 @@ impl Liveness {
                     inquiry.pending = Some(PendingRequest { requested_at: at.active_time, is_unanswered: false });
                 }
             }
-            LivenessObject::Response => self.responder.answered_request = self.responder.read_request.clone(),
+            LivenessObject::Response => self.responder.answered_request = self.responder.last_read_request.clone(),
         }
     }
 
@@ -324,7 +321,7 @@ impl Liveness {
 
     /// How many brokers the controller has, according to its responses; 0 without one.
     pub(super) fn controller_brokers(&self) -> usize {
-        self.inquiry.as_ref().map_or(0, |inquiry| inquiry.brokers)
+        self.inquiry.as_ref().map_or(0, |inquiry| inquiry.controller_brokers)
     }
 
     /// Whether a request has timed out.

@@ -34,10 +34,8 @@ pub struct ClusterNode {
     // Time.
     pub(super) clock_monitor: ClockMonitor,
     active_clock: ActiveClock,
-    /// When the wall clock is next compared with the bucket's.
-    pub(super) store_clock_due: ActiveTime,
-    /// Whether the wall clock was compared with the bucket's at least once.
-    pub(super) clock_checked: bool,
+    pub(super) next_clock_comparison_at: ActiveTime,
+    pub(super) has_compared_clocks: bool,
     /// The bucket's latency, by which time limits are extended.
     bucket_ms: u64,
 
@@ -71,14 +69,11 @@ pub struct ClusterNode {
 
     // Draining and stopping.
     pub(super) draining: bool,
-    /// The number of the last heartbeat that was sent while this broker had shards.
-    pub(super) last_busy_sequence: u64,
-    /// Since when this draining broker has had no shards.
-    pub(super) idle_since: Option<ActiveTime>,
+    pub(super) last_sequence_with_shards: u64,
+    pub(super) without_shards_since: Option<ActiveTime>,
     /// Since when this controller is draining without a possible successor.
     pub(super) no_successor_since: Option<ActiveTime>,
-    /// Whether the drain is complete, so that the process may end.
-    pub(super) drained: bool,
+    pub(super) is_drained: bool,
     pub(super) stopped: bool,
 }
 
@@ -113,8 +108,8 @@ impl ClusterNode {
             sent_heartbeats: VecDeque::new(),
             sequence: 0,
             answered_sequence: 0,
-            last_busy_sequence: 0,
-            idle_since: None,
+            last_sequence_with_shards: 0,
+            without_shards_since: None,
             no_successor_since: None,
             heartbeat_due: ActiveTime::default(),
             catalog_lease: None,
@@ -125,11 +120,11 @@ impl ClusterNode {
             shard_sizes: Arc::default(),
             stored_format: 0,
             last_request_id: 0,
-            store_clock_due: ActiveTime::default(),
-            clock_checked: false,
+            next_clock_comparison_at: ActiveTime::default(),
+            has_compared_clocks: false,
             refusal: None,
             draining: false,
-            drained: false,
+            is_drained: false,
             stopped: false,
             identity,
             timing,
@@ -259,7 +254,7 @@ impl ClusterNode {
             Event::StoreClockRead { wall_ms } => {
                 if let Some(store_ms) = wall_ms {
                     self.clock_monitor.compare_with_store(at.now, store_ms);
-                    self.clock_checked = true;
+                    self.has_compared_clocks = true;
                 }
             }
 
@@ -287,7 +282,7 @@ impl ClusterNode {
                     self.hand_over_control(at, epoch, effects);
                 }
             }
-            Event::WritesPending { shard, epoch, since } => self.ownership.undurable(shard, epoch, since),
+            Event::WritesPending { shard, epoch, since } => self.ownership.set_undurable_since(shard, epoch, since),
             Event::JournalCopies { shard, epoch, copies } => self.ownership.set_journal_copies(shard, epoch, copies),
         }
     }
@@ -295,7 +290,7 @@ impl ClusterNode {
     /// Starts or ends a drain, resets its waits, and tells the controller.
     fn set_draining(&mut self, at: &Moment, draining: bool) {
         self.draining = draining;
-        self.idle_since = None;
+        self.without_shards_since = None;
         self.no_successor_since = None;
         self.make_heartbeat_due(at);
     }
@@ -501,7 +496,7 @@ impl ClusterNode {
 
     /// Whether [`Event::Drain`] is complete: no shard is left, or no broker can take the remaining ones.
     pub fn is_drained(&self) -> bool {
-        self.drained
+        self.is_drained
     }
 
     pub fn is_draining(&self) -> bool {
@@ -510,6 +505,6 @@ impl ClusterNode {
 
     /// Whether the wall clock can be trusted. Otherwise this broker has no shards.
     pub fn is_clock_trusted(&self) -> bool {
-        self.clock_checked && self.clock_monitor.is_trusted()
+        self.has_compared_clocks && self.clock_monitor.is_trusted()
     }
 }

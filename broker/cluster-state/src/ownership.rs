@@ -27,8 +27,7 @@ use super::message::{Action, CATALOG_SHARD, Claim, Epoch, Order, OrderId, ShardI
 use super::time::{ActiveTime, ClockReading, Moment, MonotonicTime};
 use super::timing::ClusterTiming;
 
-/// A released shard is closed after this time, even if no next owner is known (ms).
-const CLOSE_AFTER_MS: u64 = 15_000;
+const MAX_WAIT_FOR_NEXT_OWNER_MS: u64 = 15_000;
 
 /// The state of one shard on this broker.
 #[derive(Debug)]
@@ -59,10 +58,8 @@ enum Stage {
 
 #[derive(Debug, Default)]
 struct ShardLeases {
-    /// The lease that the controller has granted.
-    granted: Option<Lease>,
-    /// The lease from this broker's own proofs.
-    proven: Option<Lease>,
+    from_controller: Option<Lease>,
+    from_own_proof: Option<Lease>,
     /// The newest lease, from either source, that arrived while the shard had no valid one.
     late: Option<LateLease>,
 }
@@ -70,13 +67,13 @@ struct ShardLeases {
 impl ShardLeases {
     /// The valid lease with the most remaining time.
     fn longest(&self, now: ClockReading) -> Option<Lease> {
-        let leases = [self.granted, self.proven].into_iter().flatten();
+        let leases = [self.from_controller, self.from_own_proof].into_iter().flatten();
         leases.filter(|lease| lease.holds(now)).max_by_key(|lease| lease.remaining_ms(now))
     }
 
     fn remove_expired(&mut self, now: ClockReading) {
-        self.granted = self.granted.filter(|lease| lease.holds(now));
-        self.proven = self.proven.filter(|lease| lease.holds(now));
+        self.from_controller = self.from_controller.filter(|lease| lease.holds(now));
+        self.from_own_proof = self.from_own_proof.filter(|lease| lease.holds(now));
         self.late = self.late.filter(|late| late.is_recent(now));
     }
 }
@@ -125,12 +122,12 @@ impl OpenShard {
 
     fn add_granted_lease(&mut self, lease: Lease, now: ClockReading) {
         self.note_if_late(lease, now);
-        self.leases.granted = Lease::longer(self.leases.granted, lease, now);
+        self.leases.from_controller = Lease::longer(self.leases.from_controller, lease, now);
     }
 
     fn add_proven_lease(&mut self, lease: Lease, now: ClockReading) {
         self.note_if_late(lease, now);
-        self.leases.proven = Lease::longer(self.leases.proven, lease, now);
+        self.leases.from_own_proof = Lease::longer(self.leases.from_own_proof, lease, now);
     }
 
     /// Remembers an arriving lease as late if the shard is served and all its earlier leases have expired.
@@ -165,8 +162,7 @@ pub(super) struct ShardOwnership {
     followed_orders: BTreeMap<ShardId, OrderId>,
     /// The last order for each shard that this broker could not carry out. Heartbeats report them.
     failed_orders: BTreeMap<ShardId, OrderId>,
-    /// Whether the controller should get a heartbeat immediately.
-    has_news: bool,
+    needs_heartbeat: bool,
 }
 
 impl ShardOwnership {
@@ -176,13 +172,13 @@ impl ShardOwnership {
             handles: BTreeMap::new(),
             followed_orders: BTreeMap::new(),
             failed_orders: BTreeMap::new(),
-            has_news: false,
+            needs_heartbeat: false,
         }
     }
 
     /// Returns whether a shard has changed since the last call in a way that the controller should learn at once.
-    pub(super) fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
+    pub(super) fn take_need_for_heartbeat(&mut self) -> bool {
+        std::mem::take(&mut self.needs_heartbeat)
     }
 
     fn is_opening(&self, shard: ShardId) -> bool {
@@ -216,7 +212,7 @@ impl ShardOwnership {
 
         match self.handles.remove(&shard) {
             Some(ShardHandle::Open(open)) => {
-                self.has_news = true;
+                self.needs_heartbeat = true;
                 // The controller may not have seen the claim, and so may still wait for the opening. Reporting the order as
                 // failed spares it the wait for the order's timeout.
                 if let Some(order) = open.order {
@@ -280,7 +276,7 @@ impl ShardOwnership {
             self.open(order.shard, expected_epoch, settle_ms, Some(order.id), effects);
         } else {
             self.failed_orders.insert(order.shard, order.id);
-            self.has_news = true;
+            self.needs_heartbeat = true;
         }
     }
 
@@ -296,7 +292,7 @@ impl ShardOwnership {
                 // The shard was never served, so there are no writes to stop.
                 let stopped_handle = ShardHandle::Stopped { epoch: open.epoch, since: at.active_time };
                 self.handles.insert(shard, stopped_handle);
-                self.has_news = true;
+                self.needs_heartbeat = true;
             }
             Stage::Active => {
                 open.stage = Stage::Stopping;
@@ -322,7 +318,7 @@ impl ShardOwnership {
 
         let open_shard = OpenShard::new(at, epoch, settle_ms, order);
         self.handles.insert(shard, ShardHandle::Open(open_shard));
-        self.has_news = true;
+        self.needs_heartbeat = true;
         true
     }
 
@@ -333,7 +329,7 @@ impl ShardOwnership {
             if let Some(order) = order {
                 self.failed_orders.insert(shard, order);
             }
-            self.has_news = true;
+            self.needs_heartbeat = true;
         }
     }
 
@@ -364,12 +360,11 @@ impl ShardOwnership {
         if self.open_mut(shard, epoch).is_some_and(|open| open.stage == Stage::Stopping) {
             effects.push(Effect::ShardLost { shard, epoch });
             self.handles.insert(shard, ShardHandle::Stopped { epoch, since: at.active_time });
-            self.has_news = true;
+            self.needs_heartbeat = true;
         }
     }
 
-    /// Records the start of the shard's oldest write that is not durable yet; `None` if all writes are durable.
-    pub(super) fn undurable(&mut self, shard: ShardId, epoch: Epoch, since: Option<MonotonicTime>) {
+    pub(super) fn set_undurable_since(&mut self, shard: ShardId, epoch: Epoch, since: Option<MonotonicTime>) {
         if let Some(open) = self.open_mut(shard, epoch) {
             open.undurable_since = since;
         }
@@ -383,7 +378,7 @@ impl ShardOwnership {
 
     /// Stores the leases that the controller has granted, and confirms this broker as the owner of those shards.
     /// `proof_start` is the start of the controller's proof for shard 0, on this machine's clocks.
-    pub(super) fn granted(
+    pub(super) fn record_grants(
         &mut self,
         at: &Moment,
         granted_shards: &[(ShardId, Epoch)],
@@ -435,13 +430,13 @@ impl ShardOwnership {
                 ShardHandle::Open(open) => {
                     if open.is_ready_to_activate(at) {
                         activate(*shard, open, effects);
-                        self.has_news = true;
+                        self.needs_heartbeat = true;
                     }
                     ask_for_proof(at, *shard, open, &self.timing, effects);
                 }
                 ShardHandle::Stopped { epoch, since } => {
                     let has_next_owner = view.shards.get(shard).is_some_and(|owner| owner.epoch > *epoch);
-                    if has_next_owner || at.active_time.since(*since) > CLOSE_AFTER_MS {
+                    if has_next_owner || at.active_time.since(*since) > MAX_WAIT_FOR_NEXT_OWNER_MS {
                         shards_to_close.push(*shard);
                     }
                 }
@@ -584,9 +579,15 @@ mod tests {
     use super::*;
 
     const SHARD: ShardId = 1;
+    const OPENED_EPOCH: Epoch = 8;
+    const ACCEPTS_SHARDS: bool = true;
 
-    fn own(number: u64) -> Order {
-        Order { id: OrderId { controller: 1, number }, shard: SHARD, action: Action::Own { expected: 7, settle_ms: 0 } }
+    fn order_to_own(number: u64) -> Order {
+        Order {
+            id: OrderId { controller: 1, number },
+            shard: SHARD,
+            action: Action::Own { expected: OPENED_EPOCH - 1, settle_ms: 0 },
+        }
     }
 
     #[test]
@@ -594,14 +595,17 @@ mod tests {
         let at = Moment { now: ClockReading::default(), active_time: ActiveTime::default(), bucket_ms: 0 };
         let failed_after = |between: &dyn Fn(&mut ShardOwnership)| {
             let mut ownership = ShardOwnership::new(ClusterTiming::default());
-            ownership.follow(&at, &[own(1)], true, &mut Vec::new());
-            assert!(ownership.opened(&at, SHARD, 8, &mut Vec::new()));
+            ownership.follow(&at, &[order_to_own(1)], ACCEPTS_SHARDS, &mut Vec::new());
+            assert!(ownership.opened(&at, SHARD, OPENED_EPOCH, &mut Vec::new()));
             between(&mut ownership);
-            assert!(ownership.handle_failed(SHARD, 8, &mut Vec::new()));
+            assert!(ownership.handle_failed(SHARD, OPENED_EPOCH, &mut Vec::new()));
             ownership.failed_orders()
         };
-        assert_eq!(failed_after(&|_| {}), [(SHARD, own(1).id)]);
-        assert_eq!(failed_after(&|open| open.follow(&at, &[own(2)], true, &mut Vec::new())), [(SHARD, own(2).id)]);
-        assert_eq!(failed_after(&|open| open.granted(&at, &[(SHARD, 8)], at.now, at.now, 2_000)), []);
+        assert_eq!(failed_after(&|_| {}), [(SHARD, order_to_own(1).id)]);
+        assert_eq!(
+            failed_after(&|open| open.follow(&at, &[order_to_own(2)], ACCEPTS_SHARDS, &mut Vec::new())),
+            [(SHARD, order_to_own(2).id)]
+        );
+        assert_eq!(failed_after(&|open| open.record_grants(&at, &[(SHARD, OPENED_EPOCH)], at.now, at.now, 2_000)), []);
     }
 }

@@ -1,6 +1,6 @@
 //! The controller's assignment of shards to brokers. Shard 0 stays with the controller.
 //!
-//! Shards without an owner go at once to a *candidate*: a broker that accepts shards. Others are moved a few at a time,
+//! Shards without an owner go at once to a [`PlacementCandidate`]. Others are moved a few at a time,
 //! through the phases `Held`, `Releasing`, `Free`, `Ordered` (to be opened) and `Held` again.
 
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ impl ControllerState {
     /// Orders a broker to open the shard if it is free. A shard that has to wait is tried again at the next tick.
     fn place_if_unowned(&mut self, at: &Moment, shard: ShardId) {
         let Some(assignment) = self.assignments.get(&shard) else { return };
-        let AssignmentPhase::Free { clean_epoch, avoid } = assignment.phase else { return };
+        let AssignmentPhase::Free { cleanly_stopped_epoch, avoid } = assignment.phase else { return };
         let Some(current_epoch) = assignment.epoch else {
             // The order has to name the shard's epoch, which is still being read.
             return;
@@ -49,16 +49,16 @@ impl ControllerState {
         };
 
         // After a clean stop of the last owner, none of its leases is in use, so the new owner need not wait.
-        let last_stop_was_clean = clean_epoch == Some(current_epoch);
+        let last_stop_was_clean = cleanly_stopped_epoch == Some(current_epoch);
         let settle_ms = if last_stop_was_clean { 0 } else { self.timing.settle_ms };
         let order = self.next_order();
         if let Some(assignment) = self.assignments.get_mut(&shard) {
             assignment.phase = AssignmentPhase::Ordered {
                 to,
                 order,
-                expected: current_epoch,
+                expected_epoch: current_epoch,
                 settle_ms,
-                clean_epoch,
+                cleanly_stopped_epoch,
                 since: at.active_time,
             };
             // Orders travel in the controller's answers to heartbeats.

@@ -165,7 +165,7 @@ impl ClusterNode {
     fn renew_shard_leases(&mut self, at: &Moment, answer: &Answer, sent_at: ClockReading) {
         let lease_start = answer.lease_from(sent_at);
         let lease_ms = self.lease_length_ms(answer, self.timing.shard_lease_ms);
-        self.ownership.granted(at, &answer.granted, proof_start(answer, sent_at), lease_start, lease_ms);
+        self.ownership.record_grants(at, &answer.granted, proof_start(answer, sent_at), lease_start, lease_ms);
     }
 
     /// Renews the lease on the catalog, which only a registered broker gets.

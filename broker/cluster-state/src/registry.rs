@@ -51,17 +51,15 @@ pub(super) struct BrokerRegistration {
     pub(super) heartbeat: Heartbeat,
     pub(super) state: RegistrationState,
     pub(super) received: Moment,
-    /// Arrival of the first heartbeat.
-    joined_at: ActiveTime,
+    first_heartbeat_at: ActiveTime,
     /// The number of the first heartbeat that this controller got. Answers to earlier ones say nothing about reachability.
     first_sequence: u64,
     /// When a heartbeat last showed that the controller's answers arrive.
     last_reachable: ActiveTime,
     contact: Contact,
-    /// The first sign of a failure since the newest heartbeat.
-    pub(super) sign: Option<FailureSign>,
-    /// Until this time the broker may have a lease on the catalog.
-    pub(super) leased_until: ActiveTime,
+    /// Each heartbeat clears it.
+    pub(super) first_failure_sign: Option<FailureSign>,
+    pub(super) catalog_lease_end: ActiveTime,
     opening_failed_at: Option<ActiveTime>,
     pub(super) clock_skew: ClockSkew,
 }
@@ -71,12 +69,12 @@ impl BrokerRegistration {
         Self {
             state: RegistrationState::Waiting,
             received: *at,
-            joined_at: at.active_time,
+            first_heartbeat_at: at.active_time,
             first_sequence: heartbeat.sequence,
             last_reachable: at.active_time,
             contact: Contact::Intact,
-            sign: None,
-            leased_until: at.active_time,
+            first_failure_sign: None,
+            catalog_lease_end: at.active_time,
             opening_failed_at: None,
             clock_skew,
             heartbeat: heartbeat.clone(),
@@ -140,15 +138,15 @@ impl BrokerRegistration {
             self.opening_failed_at = Some(at.active_time);
         }
 
-        self.sign = None;
+        self.first_failure_sign = None;
         self.heartbeat = heartbeat;
         self.received = *at;
     }
 
     /// Records a sign of failure, unless there is an earlier one.
     fn note_sign(&mut self, at: &Moment, cause: SuspicionCause) {
-        if self.sign.is_none() {
-            self.sign = Some(FailureSign { cause, seen_at: at.active_time });
+        if self.first_failure_sign.is_none() {
+            self.first_failure_sign = Some(FailureSign { cause, seen_at: at.active_time });
         }
     }
 
@@ -172,7 +170,7 @@ impl BrokerRegistration {
 
     /// Whether shards may be moved to the broker for balance.
     pub(super) fn may_receive_moves(&self, at: &Moment, timing: &ClusterTiming) -> bool {
-        at.active_time.since(self.joined_at) >= timing.join_delay_ms && !self.failed_recently(at, timing)
+        at.active_time.since(self.first_heartbeat_at) >= timing.join_delay_ms && !self.failed_recently(at, timing)
     }
 
     /// Whether the broker has recently failed to open a shard, so that others are preferred.

@@ -12,8 +12,7 @@ use super::node::ClusterNode;
 use super::registry::BrokerRegistration;
 use super::time::{ClockReading, Moment};
 
-/// A broker that missed this number of heartbeats may have failed.
-const LATE_HEARTBEATS: u64 = 4;
+const MISSED_HEARTBEATS_OF_LATE_BROKER: u64 = 4;
 
 /// Brokers and shards as known by the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +74,7 @@ impl ControllerState {
 
     /// Whether all brokers send heartbeats, all shards have owners, and no shard is about to move.
     fn is_balanced(&self, at: &Moment) -> bool {
-        let late_ms = LATE_HEARTBEATS * self.timing.heartbeat_ms;
+        let late_ms = MISSED_HEARTBEATS_OF_LATE_BROKER * self.timing.heartbeat_ms;
         let are_all_heard = self.registry.iter().all(|(_, registration)| registration.silent_ms(at) < late_ms);
         let are_all_served = self.assignments.keys().all(|shard| self.view().shards.contains_key(shard));
         let is_stable =

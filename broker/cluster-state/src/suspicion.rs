@@ -4,7 +4,7 @@
 //! starts the takeover of the broker's shards, which are served again only after its leases have expired. A false
 //! suspicion thus costs no more than a pause.
 //!
-//! A *sign* is a refused connection, another process at the broker's address, or silence. Both sides watch for signs:
+//! A sign is a refused connection, another process at the broker's address, or silence. Both sides watch for signs:
 //! [`ControllerSuspicion`] is a follower's suspicion of the controller, and [`ControllerState::act_on_suspicions`] handles
 //! the controller's suspicions of other brokers.
 
@@ -18,9 +18,8 @@ use super::registry::BrokerRegistration;
 use super::time::{ActiveTime, Moment};
 use super::timing::ClusterTiming;
 
-/// The controller waits this long before it acts on a sign (ms). If signs about most brokers arrive meanwhile, the fault is
-/// probably the controller's own.
-const GATHER_MS: u64 = 50;
+/// If signs about most brokers arrive meanwhile, the fault is probably the controller's own.
+const WAIT_FOR_MORE_SIGNS_MS: u64 = 50;
 
 /// Why a broker is suspected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,21 +69,21 @@ impl SuspicionPauses {
 pub(super) struct ControllerSuspicion {
     /// The controller has refused connections since its last answer.
     pub(super) is_refused: bool,
-    /// Arrival of the controller's last answer. An answer that a slow bucket has made too old to renew leases counts too,
+    /// An answer that a slow bucket has made too old to renew leases counts too,
     /// because it shows that the controller runs.
-    answer_at: Option<ActiveTime>,
+    last_answer_at: Option<ActiveTime>,
     pauses: SuspicionPauses,
 }
 
 impl ControllerSuspicion {
     pub(super) fn answer_arrived(&mut self, at: &Moment) {
         self.is_refused = false;
-        self.answer_at = Some(at.active_time);
+        self.last_answer_at = Some(at.active_time);
     }
 
     pub(super) fn is_suspected(&self, at: &Moment, timing: &ClusterTiming) -> bool {
         let limit_ms = at.with_bucket_latency(timing.suspect_controller_after_ms());
-        self.is_refused || self.answer_at.is_some_and(|answer_at| at.active_time.since(answer_at) >= limit_ms)
+        self.is_refused || self.last_answer_at.is_some_and(|answer_at| at.active_time.since(answer_at) >= limit_ms)
     }
 
     /// Whether the controller may be replaced before the failover time has passed.
@@ -104,7 +103,7 @@ impl ControllerSuspicion {
 
     pub(super) fn forget_signs(&mut self) {
         self.is_refused = false;
-        self.answer_at = None;
+        self.last_answer_at = None;
     }
 }
 
@@ -140,7 +139,9 @@ impl ControllerState {
         let late_ms = self.timing.suspect_after_ms / 2;
         let doubtful_brokers = self
             .other_brokers()
-            .filter(|(_, broker)| broker.is_suspected() || broker.sign.is_some() || broker.silent_ms(at) >= late_ms)
+            .filter(|(_, broker)| {
+                broker.is_suspected() || broker.first_failure_sign.is_some() || broker.silent_ms(at) >= late_ms
+            })
             .count();
 
         if doubtful_brokers * 2 > self.registry.iter().count() {
@@ -159,8 +160,8 @@ impl ControllerState {
         if is_paused || !broker.is_reachable() {
             return None;
         }
-        if let Some(sign) = broker.sign
-            && at.active_time.since(sign.seen_at) >= GATHER_MS
+        if let Some(sign) = broker.first_failure_sign
+            && at.active_time.since(sign.seen_at) >= WAIT_FOR_MORE_SIGNS_MS
         {
             return Some(sign.cause);
         }

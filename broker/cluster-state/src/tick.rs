@@ -12,12 +12,10 @@ use super::node::{ClusterNode, SentHeartbeat};
 use super::registry::ClockSkew;
 use super::time::Moment;
 
-/// Interval between reads of the bucket's clock while the wall clock is not trusted (ms).
-const CLOCK_RECHECK_MS: u64 = 5_000;
-/// Interval between reads of the bucket's clock while the wall clock is trusted (ms).
-const CLOCK_CHECK_MS: u64 = 600_000;
+const DOUBTFUL_CLOCK_CHECK_INTERVAL_MS: u64 = 5_000;
+const TRUSTED_CLOCK_CHECK_INTERVAL_MS: u64 = 600_000;
 /// How long a draining broker waits for answers when it has no shards, or when no broker can take them (ms).
-const ANSWER_WAIT_MS: u64 = 2_000;
+const DRAIN_ANSWER_WAIT_MS: u64 = 2_000;
 /// The number of heartbeats whose sending times are kept. The answer to an older heartbeat renews no lease.
 const MAX_SENT_HEARTBEATS: usize = 64;
 /// A controller answers its own heartbeats immediately, and an answer can call for another heartbeat. This many rounds are
@@ -45,8 +43,8 @@ impl ClusterNode {
             self.ownership.tick(at, &self.view, effects);
 
             // A change of a shard's state is reported at once, without waiting for the regular heartbeat.
-            let has_news = self.ownership.take_news();
-            let is_heartbeat_due = has_news || at.active_time >= self.heartbeat_due;
+            let needs_heartbeat = self.ownership.take_need_for_heartbeat();
+            let is_heartbeat_due = needs_heartbeat || at.active_time >= self.heartbeat_due;
             if !is_heartbeat_due {
                 break;
             }
@@ -70,12 +68,13 @@ impl ClusterNode {
             self.release_all_shards(at, effects);
         }
 
-        let is_in_doubt = !is_clock_trusted || !self.clock_checked;
-        let is_next_check_far_off = self.store_clock_due > at.active_time + CLOCK_RECHECK_MS;
+        let is_in_doubt = !is_clock_trusted || !self.has_compared_clocks;
+        let is_next_check_far_off = self.next_clock_comparison_at > at.active_time + DOUBTFUL_CLOCK_CHECK_INTERVAL_MS;
         let cannot_wait = is_in_doubt && is_next_check_far_off;
-        if cannot_wait || at.active_time >= self.store_clock_due {
-            let interval_ms = if is_in_doubt { CLOCK_RECHECK_MS } else { CLOCK_CHECK_MS };
-            self.store_clock_due = at.active_time + interval_ms;
+        if cannot_wait || at.active_time >= self.next_clock_comparison_at {
+            let interval_ms =
+                if is_in_doubt { DOUBTFUL_CLOCK_CHECK_INTERVAL_MS } else { TRUSTED_CLOCK_CHECK_INTERVAL_MS };
+            self.next_clock_comparison_at = at.active_time + interval_ms;
             effects.push(Effect::ReadStoreClock);
         }
     }
@@ -143,7 +142,7 @@ impl ClusterNode {
     fn number_heartbeat(&mut self, at: &Moment) -> u64 {
         self.sequence += 1;
         if !self.ownership.is_idle() {
-            self.last_busy_sequence = self.sequence;
+            self.last_sequence_with_shards = self.sequence;
         }
         self.sent_heartbeats.push_back(SentHeartbeat { sequence: self.sequence, sent_at: at.now });
         if self.sent_heartbeats.len() > MAX_SENT_HEARTBEATS {
@@ -196,7 +195,7 @@ impl ClusterNode {
         }
     }
 
-    /// Starts or resets the waits of a draining broker, which end after [`ANSWER_WAIT_MS`]. A controller waits while it has
+    /// Starts or resets the waits of a draining broker, which end after [`DRAIN_ANSWER_WAIT_MS`]. A controller waits while it has
     /// no successor, and any other broker while it has no shards.
     fn update_drain_waits(&mut self, at: &Moment) {
         if let Some(state) = &self.controller_state {
@@ -207,19 +206,19 @@ impl ClusterNode {
                 self.no_successor_since = None;
             }
         } else if self.ownership.is_idle() {
-            self.idle_since.get_or_insert(at.active_time);
+            self.without_shards_since.get_or_insert(at.active_time);
         } else {
-            self.idle_since = None;
+            self.without_shards_since = None;
         }
     }
 
-    /// Whether all shards are released, and the controller knows it or has had [`ANSWER_WAIT_MS`] to answer. If this process
-    /// ended before the controller knew, the next owners would have to wait for its leases to expire.
+    /// Whether all shards are released, and the controller knows it or has had [`DRAIN_ANSWER_WAIT_MS`] to answer.
+    /// If this process ended before the controller knew, the next owners would have to wait for its leases to expire.
     fn handover_acknowledged(&self, at: &Moment) -> bool {
-        let Some(since) = self.idle_since else { return false };
+        let Some(since) = self.without_shards_since else { return false };
         // If heartbeat 40 was the last one with shards, an answer to 41 shows that the controller has seen them released.
-        let controller_knows = self.answered_sequence > self.last_busy_sequence;
-        controller_knows || at.active_time.since(since) >= ANSWER_WAIT_MS
+        let controller_knows = self.answered_sequence > self.last_sequence_with_shards;
+        controller_knows || at.active_time.since(since) >= DRAIN_ANSWER_WAIT_MS
     }
 
     /// Whether no other broker can take shards: all are draining, or the controller has been silent for twice the failover
@@ -240,7 +239,7 @@ impl ClusterNode {
     /// learn from it that no broker takes their shards.
     fn controller_may_leave(&self, at: &Moment, state: &ControllerState) -> bool {
         let Some(since) = self.no_successor_since else { return false };
-        state.is_only_broker() || at.active_time.since(since) >= ANSWER_WAIT_MS
+        state.is_only_broker() || at.active_time.since(since) >= DRAIN_ANSWER_WAIT_MS
     }
 
     /// Whether a draining broker may stop.
@@ -273,8 +272,8 @@ impl ClusterNode {
     }
 
     fn set_drained(&mut self, drained: bool, effects: &mut Vec<Effect>) {
-        if drained != self.drained {
-            self.drained = drained;
+        if drained != self.is_drained {
+            self.is_drained = drained;
             effects.push(Effect::DrainedChanged);
         }
     }

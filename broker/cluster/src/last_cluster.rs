@@ -43,12 +43,12 @@ pub fn note_joined_cluster(config: &Config, bucket: &Bucket) {
 }
 
 /// The URL lacks its query, which only says how to reach the bucket.
-fn text(bucket: &Bucket) -> String {
+fn url_line(bucket: &Bucket) -> String {
     bucket.object_url("") + "\n"
 }
 
 fn is_noted(folder: &Path, bucket: &Bucket) -> bool {
-    fs::read_to_string(folder.join(FILE)).is_ok_and(|noted| noted == text(bucket))
+    fs::read_to_string(folder.join(FILE)).is_ok_and(|noted| noted == url_line(bucket))
 }
 
 fn write(folder: &Path, bucket: &Bucket) -> io::Result<()> {
@@ -56,7 +56,7 @@ fn write(folder: &Path, bucket: &Bucket) -> io::Result<()> {
     let path = folder.join(FILE);
     _ = fs::remove_file(&path);
     let mut file = File::create_new(path)?;
-    file.write_all(text(bucket).as_bytes())?;
+    file.write_all(url_line(bucket).as_bytes())?;
     file.sync_all()?;
     File::open(folder)?.sync_all()
 }

@@ -107,8 +107,8 @@ async fn run_proxy(args: &ConsoleArgs, proxy: Arc<Proxy>, output: Output) -> Cli
     output.print_line(&ConsoleLink { link: &link }, &link)?;
     eprintln!("The link works once. Ctrl-C closes the console.");
 
-    // The file that the browser opens is deleted when this variable is dropped.
-    let _page = if !args.no_browser && std::io::stdout().is_terminal() { open_browser(&link).ok() } else { None };
+    let _delete_page_on_return =
+        if !args.no_browser && std::io::stdout().is_terminal() { open_browser(&link).ok() } else { None };
     serve(listener, proxy).await
 }
 

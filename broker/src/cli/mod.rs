@@ -1,7 +1,4 @@
 //! The command tree: the commands of [`lockgate_cli`], and those that need the broker's crates.
-//!
-//! A *group* is a command directly below `lockgate`, such as `lockgate topic`. The *connection options* are the global
-//! options that say how to reach a cluster.
 
 mod check_change;
 mod check_config;
@@ -26,7 +23,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use lockgate_cli::{ConnectionArgs, EXIT_USAGE, GlobalArgs, NO_CLUSTER, Output, block_on, report, until_interrupted};
 
 /// These commands refuse the connection options, so neither their help nor their completion mentions them.
-const WITHOUT_CONNECTION: [&str; 5] = ["serve", "check-config", "init", "provider", "fleet"];
+const COMMANDS_WITHOUT_CONNECTION: [&str; 5] = ["serve", "check-config", "init", "provider", "fleet"];
 const CONNECTION_HINT: &str = "`lockgate --help` lists the connection options and their LOCKGATE_ variables.";
 
 /// A broker that speaks the Kafka protocol, and the tools to run it.
@@ -145,41 +142,41 @@ pub fn run() -> ExitCode {
 
 /// The command tree, from which completions and `docs/cli.md` are generated.
 pub fn command() -> clap::Command {
-    examples::add_to(Cli::command(), "lockgate").mut_subcommands(|mut group| {
-        if WITHOUT_CONNECTION.contains(&group.get_name()) {
-            group = hide_connection(group);
+    examples::add_to(Cli::command(), "lockgate").mut_subcommands(|mut top_command| {
+        if COMMANDS_WITHOUT_CONNECTION.contains(&top_command.get_name()) {
+            top_command = hide_connection(top_command);
         }
-        list_subcommands_in_about(group)
+        list_subcommands_in_about(top_command)
     })
 }
 
-fn list_subcommands_in_about(group: clap::Command) -> clap::Command {
-    let Some(about) = group.get_about() else { return group };
+fn list_subcommands_in_about(top_command: clap::Command) -> clap::Command {
+    let Some(about) = top_command.get_about() else { return top_command };
     let names: Vec<_> =
-        group.get_subcommands().filter(|command| !command.is_hide_set()).map(clap::Command::get_name).collect();
+        top_command.get_subcommands().filter(|command| !command.is_hide_set()).map(clap::Command::get_name).collect();
     if names.is_empty() {
-        return group;
+        return top_command;
     }
 
     let about = format!("{about}: {}", names.join(", "));
-    group.about(about)
+    top_command.about(about)
 }
 
 /// The tree for help and man pages, in which only the root lists the connection options. Completion uses [`command`]
 /// instead, so that shells still offer these options after a subcommand.
 pub fn help_command() -> clap::Command {
-    command().mut_subcommands(|group| match group.get_name() {
-        // `command` has already hidden the options of these groups.
-        name if WITHOUT_CONNECTION.contains(&name) => group,
-        "completion" => hide_connection(group),
-        _ => add_connection_hint(hide_connection(group)),
+    command().mut_subcommands(|top_command| match top_command.get_name() {
+        // `command` has already hidden the options of these commands.
+        name if COMMANDS_WITHOUT_CONNECTION.contains(&name) => top_command,
+        "completion" => hide_connection(top_command),
+        _ => add_connection_hint(hide_connection(top_command)),
     })
 }
 
-fn hide_connection(group: clap::Command) -> clap::Command {
-    // clap cannot hide a global option for one command. So the group gets hidden copies, which replace the global ones.
+fn hide_connection(top_command: clap::Command) -> clap::Command {
+    // clap cannot hide a global option for one command. So it gets hidden copies, which replace the global ones.
     let connection = ConnectionArgs::augment_args(clap::Command::default());
-    group.args(connection.get_arguments().map(|arg| arg.clone().hide(true)))
+    top_command.args(connection.get_arguments().map(|arg| arg.clone().hide(true)))
 }
 
 fn add_connection_hint(command: clap::Command) -> clap::Command {

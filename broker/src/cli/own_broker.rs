@@ -10,10 +10,10 @@ use lockgate_common::text;
 use lockgate_config::{AUTO, ListenerSettings};
 
 const SETTINGS_FOLDER: &str = "/etc/lockgate";
-const CLUSTER: &str = "LOCKGATE_CLUSTER";
+const CLUSTER_VARIABLE: &str = "LOCKGATE_CLUSTER";
 /// With one of these variables, the user has chosen a cluster or a login. Even an empty one counts: it may be a mistake
 /// in a script that was meant for another cluster.
-const CONNECTION_PREFIXES: [&str; 4] =
+const CONNECTION_VARIABLE_PREFIXES: [&str; 4] =
     ["LOCKGATE_BOOTSTRAP_SERVERS", "LOCKGATE_SASL_", "LOCKGATE_TLS_", "LOCKGATE_SSH"];
 
 /// The broker of this machine.
@@ -60,7 +60,7 @@ pub(super) unsafe fn use_if_no_cluster_is_named() -> BTreeMap<String, String> {
 }
 
 fn is_connection_variable(name: &str) -> bool {
-    name == CLUSTER || CONNECTION_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    name == CLUSTER_VARIABLE || CONNECTION_VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Fails if the folder has no settings of a broker that has run, or if this user may not use them.
@@ -85,7 +85,7 @@ fn read_broker(folder: &Path) -> io::Result<OwnBroker> {
         }
     };
 
-    variables.insert(CLUSTER.into(), url.into());
+    variables.insert(CLUSTER_VARIABLE.into(), url.into());
 
     let mut local_addresses = BTreeMap::new();
     for listener in &config.listeners {
@@ -150,17 +150,17 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let folder = folder.path();
         let variable = |name: &str| read_broker(folder).ok()?.variables.remove(&OsString::from(name));
-        assert_eq!(variable(CLUSTER), None);
+        assert_eq!(variable(CLUSTER_VARIABLE), None);
 
         std::fs::write(folder.join("lockgate.toml"), format!("data = {folder:?}")).expect("written");
-        assert_eq!(variable(CLUSTER), None);
+        assert_eq!(variable(CLUSTER_VARIABLE), None);
         std::fs::create_dir(folder.join("admin")).expect("a folder");
-        assert_eq!(variable(CLUSTER), Some(format!("file://{}", folder.display()).into()));
+        assert_eq!(variable(CLUSTER_VARIABLE), Some(format!("file://{}", folder.display()).into()));
 
         std::fs::write(folder.join("lockgate.toml"), "cluster.advertised = '127.0.0.1:9094'").expect("written");
         std::fs::write(folder.join("environment"), "KEY=\"a\nb\"\nLOCKGATE_CLUSTER__URL=s3://acme/kafka\n")
             .expect("written");
-        assert_eq!(variable(CLUSTER), Some("s3://acme/kafka".into()));
+        assert_eq!(variable(CLUSTER_VARIABLE), Some("s3://acme/kafka".into()));
         assert_eq!(variable("KEY"), Some("a\nb".into()));
     }
 }

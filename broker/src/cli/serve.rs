@@ -87,7 +87,7 @@ pub(super) fn run(args: ServeArgs) -> ExitCode {
     };
     log_output.print_panics();
 
-    let settings = ReloadableSettings { args, running: config.clone(), level };
+    let settings = ReloadableSettings { args, config_at_start: config.clone(), level };
     let mut state = RunState { uploader: None, is_starting: Cell::new(true) };
     // A panic is caught only to report it and to upload the end of the log. It is resumed below.
     let outcome =
@@ -193,8 +193,7 @@ fn connect_uploader(uploader: &LogUploader, server: &Server) {
 /// The state for reloading the config on SIGHUP.
 struct ReloadableSettings {
     args: ServeArgs,
-    /// The config that the broker was started with.
-    running: Config,
+    config_at_start: Config,
     level: logging::LogLevelHandle,
 }
 
@@ -213,7 +212,7 @@ impl ReloadableSettings {
             tracing::error!(%error, "log level cannot be changed");
         }
 
-        let mut pending_settings = config::changed_settings(&self.running, &config);
+        let mut pending_settings = config::changed_settings(&self.config_at_start, &config);
         pending_settings.retain(|name| name != "log.level");
         if pending_settings.is_empty() {
             tracing::info!("config reloaded")
@@ -308,8 +307,8 @@ async fn serve(
         result = start_server(config, components) => result?,
         Some(error) = task_panics.recv() => return Err(error),
         // Signals also end the start, because a broker may wait a long time for its cluster.
-        _ = signals.terminate.recv() => return stop_during_start(&settings.running, state),
-        _ = signals.interrupt.recv() => return stop_during_start(&settings.running, state),
+        _ = signals.terminate.recv() => return stop_during_start(&settings.config_at_start, state),
+        _ = signals.interrupt.recv() => return stop_during_start(&settings.config_at_start, state),
     };
 
     log_output.count_dropped_in(server.services().metrics.unwritten_log_lines.clone());

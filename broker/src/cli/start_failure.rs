@@ -8,10 +8,9 @@ use lockgate_bucket::{ClusterUrl, StartFailure, store_error_reason};
 use lockgate_common::clock::{Clock, SystemClock};
 use lockgate_config::{self as config, unchecked_setting};
 
-/// The time limit for the report. A bucket that does not respond must not prevent a restart.
-const TIMEOUT: Duration = Duration::from_secs(5);
-/// Parts of the names of variables with credentials.
-const SECRET_NAMES: [&str; 4] = ["SECRET", "PASSWORD", "TOKEN", "KEY"];
+/// A bucket that does not respond must not prevent a restart.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const SECRET_VARIABLE_NAME_PARTS: [&str; 4] = ["SECRET", "PASSWORD", "TOKEN", "KEY"];
 /// Shorter values, such as `true`, are not credentials, and also occur in ordinary text.
 const MIN_SECRET_BYTES: usize = 8;
 const HIDDEN: &str = "…";
@@ -51,11 +50,11 @@ pub(super) fn report(config_file: Option<&Path>, reason: &str, kind: FailureKind
 
 fn write(url: &ClusterUrl, failure: StartFailure) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = runtime.block_on(async { tokio::time::timeout(TIMEOUT, open_and_write(url, failure)).await });
+    let result = runtime.block_on(async { tokio::time::timeout(REPORT_TIMEOUT, open_and_write(url, failure)).await });
 
     // Dropping the runtime would wait for its threads, one of which may be stuck in a DNS lookup.
     runtime.shutdown_background();
-    result.unwrap_or_else(|_| Err(anyhow::anyhow!("timed out after {} s", TIMEOUT.as_secs())))
+    result.unwrap_or_else(|_| Err(anyhow::anyhow!("timed out after {} s", REPORT_TIMEOUT.as_secs())))
 }
 
 async fn open_and_write(url: &ClusterUrl, failure: StartFailure) -> anyhow::Result<()> {
@@ -68,7 +67,7 @@ fn possible_secrets(env: impl IntoIterator<Item = (OsString, OsString)>, files: 
     let mut values = Vec::new();
     for (name, value) in env {
         let name = name.to_string_lossy();
-        if SECRET_NAMES.iter().any(|part| name.contains(part)) && !name.ends_with("_FILE") {
+        if SECRET_VARIABLE_NAME_PARTS.iter().any(|part| name.contains(part)) && !name.ends_with("_FILE") {
             values.push(value);
         }
     }

@@ -13,9 +13,9 @@ use serde::Deserialize;
 use super::{CloudInstance, fetch_text};
 
 /// Lifecycle hook for new instances: the group waits until the broker is ready and has its shards.
-const READY: &str = "ready";
+const READY_HOOK: &str = "ready";
 /// Lifecycle hook for terminating instances: the group waits until no shard needs the broker or its disk.
-const DRAINED: &str = "drained";
+const DRAINED_HOOK: &str = "drained";
 /// A hook can only be completed while the group waits for it, which may begin after the broker is done. So it is tried
 /// for three minutes, which is longer than a spot instance runs after its termination notice.
 const HOOK_ATTEMPTS: usize = 60;
@@ -24,12 +24,10 @@ const SCALING_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Ec2Instance {
     pub(super) http: Client,
-    /// URL of the metadata service.
-    pub(super) service: String,
-    /// The name of the instance's auto scaling group, if it has one.
-    pub(super) group: Option<String>,
-    /// Endpoint of EC2 Auto Scaling; by default the region's.
-    pub(super) scaling: Option<String>,
+    pub(super) metadata_url: String,
+    pub(super) auto_scaling_group: Option<String>,
+    /// By default the region's.
+    pub(super) auto_scaling_endpoint: Option<String>,
 }
 
 /// The result of an attempt to complete a lifecycle hook.
@@ -80,17 +78,17 @@ impl CloudInstance for Ec2Instance {
     }
 
     async fn report_ready(&self) -> anyhow::Result<()> {
-        let Some(group) = &self.group else { return Ok(()) };
+        let Some(group) = &self.auto_scaling_group else { return Ok(()) };
 
         // It is no error if the group never waits: the broker was restarted, and has completed the hook before.
-        self.complete_hook(group, READY).await?;
+        self.complete_hook(group, READY_HOOK).await?;
         Ok(())
     }
 
     async fn allow_termination(&self) -> anyhow::Result<()> {
-        let Some(group) = &self.group else { return Ok(()) };
+        let Some(group) = &self.auto_scaling_group else { return Ok(()) };
 
-        if self.complete_hook(group, DRAINED).await? == HookOutcome::Completed {
+        if self.complete_hook(group, DRAINED_HOOK).await? == HookOutcome::Completed {
             return Ok(());
         }
 
@@ -99,7 +97,7 @@ impl CloudInstance for Ec2Instance {
         self.call("TerminateInstanceInAutoScalingGroup", &[("ShouldDecrementDesiredCapacity", "false")])
             .await?
             .check()?;
-        self.complete_hook(group, DRAINED).await?;
+        self.complete_hook(group, DRAINED_HOOK).await?;
         Ok(())
     }
 }
@@ -107,11 +105,11 @@ impl CloudInstance for Ec2Instance {
 impl Ec2Instance {
     /// Reads a value with a new session token. Returns `None` if the service has no such value.
     async fn read_metadata(&self, name: &str) -> anyhow::Result<Option<String>> {
-        let request = self.http.put(format!("{}/latest/api/token", self.service));
+        let request = self.http.put(format!("{}/latest/api/token", self.metadata_url));
         let token = fetch_text(request.header("X-aws-ec2-metadata-token-ttl-seconds", "60")).await?;
         let token = token.context("the instance's metadata service returned no token")?;
 
-        let request = self.http.get(format!("{}/latest/meta-data/{name}", self.service));
+        let request = self.http.get(format!("{}/latest/meta-data/{name}", self.metadata_url));
         fetch_text(request.header("X-aws-ec2-metadata-token", token)).await
     }
 
@@ -140,7 +138,7 @@ impl Ec2Instance {
     async fn call(&self, action: &str, parameters: &[(&str, &str)]) -> anyhow::Result<ScalingResponse> {
         let instance = self.require_metadata("instance-id").await?;
         let region = self.require_metadata("placement/region").await?;
-        let endpoint = match &self.scaling {
+        let endpoint = match &self.auto_scaling_endpoint {
             Some(endpoint) => endpoint.clone(),
             None => format!("https://autoscaling.{region}.{}", self.require_metadata("services/domain").await?),
         };

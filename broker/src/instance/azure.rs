@@ -12,8 +12,7 @@ const EVENTS: &str = "/metadata/scheduledevents?api-version=2020-07-01";
 
 pub(super) struct AzureInstance {
     pub(super) http: Client,
-    /// URL of the metadata service.
-    pub(super) service: String,
+    pub(super) metadata_url: String,
 }
 
 #[derive(Deserialize)]
@@ -112,7 +111,7 @@ impl CloudInstance for AzureInstance {
         }
 
         let approval = serde_json::to_string(&EventApproval { start_requests })?;
-        let request = self.http.post(format!("{}{EVENTS}", self.service));
+        let request = self.http.post(format!("{}{EVENTS}", self.metadata_url));
         fetch_text(self.with_header(request).body(approval)).await?;
         Ok(())
     }
@@ -124,7 +123,7 @@ impl AzureInstance {
     }
 
     async fn get(&self, path: &str) -> anyhow::Result<String> {
-        let request = self.http.get(format!("{}{path}", self.service));
+        let request = self.http.get(format!("{}{path}", self.metadata_url));
         let text = fetch_text(self.with_header(request)).await?;
         text.with_context(|| format!("the machine's metadata service has no value for {path}"))
     }

@@ -9,8 +9,7 @@ use super::{CloudInstance, fetch_text};
 
 pub(super) struct GoogleInstance {
     pub(super) http: Client,
-    /// URL of the metadata server.
-    pub(super) service: String,
+    pub(super) metadata_url: String,
 }
 
 #[async_trait]
@@ -29,7 +28,7 @@ impl CloudInstance for GoogleInstance {
 
 impl GoogleInstance {
     async fn get(&self, name: &str) -> anyhow::Result<String> {
-        let request = self.http.get(format!("{}/computeMetadata/v1/instance/{name}", self.service));
+        let request = self.http.get(format!("{}/computeMetadata/v1/instance/{name}", self.metadata_url));
         let value = fetch_text(request.header("Metadata-Flavor", "Google")).await?;
         value.with_context(|| format!("the instance's metadata server has no value for {name}"))
     }

@@ -104,19 +104,19 @@ fn instance_of(cluster: &ClusterSettings) -> anyhow::Result<Arc<dyn CloudInstanc
 
     Ok(match cluster.url.as_deref().and_then(|url| url.split_once("://")) {
         Some(("s3", _)) => {
-            let scaling = std::env::var("AWS_ENDPOINT_URL_AUTO_SCALING").ok();
-            let group = cluster.auto_scaling_group.clone();
+            let auto_scaling_endpoint = std::env::var("AWS_ENDPOINT_URL_AUTO_SCALING").ok();
+            let auto_scaling_group = cluster.auto_scaling_group.clone();
             Arc::new(aws::Ec2Instance {
                 http,
-                service: metadata_url("AWS_EC2_METADATA_SERVICE_ENDPOINT"),
-                group,
-                scaling,
+                metadata_url: metadata_url("AWS_EC2_METADATA_SERVICE_ENDPOINT"),
+                auto_scaling_group,
+                auto_scaling_endpoint,
             })
         }
         Some(("az", _)) => {
-            Arc::new(azure::AzureInstance { http, service: metadata_url("AZURE_POD_IDENTITY_AUTHORITY_HOST") })
+            Arc::new(azure::AzureInstance { http, metadata_url: metadata_url("AZURE_POD_IDENTITY_AUTHORITY_HOST") })
         }
-        Some(("gs", _)) => Arc::new(google::GoogleInstance { http, service: metadata_url("GCE_METADATA_HOST") }),
+        Some(("gs", _)) => Arc::new(google::GoogleInstance { http, metadata_url: metadata_url("GCE_METADATA_HOST") }),
         _ => bail!("the cluster URL does not name a cloud bucket, so the cloud is unknown"),
     })
 }

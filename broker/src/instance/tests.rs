@@ -59,7 +59,12 @@ async fn ec2_metadata_needs_token() {
         Some("autoscaling/target-lifecycle-state") => (200, (*mock_state.lock()).to_owned()),
         _ => NOTHING,
     }));
-    let aws = Ec2Instance { http: client(), service: service.await, group: None, scaling: None };
+    let aws = Ec2Instance {
+        http: client(),
+        metadata_url: service.await,
+        auto_scaling_group: None,
+        auto_scaling_endpoint: None,
+    };
     assert_eq!(aws.zone().await.expect("a zone"), "eu-central-1b");
     assert_eq!(aws.termination_reason().await.expect("an answer"), None);
     *state.lock() = "Terminated";
@@ -99,8 +104,13 @@ impl InstanceInGroup {
         }))
         .await;
 
-        let group = Some("events".to_owned());
-        let instance = Ec2Instance { http: client(), service: service.clone(), group, scaling: Some(service) };
+        let auto_scaling_group = Some("events".to_owned());
+        let instance = Ec2Instance {
+            http: client(),
+            metadata_url: service.clone(),
+            auto_scaling_group,
+            auto_scaling_endpoint: Some(service),
+        };
         Self { instance, requests }
     }
 }
@@ -183,7 +193,7 @@ impl AzureMachine {
             }
             _ => NOTHING,
         }));
-        Self { instance: AzureInstance { http: client(), service: service.await }, events, approvals }
+        Self { instance: AzureInstance { http: client(), metadata_url: service.await }, events, approvals }
     }
 
     fn list(&self, events: &[String]) {
@@ -289,7 +299,7 @@ async fn google_instance_returns_last_part_of_zone_path() {
         Some("preempted") => (200, "TRUE".to_owned()),
         _ => NOTHING,
     }));
-    let google = GoogleInstance { http: client(), service: service.await };
+    let google = GoogleInstance { http: client(), metadata_url: service.await };
     assert_eq!(google.zone().await.expect("a zone"), "europe-west1-b");
     assert!(google.termination_reason().await.expect("an answer").is_some());
 }

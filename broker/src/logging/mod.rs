@@ -86,7 +86,8 @@ pub fn start(
     buffer: Option<Arc<LogBuffer>>,
 ) -> Result<(LogLevelHandle, LogOutputGuard), LoggingError> {
     let output = LogOutput::start(std::io::stderr())?;
-    let (subscriber, level) = subscriber(settings, buffer, output.clone(), std::io::stderr().is_terminal())?;
+    let colours = if std::io::stderr().is_terminal() { Colours::On } else { Colours::Off };
+    let (subscriber, level) = subscriber(settings, buffer, output.clone(), colours)?;
     tracing::subscriber::set_global_default(subscriber).map_err(|_| LoggingError::AlreadyStarted)?;
     libraries::forward().map_err(|_| LoggingError::AlreadyStarted)?;
     Ok((level, LogOutputGuard(output)))
@@ -106,13 +107,12 @@ pub fn level_warning(level: &str) -> Option<String> {
     ))
 }
 
-/// The manual's name for the messages about groups, and the module that writes them.
-const GROUP_TARGET: &str = "lockgate::group";
+const GROUP_TARGET_IN_MANUAL: &str = "lockgate::group";
 const GROUP_MODULE: &str = "lockgate_coordinator::group";
 
 /// Builds the filter for a level. With `keeps_audit`, audit entries pass at any level, unless the filter names their target.
 fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
-    let mut directives = vec![level.replace(GROUP_TARGET, GROUP_MODULE)];
+    let mut directives = vec![level.replace(GROUP_TARGET_IN_MANUAL, GROUP_MODULE)];
     if keeps_audit && !level.contains(AUDIT_TARGET) {
         directives.push(format!("{AUDIT_TARGET}=info"));
     }
@@ -132,20 +132,26 @@ fn filter(level: &str, keeps_audit: bool) -> Result<EnvFilter, LoggingError> {
         .map_err(|error| LoggingError::Filter { level: level.to_owned(), reason: error.to_string() })
 }
 
+#[derive(PartialEq)]
+enum Colours {
+    On,
+    Off,
+}
+
 type Subscriber = Box<dyn tracing::Subscriber + Send + Sync>;
 
 fn subscriber<W>(
     settings: &LogSettings,
     buffer: Option<Arc<LogBuffer>>,
     writer: W,
-    colours: bool,
+    colours: Colours,
 ) -> Result<(Subscriber, LogLevelHandle), LoggingError>
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
     let keeps_audit = buffer.is_some();
     let builder = tracing_subscriber::fmt().with_env_filter(filter(&settings.level, keeps_audit)?);
-    let builder = builder.with_writer(writer).with_ansi(colours);
+    let builder = builder.with_writer(writer).with_ansi(colours == Colours::On);
 
     // The arms look alike, but the builder and its reload handle have a different type for each format.
     match settings.format {
@@ -208,16 +214,16 @@ mod tests {
 
     /// The log of one warning and one debug message.
     fn written(format: LogFormat, level: &str) -> String {
-        written_after(format, level, level)
+        written_after_level_change(format, level, level)
     }
 
-    /// The log that [`written`] returns, but with a level that was changed after the start.
-    fn written_after(format: LogFormat, first: &str, level: &str) -> String {
+    fn written_after_level_change(format: LogFormat, first: &str, level: &str) -> String {
         let written = WrittenLog::default();
         let writer = written.clone();
         let settings = LogSettings { format, level: first.to_owned(), ..LogSettings::default() };
-        let (subscriber, set) = subscriber(&settings, None, move || writer.clone(), false).expect("a valid filter");
-        set.set(level).expect("another one");
+        let (subscriber, level_handle) =
+            subscriber(&settings, None, move || writer.clone(), Colours::Off).expect("a valid filter");
+        level_handle.set(level).expect("another one");
         tracing::subscriber::with_default(subscriber, || {
             tracing::warn!(topic = "orders", "kept");
             tracing::debug!("left out");
@@ -238,15 +244,15 @@ mod tests {
         );
         assert!(written(LogFormat::Text, "info,lockgate=debug").contains("left out"));
         assert_eq!(written(LogFormat::Text, "error"), "");
-        assert_eq!(written_after(LogFormat::Text, "info", "error"), "");
-        assert!(written_after(LogFormat::Json, "error", "debug").contains("left out"));
+        assert_eq!(written_after_level_change(LogFormat::Text, "info", "error"), "");
+        assert!(written_after_level_change(LogFormat::Json, "error", "debug").contains("left out"));
     }
 
     #[test]
     fn buffer_gets_what_passes_the_filter_and_audit_entries_at_any_level() {
         let buffer = LogBuffer::new(1 << 20, Arc::new(lockgate_common::clock::ManualClock::at(0)));
         let (subscriber, level) =
-            subscriber(&LogSettings::default(), Some(buffer.clone()), io::sink, false).expect("a valid filter");
+            subscriber(&LogSettings::default(), Some(buffer.clone()), io::sink, Colours::Off).expect("a valid filter");
         let is_kept = |log: fn()| {
             let before = buffer.observe().pending_bytes;
             log();
@@ -255,12 +261,14 @@ mod tests {
         let info = || tracing::info!("ready");
         let audit = || tracing::info!(target: "lockgate::audit", "changed");
         tracing::subscriber::with_default(subscriber, || {
-            for (filter, kept) in
-                [("info", [true, true]), ("error", [false, true]), ("info,lockgate::audit=off", [true, false])]
-            {
-                level.set(filter).expect("a valid filter");
-                assert_eq!([is_kept(info), is_kept(audit)], kept, "{filter}");
-            }
+            level.set("info").expect("a valid filter");
+            assert!(is_kept(info) && is_kept(audit));
+
+            level.set("error").expect("a valid filter");
+            assert!(!is_kept(info) && is_kept(audit));
+
+            level.set("info,lockgate::audit=off").expect("a valid filter");
+            assert!(is_kept(info) && !is_kept(audit));
         });
     }
 
@@ -269,7 +277,8 @@ mod tests {
         let written = WrittenLog::default();
         let writer = written.clone();
         let settings = LogSettings { format: LogFormat::Text, level: "info".to_owned(), ..LogSettings::default() };
-        let (subscriber, _level) = subscriber(&settings, None, move || writer.clone(), false).expect("a valid filter");
+        let (subscriber, _level) =
+            subscriber(&settings, None, move || writer.clone(), Colours::Off).expect("a valid filter");
         libraries::forward().expect("the first logger");
         tracing::subscriber::with_default(subscriber, || {
             for (id, cause) in [(0, "error=Fenced")].into_iter().chain((0..319).map(|id| (id, "denied"))) {
@@ -294,7 +303,8 @@ mod tests {
             level: "info,lockgate::group=debug".to_owned(),
             ..LogSettings::default()
         };
-        let (subscriber, _level) = subscriber(&settings, None, move || writer.clone(), false).expect("a valid filter");
+        let (subscriber, _level) =
+            subscriber(&settings, None, move || writer.clone(), Colours::Off).expect("a valid filter");
         tracing::subscriber::with_default(subscriber, || {
             tracing::debug!(target: "lockgate_coordinator::group::coordinator", "kept");
             tracing::debug!(target: "lockgate_coordinator::txn", "left out");
@@ -303,13 +313,20 @@ mod tests {
         assert!(text.contains("kept") && !text.contains("left out"), "{text}");
     }
 
+    #[derive(Debug, PartialEq)]
+    struct LineCounts {
+        in_shard_3: usize,
+        in_shard_4: usize,
+        total: usize,
+    }
+
     #[test]
     fn spans_come_with_debug_messages_and_select_them() {
         let lines = |level: &str| {
             let written = WrittenLog::default();
             let writer = written.clone();
             let settings = LogSettings { format: LogFormat::Text, level: level.to_owned(), ..LogSettings::default() };
-            let (subscriber, _level) = subscriber(&settings, None, move || writer.clone(), false).unwrap();
+            let (subscriber, _level) = subscriber(&settings, None, move || writer.clone(), Colours::Off).unwrap();
             tracing::subscriber::with_default(subscriber, || {
                 for shard in [3, 4] {
                     let _span = lockgate_store_bucket::Shard::span(shard).entered();
@@ -318,10 +335,14 @@ mod tests {
                 }
             });
             let text = String::from_utf8(written.0.lock().clone()).unwrap();
-            (text.matches("shard{shard=3}").count(), text.matches("shard{shard=4}").count(), text.lines().count())
+            LineCounts {
+                in_shard_3: text.matches("shard{shard=3}").count(),
+                in_shard_4: text.matches("shard{shard=4}").count(),
+                total: text.lines().count(),
+            }
         };
-        assert_eq!(lines("info"), (0, 0, 2));
-        assert_eq!(lines("info,lockgate_auth=debug"), (1, 1, 2));
-        assert_eq!(lines("info,[shard{shard=3}]=debug"), (2, 1, 3));
+        assert_eq!(lines("info"), LineCounts { in_shard_3: 0, in_shard_4: 0, total: 2 });
+        assert_eq!(lines("info,lockgate_auth=debug"), LineCounts { in_shard_3: 1, in_shard_4: 1, total: 2 });
+        assert_eq!(lines("info,[shard{shard=3}]=debug"), LineCounts { in_shard_3: 2, in_shard_4: 1, total: 3 });
     }
 }

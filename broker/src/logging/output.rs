@@ -1,4 +1,4 @@
-//! Writes the log to standard error from a thread of its own, so that the *reader* of standard error (such as journald)
+//! Writes the log to standard error from a thread of its own, so that the reader of standard error (such as journald)
 //! cannot block requests.
 //!
 //! While the reader keeps up, a task waits until its line is written. So the line is there before a client gets its
@@ -25,16 +25,13 @@ pub(super) struct LogOutput {
 struct State {
     /// The queued lines that the thread has not taken yet.
     pending: Vec<Vec<u8>>,
-    /// The size of the lines that are pending or being written.
-    bytes: usize,
-    /// The number of lines that were ever queued.
-    accepted: u64,
-    /// The number of queued lines that the thread has written, or has failed to write.
-    finished: u64,
+    unwritten_bytes: usize,
+    queued_lines_total: u64,
+    /// Failed writes count too.
+    finished_lines_total: u64,
     /// The wait of a task has timed out. No other task waits until the reader has caught up.
     is_stalled: bool,
-    /// The number of lines that did not fit into the queue, or whose write failed.
-    dropped: Counter,
+    dropped_lines: Counter,
 }
 
 impl LogOutput {
@@ -48,33 +45,37 @@ impl LogOutput {
     /// Counts dropped lines in this metric, including those so far.
     pub(super) fn count_dropped_in(&self, metric: Counter) {
         let mut state = self.state.lock();
-        metric.inc_by(state.dropped.get());
-        state.dropped = metric;
+        metric.inc_by(state.dropped_lines.get());
+        state.dropped_lines = metric;
     }
 
     /// Waits until all lines are written or dropped, or the time is up.
     pub(super) fn wait_until_written(&self, limit: Duration) {
         let mut state = self.state.lock();
-        self.lines_written.wait_while_for(&mut state, |state| state.finished < state.accepted, limit);
+        self.lines_written.wait_while_for(
+            &mut state,
+            |state| state.finished_lines_total < state.queued_lines_total,
+            limit,
+        );
     }
 
     /// Queues a line, and waits for it to be written unless the output is stalled.
     fn add(&self, line: &[u8]) {
         let mut state = self.state.lock();
-        if state.bytes >= PENDING_BYTES {
-            state.dropped.inc();
+        if state.unwritten_bytes >= PENDING_BYTES {
+            state.dropped_lines.inc();
             return;
         }
 
         state.pending.push(line.to_vec());
-        state.bytes += line.len();
-        state.accepted += 1;
+        state.unwritten_bytes += line.len();
+        state.queued_lines_total += 1;
         self.line_added.notify_one();
 
         if !state.is_stalled {
-            let line_number = state.accepted;
-            self.lines_written.wait_while_for(&mut state, |state| state.finished < line_number, LINE_WAIT);
-            let has_timed_out = state.finished < line_number;
+            let line_number = state.queued_lines_total;
+            self.lines_written.wait_while_for(&mut state, |state| state.finished_lines_total < line_number, LINE_WAIT);
+            let has_timed_out = state.finished_lines_total < line_number;
             if has_timed_out {
                 state.is_stalled = true;
             }
@@ -95,11 +96,11 @@ impl LogOutput {
 
                 let mut state = self.state.lock();
                 if write_result.is_err() {
-                    state.dropped.inc();
+                    state.dropped_lines.inc();
                 }
-                state.bytes -= line.len();
-                state.finished += 1;
-                if state.finished == state.accepted {
+                state.unwritten_bytes -= line.len();
+                state.finished_lines_total += 1;
+                if state.finished_lines_total == state.queued_lines_total {
                     state.is_stalled = false;
                 }
                 self.lines_written.notify_all();
@@ -133,14 +134,14 @@ mod tests {
     fn lines_for_a_stalled_reader_are_kept_up_to_the_limit_and_then_counted() {
         let (mut reader, writer) = io::pipe().expect("a pipe");
         let output = LogOutput::start(writer).expect("a thread");
-        let dropped = Counter::default();
-        output.count_dropped_in(dropped.clone());
+        let dropped_lines = Counter::default();
+        output.count_dropped_in(dropped_lines.clone());
         let line = |number: usize| format!("{number:>1023}\n");
         let count = 2 * PENDING_BYTES / 1_024;
         for number in 0..count {
             output.add(line(number).as_bytes());
         }
-        let kept = count - dropped.get() as usize;
+        let kept = count - dropped_lines.get() as usize;
         assert!((count / 2..count).contains(&kept), "{kept} of {count} lines");
 
         let mut text = vec![0; kept * 1_024];
@@ -148,7 +149,7 @@ mod tests {
         assert!(text.starts_with((0..count / 2).map(line).collect::<String>().as_bytes()));
         output.wait_until_written(LONG);
         let state = output.state.lock();
-        assert_eq!((state.bytes, state.is_stalled), (0, false));
+        assert_eq!((state.unwritten_bytes, state.is_stalled), (0, false));
     }
 
     #[test]
@@ -158,10 +159,10 @@ mod tests {
         let output = LogOutput::start(writer).expect("a thread");
         output.add(b"starting\n");
         output.wait_until_written(LONG);
-        let dropped = Counter::default();
-        output.count_dropped_in(dropped.clone());
+        let dropped_lines = Counter::default();
+        output.count_dropped_in(dropped_lines.clone());
         output.add(b"started\n");
         output.wait_until_written(LONG);
-        assert_eq!(dropped.get(), 2);
+        assert_eq!(dropped_lines.get(), 2);
     }
 }

@@ -24,14 +24,13 @@ const UNLIMITED_RETENTION: &str = "-1";
 /// Opens the existing catalog partition of the point in `logs`, and loads the catalog from it.
 pub(super) async fn load_catalog(logs: &Arc<LogManager>, restore: &Restore) -> Result<Arc<Catalog>, BackupError> {
     let config = Arc::new(PartitionCatalogLog::config());
-    logs.open(CATALOG_PARTITION, config, IfMissing::Fail).await.map_err(unusable)?;
+    logs.open(CATALOG_PARTITION, config, IfMissing::Fail).await.map_err(unusable_catalog)?;
 
     let log = Box::new(PartitionCatalogLog::new(logs.clone(), restore.clock.clone()));
-    Catalog::load(log).await.map_err(unusable)
+    Catalog::load(log).await.map_err(unusable_catalog)
 }
 
-/// The error for a point whose catalog cannot be loaded or changed.
-pub(super) fn unusable(error: impl std::error::Error) -> BackupError {
+pub(super) fn unusable_catalog(error: impl std::error::Error) -> BackupError {
     BackupError::Catalog(error.to_string())
 }
 

@@ -25,7 +25,7 @@ use lockgate_monitoring::logs::audit_direct_change;
 use lockgate_store_bucket::{PointStore, Restore, RestoreOutcome, RestorePoint, RestoreTarget, Transfers};
 use tokio::sync::watch;
 
-use self::catalog::{changes, load_catalog, seconds_since, topic_ends, unusable};
+use self::catalog::{changes, load_catalog, seconds_since, topic_ends, unusable_catalog};
 use crate::buckets::{Target, open_points, open_target, warn_of_refusal};
 use crate::limits::{RESTORE_EPOCH_MARGIN, RESTORE_WAIT_FOR_BROKERS};
 use crate::{BackupFuture, BackupResult, Notice, Notify};
@@ -87,7 +87,7 @@ async fn restore(
     let catalog = load_catalog(&logs, &restore).await?;
     let is_original_url = was_taken_at(&point, to, &catalog.image());
     let change_result = catalog.change(|image| Ok::<_, Infallible>(changes(image, &point, options, now_ms))).await;
-    let mut report = change_result.map_err(|ChangeError::Catalog(error)| unusable(error))?;
+    let mut report = change_result.map_err(|ChangeError::Catalog(error)| unusable_catalog(error))?;
 
     let partition_ends = restore.partition_ends().await?;
     report.topic_ends = topic_ends(&catalog.image(), &partition_ends);
@@ -136,7 +136,6 @@ fn repeated_report(outcome: RestoreOutcome) -> RestoreReport {
     RestoreReport { point: outcome.point, check: Some(outcome.check), repeated: true, ..RestoreReport::default() }
 }
 
-/// A [`damage::Audit`] that writes no entry.
 fn skip_audit(_resource: String) -> BoxFuture<'static, std::io::Result<()>> {
     Box::pin(ready(Ok(())))
 }

@@ -2,7 +2,7 @@
 //!
 //! An interrupted restore continues when the command is run again. Two things make that possible:
 //!
-//! - The first run stores a *marker* in the new topic's configs. It identifies the restore point, and has the producer
+//! - The first run stores a [`Marker`] in the new topic's configs. It identifies the restore point, and has the producer
 //!   id that all runs use.
 //! - The n-th committed record of a partition always gets the offset n and the sequence number n. So the new topic's
 //!   end offsets say where to continue, and brokers refuse records that another run has sent already.
@@ -28,10 +28,9 @@ use self::target::{Marker, TargetTopic};
 use crate::buckets::open_points;
 use crate::{BackupError, BackupFuture, BackupResult, Notice, Notify};
 
-/// The least memory for one partition (MiB): [`READ_MIB`], and its unacknowledged batches, each of which is also in a request.
-const PARTITION_MIB: usize = 16;
-/// The memory for one partition's reads from the restore point (MiB).
-const READ_MIB: usize = 8;
+/// It covers a partition's reads, and its unacknowledged batches, each of which is also in a request.
+const MIN_MIB_PER_PARTITION: usize = 16;
+const READ_MIB_PER_PARTITION: usize = 8;
 /// The most unacknowledged batches of one partition (MiB). That is 128 MiB/s if an acknowledgement takes 125 ms.
 const MAX_WINDOW_MIB: usize = 16;
 /// The most partitions in progress. Each has its own connections.
@@ -39,8 +38,8 @@ const MAX_PARALLEL_PARTITIONS: usize = 64;
 /// How long a request is repeated. It is the `delivery.timeout.ms` of Kafka's producer, and outlasts a failover.
 const RETRY_TIME: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How many other points are searched for a topic that the chosen one lacks. A cluster never has more points than this.
-const SEARCHED_POINTS: usize = 100;
+/// A cluster never has more points than this.
+const MAX_SEARCHED_POINTS: usize = 100;
 
 /// A partition that was opened in the restore point, and the report for its result.
 struct PartitionJob<'a> {
@@ -112,8 +111,8 @@ async fn open_partitions<'a>(
 /// Restores as many partitions at a time as the memory allows. Each one's result goes into its report.
 async fn restore_partitions(target: &TargetTopic<'_>, source: &PointTopic, jobs: Vec<PartitionJob<'_>>) {
     let memory_mib = target.restore.transfer.memory_mib;
-    let worker_count = (memory_mib / PARTITION_MIB).min(MAX_PARALLEL_PARTITIONS).min(jobs.len()).max(1);
-    let window_bytes = ((memory_mib / worker_count - READ_MIB) / 2).min(MAX_WINDOW_MIB) << 20;
+    let worker_count = (memory_mib / MIN_MIB_PER_PARTITION).min(MAX_PARALLEL_PARTITIONS).min(jobs.len()).max(1);
+    let window_bytes = ((memory_mib / worker_count - READ_MIB_PER_PARTITION) / 2).min(MAX_WINDOW_MIB) << 20;
     let queue = Mutex::new(VecDeque::from(jobs));
 
     let mut workers = Vec::new();
@@ -187,7 +186,7 @@ async fn explain_absence(
     other_points.retain(|point| point.id != chosen_point.id);
 
     let mut searched_count = 0;
-    for point in other_points.iter().rev().take(SEARCHED_POINTS) {
+    for point in other_points.iter().rev().take(MAX_SEARCHED_POINTS) {
         let Ok(topic) = PointTopic::open(point_store, point, &restore.topic).await else {
             // A point that cannot be read does not count as searched.
             continue;
@@ -214,8 +213,9 @@ async fn retry<T>(mut request: impl AsyncFnMut() -> lockgate_client::Result<T>) 
     }
 }
 
-/// Extracts the single result from the response to a request that named one topic or partition.
-fn only<K, T>(results: impl IntoIterator<Item = (K, lockgate_client::Result<T>)>) -> lockgate_client::Result<T> {
+fn single_result<K, T>(
+    results: impl IntoIterator<Item = (K, lockgate_client::Result<T>)>,
+) -> lockgate_client::Result<T> {
     match results.into_iter().next() {
         Some((_, result)) => result,
         None => Err(lockgate_client::Error::Failed {

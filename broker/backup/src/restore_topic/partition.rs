@@ -1,4 +1,4 @@
-//! Restores one partition from a restore point (the *source*) into the new topic.
+//! Restores one partition from a restore point, the source, into the new topic.
 //!
 //! Every run reads the source from its start and counts the committed records. The new topic's end offset,
 //! `restored_before`, says how many of them earlier runs have restored. These are skipped, except that the last one is
@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use super::sender::{BatchSender, OutgoingBatch};
 use super::source::{PointTopic, SourcePartition};
 use super::target::TargetTopic;
-use super::{only, retry};
+use super::{retry, single_result};
 use crate::{BackupError, BackupResult};
 
 /// What happens to a committed record of the source.
@@ -58,15 +58,11 @@ pub(super) struct PartitionRestore<'a> {
     target: &'a TargetTopic<'a>,
     source: &'a SourcePartition,
     report: &'a mut RestoredPartition,
-    /// The partition of the new topic.
-    partition: TopicPartition,
-    /// The way to the [`BatchSender`], while that runs.
-    outgoing: Option<mpsc::Sender<OutgoingBatch>>,
-    /// The number of committed records that were read so far, including those in `batch`. It is also the offset that the
-    /// next record gets in the new topic.
-    count: i64,
-    /// The records that were read and are not sent yet.
-    batch: BatchBuilder,
+    target_partition: TopicPartition,
+    to_running_sender: Option<mpsc::Sender<OutgoingBatch>>,
+    /// It equals the number of committed records that were read so far, including the unsent ones.
+    next_offset: i64,
+    unsent_batch: BatchBuilder,
 }
 
 impl<'a> PartitionRestore<'a> {
@@ -76,29 +72,40 @@ impl<'a> PartitionRestore<'a> {
         source: &'a SourcePartition,
         report: &'a mut RestoredPartition,
     ) -> Self {
-        let partition = TopicPartition::new(&target.restore.new_topic, report.partition);
-        Self { admin, target, source, report, partition, outgoing: None, count: 0, batch: BatchBuilder::default() }
+        let target_partition = TopicPartition::new(&target.restore.new_topic, report.partition);
+        Self {
+            admin,
+            target,
+            source,
+            report,
+            target_partition,
+            to_running_sender: None,
+            next_offset: 0,
+            unsent_batch: BatchBuilder::default(),
+        }
     }
 
     pub(super) async fn run(mut self, topic: &PointTopic, window_bytes: usize) -> BackupResult {
         self.check_log_start().await?;
-        let restored_before = self.offset(OffsetSpec::Latest).await?;
+        let restored_before = self.target_offset(OffsetSpec::Latest).await?;
         self.report.restored_before = restored_before;
 
-        let (outgoing, batches) = mpsc::channel(1);
-        self.outgoing = Some(outgoing);
+        let (to_running_sender, batches) = mpsc::channel(1);
+        self.to_running_sender = Some(to_running_sender);
         let sender = BatchSender { target: self.target, leader: self.leader(), window_bytes };
         let (send_result, source_end) = tokio::join!(sender.run(batches), self.pack_all(topic, restored_before));
         // The sender's error comes first, because it also stops the packing.
         send_result?;
         if let SourceEnd::Unreadable(error) = source_end? {
-            return Err(BackupError::Text(format!("stopped after {} records: {error}", self.count)));
+            return Err(BackupError::Text(format!("stopped after {} records: {error}", self.next_offset)));
         }
-        self.report.records = Some(self.count);
+        self.report.records = Some(self.next_offset);
 
-        let end_offset = self.offset(OffsetSpec::Latest).await?;
-        if end_offset != self.count {
-            return Err(self.target.changed(&format!("it has {end_offset} records instead of {}", self.count)));
+        let end_offset = self.target_offset(OffsetSpec::Latest).await?;
+        if end_offset != self.next_offset {
+            return Err(self
+                .target
+                .changed_by_others(&format!("it has {end_offset} records instead of {}", self.next_offset)));
         }
         self.check_log_start().await?;
         self.report.restored = Some(end_offset);
@@ -106,7 +113,7 @@ impl<'a> PartitionRestore<'a> {
     }
 
     fn leader(&self) -> PartitionLeader {
-        PartitionLeader::new(self.admin.clone(), self.partition.clone())
+        PartitionLeader::new(self.admin.clone(), self.target_partition.clone())
     }
 
     /// Passes all missing records to the sender, and then lets it finish.
@@ -116,7 +123,7 @@ impl<'a> PartitionRestore<'a> {
             Ok(source_end) => self.send().await.map(|()| source_end),
             Err(error) => Err(error),
         };
-        self.outgoing = None;
+        self.to_running_sender = None;
         result
     }
 
@@ -162,9 +169,9 @@ impl<'a> PartitionRestore<'a> {
         // A batch that an earlier run has restored is counted without decoding it. That is not possible if some of its
         // records are deleted, or if it has the last restored record, which has to be compared.
         let has_no_deleted_records = header.base_offset >= log_start;
-        let ends_before_last_restored_record = self.count + batch_records < restored_before;
+        let ends_before_last_restored_record = self.next_offset + batch_records < restored_before;
         if has_no_deleted_records && ends_before_last_restored_record {
-            self.count += batch_records;
+            self.next_offset += batch_records;
             return Ok(());
         }
 
@@ -177,12 +184,12 @@ impl<'a> PartitionRestore<'a> {
                 continue;
             }
 
-            match RecordAction::at(self.count, restored_before) {
+            match RecordAction::at(self.next_offset, restored_before) {
                 RecordAction::Skip => {}
                 RecordAction::Compare => self.compare_last(header, &record).await?,
                 RecordAction::Restore => self.queue_record(header, &record).await?,
             }
-            self.count += 1;
+            self.next_offset += 1;
         }
         Ok(())
     }
@@ -190,7 +197,7 @@ impl<'a> PartitionRestore<'a> {
     /// Adds a record to the outgoing batch. If it does not fit, that batch is sent first.
     async fn queue_record(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> BackupResult {
         // An empty batch takes any record, so this sends at most once.
-        while !self.batch.try_add(header, record, self.target.batch_bytes) {
+        while !self.unsent_batch.try_add(header, record, self.target.max_packed_bytes) {
             self.send().await?;
         }
         Ok(())
@@ -199,7 +206,7 @@ impl<'a> PartitionRestore<'a> {
     /// Checks that the new topic ends with this source record. If another producer has written to the topic, a
     /// different record is at that offset.
     async fn compare_last(&mut self, source_header: &BatchHeader, source_record: &RecordView<'_>) -> BackupResult {
-        let offset = self.count;
+        let offset = self.next_offset;
         let mut leader = self.leader();
         let fetched_batches = retry(async || leader.fetch(offset).await).await?;
         let header = BatchHeader::parse(&fetched_batches).map_err(unreadable)?;
@@ -216,38 +223,40 @@ impl<'a> PartitionRestore<'a> {
                 return Ok(());
             }
         }
-        Err(self.target.changed(&format!("its record at offset {offset} is not the point's")))
+        Err(self.target.changed_by_others(&format!("its record at offset {offset} is not the point's")))
     }
 
     /// Passes the outgoing batch to the sender, if it has records, and begins a new one.
     async fn send(&mut self) -> BackupResult {
-        let builder = std::mem::take(&mut self.batch);
+        let builder = std::mem::take(&mut self.unsent_batch);
         if builder.count() == 0 {
             return Ok(());
         }
 
         // The offset of the batch's first record is also its sequence number.
-        let offset = self.count - i64::from(builder.count());
+        let offset = self.next_offset - i64::from(builder.count());
         let encoded = Bytes::from(builder.finish(self.target.producer_id, offset).map_err(unreadable)?);
         self.target.allow_batch(encoded.len()).await?;
 
-        let outgoing = self.outgoing.as_ref().expect("batches are packed only while the sender runs");
-        outgoing.send(OutgoingBatch { encoded, offset }).await.map_err(|_| BackupError::Interrupted)
+        let to_running_sender = self.to_running_sender.as_ref().expect("batches are packed only while the sender runs");
+        to_running_sender
+            .send(OutgoingBatch { encoded, expected_offset: offset })
+            .await
+            .map_err(|_| BackupError::Interrupted)
     }
 
     /// Fails if records were deleted from the new topic's partition.
     async fn check_log_start(&self) -> BackupResult {
-        let start = self.offset(OffsetSpec::Earliest).await?;
+        let start = self.target_offset(OffsetSpec::Earliest).await?;
         if start > 0 {
-            return Err(self.target.changed(&format!("its first {start} records were deleted")));
+            return Err(self.target.changed_by_others(&format!("its first {start} records were deleted")));
         }
         Ok(())
     }
 
-    /// Asks for the start or end offset of the new topic's partition.
-    async fn offset(&self, spec: OffsetSpec) -> BackupResult<i64> {
-        let partitions = slice::from_ref(&self.partition);
-        let offset = retry(async || only(self.admin.list_offsets(partitions, spec).await?)).await?;
+    async fn target_offset(&self, spec: OffsetSpec) -> BackupResult<i64> {
+        let partitions = slice::from_ref(&self.target_partition);
+        let offset = retry(async || single_result(self.admin.list_offsets(partitions, spec).await?)).await?;
         Ok(offset)
     }
 }

@@ -17,13 +17,12 @@ use super::target::TargetTopic;
 use super::{RETRY_PAUSE, retry};
 use crate::{BackupError, BackupResult};
 
-/// How often a batch that is refused as too large is retried. A raised size limit takes a moment to reach the leader.
-const SIZE_RETRIES: usize = 20;
+/// A raised size limit takes a moment to reach the leader.
+const MAX_RETRIES_IF_TOO_LARGE: usize = 20;
 
 pub(super) struct OutgoingBatch {
     pub(super) encoded: Bytes,
-    /// The offset that the first record has to get.
-    pub(super) offset: i64,
+    pub(super) expected_offset: i64,
 }
 
 pub(super) struct BatchSender<'a> {
@@ -78,7 +77,7 @@ impl BatchSender<'_> {
                 Err(error) => error,
             };
             match error.code() {
-                Some(ErrorCode::MessageTooLarge) if size_retries < SIZE_RETRIES => size_retries += 1,
+                Some(ErrorCode::MessageTooLarge) if size_retries < MAX_RETRIES_IF_TOO_LARGE => size_retries += 1,
                 Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::DuplicateSequenceNumber) => {
                     return Err(BackupError::Text("another run of this command has written meanwhile".to_owned()));
                 }
@@ -90,8 +89,10 @@ impl BatchSender<'_> {
 
     fn check_offset(&self, batch: &OutgoingBatch, offset: i64) -> BackupResult {
         // A broker acknowledges an old duplicate with a negative offset, which cannot be checked.
-        if offset >= 0 && offset != batch.offset {
-            return Err(self.target.changed(&format!("a record got the offset {offset} instead of {}", batch.offset)));
+        if offset >= 0 && offset != batch.expected_offset {
+            return Err(self
+                .target
+                .changed_by_others(&format!("a record got the offset {offset} instead of {}", batch.expected_offset)));
         }
         Ok(())
     }

@@ -21,9 +21,9 @@ pub(super) struct PointTopic {
     pub(super) topic: Arc<Topic>,
     reader: PointReader,
     transaction_log: Option<Arc<Topic>>,
-    /// The ids of the producers whose transactions were committing when the point was created. Their records count as
-    /// committed, even in a partition that lacks the marker, because the commit may have been acknowledged already.
-    committing: OnceCell<Vec<i64>>,
+    /// Their records count as committed,
+    /// even in a partition that lacks the marker, because the commit may have been acknowledged already.
+    committing_producer_ids: OnceCell<Vec<i64>>,
 }
 
 /// One partition of a [`PointTopic`].
@@ -49,7 +49,7 @@ impl PointTopic {
         let Some(topic) = catalog.topic(name).or(deleted_topic).cloned() else { return Ok(None) };
 
         let transaction_log = catalog.topic(CoordinatorKind::Transaction.topic().name).cloned();
-        Ok(Some(Self { topic, reader, transaction_log, committing: OnceCell::new() }))
+        Ok(Some(Self { topic, reader, transaction_log, committing_producer_ids: OnceCell::new() }))
     }
 
     /// Whether all partitions are known to be empty.
@@ -63,7 +63,7 @@ impl PointTopic {
         let stored = self.stored(&self.topic, index)?;
         let mut uncommitted = Uncommitted::from_state(&stored.state)?;
         if uncommitted.has_open_transactions() {
-            let committing_producers = self.committing.get_or_try_init(|| self.read_committing()).await?;
+            let committing_producers = self.committing_producer_ids.get_or_try_init(|| self.read_committing()).await?;
             for producer_id in committing_producers {
                 uncommitted.commit(*producer_id);
             }

@@ -8,7 +8,7 @@ use lockgate_store_bucket::RestorePoint;
 use ring::digest::{SHA256, digest};
 use tokio::sync::Mutex;
 
-use super::{only, retry};
+use super::{retry, single_result};
 use crate::{BackupError, BackupResult};
 
 /// The two topic configs that hold a [`Marker`]. These were chosen because Lockgate ignores their values,
@@ -20,11 +20,11 @@ const MARKER_BASE: i64 = 8_000_000_000_000_000_000;
 const MARKER_VALUES: i64 = 1_000_000_000_000_000_000;
 
 const MAX_BYTES_CONFIG: &str = "max.message.bytes";
-/// The most bytes of records that are packed into a batch, unless one record has more.
-const BATCH_BYTES: usize = 900 << 10;
+/// A single record may exceed it.
+const MAX_PACKED_BYTES: usize = 900 << 10;
 
 /// These configs override the cluster's defaults, so that the new topic accepts each record unchanged and keeps it.
-const CONFIGS: [(&str, &str); 9] = [
+const LOSSLESS_CONFIGS: [(&str, &str); 9] = [
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
     ("cleanup.policy", "delete"),
@@ -39,15 +39,14 @@ const CONFIGS: [(&str, &str); 9] = [
 /// A note in the new topic's configs, with which a later run recognizes the topic and continues the restore.
 #[derive(Clone, Copy)]
 pub(super) struct Marker {
-    /// A hash that identifies the restore point and the original topic.
-    source: i64,
+    point_and_topic_hash: i64,
     producer_id: i64,
 }
 
 impl Marker {
     /// Returns `None` if the new topic does not exist yet. Fails if no restore has created it.
     pub(super) async fn read(restore: &TopicRestore) -> BackupResult<Option<Self>> {
-        let configs = match describe(restore).await {
+        let configs = match describe_new_topic(restore).await {
             Ok(configs) => configs,
             Err(error) if error.is_not_found() => return Ok(None),
             Err(error) => return Err(refused(restore, &error)),
@@ -63,14 +62,14 @@ impl Marker {
     }
 
     fn from_configs(configs: &[ConfigEntry]) -> Option<Self> {
-        let source = marker_value(configs, SOURCE_CONFIG)?;
+        let point_and_topic_hash = marker_value(configs, SOURCE_CONFIG)?;
         let producer_id = marker_value(configs, PRODUCER_CONFIG)?;
-        Some(Self { source, producer_id })
+        Some(Self { point_and_topic_hash, producer_id })
     }
 
     /// Whether the marker was left by a restore of this topic from this point.
     pub(super) fn is_of(self, point: &RestorePoint, topic: &str) -> bool {
-        self.source == hash_source(point, topic)
+        self.point_and_topic_hash == hash_source(point, topic)
     }
 
     /// Creates the new topic with a marker, and returns the marker. A dry run only validates the request.
@@ -79,25 +78,25 @@ impl Marker {
         point: &RestorePoint,
         partitions: i32,
     ) -> BackupResult<Self> {
-        let source = hash_source(point, &restore.topic);
+        let point_and_topic_hash = hash_source(point, &restore.topic);
         let producer_id =
             if restore.dry_run { 0 } else { retry(async || restore.admin.new_producer_id().await).await? };
 
-        let mut configs = BTreeMap::from(CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        configs.insert(SOURCE_CONFIG.to_owned(), (MARKER_BASE + source).to_string());
+        let mut configs = BTreeMap::from(LOSSLESS_CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        configs.insert(SOURCE_CONFIG.to_owned(), (MARKER_BASE + point_and_topic_hash).to_string());
         configs.insert(PRODUCER_CONFIG.to_owned(), MARKER_BASE.saturating_add(producer_id).to_string());
         let name = restore.new_topic.clone();
         let topic = NewTopic { name, partitions: Some(partitions), replication_factor: None, configs };
 
         let response = restore.admin.create_topics(&[topic], AlterMode::from_dry_run(restore.dry_run)).await;
-        response.and_then(only).map_err(|error| refused(restore, &error))?;
-        Ok(Self { source, producer_id })
+        response.and_then(single_result).map_err(|error| refused(restore, &error))?;
+        Ok(Self { point_and_topic_hash, producer_id })
     }
 }
 
 /// Decodes one of a marker's two values. Returns `None` if the config is missing or has an ordinary value.
 fn marker_value(configs: &[ConfigEntry], name: &str) -> Option<i64> {
-    let value = number(configs, name)?.checked_sub(MARKER_BASE)?;
+    let value = numeric_config(configs, name)?.checked_sub(MARKER_BASE)?;
     (0..MARKER_VALUES).contains(&value).then_some(value)
 }
 
@@ -111,19 +110,23 @@ fn hash_source(point: &RestorePoint, topic: &str) -> i64 {
 pub(super) struct TargetTopic<'a> {
     pub(super) restore: &'a TopicRestore,
     pub(super) producer_id: i64,
-    /// How many bytes of records are packed into a batch.
-    pub(super) batch_bytes: usize,
+    pub(super) max_packed_bytes: usize,
     /// The topic's current limit. It stays locked while it is raised, so that no other worker sets a lower value.
     max_message_bytes: Mutex<usize>,
 }
 
 impl<'a> TargetTopic<'a> {
     pub(super) async fn open(restore: &'a TopicRestore, marker: Marker) -> BackupResult<Self> {
-        let configs = describe(restore).await.map_err(|error| refused(restore, &error))?;
-        let max_bytes = number(&configs, MAX_BYTES_CONFIG).map_or(BATCH_BYTES, |bytes| bytes as usize);
+        let configs = describe_new_topic(restore).await.map_err(|error| refused(restore, &error))?;
+        let max_bytes = numeric_config(&configs, MAX_BYTES_CONFIG).map_or(MAX_PACKED_BYTES, |bytes| bytes as usize);
         // Records get 90% of the topic's limit. The rest is for the batch header, and for a codec that enlarges them.
-        let batch_bytes = BATCH_BYTES.min(max_bytes / 10 * 9);
-        Ok(Self { restore, producer_id: marker.producer_id, batch_bytes, max_message_bytes: Mutex::new(max_bytes) })
+        let max_packed_bytes = MAX_PACKED_BYTES.min(max_bytes / 10 * 9);
+        Ok(Self {
+            restore,
+            producer_id: marker.producer_id,
+            max_packed_bytes,
+            max_message_bytes: Mutex::new(max_bytes),
+        })
     }
 
     /// Raises the topic's `max.message.bytes` if a batch needs that.
@@ -138,15 +141,14 @@ impl<'a> TargetTopic<'a> {
             resource: ConfigResource::Topic(self.restore.new_topic.clone()),
             changes: vec![(MAX_BYTES_CONFIG.to_owned(), ConfigChange::Set(bytes.to_string()))],
         }];
-        retry(async || only(self.restore.admin.alter_configs(&alterations, AlterMode::Apply).await?))
+        retry(async || single_result(self.restore.admin.alter_configs(&alterations, AlterMode::Apply).await?))
             .await
             .map_err(|error| BackupError::Text(format!("a record needs {MAX_BYTES_CONFIG}={bytes}: {error}")))?;
         *limit = bytes;
         Ok(())
     }
 
-    /// The error for a new topic that another client has changed.
-    pub(super) fn changed(&self, how: &str) -> BackupError {
+    pub(super) fn changed_by_others(&self, how: &str) -> BackupError {
         let topic = &self.restore.new_topic;
         BackupError::Text(format!(
             "{topic} was changed by others: {how}; to restore the records again, choose a new name with --as"
@@ -154,14 +156,12 @@ impl<'a> TargetTopic<'a> {
     }
 }
 
-/// Reads the configs of the new topic.
-async fn describe(restore: &TopicRestore) -> lockgate_client::Result<Vec<ConfigEntry>> {
+async fn describe_new_topic(restore: &TopicRestore) -> lockgate_client::Result<Vec<ConfigEntry>> {
     let resources = [ConfigResource::Topic(restore.new_topic.clone())];
-    retry(async || only(restore.admin.describe_config_values(&resources).await?)).await
+    retry(async || single_result(restore.admin.describe_config_values(&resources).await?)).await
 }
 
-/// The value of a numeric config.
-fn number(configs: &[ConfigEntry], name: &str) -> Option<i64> {
+fn numeric_config(configs: &[ConfigEntry], name: &str) -> Option<i64> {
     let config = configs.iter().find(|config| config.name == name)?;
     config.value.as_ref()?.parse().ok()
 }

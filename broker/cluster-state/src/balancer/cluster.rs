@@ -7,8 +7,8 @@ use thiserror::Error;
 
 use crate::balancer::limits::BATCH_WEIGHT;
 
-/// A partition's load is capped at this value (bytes per second), so that sums cannot overflow even with absurd reports.
-const MAX_LOAD: u64 = 1 << 36;
+/// A partition's load is capped, so that sums cannot overflow even with absurd reports.
+const MAX_BYTES_PER_SECOND: u64 = 1 << 36;
 
 pub type BrokerId = i32;
 pub type ShardId = u32;
@@ -39,13 +39,13 @@ impl Load {
     }
 
     pub(crate) fn bytes(self) -> u64 {
-        ((self.bytes_in + self.bytes_out).round() as u64).min(MAX_LOAD)
+        ((self.bytes_in + self.bytes_out).round() as u64).min(MAX_BYTES_PER_SECOND)
     }
 
     /// The work that this load causes, expressed in bytes. A batch counts as at least [`BATCH_WEIGHT`] bytes on average.
     pub(crate) fn weight(self) -> u64 {
         let batch_weight = (self.writes * BATCH_WEIGHT as f64).round() as u64;
-        self.bytes().max(batch_weight.min(MAX_LOAD))
+        self.bytes().max(batch_weight.min(MAX_BYTES_PER_SECOND))
     }
 }
 
@@ -101,8 +101,7 @@ pub enum Unsettled {
 }
 
 impl Cluster {
-    /// Brokers that accept shards.
-    pub(crate) fn serving(&self) -> impl Iterator<Item = &Broker> {
+    pub(crate) fn brokers_accepting_shards(&self) -> impl Iterator<Item = &Broker> {
         self.brokers.iter().filter(|broker| !broker.draining)
     }
 

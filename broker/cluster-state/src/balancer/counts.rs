@@ -53,12 +53,12 @@ pub(crate) fn even_out(layout: &mut Layout) {
 /// Spreads the partitions of one topic, and returns whether one has moved.
 fn spread(layout: &mut Layout, topic: TopicPosition) -> bool {
     let partitions = layout.topics[topic].partitions.clone();
-    let mut counts = layout.count_by_broker(&partitions);
+    let mut topic_counts_by_broker = layout.count_by_broker(&partitions);
     let mut has_moved = false;
     for partition in partitions {
-        if let Some(to) = target(layout, partition, &counts) {
-            counts[layout.partitions[partition].broker] -= 1;
-            counts[to] += 1;
+        if let Some(to) = target(layout, partition, &topic_counts_by_broker) {
+            topic_counts_by_broker[layout.partitions[partition].broker] -= 1;
+            topic_counts_by_broker[to] += 1;
             layout.relocate(partition, to, Reason::PartitionCount);
             has_moved = true;
         }
@@ -73,21 +73,25 @@ struct PartitionCounts {
     total: usize,
 }
 
-/// Returns the emptiest broker that may receive the partition, if the move would make the numbers more even. `counts` has
-/// the number of the topic's partitions on each broker.
-fn target(layout: &Layout, partition: PartitionPosition, counts: &[u32]) -> Option<BrokerPosition> {
+/// Returns the emptiest broker that may receive the partition, if the move would make the numbers more even.
+fn target(layout: &Layout, partition: PartitionPosition, topic_counts_by_broker: &[u32]) -> Option<BrokerPosition> {
     let load = &layout.partitions[partition];
     if load.partition.is_pinned {
         return None;
     }
 
-    let to = (0..counts.len()).filter(|broker| may_receive(layout, *broker, partition)).min_by_key(|broker| {
-        PartitionCounts { of_topic: counts[*broker], total: layout.brokers[*broker].partitions }
+    let receivers = (0..topic_counts_by_broker.len()).filter(|broker| may_receive(layout, *broker, partition));
+    let to = receivers.min_by_key(|broker| PartitionCounts {
+        of_topic: topic_counts_by_broker[*broker],
+        total: layout.brokers[*broker].partitions,
     })?;
 
-    let target_after = PartitionCounts { of_topic: counts[to] + 1, total: layout.brokers[to].partitions + 1 };
-    let source_before =
-        PartitionCounts { of_topic: counts[load.broker], total: layout.brokers[load.broker].partitions };
+    let target_after =
+        PartitionCounts { of_topic: topic_counts_by_broker[to] + 1, total: layout.brokers[to].partitions + 1 };
+    let source_before = PartitionCounts {
+        of_topic: topic_counts_by_broker[load.broker],
+        total: layout.brokers[load.broker].partitions,
+    };
     if target_after < source_before { Some(to) } else { None }
 }
 
@@ -96,7 +100,7 @@ fn may_receive(layout: &Layout, broker: BrokerPosition, partition: PartitionPosi
     let load = &layout.partitions[partition];
     let from = &layout.brokers[load.broker];
     let to = &layout.brokers[broker];
-    let partitions_in_zone = &layout.topics[load.topic].in_zone;
+    let partitions_in_zone = &layout.topics[load.topic].partitions_by_zone;
 
     // The move must not give the broker a significant load, which would have to be moved away again.
     let has_room = load.weight < IDLE_LOAD || to.weight + load.weight <= SIGNIFICANT_LOAD;

@@ -9,8 +9,7 @@ use crate::balancer::{Load, PartitionKey};
 /// forgotten after two windows, which a decaying mean would not ensure.
 #[derive(Default)]
 pub(crate) struct LoadHistory {
-    /// The time that has been measured in each window.
-    lengths: Windows<Duration>,
+    measured_time: Windows<Duration>,
     /// The two totals of each partition that had traffic.
     totals: HashMap<PartitionKey, Windows<Load>>,
 }
@@ -36,15 +35,15 @@ impl LoadHistory {
         interval: Duration,
         loads: impl Iterator<Item = &'a (PartitionKey, Load)>,
     ) {
-        if self.lengths.current >= window {
-            self.lengths.start_next();
+        if self.measured_time.current >= window {
+            self.measured_time.start_next();
             for totals in self.totals.values_mut() {
                 totals.start_next();
             }
             self.totals.retain(|_, totals| totals.previous != Load::default());
         }
 
-        self.lengths.current += interval;
+        self.measured_time.current += interval;
         for (key, load) in loads {
             let totals = self.totals.entry(*key).or_default();
             totals.current = totals.current.plus(*load, interval.as_secs_f64());
@@ -55,7 +54,7 @@ impl LoadHistory {
     pub(crate) fn load(&self, key: PartitionKey) -> Load {
         let Some(totals) = self.totals.get(&key) else { return Load::default() };
         let total = totals.current.plus(totals.previous, 1.0);
-        let seconds = (self.lengths.current + self.lengths.previous).as_secs_f64();
+        let seconds = (self.measured_time.current + self.measured_time.previous).as_secs_f64();
         divided_by(total, seconds)
     }
 }

@@ -75,8 +75,7 @@ pub(crate) struct WeightedBroker {
 pub(crate) struct TopicLoad {
     pub(crate) partitions: Vec<PartitionPosition>,
     pub(crate) bytes: u64,
-    /// Number of partitions by zone.
-    pub(crate) in_zone: Vec<u32>,
+    pub(crate) partitions_by_zone: Vec<u32>,
 }
 
 #[derive(Clone)]
@@ -86,9 +85,8 @@ pub(crate) struct PartitionLoad {
     pub(crate) bytes: u64,
     pub(crate) weight: u64,
     pub(crate) writes: f64,
-    /// The partition's broker before the plan.
-    pub(crate) origin: BrokerPosition,
-    /// The partition's broker after the moves so far.
+    pub(crate) broker_before_plan: BrokerPosition,
+    /// It changes with each planned move.
     pub(crate) broker: BrokerPosition,
     /// The reason of the first step that moved the partition; `None` if it has not moved.
     pub(crate) reason: Option<Reason>,
@@ -155,8 +153,7 @@ struct ReceivingRank {
 struct Measurements {
     loads: Vec<(Partition, Load)>,
     shards: BTreeMap<ShardId, ShardLoad>,
-    /// The bytes in and out per second, by topic id.
-    topic_bytes: HashMap<u128, u64>,
+    bytes_per_second_by_topic: HashMap<u128, u64>,
     has_many_partitions: bool,
     is_quiet: bool,
 }
@@ -171,7 +168,7 @@ impl Measurements {
 
         let mut broker_weight: BTreeMap<BrokerId, u64> = BTreeMap::new();
         let mut broker_partitions: BTreeMap<BrokerId, usize> = BTreeMap::new();
-        let mut topic_bytes: HashMap<u128, u64> = HashMap::new();
+        let mut bytes_per_second_by_topic: HashMap<u128, u64> = HashMap::new();
         let mut loads = Vec::with_capacity(cluster.partitions.len());
         for partition in &cluster.partitions {
             let load = history.load(partition.key);
@@ -180,13 +177,13 @@ impl Measurements {
 
             *broker_weight.entry(shard.owner).or_default() += load.weight();
             *broker_partitions.entry(shard.owner).or_default() += 1;
-            *topic_bytes.entry(partition.key.topic).or_default() += load.bytes();
+            *bytes_per_second_by_topic.entry(partition.key.topic).or_default() += load.bytes();
             loads.push((*partition, load));
         }
 
         let has_many_partitions = broker_partitions.values().any(|count| *count > SIGNIFICANT_PARTITIONS);
         let is_quiet = broker_weight.values().all(|weight| *weight <= SIGNIFICANT_LOAD);
-        Self { loads, shards, topic_bytes, has_many_partitions, is_quiet }
+        Self { loads, shards, bytes_per_second_by_topic, has_many_partitions, is_quiet }
     }
 }
 
@@ -194,7 +191,7 @@ impl Layout {
     /// Builds the layout of a cluster in which every shard has an owner. Brokers without a shard take part only if new shards
     /// are allowed, and if another broker has a significant load or number of partitions.
     pub(crate) fn new(cluster: &Cluster, history: &LoadHistory, new_shards: NewShards) -> Self {
-        let Measurements { mut loads, shards, topic_bytes, has_many_partitions, is_quiet } =
+        let Measurements { mut loads, shards, bytes_per_second_by_topic, has_many_partitions, is_quiet } =
             Measurements::new(cluster, history);
 
         let needs_more_brokers = has_many_partitions || !is_quiet;
@@ -202,7 +199,7 @@ impl Layout {
         let (brokers, zones) = empty_brokers(cluster, &shards, includes_brokers_without_shard);
         let broker_positions: BTreeMap<_, _> =
             brokers.iter().enumerate().map(|(position, broker)| (broker.id, position)).collect();
-        let (topics, topic_positions) = empty_topics(topic_bytes, zones.len());
+        let (topics, topic_positions) = empty_topics(bytes_per_second_by_topic, zones.len());
 
         let mut layout = Self { brokers, zones, topics, partitions: Vec::with_capacity(loads.len()), shards, is_quiet };
         loads.sort_unstable_by_key(|(partition, load)| (Reverse(load.weight()), partition.key));
@@ -223,7 +220,7 @@ impl Layout {
             bytes: load.bytes(),
             weight: load.weight(),
             writes: load.writes,
-            origin: broker,
+            broker_before_plan: broker,
             broker,
             reason: None,
         });
@@ -245,7 +242,7 @@ impl Layout {
         broker.partitions -= 1;
         zone.reorder(partition.broker, old_weight, broker.weight);
         zone.weight -= partition.weight;
-        self.topics[partition.topic].in_zone[broker.zone] -= 1;
+        self.topics[partition.topic].partitions_by_zone[broker.zone] -= 1;
     }
 
     /// Places a new or [taken](Self::take) partition on the broker `to`, and adds it to the sums.
@@ -260,7 +257,7 @@ impl Layout {
         broker.partitions += 1;
         zone.reorder(to, old_weight, broker.weight);
         zone.weight += partition.weight;
-        self.topics[partition.topic].in_zone[broker.zone] += 1;
+        self.topics[partition.topic].partitions_by_zone[broker.zone] += 1;
     }
 
     pub(crate) fn relocate(&mut self, partition: PartitionPosition, to: BrokerPosition, reason: Reason) {
@@ -272,7 +269,7 @@ impl Layout {
     pub(crate) fn shard_of(&self, load: &PartitionLoad) -> Option<ShardId> {
         // A partition of a shard that is being emptied leaves that shard even if it stays on its broker.
         let is_shard_emptied = load.reason == Some(Reason::BusyShards);
-        let stays_in_shard = load.broker == load.origin && !is_shard_emptied;
+        let stays_in_shard = load.broker == load.broker_before_plan && !is_shard_emptied;
         if stays_in_shard { Some(load.partition.shard) } else { self.brokers[load.broker].receiving_shard }
     }
 
@@ -297,26 +294,35 @@ impl Layout {
         let topic = &self.topics[load.topic];
         let zone = load.partition.key.index as usize % self.zones.len();
         let share = topic.partitions.len() / self.zones.len();
-        if (topic.in_zone[zone] as usize) < share { Some(zone) } else { None }
+        if (topic.partitions_by_zone[zone] as usize) < share { Some(zone) } else { None }
     }
 
     /// The broker for another partition of a topic: the one with the lowest [`Fullness`], within `zone` if that is given.
-    /// `counts` has the number of the topic's partitions on each broker.
-    pub(crate) fn receiver(&self, topic: TopicPosition, zone: Option<ZonePosition>, counts: &[u32]) -> BrokerPosition {
+    pub(crate) fn receiver(
+        &self,
+        topic: TopicPosition,
+        zone: Option<ZonePosition>,
+        topic_counts_by_broker: &[u32],
+    ) -> BrokerPosition {
         let best = (0..self.brokers.len()).min_by_key(|broker| BrokerRank {
             is_outside_zone: zone.is_some_and(|zone| self.brokers[*broker].zone != zone),
-            fullness: self.fullness(topic, *broker, counts),
+            fullness: self.fullness(topic, *broker, topic_counts_by_broker),
         });
         best.expect("a partition has an owner")
     }
 
-    /// Ranks a broker for a topic. `counts` has the number of the topic's partitions on each broker.
-    pub(crate) fn fullness(&self, topic: TopicPosition, broker: BrokerPosition, counts: &[u32]) -> Fullness {
+    /// Ranks a broker for a topic.
+    pub(crate) fn fullness(
+        &self,
+        topic: TopicPosition,
+        broker: BrokerPosition,
+        topic_counts_by_broker: &[u32],
+    ) -> Fullness {
         let load = &self.brokers[broker];
         Fullness {
-            topic_partitions_in_zone: self.topics[topic].in_zone[load.zone],
+            topic_partitions_in_zone: self.topics[topic].partitions_by_zone[load.zone],
             weight: if self.is_spread_by_count(topic) { 0 } else { load.weight },
-            topic_partitions: counts[broker],
+            topic_partitions: topic_counts_by_broker[broker],
             all_partitions: load.partitions,
         }
     }
@@ -335,15 +341,18 @@ fn receiving_shards(shards: &BTreeMap<ShardId, ShardLoad>) -> BTreeMap<BrokerId,
 }
 
 /// Lists the topics, the largest first and without any partitions yet. Also returns the position of each topic id.
-fn empty_topics(topic_bytes: HashMap<u128, u64>, zone_count: usize) -> (Vec<TopicLoad>, HashMap<u128, TopicPosition>) {
-    let mut sorted_topics: Vec<_> = topic_bytes.into_iter().collect();
+fn empty_topics(
+    bytes_per_second_by_topic: HashMap<u128, u64>,
+    zone_count: usize,
+) -> (Vec<TopicLoad>, HashMap<u128, TopicPosition>) {
+    let mut sorted_topics: Vec<_> = bytes_per_second_by_topic.into_iter().collect();
     sorted_topics.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
 
     let mut topics = Vec::with_capacity(sorted_topics.len());
     let mut positions = HashMap::with_capacity(sorted_topics.len());
     for (id, bytes) in sorted_topics {
         positions.insert(id, topics.len());
-        topics.push(TopicLoad { partitions: Vec::new(), bytes, in_zone: vec![0; zone_count] });
+        topics.push(TopicLoad { partitions: Vec::new(), bytes, partitions_by_zone: vec![0; zone_count] });
     }
     (topics, positions)
 }
@@ -356,7 +365,7 @@ fn empty_brokers(
 ) -> (Vec<BrokerLoad>, Vec<ZoneLoad>) {
     let shard_by_broker = receiving_shards(shards);
     let (mut participants, brokers_without_shard): (Vec<_>, Vec<_>) =
-        cluster.serving().partition(|broker| shard_by_broker.contains_key(&broker.id));
+        cluster.brokers_accepting_shards().partition(|broker| shard_by_broker.contains_key(&broker.id));
     // Brokers without a shard come last. Among equals the first broker is chosen, so existing shards are used first.
     if includes_brokers_without_shard {
         participants.extend(brokers_without_shard);

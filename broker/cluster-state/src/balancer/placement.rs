@@ -22,12 +22,10 @@ pub struct OwnedShard<'a> {
 
 struct Receiver {
     zone: usize,
-    /// The broker's shard with the most partitions. It gets the broker's new partitions.
-    fullest: SizedShard,
-    /// The broker's partitions of this topic.
-    of_topic: u64,
-    /// The broker's partitions of all topics.
-    partitions: u64,
+    /// It gets the broker's new partitions.
+    fullest_shard: SizedShard,
+    topic_partitions: u64,
+    all_partitions: u64,
 }
 
 /// A shard with its number of partitions, which is compared first.
@@ -46,11 +44,14 @@ struct ReceiverRank {
     all_partitions: u64,
 }
 
-/// Chooses a shard for each of `count` new partitions of a topic. `existing` has the shard of each partition that the topic
-/// has already. Returns `None` if there is no shard to choose.
-pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: usize) -> Option<Vec<ShardId>> {
+/// Chooses a shard for each of `count` new partitions of a topic. Returns `None` if there is no shard to choose.
+pub fn place_partitions(
+    shards: &[OwnedShard<'_>],
+    shards_of_existing_partitions: &[ShardId],
+    count: usize,
+) -> Option<Vec<ShardId>> {
     let mut topic_partitions_by_shard: BTreeMap<ShardId, u64> = BTreeMap::new();
-    for shard in existing {
+    for shard in shards_of_existing_partitions {
         *topic_partitions_by_shard.entry(*shard).or_default() += 1;
     }
 
@@ -62,30 +63,34 @@ pub fn place_partitions(shards: &[OwnedShard<'_>], existing: &[ShardId], count: 
         let topic_partitions = topic_partitions_by_shard.get(&shard).copied().unwrap_or(0);
         let sized_shard = SizedShard { partitions, shard };
 
-        let receiver =
-            receivers.entry(owner).or_insert(Receiver { zone, fullest: sized_shard, of_topic: 0, partitions: 0 });
-        receiver.fullest = receiver.fullest.max(sized_shard);
-        receiver.of_topic += topic_partitions;
-        receiver.partitions += partitions;
+        let receiver = receivers.entry(owner).or_insert(Receiver {
+            zone,
+            fullest_shard: sized_shard,
+            topic_partitions: 0,
+            all_partitions: 0,
+        });
+        receiver.fullest_shard = receiver.fullest_shard.max(sized_shard);
+        receiver.topic_partitions += topic_partitions;
+        receiver.all_partitions += partitions;
         topic_partitions_by_zone[zone] += topic_partitions;
     }
 
     let zone_count = zone_by_name.len().max(1);
-    let partition_count = existing.len() + count;
+    let partition_count = shards_of_existing_partitions.len() + count;
     let mut chosen_shards = Vec::new();
-    for index in existing.len()..partition_count {
+    for index in shards_of_existing_partitions.len()..partition_count {
         let preferred_zone = preferred_zone(index, partition_count, zone_count);
         let receiver = receivers.values_mut().min_by_key(|receiver| ReceiverRank {
             topic_partitions_in_zone: topic_partitions_by_zone[receiver.zone],
             is_outside_preferred_zone: Some(receiver.zone) != preferred_zone,
-            topic_partitions: receiver.of_topic,
-            all_partitions: receiver.partitions,
+            topic_partitions: receiver.topic_partitions,
+            all_partitions: receiver.all_partitions,
         })?;
 
-        receiver.of_topic += 1;
-        receiver.partitions += 1;
+        receiver.topic_partitions += 1;
+        receiver.all_partitions += 1;
         topic_partitions_by_zone[receiver.zone] += 1;
-        chosen_shards.push(receiver.fullest.shard);
+        chosen_shards.push(receiver.fullest_shard.shard);
     }
     Some(chosen_shards)
 }
@@ -108,12 +113,12 @@ mod tests {
     use super::*;
 
     /// Places partitions, and returns how many each shard gets. `shards`: owner, zone and partitions of the shards from 1 on.
-    fn placed(shards: &[(BrokerId, &str, u64)], existing: &[ShardId], count: usize) -> Vec<usize> {
+    fn placed(shards: &[(BrokerId, &str, u64)], shards_of_existing_partitions: &[ShardId], count: usize) -> Vec<usize> {
         let shards: Vec<_> = (1..)
             .zip(shards)
             .map(|(shard, &(owner, zone, partitions))| OwnedShard { shard, owner, zone, partitions })
             .collect();
-        let placed = place_partitions(&shards, existing, count).expect("there are shards");
+        let placed = place_partitions(&shards, shards_of_existing_partitions, count).expect("there are shards");
         shards.iter().map(|shard| placed.iter().filter(|placed| **placed == shard.shard).count()).collect()
     }
 

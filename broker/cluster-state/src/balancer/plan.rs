@@ -144,12 +144,12 @@ fn current_layout(cluster: &Cluster, history: &LoadHistory) -> Layout {
 
 /// How many shards may be added: the balancer adds shards only until there are as many as serving brokers.
 fn room_for_shards(cluster: &Cluster) -> usize {
-    cluster.serving().count().saturating_sub(cluster.shards as usize)
+    cluster.brokers_accepting_shards().count().saturating_sub(cluster.shards as usize)
 }
 
 /// Whether more shards are busy than there are brokers, and some of them can be emptied.
 fn has_surplus_shards(cluster: &Cluster, layout: &Layout) -> bool {
-    !shards::surplus(layout).is_empty() && shards::busy_count(layout) > cluster.serving().count()
+    !shards::surplus(layout).is_empty() && shards::busy_count(layout) > cluster.brokers_accepting_shards().count()
 }
 
 /// Runs the steps of a plan. Surplus shards are emptied first if too many shards are busy, either now or after a trial run
@@ -201,7 +201,7 @@ fn moves_of(layout: &Layout) -> Vec<Move> {
                 partition: load.partition.key,
                 from_shard,
                 to_shard,
-                from_broker: layout.brokers[load.origin].id,
+                from_broker: layout.brokers[load.broker_before_plan].id,
                 to_broker: layout.brokers[load.broker].id,
                 bytes: load.bytes,
                 reason,

@@ -1,6 +1,6 @@
 //! Empties shards, so that a cluster does not pay for more busy shards than it has brokers.
 //!
-//! Each broker keeps its receiving shard. Its other busy shards are *surplus*, unless they have a pinned partition.
+//! Each broker keeps its receiving shard. Its other busy shards are emptied, unless they have a pinned partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,11 +45,11 @@ pub(crate) fn empty_surplus(layout: &mut Layout) {
     for topic in 0..layout.topics.len() {
         let (moving_partitions, staying_partitions): (Vec<usize>, Vec<usize>) =
             layout.topics[topic].partitions.iter().partition(|partition| must_move[**partition]);
-        let mut counts = layout.count_by_broker(&staying_partitions);
+        let mut topic_counts_by_broker = layout.count_by_broker(&staying_partitions);
         for partition in moving_partitions {
-            let to = layout.receiver(topic, layout.preferred_zone(partition), &counts);
+            let to = layout.receiver(topic, layout.preferred_zone(partition), &topic_counts_by_broker);
             layout.put(partition, to);
-            counts[to] += 1;
+            topic_counts_by_broker[to] += 1;
         }
     }
 }

@@ -91,27 +91,27 @@ enum Measured {
 struct ChangeClock {
     since_change: Duration,
     /// The part of `since_change` in which some broker had a significant load.
-    loaded_since_change: Duration,
+    loaded_time_since_change: Duration,
     is_quiet: bool,
 }
 
 impl ChangeClock {
     fn new() -> Self {
-        Self { since_change: Duration::ZERO, loaded_since_change: Duration::ZERO, is_quiet: true }
+        Self { since_change: Duration::ZERO, loaded_time_since_change: Duration::ZERO, is_quiet: true }
     }
 
     fn advance(&mut self, interval: Duration, is_quiet: bool) {
         self.is_quiet = is_quiet;
         self.since_change += interval;
         if !is_quiet {
-            self.loaded_since_change += interval;
+            self.loaded_time_since_change += interval;
         }
     }
 
     /// In a cluster under load, only the time under load counts. So the change is still recent for a broker that was added
     /// long before the load arrived.
     fn elapsed(&self) -> Duration {
-        if self.is_quiet { self.since_change } else { self.loaded_since_change }
+        if self.is_quiet { self.since_change } else { self.loaded_time_since_change }
     }
 }
 
@@ -129,10 +129,8 @@ pub struct Balancer {
     is_undisturbed: bool,
     change_clock: ChangeClock,
 
-    /// The current findings, and how long each has lasted.
-    findings: BTreeMap<Finding, Duration>,
-    /// The moves of the current plan that have not been started.
-    planned: VecDeque<Move>,
+    finding_ages: BTreeMap<Finding, Duration>,
+    unstarted_moves: VecDeque<Move>,
     trigger: Trigger,
 }
 
@@ -146,8 +144,8 @@ impl Balancer {
             measured: Measured::NotYet,
             is_undisturbed: false,
             change_clock: ChangeClock::new(),
-            findings: BTreeMap::new(),
-            planned: VecDeque::new(),
+            finding_ages: BTreeMap::new(),
+            unstarted_moves: VecDeque::new(),
             trigger: Trigger::Automatic,
         }
     }
@@ -156,7 +154,8 @@ impl Balancer {
     pub fn record(&mut self, cluster: &Cluster, interval: Duration, reports: &LoadReports) {
         self.drop_obsolete_state(cluster);
 
-        if let Some(silent_broker) = cluster.serving().find(|broker| !reports.contains_key(&broker.id)) {
+        if let Some(silent_broker) = cluster.brokers_accepting_shards().find(|broker| !reports.contains_key(&broker.id))
+        {
             self.measured = Measured::LacksReport(silent_broker.id);
             self.is_undisturbed = false;
             return;
@@ -180,10 +179,10 @@ impl Balancer {
         self.history.add(self.timing.window, interval, reports.values().flatten());
 
         let findings = plan::examine(cluster, &self.history);
-        let earlier_findings = std::mem::take(&mut self.findings);
+        let earlier_findings = std::mem::take(&mut self.finding_ages);
         for finding in findings.found {
             let age = earlier_findings.get(&finding).copied().unwrap_or_default();
-            self.findings.insert(finding, age + interval);
+            self.finding_ages.insert(finding, age + interval);
         }
 
         self.change_clock.advance(interval, findings.is_quiet);
@@ -197,7 +196,7 @@ impl Balancer {
             return Decision::Wait(Wait::Unsettled(reason));
         }
 
-        let may_make_plan = is_automatic && self.planned.is_empty();
+        let may_make_plan = is_automatic && self.unstarted_moves.is_empty();
         if may_make_plan && let Some((finding, age)) = self.oldest_finding() {
             return self.act_on_finding(cluster, finding, age);
         }
@@ -205,7 +204,7 @@ impl Balancer {
     }
 
     fn oldest_finding(&self) -> Option<(Finding, Duration)> {
-        let (finding, age) = self.findings.iter().max_by_key(|(_, age)| **age)?;
+        let (finding, age) = self.finding_ages.iter().max_by_key(|(_, age)| **age)?;
         Some((*finding, *age))
     }
 
@@ -227,14 +226,14 @@ impl Balancer {
     }
 
     fn take_next_batch(&mut self) -> Decision {
-        if self.planned.is_empty() {
+        if self.unstarted_moves.is_empty() {
             return Decision::Wait(Wait::NothingToMove);
         }
 
         // The moves will distort the loads of the next poll.
         self.is_undisturbed = false;
-        let batch_size = self.planned.len().min(limits::MOVES_AT_ONCE);
-        let moves = self.planned.drain(..batch_size).collect();
+        let batch_size = self.unstarted_moves.len().min(limits::MOVES_AT_ONCE);
+        let moves = self.unstarted_moves.drain(..batch_size).collect();
         Decision::Move { moves, by_command: self.trigger == Trigger::Command }
     }
 
@@ -242,7 +241,7 @@ impl Balancer {
     pub fn rebalance(&mut self, cluster: &Cluster, dry_run: bool) -> Result<Plan, Unsettled> {
         self.drop_obsolete_state(cluster);
         self.check_ready(cluster)?;
-        if !self.planned.is_empty() {
+        if !self.unstarted_moves.is_empty() {
             return Err(Unsettled::PartitionsMove);
         }
 
@@ -255,12 +254,12 @@ impl Balancer {
 
     /// Moves of the current plan that have not been started.
     pub fn planned_moves(&self) -> usize {
-        self.planned.len()
+        self.unstarted_moves.len()
     }
 
     fn adopt(&mut self, moves: Vec<Move>, trigger: Trigger) {
-        self.findings.clear();
-        self.planned = moves.into();
+        self.finding_ages.clear();
+        self.unstarted_moves = moves.into();
         self.trigger = trigger;
     }
 
@@ -281,13 +280,13 @@ impl Balancer {
             self.brokers.clone_from(&cluster.brokers);
             self.measured = Measured::NotYet;
             self.change_clock = ChangeClock::new();
-            self.findings.clear();
+            self.finding_ages.clear();
         }
 
         if has_other_brokers || self.owners != cluster.owners {
             self.owners.clone_from(&cluster.owners);
             self.is_undisturbed = false;
-            self.planned.clear();
+            self.unstarted_moves.clear();
         }
 
         if cluster.check_settled().is_err() {

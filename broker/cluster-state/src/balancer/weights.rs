@@ -33,10 +33,9 @@ struct Threshold {
     weight: u64,
 }
 
-/// Balancing starts above this difference.
-const START: Threshold = Threshold { share: START_DIFFERENCE, weight: SIGNIFICANT_LOAD };
+const START_THRESHOLD: Threshold = Threshold { share: START_DIFFERENCE, weight: SIGNIFICANT_LOAD };
 /// Once balancing has started, it continues down to this smaller difference.
-const END: Threshold = Threshold { share: END_DIFFERENCE, weight: 0 };
+const END_THRESHOLD: Threshold = Threshold { share: END_DIFFERENCE, weight: 0 };
 
 /// A broker to which a partition could move.
 struct Target {
@@ -92,13 +91,13 @@ impl MoveWeights {
 
 /// The brokers that have a partition which is worth moving away.
 pub(crate) fn overloaded(layout: &Layout) -> BTreeSet<BrokerPosition> {
-    let candidates = Pass::new(layout, START).candidates(layout);
+    let candidates = Pass::new(layout, START_THRESHOLD).candidates(layout);
     candidates.into_iter().map(|partition| layout.partitions[partition].broker).collect()
 }
 
 /// Evens out the zones that have an overloaded broker.
 pub(crate) fn even_out(layout: &mut Layout) {
-    // A zone stays in this set when its brokers fall below `START`, so that its moves continue down to `END`.
+    // A zone stays in this set when its brokers fall below `START_THRESHOLD`, so that its moves continue down to `END_THRESHOLD`.
     let mut zones = BTreeSet::new();
     for _ in 0..MAX_PASSES {
         zones.extend(overloaded(layout).into_iter().map(|broker| layout.brokers[broker].zone));
@@ -117,7 +116,7 @@ pub(crate) fn even_out(layout: &mut Layout) {
 
 /// Tries to move each partition in `zones` once, the largest first, so that few have to move. Returns whether any moved.
 fn move_partitions(layout: &mut Layout, zones: &BTreeSet<ZonePosition>, allowed: AllowedMoves) -> bool {
-    let mut pass = Pass::new(layout, END);
+    let mut pass = Pass::new(layout, END_THRESHOLD);
     let mut has_moved = false;
     for partition in pass.candidates(layout) {
         let load = &layout.partitions[partition];
@@ -139,10 +138,9 @@ fn move_partitions(layout: &mut Layout, zones: &BTreeSet<ZonePosition>, allowed:
 /// One walk over all partitions in search of moves.
 struct Pass {
     threshold: Threshold,
-    /// The mean weight of all brokers.
-    mean: f64,
-    /// The weight of the largest partition that each broker has had during the pass.
-    largest_partition: Vec<u64>,
+    cluster_mean: f64,
+    /// It includes the partitions that have left a broker during the pass.
+    largest_weight_by_broker: Vec<u64>,
 }
 
 impl Pass {
@@ -153,11 +151,11 @@ impl Pass {
         }
 
         let weight: u64 = layout.zones.iter().map(|zone| zone.weight).sum();
-        Self { threshold, mean: weight as f64 / layout.brokers.len() as f64, largest_partition: largest }
+        Self { threshold, cluster_mean: weight as f64 / layout.brokers.len() as f64, largest_weight_by_broker: largest }
     }
 
     fn note_arrival(&mut self, broker: BrokerPosition, weight: u64) {
-        self.largest_partition[broker] = self.largest_partition[broker].max(weight);
+        self.largest_weight_by_broker[broker] = self.largest_weight_by_broker[broker].max(weight);
     }
 
     /// The partitions that have a target now, the largest first.
@@ -204,13 +202,13 @@ impl Pass {
     fn target_in_other_zone(&self, layout: &Layout, partition: PartitionPosition) -> Option<Target> {
         let load = &layout.partitions[partition];
         let own_zone = layout.brokers[load.broker].zone;
-        let partitions_in_zone = &layout.topics[load.topic].in_zone;
+        let partitions_in_zone = &layout.topics[load.topic].partitions_by_zone;
 
         let emptier_zones =
             (0..layout.zones.len()).filter(|zone| partitions_in_zone[*zone] < partitions_in_zone[own_zone]);
         let lightest_of_each_zone = emptier_zones.filter_map(|zone| layout.zones[zone].brokers.first());
         let lightest = lightest_of_each_zone.min()?;
-        self.judge(layout, partition, lightest.broker, self.mean)
+        self.judge(layout, partition, lightest.broker, self.cluster_mean)
     }
 
     /// Returns the broker as a target if a move of the partition to it is urgent or worthwhile. `mean` is the weight that both
@@ -230,7 +228,7 @@ impl Pass {
             mean,
         };
 
-        let is_urgent = weights.is_urgent(self.largest_partition[load.broker]);
+        let is_urgent = weights.is_urgent(self.largest_weight_by_broker[load.broker]);
         if is_urgent || weights.is_worthwhile(self.threshold) {
             Some(Target { broker, is_urgent, fits: weights.fits() })
         } else {

@@ -23,11 +23,11 @@ pub(crate) fn uneven_topics(layout: &Layout) -> Vec<TopicPosition> {
 /// Whether the topic has a movable partition in a zone that has at least two more of its partitions than another zone.
 fn is_uneven(layout: &Layout, topic: TopicPosition) -> bool {
     let topic = &layout.topics[topic];
-    let fewest = topic.in_zone.iter().min().copied().unwrap_or(0);
+    let fewest = topic.partitions_by_zone.iter().min().copied().unwrap_or(0);
     topic.partitions.iter().any(|partition| {
         let load = &layout.partitions[*partition];
         let zone = layout.brokers[load.broker].zone;
-        !load.partition.is_pinned && topic.in_zone[zone] >= fewest + MIN_UNEVEN_DIFFERENCE
+        !load.partition.is_pinned && topic.partitions_by_zone[zone] >= fewest + MIN_UNEVEN_DIFFERENCE
     })
 }
 
@@ -41,14 +41,14 @@ pub(crate) fn costly_topics(layout: &Layout) -> Vec<TopicPosition> {
 
 /// Moves the topic's partitions from its fullest zones to the emptiest, until their numbers differ by at most one.
 pub(crate) fn spread(layout: &mut Layout, topic: TopicPosition) {
-    let mut counts = layout.count_by_broker(&layout.topics[topic].partitions);
-    move_to_preferred_zones(layout, topic, &mut counts);
-    move_from_fullest_zones(layout, topic, &mut counts);
+    let mut topic_counts_by_broker = layout.count_by_broker(&layout.topics[topic].partitions);
+    move_to_preferred_zones(layout, topic, &mut topic_counts_by_broker);
+    move_from_fullest_zones(layout, topic, &mut topic_counts_by_broker);
 }
 
 /// Moves one partition at a time from the fullest broker to the emptiest, until their zones are even or no partition can
-/// move. `counts` has the number of the topic's partitions on each broker, and is kept up to date.
-fn move_from_fullest_zones(layout: &mut Layout, topic: TopicPosition, counts: &mut [u32]) {
+/// move.
+fn move_from_fullest_zones(layout: &mut Layout, topic: TopicPosition, topic_counts_by_broker: &mut [u32]) {
     let mut zone_weight = vec![0; layout.zones.len()];
     let mut movable_by_broker = vec![BTreeSet::new(); layout.brokers.len()];
     for &partition in &layout.topics[topic].partitions {
@@ -63,13 +63,13 @@ fn move_from_fullest_zones(layout: &mut Layout, topic: TopicPosition, counts: &m
         // `fullness` ranks a broker first by the topic's partitions in its zone, and `receiver` picks the lowest rank.
         // So `from` is in the fullest zone with a movable partition, and `to` is in the emptiest zone.
         let sources = (0..layout.brokers.len()).filter(|broker| !movable_by_broker[*broker].is_empty());
-        let fullest_source = sources.max_by_key(|broker| layout.fullness(topic, *broker, counts));
+        let fullest_source = sources.max_by_key(|broker| layout.fullness(topic, *broker, topic_counts_by_broker));
         let Some(from) = fullest_source else { return };
-        let to = layout.receiver(topic, None, counts);
+        let to = layout.receiver(topic, None, topic_counts_by_broker);
 
         let from_zone = layout.brokers[from].zone;
         let to_zone = layout.brokers[to].zone;
-        let partitions_in_zone = &layout.topics[topic].in_zone;
+        let partitions_in_zone = &layout.topics[topic].partitions_by_zone;
         let count_difference = partitions_in_zone[from_zone] - partitions_in_zone[to_zone];
         if count_difference < MIN_UNEVEN_DIFFERENCE {
             return;
@@ -83,8 +83,8 @@ fn move_from_fullest_zones(layout: &mut Layout, topic: TopicPosition, counts: &m
 
         let MovablePartition { weight, partition } = chosen;
         layout.relocate(partition, to, Reason::Zones);
-        counts[from] -= 1;
-        counts[to] += 1;
+        topic_counts_by_broker[from] -= 1;
+        topic_counts_by_broker[to] += 1;
         zone_weight[from_zone] -= weight;
         zone_weight[to_zone] += weight;
     }
@@ -98,9 +98,8 @@ fn nearest(partitions: &BTreeSet<MovablePartition>, ideal_weight: u64) -> Option
     [below, above].into_iter().flatten().min_by_key(|movable| movable.weight.abs_diff(ideal_weight)).copied()
 }
 
-/// Moves partitions from zones with more than their share to their [preferred zones](Layout::preferred_zone). `counts` has
-/// the number of the topic's partitions on each broker, and is kept up to date.
-fn move_to_preferred_zones(layout: &mut Layout, topic: TopicPosition, counts: &mut [u32]) {
+/// Moves partitions from zones with more than their share to their [preferred zones](Layout::preferred_zone).
+fn move_to_preferred_zones(layout: &mut Layout, topic: TopicPosition, topic_counts_by_broker: &mut [u32]) {
     let partitions = layout.topics[topic].partitions.clone();
     let max_per_zone = partitions.len().div_ceil(layout.zones.len());
 
@@ -108,15 +107,15 @@ fn move_to_preferred_zones(layout: &mut Layout, topic: TopicPosition, counts: &m
         let load = &layout.partitions[partition];
         let from = load.broker;
         let is_pinned = load.partition.is_pinned;
-        let has_too_many = layout.topics[topic].in_zone[layout.brokers[from].zone] as usize > max_per_zone;
+        let has_too_many = layout.topics[topic].partitions_by_zone[layout.brokers[from].zone] as usize > max_per_zone;
         if has_too_many
             && !is_pinned
             && let Some(zone) = layout.preferred_zone(partition)
         {
-            let to = layout.receiver(topic, Some(zone), counts);
+            let to = layout.receiver(topic, Some(zone), topic_counts_by_broker);
             layout.relocate(partition, to, Reason::Zones);
-            counts[from] -= 1;
-            counts[to] += 1;
+            topic_counts_by_broker[from] -= 1;
+            topic_counts_by_broker[to] += 1;
         }
     }
 }

@@ -18,18 +18,17 @@ impl ControllerState {
         let registration = self.registry.get_mut(to)?;
         if registration.id().is_some() {
             // The answer gives the broker a lease on the catalog, which has surely expired after the failover time.
-            registration.leased_until = heartbeat_arrival.active_time + self.timing.failover_ms;
+            registration.catalog_lease_end = heartbeat_arrival.active_time + self.timing.failover_ms;
         }
 
         // Brokers share no clock, so times are sent relative to the heartbeat: -300 means 300 ms before its arrival.
-        let proof_offset_ms = match self.proof {
+        let proof_offset_ms = match self.newest_proof_start {
             Some(proof_start) => proof_start.minus(heartbeat_arrival.now),
             // This offset is so long ago that no lease results.
             None => NEVER_MS,
         };
-        // When the broker's catalog was last up to date.
         let catalog_offset_ms =
-            self.replication.offset_ms(at, registration.heartbeat.catalog_version, &heartbeat_arrival);
+            self.replication.up_to_date_offset_ms(at, registration.heartbeat.catalog_version, &heartbeat_arrival);
 
         Some(Answer {
             controller: self.controller.clone(),
@@ -95,8 +94,8 @@ impl ControllerState {
 /// The order for this shard that `broker` has not carried out yet. Every answer repeats it.
 fn pending_order(shard: ShardId, assignment: &Assignment, broker: Incarnation) -> Option<Order> {
     match assignment.phase {
-        AssignmentPhase::Ordered { to, order, expected, settle_ms, .. } if to == broker => {
-            Some(Order { id: order, shard, action: Action::Own { expected, settle_ms } })
+        AssignmentPhase::Ordered { to, order, expected_epoch, settle_ms, .. } if to == broker => {
+            Some(Order { id: order, shard, action: Action::Own { expected: expected_epoch, settle_ms } })
         }
         AssignmentPhase::Releasing { by, epoch, order, .. } if by == broker => {
             Some(Order { id: order, shard, action: Action::Release { epoch } })

@@ -1,7 +1,7 @@
 //! The controller's state, which exists while this broker is the controller: registers brokers, assigns shards,
 //! confirms their owners, and answers heartbeats.
 //!
-//! The *predecessor* is the previous controller. Leases count from the newest proof that this broker owns shard 0.
+//! Leases count from the newest proof that this broker owns shard 0.
 //!
 //! The work has three steps. [`ControllerState::heartbeat`] records what a broker reports. [`ControllerState::tick`]
 //! decides who owns which shard, and renews the view. [`ControllerState::answer`] then gives each broker in
@@ -33,6 +33,7 @@ const EPOCH_READ_INTERVAL_MS: u64 = 3_000;
 /// Minimum time between two requests for a proof (ms).
 const MIN_PROOF_INTERVAL_MS: u64 = 50;
 
+/// The previous controller.
 pub(super) struct Predecessor {
     pub(super) controller: ControllerRef,
     /// When this broker learned of that controller.
@@ -53,8 +54,7 @@ pub(super) struct ControllerState {
     /// The next view shows these two.
     format: u8,
     has_journals: bool,
-    /// Whether this is the cluster's first controller, which does not have to wait for brokers.
-    is_first: bool,
+    is_first_controller: bool,
 
     pub(super) registry: BrokerRegistry,
     pub(super) suspicion_pauses: SuspicionPauses,
@@ -63,8 +63,7 @@ pub(super) struct ControllerState {
     pub(super) assignments: Assignments,
     replication: CatalogReplication,
 
-    /// Start of the newest proof that this broker owns shard 0.
-    proof: Option<ClockReading>,
+    newest_proof_start: Option<ClockReading>,
     proof_requested_at: Option<ActiveTime>,
 
     view: Arc<View>,
@@ -95,9 +94,9 @@ impl ControllerState {
         predecessor: Option<Predecessor>,
         data_shards: u32,
     ) -> Self {
-        let is_first = controller.epoch == 1;
-        let follows_other_controller = !is_first;
-        let all_registered_at = if is_first { at.active_time } else { at.active_time + timing.failover_ms };
+        let is_first_controller = controller.epoch == 1;
+        let follows_other_controller = !is_first_controller;
+        let all_registered_at = if is_first_controller { at.active_time } else { at.active_time + timing.failover_ms };
         let place_shards_at = at.active_time + timing.heartbeat_ms;
         let activate_journals_at = at.active_time + timing.failover_ms;
 
@@ -117,12 +116,12 @@ impl ControllerState {
             activate_journals_at,
             format: view.format,
             has_journals: view.has_journals,
-            is_first,
+            is_first_controller,
             registry: BrokerRegistry::default(),
             suspicion_pauses: SuspicionPauses::default(),
             ignores_suspicions_until: at.active_time,
             assignments: Assignments::new(),
-            proof: None,
+            newest_proof_start: None,
             proof_requested_at: None,
             predecessor: view_author.map(|predecessor| predecessor.controller.incarnation),
             predecessor_leases_end,
@@ -197,8 +196,8 @@ impl ControllerState {
 
     /// Takes a proof that this broker still owned shard 0 at `began`.
     pub(super) fn proved(&mut self, began: ClockReading) {
-        if self.proof.is_none_or(|proof| began.monotonic > proof.monotonic) {
-            self.proof = Some(began);
+        if self.newest_proof_start.is_none_or(|start| began.monotonic > start.monotonic) {
+            self.newest_proof_start = Some(began);
         }
 
         // The proof renews this broker's own leases, and may confirm the owners that wait.
@@ -237,7 +236,7 @@ impl ControllerState {
     pub(super) fn tick(&mut self, at: &Moment, last_request_id: &mut u64, effects: &mut Vec<Effect>) {
         // An expired proof must not become valid again when the wall clock is set back.
         if !self.proof_allows_assignments(at) {
-            self.proof = None;
+            self.newest_proof_start = None;
         }
         self.registry.expire(at, &self.timing);
         self.act_on_suspicions(at, effects);
@@ -290,7 +289,7 @@ impl ControllerState {
         let applied_versions = self
             .registry
             .iter()
-            .filter(|(_, registration)| registration.leased_until > at.active_time)
+            .filter(|(_, registration)| registration.catalog_lease_end > at.active_time)
             .map(|(_, registration)| registration.heartbeat.catalog_version);
         if let Some(version) = self.replication.advance(at, applied_versions) {
             effects.push(Effect::CatalogReplicated { version });
@@ -309,14 +308,14 @@ impl ControllerState {
     fn proof_allows_assignments(&self, at: &Moment) -> bool {
         let max_age_ms = signed(self.timing.failover_ms);
         // The age is taken from both clocks, because the monotonic one may stop while the machine is suspended.
-        self.proof.is_some_and(|proof| at.now.longest_since(proof) < max_age_ms)
+        self.newest_proof_start.is_some_and(|start| at.now.longest_since(start) < max_age_ms)
     }
 
     /// Whether the newest proof is young enough to renew leases. The limit grows by the bucket's latency, because a proof is
     /// already that old when it arrives.
     pub(super) fn proof_renews_leases(&self, at: &Moment) -> bool {
         let max_age_ms = signed(self.timing.granted_lease_ms + at.bucket_ms);
-        self.proof.is_some_and(|proof| at.now.longest_since(proof) < max_age_ms)
+        self.newest_proof_start.is_some_and(|start| at.now.longest_since(start) < max_age_ms)
     }
 
     pub(super) fn next_order(&mut self) -> OrderId {
@@ -355,7 +354,7 @@ impl ControllerState {
     }
 
     pub(super) fn brokers_had_time_to_register(&self, at: &Moment) -> bool {
-        self.is_first || at.active_time >= self.all_registered_at
+        self.is_first_controller || at.active_time >= self.all_registered_at
     }
 }
 

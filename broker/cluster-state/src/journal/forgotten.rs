@@ -18,10 +18,10 @@ pub struct ForgottenMembers {
 /// The processes and shards that one such command does not apply to.
 #[derive(Debug, Default)]
 struct Exceptions {
-    /// Processes that were registered at the address at the time of the command, or later.
-    incarnations: BTreeSet<Incarnation>,
-    /// Shards that had an owner at the time of the command, or later. Their next loss needs a new decision.
-    shards: BTreeSet<ShardId>,
+    /// At the time of the command, or later.
+    registered_processes: BTreeSet<Incarnation>,
+    /// At the time of the command, or later. Their next loss needs a new decision.
+    owned_shards: BTreeSet<ShardId>,
 }
 
 impl ForgottenMembers {
@@ -30,7 +30,7 @@ impl ForgottenMembers {
     pub fn forget(&mut self, view: &View, address: Address, running_process: Option<Incarnation>) {
         let mut exceptions = Exceptions::default();
         if let Some(incarnation) = running_process {
-            exceptions.incarnations.insert(incarnation);
+            exceptions.registered_processes.insert(incarnation);
         }
         self.addresses.insert(address, exceptions);
         self.observe(view);
@@ -40,28 +40,32 @@ impl ForgottenMembers {
     pub fn observe(&mut self, view: &View) {
         for (address, exceptions) in &mut self.addresses {
             let brokers_at_address = view.brokers.values().filter(|broker| broker.address == *address);
-            exceptions.incarnations.extend(brokers_at_address.map(|broker| broker.incarnation));
-            exceptions.shards.extend(view.shards.keys());
+            exceptions.registered_processes.extend(brokers_at_address.map(|broker| broker.incarnation));
+            exceptions.owned_shards.extend(view.shards.keys());
         }
     }
 
     /// Whether a shard may be opened without the writes of this member.
-    pub fn contains(&self, shard: ShardId, member: &JournalMember) -> bool {
+    pub fn is_lost(&self, shard: ShardId, member: &JournalMember) -> bool {
         let Some(exceptions) = self.addresses.get(&member.address) else { return false };
-        let is_exempt = exceptions.incarnations.contains(&member.incarnation) || exceptions.shards.contains(&shard);
+        let is_exempt =
+            exceptions.registered_processes.contains(&member.incarnation) || exceptions.owned_shards.contains(&shard);
         !is_exempt
     }
 
-    /// Like [`Self::contains`], for a member that is known to lack its writes. A running process is no exception then.
-    pub fn contains_address(&self, shard: ShardId, address: &Address) -> bool {
-        self.addresses.get(address).is_some_and(|exceptions| !exceptions.shards.contains(&shard))
+    /// Applies to a member that is known to lack its writes.
+    pub fn is_lost_even_if_running(&self, shard: ShardId, address: &Address) -> bool {
+        self.addresses.get(address).is_some_and(|exceptions| !exceptions.owned_shards.contains(&shard))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{member, serve, view};
+    use super::super::testing::{OwnedShard, member, view, view_with_owner};
     use super::*;
+
+    const SHARD: ShardId = 3;
+    const OTHER_SHARD: ShardId = 4;
 
     /// Another process at the address of member 1.
     fn at_first_address(number: u128) -> JournalMember {
@@ -72,26 +76,27 @@ mod tests {
     fn only_earlier_incarnations_at_the_address_are_forgotten() {
         let mut forgotten = ForgottenMembers::default();
         forgotten.forget(&view(&[2]), member(1).address, Some(member(8).incarnation));
-        assert!(forgotten.contains(3, &at_first_address(7)));
-        assert!(!forgotten.contains(3, &at_first_address(8)), "it is running");
+        assert!(forgotten.is_lost(SHARD, &at_first_address(7)));
+        assert!(!forgotten.is_lost(SHARD, &at_first_address(8)), "it is running");
         assert!(
-            forgotten.contains_address(3, &member(1).address) && !forgotten.contains_address(3, &member(2).address)
+            forgotten.is_lost_even_if_running(SHARD, &member(1).address)
+                && !forgotten.is_lost_even_if_running(SHARD, &member(2).address)
         );
-        assert!(!forgotten.contains(3, &member(7)), "it has another address");
+        assert!(!forgotten.is_lost(SHARD, &member(7)), "it has another address");
         forgotten.observe(&view(&[1, 2]));
         forgotten.observe(&view(&[2]));
-        assert!(!forgotten.contains(3, &member(1)), "it has registered after the command");
-        assert!(forgotten.contains(3, &at_first_address(7)));
+        assert!(!forgotten.is_lost(SHARD, &member(1)), "it has registered after the command");
+        assert!(forgotten.is_lost(SHARD, &at_first_address(7)));
     }
 
     #[test]
     fn command_ends_for_a_shard_that_has_had_an_owner() {
         let mut forgotten = ForgottenMembers::default();
-        forgotten.forget(&serve(view(&[2]), 4, 1), member(1).address, None);
-        assert!(forgotten.contains(3, &member(1)) && !forgotten.contains(4, &member(1)));
-        forgotten.observe(&serve(view(&[2]), 3, 6));
-        assert!(!forgotten.contains(3, &member(1)));
+        forgotten.forget(&view_with_owner(OwnedShard { shard: OTHER_SHARD, epoch: 1 }), member(1).address, None);
+        assert!(forgotten.is_lost(SHARD, &member(1)) && !forgotten.is_lost(OTHER_SHARD, &member(1)));
+        forgotten.observe(&view_with_owner(OwnedShard { shard: SHARD, epoch: 6 }));
+        assert!(!forgotten.is_lost(SHARD, &member(1)));
         forgotten.forget(&view(&[2]), member(1).address, None);
-        assert!(forgotten.contains(3, &member(1)) && forgotten.contains(4, &member(1)), "it was repeated");
+        assert!(forgotten.is_lost(SHARD, &member(1)) && forgotten.is_lost(OTHER_SHARD, &member(1)), "it was repeated");
     }
 }

@@ -30,13 +30,13 @@ struct TailKey {
 #[derive(Debug)]
 pub struct InheritedTails<W> {
     tails: BTreeMap<TailKey, InheritedTail<W>>,
-    /// The processes whose whole log was read, so that they have acknowledged nothing outside of `tails`.
-    whole_logs: Vec<Incarnation>,
+    /// They have acknowledged nothing outside of `tails`.
+    processes_with_whole_log: Vec<Incarnation>,
 }
 
 impl<W> Default for InheritedTails<W> {
     fn default() -> Self {
-        Self { tails: BTreeMap::new(), whole_logs: Vec::new() }
+        Self { tails: BTreeMap::new(), processes_with_whole_log: Vec::new() }
     }
 }
 
@@ -47,7 +47,7 @@ impl<W: JournalWrite> InheritedTails<W> {
 
     /// Notes that all tails of a process are inserted. For other shards and owners, it then has an empty journal.
     pub fn insert_whole_log(&mut self, member: Incarnation) {
-        self.whole_logs.push(member);
+        self.processes_with_whole_log.push(member);
     }
 
     pub fn bytes(&self) -> usize {
@@ -65,7 +65,7 @@ impl<W: JournalWrite> InheritedTails<W> {
         let tail = self.tails.get(&TailKey { shard, member }).filter(|tail| tail.epoch >= epoch);
         let Some(tail) = tail else {
             // The member has flushed nothing for this owner, so it has acknowledged nothing.
-            let has_whole_log = self.whole_logs.contains(&member);
+            let has_whole_log = self.processes_with_whole_log.contains(&member);
             return has_whole_log.then_some(TailCopy { source: TailSource::Disk, writes: Vec::new() });
         };
         if tail.epoch != epoch || after < tail.durable {

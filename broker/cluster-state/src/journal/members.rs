@@ -8,8 +8,8 @@ use lockgate_extensions::JournalCopies;
 use super::JournalMember;
 use crate::{BrokerView, Incarnation, ShardId, View};
 
-/// The most members that a journal has, its owner included.
-const COPIES: usize = 3;
+/// The owner is one of them.
+const MAX_MEMBERS: usize = 3;
 
 /// The reasons not to choose a candidate. The lowest value wins, and earlier fields count more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -28,12 +28,12 @@ struct Drawbacks {
 /// members are in different zones if possible.
 ///
 /// The result is empty if that takes a failed broker, if all copies would be on one machine, or if they would be in one
-/// zone although the cluster has two. `working` has the present members.
+/// zone although the cluster has two.
 pub fn choose_members(
     view: &View,
     shard: ShardId,
     owner: Incarnation,
-    working: &[JournalMember],
+    present_members: &[JournalMember],
     failed: &[Incarnation],
 ) -> Vec<JournalMember> {
     let Some(owner) = view.brokers.values().find(|broker| broker.incarnation == owner) else { return Vec::new() };
@@ -43,7 +43,7 @@ pub fn choose_members(
 
     let mut candidates: Vec<&BrokerView> =
         view.brokers.values().filter(|broker| !broker.draining && broker.incarnation != owner.incarnation).collect();
-    let copies = COPIES.min(1 + candidates.len());
+    let copies = MAX_MEMBERS.min(1 + candidates.len());
     let has_second_zone = candidates.iter().any(|broker| broker.zone != owner.zone);
     candidates.retain(|broker| !failed.contains(&broker.incarnation));
     // Among equals the first candidate wins, so the rotation makes different shards prefer different brokers.
@@ -55,7 +55,7 @@ pub fn choose_members(
         let best_candidate = candidates.iter().enumerate().min_by_key(|(_, broker)| Drawbacks {
             shares_machine: chosen.iter().any(|member| share_machine(member, broker)),
             is_in_owners_zone: owner.zone == broker.zone,
-            is_new: !working.iter().any(|member| member.incarnation == broker.incarnation),
+            is_new: !present_members.iter().any(|member| member.incarnation == broker.incarnation),
             is_in_members_zone: chosen.iter().any(|member| member.zone == broker.zone),
         });
         let Some((position, _)) = best_candidate else { return Vec::new() };
@@ -111,7 +111,7 @@ pub fn copies_share_machines(view: &View) -> bool {
     let machine_count = distinct_names.len() + unnamed_machines;
 
     let brokers_share_machine = machine_count < view.brokers.len();
-    brokers_share_machine && machine_count < COPIES
+    brokers_share_machine && machine_count < MAX_MEMBERS
 }
 
 #[cfg(test)]
@@ -142,11 +142,11 @@ mod tests {
     }
 
     /// The members beside the owner, which is broker 1.
-    fn chosen(view: &View, shard: ShardId, working: &[i32], failed: &[i32]) -> Vec<u128> {
+    fn chosen(view: &View, shard: ShardId, present_members: &[i32], failed: &[i32]) -> Vec<u128> {
         let member = |number: &i32| JournalMember { incarnation: id(*number), address: "b:9".into() };
-        let working: Vec<_> = working.iter().map(member).collect();
+        let present_members: Vec<_> = present_members.iter().map(member).collect();
         let failed: Vec<_> = failed.iter().map(|number| id(*number)).collect();
-        let chosen = choose_members(view, shard, id(1), &working, &failed);
+        let chosen = choose_members(view, shard, id(1), &present_members, &failed);
         assert!(chosen.is_empty() || (chosen.len() > 1 && chosen[0].incarnation == id(1)), "the owner is a member");
         chosen.iter().skip(1).map(|member| member.incarnation.0.as_u128()).collect()
     }

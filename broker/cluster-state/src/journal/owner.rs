@@ -25,8 +25,7 @@ use crate::{Incarnation, ShardId, View};
 /// Without members, the bucket alone acknowledges.
 #[derive(Debug)]
 pub struct JournalOwner {
-    /// The bucket has all writes up to this one.
-    durable: Sequence,
+    last_durable: Sequence,
     /// Members in the current row, in the next one, or in both.
     followers: Vec<Follower>,
     /// Number of the row that names the next members, until it is durable.
@@ -38,10 +37,9 @@ struct Follower {
     member: JournalMember,
     /// Number of the row that first named the member. The member gets all writes after that row.
     joined: Sequence,
-    /// The number of the last write that the member has confirmed. It starts at `joined`.
-    held: Sequence,
+    last_held: Sequence,
     /// A failed member gets no more writes. The writes that it holds still count towards acknowledgements.
-    failed: bool,
+    has_failed: bool,
     named_by: NamedBy,
 }
 
@@ -56,7 +54,7 @@ enum NamedBy {
 impl Follower {
     /// A member that the next row, which has the number `row`, names for the first time.
     fn joining(member: JournalMember, row: Sequence) -> Self {
-        Self { member, joined: row, held: row, failed: false, named_by: NamedBy::NextRow }
+        Self { member, joined: row, last_held: row, has_failed: false, named_by: NamedBy::NextRow }
     }
 
     fn is_current(&self) -> bool {
@@ -75,14 +73,14 @@ impl Follower {
 
     /// Whether this is the membership of `broker` that began with the row `joined`, and it has not failed.
     fn is_working_as(&self, broker: Incarnation, joined: Sequence) -> bool {
-        self.member.incarnation == broker && self.joined == joined && !self.failed
+        self.member.incarnation == broker && self.joined == joined && !self.has_failed
     }
 }
 
 impl JournalOwner {
-    /// Creates an owner without members. `durable` is the last write in the bucket, which must have no members row.
-    pub fn new(durable: Sequence) -> Self {
-        Self { durable, followers: Vec::new(), next_row: None }
+    /// Creates an owner without members. The bucket must have no members row.
+    pub fn new(last_durable: Sequence) -> Self {
+        Self { last_durable, followers: Vec::new(), next_row: None }
     }
 
     /// Whether other members may be named now: only one change happens at a time.
@@ -112,7 +110,7 @@ impl JournalOwner {
         own: Incarnation,
         excluded: &[Incarnation],
     ) -> Option<Vec<JournalMember>> {
-        let failed_followers = self.followers.iter().filter(|follower| follower.failed);
+        let failed_followers = self.followers.iter().filter(|follower| follower.has_failed);
         let mut excluded_brokers = excluded.to_vec();
         excluded_brokers.extend(failed_followers.map(|follower| follower.member.incarnation));
 
@@ -121,14 +119,17 @@ impl JournalOwner {
 
         // The chosen members are sorted too, so the lists can be compared.
         working_members.sort();
-        let has_failed_member = self.followers.iter().any(|follower| follower.failed);
+        let has_failed_member = self.followers.iter().any(|follower| follower.has_failed);
         let needs_new_row = chosen_members != working_members || has_failed_member;
         if self.may_change() && needs_new_row { Some(chosen_members) } else { None }
     }
 
     /// All members that get the next write, with the number of the row that named them first.
     pub fn followers(&self) -> impl Iterator<Item = (&JournalMember, Sequence)> {
-        self.followers.iter().filter(|follower| !follower.failed).map(|follower| (&follower.member, follower.joined))
+        self.followers
+            .iter()
+            .filter(|follower| !follower.has_failed)
+            .map(|follower| (&follower.member, follower.joined))
     }
 
     /// Drops all members, because the shard is being handed over. From now on only the bucket acknowledges writes, so the
@@ -146,7 +147,7 @@ impl JournalOwner {
     pub fn lagging(&self, sequence: Sequence) -> Vec<(Incarnation, Sequence)> {
         self.followers
             .iter()
-            .filter(|follower| !follower.failed && follower.held < sequence)
+            .filter(|follower| !follower.has_failed && follower.last_held < sequence)
             .map(|follower| (follower.member.incarnation, follower.joined))
             .collect()
     }
@@ -172,14 +173,14 @@ impl JournalOwner {
     /// Records that a member has all writes after the row `joined`, up to `last_write`.
     pub fn held(&mut self, member: Incarnation, joined: Sequence, last_write: Sequence) {
         if let Some(follower) = self.follower(member, joined) {
-            follower.held = follower.held.max(last_write);
+            follower.last_held = follower.last_held.max(last_write);
         }
     }
 
     /// Records that a member refuses writes, or does not answer.
     pub fn failed(&mut self, member: Incarnation, joined: Sequence) {
         if let Some(follower) = self.follower(member, joined) {
-            follower.failed = true;
+            follower.has_failed = true;
         }
     }
 
@@ -189,8 +190,8 @@ impl JournalOwner {
 
     /// Records that the bucket has all writes up to `last_write`.
     pub fn durable(&mut self, last_write: Sequence) {
-        self.durable = self.durable.max(last_write);
-        if self.next_row.is_some_and(|row| row <= self.durable) {
+        self.last_durable = self.last_durable.max(last_write);
+        if self.next_row.is_some_and(|row| row <= self.last_durable) {
             self.make_next_row_current();
         }
     }
@@ -205,14 +206,14 @@ impl JournalOwner {
 
     /// The last write that the bucket is known to have. Members may forget the writes up to it.
     pub fn durable_sequence(&self) -> Sequence {
-        self.durable
+        self.last_durable
     }
 
     /// The write up to which all writes are acknowledged. It decreases only after [`close`](Self::close).
     pub fn acknowledged(&self) -> Sequence {
         match self.acknowledged_by_members() {
-            Some(last_write) => last_write.max(self.durable),
-            None => self.durable,
+            Some(last_write) => last_write.max(self.last_durable),
+            None => self.last_durable,
         }
     }
 
@@ -223,7 +224,7 @@ impl JournalOwner {
             return None;
         }
 
-        let held_by_all = self.followers.iter().map(|follower| follower.held).min()?;
+        let held_by_all = self.followers.iter().map(|follower| follower.last_held).min()?;
         match self.next_row {
             // The next row names no members, so only the bucket can acknowledge the writes after it.
             Some(next_row) if !self.followers.iter().any(Follower::is_next) => Some(held_by_all.min(next_row)),
@@ -236,7 +237,7 @@ impl JournalOwner {
     pub fn acknowledges(&self) -> bool {
         self.may_change()
             && !self.followers.is_empty()
-            && self.followers.iter().all(|follower| follower.is_current() && !follower.failed)
+            && self.followers.iter().all(|follower| follower.is_current() && !follower.has_failed)
     }
 }
 
@@ -245,34 +246,37 @@ mod tests {
     use super::super::testing::{member, view};
     use super::*;
 
+    const FIRST_ROW: Sequence = 10;
+
     fn id(number: u128) -> Incarnation {
         member(number).incarnation
     }
 
-    /// An owner whose members 1 and 2 were named by write 10.
-    fn owner() -> JournalOwner {
+    fn owner_with_members_1_and_2() -> JournalOwner {
         let mut owner = JournalOwner::new(9);
-        assert_eq!(owner.named(10, &[member(1), member(2)]), [member(1), member(2)]);
-        owner.durable(10);
+        assert_eq!(owner.named(FIRST_ROW, &[member(1), member(2)]), [member(1), member(2)]);
+        owner.durable(FIRST_ROW);
         owner
     }
 
     #[test]
     fn members_count_when_their_row_is_durable() {
         let mut owner = JournalOwner::new(9);
-        owner.named(10, &[member(1)]);
-        owner.held(id(1), 10, 12);
-        assert_eq!((owner.acknowledged(), owner.acknowledges(), owner.may_change()), (9, false, false));
-        owner.durable(10);
-        assert_eq!((owner.acknowledged(), owner.acknowledges(), owner.may_change()), (12, true, true));
+        owner.named(FIRST_ROW, &[member(1)]);
+        owner.held(id(1), FIRST_ROW, 12);
+        assert_eq!(owner.acknowledged(), 9);
+        assert!(!owner.acknowledges() && !owner.may_change());
+        owner.durable(FIRST_ROW);
+        assert_eq!(owner.acknowledged(), 12);
+        assert!(owner.acknowledges() && owner.may_change());
     }
 
     #[test]
     fn write_needs_all_members_or_the_bucket() {
-        let mut owner = owner();
-        owner.held(id(1), 10, 15);
+        let mut owner = owner_with_members_1_and_2();
+        owner.held(id(1), FIRST_ROW, 15);
         assert_eq!(owner.acknowledged(), 10);
-        owner.held(id(2), 10, 13);
+        owner.held(id(2), FIRST_ROW, 13);
         assert_eq!(owner.acknowledged(), 13);
         owner.durable(14);
         assert_eq!(owner.acknowledged(), 14);
@@ -280,13 +284,13 @@ mod tests {
 
     #[test]
     fn change_needs_old_and_new_members() {
-        let mut owner = owner();
+        let mut owner = owner_with_members_1_and_2();
         for number in &[1, 2] {
-            owner.held(id(*number), 10, 20);
+            owner.held(id(*number), FIRST_ROW, 20);
         }
-        owner.failed(id(2), 10);
+        owner.failed(id(2), FIRST_ROW);
         assert_eq!(owner.named(21, &[member(1), member(3)]), [member(3)]);
-        owner.held(id(1), 10, 25);
+        owner.held(id(1), FIRST_ROW, 25);
         owner.held(id(3), 21, 25);
         assert_eq!(owner.acknowledged(), 20, "member 2 has nothing newer");
         owner.durable(21);
@@ -295,27 +299,27 @@ mod tests {
 
     #[test]
     fn answers_of_a_failed_or_earlier_membership_do_not_count() {
-        let mut owner = owner();
-        owner.failed(id(2), 10);
-        owner.held(id(2), 10, 30);
-        owner.held(id(1), 10, 30);
+        let mut owner = owner_with_members_1_and_2();
+        owner.failed(id(2), FIRST_ROW);
+        owner.held(id(2), FIRST_ROW, 30);
+        owner.held(id(1), FIRST_ROW, 30);
         assert_eq!(owner.acknowledged(), 10);
         owner.named(31, &[member(1)]);
         owner.durable(31);
         assert_eq!(owner.named(32, &[member(1), member(2)]), [member(2)]);
         owner.durable(32);
-        owner.held(id(2), 10, 40);
-        owner.held(id(1), 10, 40);
+        owner.held(id(2), FIRST_ROW, 40);
+        owner.held(id(1), FIRST_ROW, 40);
         assert_eq!(owner.acknowledged(), 32);
     }
 
     #[test]
     fn members_change_when_one_fails_or_leaves() {
-        let mut owner = owner();
+        let mut owner = owner_with_members_1_and_2();
         let next = |owner: &JournalOwner, brokers: &[u128]| owner.next_members(&view(brokers), 0, id(1), &[]);
         assert_eq!(next(&owner, &[1, 2]), None);
         assert_eq!(next(&owner, &[1, 3]), Some(vec![member(1), member(3)]));
-        owner.failed(id(2), 10);
+        owner.failed(id(2), FIRST_ROW);
         assert_eq!(next(&owner, &[1, 2]), Some(vec![]), "2 has failed");
         owner.named(11, &[]);
         assert_eq!(next(&owner, &[1, 2]), None, "one change at a time");
@@ -327,13 +331,13 @@ mod tests {
 
     #[test]
     fn removed_members_leave_the_bucket_alone() {
-        let mut owner = owner();
+        let mut owner = owner_with_members_1_and_2();
         for number in &[1, 2] {
-            owner.held(id(*number), 10, 11);
+            owner.held(id(*number), FIRST_ROW, 11);
         }
         assert_eq!(owner.named(12, &[]), []);
         for number in &[1, 2] {
-            owner.held(id(*number), 10, 20);
+            owner.held(id(*number), FIRST_ROW, 20);
         }
         assert_eq!((owner.acknowledged(), owner.acknowledges()), (12, false), "the bucket may lack later writes");
         owner.durable(13);

@@ -3,8 +3,8 @@
 use super::{JournalMember, JournalRow, Sequence};
 use crate::Incarnation;
 
-/// The disks that have to answer, unless the row has fewer members. Of two, one may be stale.
-const DISKS: usize = 2;
+/// Of two, one may be stale. A row with fewer members needs fewer.
+const REQUIRED_DISKS: usize = 2;
 
 /// Where a member's answer comes from, which says how far it can be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,10 +52,9 @@ pub struct TailSearch<W> {
     unanswered: Vec<JournalMember>,
     forgotten: Vec<JournalMember>,
     needed_disks: usize,
-    disks: usize,
+    answered_disks: usize,
     last_durable: Sequence,
-    /// The longest run of writes after `last_durable` that a member has returned.
-    longest: Vec<(Sequence, W)>,
+    longest_tail: Vec<(Sequence, W)>,
 }
 
 impl<W> TailSearch<W> {
@@ -63,10 +62,10 @@ impl<W> TailSearch<W> {
         Self {
             unanswered: row.members.clone(),
             forgotten: Vec::new(),
-            needed_disks: DISKS.min(row.members.len()),
-            disks: 0,
+            needed_disks: REQUIRED_DISKS.min(row.members.len()),
+            answered_disks: 0,
             last_durable,
-            longest: Vec::new(),
+            longest_tail: Vec::new(),
         }
     }
 
@@ -80,7 +79,7 @@ impl<W> TailSearch<W> {
 
     /// Whether a member has answered from an intact disk.
     pub fn has_disk(&self) -> bool {
-        self.disks > 0
+        self.answered_disks > 0
     }
 
     /// Takes the answer of a member. Only its first answer counts, so a disk and its clone are one copy.
@@ -93,7 +92,7 @@ impl<W> TailSearch<W> {
         match answer {
             TailAnswer::Process(writes) => return SearchStep::Found(self.missing(writes)),
             TailAnswer::Disk(writes) => {
-                self.disks += 1;
+                self.answered_disks += 1;
                 self.keep_if_longer(writes);
             }
             TailAnswer::Forgotten(writes) => {
@@ -102,10 +101,10 @@ impl<W> TailSearch<W> {
             }
         }
 
-        if self.disks >= self.needed_disks {
-            SearchStep::Found(std::mem::take(&mut self.longest))
+        if self.answered_disks >= self.needed_disks {
+            SearchStep::Found(std::mem::take(&mut self.longest_tail))
         } else if self.unanswered.is_empty() {
-            SearchStep::GivenUp(std::mem::take(&mut self.longest))
+            SearchStep::GivenUp(std::mem::take(&mut self.longest_tail))
         } else {
             SearchStep::Waiting
         }
@@ -113,8 +112,8 @@ impl<W> TailSearch<W> {
 
     fn keep_if_longer(&mut self, writes: Vec<(Sequence, W)>) {
         let missing_writes = self.missing(writes);
-        if missing_writes.len() > self.longest.len() {
-            self.longest = missing_writes;
+        if missing_writes.len() > self.longest_tail.len() {
+            self.longest_tail = missing_writes;
         }
     }
 

@@ -27,8 +27,14 @@ pub(super) fn view(numbers: &[u128]) -> View {
     View { brokers: numbers.iter().map(broker).collect(), ..View::default() }
 }
 
-/// Member 2 owns the shard.
-pub(super) fn serve(mut view: View, shard: ShardId, epoch: Epoch) -> View {
+pub(super) struct OwnedShard {
+    pub(super) shard: ShardId,
+    pub(super) epoch: Epoch,
+}
+
+/// Only member 2 is registered, and it is the owner.
+pub(super) fn view_with_owner(OwnedShard { shard, epoch }: OwnedShard) -> View {
+    let mut view = view(&[2]);
     view.shards.insert(shard, ShardView { owner: 2, incarnation: member(2).incarnation, epoch });
     view
 }

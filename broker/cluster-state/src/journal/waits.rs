@@ -80,15 +80,13 @@ impl WaitKey {
 #[derive(Debug)]
 struct Wait {
     awaited: AwaitedMember,
-    /// The monotonic time of the first report.
-    since_ms: u64,
+    first_report_ms: u64,
 }
 
 /// The members that shards wait for.
 #[derive(Debug, Default)]
 pub struct JournalWaits {
-    /// The epoch of the controller under which the times were measured.
-    controller: Epoch,
+    controller_epoch: Epoch,
     members: BTreeMap<WaitKey, Wait>,
 }
 
@@ -109,17 +107,17 @@ impl JournalWaits {
             report.state = MemberState::Running;
         }
 
-        let since_ms = self.members.get(&key).map_or(now_ms, |wait| wait.since_ms);
-        let awaited = AwaitedMember { report, waited_ms: now_ms.saturating_sub(since_ms) };
-        self.members.insert(key, Wait { awaited: awaited.clone(), since_ms });
+        let first_report_ms = self.members.get(&key).map_or(now_ms, |wait| wait.first_report_ms);
+        let awaited = AwaitedMember { report, waited_ms: now_ms.saturating_sub(first_report_ms) };
+        self.members.insert(key, Wait { awaited: awaited.clone(), first_report_ms });
         Some(awaited)
     }
 
     /// Ends the waits of shards that have a new owner. Call it with every new view.
     pub fn observe(&mut self, view: &View) {
-        let has_new_controller = self.controller != view.controller;
+        let has_new_controller = self.controller_epoch != view.controller;
         if has_new_controller {
-            self.controller = view.controller;
+            self.controller_epoch = view.controller;
             self.members.clear();
         }
         self.members.retain(|key, _| !key.has_new_owner(view));
@@ -133,7 +131,7 @@ impl JournalWaits {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{member, serve, view};
+    use super::super::testing::{OwnedShard, member, view, view_with_owner};
     use super::MemberState::{Running, Settled, Silent};
     use super::*;
 
@@ -160,9 +158,17 @@ mod tests {
             waits.observe(&later);
             waits.members().count()
         };
-        assert_eq!(left_after(serve(view(&[2]), 3, 5)), 1, "the view still shows the failed owner");
-        assert_eq!(left_after(serve(view(&[2]), 3, 6)), 0);
+        assert_eq!(
+            left_after(view_with_owner(OwnedShard { shard: 3, epoch: 5 })),
+            1,
+            "the view still shows the failed owner"
+        );
+        assert_eq!(left_after(view_with_owner(OwnedShard { shard: 3, epoch: 6 })), 0);
         assert_eq!(left_after(View { controller: 9, ..view(&[2]) }), 0);
-        assert_eq!(waits.report(0, &serve(view(&[2]), 3, 6), report(Silent)), None, "the report is late");
+        assert_eq!(
+            waits.report(0, &view_with_owner(OwnedShard { shard: 3, epoch: 6 }), report(Silent)),
+            None,
+            "the report is late"
+        );
     }
 }

@@ -27,9 +27,9 @@ impl SimulatedCluster {
     pub(super) fn is_forgotten(&self, index: usize, report: &MemberReport) -> bool {
         let forgotten = &self.hosts[index].forgotten;
         if report.state == MemberState::Restarted {
-            forgotten.contains_address(report.shard, &report.member.address)
+            forgotten.is_lost_even_if_running(report.shard, &report.member.address)
         } else {
-            forgotten.contains(report.shard, &report.member) || self.mutation == Some(Mutation::UnreachableIsLost)
+            forgotten.is_lost(report.shard, &report.member) || self.mutation == Some(Mutation::UnreachableIsLost)
         }
     }
 

@@ -150,7 +150,7 @@ impl Mutation {
                 let suspected = state.registry.iter().find(|(_, broker)| broker.is_suspected());
                 let suspected = suspected.map(|(incarnation, _)| incarnation);
                 if let Some(broker) = suspected.and_then(|incarnation| state.registry.get_mut(incarnation)) {
-                    broker.leased_until = ActiveTime::default();
+                    broker.catalog_lease_end = ActiveTime::default();
                 }
             }
             (Self::EarlierLeasesForgotten, _) => node.election.known_since = ActiveTime::default(),

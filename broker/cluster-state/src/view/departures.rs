@@ -1,4 +1,4 @@
-//! The brokers that have left the [`View`]. A departed broker is *lost* if it did not drain first.
+//! The brokers that have left the [`View`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,14 +7,14 @@ use super::Membership;
 use crate::journal::copies_share_machines;
 use crate::{Address, BrokerId, BrokerView, ShardId, View};
 
-/// The number of lost brokers that are remembered. An alert names at most this many.
+/// An alert names at most this many.
 const REMEMBERED_LOST_BROKERS: usize = 32;
 /// For how long a client may still know a departed broker: twice the default interval at which clients refresh their metadata.
 const CLIENT_MEMORY: Duration = Duration::from_secs(600);
 
 pub(super) struct Departures {
-    /// The time of the last departure. At first it is the start of this broker, which cannot rule out a departure just before.
-    last: Instant,
+    /// At first it is the start of this broker, which cannot rule out a departure just before.
+    last_departure_at: Instant,
     /// The brokers that Metadata [may still list](Self::listed).
     recent: BTreeMap<BrokerId, DepartedBroker>,
     /// The last brokers that left without draining and have not returned, oldest first.
@@ -29,6 +29,7 @@ pub(super) struct DepartedBroker {
     at: Instant,
 }
 
+/// A broker that has departed without draining first.
 #[derive(Clone)]
 struct LostBroker {
     id: BrokerId,
@@ -38,14 +39,14 @@ struct LostBroker {
 
 impl Departures {
     pub(super) fn new() -> Self {
-        Self { last: Instant::now(), recent: BTreeMap::new(), lost: Vec::new() }
+        Self { last_departure_at: Instant::now(), recent: BTreeMap::new(), lost: Vec::new() }
     }
 
     /// The departures after the view has changed from `before` to `view`.
     pub(super) fn updated(&self, before: &View, view: &View) -> Self {
         let has_departure = before.brokers.keys().any(|id| !view.brokers.contains_key(id));
         Self {
-            last: if has_departure { Instant::now() } else { self.last },
+            last_departure_at: if has_departure { Instant::now() } else { self.last_departure_at },
             recent: self.updated_recent(before, view),
             lost: self.updated_lost(before, view),
         }
@@ -102,7 +103,7 @@ impl Departures {
 impl Membership {
     /// Whether a broker may have left the cluster within this time.
     pub fn had_departure_within(&self, time: Duration) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.departures.load().last.elapsed() < time)
+        self.cluster.as_ref().is_some_and(|cluster| cluster.departures.load().last_departure_at.elapsed() < time)
     }
 
     /// The brokers that disappeared within this time without handing over their shards, and have not returned.

@@ -24,10 +24,10 @@ use tokio::sync::watch;
 pub use self::report::describe;
 use self::report::{LOST_CATALOG, is_catalog_gone};
 
-/// How many of a shard's damaged objects an audit entry names.
-const AUDITED_OBJECTS: usize = 10;
+const MAX_OBJECTS_PER_AUDIT_ENTRY: usize = 10;
 /// The memory for reading the objects of restore points (MiB). It is small, because a broker may do that.
 const POINT_READS_MIB: usize = 32;
+const CHECK_WITHOUT_CHECKSUMS: DamageTask = DamageTask { repair: false, checksums: false };
 
 #[derive(Debug, thiserror::Error)]
 pub enum DamageError {
@@ -118,8 +118,8 @@ pub fn run_on_shards<'a>(
     progress: &'a watch::Sender<TransferProgress>,
 ) -> BoxFuture<'a, Result<DamageReport, DamageError>> {
     Box::pin(async move {
-        let FoundDamage { shard_count, journal_shards, reports, catalog } =
-            find(bucket, task.checksums, scope, progress.clone()).await?;
+        let FoundDamage { checked_shards, journal_shards, reports, catalog } =
+            find_damage(bucket, task, scope, progress.clone()).await?;
         if task.repair && reports.iter().any(is_catalog_gone) {
             return Err(DamageError::CatalogGone);
         }
@@ -130,7 +130,7 @@ pub fn run_on_shards<'a>(
             reports.iter().map(|report| describe(bucket, report, &catalog)).collect()
         };
 
-        // If a shard has lost writes, its repair rebuilds the descriptions of its partitions (*headers*). That of a moved
+        // If a shard has lost writes, its repair rebuilds the headers of its partitions. That of a moved
         // partition may then refer to batches that its old shard has deleted since. So all shards are checked again.
         let has_rebuilt_headers = task.repair && reports.iter().any(|report| report.lacks_writes);
         let are_all_repaired = damaged.iter().all(|shard| shard.error.is_none());
@@ -138,7 +138,7 @@ pub fn run_on_shards<'a>(
             damaged.extend(find_damage_after_repair(bucket).await?);
         }
 
-        Ok(DamageReport { shards: shard_count, damaged, journal_shards, ..DamageReport::default() })
+        Ok(DamageReport { shards: checked_shards, damaged, journal_shards, ..DamageReport::default() })
     })
 }
 
@@ -175,7 +175,7 @@ async fn repair_shards(
 /// Checks all shards again, and describes each damaged one with an error that asks for another repair.
 async fn find_damage_after_repair(bucket: &Bucket) -> Result<Vec<DamagedShard>, DamageError> {
     let FoundDamage { reports, catalog, .. } =
-        find(bucket, /* checksums */ false, Scope::default(), watch::Sender::default()).await?;
+        find_damage(bucket, CHECK_WITHOUT_CHECKSUMS, Scope::default(), watch::Sender::default()).await?;
 
     let mut damaged_shards = Vec::new();
     for report in &reports {
@@ -186,8 +186,7 @@ async fn find_damage_after_repair(bucket: &Bucket) -> Result<Vec<DamagedShard>, 
 }
 
 struct FoundDamage {
-    /// The number of checked shards.
-    shard_count: usize,
+    checked_shards: usize,
     /// See [`DamageReport::journal_shards`].
     journal_shards: Vec<u32>,
     /// One report for each damaged shard.
@@ -196,16 +195,15 @@ struct FoundDamage {
     catalog: CatalogImage,
 }
 
-/// Checks the shards within `scope`. With `checksums`, the check also verifies checksums.
-async fn find(
+async fn find_damage(
     bucket: &Bucket,
-    checksums: bool,
+    task: DamageTask,
     scope: Scope,
     progress: watch::Sender<TransferProgress>,
 ) -> Result<FoundDamage, DamageError> {
-    let mut reports = check_scope(bucket, checksums, scope, progress).await?;
-    let shard_count = reports.len();
-    if shard_count == 0 {
+    let mut reports = check_scope(bucket, task.checksums, scope, progress).await?;
+    let checked_shards = reports.len();
+    if checked_shards == 0 {
         return Err(explain_missing_shards(bucket).await);
     }
     let journal_shards = reports.iter().filter(|report| report.has_journal).map(|report| report.shard).collect();
@@ -220,7 +218,7 @@ async fn find(
         report.offline.retain(|offline| !catalog.deleted_topics.contains(&offline.id.topic));
     }
     reports.retain(ShardReport::is_damaged);
-    Ok(FoundDamage { shard_count, journal_shards, reports, catalog })
+    Ok(FoundDamage { checked_shards, journal_shards, reports, catalog })
 }
 
 async fn explain_missing_shards(bucket: &Bucket) -> DamageError {
@@ -286,7 +284,8 @@ fn offset_skip(catalog: &CatalogImage, shard: u32) -> OffsetSkip {
 }
 
 fn audit_resource(shard: &DamagedShard) -> String {
-    let names: Vec<_> = shard.objects.iter().take(AUDITED_OBJECTS).map(|object| object.name.as_str()).collect();
+    let names: Vec<_> =
+        shard.objects.iter().take(MAX_OBJECTS_PER_AUDIT_ENTRY).map(|object| object.name.as_str()).collect();
     format!("Shard:{} with {} damaged objects: {}", shard.shard, shard.objects.len(), names.join(", "))
 }
 

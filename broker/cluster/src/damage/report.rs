@@ -11,18 +11,17 @@ use lockgate_extensions::{DamagedShard, UnreadableRecords};
 use lockgate_log::store::PartitionId;
 use lockgate_store_bucket::{PartitionOffsets, ShardReport};
 
-/// The name that reports use for the catalog. No topic can have it.
-const CATALOG: &str = "(catalog)";
+/// No topic can have it.
+const CATALOG_TOPIC_NAME: &str = "(catalog)";
 const LOST_WRITES: &str = "Writes may be missing, and nothing says which partitions they had. Records after the last stored offset of \
     any partition in the shard may be lost. Its partitions skip offsets, so that no new record gets the offset of a lost one. \
     A transaction whose end is lost may be aborted. Aborted and deleted records may become visible.";
 pub(super) const LOST_CATALOG: &str = "The cluster's objects are gone: nothing is left of its catalog. Put their earlier versions back, or \
     restore the cluster with `lockgate backup restore`. `lockgate cluster repair` brings nothing back. An empty cluster \
     needs an empty URL.";
-/// The name of each topic that holds state, and the consequence of losing its records.
-const STATE_TOPICS: [(&str, &str); 4] = [
+const LOSS_CONSEQUENCE_BY_TOPIC: [(&str, &str); 4] = [
     (
-        CATALOG,
+        CATALOG_TOPIC_NAME,
         "Older values come back in the catalog: topics, configs, users and ACLs may be missing, and deleted ones may exist again. Review them, and restart all brokers after the repair.",
     ),
     (
@@ -38,7 +37,7 @@ const STATE_TOPICS: [(&str, &str); 4] = [
 
 fn topic_name(catalog: &CatalogImage, id: PartitionId) -> String {
     if id == CATALOG_PARTITION {
-        return CATALOG.to_owned();
+        return CATALOG_TOPIC_NAME.to_owned();
     }
     match catalog.stored_topic(id.topic) {
         Some(topic) => topic.name.to_string(),
@@ -69,7 +68,7 @@ fn consequences(report: &ShardReport, records: &[UnreadableRecords]) -> Vec<Stri
     if report.lacks_writes {
         consequences.push(LOST_WRITES.to_owned());
     }
-    for (topic, text) in STATE_TOPICS {
+    for (topic, text) in LOSS_CONSEQUENCE_BY_TOPIC {
         if records.iter().any(|lost| lost.topic == topic) {
             consequences.push(text.to_owned());
         }

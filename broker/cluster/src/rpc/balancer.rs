@@ -16,8 +16,7 @@ use super::wire::proto::balancer_server::{Balancer, BalancerServer};
 use super::wire::{self, PROTOCOL, WireFormat, proto};
 use super::{PeerError, PeerMesh};
 
-/// The beginning of the paths of this service's requests.
-pub(super) const BALANCER_PATH: &str = "/lockgate.cluster.v1.Balancer/";
+pub(super) const BALANCER_PATH_PREFIX: &str = "/lockgate.cluster.v1.Balancer/";
 
 /// Limit for a rebalance request. It waits for a batch of moves to be stored, which takes as long as any change of the catalog.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -32,8 +32,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit for deleting the probe. A stopping broker does not wait long, because a leftover probe is deleted later.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many processes of other brokers are remembered. Every restart of a broker adds one.
-const REMEMBERED_PROCESSES: usize = 4 * limits::PEER_BROKERS;
+/// Every restart of a broker adds one.
+const MAX_REMEMBERED_PROCESSES: usize = 4 * limits::PEER_BROKERS;
 
 #[derive(Debug, Error)]
 pub(super) enum BucketCheckError {
@@ -49,10 +49,9 @@ pub(super) enum BucketCheckError {
 pub struct BucketCheck {
     bucket: Bucket,
     pub(super) own_incarnation: Incarnation,
-    /// Brokers whose probes were found, so that reconnecting works while the bucket is unavailable.
-    found: Mutex<HashSet<Incarnation>>,
-    /// Brokers on other buckets about which a warning was logged already.
-    reported: Mutex<HashSet<Incarnation>>,
+    /// They are remembered, so that reconnecting works while the bucket is unavailable.
+    peers_on_same_bucket: Mutex<HashSet<Incarnation>>,
+    peers_warned_about: Mutex<HashSet<Incarnation>>,
 }
 
 /// The result of one round in which each end of a connection looks for the other end's probe.
@@ -72,7 +71,12 @@ impl ProbeLookups {
 impl BucketCheck {
     /// Writes the probe, which has to exist before the first connection.
     pub async fn start(bucket: Bucket, own_incarnation: Incarnation) -> io::Result<Arc<Self>> {
-        let check = Self { bucket, own_incarnation, found: Mutex::default(), reported: Mutex::default() };
+        let check = Self {
+            bucket,
+            own_incarnation,
+            peers_on_same_bucket: Mutex::default(),
+            peers_warned_about: Mutex::default(),
+        };
         check.write_probe().await?;
         Ok(Arc::new(check))
     }
@@ -118,7 +122,7 @@ impl BucketCheck {
             return Ok(());
         }
 
-        let is_first_refusal = remember(&self.reported, peer);
+        let is_first_refusal = remember(&self.peers_warned_about, peer);
         if is_first_refusal {
             tracing::warn!(
                 address,
@@ -135,16 +139,16 @@ impl BucketCheck {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
         peer: Incarnation,
     ) -> io::Result<ProbeLookups> {
-        let was_found_earlier = self.found.lock().contains(&peer);
+        let was_found_earlier = self.peers_on_same_bucket.lock().contains(&peer);
         let sees_peer = if was_found_earlier {
             true
         } else {
             // A slow bucket can make this connection attempt time out. In a task of its own, the lookup still finishes,
-            // and the next attempt finds the result in `found`.
+            // and the next attempt finds the result in `peers_on_same_bucket`.
             tokio::spawn(self.clone().find_and_remember(peer)).await??
         };
 
-        let is_seen_by_peer = swap(stream, sees_peer).await?;
+        let is_seen_by_peer = exchange_flag(stream, sees_peer).await?;
         Ok(ProbeLookups { sees_peer, is_seen_by_peer })
     }
 
@@ -152,7 +156,7 @@ impl BucketCheck {
     async fn find_and_remember(self: Arc<Self>, peer: Incarnation) -> io::Result<bool> {
         let exists = self.has_probe(peer).await?;
         if exists {
-            remember(&self.found, peer);
+            remember(&self.peers_on_same_bucket, peer);
         }
         Ok(exists)
     }
@@ -187,12 +191,11 @@ impl BucketCheck {
 /// Returns when the other end has called this too, so that neither end looks for a probe that is not written yet.
 async fn wait_for_peer(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
     // Only the arrival of the flag matters, not its value.
-    swap(stream, true).await?;
+    exchange_flag(stream, true).await?;
     Ok(())
 }
 
-/// Sends one flag, and returns that of the other end.
-async fn swap(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), flag: bool) -> io::Result<bool> {
+async fn exchange_flag(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), flag: bool) -> io::Result<bool> {
     stream.write_u8(flag.into()).await?;
     stream.flush().await?;
     Ok(stream.read_u8().await? == 1)
@@ -201,7 +204,7 @@ async fn swap(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), flag: bool) ->
 /// Adds a broker, and returns whether it is new. A full set is emptied first, because most of its processes have ended.
 fn remember(brokers: &Mutex<HashSet<Incarnation>>, broker: Incarnation) -> bool {
     let mut brokers = brokers.lock();
-    if brokers.len() >= REMEMBERED_PROCESSES {
+    if brokers.len() >= MAX_REMEMBERED_PROCESSES {
         brokers.clear();
     }
     brokers.insert(broker)

@@ -35,7 +35,7 @@ impl PeerMesh {
 
         let mut has_retried = false;
         loop {
-            let connection = match timeout_at(deadline, peer.proposals.connection()).await {
+            let connection = match timeout_at(deadline, peer.catalog_proposals.connection()).await {
                 Ok(Ok(connection)) => connection,
                 Ok(Err(error)) => return Err(ProposeError::NoController(error.to_string())),
                 Err(_elapsed) => return Err(ProposeError::NoController(timeout_text(to))),
@@ -43,14 +43,14 @@ impl PeerMesh {
 
             let mut client = connection.client();
             let Ok(call_result) = timeout_at(deadline, client.propose(request.clone())).await else {
-                return Err(unknown(timeout_text(to)));
+                return Err(unknown_outcome(timeout_text(to)));
             };
 
             match call_result {
                 Ok(response) => return wire::outcome(response.into_inner()),
                 // The reused connection may have been closed before the request. A new one is tried once.
                 Err(status) if was_not_sent(&status) => {
-                    peer.proposals.forget(&connection).await;
+                    peer.catalog_proposals.forget(&connection).await;
                     if has_retried {
                         let reason = format!("broker {to} closes connections: {}", status.message());
                         return Err(ProposeError::NoController(reason));
@@ -61,8 +61,8 @@ impl PeerMesh {
                     return Err(ProposeError::NoController(status.message().to_owned()));
                 }
                 Err(status) => {
-                    peer.proposals.forget(&connection).await;
-                    return Err(unknown(format!("broker {to} did not answer: {}", status.message())));
+                    peer.catalog_proposals.forget(&connection).await;
+                    return Err(unknown_outcome(format!("broker {to} did not answer: {}", status.message())));
                 }
             }
         }
@@ -83,7 +83,7 @@ impl PeerMesh {
             let connection = connector.connect(&address).await?;
             let request = proto::WatchCatalogRequest { version: PROTOCOL, catalog_version: known_version };
             let mut client = connection.client();
-            let parts = match timeout(connector.timeout, client.watch_catalog(request)).await {
+            let parts = match timeout(connector.dial_timeout, client.watch_catalog(request)).await {
                 Ok(call_result) => call_result.map_err(|status| failed(&address, &status))?.into_inner(),
                 Err(_elapsed) => return Err(PeerError::Broken { reason: timeout_text(&address), address }),
             };
@@ -93,8 +93,7 @@ impl PeerMesh {
     }
 }
 
-/// The error for a proposal that the controller may or may not have applied.
-fn unknown(reason: String) -> ProposeError {
+fn unknown_outcome(reason: String) -> ProposeError {
     ProposeError::Unknown(CatalogError::Log(reason.into()))
 }
 

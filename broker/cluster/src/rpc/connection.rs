@@ -35,8 +35,8 @@ use super::wire::proto::cluster_client::ClusterClient;
 use super::wire::proto::moves_client::MovesClient;
 use super::{PING_INTERVAL, PING_TIMEOUT, PeerError};
 
-/// The server name of every broker. HTTP/2 and TLS require one, but neither side checks it.
-const NAME: &str = "lockgate";
+/// HTTP/2 and TLS require one, but neither side checks it.
+const SERVER_NAME: &str = "lockgate";
 const ORIGIN: &str = "https://lockgate";
 
 /// Opens connections to other brokers. All of them close when `stop` is cancelled.
@@ -44,8 +44,7 @@ pub(super) struct PeerConnector {
     pub(super) tls: Arc<PeerTls>,
     pub(super) stop: CancellationToken,
     pub(super) tasks: TaskTracker,
-    /// Limit for TCP connection and handshakes.
-    pub(super) timeout: Duration,
+    pub(super) dial_timeout: Duration,
 }
 
 impl PeerConnector {
@@ -57,7 +56,7 @@ impl PeerConnector {
     /// Opens an HTTP/2 connection, and spawns the task that drives it. That task notifies `closed` when the connection
     /// ends.
     async fn connect_watched(&self, address: &Address, closed: Arc<Notify>) -> Result<PeerConnection, PeerError> {
-        let PeerSocket { stream, trust_ended } = self.open(address, /* extra_protocol */ None).await?;
+        let PeerSocket { stream, trust_ended } = self.open(address).await?;
         let (_, tls_session) = stream.get_ref();
         let peer_incarnation = checked_peer(tls_session);
 
@@ -92,12 +91,20 @@ impl PeerConnector {
         Ok(PeerConnection { sender, identity: Arc::new(()) })
     }
 
-    /// Connects with TLS, and checks the bucket. `extra_protocol` is an ALPN name to offer in addition to HTTP/2.
-    pub(super) async fn open(&self, address: &Address, extra_protocol: Option<&[u8]>) -> Result<PeerSocket, PeerError> {
-        let mut stage = DialStage::Connecting;
-        let dial_result = timeout(self.timeout, self.dial(address, extra_protocol, &mut stage)).await;
+    async fn open(&self, address: &Address) -> Result<PeerSocket, PeerError> {
+        self.dial_in_time(address, None).await
+    }
 
-        let limit_ms = self.timeout.as_millis();
+    /// Offers an ALPN name in addition to HTTP/2.
+    pub(super) async fn open_with_protocol(&self, address: &Address, protocol: &[u8]) -> Result<PeerSocket, PeerError> {
+        self.dial_in_time(address, Some(protocol)).await
+    }
+
+    async fn dial_in_time(&self, address: &Address, extra_protocol: Option<&[u8]>) -> Result<PeerSocket, PeerError> {
+        let mut stage = DialStage::Connecting;
+        let dial_result = timeout(self.dial_timeout, self.dial(address, extra_protocol, &mut stage)).await;
+
+        let limit_ms = self.dial_timeout.as_millis();
         let reason = match dial_result {
             Ok(Ok(socket)) => return Ok(socket),
             Ok(Err(DialError::Bucket(BucketCheckError::OtherBucket))) => {
@@ -116,7 +123,7 @@ impl PeerConnector {
         Err(PeerError::Unreachable { address: address.clone(), reason, running })
     }
 
-    /// Does the work of [`Self::open`], without a time limit. It records its progress in `stage`, which the caller can
+    /// Connects with TLS, and checks the bucket. It records its progress in `stage`, which the caller can
     /// read after a timeout too.
     async fn dial(
         &self,
@@ -127,7 +134,7 @@ impl PeerConnector {
         let stream = TcpStream::connect(&**address).await.map_err(DialError::Tcp)?;
         stream.set_nodelay(true).map_err(DialError::Tcp)?;
 
-        let name = ServerName::try_from(NAME).expect("a valid name");
+        let name = ServerName::try_from(SERVER_NAME).expect("a valid name");
         let ConnectionTls { config, trust_ended } = self.tls.client();
         let mut protocols = config.alpn_protocols.clone();
         if let Some(protocol) = extra_protocol {

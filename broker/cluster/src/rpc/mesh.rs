@@ -32,7 +32,7 @@ use super::{ASK_TIMEOUT, MARKER_TIMEOUT, PeerError, wire};
 
 /// For this time after a slow delivery, messages get a longer time limit. Otherwise each timeout would lead to a new
 /// connection, and the handshakes would starve a broker that is already short of CPU.
-const SLOW_DELIVERY_TIME: Duration = Duration::from_secs(30);
+const EXTENDED_LIMIT_PERIOD: Duration = Duration::from_secs(30);
 /// A delivery is slow if it takes the usual time limit divided by this number, or longer.
 const SLOW_DELIVERY_DIVISOR: u32 = 3;
 /// How often [`PeerMesh::flush`] looks whether all messages are delivered.
@@ -83,7 +83,7 @@ impl DeliveryLimit<'_> {
 
     fn extend_if_slow(&mut self, delivery_time: Duration) {
         if delivery_time >= self.timeouts.delivery / SLOW_DELIVERY_DIVISOR {
-            self.extended_until = Instant::now() + SLOW_DELIVERY_TIME;
+            self.extended_until = Instant::now() + EXTENDED_LIMIT_PERIOD;
         }
     }
 }
@@ -119,15 +119,13 @@ pub(super) struct RemoteBroker {
     /// Whether the last message has arrived, or why not. It is `None` before the first result.
     last_delivery: Mutex<Option<Result<(), Arc<str>>>>,
     messages: PeerLink,
-    /// For proposed changes of the catalog.
-    pub(super) proposals: PeerLink,
+    pub(super) catalog_proposals: PeerLink,
     pub(super) requests: PeerLink,
     /// For the journals of which the other broker is a member, once it is opened.
     pub(super) journal_frames: tokio::sync::Mutex<Option<JournalLink>>,
-    /// For requests between shards, whose responses are large.
-    pub(super) shards: PeerLink,
-    /// When this entry was last looked up for a message or a request.
-    used: Mutex<Instant>,
+    /// Their responses are large.
+    pub(super) shard_calls: PeerLink,
+    last_used_at: Mutex<Instant>,
 }
 
 impl RemoteBroker {
@@ -138,11 +136,11 @@ impl RemoteBroker {
             is_sending: AtomicBool::new(false),
             last_delivery: Mutex::default(),
             messages: link(),
-            proposals: link(),
+            catalog_proposals: link(),
             requests: link(),
             journal_frames: None.into(),
-            shards: link(),
-            used: Mutex::new(Instant::now()),
+            shard_calls: link(),
+            last_used_at: Mutex::new(Instant::now()),
         }
     }
 }
@@ -160,7 +158,7 @@ impl PeerMesh {
         stop: CancellationToken,
         timeouts: PeerTimeouts,
     ) -> Self {
-        let connector = PeerConnector { tls, stop, tasks: TaskTracker::new(), timeout: timeouts.connect };
+        let connector = PeerConnector { tls, stop, tasks: TaskTracker::new(), dial_timeout: timeouts.connect };
         let shared = Shared {
             own_address,
             connector: Arc::new(connector),
@@ -247,7 +245,7 @@ impl Shared {
     fn with_peer<T>(self: &Arc<Self>, address: &Address, act: impl FnOnce(&Arc<RemoteBroker>) -> T) -> Option<T> {
         let mut peers = self.peers.lock();
         if let Some(peer) = peers.get(address) {
-            *peer.used.lock() = Instant::now();
+            *peer.last_used_at.lock() = Instant::now();
             return Some(act(peer));
         }
         if peers.len() >= limits::PEER_BROKERS {
@@ -286,7 +284,7 @@ impl Shared {
     /// Removes the peer if it has no queued message and was not used for a long time. Returns whether it was removed.
     fn forget_if_unused(&self, peer: &RemoteBroker) -> bool {
         let mut peers = self.peers.lock();
-        let is_unused = peer.queue.is_empty() && peer.used.lock().elapsed() >= self.timeouts.unused;
+        let is_unused = peer.queue.is_empty() && peer.last_used_at.lock().elapsed() >= self.timeouts.unused;
         if is_unused {
             peers.remove(&peer.messages.address);
         }

@@ -40,7 +40,7 @@ pub use journal::{
 };
 use lockgate_cluster_state::{Address, Incarnation};
 pub use mesh::PeerMesh;
-pub use moves::{MoveBatch, MoveHandler, MoveStep, StepResults};
+pub use moves::{MoveBatch, MoveHandler, MoveId, MoveStep, StepResults};
 pub use server::serve;
 use thiserror::Error;
 pub use tls::{PeerTls, PeerTlsError};

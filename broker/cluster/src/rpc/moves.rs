@@ -20,8 +20,7 @@ use super::wire::{self, PROTOCOL, WireFormat, proto};
 use super::{PeerError, PeerMesh};
 use crate::limits;
 
-/// The beginning of the paths of this service's requests.
-pub(super) const MOVES_PATH: &str = "/lockgate.cluster.v1.Moves/";
+pub(super) const MOVES_PATH_PREFIX: &str = "/lockgate.cluster.v1.Moves/";
 
 /// Partitions that move together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,8 +29,14 @@ pub struct MoveBatch {
     pub catalog_version: u64,
     pub source: ShardId,
     pub target: ShardId,
-    /// Each partition with the number of its move.
-    pub moves: Vec<(PartitionId, u32)>,
+    pub moves: Vec<MoveId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MoveId {
+    pub partition: PartitionId,
+    /// Each partition counts its moves from 1.
+    pub move_number: u32,
 }
 
 /// A step of a move, which the controller asks the owner of a shard to do.
@@ -55,8 +60,7 @@ impl MoveStep {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepResults {
-    /// The leader epoch of the shard that did the step.
-    pub epoch: i32,
+    pub leader_epoch: i32,
     /// One result for each move of the batch, in its order. `Ok` means that the step is durable in the bucket.
     pub results: Vec<Result<(), String>>,
 }
@@ -98,7 +102,7 @@ impl PeerMesh {
             let request = proto::CallShardRequest { version: PROTOCOL, shard, body: body.clone() };
             async move { connection.moves_client().call_shard(request).await }
         };
-        Ok(self.ask_over(|peer| &peer.shards, limits::SHARD_CALL_TIMEOUT, to, call).await?.body)
+        Ok(self.ask_over(|peer| &peer.shard_calls, limits::SHARD_CALL_TIMEOUT, to, call).await?.body)
     }
 }
 

@@ -21,11 +21,10 @@ const OUTAGE_GAP: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct PeerOutage {
     backoff: Backoff,
-    /// The current outage, or `None` while the broker is reachable.
-    failing: Option<Failing>,
+    current_outage: Option<OutageTimes>,
 }
 
-struct Failing {
+struct OutageTimes {
     last_failure: Instant,
     next_warning: Instant,
 }
@@ -45,8 +44,8 @@ impl PeerOutage {
     /// Records the time of a failure. Warns after [`LASTING_OUTAGE`], and then every [`OUTAGE_WARNING_INTERVAL`].
     fn warn_if_lasting(&mut self, to: &Address, reason: &str) {
         let now = Instant::now();
-        let mut warn_at = match &self.failing {
-            Some(failing) if now - failing.last_failure < OUTAGE_GAP => failing.next_warning,
+        let mut warn_at = match &self.current_outage {
+            Some(current_outage) if now - current_outage.last_failure < OUTAGE_GAP => current_outage.next_warning,
             // This failure begins a new outage.
             _ => now + LASTING_OUTAGE,
         };
@@ -54,12 +53,12 @@ impl PeerOutage {
             tracing::warn!(%to, reason, "broker stays unreachable: check the firewalls and its `cluster.advertised`");
             warn_at = now + OUTAGE_WARNING_INTERVAL;
         }
-        self.failing = Some(Failing { last_failure: now, next_warning: warn_at });
+        self.current_outage = Some(OutageTimes { last_failure: now, next_warning: warn_at });
     }
 
     /// Records a successful attempt, which ends the outage if there was one.
     pub(super) fn ended(&mut self, to: &Address) {
-        self.failing = None;
+        self.current_outage = None;
         let had_failures = self.backoff.failures > 0;
         self.backoff = Backoff::default();
         if had_failures {

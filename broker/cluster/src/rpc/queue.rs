@@ -16,8 +16,7 @@ const MAX_MESSAGE_AGE: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct MessageQueue {
     waiting: Mutex<VecDeque<QueuedMessage>>,
-    /// Gets a notification for each new message.
-    filled: Notify,
+    message_added: Notify,
 }
 
 struct QueuedMessage {
@@ -35,13 +34,13 @@ impl MessageQueue {
         }
         waiting.push_back(QueuedMessage { queued_at: Instant::now(), message });
         drop(waiting);
-        self.filled.notify_one();
+        self.message_added.notify_one();
     }
 
     /// Waits until the queue has a message.
     pub(super) async fn filled(&self) {
         while self.is_empty() {
-            self.filled.notified().await;
+            self.message_added.notified().await;
         }
     }
 

@@ -15,11 +15,10 @@ use tokio::time::{sleep, timeout};
 
 use super::connection::PeerLink;
 
-/// Time between the two attempts before the first report.
-const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
-/// How many times a refusal is reported. Once is not enough, because a late message of the ended process cancels the
+const PAUSE_BEFORE_SECOND_ATTEMPT: Duration = Duration::from_millis(20);
+/// One report is not enough, because a late message of the ended process cancels the
 /// suspicion. The reports cover 3 s, after which the broker is suspected for its silence alone.
-const REPORTS: usize = 12;
+const REPORTS_PER_REFUSAL: usize = 12;
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// Time limit for one attempt. It is below the time for which a running broker waits for a TLS handshake, so such a
 /// broker never closes the connection during an attempt.
@@ -33,8 +32,8 @@ pub(super) async fn report_refusals(link: &PeerLink, reports: &broadcast::Sender
             continue;
         }
 
-        sleep(CONFIRM_PAUSE).await;
-        for _ in 0..REPORTS {
+        sleep(PAUSE_BEFORE_SECOND_ATTEMPT).await;
+        for _ in 0..REPORTS_PER_REFUSAL {
             if !is_refused(&link.address).await {
                 break;
             }

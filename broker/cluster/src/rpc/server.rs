@@ -25,10 +25,10 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::balancer::{BALANCER_PATH, BalancerService};
+use super::balancer::{BALANCER_PATH_PREFIX, BalancerService};
 use super::bucket_check::{BucketCheck, BucketCheckError};
 use super::journal::run_member;
-use super::moves::{MOVES_PATH, MoveService};
+use super::moves::{MOVES_PATH_PREFIX, MoveService};
 use super::service::PeerService;
 use super::tls::{ConnectionTls, JOURNAL_FRAMES, PeerTls, checked_peer};
 use super::wire::proto::cluster_server::ClusterServer;
@@ -212,9 +212,9 @@ async fn serve_grpc(stream: PeerStream, service: PeerService, stop: &Cancellatio
         TowerToHyperService::new(ClusterServer::new(service).max_decoding_message_size(limits::PEER_REQUEST_BYTES));
     let router = service_fn(move |request: hyper::Request<Incoming>| {
         let path = request.uri().path();
-        if path.starts_with(MOVES_PATH) {
+        if path.starts_with(MOVES_PATH_PREFIX) {
             Either::Left(moves.call(request))
-        } else if path.starts_with(BALANCER_PATH) {
+        } else if path.starts_with(BALANCER_PATH_PREFIX) {
             Either::Right(Either::Left(balancer.call(request)))
         } else {
             Either::Right(Either::Right(cluster.call(request)))

@@ -33,8 +33,7 @@ type Reply<T> = Result<Response<T>, Status>;
 #[derive(Clone)]
 pub(super) struct PeerService {
     pub(super) handler: Arc<dyn PeerRequestHandler>,
-    /// Limits the number of catalog changes in progress.
-    proposals: Arc<Semaphore>,
+    proposal_permits: Arc<Semaphore>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -52,7 +51,7 @@ impl Cluster for PeerService {
     async fn propose(&self, request: Request<proto::ProposeRequest>) -> Reply<proto::ProposeResponse> {
         let request = request.into_inner();
         wire::check_version(request.version)?;
-        let Ok(permit) = self.proposals.clone().try_acquire_owned() else {
+        let Ok(permit) = self.proposal_permits.clone().try_acquire_owned() else {
             return Err(Status::resource_exhausted("too many catalog changes in progress; try again"));
         };
 
@@ -64,12 +63,12 @@ impl Cluster for PeerService {
             drop(permit);
             match commit_result {
                 Some(Ok(outcome)) => outcome,
-                Some(Err(_)) => Err(unknown("the request timed out")),
-                None => Err(unknown("the broker is stopping")),
+                Some(Err(_)) => Err(unknown_outcome("the request timed out")),
+                None => Err(unknown_outcome("the broker is stopping")),
             }
         });
 
-        let outcome = task.await.unwrap_or_else(|_| Err(unknown("the request was interrupted")));
+        let outcome = task.await.unwrap_or_else(|_| Err(unknown_outcome("the request was interrupted")));
         Ok(Response::new(outcome.into()))
     }
 
@@ -228,8 +227,8 @@ impl Cluster for PeerService {
 
 impl PeerService {
     pub(super) fn new(handler: Arc<dyn PeerRequestHandler>, tasks: TaskTracker, stop: CancellationToken) -> Self {
-        let proposals = Arc::new(Semaphore::new(limits::PEER_PROPOSALS));
-        Self { handler, proposals, tasks, stop }
+        let proposal_permits = Arc::new(Semaphore::new(limits::PEER_PROPOSALS));
+        Self { handler, proposal_permits, tasks, stop }
     }
 
     async fn answer_in_time<T>(&self, answer: impl Future<Output = T>) -> Result<T, Status> {
@@ -247,7 +246,6 @@ impl PeerService {
     }
 }
 
-/// The error for a proposal that may or may not have been committed.
-fn unknown(reason: &'static str) -> ProposeError {
+fn unknown_outcome(reason: &'static str) -> ProposeError {
     ProposeError::Unknown(CatalogError::Log(reason.into()))
 }

@@ -58,7 +58,7 @@ impl PeerMesh {
             .await
             .map_err(|error| no_answer(verification, &error))?;
 
-        match wire::missing(response) {
+        match wire::missing_partitions(response) {
             Ok(result_of_coordinator) => result_of_coordinator,
             Err(malformed) => Err(no_answer(verification, &malformed)),
         }

@@ -24,27 +24,32 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 /// Verifies brokers as clients and as servers.
 pub(super) struct BrokerVerifier {
     authorities: Arc<RootCertStore>,
-    /// The standard verifier for client certificates, which checks everything but the name.
-    clients: Arc<dyn ClientCertVerifier>,
+    /// It checks everything but the name.
+    standard_client_verifier: Arc<dyn ClientCertVerifier>,
     algorithms: WebPkiSupportedAlgorithms,
-    /// Prefix of the URI in the certificates of this cluster's brokers.
-    prefix: String,
+    broker_uri_prefix: String,
 }
 
 impl BrokerVerifier {
     pub(super) fn new(
         authorities: RootCertStore,
-        prefix: String,
+        broker_uri_prefix: String,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, VerifierBuilderError> {
         let authorities = Arc::new(authorities);
-        let clients = WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider.clone()).build()?;
-        Ok(Self { authorities, clients, algorithms: provider.signature_verification_algorithms, prefix })
+        let standard_client_verifier =
+            WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider.clone()).build()?;
+        Ok(Self {
+            authorities,
+            standard_client_verifier,
+            algorithms: provider.signature_verification_algorithms,
+            broker_uri_prefix,
+        })
     }
 
     /// Checks that the certificate's only name is a URI that consists of this cluster's prefix and an incarnation.
     fn check_name(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let incarnation = only_uri(certificate)?.and_then(|uri| uri.strip_prefix(self.prefix.as_str()));
+        let incarnation = only_uri(certificate)?.and_then(|uri| uri.strip_prefix(self.broker_uri_prefix.as_str()));
         let names_broker = incarnation.is_some_and(|text| Uuid::try_parse(text).is_ok());
         if !names_broker {
             return Err(CertificateError::Other(OtherError(Arc::new(NotABroker))).into());
@@ -85,7 +90,7 @@ impl fmt::Debug for NotABroker {
 
 impl fmt::Debug for BrokerVerifier {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("BrokerVerifier").field("prefix", &self.prefix).finish_non_exhaustive()
+        formatter.debug_struct("BrokerVerifier").field("prefix", &self.broker_uri_prefix).finish_non_exhaustive()
     }
 }
 
@@ -102,7 +107,7 @@ impl ClientCertVerifier for BrokerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.clients.verify_client_cert(end_entity, intermediates, now)?;
+        let verified = self.standard_client_verifier.verify_client_cert(end_entity, intermediates, now)?;
         self.check_name(end_entity)?;
         Ok(verified)
     }

@@ -1,7 +1,7 @@
 //! Administration of a cluster: status, draining of brokers, rebalancing, and rotation of secrets.
 //!
-//! Any broker accepts these commands. It forwards a request for the status to the controller, and a request to *drain*
-//! a broker (to hand all its shards over to others) to that broker.
+//! Any broker accepts these commands. It forwards a request for the status to the controller, and a request to drain
+//! a broker to that broker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

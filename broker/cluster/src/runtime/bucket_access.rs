@@ -1,6 +1,6 @@
 //! The first requests of a starting broker to its bucket.
 //!
-//! If they fail, the broker exits, unless it has *journal files*: local copies of writes that the bucket may lack. It
+//! If they fail, the broker exits, unless it has journal files with writes that the bucket may lack. It
 //! then keeps retrying, so that `/readyz` can tell operators and their tools to keep its disk. Any broker retries for as long
 //! as its cloud may need to apply a new permission, such as the role of a new machine.
 
@@ -28,15 +28,13 @@ use crate::rpc::{BucketCheck, FoundCopies, PeerTls};
 
 /// Pause between two attempts. The systemd unit waits equally long before it restarts the broker.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// Interval of the log message about failed attempts.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
-/// The text that `/readyz` shows during the attempts. It omits the store's error, because `/readyz` needs no login. The
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// It omits the store's error, because `/readyz` needs no login. The
 /// Ansible role recognizes the text by its first words.
-const REFUSED: &str = "the broker cannot use its bucket, and tries again; its log has the reason. Its journal files may \
-    have records that the bucket lacks, so do not replace its machine or delete its volume";
+const BUCKET_UNUSABLE_STATUS: &str = "the broker cannot use its bucket, and tries again; its log has the reason. \
+    Its journal files may have records that the bucket lacks, so do not replace its machine or delete its volume";
 
-/// The text that `/readyz` shows while a broker without journal files waits for a permission.
-const DENIED: &str =
+const AWAITING_PERMISSION_STATUS: &str =
     "the bucket denies access, and the broker tries again, because a new permission takes a while to apply";
 
 /// Publishes why the broker's start is blocked, for `/readyz` and systemd. The value is `None`
@@ -114,11 +112,11 @@ impl BucketOpener<'_> {
             };
 
             if Instant::now() >= next_reminder {
-                next_reminder = Instant::now() + REMINDER_INTERVAL;
+                next_reminder = Instant::now() + FAILURE_LOG_INTERVAL;
                 let limit = duration::format(delay);
                 tracing::warn!(error = %text, %limit, "bucket denies access, retrying: a new permission takes a while to apply");
             }
-            obstacle.send_replace(Some(DENIED));
+            obstacle.send_replace(Some(AWAITING_PERMISSION_STATUS));
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -136,10 +134,10 @@ impl BucketOpener<'_> {
             };
 
             if Instant::now() >= next_reminder {
-                next_reminder = Instant::now() + REMINDER_INTERVAL;
+                next_reminder = Instant::now() + FAILURE_LOG_INTERVAL;
                 tracing::error!(%error, "bucket cannot be used, retrying: the broker keeps its journal files, do not replace its disk");
             }
-            obstacle.send_replace(Some(REFUSED));
+            obstacle.send_replace(Some(BUCKET_UNUSABLE_STATUS));
             sleep(RETRY_PAUSE).await;
         }
     }

@@ -30,8 +30,7 @@ const TRANSACTIONS_PER_REQUEST: usize = 200;
 /// A transaction that is open in a partition of this broker.
 struct OpenTransaction {
     topic: Arc<Topic>,
-    /// The index of the partition in its topic.
-    index: i32,
+    partition_index: i32,
     producer: ActiveProducer,
 }
 
@@ -39,7 +38,7 @@ struct OpenTransaction {
 #[derive(PartialEq, Eq, Hash)]
 struct TransactionKey {
     topic: Uuid,
-    index: i32,
+    partition_index: i32,
     producer_id: i64,
 }
 
@@ -77,10 +76,10 @@ impl HangingTransactionCheck {
     fn open_transactions(&self) -> OpenTransactions {
         let mut transactions = OpenTransactions::new();
         for topic in self.services.cluster.catalog.image().topics.values() {
-            for index in 0..topic.partitions {
-                for producer in self.open_producers(topic, index) {
-                    let key = TransactionKey { topic: topic.id, index, producer_id: producer.producer_id };
-                    transactions.insert(key, OpenTransaction { topic: topic.clone(), index, producer });
+            for partition_index in 0..topic.partitions {
+                for producer in self.open_producers(topic, partition_index) {
+                    let key = TransactionKey { topic: topic.id, partition_index, producer_id: producer.producer_id };
+                    transactions.insert(key, OpenTransaction { topic: topic.clone(), partition_index, producer });
                 }
             }
         }
@@ -88,8 +87,8 @@ impl HangingTransactionCheck {
     }
 
     /// The producers with an open transaction in a partition. The list is empty if this broker does not lead the partition.
-    fn open_producers(&self, topic: &Topic, index: i32) -> Vec<ActiveProducer> {
-        let Ok(partition) = self.services.cluster.partition(topic, index) else { return Vec::new() };
+    fn open_producers(&self, topic: &Topic, partition_index: i32) -> Vec<ActiveProducer> {
+        let Ok(partition) = self.services.cluster.partition(topic, partition_index) else { return Vec::new() };
         let bounds = partition.bounds();
         // An open transaction would hold the last stable offset below the high watermark.
         if bounds.last_stable == bounds.high_watermark {
@@ -107,11 +106,11 @@ impl HangingTransactionCheck {
 
         let mut marker_writes = Vec::new();
         for transaction in transactions {
-            let OpenTransaction { topic, index, producer } = transaction;
+            let OpenTransaction { topic, partition_index, producer } = transaction;
             let state =
                 coordinator_states.iter().find(|state| state.producer_ids().any(|id| id == producer.producer_id));
             let action = match state {
-                Some(state) => state.action_for(topic.name.as_str(), *index, producer),
+                Some(state) => state.action_for(topic.name.as_str(), *partition_index, producer),
                 None => OpenTransactionAction::Abort,
             };
             let commit = match action {
@@ -139,7 +138,8 @@ impl HangingTransactionCheck {
         // The caller aborts a transaction that is not found. That is safe only if the whole transaction log was searched.
         let searched_partitions: BTreeSet<i32> =
             answers.iter().flat_map(|answer| answer.searched.iter().copied()).collect();
-        let is_whole_log_searched = (0..log_partition_count).all(|index| searched_partitions.contains(&index));
+        let is_whole_log_searched =
+            (0..log_partition_count).all(|partition_index| searched_partitions.contains(&partition_index));
         if !is_whole_log_searched {
             return None;
         }
@@ -148,9 +148,10 @@ impl HangingTransactionCheck {
 
     /// Writes the commit or abort marker of a hanging transaction.
     async fn end(&self, transaction: &OpenTransaction, commit: bool) {
-        let lease_result = self.services.cluster.confirm_lease(&transaction.topic, transaction.index).await;
+        let lease_result = self.services.cluster.confirm_lease(&transaction.topic, transaction.partition_index).await;
         // The transaction may have ended in the usual way while the coordinators were asked.
-        let has_changed = !self.open_producers(&transaction.topic, transaction.index).contains(&transaction.producer);
+        let has_changed =
+            !self.open_producers(&transaction.topic, transaction.partition_index).contains(&transaction.producer);
         if has_changed || lease_result.is_err() {
             return;
         }
@@ -159,7 +160,7 @@ impl HangingTransactionCheck {
             transaction.producer;
         let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch, commit, attempt: 0, decided_ms: None };
         let topic = transaction.topic.name.as_str();
-        let partition = transaction.index;
+        let partition = transaction.partition_index;
         match self.services.local_marker_writer().try_write(topic, partition, marker).await {
             Ok(()) => {
                 tracing::warn!(topic, partition, producer_id, transaction_start, commit, "hanging transaction ended")

@@ -163,7 +163,7 @@ impl JoinedCluster {
             metrics: services.metrics.clone(),
             journal_keeper: self.journal_keeper.clone(),
             replicated: replicated_version_sender,
-            refused: refusal_sender,
+            lasting_refusal: refusal_sender,
         }
     }
 
@@ -251,7 +251,7 @@ impl JoinedCluster {
             clock: self.clock.clone(),
             trust: self.trust.clone(),
             replication: Arc::new(ReplicationWaiter { handle: self.handle.clone(), replicated }),
-            data_shards: services.config.cluster.shards,
+            configured_data_shards: services.config.cluster.shards,
         }
     }
 

@@ -10,14 +10,13 @@ use super::driver::DriverHandle;
 use crate::rpc::JournalKeeper;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A broker that has just failed is not in the view any more after this time.
-const SETTLING_TIME: Duration = Duration::from_secs(12);
+const FAILED_BROKER_LEAVES_VIEW_AFTER: Duration = Duration::from_secs(12);
 
 /// Never returns.
 pub(super) async fn clean_up_journals(keeper: Arc<JournalKeeper>, handle: DriverHandle, catalog: Arc<Catalog>) {
     remove_earlier_logs(&keeper, &handle, &catalog).await;
     loop {
-        sleep(SETTLING_TIME).await;
+        sleep(FAILED_BROKER_LEAVES_VIEW_AFTER).await;
         if handle.has_catalog_lease() {
             keeper.drop_flushed_tails(&handle.view(), Instant::now());
         }
@@ -34,7 +33,7 @@ async fn remove_earlier_logs(keeper: &Arc<JournalKeeper>, handle: &DriverHandle,
         }
 
         let served_for = served_since.elapsed();
-        if served_for >= SETTLING_TIME {
+        if served_for >= FAILED_BROKER_LEAVES_VIEW_AFTER {
             let keeper = keeper.clone();
             let removal = tokio::task::spawn_blocking(move || keeper.remove_inheritance(served_for));
             if removal.await.unwrap_or(true) {

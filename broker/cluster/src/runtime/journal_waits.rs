@@ -1,7 +1,7 @@
 //! Decides when the new owner of a shard stops waiting for a journal member that has not returned its writes.
 //!
-//! Without an answer, the wait ends only when an operator *forgets* the member with `lockgate broker forget`. Attempts to open
-//! the shard may run on different brokers, so each attempt sends *reports* on the member to the controller, which lists them.
+//! Without an answer, the wait ends only when an operator forgets the member with `lockgate broker forget`. Attempts to open
+//! the shard may run on different brokers, so each attempt sends reports on the member to the controller, which lists them.
 
 use std::sync::Arc;
 
@@ -19,8 +19,7 @@ use crate::rpc::{PeerError, PeerMesh};
 pub(super) struct MemberWaits {
     mesh: Arc<PeerMesh>,
     own_incarnation: Incarnation,
-    /// The zero point of the times that are passed to [`JournalWaits`].
-    started: Instant,
+    time_origin: Instant,
     state: Mutex<WaitState>,
 }
 
@@ -34,7 +33,7 @@ struct WaitState {
 
 impl MemberWaits {
     pub(super) fn new(mesh: Arc<PeerMesh>, own_incarnation: Incarnation) -> Arc<Self> {
-        Arc::new(Self { mesh, own_incarnation, started: Instant::now(), state: Mutex::default() })
+        Arc::new(Self { mesh, own_incarnation, time_origin: Instant::now(), state: Mutex::default() })
     }
 
     /// Passes each new view of the cluster to [`Self::observe`], until `stop` or until `status` is closed.
@@ -72,9 +71,9 @@ impl MemberWaits {
     pub(super) fn is_forgotten(&self, MemberReport { shard, member, state, .. }: &MemberReport) -> bool {
         let forgotten = &self.state.lock().forgotten;
         if *state == MemberState::Restarted {
-            forgotten.contains_address(*shard, &member.address)
+            forgotten.is_lost_even_if_running(*shard, &member.address)
         } else {
-            forgotten.contains(*shard, member)
+            forgotten.is_lost(*shard, member)
         }
     }
 
@@ -88,7 +87,7 @@ impl MemberWaits {
     pub(super) fn answer(&self, report: Option<MemberReport>) -> Vec<AwaitedMember> {
         let Some(report) = report else { return self.awaited_members() };
         let state = &mut *self.state.lock();
-        let now_ms = self.started.elapsed().as_millis() as u64;
+        let now_ms = self.time_origin.elapsed().as_millis() as u64;
         state.waits.report(now_ms, &state.view, report).into_iter().collect()
     }
 

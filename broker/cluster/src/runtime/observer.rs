@@ -100,7 +100,7 @@ impl ClusterObserver {
 
     /// Describes the damage that keeps the catalog from being used. Returns `None` if this broker has noticed none.
     pub fn catalog_damage(&self) -> Option<String> {
-        if let Some(loss) = self.damage.loss() {
+        if let Some(loss) = self.damage.cluster_loss_message() {
             return Some(loss.to_owned());
         }
 

@@ -1,4 +1,4 @@
-//! Quotas apply to the whole cluster: each broker reports its usage to the controller, which assigns it a *share* of
+//! Quotas apply to the whole cluster: each broker reports its usage to the controller, which assigns it a share of
 //! each quota.
 
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! Tells the cluster this broker's settings, and learns those of the others, so that no broker deletes records that another
 //! broker's retention would keep.
 //!
-//! Each broker stores its settings as a *report* in the catalog, so they also outlast a restart of all brokers.
+//! Each broker stores its settings as a report in the catalog, so they also outlast a restart of all brokers.
 //! A broker that has a report but is not registered is *absent*, and its report is removed after some time.
 //!
-//! The *file defaults* are the section `[topic_defaults]` of a broker's config file. [`agreed_log_config`] combines those of
-//! all brokers. A default that disappears from the files can stay in force, because the catalog has *remembered* it.
+//! [`agreed_log_config`] combines the [`FileDefaults`] of all brokers. A default that disappears from the files can
+//! stay in force, because the catalog has remembered it.
 //!
 //! For example, broker A's file sets `retention.ms` to 7 days, and B's to 1 day. Both then keep records for 7 days. When B
 //! starts, it deletes nothing until it has learned the defaults of the others.
@@ -40,8 +40,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for which the report of an absent broker still counts.
 const MAX_ABSENCE: Duration = Duration::from_secs(15 * 60);
-/// The value of `retention_ms` and `retention_bytes` that keeps records forever.
-const UNLIMITED: i64 = -1;
+const UNLIMITED_RETENTION: i64 = -1;
 
 /// The different sections `[topic_defaults]` of all brokers; `None` until this broker knows them.
 pub(super) type FileDefaults = Option<BTreeSet<DefaultsSection>>;
@@ -268,13 +267,18 @@ pub(super) fn agreed_log_config(topic: &Topic, own_defaults: &TopicDefaults, all
 
 /// Returns the longer of two retentions. A negative one is unlimited.
 fn longer(one: i64, other: i64) -> i64 {
-    if one < 0 || other < 0 { UNLIMITED } else { one.max(other) }
+    if one < 0 || other < 0 { UNLIMITED_RETENTION } else { one.max(other) }
 }
 
 /// Turns retention and compaction off. The cleanup policy stays, because it also decides whether the topic accepts
 /// DeleteRecords and records without keys.
 fn keep_everything(config: LogConfig) -> LogConfig {
-    LogConfig { retention_ms: UNLIMITED, retention_bytes: UNLIMITED, min_compaction_lag_ms: i64::MAX, ..config }
+    LogConfig {
+        retention_ms: UNLIMITED_RETENTION,
+        retention_bytes: UNLIMITED_RETENTION,
+        min_compaction_lag_ms: i64::MAX,
+        ..config
+    }
 }
 
 #[cfg(test)]

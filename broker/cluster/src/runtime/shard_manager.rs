@@ -30,8 +30,7 @@ pub(crate) struct ShardManager {
     pub(super) journal_keeper: Arc<JournalKeeper>,
     /// The newest catalog version that all serving brokers have applied.
     pub(super) replicated: watch::Sender<u64>,
-    /// Why the cluster refuses this broker permanently.
-    pub(super) refused: watch::Sender<Option<Arc<str>>>,
+    pub(super) lasting_refusal: watch::Sender<Option<Arc<str>>>,
 }
 
 /// The task that serves a shard in one epoch.
@@ -82,7 +81,7 @@ impl ShardManager {
             DriverNotice::Refused { reason, lasting } => {
                 tracing::warn!(reason = &*reason, "broker registration refused");
                 if lasting {
-                    self.refused.send_replace(Some(reason));
+                    self.lasting_refusal.send_replace(Some(reason));
                 }
             }
         }

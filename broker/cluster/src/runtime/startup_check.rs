@@ -50,7 +50,7 @@ impl StartupCheck {
     fn repeat_checks<'a>(&'a self, on_wait: &'a (dyn Fn(String) + Sync)) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut timeout_start = Instant::now();
-            while let Some(missing) = self.missing().await {
+            while let Some(missing) = self.first_failing_check().await {
                 if let Some(reason) = self.awaited_member().await {
                     // The timeout starts again, because a new controller learns of the awaited member only at the next
                     // attempt to open the shard. An expired timeout would let the broker report ready in that gap.
@@ -102,8 +102,7 @@ impl StartupCheck {
         ))
     }
 
-    /// Describes the first check that fails, or returns `None` if all pass.
-    async fn missing(&self) -> Option<&'static str> {
+    async fn first_failing_check(&self) -> Option<&'static str> {
         let id = self.membership.id();
         let has_id = id >= 0;
         let is_in_view = has_id && self.membership.ids().contains(&id);

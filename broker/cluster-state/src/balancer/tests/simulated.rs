@@ -75,7 +75,8 @@ impl SimulatedCluster {
 
     /// Spreads the shards by their number, not by their content, and finishes the moves.
     pub(super) fn settle(&mut self) {
-        let mut held: BTreeMap<_, Vec<_>> = self.cluster.serving().map(|broker| (broker.id, Vec::new())).collect();
+        let mut held: BTreeMap<_, Vec<_>> =
+            self.cluster.brokers_accepting_shards().map(|broker| (broker.id, Vec::new())).collect();
         let mut free = Vec::new();
         for shard in 1..=self.cluster.shards {
             self.cluster.owners.get(&shard).and_then(|owner| held.get_mut(owner)).unwrap_or(&mut free).push(shard);
@@ -188,7 +189,8 @@ impl SimulatedCluster {
 
     /// The rates of each serving broker's partitions, of one topic or of all.
     fn rates_by_broker(&self, topic: Option<u128>) -> BTreeMap<BrokerId, Vec<f64>> {
-        let mut rates: BTreeMap<_, Vec<_>> = self.cluster.serving().map(|broker| (broker.id, Vec::new())).collect();
+        let mut rates: BTreeMap<_, Vec<_>> =
+            self.cluster.brokers_accepting_shards().map(|broker| (broker.id, Vec::new())).collect();
         for (partition, rate) in self.cluster.partitions.iter().zip(&self.rates) {
             if topic.is_none_or(|topic| partition.key.topic == topic) {
                 rates.entry(self.cluster.owners[&partition.shard]).or_default().push(*rate);

@@ -46,8 +46,7 @@ pub enum JournalFolderError {
 /// The locked journal folder of this broker.
 pub struct JournalFolder {
     pub(super) path: PathBuf,
-    /// The open folder of the logs, on which this process holds a file lock.
-    _lock: File,
+    _locked_processes_folder: File,
 }
 
 impl JournalFolder {
@@ -73,7 +72,7 @@ impl JournalFolder {
             TryLockError::Error(error) => unusable(error),
         })?;
         lock.set_permissions(Permissions::from_mode(0o700)).map_err(unusable)?;
-        Ok(Self { path: path.to_owned(), _lock: lock })
+        Ok(Self { path: path.to_owned(), _locked_processes_folder: lock })
     }
 
     pub(super) fn processes(&self) -> PathBuf {
@@ -119,13 +118,12 @@ pub fn has_journal_marker(config: &Config) -> bool {
 
 #[cfg(target_os = "linux")]
 fn check_on_disk(path: &Path) -> Result<(), JournalFolderError> {
-    /// The types of tmpfs and ramfs.
-    const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
+    const TMPFS_AND_RAMFS_TYPES: [u32; 2] = [0x0102_1994, 0x8584_58f6];
 
     // A folder that does not exist yet will be on the file system of its nearest ancestor.
     let absolute_path = std::path::absolute(path).unwrap_or_default();
     let file_system = absolute_path.ancestors().find_map(|folder| rustix::fs::statfs(folder).ok());
-    if file_system.is_some_and(|file_system| IN_MEMORY.contains(&(file_system.f_type as u32))) {
+    if file_system.is_some_and(|file_system| TMPFS_AND_RAMFS_TYPES.contains(&(file_system.f_type as u32))) {
         return Err(JournalFolderError::InMemory(path.to_owned()));
     }
     Ok(())

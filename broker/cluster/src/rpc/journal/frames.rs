@@ -35,7 +35,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 
-use super::{CLOSED, JournalKeeper, JournalPart, OwnerStream, StreamEnd};
+use super::{JournalKeeper, JournalPart, OwnerStream, REGULAR_END_REASON, StreamEnd};
 use crate::rpc::wire::proto::{KeepWritesRequest, MemberFrame, OwnerFrame};
 use crate::rpc::wire::{self, JournalMembership, WireFormat};
 use crate::rpc::{PING_INTERVAL, PING_TIMEOUT};
@@ -190,9 +190,9 @@ pub(in crate::rpc) async fn run_member(
     keeper: Arc<JournalKeeper>,
 ) -> io::Result<()> {
     let (flush_sender, mut flushes) = mpsc::unbounded_channel();
-    let mut member = Member { keeper, streams: BTreeMap::new(), output: Vec::new(), flush_sender };
+    let mut member = Member { keeper, streams: BTreeMap::new(), unsent_frames: Vec::new(), flush_sender };
     put_frame(
-        &mut member.output,
+        &mut member.unsent_frames,
         &MemberFrame { unpacks: previous_release::ANNOUNCES_UNPACKING, ..MemberFrame::default() },
     );
 
@@ -201,8 +201,8 @@ pub(in crate::rpc) async fn run_member(
     loop {
         // Send the answers so far, and then wait for more frames or for a flush.
         let exchange = async {
-            if !member.output.is_empty() {
-                send(&mut socket, &mut member.output).await?;
+            if !member.unsent_frames.is_empty() {
+                send(&mut socket, &mut member.unsent_frames).await?;
             }
             tokio::select! {
                 biased;
@@ -229,15 +229,13 @@ struct Member {
     keeper: Arc<JournalKeeper>,
     /// The open streams, by their ids.
     streams: BTreeMap<u64, OwnerStream>,
-    /// The encoded frames that are not sent yet.
-    output: Vec<u8>,
+    unsent_frames: Vec<u8>,
     flush_sender: mpsc::UnboundedSender<Flush>,
 }
 
-/// What the log reports for a stream: its last flushed write, or a failure.
 struct Flush {
-    id: u64,
-    result: Result<Sequence, String>,
+    stream_id: u64,
+    last_flushed: Result<Sequence, String>,
 }
 
 impl Member {
@@ -249,7 +247,7 @@ impl Member {
             if let Some(stream) = self.streams.remove(&id) {
                 stream.close();
             }
-            self.end(id, &StreamEnd::because(CLOSED));
+            self.end(id, &StreamEnd::because(REGULAR_END_REASON));
             return Ok(());
         };
 
@@ -280,22 +278,24 @@ impl Member {
         let membership = JournalMembership::decode(membership).map_err(StreamEnd::because)?;
 
         let flush_sender = self.flush_sender.clone();
-        let stream =
-            self.keeper.join(membership, Arc::new(move |result| _ = flush_sender.send(Flush { id, result })))?;
+        let stream = self.keeper.join(
+            membership,
+            Arc::new(move |result| _ = flush_sender.send(Flush { stream_id: id, last_flushed: result })),
+        )?;
         self.streams.insert(id, stream);
         Ok(())
     }
 
-    fn handle_flush(&mut self, Flush { id, result }: Flush) {
-        match result {
-            Ok(held) => self.answer(id, held),
-            Err(reason) => self.end(id, &StreamEnd::Other(reason)),
+    fn handle_flush(&mut self, Flush { stream_id, last_flushed }: Flush) {
+        match last_flushed {
+            Ok(held) => self.answer(stream_id, held),
+            Err(reason) => self.end(stream_id, &StreamEnd::Other(reason)),
         }
     }
 
     /// Tells the owner that this member has all writes of a stream up to `held`.
     fn answer(&mut self, id: u64, held: Sequence) {
-        put_frame(&mut self.output, &MemberFrame { id, held, ..MemberFrame::default() });
+        put_frame(&mut self.unsent_frames, &MemberFrame { id, held, ..MemberFrame::default() });
     }
 
     /// Removes a stream, and tells the owner why.
@@ -303,7 +303,7 @@ impl Member {
         self.streams.remove(&id);
         let has_no_folder = *end == StreamEnd::NoFolder;
         put_frame(
-            &mut self.output,
+            &mut self.unsent_frames,
             &MemberFrame { id, ended: Some(end.to_string()), has_no_folder, ..MemberFrame::default() },
         );
     }

@@ -60,8 +60,7 @@ impl FoundCopy {
 #[derive(Default)]
 pub struct FoundCopies {
     copies: Vec<FoundCopy>,
-    /// The number of folders that could not be read.
-    failures: u64,
+    unreadable_folders: u64,
     has_unread_files: bool,
 }
 
@@ -96,7 +95,7 @@ impl FoundCopies {
             match read(&folder) {
                 Ok(copy) => self.copies.push(copy),
                 Err(error) => {
-                    self.failures += 1;
+                    self.unreadable_folders += 1;
                     if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound | ErrorKind::UnexpectedEof) {
                         set_aside(&folder, &error.to_string());
                     } else {
@@ -152,14 +151,16 @@ pub(super) struct Inheritance {
     /// The folders to delete, and to set aside, when no shard needs them.
     own_folders: Vec<PathBuf>,
     foreign_folders: Vec<PathBuf>,
-    /// The number of folders that could not be read.
-    pub(super) failures: u64,
+    pub(super) unreadable_folders: u64,
 }
 
 impl Inheritance {
     pub(super) fn new(found: FoundCopies, origin: &str) -> Self {
-        let mut inheritance =
-            Self { failures: found.failures, has_unread_files: found.has_unread_files, ..Self::default() };
+        let mut inheritance = Self {
+            unreadable_folders: found.unreadable_folders,
+            has_unread_files: found.has_unread_files,
+            ..Self::default()
+        };
         for copy in found.copies {
             if copy.origin != origin && copy.is_needed {
                 inheritance.foreign_folders.push(copy.folder);
@@ -200,8 +201,8 @@ impl Inheritance {
 
     /// Takes the tails and their files, so that they can be removed.
     pub(super) fn take(&mut self) -> Self {
-        let failures = self.failures;
-        std::mem::replace(self, Self { failures, ..Self::default() })
+        let unreadable_folders = self.unreadable_folders;
+        std::mem::replace(self, Self { unreadable_folders, ..Self::default() })
     }
 
     pub(super) fn remove_files(self) {

@@ -1,16 +1,14 @@
 //! Keeps the newest writes of shards until the bucket has them.
 //!
-//! This file has the member's side of a journal, the [`JournalKeeper`]. A shard's *tail* is the kept writes that the
-//! bucket may still lack.
+//! This file has the member's side of a journal, the [`JournalKeeper`].
 //!
 //! 1. The owner opens a stream, whose first request starts the membership.
 //! 2. Each further request has new writes, and says up to which write the bucket has them (`durable`). The member drops
 //!    the durable writes, keeps the new ones in memory, and answers when its log has flushed them.
-//! 3. If the owner fails, the next owner reads the tail. That *seals* it: the member refuses earlier owners from then
-//!    on.
+//! 3. If the owner fails, the next owner reads the tail. The member refuses earlier owners from then on.
 //! 4. The tail is forgotten when the view shows a later owner.
 //!
-//! The log outlives the process. The tails that earlier processes have left are *inherited*.
+//! The log outlives the process. The next process reads it as its [`Inheritance`].
 
 mod folder;
 mod frames;
@@ -47,9 +45,8 @@ use super::wire::{self, JournalMembership, proto};
 
 /// An owner has either flushed its writes or lost its shard long before this time, and a failed owner has disappeared from a
 /// current view. So if the view still shows the same owner this long after its stream has ended, the bucket has its writes.
-const DELETION_TIME: Duration = Duration::from_secs(60);
-/// The reason for the regular end of a stream.
-const CLOSED: &str = "it has closed the journal";
+const SURELY_FLUSHED_AFTER: Duration = Duration::from_secs(60);
+const REGULAR_END_REASON: &str = "it has closed the journal";
 
 /// The writes that this broker keeps as a journal member.
 pub struct JournalKeeper {
@@ -76,18 +73,17 @@ struct KeeperState {
 
 struct NewestMembership {
     membership: JournalMembership,
-    /// When the owner's stream ended, or `None` while it is open.
-    ended: Option<Instant>,
+    stream_ended_at: Option<Instant>,
     /// Whether the bucket's row may name this member. A new owner may then wait for its disk, even if that has no writes.
     is_named: bool,
 }
 
 impl NewestMembership {
-    /// Whether the bucket must have all writes of this membership, and a row without it. [`DELETION_TIME`] explains why.
+    /// Whether the bucket must have all writes of this membership, and a row without it. [`SURELY_FLUSHED_AFTER`] explains why.
     fn is_flushed(&self, current_view: &View, now: Instant) -> bool {
         let JournalMembership { shard, epoch, .. } = self.membership;
         let has_same_owner = current_view.shards.get(&shard).is_some_and(|owner| owner.epoch == epoch);
-        has_same_owner && self.ended.is_some_and(|ended_at| now >= ended_at + DELETION_TIME)
+        has_same_owner && self.stream_ended_at.is_some_and(|ended_at| now >= ended_at + SURELY_FLUSHED_AFTER)
     }
 }
 
@@ -108,7 +104,7 @@ impl JournalInBucket {
     }
 }
 
-/// The stream of writes from an owner. Dropping it records the time in [`NewestMembership::ended`].
+/// The stream of writes from an owner. Dropping it records the time in [`NewestMembership::stream_ended_at`].
 struct OwnerStream {
     keeper: Arc<JournalKeeper>,
     membership: JournalMembership,
@@ -154,7 +150,7 @@ impl Drop for OwnerStream {
         if let Some(newest) = self.keeper.state.lock().memberships.get_mut(&self.membership.shard)
             && newest.membership == self.membership
         {
-            newest.ended = Some(Instant::now());
+            newest.stream_ended_at = Some(Instant::now());
         }
     }
 }
@@ -265,7 +261,7 @@ impl JournalKeeper {
 
     /// The number of failed writes to the journal folder, and of logs that could not be read at the start.
     pub fn folder_failures(&self) -> u64 {
-        self.state.lock().inheritance.failures + self.log.as_ref().map_or(0, JournalLog::failures)
+        self.state.lock().inheritance.unreadable_folders + self.log.as_ref().map_or(0, JournalLog::failures)
     }
 
     /// Whether this broker can keep the copy that each of its own shards' journals needs.
@@ -359,7 +355,7 @@ impl JournalKeeper {
     /// owners for `served_for`. Returns whether the files were removed. It blocks.
     pub fn remove_inheritance(&self, served_for: Duration) -> bool {
         let mut state = self.state.lock();
-        if state.inheritance.tails.has_writes() && served_for < DELETION_TIME {
+        if state.inheritance.tails.has_writes() && served_for < SURELY_FLUSHED_AFTER {
             return false;
         }
 
@@ -423,7 +419,7 @@ impl JournalKeeper {
         }
         state.tails.join(shard, epoch, joined)?;
         log.join(TailId { shard, epoch, joined }, listener).map_err(StreamEnd::Other)?;
-        state.memberships.insert(shard, NewestMembership { membership, ended: None, is_named: true });
+        state.memberships.insert(shard, NewestMembership { membership, stream_ended_at: None, is_named: true });
         Ok(OwnerStream { keeper: self.clone(), membership, is_still_named: false })
     }
 
@@ -461,7 +457,7 @@ impl JournalKeeper {
                 Some(Err(end)) => return end,
                 None => {
                     stream.close();
-                    return StreamEnd::because(CLOSED);
+                    return StreamEnd::because(REGULAR_END_REASON);
                 }
             }
         }

@@ -34,7 +34,7 @@ impl RemoteBroker {
 
         // Frames share the address and the connector of gRPC, but not its connection.
         let PeerLink { address, connector, .. } = &self.requests;
-        let PeerSocket { stream, trust_ended } = connector.open(address, Some(JOURNAL_FRAMES)).await?;
+        let PeerSocket { stream, trust_ended } = connector.open_with_protocol(address, JOURNAL_FRAMES).await?;
         let (_, tls_session) = stream.get_ref();
         if tls_session.alpn_protocol() != Some(JOURNAL_FRAMES) {
             return Err(PeerError::Refused { address: address.clone(), reason: "it keeps no journals".to_owned() });

@@ -187,10 +187,10 @@ fn writes_of_a_broken_stream_are_dropped_only_if_their_owner_goes_on_serving() {
     let folder = tempdir().expect("a folder");
     let keeper = start(&folder, 1);
     Owner::join(&keeper, 10).write(10, 11);
-    keeper.drop_flushed_tails(&served(OWNER), Instant::now() + DELETION_TIME / 2);
-    keeper.drop_flushed_tails(&View::default(), Instant::now() + 100 * DELETION_TIME);
+    keeper.drop_flushed_tails(&served(OWNER), Instant::now() + SURELY_FLUSHED_AFTER / 2);
+    keeper.drop_flushed_tails(&View::default(), Instant::now() + 100 * SURELY_FLUSHED_AFTER);
     assert!(keeper.bytes() > 0);
-    keeper.drop_flushed_tails(&served(OWNER), Instant::now() + DELETION_TIME);
+    keeper.drop_flushed_tails(&served(OWNER), Instant::now() + SURELY_FLUSHED_AFTER);
     assert_eq!((keeper.bytes(), read(&keeper, 1, 10)), (0, None));
 }
 

@@ -2,6 +2,7 @@ use lockgate_cluster_state::ShardId;
 use lockgate_log::store::StoreError;
 
 use super::*;
+use crate::rpc::MoveId;
 
 /// Seals even partitions in epoch 7, and answers a request with it repeated 1,000 times.
 pub(super) struct OwnerOfShard1;
@@ -12,8 +13,8 @@ fn check_shard(shard: ShardId) -> Result<(), StoreError> {
 
 impl MoveHandler for OwnerOfShard1 {
     fn step(self: Arc<Self>, step: MoveStep, batch: MoveBatch) -> BoxFuture<'static, Result<StepResults, StoreError>> {
-        let result = |(id, _): &(PartitionId, u32)| if id.index % 2 == 0 { Ok(()) } else { Err("odd".to_owned()) };
-        let results = StepResults { epoch: 7, results: batch.moves.iter().map(result).collect() };
+        let result = |id: &MoveId| if id.partition.index % 2 == 0 { Ok(()) } else { Err("odd".to_owned()) };
+        let results = StepResults { leader_epoch: 7, results: batch.moves.iter().map(result).collect() };
         ready(check_shard(step.shard(&batch)).map(|()| results)).boxed()
     }
 
@@ -27,10 +28,12 @@ async fn steps_and_large_responses_reach_the_caller_and_other_shards_are_refused
     let cluster = Cluster::new().await;
     let caller = cluster.broker().await;
     let owner = cluster.broker().await;
-    let moves = (0..2).map(|index| (PartitionId { topic: Uuid::from_u128(1), index }, 1)).collect();
+    let moves = (0..2)
+        .map(|index| MoveId { partition: PartitionId { topic: Uuid::from_u128(1), index }, move_number: 1 })
+        .collect();
     let batch = MoveBatch { catalog_version: 3, source: 1, target: 2, moves };
     let sealed = caller.mesh.move_step(&owner.address, MoveStep::Seal, &batch).await.expect("an answer");
-    assert_eq!(sealed, StepResults { epoch: 7, results: vec![Ok(()), Err("odd".to_owned())] });
+    assert_eq!(sealed, StepResults { leader_epoch: 7, results: vec![Ok(()), Err("odd".to_owned())] });
     let imported = caller.mesh.move_step(&owner.address, MoveStep::Import, &batch).await;
     assert!(matches!(&imported, Err(PeerError::Refused { reason, .. }) if reason.contains("shard 2")), "{imported:?}");
 

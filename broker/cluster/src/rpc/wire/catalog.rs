@@ -1,8 +1,6 @@
 //! Encoding of proposals and updates of the catalog.
 //!
-//! A *proposal* is a change that a broker asks the controller to commit. An *update* brings a broker's catalog from a
-//! *base* version to a newer one. It can be as large as the whole catalog, so [`UpdateParts`] splits it into *parts*,
-//! which [`UpdateAssembler`] joins again.
+//! An update can be as large as the whole catalog, so [`UpdateParts`] splits it, and [`UpdateAssembler`] joins it again.
 
 use std::iter::Peekable;
 use std::vec;
@@ -16,7 +14,7 @@ use super::{MalformedMessage, PROTOCOL, proto, refusal};
 use proto::propose_response::Outcome;
 
 /// Size of a record in addition to its content, in memory and in a message (bytes).
-const RECORD_OVERHEAD: usize = size_of::<Bytes>();
+const RECORD_OVERHEAD_BYTES: usize = size_of::<Bytes>();
 
 impl From<CatalogProposal> for proto::ProposeRequest {
     fn from(proposal: CatalogProposal) -> Self {
@@ -70,7 +68,7 @@ pub(in crate::rpc) fn outcome(response: proto::ProposeResponse) -> Result<u64, P
 /// Splits an update into parts of at most [`limits::PEER_PART_BYTES`], unless a single record is larger.
 pub(in crate::rpc) fn parts(update: CatalogUpdate) -> UpdateParts {
     let CatalogUpdate { base, version, records } = update;
-    UpdateParts { base, version, records: records.into_iter().peekable(), ended: false }
+    UpdateParts { base, version, records: records.into_iter().peekable(), has_returned_last_part: false }
 }
 
 pub(in crate::rpc) struct UpdateParts {
@@ -78,58 +76,58 @@ pub(in crate::rpc) struct UpdateParts {
     base: Option<u64>,
     version: u64,
     records: Peekable<vec::IntoIter<Bytes>>,
-    /// Whether the last part has been returned. An update without records still has one part.
-    ended: bool,
+    /// An update without records still has one part.
+    has_returned_last_part: bool,
 }
 
 impl Iterator for UpdateParts {
     type Item = proto::CatalogPart;
 
     fn next(&mut self) -> Option<proto::CatalogPart> {
-        if self.ended {
+        if self.has_returned_last_part {
             return None;
         }
 
         let mut records = Vec::new();
         let mut free_bytes = limits::PEER_PART_BYTES;
         // The first record is taken even if it exceeds the limit, because records are never split.
-        while let Some(record) = self.records.next_if(|record| records.is_empty() || cost(record) <= free_bytes) {
-            free_bytes = free_bytes.saturating_sub(cost(&record));
+        while let Some(record) =
+            self.records.next_if(|record| records.is_empty() || counted_bytes(record) <= free_bytes)
+        {
+            free_bytes = free_bytes.saturating_sub(counted_bytes(&record));
             records.push(record);
         }
 
-        self.ended = self.records.peek().is_none();
+        self.has_returned_last_part = self.records.peek().is_none();
         Some(proto::CatalogPart {
             version: PROTOCOL,
             base: self.base,
             catalog_version: self.version,
             records,
-            last: self.ended,
+            last: self.has_returned_last_part,
         })
     }
 }
 
-/// The bytes with which a record counts towards the size limits.
-fn cost(record: &Bytes) -> usize {
-    record.len() + RECORD_OVERHEAD
+fn counted_bytes(record: &Bytes) -> usize {
+    record.len() + RECORD_OVERHEAD_BYTES
 }
 
 /// Assembles updates from their parts.
 #[derive(Default)]
 pub(in crate::rpc) struct UpdateAssembler {
-    /// The update whose last part has not arrived yet.
-    begun: Option<PartialUpdate>,
+    incomplete_update: Option<PartialUpdate>,
 }
 
 struct PartialUpdate {
     update: CatalogUpdate,
-    /// The [`cost`] of its records so far.
+    /// The [`counted_bytes`] of its records so far.
     bytes: usize,
 }
 
 impl UpdateAssembler {
     pub(in crate::rpc) fn is_incomplete(&self) -> bool {
-        self.begun.is_some()
+        self.incomplete_update.is_some()
     }
 
     /// Adds the next part. Returns the whole update if this was its last part.
@@ -142,7 +140,7 @@ impl UpdateAssembler {
     fn append(&mut self, part: proto::CatalogPart) -> Result<Option<CatalogUpdate>, MalformedMessage> {
         let base = part.base;
         let version = part.catalog_version;
-        let PartialUpdate { mut update, bytes: earlier_bytes } = match self.begun.take() {
+        let PartialUpdate { mut update, bytes: earlier_bytes } = match self.incomplete_update.take() {
             Some(partial_update) => partial_update,
             None => PartialUpdate { update: CatalogUpdate { base, version, records: Vec::new() }, bytes: 0 },
         };
@@ -154,7 +152,7 @@ impl UpdateAssembler {
             return Err(MalformedMessage::new("base", "must be lower than catalog_version"));
         }
 
-        let part_bytes: usize = part.records.iter().map(cost).sum();
+        let part_bytes: usize = part.records.iter().map(counted_bytes).sum();
         let bytes = earlier_bytes + part_bytes;
         if bytes > limits::PEER_UPDATE_BYTES {
             return Err(MalformedMessage::new("records", "exceed the size limit"));
@@ -169,7 +167,7 @@ impl UpdateAssembler {
         if part.last {
             return Ok(Some(update));
         }
-        self.begun = Some(PartialUpdate { update, bytes });
+        self.incomplete_update = Some(PartialUpdate { update, bytes });
         Ok(None)
     }
 }

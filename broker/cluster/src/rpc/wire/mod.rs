@@ -37,7 +37,7 @@ use uuid::Uuid;
 pub(super) use catalog::{UpdateAssembler, outcome, parts};
 pub use journal::JournalMembership;
 pub(super) use quotas::{parts as quota_parts, usages, usages_request};
-pub(super) use transactions::missing;
+pub(super) use transactions::missing_partitions;
 pub(super) use watermarks::{watermarks, watermarks_request, watermarks_response, watermarks_wanted};
 
 /// Generated from `proto/cluster.proto`.

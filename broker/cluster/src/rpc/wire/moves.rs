@@ -8,7 +8,7 @@ use lockgate_log::store::PartitionId;
 use super::proto::move_step_request::Move;
 use super::{MalformedMessage, PROTOCOL, WireFormat, list, proto, uuid, uuid_bytes};
 use crate::limits;
-use crate::rpc::{MoveBatch, StepResults};
+use crate::rpc::{MoveBatch, MoveId, StepResults};
 
 impl WireFormat for MoveBatch {
     type Proto = proto::MoveStepRequest;
@@ -18,7 +18,11 @@ impl WireFormat for MoveBatch {
         let moves = self
             .moves
             .iter()
-            .map(|(id, number)| Move { topic: uuid_bytes(id.topic), partition: id.index, number: *number })
+            .map(|id| Move {
+                topic: uuid_bytes(id.partition.topic),
+                partition: id.partition.index,
+                number: id.move_number,
+            })
             .collect();
         proto::MoveStepRequest { version: PROTOCOL, catalog_version, source, target, moves }
     }
@@ -29,12 +33,12 @@ impl WireFormat for MoveBatch {
             return Err(MalformedMessage::new("source", "and target are not two data shards"));
         }
 
-        let moves: Vec<_> = list("moves", moves, limits::MOVES_PER_BATCH, |entry| {
-            let id = PartitionId { topic: uuid("moves", &entry.topic)?, index: entry.partition };
-            Ok((id, entry.number))
+        let moves: Vec<MoveId> = list("moves", moves, limits::MOVES_PER_BATCH, |entry| {
+            let partition = PartitionId { topic: uuid("moves", &entry.topic)?, index: entry.partition };
+            Ok(MoveId { partition, move_number: entry.number })
         })?;
 
-        let distinct_partitions: HashSet<PartitionId> = moves.iter().map(|(id, _)| *id).collect();
+        let distinct_partitions: HashSet<PartitionId> = moves.iter().map(|id| id.partition).collect();
         if distinct_partitions.len() < moves.len() {
             return Err(MalformedMessage::new("moves", "has a duplicate entry"));
         }
@@ -47,13 +51,13 @@ impl WireFormat for StepResults {
 
     fn encode(&self) -> Self::Proto {
         let errors = self.results.iter().map(encode_result).collect();
-        proto::MoveStepResponse { epoch: self.epoch.cast_unsigned(), errors }
+        proto::MoveStepResponse { epoch: self.leader_epoch.cast_unsigned(), errors }
     }
 
     fn decode(proto: Self::Proto) -> Result<Self, MalformedMessage> {
-        let epoch = i32::try_from(proto.epoch).map_err(|_| MalformedMessage::new("epoch", "is too large"))?;
+        let leader_epoch = i32::try_from(proto.epoch).map_err(|_| MalformedMessage::new("epoch", "is too large"))?;
         let results = list("errors", proto.errors, limits::MOVES_PER_BATCH, |reason| Ok(decode_result(reason)))?;
-        Ok(Self { epoch, results })
+        Ok(Self { leader_epoch, results })
     }
 }
 
@@ -81,7 +85,10 @@ mod tests {
     use super::*;
 
     fn batch(rng: &mut StdRng, count: usize) -> MoveBatch {
-        let one = |_| (PartitionId { topic: Uuid::from_u128(rng.random()), index: rng.random() }, rng.random());
+        let one = |_| MoveId {
+            partition: PartitionId { topic: Uuid::from_u128(rng.random()), index: rng.random() },
+            move_number: rng.random(),
+        };
         let moves = (0..count).map(one).collect();
         MoveBatch { catalog_version: rng.random(), source: rng.random_range(1..9), target: 9, moves }
     }
@@ -117,8 +124,9 @@ mod tests {
 
     #[test]
     fn error_without_a_reason_stays_an_error() {
-        let results = StepResults { epoch: 7, results: vec![Ok(()), Err("full".to_owned()), Err(String::new())] };
+        let results =
+            StepResults { leader_epoch: 7, results: vec![Ok(()), Err("full".to_owned()), Err(String::new())] };
         let expected = vec![Ok(()), Err("full".to_owned()), Err("failed".to_owned())];
-        assert_eq!(StepResults::decode(results.encode()), Ok(StepResults { epoch: 7, results: expected }));
+        assert_eq!(StepResults::decode(results.encode()), Ok(StepResults { leader_epoch: 7, results: expected }));
     }
 }

@@ -1,7 +1,7 @@
 //! Encoding of the requests of share groups.
 //!
-//! A partition's leader *loads* and *writes* a group's delivery state at the group's coordinator, and sends *dead
-//! letters* to the leader of their topic. A *snapshot* of a delivery state is sent in the format in which it is stored.
+//! A partition's leader loads and writes a group's delivery state at the group's coordinator, and sends dead
+//! letters to the leader of their topic. A snapshot of a delivery state is sent in the format in which it is stored.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
@@ -121,7 +121,7 @@ impl WireFormat for Result<SharePeerResponse, ResponseError> {
                 Ok(SharePeerResponse::Written(states.iter().map(|state| check_code(state.error)).collect()))
             }
             Outcome::DeadLettersStored(_) => Ok(SharePeerResponse::DeadLettersStored),
-            Outcome::Error(code) => Err(error(code)),
+            Outcome::Error(code) => Err(decode_error_code(code)),
         })
     }
 }
@@ -135,11 +135,10 @@ fn failed_state(error: ResponseError) -> State {
 }
 
 fn check_code(code: i32) -> Result<(), ResponseError> {
-    if code == NO_ERROR { Ok(()) } else { Err(error(code)) }
+    if code == NO_ERROR { Ok(()) } else { Err(decode_error_code(code)) }
 }
 
-/// Decodes one of Kafka's error codes.
-fn error(code: i32) -> ResponseError {
+fn decode_error_code(code: i32) -> ResponseError {
     i16::try_from(code).ok().and_then(ResponseError::try_from_code).unwrap_or(ResponseError::UnknownServerError)
 }
 

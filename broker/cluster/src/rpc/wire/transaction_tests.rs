@@ -66,14 +66,14 @@ fn coordinator_responses_round_trip_and_unknown_errors_are_temporary() {
     let answers =
         [Ok(verify_request().partitions), Ok(TransactionPartitions::new()), Err(ResponseError::InvalidTxnState)];
     for answer in answers {
-        assert_eq!(missing(answer.clone().into()), Ok(answer));
+        assert_eq!(missing_partitions(answer.clone().into()), Ok(answer));
     }
     let error =
         |code| proto::AddOrVerifyResponse { outcome: Some(proto::add_or_verify_response::Outcome::Error(code)) };
     for code in [0, -1, 12_345, i32::MAX, i32::MIN] {
-        assert_eq!(missing(error(code)), Ok(Err(ResponseError::CoordinatorNotAvailable)), "{code}");
+        assert_eq!(missing_partitions(error(code)), Ok(Err(ResponseError::CoordinatorNotAvailable)), "{code}");
     }
-    assert!(missing(proto::AddOrVerifyResponse::default()).is_err());
+    assert!(missing_partitions(proto::AddOrVerifyResponse::default()).is_err());
 }
 
 #[test]

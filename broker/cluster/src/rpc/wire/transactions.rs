@@ -140,7 +140,7 @@ impl WireFormat for TransactionPartitions {
 impl From<Result<TransactionPartitions, ResponseError>> for proto::AddOrVerifyResponse {
     fn from(answer: Result<TransactionPartitions, ResponseError>) -> Self {
         let outcome = match answer {
-            Ok(missing) => WireVerifyOutcome::Missing(Missing { partitions: missing.encode() }),
+            Ok(missing_partitions) => WireVerifyOutcome::Missing(Missing { partitions: missing_partitions.encode() }),
             Err(error) => WireVerifyOutcome::Error(i32::from(error.code())),
         };
         Self { outcome: Some(outcome) }
@@ -149,11 +149,13 @@ impl From<Result<TransactionPartitions, ResponseError>> for proto::AddOrVerifyRe
 
 /// Decodes the coordinator's response: the partitions that are missing from the transaction, or the coordinator's
 /// error.
-pub(in crate::rpc) fn missing(
+pub(in crate::rpc) fn missing_partitions(
     response: proto::AddOrVerifyResponse,
 ) -> Result<Result<TransactionPartitions, ResponseError>, MalformedMessage> {
     Ok(match present("outcome", response.outcome)? {
-        WireVerifyOutcome::Missing(missing) => Ok(TransactionPartitions::decode(missing.partitions)?),
+        WireVerifyOutcome::Missing(missing_partitions) => {
+            Ok(TransactionPartitions::decode(missing_partitions.partitions)?)
+        }
         WireVerifyOutcome::Error(code) => Err(coordinator_error(code)),
     })
 }

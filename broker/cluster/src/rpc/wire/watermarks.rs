@@ -1,6 +1,4 @@
 //! Encoding of requests for high watermarks: partitions by topic, and the results in the same order.
-//!
-//! A partition's *readable* offsets reach from its log start offset to its high watermark.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

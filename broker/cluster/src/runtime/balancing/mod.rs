@@ -1,10 +1,10 @@
 //! Runs the [`Balancer`] on the controller: polls the loads of all brokers, adds shards, and starts moves.
 //!
 //! The balancer works in *rounds*, each of which makes one decision and writes it to the catalog. A round that the
-//! timer starts first polls the *loads*: the traffic of each partition. Other rounds start when the next batch of moves
+//! timer starts first polls the loads of the partitions. Other rounds start when the next batch of moves
 //! is due.
 //!
-//! The *command* is `lockgate cluster rebalance`. It makes a plan at once, which the following rounds carry out, even
+//! The command `lockgate cluster rebalance` makes a plan at once, which the following rounds carry out, even
 //! if automatic balancing is switched off.
 
 mod input;
@@ -29,7 +29,7 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use self::report::Activity;
+use self::report::{Activity, LastDecision};
 use super::admin::no_controller;
 use super::driver::DriverHandle;
 use crate::rpc::{BalancerHandler, PeerMesh, TrafficReport};
@@ -42,16 +42,14 @@ pub(super) struct Balancing {
     mesh: Arc<PeerMesh>,
     cluster: ClusterServices,
     clock: Arc<dyn Clock>,
-    /// Whether automatic balancing is switched on.
-    is_enabled: bool,
+    is_automatic: bool,
     timing: BalancerTiming,
     /// This lock is held from reading the cluster until the catalog has the decision, so that no plan is made twice.
     state: Arc<tokio::sync::Mutex<State>>,
     /// Wakes the balancer when the next batch of moves may start: after the command, and when
     /// [`Self::count_finished_moves`] sees that no move is running any more.
     wake: Notify,
-    /// When this broker last reported its own traffic.
-    last_report: Mutex<Instant>,
+    own_traffic_reported_at: Mutex<Instant>,
     /// The figures for the cluster's status and the metrics.
     activity: Mutex<Activity>,
 }
@@ -60,14 +58,13 @@ struct State {
     balancer: Balancer,
     /// The controller epoch in which the balancer has measured loads; `None` while it does not measure.
     epoch: Option<Epoch>,
-    /// How many of the [`POLLS_AFTER_COMMAND`] are left.
-    polls_for_command: u32,
+    polls_left_for_command: u32,
 }
 
 impl State {
     /// Whether polls for the command, or planned moves, are left.
     fn has_work_left(&self) -> bool {
-        self.polls_for_command > 0 || self.balancer.planned_moves() > 0
+        self.polls_left_for_command > 0 || self.balancer.planned_moves() > 0
     }
 }
 
@@ -90,8 +87,7 @@ enum RoundMode {
 
 /// The result of one poll of all brokers.
 struct PolledLoads {
-    /// The time since the previous poll.
-    elapsed: Duration,
+    since_previous_poll: Duration,
     reports: LoadReports,
 }
 
@@ -101,20 +97,20 @@ impl Balancing {
         mesh: Arc<PeerMesh>,
         cluster: ClusterServices,
         clock: Arc<dyn Clock>,
-        is_enabled: bool,
+        is_automatic: bool,
     ) -> Arc<Self> {
         let timing = timing();
-        let state = State { balancer: Balancer::new(timing), epoch: None, polls_for_command: 0 };
+        let state = State { balancer: Balancer::new(timing), epoch: None, polls_left_for_command: 0 };
         Arc::new(Self {
             handle,
             mesh,
             cluster,
             clock,
-            is_enabled,
+            is_automatic,
             timing,
             state: Arc::new(tokio::sync::Mutex::new(state)),
             wake: Notify::new(),
-            last_report: Mutex::new(Instant::now()),
+            own_traffic_reported_at: Mutex::new(Instant::now()),
             activity: Mutex::default(),
         })
     }
@@ -124,7 +120,7 @@ impl Balancing {
             () = stop.cancelled() => {}
             () = self.balance() => {}
             () = self.count_finished_moves() => {}
-            () = self.report_shard_sizes(), if self.is_enabled => {}
+            () = self.report_shard_sizes(), if self.is_automatic => {}
         }
     }
 
@@ -162,25 +158,24 @@ impl Balancing {
                 continue;
             }
 
-            match trigger {
-                RoundTrigger::Timer => {
-                    let previous_poll = last_poll;
-                    last_poll = Instant::now();
-                    let elapsed = previous_poll.elapsed();
-                    let reports = self.poll().await;
-                    self.decide(Some(PolledLoads { elapsed, reports })).await;
-                }
-                RoundTrigger::Wake => self.decide(/* new_loads */ None).await,
+            let mut new_loads = None;
+            if trigger == RoundTrigger::Timer {
+                let previous_poll = last_poll;
+                last_poll = Instant::now();
+                let since_previous_poll = previous_poll.elapsed();
+                let reports = self.poll().await;
+                new_loads = Some(PolledLoads { since_previous_poll, reports });
             }
+            self.decide(new_loads).await;
         }
     }
 
     /// Updates the state for a new round, and decides whether the balancer runs in it.
     async fn begin_round(&self, trigger: RoundTrigger) -> RoundMode {
         let mut state = self.state.lock().await;
-        let is_balancing_wanted = self.is_enabled || state.has_work_left();
+        let is_balancing_wanted = self.is_automatic || state.has_work_left();
         if trigger == RoundTrigger::Timer {
-            state.polls_for_command = state.polls_for_command.saturating_sub(1);
+            state.polls_left_for_command = state.polls_left_for_command.saturating_sub(1);
         }
 
         if let Some(epoch) = self.controller_epoch()
@@ -234,19 +229,21 @@ impl Balancing {
 
     /// Gives the balancer the new loads, if this round has polled any, and carries out its decision.
     async fn decide(&self, new_loads: Option<PolledLoads>) {
-        let is_automatic = self.is_enabled;
+        let is_automatic = self.is_automatic;
         let make_decision = self.with_cluster(move |state, cluster| {
-            if let Some(PolledLoads { elapsed, reports }) = &new_loads {
-                state.balancer.record(cluster, *elapsed, reports);
+            if let Some(PolledLoads { since_previous_poll, reports }) = &new_loads {
+                state.balancer.record(cluster, *since_previous_poll, reports);
             }
             state.balancer.decide(cluster, is_automatic)
         });
         let Some((locked_state, decision)) = make_decision.await else { return };
 
-        let (reason_to_wait, result) = match decision {
-            Decision::Wait(reason) => (Some(reason), Ok(())),
-            Decision::AddShards(count) => (None, self.add_shards(count).await),
-            Decision::Move { moves, by_command } => (None, self.start(&moves, by_command).await),
+        let (last_decision, result) = match decision {
+            Decision::Wait(reason) => (LastDecision::Wait(reason), Ok(())),
+            Decision::AddShards(count) => (LastDecision::AddShardsOrMove, self.add_shards(count).await),
+            Decision::Move { moves, by_command } => {
+                (LastDecision::AddShardsOrMove, self.start(&moves, by_command).await)
+            }
         };
         if let Err(error) = result {
             tracing::warn!(%error, "balancing step failed: what stays uneven is planned again");
@@ -254,7 +251,7 @@ impl Balancing {
 
         // The new number of planned moves is published only now that the catalog has the started moves. Otherwise the
         // status would briefly show those moves neither as planned nor as in progress.
-        self.activity.lock().set_state(reason_to_wait, locked_state.balancer.planned_moves());
+        self.activity.lock().record_decision(last_decision, locked_state.balancer.planned_moves());
     }
 
     /// Runs `call` with the current cluster, and returns its result with the state still locked. Returns `None` unless
@@ -335,7 +332,7 @@ impl Balancing {
     /// Makes a plan as the controller, and returns it as JSON. Except in a dry run, the next round starts its moves.
     async fn plan_for_command(&self, dry_run: bool) -> Result<Bytes, ControlError> {
         let make_plan = self.with_cluster(move |state, cluster| {
-            state.polls_for_command = POLLS_AFTER_COMMAND;
+            state.polls_left_for_command = POLLS_AFTER_COMMAND;
             state.balancer.rebalance(cluster, dry_run)
         });
         let (locked_state, plan) = make_plan.await.ok_or_else(|| no_controller("it has changed".to_owned()))?;
@@ -348,7 +345,7 @@ impl Balancing {
             if plan.shards_to_add > 0 {
                 self.add_shards(plan.shards_to_add).await.map_err(control_error)?;
             }
-            self.activity.lock().set_state(/* reason_to_wait */ None, locked_state.balancer.planned_moves());
+            self.activity.lock().record_decision(LastDecision::AddShardsOrMove, locked_state.balancer.planned_moves());
             self.wake.notify_one();
         }
         Ok(report::plan_json(&self.cluster.catalog.image(), &plan, dry_run))
@@ -357,7 +354,7 @@ impl Balancing {
 
 impl BalancerHandler for Balancing {
     fn take_traffic(&self) -> TrafficReport {
-        let previous_report_at = std::mem::replace(&mut *self.last_report.lock(), Instant::now());
+        let previous_report_at = std::mem::replace(&mut *self.own_traffic_reported_at.lock(), Instant::now());
         TrafficReport { elapsed: previous_report_at.elapsed(), partitions: self.cluster.logs.take_traffic() }
     }
 

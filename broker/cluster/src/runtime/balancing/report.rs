@@ -18,50 +18,41 @@ const CAUSES: [MoveCause; 4] =
     [MoveCause::Balancer, MoveCause::Rebalance, MoveCause::Reassignment, MoveCause::Cancellation];
 
 #[derive(Clone, Copy)]
-enum LastDecision {
+pub(super) enum LastDecision {
     Wait(Wait),
-    /// It has added shards or moved partitions.
-    Balance,
+    AddShardsOrMove,
 }
 
 /// A copy of the balancer's state that can be read while it plans, and totals since the start.
 #[derive(Default)]
 pub(super) struct Activity {
-    /// `None` before the first decision.
-    state: Option<LastDecision>,
-    /// The number of moves that are planned and not started yet.
-    planned: usize,
+    last_decision: Option<LastDecision>,
+    unstarted_moves: usize,
     loads: Vec<BrokerTraffic>,
-    /// The number of moves that the balancer has started, by its reason for them.
-    started: BTreeMap<Reason, u64>,
-    /// The number of finished moves, by the name of their [`MoveCause`]. It includes moves that the balancer has not
-    /// started.
-    finished: BTreeMap<&'static str, u64>,
+    started_by_reason: BTreeMap<Reason, u64>,
+    /// It includes moves that the balancer has not started.
+    finished_by_cause: BTreeMap<&'static str, u64>,
     pub(super) added_shards: u64,
 }
 
 impl Activity {
     /// Clears the copy of the balancer's state, and keeps the totals.
     pub(super) fn pause(&mut self) {
-        self.state = None;
-        self.planned = 0;
+        self.last_decision = None;
+        self.unstarted_moves = 0;
         self.loads = Vec::new();
     }
 
-    /// Records the balancer's last decision. `reason_to_wait` is `None` if it has added shards or moved partitions.
-    pub(super) fn set_state(&mut self, reason_to_wait: Option<Wait>, planned_moves: usize) {
-        self.state = Some(match reason_to_wait {
-            Some(reason) => LastDecision::Wait(reason),
-            None => LastDecision::Balance,
-        });
-        self.planned = planned_moves;
+    pub(super) fn record_decision(&mut self, decision: LastDecision, planned_moves: usize) {
+        self.last_decision = Some(decision);
+        self.unstarted_moves = planned_moves;
     }
 
     /// The balancer's state as the status shows it. The last decision may be a poll interval old. If the shards have
     /// settled since, the balancer only waits for its next poll.
     fn describe(&self, view: &View, shards_are_balanced: bool) -> String {
-        match self.state {
-            Some(LastDecision::Balance) => "balancing".to_owned(),
+        match self.last_decision {
+            Some(LastDecision::AddShardsOrMove) => "balancing".to_owned(),
             Some(LastDecision::Wait(reason)) if !has_ended(reason, view, shards_are_balanced) => reason.to_string(),
             Some(LastDecision::Wait(_)) | None => Wait::Unsettled(Unsettled::Measuring).to_string(),
         }
@@ -79,7 +70,7 @@ impl Activity {
 
     pub(super) fn count_started(&mut self, reasons: &[Reason]) {
         for reason in reasons {
-            *self.started.entry(*reason).or_default() += 1;
+            *self.started_by_reason.entry(*reason).or_default() += 1;
         }
     }
 }
@@ -89,16 +80,16 @@ impl Balancing {
     pub(in crate::runtime) fn status(&self, view: &View, shards_are_balanced: bool) -> BalancerStatus {
         let activity = self.activity.lock();
         let state =
-            if !self.is_enabled { "switched off".to_owned() } else { activity.describe(view, shards_are_balanced) };
+            if !self.is_automatic { "switched off".to_owned() } else { activity.describe(view, shards_are_balanced) };
         let loads = activity.loads.clone();
-        let planned_moves = activity.planned;
+        let planned_moves = activity.unstarted_moves;
         drop(activity);
 
         // The catalog is read after the planned moves, so that a move that starts in between is counted twice rather
         // than not at all.
         let image = self.cluster.catalog.image();
         BalancerStatus {
-            enabled: self.is_enabled,
+            enabled: self.is_automatic,
             state,
             bucket_is_slow: self.handle.bucket_ms() >= SLOW_BUCKET_MS,
             loads,
@@ -111,9 +102,11 @@ impl Balancing {
     /// Returns the numbers of moves for the metrics.
     pub(in crate::runtime) fn observe(&self, is_controller: bool) -> ObservedMoves {
         let activity = self.activity.lock();
-        let finished =
-            CAUSES.map(MoveCause::as_str).map(|cause| (cause, activity.finished.get(cause).copied().unwrap_or(0)));
-        let started = Reason::ALL.map(|reason| (reason.name(), activity.started.get(&reason).copied().unwrap_or(0)));
+        let finished = CAUSES
+            .map(MoveCause::as_str)
+            .map(|cause| (cause, activity.finished_by_cause.get(cause).copied().unwrap_or(0)));
+        let started =
+            Reason::ALL.map(|reason| (reason.name(), activity.started_by_reason.get(&reason).copied().unwrap_or(0)));
         ObservedMoves {
             finished: finished.into(),
             in_progress: if is_controller { self.cluster.catalog.image().moves.running.len() } else { 0 },
@@ -138,7 +131,7 @@ impl Balancing {
             let mut activity = self.activity.lock();
             for partition_move in previous_moves.values() {
                 if has_finished(&image, partition_move) {
-                    *activity.finished.entry(partition_move.cause.as_str()).or_default() += 1;
+                    *activity.finished_by_cause.entry(partition_move.cause.as_str()).or_default() += 1;
                 }
             }
             if running_moves.is_empty() {
@@ -231,12 +224,12 @@ mod tests {
         let view = View::default();
         let mut activity = Activity::default();
         for reason in [Unsettled::NoOwner(1), Unsettled::ShardsMove, Unsettled::Draining(2)] {
-            activity.set_state(Some(Wait::Unsettled(reason)), 0);
+            activity.record_decision(LastDecision::Wait(Wait::Unsettled(reason)), 0);
             assert_eq!(activity.describe(&view, false), format!("waiting: {reason}"));
             assert_eq!(activity.describe(&view, true), "waiting: loads are being measured");
         }
 
-        activity.set_state(Some(Wait::NothingToMove), 0);
+        activity.record_decision(LastDecision::Wait(Wait::NothingToMove), 0);
         assert_eq!(activity.describe(&view, true), "nothing to move");
     }
 }

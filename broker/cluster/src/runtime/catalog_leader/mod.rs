@@ -1,7 +1,7 @@
 //! The controller's work on the catalog: opens it, publishes the listeners, adds shards, and finishes moves of
 //! partitions.
 //!
-//! Whenever the catalog has a new [`Format`], the controller *marks* shard 0 with it too, so that a broker without that format
+//! Whenever the catalog has a new [`Format`], the controller marks shard 0 with it too, so that a broker without that format
 //! cannot open the shard and become controller.
 
 mod listeners;
@@ -49,8 +49,7 @@ pub(super) struct CatalogLeader {
     pub(super) trust: Arc<ClusterTrust>,
     pub(super) replication: Arc<ReplicationWaiter>,
     pub(super) mover: Mover,
-    /// Configured number of data shards.
-    pub(super) data_shards: u32,
+    pub(super) configured_data_shards: u32,
 }
 
 /// The result of an attempt to open the catalog that needs no retry.
@@ -159,7 +158,7 @@ impl CatalogLeader {
         limit_retention_pause(&self.catalog, self.clock.now_ms()).await?;
 
         // Data shards are added last, because brokers accept clients as soon as there are some.
-        self.catalog.add_data_shards(self.data_shards).await?;
+        self.catalog.add_data_shards(self.configured_data_shards).await?;
         Ok(CatalogOpening::Opened)
     }
 }

@@ -15,11 +15,11 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
-use super::DamageService;
+use super::{DamageService, Purpose};
 use crate::damage::{self, bucket_fingerprint};
 
-/// How long one poll of a client waits for the job's result. It is well below the timeout of clients.
-const POLL_TIME: Duration = Duration::from_secs(3);
+/// It is well below the timeout of clients.
+const MAX_WAIT_PER_POLL: Duration = Duration::from_secs(3);
 /// A job counts as abandoned when its client has not polled for this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 /// The number of checks and repairs that may run at once. Each holds the write-ahead logs of some shards in memory.
@@ -57,7 +57,7 @@ impl DamageService {
         }
 
         let PolledJob { job, progress, .. } = self.find_or_start(request.id, request.start, audit)?;
-        if let Ok(job_result) = timeout(POLL_TIME, job).await {
+        if let Ok(job_result) = timeout(MAX_WAIT_PER_POLL, job).await {
             return job_result.map(DamageProgress::Done);
         }
 
@@ -114,11 +114,6 @@ impl DamageService {
         PolledJob { job: job_result.boxed().shared(), progress, polled_at: Instant::now() }
     }
 
-    /// Has all brokers write the in-memory data of their shards to new files.
-    async fn save_memory_of_all_shards(&self) {
-        self.ask_all(/* saves_memory */ true).await;
-    }
-
     async fn run_job(
         self: Arc<Self>,
         task: DamageTask,
@@ -126,7 +121,7 @@ impl DamageService {
         progress: watch::Sender<TransferProgress>,
     ) -> Result<DamageReport, ControlError> {
         if task.repair {
-            self.save_memory_of_all_shards().await;
+            self.ask_all(Purpose::PrepareRepair).await;
         }
 
         let async_audit = move |resource: String| {
@@ -144,7 +139,7 @@ impl DamageService {
             if self.is_abandoned(id) && !is_repairing() {
                 break;
             }
-            tokio::time::sleep(POLL_TIME).await;
+            tokio::time::sleep(MAX_WAIT_PER_POLL).await;
         }
 
         work.abort();

@@ -1,8 +1,7 @@
 //! Reports the damage in the bucket that this broker has noticed.
 //!
-//! A broker *notices* damage in its normal work: a shard that cannot be opened and so stays *offline*, missing or
-//! unreadable objects, or an *emptied* bucket, from which the cluster's objects were deleted. An emptied bucket raises
-//! an *alarm*, which stops this broker's shards.
+//! A broker notices damage in its normal work: a shard that cannot be opened, missing or unreadable objects, or a bucket
+//! from which the cluster's objects were deleted. Such an emptied bucket stops this broker's shards.
 
 mod jobs;
 
@@ -37,6 +36,14 @@ const EMPTIED: &str = "the cluster's objects are gone from its bucket; put their
     brokers and run `lockgate backup restore`. `lockgate cluster repair` brings nothing back";
 pub(super) const EMPTY_CATALOG: &str = "the cluster has lost its catalog with all topics; stop the brokers, and put its \
     objects back or run `lockgate backup restore`. An empty cluster needs an empty URL";
+
+/// Why all brokers are asked for the damage that they have noticed.
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    ShowStatus,
+    /// Each broker first writes the in-memory data of its shards to new files.
+    PrepareRepair,
+}
 
 pub(super) struct DamageService {
     pub(super) bucket: Bucket,
@@ -144,8 +151,7 @@ impl DamageService {
         self.environment.offline.is_emptied.load(Ordering::Relaxed)
     }
 
-    /// Returns a message for the operator if the whole cluster is lost.
-    pub(super) fn loss(&self) -> Option<&'static str> {
+    pub(super) fn cluster_loss_message(&self) -> Option<&'static str> {
         if self.is_emptied_alarm_raised() {
             return Some(EMPTIED);
         }
@@ -163,7 +169,7 @@ impl DamageService {
     /// Lists the damage that this broker has noticed.
     pub(super) fn noticed(&self) -> Vec<NoticedDamage> {
         let mut damage = Vec::new();
-        let cluster_loss = self.loss();
+        let cluster_loss = self.cluster_loss_message();
         if let Some(message) = cluster_loss {
             damage.push(damage_entry(CATALOG_SHARD, NoticedDamage::MISSING_OBJECTS, 1, message));
         }
@@ -205,12 +211,13 @@ impl DamageService {
 
     /// Lists the damage that any broker has noticed.
     pub(super) async fn noticed_by_all_brokers(&self) -> Vec<NoticedDamage> {
-        self.ask_all(/* saves_memory */ false).await
+        self.ask_all(Purpose::ShowStatus).await
     }
 
     /// Calls [`Self::answer`] on all brokers, and combines the answers that arrive in time: one entry for each shard
     /// and kind.
-    async fn ask_all(&self, saves_memory: bool) -> Vec<NoticedDamage> {
+    async fn ask_all(&self, purpose: Purpose) -> Vec<NoticedDamage> {
+        let saves_memory = purpose == Purpose::PrepareRepair;
         let status = self.handle.status().borrow().clone();
         let time_limit = if saves_memory { SAVE_TIMEOUT } else { STATUS_TIMEOUT };
         let other_brokers = status.view.brokers.iter().filter(|(id, _)| Some(**id) != status.id);

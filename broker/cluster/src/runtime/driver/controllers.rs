@@ -3,8 +3,7 @@
 //! A broker that wins an election creates the object of its epoch, and the others find the controller by listing them.
 //! [`list`], [`create`] and [`read_clock`] each spawn a task, which sends its result to the state machine as an event.
 //!
-//! *Probes* are the small objects below `probe/` with which brokers test the bucket and read its clock. A new
-//! controller deletes the old ones.
+//! A new controller also deletes the old objects below `probe/`.
 
 use std::time::Duration;
 
@@ -21,12 +20,12 @@ use super::handle::DriverHandle;
 
 /// Number of objects that are read, newest first.
 const MAX_READ_OBJECTS: usize = 10;
-/// Number of objects that are kept. More than are read, so that no object is deleted while another broker reads it.
+/// More than are read, so that no object is deleted while another broker reads it.
 const MAX_STORED_OBJECTS: usize = 3 * MAX_READ_OBJECTS;
 /// Larger objects are refused (bytes).
 const MAX_OBJECT_BYTES: u64 = 4 << 10;
-/// Digits of an epoch in an object's name, so that names sort by epoch.
-const DIGITS: usize = 20;
+/// Names are padded, so that they sort by epoch.
+const EPOCH_DIGITS: usize = 20;
 
 /// Why a controller object cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +106,7 @@ async fn read(bucket: &Bucket, epoch: Epoch) -> Result<ControllerRef, ObjectErro
 }
 
 fn path_of(bucket: &Bucket, epoch: Epoch) -> object_store::path::Path {
-    bucket.path(&format!("controller/{epoch:0DIGITS$}"))
+    bucket.path(&format!("controller/{epoch:0EPOCH_DIGITS$}"))
 }
 
 /// Creates an object unless it exists, and reports the one that exists afterwards.

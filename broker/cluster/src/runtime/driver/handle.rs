@@ -6,7 +6,7 @@
 //! * At 0 s, the broker asks the bucket whether it still owns the shard.
 //! * At 1 s, a Fetch request arrives. No lease is valid, so the request waits.
 //! * At 2 s, the bucket says yes. The resulting lease, from 0 to 1.4 s, has expired already. But it shows that no other broker
-//!   served the shard when the request arrived. So it *covers* the request, which is answered.
+//!   served the shard when the request arrived. So it covers the request, which is answered.
 //!
 //! The checks differ in what they accept:
 //!

@@ -16,23 +16,27 @@ pub(super) struct Isolation {
 }
 
 impl Isolation {
-    /// Works out the reason for the isolation, and logs it at most once in [`WARNING_INTERVAL`]. `own` is this broker's
-    /// address, and `delivery` is the result of its last message to the controller, if there is one yet.
-    pub(super) fn update(&mut self, own: &Address, controller: &Address, delivery: Option<Result<(), Arc<str>>>) {
-        let reason = match delivery {
-            _ if own == controller => {
+    /// Works out the reason for the isolation, and logs it at most once in [`WARNING_INTERVAL`].
+    pub(super) fn update(
+        &mut self,
+        own_address: &Address,
+        controller: &Address,
+        last_delivery: Option<Result<(), Arc<str>>>,
+    ) {
+        let reason = match last_delivery {
+            _ if own_address == controller => {
                 format!(
-                    "the controller also advertises {own}; give each broker its own address in `cluster.advertised`"
+                    "the controller also advertises {own_address}; give each broker its own address in `cluster.advertised`"
                 )
             }
             // Messages reach the controller, so it is the controller's answers that get lost.
             Some(Ok(())) => format!(
-                "the controller at {controller} cannot reach this broker at {own}; open this port for the other brokers, and \
-                 check this broker's `cluster.advertised`"
+                "the controller at {controller} cannot reach this broker at {own_address}; open this port for the other \
+                 brokers, and check this broker's `cluster.advertised`"
             ),
             Some(Err(cause)) => format!(
-                "this broker at {own} cannot reach the controller at {controller} ({cause}); open that port for this broker, \
-                 and check the controller's `cluster.advertised`"
+                "this broker at {own_address} cannot reach the controller at {controller} ({cause}); open that port for \
+                 this broker, and check the controller's `cluster.advertised`"
             ),
             None => return,
         };

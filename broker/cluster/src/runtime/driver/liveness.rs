@@ -1,8 +1,6 @@
 //! Reads and writes the two objects with which a broker asks through the bucket whether the controller is alive.
 //!
-//! A broker that gets no answers over the network writes the *request*, and the controller writes the *response*. The
-//! content of either is a *note*. Failures cause no event, because the state machine repeats its reads and writes
-//! anyway.
+//! Failures cause no event, because the state machine repeats its reads and writes anyway.
 
 use lockgate_bucket::Bucket;
 use lockgate_cluster_state::{Event, Incarnation, LivenessNote, LivenessObject};

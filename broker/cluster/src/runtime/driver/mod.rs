@@ -1,10 +1,10 @@
 //! Runs a [`ClusterNode`] with the real bucket, clocks and connections: feeds it events and carries out its effects.
 //!
-//! The *node* is the cluster's state machine, which does no I/O. One task, the *driver*, owns it. Slow operations run
+//! One task, the driver, owns the node. Slow operations run
 //! in their own tasks, and their results return as events. Request handlers read leases and status from copies, which
 //! are published before any effect is carried out.
 //!
-//! At each *tick* of its timer, the driver also measures three things for the node: the age of unflushed writes,
+//! At each tick of its timer, the driver also measures three things for the node: the age of unflushed writes,
 //! whether messages reach the controller, and the bucket's latency.
 
 mod clocks;
@@ -123,7 +123,7 @@ pub fn start(config: DriverConfig, stop: CancellationToken) -> StartedDriver {
         publisher: StatusPublisher::new(handle.clone()),
         isolation: Isolation::default(),
         latency_warned_at: None,
-        tick_delay: Duration::ZERO,
+        average_tick_delay: Duration::ZERO,
         handle: handle.clone(),
         clocks,
         notices,
@@ -153,8 +153,7 @@ struct Driver {
     publisher: StatusPublisher,
     isolation: Isolation,
     latency_warned_at: Option<Instant>,
-    /// Moving average of the time by which ticks are late.
-    tick_delay: Duration,
+    average_tick_delay: Duration,
     notices: mpsc::UnboundedSender<DriverNotice>,
 }
 
@@ -196,7 +195,7 @@ impl Driver {
     }
 
     fn record_tick_delay(&mut self, newest_delay: Duration) {
-        self.tick_delay = ((AVERAGED_TICKS - 1) * self.tick_delay + newest_delay) / AVERAGED_TICKS;
+        self.average_tick_delay = ((AVERAGED_TICKS - 1) * self.average_tick_delay + newest_delay) / AVERAGED_TICKS;
     }
 
     fn tick(&mut self) {
@@ -231,7 +230,7 @@ impl Driver {
 
     /// Estimates how long a request to the bucket waits for the scheduler in total. The delay of ticks shows one such wait.
     fn scheduler_wait_per_request(&self) -> Duration {
-        SCHEDULER_WAITS_PER_REQUEST * self.tick_delay
+        SCHEDULER_WAITS_PER_REQUEST * self.average_tick_delay
     }
 
     fn warn_of_latency(&mut self, latency_ms: u64, cause: &str) {
@@ -240,7 +239,7 @@ impl Driver {
         }
         self.latency_warned_at = Some(Instant::now());
 
-        let scheduling_delay_ms = self.tick_delay.as_millis() as u64;
+        let scheduling_delay_ms = self.average_tick_delay.as_millis() as u64;
         tracing::warn!(
             latency_ms,
             scheduling_delay_ms,

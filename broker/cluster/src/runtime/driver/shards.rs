@@ -2,11 +2,11 @@
 //!
 //! Slow operations run in tasks, and report their results to the cluster's state machine as events.
 //!
-//! A *proof* is a request to the bucket which shows that no other broker had opened the shard when the request began. A
-//! lease counts from that moment, so new proofs are needed all the time. There are two kinds:
+//! A [lease](lockgate_cluster_state::Lease) counts from the start of a proof, so new proofs are needed all the time. There are
+//! two kinds:
 //!
 //! - [`run_proofs`] is the usual one. This task, of which a shard has at most one, asks SlateDB for one proof at a time.
-//! - [`prove_by_listing`] lists the bucket instead. It *overlaps* (runs beside) a proof of the first kind that is slow.
+//! - [`prove_by_listing`] lists the bucket instead. It overlaps a proof of the first kind that is slow.
 //!
 //! Reading and opening go through `offline_shards.attempt`, which logs damage and remembers the shard as offline.
 
@@ -52,12 +52,9 @@ struct OpenShard {
     shard: Arc<Shard>,
     /// Whether the last [`Event::WritesPending`] said that the shard has unflushed writes.
     has_pending_writes: bool,
-    /// The last reported number of copies of the journal.
-    journal_copies: u32,
-    /// The requests for a proof that [`run_proofs`] has yet to answer.
-    requested_proofs: Arc<ProofRequests>,
-    /// When [`run_proofs`] or an overlapping proof was last started.
-    proof_began: MonotonicTime,
+    reported_journal_copies: u32,
+    unanswered_proof_requests: Arc<ProofRequests>,
+    last_proof_started_at: MonotonicTime,
 }
 
 impl OpenShard {
@@ -77,11 +74,11 @@ impl OpenShard {
     /// Returns an event if the number of the journal's copies has changed since the last one.
     fn report_journal_copies(&mut self, shard: ShardId, epoch: Epoch) -> Option<Event> {
         let copies = self.shard.journal_copies();
-        if copies == self.journal_copies {
+        if copies == self.reported_journal_copies {
             return None;
         }
 
-        self.journal_copies = copies;
+        self.reported_journal_copies = copies;
         Some(Event::JournalCopies { shard, epoch, copies })
     }
 }
@@ -190,9 +187,9 @@ impl OpenShards {
             OpenShard {
                 shard: database,
                 has_pending_writes: false,
-                journal_copies: 0,
-                requested_proofs: Arc::default(),
-                proof_began: MonotonicTime::default(),
+                reported_journal_copies: 0,
+                unanswered_proof_requests: Arc::default(),
+                last_proof_started_at: MonotonicTime::default(),
             },
         );
         Event::ShardOpened { shard, epoch }
@@ -202,13 +199,13 @@ impl OpenShards {
     pub(super) fn prove(&mut self, shard: ShardId, epoch: Epoch, clocks: &MachineClocks) {
         let Some(entry) = self.open.get_mut(&(shard, epoch)) else { return };
         let now = clocks.now();
-        let task = entry.requested_proofs.add();
+        let task = entry.unanswered_proof_requests.add();
         if task == ProofTask::Needed {
-            entry.proof_began = now.monotonic;
+            entry.last_proof_started_at = now.monotonic;
             tokio::spawn(run_proofs(
                 entry.shard.clone(),
                 epoch,
-                entry.requested_proofs.clone(),
+                entry.unanswered_proof_requests.clone(),
                 self.handle.clone(),
                 clocks.clone(),
             ));
@@ -218,9 +215,9 @@ impl OpenShards {
         // `run_proofs` is busy, and answers this request with its next proof. If the current proof is slow, a listing of the
         // bucket runs beside it as a second proof.
         let interval_ms = if shard == CATALOG_SHARD { CATALOG_OVERLAP_MS } else { DATA_OVERLAP_MS };
-        let is_proof_slow = now.monotonic.since(entry.proof_began) >= interval_ms;
+        let is_proof_slow = now.monotonic.since(entry.last_proof_started_at) >= interval_ms;
         if is_proof_slow && !self.lacks_cpu {
-            entry.proof_began = now.monotonic;
+            entry.last_proof_started_at = now.monotonic;
             tokio::spawn(prove_by_listing(entry.shard.clone(), epoch, now, self.bucket.clone(), self.handle.clone()));
         }
     }
@@ -307,14 +304,14 @@ async fn open_and_report(
 async fn run_proofs(
     database: Arc<Shard>,
     epoch: Epoch,
-    requested_proofs: Arc<ProofRequests>,
+    unanswered_proof_requests: Arc<ProofRequests>,
     handle: DriverHandle,
     clocks: MachineClocks,
 ) {
     let shard = database.number();
     loop {
         // The proof of this round answers all requests that have arrived so far.
-        let covered_requests = requested_proofs.count();
+        let covered_requests = unanswered_proof_requests.count();
         tokio::time::sleep(PROOF_DELAY).await;
 
         let began = clocks.now();
@@ -330,7 +327,7 @@ async fn run_proofs(
         }
 
         // Requests that arrived during this proof need one that begins after them.
-        let newer_requests = requested_proofs.remove(covered_requests);
+        let newer_requests = unanswered_proof_requests.remove(covered_requests);
         if newer_requests == 0 {
             return;
         }

@@ -31,23 +31,19 @@ use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord};
 use lockgate_cluster_state::ShardId;
 use lockgate_cluster_state::view::Membership;
 use lockgate_common::clock::Clock;
-use lockgate_log::store::PartitionId;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::owners::{OwnerSteps, ShardOwners};
 use crate::limits;
-use crate::rpc::{MoveBatch, MoveStep, StepResults};
+use crate::rpc::{MoveBatch, MoveId, MoveStep, StepResults};
 
 /// The first and the longest pause before a failed move is tried again (ms). They are short, because the partition
 /// may be sealed already, in which case its producers are waiting.
 type Backoff = lockgate_common::Backoff<50, 500>;
 /// A failover is over within this time. A move that fails for longer gets a warning, which is repeated at this interval.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-
-/// A partition and the number of its move. Each partition counts its moves from 1.
-type MoveId = (PartitionId, u32);
 
 /// Sends a step of a batch to the owner of the shard that has to do it.
 pub(super) trait MoveSteps: Send + Sync + 'static {
@@ -82,8 +78,7 @@ struct ImportedMove {
 
 /// The result of one step for a batch.
 struct StepOutcome {
-    /// The epoch of the shard that did the step.
-    epoch: i32,
+    leader_epoch: i32,
     /// The moves for which the step has succeeded.
     succeeded: MoveBatch,
     /// The reason why the first of the other moves has failed.
@@ -91,8 +86,8 @@ struct StepOutcome {
 }
 
 /// Whether the catalog has this very move in progress, and not a later move of the same partition.
-fn is_running(image: &CatalogImage, (id, number): &MoveId) -> bool {
-    image.moves.running.get(id).is_some_and(|running| running.number == *number)
+fn is_running(image: &CatalogImage, id: &MoveId) -> bool {
+    image.moves.running.get(&id.partition).is_some_and(|running| running.number == id.move_number)
 }
 
 impl Mover {
@@ -138,7 +133,7 @@ impl Mover {
             let result = self.attempt(&batch, shared).await;
             let image = self.catalog.image();
             batch.moves.retain(|move_id| is_running(&image, move_id));
-            let Some((first_partition, _)) = batch.moves.first() else {
+            let Some(MoveId { partition: first_partition, .. }) = batch.moves.first() else {
                 return;
             };
 
@@ -169,7 +164,7 @@ impl Mover {
         let import = self.step(MoveStep::Import, &seal.succeeded).await?;
         drop(permit);
 
-        let outcome = self.outcome_of(batch, seal.epoch, import.epoch);
+        let outcome = self.outcome_of(batch, seal.leader_epoch, import.leader_epoch);
         shared.imported.lock().extend(import.succeeded.moves.iter().map(|&id| ImportedMove { id, outcome }));
         self.store_placements(shared).await?;
         match seal.first_failure.or(import.first_failure) {
@@ -178,7 +173,7 @@ impl Mover {
         }
     }
 
-    /// Describes an imported batch for the catalog. The epochs are those in which the shards did the seal and the import.
+    /// Describes an imported batch for the catalog.
     fn outcome_of(&self, batch: &MoveBatch, seal_epoch: i32, import_epoch: i32) -> MoveOutcome {
         let source_leader = self.membership.leader(batch.source);
         let target_leader = self.membership.leader(batch.target);
@@ -199,7 +194,7 @@ impl Mover {
 
     /// Has a shard's owner do a step for all moves of the batch. Each move can fail on its own.
     async fn step(&self, step: MoveStep, batch: &MoveBatch) -> anyhow::Result<StepOutcome> {
-        let StepResults { epoch, results } = self.steps.run(step, batch.clone()).await?;
+        let StepResults { leader_epoch, results } = self.steps.run(step, batch.clone()).await?;
 
         let mut succeeded = MoveBatch { moves: Vec::new(), ..*batch };
         let mut first_failure = None;
@@ -209,7 +204,7 @@ impl Mover {
                 Err(reason) => first_failure = first_failure.or(Some(reason)),
             }
         }
-        Ok(StepOutcome { epoch, succeeded, first_failure })
+        Ok(StepOutcome { leader_epoch, succeeded, first_failure })
     }
 
     /// Finishes the imported moves of all batches, in one change of the catalog.
@@ -236,8 +231,7 @@ impl Mover {
 
         let mut finishing_moves = shared.finishing.lock();
         for &ImportedMove { id, outcome } in imported_moves {
-            let (partition, move_number) = id;
-            if let Some(finished_move) = plan.finish(partition, move_number, outcome) {
+            if let Some(finished_move) = plan.finish(id.partition, id.move_number, outcome) {
                 finishing_moves.insert(id, finished_move);
             }
         }
@@ -249,7 +243,7 @@ impl Mover {
     /// Logs the moves whose placement `image` has, and forgets all moves that no longer run.
     fn log_finished(&self, image: &CatalogImage, shared: &Shared) {
         let mut finishing_moves = shared.finishing.lock();
-        for (&(partition, move_number), finished_move) in finishing_moves.iter() {
+        for (&MoveId { partition, move_number }, finished_move) in finishing_moves.iter() {
             // The partition may even have moved again since.
             let is_stored = image.placement(partition).is_some_and(|placement| placement.move_number >= move_number);
             if is_stored {
@@ -283,7 +277,7 @@ impl Mover {
 fn new_batches(image: &CatalogImage, batched_moves: &HashSet<MoveId>) -> Vec<MoveBatch> {
     let mut by_shards: BTreeMap<(ShardId, ShardId), Vec<MoveId>> = BTreeMap::new();
     for (id, running_move) in image.moves.running.iter() {
-        let move_id = (*id, running_move.number);
+        let move_id = MoveId { partition: *id, move_number: running_move.number };
         if !batched_moves.contains(&move_id) {
             by_shards.entry((running_move.from, running_move.to)).or_default().push(move_id);
         }

@@ -1,6 +1,6 @@
 //! Creates restore points. Any broker can create one while the cluster runs.
 //!
-//! All owners *hold* (pause) their writers at the same time, and take a checkpoint of each shard. So a point is a state
+//! All owners hold their writers at the same time, and take a checkpoint of each shard. So a point is a state
 //! that a crash of all brokers could have left.
 //!
 //! The creating broker sends each owner three [steps](PeerRequest): `Prepare`, `Hold` and `Release`. It then writes the
@@ -52,8 +52,8 @@ pub const CATALOG_ID: &str = "lockgate.catalog.id";
 
 /// Pause after a void attempt (ms). It is random, because simultaneous attempts of two brokers make each other fail.
 const RETRY_PAUSE_MS: std::ops::Range<u64> = 500..1_500;
-/// How long a listing searches for damage, which is well within a client's timeout.
-const VERIFY_TIME: Duration = Duration::from_secs(10);
+/// It is well within a client's timeout.
+const MAX_VERIFY_TIME_PER_LISTING: Duration = Duration::from_secs(10);
 /// Stands for a shard's manifest id in the answers to steps that take no checkpoint.
 const NO_MANIFEST: u64 = 0;
 
@@ -146,8 +146,7 @@ pub(super) struct State {
 
 /// The shards of this broker while their writers are held for a point. Dropping it lets them continue.
 struct HeldShards {
-    /// The id of the point.
-    point: String,
+    point_id: String,
     holds: Vec<ShardHold>,
 }
 
@@ -174,7 +173,7 @@ impl RestorePoints {
             BackupRequest::List => {
                 // If another listing is searching for damage, this one gets no time for the search.
                 let verify_guard = self.state.verifying.try_lock();
-                let verify_time = if verify_guard.is_ok() { VERIFY_TIME } else { Duration::ZERO };
+                let verify_time = if verify_guard.is_ok() { MAX_VERIFY_TIME_PER_LISTING } else { Duration::ZERO };
                 self.points().list(verify_time).await.map_err(failed)
             }
             BackupRequest::Delete { id } => {
@@ -185,17 +184,15 @@ impl RestorePoints {
     }
 
     /// Creates a point, and repeats void attempts for a limited time. The caller holds the lock `creating`.
-    ///
-    /// `why` is stored as the point's reason.
-    async fn create(&self, why: &str, retention: PointRetention) -> Result<RestorePointStatus, ControlError> {
+    async fn create(&self, point_reason: &str, retention: PointRetention) -> Result<RestorePointStatus, ControlError> {
         self.check_preconditions().await?;
 
         let retention_ms = self.retention_ms(retention);
         let began = Instant::now();
         loop {
-            let error = match timeout(RESTORE_POINT_TIMEOUT, self.attempt(why, retention_ms)).await {
+            let error = match timeout(RESTORE_POINT_TIMEOUT, self.attempt(point_reason, retention_ms)).await {
                 Ok(Ok(point)) => {
-                    tracing::info!(id = point.id, reason = why, "restore point created");
+                    tracing::info!(id = point.id, reason = point_reason, "restore point created");
                     return Ok(point.status());
                 }
                 Ok(Err(error)) => error_text(&error),
@@ -239,7 +236,7 @@ impl RestorePoints {
     }
 
     /// Makes one attempt to create a point: takes all owners through the three steps, and writes the point's record.
-    async fn attempt(&self, why: &str, retention_ms: i64) -> Result<RestorePoint, StoreError> {
+    async fn attempt(&self, point_reason: &str, retention_ms: i64) -> Result<RestorePoint, StoreError> {
         let owners = self.owners()?;
         let points = self.points();
         let trust_files = points.trust_files().await?;
@@ -252,7 +249,7 @@ impl RestorePoints {
         // The trust files hold the passwords of the cluster's first users. If the files have changed since they were
         // read above, they may not match the catalog in the checkpoint.
         if points.trust_files().await? != trust_files {
-            return Err(void("a secret is being rotated"));
+            return Err(void_attempt("a secret is being rotated"));
         }
 
         // The point's origin tells this cluster apart from a restored or a new one with the same URL and id.
@@ -264,7 +261,7 @@ impl RestorePoints {
             id,
             created_ms,
             expires_ms: created_ms.saturating_add(retention_ms),
-            reason: why.to_owned(),
+            reason: point_reason.to_owned(),
             cluster_id: self.cluster.id.to_string(),
             origin: RestorePoint::origin_of(&self.bucket, &self.cluster.id, restored_ms, &catalog_id),
             manifests,
@@ -289,7 +286,7 @@ impl RestorePoints {
     /// The current owners of all shards, including the controller, which owns shard 0.
     fn owners(&self) -> Result<BTreeSet<Owner>, StoreError> {
         let status = self.handle.status().borrow().clone();
-        let controller = status.view.controller_id.ok_or_else(|| void("there is no controller"))?;
+        let controller = status.view.controller_id.ok_or_else(|| void_attempt("there is no controller"))?;
         let ids = status.view.shards.values().map(|shard| shard.owner).chain([controller]);
 
         let mut owners = BTreeSet::new();
@@ -317,23 +314,23 @@ impl RestorePoints {
         }
 
         match combined.first_missing_shard() {
-            Some(shard) => Err(void(format_args!("shard {shard} has no owner"))),
+            Some(shard) => Err(void_attempt(format_args!("shard {shard} has no owner"))),
             None => Ok(combined),
         }
     }
 
     async fn ask(&self, owner: &Owner, request: &PeerRequest) -> Result<OwnedShards, StoreError> {
         let Owner::Peer(address) = owner else { return self.step(request.clone()).await };
-        let answer = self.mesh.exchange_restore_point(address, request).await.map_err(void)?;
-        let result: Result<OwnedShards, String> = serde_json::from_slice(&answer).map_err(void)?;
-        result.map_err(void)
+        let answer = self.mesh.exchange_restore_point(address, request).await.map_err(void_attempt)?;
+        let result: Result<OwnedShards, String> = serde_json::from_slice(&answer).map_err(void_attempt)?;
+        result.map_err(void_attempt)
     }
 
     /// Answers another broker's [`PeerRequest`]. Request and answer are JSON.
     pub(super) async fn answer(&self, request: &[u8]) -> Bytes {
         let result = match serde_json::from_slice::<PeerRequest>(request) {
             Ok(request) => self.step(request).await,
-            Err(error) => Err(void(error)),
+            Err(error) => Err(void_attempt(error)),
         };
         serde_json::json!(result.map_err(|error| error_text(&error))).to_string().into()
     }
@@ -353,7 +350,7 @@ impl RestorePoints {
                 }
                 PeerRequest::Release(point) => self.release_writers(&point).await?,
                 PeerRequest::BeforeJoin(version) => {
-                    self.before_join(version).await.map_err(|error| void(error.reason))?;
+                    self.before_join(version).await.map_err(|error| void_attempt(error.reason))?;
                     without_manifests(&own_shards)
                 }
             };
@@ -366,14 +363,14 @@ impl RestorePoints {
         *self.state.held.lock() = None;
 
         let holds = try_join_all(shards.iter().map(|shard| shard.hold_writes(&point))).await?;
-        *self.state.held.lock() = Some(HeldShards { point, holds });
+        *self.state.held.lock() = Some(HeldShards { point_id: point, holds });
         Ok(())
     }
 
     /// Lets the writers continue, and returns the manifest id of each shard's checkpoint.
     async fn release_writers(&self, point: &str) -> Result<BTreeMap<u32, u64>, StoreError> {
-        let held_shards = self.state.held.lock().take_if(|held_shards| held_shards.point == point);
-        let held_shards = held_shards.ok_or_else(|| void("another restore point is being created"))?;
+        let held_shards = self.state.held.lock().take_if(|held_shards| held_shards.point_id == point);
+        let held_shards = held_shards.ok_or_else(|| void_attempt("another restore point is being created"))?;
 
         // All writers are released before the first checkpoint is awaited.
         let pending_checkpoints: Vec<_> = held_shards.holds.into_iter().map(ShardHold::release).collect();
@@ -397,7 +394,7 @@ impl RestorePoints {
         // A new catalog has no data shards until the controller has written its first records.
         let is_catalog_open = catalog.leads() && catalog.image().data_shards > 0;
         if !is_catalog_open {
-            return Err(void("the controller has not opened the catalog"));
+            return Err(void_attempt("the controller has not opened the catalog"));
         }
         Ok(())
     }
@@ -466,8 +463,7 @@ pub(super) async fn ask_before_join(mesh: &PeerMesh, controller: &Address, versi
     }
 }
 
-/// The error of a void attempt.
-fn void(reason: impl std::fmt::Display) -> StoreError {
+fn void_attempt(reason: impl std::fmt::Display) -> StoreError {
     StoreError::Rejected(reason.to_string().into())
 }
 

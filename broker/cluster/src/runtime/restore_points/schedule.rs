@@ -22,10 +22,9 @@ const CATALOG_OPEN_PAUSE: Duration = Duration::from_millis(RETRY_PAUSE_MS.start)
 #[derive(Clone, Copy)]
 pub(super) struct UsablePoints {
     count: usize,
-    /// When the newest point was created. Until there is one, it is the time at which this controller began to count.
-    since_ms: i64,
-    /// Like `since_ms`, for the point that was last copied to a backup.
-    copied_ms: i64,
+    /// Until there is a point, this and the next field have the time at which this controller began to count.
+    newest_point_ms: i64,
+    last_copied_point_ms: i64,
 }
 
 enum RoundOutcome {
@@ -79,7 +78,7 @@ impl RestorePoints {
         let now_ms = self.clock.now_ms();
         let mut metrics = self.state.usable_points.lock();
         if metrics.is_none() {
-            *metrics = Some(UsablePoints { count: 0, since_ms: now_ms, copied_ms: now_ms });
+            *metrics = Some(UsablePoints { count: 0, newest_point_ms: now_ms, last_copied_point_ms: now_ms });
         }
     }
 
@@ -87,7 +86,7 @@ impl RestorePoints {
     async fn note_last_copy(&self) -> Result<(), ControlError> {
         let Some(copied_point) = self.points().read_last_copy().await.map_err(failed)? else { return Ok(()) };
         if let Some(metrics) = &mut *self.state.usable_points.lock() {
-            metrics.copied_ms = copied_point.created_ms;
+            metrics.last_copied_point_ms = copied_point.created_ms;
         }
         Ok(())
     }
@@ -100,18 +99,17 @@ impl RestorePoints {
         }
 
         let creation_times_ms = self.delete_expired().await?;
-        let newest_ms = creation_times_ms.iter().max().copied();
+        let newest_usable_point_ms = creation_times_ms.iter().max().copied();
         if let Some(metrics) = &mut *self.state.usable_points.lock() {
             metrics.count = creation_times_ms.len();
-            metrics.since_ms = newest_ms.unwrap_or(metrics.since_ms);
+            metrics.newest_point_ms = newest_usable_point_ms.unwrap_or(metrics.newest_point_ms);
         }
 
-        self.create_if_due(newest_ms).await
+        self.create_if_due(newest_usable_point_ms).await
     }
 
-    /// `newest_ms` is the creation time of the newest usable point, if there is one.
-    async fn create_if_due(&self, newest_ms: Option<i64>) -> Result<RoundOutcome, ControlError> {
-        let age_ms = newest_ms.map(|at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
+    async fn create_if_due(&self, newest_usable_point_ms: Option<i64>) -> Result<RoundOutcome, ControlError> {
+        let age_ms = newest_usable_point_ms.map(|at_ms| (self.clock.now_ms() - at_ms).max(0).unsigned_abs());
         let interval_ms = self.settings.backup_interval_ms;
         if interval_ms == 0 {
             return Ok(RoundOutcome::ScheduleOff);
@@ -153,7 +151,7 @@ impl RestorePoints {
 
     /// Returns the values for the metrics. They are all 0 unless this broker is the controller.
     pub(in crate::runtime) fn observe(&self) -> ObservedRestorePoints {
-        let UsablePoints { count, since_ms, copied_ms } = match *self.state.usable_points.lock() {
+        let UsablePoints { count, newest_point_ms, last_copied_point_ms } = match *self.state.usable_points.lock() {
             Some(metrics) if self.cluster.catalog.leads() => metrics,
             _ => return ObservedRestorePoints::default(),
         };
@@ -162,8 +160,8 @@ impl RestorePoints {
         let uses_points = count > 0 || self.settings.backup_interval_ms > 0;
         ObservedRestorePoints {
             count,
-            age_seconds: if uses_points { self.age_seconds(since_ms) } else { 0 },
-            copy_age_seconds: if copy_max_age_seconds > 0 { self.age_seconds(copied_ms) } else { 0 },
+            age_seconds: if uses_points { self.age_seconds(newest_point_ms) } else { 0 },
+            copy_age_seconds: if copy_max_age_seconds > 0 { self.age_seconds(last_copied_point_ms) } else { 0 },
             copy_max_age_seconds,
             interval_seconds: self.settings.backup_interval_ms / 1_000,
         }

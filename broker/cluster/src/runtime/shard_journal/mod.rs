@@ -1,16 +1,13 @@
 //! The journal of a shard that this broker owns. It streams the shard's writes to the members: this broker and up to
 //! two others.
 //!
-//! The owner *names* members by writing a *row* with their list to the shard, where the next owner finds it. A *follower*
-//! is a member to which writes are being streamed. A write is *durable* when the bucket has it.
-//!
 //! 1. The shard passes each write, with its sequence number, to [`ShardJournal::written`], which queues it for all followers.
-//! 2. Each follower answers with the number up to which it *holds* the writes. `JournalOwner` works out from these answers
+//! 2. Each follower answers with the number up to which it holds the writes. `JournalOwner` works out from these answers
 //!    which writes are acknowledged.
 //! 3. After a flush, the shard calls [`ShardJournal::durable`], and the followers are told which writes they may forget.
 //!
 //! A write that is too large for the journal is *skipped*, and only the bucket can acknowledge it. The writes after it are
-//! *deferred* until it is durable. A member that is too slow, or whose stream ends, has *failed*, and a new row replaces it.
+//! *deferred* until it is durable. A member that is too slow, or whose stream ends, has failed, and a new row replaces it.
 //!
 //! | Event | The followers get | Acknowledged up to |
 //! |---|---|---|
@@ -68,10 +65,8 @@ pub(super) struct OwnedJournal {
     number: ShardId,
     epoch: Epoch,
     state: Mutex<JournalState>,
-    /// Is notified when a member has failed, a change of members is complete, or the need for members changes.
-    changed: Notify,
-    /// Is notified when a write begins to wait for the members.
-    waiting: Notify,
+    members_may_change: Notify,
+    write_began_waiting: Notify,
 }
 
 /// The result of checking whether the members answer in time.
@@ -90,8 +85,8 @@ impl OwnedJournal {
             number: shard.number(),
             epoch: shard.epoch() as Epoch,
             state: Mutex::new(JournalState::new()),
-            changed: Notify::new(),
-            waiting: Notify::new(),
+            members_may_change: Notify::new(),
+            write_began_waiting: Notify::new(),
         })
     }
 
@@ -100,7 +95,7 @@ impl OwnedJournal {
     pub(super) fn set_needed(&self, is_needed: bool) {
         let was_needed = std::mem::replace(&mut self.state.lock().is_needed, is_needed);
         if was_needed != is_needed {
-            self.changed.notify_one();
+            self.members_may_change.notify_one();
         }
     }
 
@@ -116,7 +111,7 @@ impl OwnedJournal {
             tokio::select! {
                 () = stop.cancelled() => break,
                 changed = status.changed() => if changed.is_err() { break },
-                () = self.changed.notified() => {}
+                () = self.members_may_change.notified() => {}
                 // A member that has failed may be named again by now.
                 () = tokio::time::sleep(MEMBER_RETRY_DELAY) => {}
                 // This returns when a slow member has failed, and has to be replaced.
@@ -144,7 +139,7 @@ impl OwnedJournal {
             // The members stay as they are.
             return;
         };
-        let is_row_under_way = state.proposed.is_some();
+        let is_row_under_way = state.proposed_members.is_some();
         if state.closed || is_row_under_way {
             return;
         }
@@ -156,7 +151,7 @@ impl OwnedJournal {
         let row = JournalRow { epoch: self.epoch, members: members.clone() };
         // A journal without members has no row.
         let encoded_row = if members.is_empty() { None } else { Some(Bytes::from(row.encode())) };
-        state.proposed = Some(members);
+        state.proposed_members = Some(members);
         // The shard writes the row, and then calls `written`, which starts the streams to the new members.
         // This fails only if the shard has failed, which then needs no members.
         let _ = shard.name_journal_members(encoded_row);
@@ -165,8 +160,8 @@ impl OwnedJournal {
     /// Requests flushes while the members are late with their answers. Returns when it has marked a member as failed.
     async fn watch_members(&self) {
         loop {
-            if self.state.lock().unacknowledged.is_none() {
-                self.waiting.notified().await;
+            if self.state.lock().timed_write.is_none() {
+                self.write_began_waiting.notified().await;
             }
             sleep_about(TICK).await;
 
@@ -178,7 +173,7 @@ impl OwnedJournal {
 
     /// Requests a flush if the timed write is late. After [`MEMBER_TIMEOUT`], also fails the members that lack it.
     fn check_waiting_write(&self) -> MemberCheck {
-        let Some(WaitingWrite { sequence, since }) = self.state.lock().unacknowledged else {
+        let Some(WaitingWrite { sequence, since }) = self.state.lock().timed_write else {
             return MemberCheck::NoneFailed;
         };
         if since.elapsed() >= MEMBER_ACK_WAIT
@@ -260,13 +255,13 @@ impl OwnedJournal {
         // The stream has ended. That is a failure only if the member was still meant to get writes.
         let mut state = self.state.lock();
         if end == StreamEnd::NoFolder {
-            state.without_folder.push(member.incarnation);
+            state.processes_without_folder.push(member.incarnation);
         }
         if !state.closed && state.is_following(id) {
             self.log_failure(&member.address, &end.to_string());
             state.fail(id);
             drop(state);
-            self.changed.notify_one();
+            self.members_may_change.notify_one();
         }
     }
 
@@ -301,22 +296,22 @@ impl ShardJournal for OwnedJournal {
     fn written(&self, sequence: u64, write: Option<Bytes>, names_members: bool) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        state.last = sequence;
+        state.newest_write = sequence;
         if state.closed {
             return;
         }
 
         if !state.followers.is_empty() {
             state.send_or_defer(sequence, write);
-            if state.unacknowledged.is_none() {
-                state.unacknowledged = Some(WaitingWrite::starting_now(sequence));
-                self.waiting.notify_one();
+            if state.timed_write.is_none() {
+                state.timed_write = Some(WaitingWrite::starting_now(sequence));
+                self.write_began_waiting.notify_one();
             }
         }
 
         if names_members {
             // This write is the row that `propose_members` has requested.
-            let proposed_members = state.proposed.take();
+            let proposed_members = state.proposed_members.take();
             if let Some(members) = proposed_members {
                 self.add_followers(state, sequence, &members);
             }
@@ -346,7 +341,7 @@ impl ShardJournal for OwnedJournal {
             if !state.owner.has_row() {
                 self.settings.keeper.end_own_row(self.number, self.epoch);
             }
-            self.changed.notify_one();
+            self.members_may_change.notify_one();
         }
 
         state.advance_waiting_write();
@@ -378,12 +373,12 @@ impl ShardJournal for OwnedJournal {
         let mut state = self.state.lock();
         state.closed = true;
         state.owner.close();
-        state.deferred.clear();
+        state.deferred_writes.clear();
     }
 
     fn released(&self) {
         let mut state = self.state.lock();
-        let durable = state.last;
+        let durable = state.newest_write;
         state.end_streams(&JournalPart { durable, ..JournalPart::default() });
         self.settings.keeper.end_own_row(self.number, self.epoch);
     }

@@ -9,30 +9,26 @@ use tokio::time::Instant;
 use super::{MEMBER_ACK_WAIT, MEMBER_RETRY_DELAY};
 use crate::rpc::JournalPart;
 
-/// A message to a member gets no more writes once it has this size (bytes).
-const PART_BYTES: usize = 512 << 10;
+const FULL_PART_BYTES: usize = 512 << 10;
 
 pub(super) struct JournalState {
     /// The state machine that chooses the members, and knows which writes are durable and which are acknowledged.
     pub(super) owner: JournalOwner,
-    /// The members of a row that the shard was asked to write, and has not written yet.
-    pub(super) proposed: Option<Vec<JournalMember>>,
+    pub(super) proposed_members: Option<Vec<JournalMember>>,
     pub(super) followers: Vec<Follower>,
     /// Former followers whose streams stay open until the bucket has their writes.
-    failed: Vec<FailedFollower>,
-    /// The shard's newest write.
-    pub(super) last: Sequence,
+    failed_followers: Vec<FailedFollower>,
+    pub(super) newest_write: Sequence,
     /// The newest write that was not sent to the members, because the write or the unflushed backlog was too large.
-    skipped: Sequence,
-    /// The writes after `skipped`. They are sent when `skipped` is durable, so that the members' writes have no gap.
-    pub(super) deferred: Vec<(Sequence, Bytes)>,
+    newest_skipped_write: Sequence,
+    /// They are sent when `newest_skipped_write` is durable, so that the members' writes have no gap.
+    pub(super) deferred_writes: Vec<(Sequence, Bytes)>,
     /// The one write whose wait is being timed, or `None` while no write waits for the members. After [`MEMBER_ACK_WAIT`]
     /// the shard is flushed, and after [`MEMBER_TIMEOUT`](super::MEMBER_TIMEOUT) the members that lack the write have failed.
-    pub(super) unacknowledged: Option<WaitingWrite>,
-    /// Members that have failed within the last [`MEMBER_RETRY_DELAY`]. They are not named again yet.
-    backing_off: Vec<RecentFailure>,
-    /// Processes that have no journal folder. They are never named again.
-    pub(super) without_folder: Vec<Incarnation>,
+    pub(super) timed_write: Option<WaitingWrite>,
+    recent_failures: Vec<RecentFailure>,
+    /// They are never named again.
+    pub(super) processes_without_folder: Vec<Incarnation>,
     /// The shard has a partition that the journal acknowledges.
     pub(super) is_needed: bool,
     /// The shard is being handed over or has ended, so only the bucket acknowledges.
@@ -87,8 +83,7 @@ impl Follower {
 /// it keeps are durable.
 struct FailedFollower {
     member: Incarnation,
-    /// The shard's newest write when the member failed.
-    last: Sequence,
+    newest_write_at_failure: Sequence,
     parts: mpsc::UnboundedSender<JournalPart>,
 }
 
@@ -96,15 +91,15 @@ impl JournalState {
     pub(super) fn new() -> Self {
         Self {
             owner: JournalOwner::new(0),
-            proposed: None,
+            proposed_members: None,
             followers: Vec::new(),
-            failed: Vec::new(),
-            last: 0,
-            skipped: 0,
-            deferred: Vec::new(),
-            unacknowledged: None,
-            backing_off: Vec::new(),
-            without_folder: Vec::new(),
+            failed_followers: Vec::new(),
+            newest_write: 0,
+            newest_skipped_write: 0,
+            deferred_writes: Vec::new(),
+            timed_write: None,
+            recent_failures: Vec::new(),
+            processes_without_folder: Vec::new(),
             is_needed: false,
             closed: false,
         }
@@ -112,9 +107,9 @@ impl JournalState {
 
     /// Forgets old failures, and lists the brokers that must not be named.
     pub(super) fn excluded_brokers(&mut self) -> Vec<Incarnation> {
-        self.backing_off.retain(|failure| failure.failed_at.elapsed() < MEMBER_RETRY_DELAY);
-        let failed_members = self.backing_off.iter().map(|failure| failure.member);
-        failed_members.chain(self.without_folder.iter().copied()).collect()
+        self.recent_failures.retain(|failure| failure.failed_at.elapsed() < MEMBER_RETRY_DELAY);
+        let failed_members = self.recent_failures.iter().map(|failure| failure.member);
+        failed_members.chain(self.processes_without_folder.iter().copied()).collect()
     }
 
     /// Notes that a follower holds all writes up to `last_held`.
@@ -142,26 +137,26 @@ impl JournalState {
     /// Sends a new write to the followers, or defers it. A write without content is one that the journal has to skip.
     pub(super) fn send_or_defer(&mut self, sequence: Sequence, content: Option<Bytes>) {
         match content {
-            Some(write) if self.is_deferring() => self.deferred.push((sequence, write)),
+            Some(write) if self.is_deferring() => self.deferred_writes.push((sequence, write)),
             Some(write) => self.send_part(&[(sequence, write)]),
             None => {
-                self.skipped = sequence;
+                self.newest_skipped_write = sequence;
                 // Sending resumes when this write is durable. By then the deferred writes before it are durable too.
-                self.deferred.clear();
+                self.deferred_writes.clear();
             }
         }
     }
 
     /// Tells the followers which writes are durable now, and sends the deferred writes if they need wait no longer.
     pub(super) fn send_after_flush(&mut self) {
-        if self.is_deferring() || self.deferred.is_empty() {
+        if self.is_deferring() || self.deferred_writes.is_empty() {
             self.send_durable_sequence();
             return;
         }
 
-        let resumed_writes = std::mem::take(&mut self.deferred);
+        let resumed_writes = std::mem::take(&mut self.deferred_writes);
         // The members' time to answer begins now.
-        self.unacknowledged = Some(WaitingWrite::starting_now(self.last));
+        self.timed_write = Some(WaitingWrite::starting_now(self.newest_write));
         self.send(&resumed_writes);
     }
 
@@ -196,7 +191,7 @@ impl JournalState {
         let replaced_followers =
             self.followers.extract_if(.., |follower| !self.owner.is_follower(follower.member, follower.joined));
         for follower in replaced_followers {
-            let forget_everything = JournalPart { durable: self.last, ..JournalPart::default() };
+            let forget_everything = JournalPart { durable: self.newest_write, ..JournalPart::default() };
             let _ = follower.parts.send(forget_everything);
         }
     }
@@ -204,7 +199,7 @@ impl JournalState {
     /// Ends the streams of all members, failed ones too, with a last part.
     pub(super) fn end_streams(&mut self, last_part: &JournalPart) {
         let followers = self.followers.drain(..).map(|follower| follower.parts);
-        for parts in followers.chain(self.failed.drain(..).map(|follower| follower.parts)) {
+        for parts in followers.chain(self.failed_followers.drain(..).map(|follower| follower.parts)) {
             let _ = parts.send(last_part.clone());
         }
     }
@@ -216,23 +211,24 @@ impl JournalState {
 
     /// If the write that is being timed is acknowledged, starts to time the newest write, unless that is acknowledged too.
     pub(super) fn advance_waiting_write(&mut self) {
-        let Some(timed_write) = self.unacknowledged else { return };
+        let Some(timed_write) = self.timed_write else { return };
         let last_acknowledged = self.acknowledged();
         if timed_write.sequence > last_acknowledged {
             return;
         }
 
-        let are_all_acknowledged = last_acknowledged >= self.last;
-        self.unacknowledged = if are_all_acknowledged { None } else { Some(WaitingWrite::starting_now(self.last)) };
+        let are_all_acknowledged = last_acknowledged >= self.newest_write;
+        self.timed_write =
+            if are_all_acknowledged { None } else { Some(WaitingWrite::starting_now(self.newest_write)) };
     }
 
     /// Whether new writes are held back from the members, because a skipped write is not durable yet.
     pub(super) fn is_deferring(&self) -> bool {
-        self.owner.durable_sequence() < self.skipped
+        self.owner.durable_sequence() < self.newest_skipped_write
     }
 
     pub(super) fn are_members_late(&self) -> bool {
-        self.unacknowledged.is_some_and(|waiting| waiting.since.elapsed() >= MEMBER_ACK_WAIT)
+        self.timed_write.is_some_and(|waiting| waiting.since.elapsed() >= MEMBER_ACK_WAIT)
     }
 
     pub(super) fn is_following(&self, id: FollowerId) -> bool {
@@ -242,9 +238,13 @@ impl JournalState {
     /// Marks a follower as failed: it gets no more writes, and is not named again for some time.
     pub(super) fn fail(&mut self, id: FollowerId) {
         self.owner.failed(id.member, id.joined);
-        self.backing_off.push(RecentFailure { member: id.member, failed_at: Instant::now() });
+        self.recent_failures.push(RecentFailure { member: id.member, failed_at: Instant::now() });
         for follower in self.followers.extract_if(.., |follower| follower.id() == id) {
-            self.failed.push(FailedFollower { member: follower.member, last: self.last, parts: follower.parts });
+            self.failed_followers.push(FailedFollower {
+                member: follower.member,
+                newest_write_at_failure: self.newest_write,
+                parts: follower.parts,
+            });
         }
     }
 
@@ -255,19 +255,19 @@ impl JournalState {
         if self.closed {
             return;
         }
-        for follower in
-            self.failed.extract_if(.., |follower| follower.last <= durable && !self.owner.names(follower.member))
-        {
+        for follower in self.failed_followers.extract_if(.., |follower| {
+            follower.newest_write_at_failure <= durable && !self.owner.names(follower.member)
+        }) {
             let _ = follower.parts.send(JournalPart { durable, ..JournalPart::default() });
         }
     }
 }
 
-/// Waits for a queued part, and merges further queued ones into it, up to [`PART_BYTES`]. Returns `None` at the queue's end.
+/// Waits for a queued part, and merges further queued ones into it, up to [`FULL_PART_BYTES`]. Returns `None` at the queue's end.
 pub(super) async fn next_part(parts: &mut mpsc::UnboundedReceiver<JournalPart>) -> Option<JournalPart> {
     let mut part = parts.recv().await?;
     let mut size = size_of_writes(&part);
-    while size < PART_BYTES
+    while size < FULL_PART_BYTES
         && let Ok(next) = parts.try_recv()
     {
         part.durable = next.durable;
@@ -311,7 +311,7 @@ mod tests {
     #[tokio::test]
     async fn deferred_writes_are_split_into_messages_that_members_accept() {
         let large = Bytes::from(vec![0; 7 << 20]);
-        let sizes = [100, 4 << 20, 4 << 20, PART_BYTES - 1, 7 << 20, 100, 100];
+        let sizes = [100, 4 << 20, 4 << 20, FULL_PART_BYTES - 1, 7 << 20, 100, 100];
         let writes: Vec<_> = (1..).zip(sizes.map(|size| large.slice(..size))).collect();
         let messages = messages(&writes).await;
         for message in &messages {
@@ -325,7 +325,7 @@ mod tests {
     fn replaced_member_forgets_its_writes_when_the_next_row_is_durable() {
         let member = JournalMember { incarnation: Incarnation(uuid::Uuid::nil()), address: "member:9093".into() };
         let (parts, mut receiver) = mpsc::unbounded_channel();
-        let mut state = JournalState { last: 9, ..JournalState::new() };
+        let mut state = JournalState { newest_write: 9, ..JournalState::new() };
         state.owner.named(1, std::slice::from_ref(&member));
         state.followers.push(Follower {
             member: member.incarnation,
@@ -348,7 +348,7 @@ mod tests {
     fn failed_member_learns_when_the_bucket_has_its_writes() {
         let member = Incarnation(uuid::Uuid::nil());
         let (parts, mut receiver) = mpsc::unbounded_channel();
-        let mut state = JournalState { last: 9, ..JournalState::new() };
+        let mut state = JournalState { newest_write: 9, ..JournalState::new() };
         state.followers.push(Follower { member, address: "member:9093".into(), joined: 1, has_answered: true, parts });
 
         state.fail(FollowerId { member, joined: 1 });

@@ -1,8 +1,5 @@
 //! Loads and unloads the coordinators of internal topics as their partitions open, move and close.
 //!
-//! A *claim* says which shard of this broker has such a partition, and which move has put it there. The moves of a partition
-//! are numbered from 1, and 0 stands for its first place. So the claim with the higher *move number* is the newer one.
-//!
 //! Invariant: a coordinator never keeps state from an earlier opening of its partition. When a partition moves between
 //! two shards of this broker, the target shard's claim unloads the old state before the partition is opened again. From
 //! then on, late calls for the source shard no longer match the claim, and so cannot unload the new state.
@@ -15,6 +12,7 @@ use lockgate_coordinator::runtime::DynCoordinator;
 use lockgate_log::store::PartitionId;
 use parking_lot::Mutex;
 
+/// The shard of this broker that has a coordinator's partition. The claim with the higher move number is the newer one.
 struct Claim {
     shard: ShardId,
     move_number: u32,
@@ -90,6 +88,10 @@ mod tests {
     use super::*;
 
     const ID: PartitionId = PartitionId { topic: Uuid::nil(), index: 3 };
+    const SOURCE: ShardId = 1;
+    const TARGET: ShardId = 2;
+    const BEFORE_MOVE: u32 = 0;
+    const FIRST_MOVE: u32 = 1;
 
     #[derive(Default)]
     struct Calls(Mutex<Vec<&'static str>>);
@@ -117,21 +119,21 @@ mod tests {
         let claims = CoordinatorClaims::default();
         let calls = Arc::new(Calls::default());
         let taken = || std::mem::take(&mut *calls.0.lock());
-        claims.claim(ID, 1, 0, calls.clone());
-        claims.load(ID, 0);
-        claims.claim(ID, 1, 0, calls.clone());
+        claims.claim(ID, SOURCE, BEFORE_MOVE, calls.clone());
+        claims.load(ID, BEFORE_MOVE);
+        claims.claim(ID, SOURCE, BEFORE_MOVE, calls.clone());
         assert_eq!(taken(), ["load"], "a change of the topic keeps the state");
-        claims.claim(ID, 2, 1, calls.clone());
-        claims.load(ID, 1);
+        claims.claim(ID, TARGET, FIRST_MOVE, calls.clone());
+        claims.load(ID, FIRST_MOVE);
         assert_eq!(taken(), ["unload", "load"]);
-        claims.claim(ID, 1, 0, calls.clone());
-        claims.load(ID, 0);
-        claims.unload(ID, 0);
-        claims.release(ID, 1, u32::MAX);
-        claims.release(ID, 2, 1);
+        claims.claim(ID, SOURCE, BEFORE_MOVE, calls.clone());
+        claims.load(ID, BEFORE_MOVE);
+        claims.unload(ID, BEFORE_MOVE);
+        claims.release_any(ID, SOURCE);
+        claims.release(ID, TARGET, FIRST_MOVE);
         assert!(taken().is_empty(), "the source has no effect on the target's state");
-        claims.release(ID, 2, 2);
-        claims.load(ID, 1);
+        claims.release(ID, TARGET, FIRST_MOVE + 1);
+        claims.load(ID, FIRST_MOVE);
         assert_eq!(taken(), ["unload"], "an opening that ends after the seal loads nothing");
     }
 }

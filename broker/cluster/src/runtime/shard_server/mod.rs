@@ -1,7 +1,7 @@
 //! Serves one shard: keeps those partitions open that the catalog assigns to it.
 //!
-//! After each change of the catalog, [`ShardServer::sync`] opens or reconfigures the assigned partitions, *releases* (closes
-//! without deleting) those that have moved, and deletes those of deleted topics. It is repeated until all of that succeeds.
+//! After each change of the catalog, [`ShardServer::sync`] opens or reconfigures the assigned partitions, releases
+//! those that have moved, and deletes those of deleted topics. It is repeated until all of that succeeds.
 //!
 //! | The partition is | Step of `sync` | Result |
 //! |---|---|---|
@@ -16,7 +16,7 @@
 //!
 //! - A partition is deleted only when its topic has been deleted, and any grace period is over.
 //! - A partition that the catalog assigns to another shard is only released. Its batches stay here as a loan.
-//! - A partition that has ever moved is never created empty: it has to be *imported* from its previous shard.
+//! - A partition that has ever moved is never created empty: it has to be imported from its previous shard.
 
 mod coordinators;
 mod move_steps;

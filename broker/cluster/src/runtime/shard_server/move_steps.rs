@@ -13,13 +13,13 @@ use futures_util::future::BoxFuture;
 use lockgate_catalog::CatalogImage;
 use lockgate_cluster_state::ShardId;
 use lockgate_cluster_state::view::LateLeases as _;
-use lockgate_log::store::{PartitionId, StoreError};
+use lockgate_log::store::StoreError;
 use lockgate_store_bucket::{PartitionMove, Shard};
 use tokio::time::timeout;
 
 use super::ShardServer;
 use crate::limits;
-use crate::rpc::{MoveBatch, MoveHandler, MoveStep, StepResults};
+use crate::rpc::{MoveBatch, MoveHandler, MoveId, MoveStep, StepResults};
 
 impl MoveHandler for ShardServer {
     fn step(self: Arc<Self>, step: MoveStep, batch: MoveBatch) -> BoxFuture<'static, Result<StepResults, StoreError>> {
@@ -51,7 +51,8 @@ fn not_served(shard: ShardId) -> StoreError {
 }
 
 /// Converts one move of a batch for the storage layer. Returns `None` unless the catalog has exactly this move in progress.
-fn in_progress(image: &CatalogImage, batch: &MoveBatch, (id, number): (PartitionId, u32)) -> Option<PartitionMove> {
+fn in_progress(image: &CatalogImage, batch: &MoveBatch, move_id: MoveId) -> Option<PartitionMove> {
+    let MoveId { partition: id, move_number: number } = move_id;
     let running_move = image.moves.running.get(&id)?;
     let source = batch.source;
     let target = batch.target;
@@ -120,7 +121,7 @@ impl ShardServer {
         };
 
         let results = result_per_move(&requested_moves, step_results);
-        Ok(StepResults { epoch: shard.epoch(), results })
+        Ok(StepResults { leader_epoch: shard.epoch(), results })
     }
 
     async fn seal(&self, shard: &Shard, moves: &[PartitionMove]) -> Vec<Result<(), StoreError>> {
