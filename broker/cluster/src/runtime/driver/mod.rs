@@ -13,6 +13,7 @@ mod handle;
 mod isolation;
 mod liveness;
 mod shards;
+mod store_clock;
 #[cfg(test)]
 mod tests;
 
@@ -311,7 +312,7 @@ impl Driver {
 
             Effect::ListControllers => controllers::list(bucket, &self.handle),
             Effect::CreateController(object) => controllers::create(bucket, &self.handle, object),
-            Effect::ReadStoreClock => controllers::read_clock(bucket, &self.handle, self.config.identity.incarnation),
+            Effect::ReadStoreClock => store_clock::read_clock(bucket, &self.handle, self.config.identity.incarnation),
             Effect::ReadLiveness(object) => liveness::read(bucket, &self.handle, object),
             Effect::WriteLiveness(object, note) => liveness::write(bucket, &self.handle, object, note),
 

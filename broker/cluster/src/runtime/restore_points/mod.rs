@@ -14,6 +14,7 @@
 //! For its own shards, the creating broker calls `step` directly. Points are created for an operator (`respond`), by the
 //! [`schedule`], and before the first broker of a rollout joins (`before_join`).
 
+mod owner_steps;
 mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,26 +22,25 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all, try_join_all};
+use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use lockgate_bucket::Bucket;
 use lockgate_catalog::broker_settings::Retention;
 use lockgate_catalog::{Catalog, CatalogError, CatalogRecord, ChangeError};
 use lockgate_cluster_state::{Address, CATALOG_SHARD};
-use lockgate_common::format::Format;
 use lockgate_config::ClusterSettings;
 use lockgate_extensions::{BackupRequest, RestorePointStatus};
 use lockgate_log::store::StoreError;
 use lockgate_services::cluster::ClusterServices;
 use lockgate_services::control::ControlError;
 use lockgate_store_bucket::clock::ClusterClock;
-use lockgate_store_bucket::{BucketStore, CA_KEY, PointStore, RestorePoint, Shard, ShardHold};
+use lockgate_store_bucket::{BucketStore, CA_KEY, PointStore, RestorePoint};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
+use self::owner_steps::HeldShards;
 use self::schedule::UsablePoints;
 use super::driver::DriverHandle;
 use crate::damage::reason as error_text;
@@ -77,7 +77,7 @@ pub(super) type Version = (String, Option<String>);
 
 /// A broker's answer to a [`PeerRequest`].
 #[derive(Default, Serialize, Deserialize)]
-struct OwnedShards {
+pub(super) struct OwnedShards {
     /// The manifest id of each shard's checkpoint, by shard number. It is [`NO_MANIFEST`] except in the answer to `Release`.
     shards: BTreeMap<u32, u64>,
     /// The number of data shards in the broker's catalog.
@@ -142,12 +142,6 @@ pub(super) struct State {
     verifying: tokio::sync::Mutex<()>,
     /// The number and age of the usable points, for metrics. It is `None` unless this broker is the controller.
     usable_points: Mutex<Option<UsablePoints>>,
-}
-
-/// The shards of this broker while their writers are held for a point. Dropping it lets them continue.
-struct HeldShards {
-    point_id: String,
-    holds: Vec<ShardHold>,
 }
 
 impl RestorePoints {
@@ -326,79 +320,6 @@ impl RestorePoints {
         result.map_err(void_attempt)
     }
 
-    /// Answers another broker's [`PeerRequest`]. Request and answer are JSON.
-    pub(super) async fn answer(&self, request: &[u8]) -> Bytes {
-        let result = match serde_json::from_slice::<PeerRequest>(request) {
-            Ok(request) => self.step(request).await,
-            Err(error) => Err(void_attempt(error)),
-        };
-        serde_json::json!(result.map_err(|error| error_text(&error))).to_string().into()
-    }
-
-    /// Does a step on this broker. The future is boxed, because `BeforeJoin` creates a point and so calls this again.
-    fn step(&self, request: PeerRequest) -> BoxFuture<'_, Result<OwnedShards, StoreError>> {
-        Box::pin(async move {
-            let own_shards = self.store.shards();
-            let manifests = match request {
-                PeerRequest::Prepare => {
-                    try_join_all(own_shards.iter().map(|shard| shard.enable_format(Format::Backups))).await?;
-                    without_manifests(&own_shards)
-                }
-                PeerRequest::Hold(point) => {
-                    self.hold_writers(&own_shards, point).await?;
-                    without_manifests(&own_shards)
-                }
-                PeerRequest::Release(point) => self.release_writers(&point).await?,
-                PeerRequest::BeforeJoin(version) => {
-                    self.before_join(version).await.map_err(|error| void_attempt(error.reason))?;
-                    without_manifests(&own_shards)
-                }
-            };
-            self.step_answer(manifests)
-        })
-    }
-
-    async fn hold_writers(&self, shards: &[Arc<Shard>], point: String) -> Result<(), StoreError> {
-        // The holds of an earlier attempt are dropped first, because a writer that is still held cannot take a new hold.
-        *self.state.held.lock() = None;
-
-        let holds = try_join_all(shards.iter().map(|shard| shard.hold_writes(&point))).await?;
-        *self.state.held.lock() = Some(HeldShards { point_id: point, holds });
-        Ok(())
-    }
-
-    /// Lets the writers continue, and returns the manifest id of each shard's checkpoint.
-    async fn release_writers(&self, point: &str) -> Result<BTreeMap<u32, u64>, StoreError> {
-        let held_shards = self.state.held.lock().take_if(|held_shards| held_shards.point_id == point);
-        let held_shards = held_shards.ok_or_else(|| void_attempt("another restore point is being created"))?;
-
-        // All writers are released before the first checkpoint is awaited.
-        let pending_checkpoints: Vec<_> = held_shards.holds.into_iter().map(ShardHold::release).collect();
-        Ok(try_join_all(pending_checkpoints).await?.into_iter().collect())
-    }
-
-    /// Builds the answer to a step from the manifest ids of this broker's shards. The controller adds the catalog's id.
-    fn step_answer(&self, shards: BTreeMap<u32, u64>) -> Result<OwnedShards, StoreError> {
-        let is_controller = shards.contains_key(&CATALOG_SHARD);
-        let catalog_id = if is_controller {
-            self.check_catalog_is_open()?;
-            self.catalog_id()
-        } else {
-            None
-        };
-        Ok(OwnedShards { shards, data_shards: self.cluster.catalog.image().data_shards, catalog_id })
-    }
-
-    fn check_catalog_is_open(&self) -> Result<(), StoreError> {
-        let catalog = &self.cluster.catalog;
-        // A new catalog has no data shards until the controller has written its first records.
-        let is_catalog_open = catalog.leads() && catalog.image().data_shards > 0;
-        if !is_catalog_open {
-            return Err(void_attempt("the controller has not opened the catalog"));
-        }
-        Ok(())
-    }
-
     /// Creates a point if the joining broker is the first one with its version, which means that a rollout begins.
     async fn before_join(&self, version: Version) -> Result<(), ControlError> {
         // This broker may not be registered yet, as when all brokers start together.
@@ -427,11 +348,6 @@ impl RestorePoints {
         *self.state.last_rollout.lock() = Some(version);
         Ok(())
     }
-}
-
-/// Lists the shards for the answer to a step that takes no checkpoint.
-fn without_manifests(shards: &[Arc<Shard>]) -> BTreeMap<u32, u64> {
-    shards.iter().map(|shard| (shard.number(), NO_MANIFEST)).collect()
 }
 
 /// Gives a new, empty catalog a random id, which becomes part of the origin of its restore points.
