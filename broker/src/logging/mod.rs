@@ -93,8 +93,12 @@ pub fn start(
     Ok((level, LogOutputGuard(output)))
 }
 
-/// Returns a warning for a `log.level` such as `warning`, which is a valid filter but hides the whole log.
+/// Returns a warning for a `log.level` that is a valid filter but hides the whole log: an empty one, or a word such as `warning`.
 pub fn level_warning(level: &str) -> Option<String> {
+    if level.split(',').all(str::is_empty) {
+        return Some("log.level is empty, so even errors are hidden; use error, warn, info, debug or trace".to_owned());
+    }
+
     let is_one_word = level.chars().all(|character| character.is_ascii_alphabetic());
     let is_known = level.parse::<LevelFilter>().is_ok() || level == "lockgate";
     if !is_one_word || is_known {
@@ -193,8 +197,16 @@ mod tests {
         for level in ["warning", "verbose", "Err"] {
             assert!(level_warning(level).is_some_and(|warning| warning.contains(level)), "{level}");
         }
-        for level in ["warn", "INFO", "off", "", "lockgate", "lockgate_server", "info,slatedb=debug"] {
+        for level in ["warn", "INFO", "off", "lockgate", "lockgate_server", "info,slatedb=debug"] {
             assert_eq!(level_warning(level), None);
+        }
+    }
+
+    #[test]
+    fn empty_level_hides_the_log_and_gets_a_warning() {
+        for level in ["", ","] {
+            assert_eq!(written(LogFormat::Text, level), "");
+            assert!(level_warning(level).is_some_and(|warning| warning.contains("is empty")), "{level:?}");
         }
     }
 
