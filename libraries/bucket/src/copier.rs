@@ -28,8 +28,8 @@ pub struct StoreCopier {
 #[derive(Clone)]
 pub(super) struct CopySource {
     pub(super) header: &'static str,
-    /// The header's value: the source's bucket, to which each copy appends the path of its object.
-    pub(super) value: String,
+    /// It starts as the source's bucket, to which each copy appends the path of its object.
+    pub(super) location: String,
 }
 
 impl StoreCopier {
@@ -42,7 +42,7 @@ impl StoreCopier {
         for part in from.parts() {
             // `byte_serialize` encodes for forms, where a space is `+`. A path needs `%20`.
             let encoded = String::from_iter(byte_serialize(part.as_ref().as_bytes())).replace('+', "%20");
-            source.value += &format!("/{encoded}");
+            source.location += &format!("/{encoded}");
         }
 
         let mut options = PutOptions::default();
@@ -54,7 +54,7 @@ impl StoreCopier {
 
 /// Adds the headers for a request's [`CopySource`], if it has one.
 pub(super) fn add_source(request: &mut HttpRequest) -> Result<(), HttpError> {
-    let Some(CopySource { header, value }) = request.extensions_mut().remove() else { return Ok(()) };
+    let Some(CopySource { header, location }) = request.extensions_mut().remove() else { return Ok(()) };
 
     let headers = request.headers_mut();
     if header == AZURE_HEADER {
@@ -65,7 +65,7 @@ pub(super) fn add_source(request: &mut HttpRequest) -> Result<(), HttpError> {
         headers.insert("x-ms-copy-source-authorization", token);
     }
 
-    let value = HeaderValue::try_from(value).map_err(|_| copy_error("the source's name is not valid"))?;
+    let value = HeaderValue::try_from(location).map_err(|_| copy_error("the source's name is not valid"))?;
     headers.insert(header, value);
     Ok(())
 }
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn azure_gets_the_token_for_the_source_and_no_empty_upload_without_one() {
         let request = |authorization| {
-            let source = CopySource { header: AZURE_HEADER, value: "https://account/container/a".to_owned() };
+            let source = CopySource { header: AZURE_HEADER, location: "https://account/container/a".to_owned() };
             let builder = hyper::Request::put("/b").header(AUTHORIZATION, authorization).extension(source);
             builder.body(HttpRequestBody::empty()).expect("valid")
         };

@@ -136,8 +136,8 @@ fn build_client(builder: ClientBuilder, roots: Arc<RootCertStore>) -> Result<Cli
 #[derive(Debug)]
 struct StoreHttpService {
     client: Client,
-    /// The client for requests that are marked with [`BackgroundRequest`].
-    background: Client,
+
+    background_client: Client,
     /// `None` for the metadata service, whose requests are not retried early.
     early_retrier: Option<EarlyRetrier>,
 }
@@ -146,22 +146,22 @@ impl StoreHttpService {
     fn for_store() -> Result<Self> {
         let roots = native_roots();
         let builder = || Client::builder().timeout(REQUEST_TIMEOUT).connect_timeout(CONNECT_TIMEOUT);
-        let unpooled = build_client(builder().pool_max_idle_per_host(0), roots.clone())?;
-        let background = build_client(builder(), roots.clone())?;
+        let unpooled_client = build_client(builder().pool_max_idle_per_host(0), roots.clone())?;
+        let background_client = build_client(builder(), roots.clone())?;
         Ok(Self {
             client: build_client(builder(), roots)?,
-            background,
-            early_retrier: Some(EarlyRetrier { unpooled, average_ms: AtomicU64::new(0) }),
+            background_client,
+            early_retrier: Some(EarlyRetrier { unpooled_client, average_response_ms: AtomicU64::new(0) }),
         })
     }
 
     fn for_metadata() -> Result<Self> {
         let client = metadata_client()?;
-        Ok(Self { background: client.clone(), client, early_retrier: None })
+        Ok(Self { background_client: client.clone(), client, early_retrier: None })
     }
 
     fn pooled(&self, request: &HttpRequest) -> &Client {
-        if request.extensions().get::<BackgroundRequest>().is_some() { &self.background } else { &self.client }
+        if request.extensions().get::<BackgroundRequest>().is_some() { &self.background_client } else { &self.client }
     }
 }
 
@@ -170,10 +170,10 @@ impl StoreHttpService {
 struct EarlyRetrier {
     /// The client for the retries. It opens a new connection for every request, since pooled ones may lead to the
     /// server that has not responded.
-    unpooled: Client,
+    unpooled_client: Client,
     /// The moving average of the response time of small requests. It extends their timeouts, so that a slow store gets
     /// no needless retries.
-    average_ms: AtomicU64,
+    average_response_ms: AtomicU64,
 }
 
 impl EarlyRetrier {
@@ -185,7 +185,7 @@ impl EarlyRetrier {
         let mut attempts = FuturesUnordered::new();
         attempts.push(self.send_timed(pooled, request.clone()));
         for base_timeout in FIRST_ATTEMPT_TIMEOUTS {
-            let average_time = Duration::from_millis(self.average_ms.load(Ordering::Relaxed));
+            let average_time = Duration::from_millis(self.average_response_ms.load(Ordering::Relaxed));
             let wait = base_timeout + 2 * average_time;
             if let Ok(response) = timeout(wait, attempts.select_next_some()).await {
                 return response;
@@ -201,7 +201,7 @@ impl EarlyRetrier {
             if !is_listing(&request) {
                 attempts.clear();
             }
-            attempts.push(self.send_timed(&self.unpooled, request.clone()));
+            attempts.push(self.send_timed(&self.unpooled_client, request.clone()));
         }
         attempts.select_next_some().await
     }
@@ -213,8 +213,8 @@ impl EarlyRetrier {
         let took_ms = (began.elapsed().as_millis() as u64).min(MAX_SAMPLE_MS);
 
         // The new sample makes up a quarter of the moving average.
-        let average_ms = (3 * self.average_ms.load(Ordering::Relaxed) + took_ms) / 4;
-        self.average_ms.store(average_ms, Ordering::Relaxed);
+        let average_response_ms = (3 * self.average_response_ms.load(Ordering::Relaxed) + took_ms) / 4;
+        self.average_response_ms.store(average_response_ms, Ordering::Relaxed);
         Ok(response)
     }
 }
@@ -286,7 +286,7 @@ async fn send(client: &Client, request: HttpRequest) -> Result<HttpResponse, Htt
     let response = client.execute(request).await.map_err(http_error)?;
     let response: hyper::Response<Body> = response.into();
     let (parts, body) = response.into_parts();
-    let body = TimedBody { body, timeout: body_timeout, silence: None };
+    let body = TimedBody { body, timeout: body_timeout, silence_timer: None };
     Ok(HttpResponse::from_parts(parts, HttpResponseBody::new(body)))
 }
 
@@ -295,7 +295,7 @@ struct TimedBody {
     body: Body,
     timeout: Duration,
     /// The timer for `timeout`. It starts when the body has no frame ready, and is removed when a frame arrives.
-    silence: Option<Pin<Box<Sleep>>>,
+    silence_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl hyper::body::Body for TimedBody {
@@ -304,13 +304,13 @@ impl hyper::body::Body for TimedBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
-            self.silence = None;
+            self.silence_timer = None;
             return Poll::Ready(frame.map(|frame| frame.map_err(http_error)));
         }
 
         let timeout = self.timeout;
-        let silence = self.silence.get_or_insert_with(|| Box::pin(sleep(timeout)));
-        ready!(silence.as_mut().poll(cx));
+        let silence_timer = self.silence_timer.get_or_insert_with(|| Box::pin(sleep(timeout)));
+        ready!(silence_timer.as_mut().poll(cx));
 
         let error = HttpError::new(HttpErrorKind::Timeout, io::Error::from(io::ErrorKind::TimedOut));
         Poll::Ready(Some(Err(error)))

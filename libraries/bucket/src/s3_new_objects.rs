@@ -37,7 +37,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 /// An object that this many checks in a row have not found is being polled for.
 const CHECKS_BEFORE_POLLING: u8 = 3;
 /// A table of [`ObjectHistory`] is emptied at this size, which only costs a few more checks.
-const MAX_REMEMBERED: usize = 4_096;
+const MAX_HISTORY_ENTRIES: usize = 4_096;
 /// The extensions of SlateDB's objects that have ascending numbers as their names.
 const NUMBERED_EXTENSIONS: [&str; 3] = ["manifest", "compactions", "sst"];
 
@@ -60,7 +60,7 @@ enum Existence {
 struct ObjectHistory {
     /// The highest number that was seen in each folder of numbered objects.
     newest_numbers: HashMap<String, u64>,
-    others: HashMap<Path, LastSeen>,
+    unnumbered_objects: HashMap<Path, LastSeen>,
     last_wrong_answer: Option<Instant>,
 }
 
@@ -68,7 +68,7 @@ impl ObjectHistory {
     fn note_present(&mut self, path: &Path) {
         if let Some((folder, number)) = folder_and_number(path) {
             self.note_number(folder, number);
-        } else if let Some(last_seen) = self.others.get_mut(path) {
+        } else if let Some(last_seen) = self.unnumbered_objects.get_mut(path) {
             *last_seen = LastSeen::Present;
         }
     }
@@ -86,14 +86,14 @@ impl ObjectHistory {
             *newest = number.max(*newest);
             return;
         }
-        if self.newest_numbers.len() >= MAX_REMEMBERED {
+        if self.newest_numbers.len() >= MAX_HISTORY_ENTRIES {
             self.newest_numbers.clear();
         }
         self.newest_numbers.insert(folder.to_owned(), number);
     }
 
     fn note_absent(&mut self, path: &Path) {
-        let earlier_checks = match self.others.get(path) {
+        let earlier_checks = match self.unnumbered_objects.get(path) {
             Some(LastSeen::Absent { checks }) => *checks,
             Some(LastSeen::Present) | None => 0,
         };
@@ -101,10 +101,10 @@ impl ObjectHistory {
     }
 
     fn remember(&mut self, path: &Path, last_seen: LastSeen) {
-        if self.others.len() >= MAX_REMEMBERED {
-            self.others.clear();
+        if self.unnumbered_objects.len() >= MAX_HISTORY_ENTRIES {
+            self.unnumbered_objects.clear();
         }
-        self.others.insert(path.clone(), last_seen);
+        self.unnumbered_objects.insert(path.clone(), last_seen);
     }
 
     fn existence(&self, path: &Path) -> Existence {
@@ -113,7 +113,7 @@ impl ObjectHistory {
         {
             return if number <= *newest { Existence::HasExisted } else { Existence::KnownMissing };
         }
-        match self.others.get(path) {
+        match self.unnumbered_objects.get(path) {
             Some(LastSeen::Present) => Existence::HasExisted,
             Some(LastSeen::Absent { checks }) if *checks >= CHECKS_BEFORE_POLLING => Existence::KnownMissing,
             Some(LastSeen::Absent { .. }) | None => Existence::Unknown,

@@ -91,12 +91,10 @@ pub(super) struct UnsignedPayloadStore {
     clients: ClientsByMode,
     /// The mode that a write tries first. The store has refused the modes before it.
     mode: SharedMode,
-    /// Whether any write has succeeded yet.
-    is_confirmed: AtomicBool,
+    has_successful_write: AtomicBool,
     /// The mode that the test upload has found for multipart uploads.
     multipart_mode: OnceCell<PayloadMode>,
-    /// Folder for the test object of multipart uploads.
-    probes: Path,
+    probe_folder: Path,
 }
 
 impl UnsignedPayloadStore {
@@ -115,9 +113,9 @@ impl UnsignedPayloadStore {
                 signed: builder.build()?,
             },
             mode: SharedMode::new(PayloadMode::UnsignedWithChecksum),
-            is_confirmed: AtomicBool::new(false),
+            has_successful_write: AtomicBool::new(false),
             multipart_mode: OnceCell::new(),
-            probes: prefix.clone().join("probe"),
+            probe_folder: prefix.clone().join("probe"),
         }))
     }
 
@@ -141,7 +139,7 @@ impl UnsignedPayloadStore {
         if failed_mode == PayloadMode::Signed {
             return None;
         }
-        if self.is_confirmed.load(Ordering::Acquire) {
+        if self.has_successful_write.load(Ordering::Acquire) {
             let is_denied = matches!(error, Error::PermissionDenied { .. });
             return is_denied.then_some(PayloadMode::Signed);
         }
@@ -155,14 +153,14 @@ impl UnsignedPayloadStore {
         if has_advanced {
             tracing::info!(?mode, "bucket needs another payload mode");
         }
-        self.is_confirmed.store(true, Ordering::Release);
+        self.has_successful_write.store(true, Ordering::Release);
     }
 
     /// Finds the mode for multipart uploads with a test upload. Some stores know a checksum only for whole objects, and
     /// refuse an upload only when it is completed.
     async fn probe_multipart(&self) -> Result<PayloadMode> {
         let nanos = chrono::Utc::now().timestamp_nanos_opt().unwrap_or_default();
-        let location = self.probes.clone().join(format!("multipart-{}-{nanos}", std::process::id()));
+        let location = self.probe_folder.clone().join(format!("multipart-{}-{nanos}", std::process::id()));
 
         // The modes before this one were refused for plain writes, and need no test.
         let plain_write_mode = self.mode.get();

@@ -1,6 +1,6 @@
 //! Why brokers could not start. They leave the reason under `admin/`, where operators read it without a running broker.
 //!
-//! There is a fixed number of objects, the *slots*, and a hash of the host's name selects one. So a crash loop cannot
+//! There is a fixed number of slots, each an object, and a hash of the host's name selects one. So a crash loop cannot
 //! add more objects, and readers need no permission to list. Several hosts may share a slot.
 
 use std::fmt;

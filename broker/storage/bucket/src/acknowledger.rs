@@ -2,9 +2,8 @@
 //!
 //! Only this task acknowledges writes. In the order of the writes, it advances the partitions' durable end offsets,
 //! notifies callers, and releases memory.
-//!
-//! A write is *acknowledged* as soon as either the journal's members or the bucket have stored it. Its memory is
-//! *released* only when the bucket has.
+//! A write is acknowledged as soon as either the journal's members or the bucket have stored it. Its memory is
+//! released only when the bucket has.
 //!
 //! For example, the journaled writes 7, 8 and 9 are pending. The bucket has the writes up to 7, and the journal those up to 8.
 //! Write 7 is acknowledged and released, and leaves the queue. Write 8 is acknowledged, but stays until the bucket has it too.
@@ -27,8 +26,7 @@ use super::writer::AppendedBatch;
 /// A write that is not yet stored in the bucket.
 pub(super) struct PendingWrite {
     sequence: u64,
-    /// When the write began to wait for the bucket.
-    since: Instant,
+    waiting_since: Instant,
     batches: Vec<AppendedBatch>,
     group: GroupRole,
 }
@@ -65,12 +63,12 @@ impl GroupEnd {
 impl PendingWrite {
     /// A write that journal members can acknowledge before the bucket has stored it.
     pub(super) fn journaled(sequence: u64, batches: Vec<AppendedBatch>) -> Self {
-        Self { sequence, since: Instant::now(), batches, group: GroupRole::Journaled }
+        Self { sequence, waiting_since: Instant::now(), batches, group: GroupRole::Journaled }
     }
 
     /// The write that ends a group. `batches` are those that only the bucket acknowledges.
-    pub(super) fn group(sequence: u64, since: Instant, batches: Vec<AppendedBatch>, end: GroupEnd) -> Self {
-        Self { sequence, since, batches, group: GroupRole::End(end) }
+    pub(super) fn group(sequence: u64, waiting_since: Instant, batches: Vec<AppendedBatch>, end: GroupEnd) -> Self {
+        Self { sequence, waiting_since, batches, group: GroupRole::End(end) }
     }
 }
 
@@ -243,7 +241,7 @@ impl PendingWrites {
 
         if !batches.is_empty() {
             ends.add(&batches);
-            let oldest_pending_since = self.writes.front().map(|write| write.since);
+            let oldest_pending_since = self.writes.front().map(|write| write.waiting_since);
             shard.memory.release(batches, oldest_pending_since, &shard.settings);
             shard.throttle.wake();
         }

@@ -26,8 +26,7 @@ pub(super) struct EndedGroup {
     pub(super) uploads: Vec<Upload>,
     /// Notifies the callers that wait until scans of SlateDB see the group.
     pub(super) readable_waiters: Vec<oneshot::Sender<()>>,
-    /// Whether the write-ahead log is to be flushed after the group.
-    pub(super) flush: bool,
+    pub(super) should_flush_wal: bool,
     /// The checkpoint of a restore point, which begins after this group and before the next.
     pub(super) checkpoint: Option<PendingCheckpoint>,
 }
@@ -51,7 +50,7 @@ async fn commit_all(shard: &ShardContext, groups: &mut mpsc::UnboundedReceiver<E
 }
 
 async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
-    let EndedGroup { sequence, ops, uploads, readable_waiters, flush, checkpoint } = group;
+    let EndedGroup { sequence, ops, uploads, readable_waiters, should_flush_wal, checkpoint } = group;
     for upload in uploads {
         upload.finish().await?;
     }
@@ -66,7 +65,7 @@ async fn commit(shard: &ShardContext, group: EndedGroup) -> Result<(), String> {
     for caller in readable_waiters {
         let _ = caller.send(());
     }
-    if flush {
+    if should_flush_wal {
         shard.group_written.notify_one();
     }
     if let Some(checkpoint) = checkpoint {

@@ -57,8 +57,8 @@ pub(super) struct ShardContext {
     journaled_sequence: AtomicU64,
     commands: mpsc::UnboundedSender<WriteCommand>,
     writes_stopped: AtomicBool,
-    /// Why the shard has failed, or `None` while it works.
-    failed: watch::Sender<Option<Arc<str>>>,
+    /// It is `None` while the shard works.
+    failure_reason: watch::Sender<Option<Arc<str>>>,
     /// Cancels the shard's tasks.
     stop: CancellationToken,
 }
@@ -102,7 +102,7 @@ impl ShardContext {
             journaled_sequence: AtomicU64::new(0),
             commands,
             writes_stopped: AtomicBool::new(false),
-            failed: watch::Sender::new(None),
+            failure_reason: watch::Sender::new(None),
             stop,
         })
     }
@@ -110,7 +110,7 @@ impl ShardContext {
     /// Ends the shard and all handles of its partitions. Only the first reason counts.
     pub(super) fn fail(&self, reason: &str) {
         let reason: Arc<str> = Arc::from(reason);
-        let is_first_failure = self.failed.send_if_modified(|failure| {
+        let is_first_failure = self.failure_reason.send_if_modified(|failure| {
             if failure.is_some() {
                 return false;
             }
@@ -130,11 +130,11 @@ impl ShardContext {
     }
 
     pub(super) fn failed(&self) -> watch::Receiver<Option<Arc<str>>> {
-        self.failed.subscribe()
+        self.failure_reason.subscribe()
     }
 
     pub(super) fn check_usable(&self) -> Result<(), StoreError> {
-        match &*self.failed.borrow() {
+        match &*self.failure_reason.borrow() {
             Some(reason) => Err(StoreError::Unknown(reason.clone())),
             None => Ok(()),
         }
@@ -142,7 +142,7 @@ impl ShardContext {
 
     /// The error for a caller whose write was dropped.
     pub(super) fn dropped_write_error(&self) -> StoreError {
-        let reason = self.failed.borrow().clone();
+        let reason = self.failure_reason.borrow().clone();
         StoreError::Unknown(reason.unwrap_or_else(|| Arc::from("the shard is closed")))
     }
 
@@ -157,7 +157,7 @@ impl ShardContext {
 
     /// Whether the shard failed, or moves to another broker.
     pub(super) fn is_ending(&self) -> bool {
-        self.are_writes_stopped() || self.failed.borrow().is_some()
+        self.are_writes_stopped() || self.failure_reason.borrow().is_some()
     }
 
     /// Queues a write for the writer, without waiting.

@@ -41,8 +41,7 @@ pub(super) struct DatabaseStore {
     progress: Progress,
     /// Writes wait while this is locked.
     pub(super) write_lock: RwLock<()>,
-    /// The highest id of a write-ahead log object that was written through this store.
-    pub(super) wal_ids: watch::Sender<u64>,
+    pub(super) last_written_wal_id: watch::Sender<u64>,
 }
 
 struct MergeHooks {
@@ -62,7 +61,7 @@ impl DatabaseStore {
             merges: None,
             progress: Progress::default(),
             write_lock: RwLock::default(),
-            wal_ids: watch::Sender::new(0),
+            last_written_wal_id: watch::Sender::new(0),
         }
     }
 
@@ -105,7 +104,7 @@ impl DatabaseStore {
             // The first write decides where listings of the folder start.
             self.wal.wal_written(location);
             let written_id = number(location).unwrap_or(0);
-            self.wal_ids.send_modify(|highest_id| *highest_id = written_id.max(*highest_id));
+            self.last_written_wal_id.send_modify(|highest_id| *highest_id = written_id.max(*highest_id));
         } else if let Some(MergeHooks { polls, .. }) = &self.merges {
             if location.prefix_matches(&self.manifests.path) {
                 polls.manifest_written();

@@ -1,6 +1,6 @@
 //! Records how far a shard has got.
 //!
-//! The record is the shard's *floor*, the object `floors/<shard>`. A shard below its floor has lost objects. SlateDB
+//! A shard below its [`Floor`] has lost objects. SlateDB
 //! alone cannot tell a missing database from a new one, or a write-ahead log without its last objects from a complete
 //! one.
 //!
@@ -24,6 +24,7 @@ use super::unknown;
 /// Least time between two writes of a floor, each of which is a paid request.
 pub(super) const FLOOR_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The object `floors/<shard>`: a writer epoch and a write-ahead log object that the shard has reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Floor {
     pub epoch: u64,
@@ -65,17 +66,20 @@ pub(super) async fn write_floor(bucket: &Bucket, shard: u32, floor: Floor) -> Re
     }
 }
 
-/// Raises the floor when the shard has opened, while it gets writes, and when this owner releases it. `wal_ids` has the
-/// id of the last write-ahead log object that this owner has written.
-pub(super) async fn run_floor(shard: Arc<ShardContext>, wal_ids: watch::Receiver<u64>, stop: CancellationToken) {
-    let mut writer = FloorWriter { shard, wal_ids, stored_wal_id: None };
+/// Raises the floor when the shard has opened, while it gets writes, and when this owner releases it.
+pub(super) async fn run_floor(
+    shard: Arc<ShardContext>,
+    last_written_wal_id: watch::Receiver<u64>,
+    stop: CancellationToken,
+) {
+    let mut writer = FloorWriter { shard, last_written_wal_id, stored_wal_id: None };
     stop.run_until_cancelled(writer.raise_continually()).await;
     writer.raise_after_release().await;
 }
 
 struct FloorWriter {
     shard: Arc<ShardContext>,
-    wal_ids: watch::Receiver<u64>,
+    last_written_wal_id: watch::Receiver<u64>,
     /// The id in the last floor that this owner has written. `None` before the first one.
     stored_wal_id: Option<u64>,
 }
@@ -103,14 +107,14 @@ impl FloorWriter {
 
     /// Waits until the current id differs from the stored one, and returns it. Returns `None` if the sender is gone.
     async fn wait_for_new_wal_id(&mut self) -> Option<u64> {
-        let wal_id = self.wal_ids.wait_for(|id| Some(*id) != self.stored_wal_id).await.ok()?;
+        let wal_id = self.last_written_wal_id.wait_for(|id| Some(*id) != self.stored_wal_id).await.ok()?;
         Some(*wal_id)
     }
 
     /// Writes the floor a last time, but only after an orderly release. An owner that was fenced would lower the floor
     /// of its successor.
     async fn raise_after_release(&self) {
-        let wal_id = *self.wal_ids.borrow();
+        let wal_id = *self.last_written_wal_id.borrow();
         let is_released = self.shard.are_writes_stopped();
         let is_outdated = self.stored_wal_id != Some(wal_id);
         if is_released && is_outdated {

@@ -27,14 +27,14 @@ pub(super) async fn run_memtable_flusher(shard: Arc<ShardContext>, interval: Dur
             continue;
         }
 
-        shard.memory.set_flushing(true);
+        shard.memory.begin_flush();
         match shard.db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await {
             // The memory is released at once, or the next round could flush a nearly empty memtable.
             Ok(()) => shard.memory.release_memtable(shard.db.manifest().last_l0_seq()),
             // This is not fatal: if the store fails, flushes of the write-ahead log fail too, and end the shard.
             Err(error) => tracing::debug!(%error, "memtable not flushed"),
         }
-        shard.memory.set_flushing(false);
+        shard.memory.end_flush();
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tells missing batches from those that Kafka's compaction has removed, so that consumers never skip lost records.
 //!
-//! A *gap* is a range of offsets that no batch covers. What it means depends on what the segment's row says:
+//! What a [`Gap`] means depends on what the segment's row says:
 //!
 //! - The segment was never compacted: records are lost. Even a mirrored topic has no gaps, because empty batches fill
 //!   them.
@@ -22,16 +22,14 @@ use super::partition::{BucketSegment, PartitionLog};
 use super::partition_handle::BucketPartitionHandle;
 use super::rows::Compacted;
 
-/// Bytes of one scan while a segment is counted.
-const COUNTED_BYTES: usize = 4 << 20;
+const BYTES_PER_COUNTING_SCAN: usize = 4 << 20;
 /// The number of offsets in a batch that a scan assumes until it has seen batches.
 const INITIAL_OFFSETS_PER_BATCH: Offset = 1;
 
 /// The batches of a scan, up to the first one that is missing or damaged.
 pub(super) struct LoadedBatches {
     pub(super) batches: Vec<LoadedBatch>,
-    /// Whether no batch is missing or damaged.
-    pub(super) has_all: bool,
+    pub(super) has_all_batches: bool,
 }
 
 /// Offsets that none of the loaded batches covers.
@@ -53,10 +51,10 @@ impl BucketPartitionHandle {
         end: Option<Offset>,
     ) -> Result<LoadedBatches, StoreError> {
         let mut batches = load_batches(&self.shard, rows).await?;
-        let has_all = batches.len() == rows.len();
+        let has_all_batches = batches.len() == rows.len();
 
         // Batches that could not be loaded must not count as a gap before `end`.
-        let loaded_end = if has_all { end } else { None };
+        let loaded_end = if has_all_batches { end } else { None };
         for Gap { offsets: gap, batches_before } in find_gaps(from, &batches, loaded_end) {
             let Some(segment) = self.find_incomplete_segment(&gap).await? else {
                 // Compaction explains this gap, or a trim.
@@ -71,11 +69,11 @@ impl BucketPartitionHandle {
                 )));
             }
             batches.truncate(batches_before);
-            return Ok(LoadedBatches { batches, has_all: false });
+            return Ok(LoadedBatches { batches, has_all_batches: false });
         }
 
         self.shard.health.read_succeeded(self.partition.number, from, &batches);
-        Ok(LoadedBatches { batches, has_all })
+        Ok(LoadedBatches { batches, has_all_batches })
     }
 
     /// Finds a segment that has lost batches in a gap. Call it after the scan: trims and compaction update the segments
@@ -102,15 +100,15 @@ impl BucketPartitionHandle {
 
     /// Whether the segment's batches add up to the size in its row. The answer is cached.
     async fn has_all_bytes(&self, segment: BucketSegment) -> Result<bool, StoreError> {
-        if let Some(has_all) = self.partition.log.lock().counted_segments.get(&segment.start) {
-            return Ok(*has_all);
+        if let Some(has_all_batches) = self.partition.log.lock().is_complete_by_segment_start.get(&segment.start) {
+            return Ok(*has_all_batches);
         }
 
         let offsets = segment.start..segment.row.end;
         let read = ReadRange { from: offsets.start, until: offsets.end, max_bytes: usize::MAX, at_least_one: true };
         let mut scan = RowScan::new(self, read, INITIAL_OFFSETS_PER_BATCH);
         while !scan.is_done() {
-            scan.advance(COUNTED_BYTES).await?;
+            scan.advance(BYTES_PER_COUNTING_SCAN).await?;
             // Only the sum in `scan.bytes` is needed.
             scan.rows.clear();
         }
@@ -118,9 +116,9 @@ impl BucketPartitionHandle {
         let mut log = self.partition.log.lock();
         // If the segment has changed or was trimmed during the scan, a smaller sum proves no loss.
         let has_changed = log.segments_in(offsets) != [segment] || log.log_start > segment.start;
-        let has_all = has_changed || scan.bytes as u64 >= segment.row.bytes;
-        log.counted_segments.insert(segment.start, has_all);
-        Ok(has_all)
+        let has_all_batches = has_changed || scan.bytes as u64 >= segment.row.bytes;
+        log.is_complete_by_segment_start.insert(segment.start, has_all_batches);
+        Ok(has_all_batches)
     }
 }
 

@@ -41,17 +41,17 @@ const KIND_SHARD: u8 = 0;
 /// This byte follows [`KIND_SHARD`] in the key of the journal members.
 const JOURNAL_MEMBERS: u8 = 1;
 /// A format's number minus this is the byte in its key: format 5 has the byte 2, and so on.
-const FORMAT_OFFSET: u8 = 3;
+const FORMAT_NUMBER_TO_KEY_OFFSET: u8 = 3;
 const KIND_PARTITION: u8 = 1;
 const KIND_SEGMENT: u8 = 2;
 const KIND_STATE: u8 = 3;
 
 /// Stands for the partition number in the keys of data objects. No partition gets it.
-const OBJECTS: PartitionNumber = PartitionNumber::MAX;
+const RESERVED_PARTITION_NUMBER: PartitionNumber = PartitionNumber::MAX;
 
-const MINUTE: i64 = 60_000;
-const HOUR: i64 = 60 * MINUTE;
-const DAY: i64 = 24 * HOUR;
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
+const DAY_MS: i64 = 24 * HOUR_MS;
 
 /// Groups partitions by retention, so that records that expire at about the same time share files.
 ///
@@ -85,21 +85,21 @@ impl RetentionClass {
     pub(super) const COMPACTED: Self = Self(1);
     /// The classes 2 to 8 of the table above.
     const TIMED: [TimedClass; 7] = [
-        TimedClass { max_retention_ms: HOUR, span_ms: 10 * MINUTE },
-        TimedClass { max_retention_ms: 6 * HOUR, span_ms: HOUR },
-        TimedClass { max_retention_ms: DAY, span_ms: 4 * HOUR },
-        TimedClass { max_retention_ms: 7 * DAY, span_ms: DAY },
-        TimedClass { max_retention_ms: 30 * DAY, span_ms: 5 * DAY },
-        TimedClass { max_retention_ms: 365 * DAY, span_ms: 30 * DAY },
-        TimedClass { max_retention_ms: i64::MAX, span_ms: 180 * DAY },
+        TimedClass { max_retention_ms: HOUR_MS, span_ms: 10 * MINUTE_MS },
+        TimedClass { max_retention_ms: 6 * HOUR_MS, span_ms: HOUR_MS },
+        TimedClass { max_retention_ms: DAY_MS, span_ms: 4 * HOUR_MS },
+        TimedClass { max_retention_ms: 7 * DAY_MS, span_ms: DAY_MS },
+        TimedClass { max_retention_ms: 30 * DAY_MS, span_ms: 5 * DAY_MS },
+        TimedClass { max_retention_ms: 365 * DAY_MS, span_ms: 30 * DAY_MS },
+        TimedClass { max_retention_ms: i64::MAX, span_ms: 180 * DAY_MS },
     ];
     const FIRST_TIMED: u8 = 2;
     /// The lengths of the time spans (ms) of the classes 9 to 13, which replace the classes 4 to 8 in format 5. A shorter span
     /// collects fewer files, so SlateDB has to merge them less often.
-    const SHORT_SPANS: [i64; 5] = [HOUR, HOUR, 6 * HOUR, 2 * DAY, 14 * DAY];
+    const SHORT_SPANS_MS: [i64; 5] = [HOUR_MS, HOUR_MS, 6 * HOUR_MS, 2 * DAY_MS, 14 * DAY_MS];
     const FIRST_SHORT: u8 = Self::FIRST_TIMED + Self::TIMED.len() as u8;
     /// Class 4, the first one that format 5 replaces.
-    const FIRST_REPLACED: u8 = Self::FIRST_SHORT - Self::SHORT_SPANS.len() as u8;
+    const FIRST_REPLACED: u8 = Self::FIRST_SHORT - Self::SHORT_SPANS_MS.len() as u8;
 
     pub(super) fn of(options: &PartitionOptions) -> Self {
         if options.compacted {
@@ -123,7 +123,7 @@ impl RetentionClass {
     }
 
     pub(super) fn from_byte(byte: u8) -> Option<Self> {
-        (byte < Self::FIRST_SHORT + Self::SHORT_SPANS.len() as u8).then_some(Self(byte))
+        (byte < Self::FIRST_SHORT + Self::SHORT_SPANS_MS.len() as u8).then_some(Self(byte))
     }
 
     pub(super) fn byte(self) -> u8 {
@@ -133,7 +133,7 @@ impl RetentionClass {
     /// The time span of records that are appended at `now_ms` (ms since 1970).
     pub(super) fn time_span(self, now_ms: i64) -> u32 {
         let span_ms = if let Some(tier) = self.0.checked_sub(Self::FIRST_SHORT) {
-            Self::SHORT_SPANS[usize::from(tier)]
+            Self::SHORT_SPANS_MS[usize::from(tier)]
         } else if let Some(tier) = self.0.checked_sub(Self::FIRST_TIMED) {
             Self::TIMED[usize::from(tier)].span_ms
         } else {
@@ -201,7 +201,7 @@ pub(super) fn journal_members() -> Bytes {
 /// The key that marks a format as in use. A broker that does not know the key refuses to open the shard.
 pub(super) fn format(format: Format) -> Bytes {
     let mut key = meta_key(KIND_SHARD, 1);
-    key.put_u8(format.number() - FORMAT_OFFSET);
+    key.put_u8(format.number() - FORMAT_NUMBER_TO_KEY_OFFSET);
     key.freeze()
 }
 
@@ -228,7 +228,7 @@ pub(super) fn state(number: PartitionNumber, entry: &[u8]) -> Bytes {
 /// The key with which a repair asks the next owner to skip offsets. It is state of a number that no partition gets, and so
 /// needs no format.
 pub(super) fn offset_skip() -> Bytes {
-    state(OBJECTS, b"skip")
+    state(RESERVED_PARTITION_NUMBER, b"skip")
 }
 
 /// The whole state of a partition. The caller's key follows the first [`STATE_PREFIX_LEN`] bytes.
@@ -263,7 +263,7 @@ pub(super) fn batch_range(prefix: SegmentPrefix, number: PartitionNumber, last_o
 
 pub(super) fn object(name: ObjectName) -> Bytes {
     // The id takes the place of an offset. It fits into an `i64`, because it starts with an epoch, which is a non-negative `i32`.
-    batch(name.prefix, OBJECTS, name.id.to_bits() as i64)
+    batch(name.prefix, RESERVED_PARTITION_NUMBER, name.id.to_bits() as i64)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -286,7 +286,7 @@ impl ShardKey {
             return Self::parse_meta(suffix);
         }
         Some(match parse_number_and_offset(suffix)? {
-            (OBJECTS, id) => Self::Object(ObjectName { prefix, id: ObjectId::from_bits(id as u64) }),
+            (RESERVED_PARTITION_NUMBER, id) => Self::Object(ObjectName { prefix, id: ObjectId::from_bits(id as u64) }),
             (number, last_offset) => Self::Batch(prefix, number, last_offset),
         })
     }
@@ -298,7 +298,8 @@ impl ShardKey {
             KIND_SHARD if rest.is_empty() => Some(Self::Shard),
             KIND_SHARD if *rest == [JOURNAL_MEMBERS] => Some(Self::JournalMembers),
             KIND_SHARD => {
-                let format = Format::ALL.iter().find(|format| *rest == [format.number() - FORMAT_OFFSET])?;
+                let format =
+                    Format::ALL.iter().find(|format| *rest == [format.number() - FORMAT_NUMBER_TO_KEY_OFFSET])?;
                 Some(Self::Format(*format))
             }
             KIND_PARTITION => Some(Self::Partition(u32::from_be_bytes(rest.try_into().ok()?))),
@@ -403,11 +404,14 @@ mod tests {
     #[test]
     fn retention_class_depends_on_retention_and_compaction() {
         let class = |retention_ms| RetentionClass::of(&options(retention_ms)).byte();
-        assert_eq!([0, 1, HOUR, HOUR + 1, 7 * DAY, 8 * DAY, -1, i64::MAX].map(class), [2, 2, 2, 3, 5, 6, 8, 8]);
+        assert_eq!(
+            [0, 1, HOUR_MS, HOUR_MS + 1, 7 * DAY_MS, 8 * DAY_MS, -1, i64::MAX].map(class),
+            [2, 2, 2, 3, 5, 6, 8, 8]
+        );
         assert_eq!(RetentionClass::of(&PartitionOptions { compacted: true, ..options(1) }), RetentionClass::COMPACTED);
         assert!(!RetentionClass::META.has_time_spans() && !RetentionClass::COMPACTED.has_time_spans());
         assert!(RetentionClass(2).has_time_spans());
-        assert_eq!(RetentionClass(5).time_span(3 * DAY + 5), 3);
+        assert_eq!(RetentionClass(5).time_span(3 * DAY_MS + 5), 3);
         assert_eq!(
             (
                 RetentionClass::COMPACTED.time_span(i64::MAX),
@@ -424,7 +428,7 @@ mod tests {
     fn format_5_has_shorter_time_spans() {
         let short: Vec<_> = (0..=13).map(|class| RetentionClass(class).with_short_time_spans().byte()).collect();
         assert_eq!(short, [0, 1, 2, 3, 9, 10, 11, 12, 13, 9, 10, 11, 12, 13]);
-        let spans: Vec<_> = (2..=13).map(|class| RetentionClass(class).time_span(360 * DAY)).collect();
+        let spans: Vec<_> = (2..=13).map(|class| RetentionClass(class).time_span(360 * DAY_MS)).collect();
         assert_eq!(spans, [51_840, 8_640, 2_160, 360, 72, 12, 2, 8_640, 8_640, 1_440, 180, 25]);
     }
 }

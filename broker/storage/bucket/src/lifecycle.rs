@@ -1,8 +1,7 @@
 //! Creates, opens and deletes the partitions of a shard.
 //!
-//! Callers name a partition by its *id*: topic and index. Within a shard, its keys are stored under a
-//! [`PartitionNumber`]. The partition's *row* is the entry in SlateDB that links the number to the id. In memory, each
-//! row is a [`BucketPartition`] in the shard's registry. A row is in one of three states:
+//! A partition's row links its [`PartitionNumber`] to its [`PartitionId`]. In memory, each row is a [`BucketPartition`]
+//! in the shard's registry, in one of three states:
 //!
 //! | state | meaning | registry maps that have it |
 //! | --- | --- | --- |
@@ -44,8 +43,8 @@ struct Opening {
     generation: u64,
     /// Whether anything was written for the partition since the shard was opened.
     has_writes: bool,
-    /// Whether this owner has created the partition and never opened it, so that it has no stored state.
-    is_new: bool,
+    /// Such a partition has no stored state.
+    is_created_and_unopened: bool,
 }
 
 impl Shard {
@@ -156,7 +155,7 @@ impl Shard {
         let creating_move = {
             let log = partition.log.lock();
             log.check_unsealed()?;
-            log.moves.made_by
+            log.moves.creating_move
         };
         if creating_move != placement.last_move {
             let reason =
@@ -180,10 +179,13 @@ impl Shard {
         handle: &BucketPartitionHandle,
         opening: &Opening,
     ) -> Result<Vec<(Bytes, StateRow)>, StoreError> {
-        let result =
-            if opening.is_new { Ok(Vec::new()) } else { self.preloaded.take_or_read(handle, opening.has_writes).await };
+        let result = if opening.is_created_and_unopened {
+            Ok(Vec::new())
+        } else {
+            self.preloaded.take_or_read(handle, opening.has_writes).await
+        };
         // This turns `Corrupt` into `Rejected`, so that the opening is retried.
-        self.context.health.state_read(handle.partition.number, result)
+        self.context.health.note_state_read(handle.partition.number, result)
     }
 
     /// Deletes a partition that has never moved. Moved ones are refused, because a caller that is unaware of shards could mistake
@@ -230,8 +232,9 @@ impl Opening {
     fn start(partition: &BucketPartition, options: PartitionOptions) -> Result<Self, StoreError> {
         let mut log = partition.log.lock();
         let generation = log.start_opening(options)?;
-        let opening = Self { generation, has_writes: log.has_writes(), is_new: log.is_new };
-        log.is_new = false;
+        let opening =
+            Self { generation, has_writes: log.has_writes(), is_created_and_unopened: log.is_created_and_unopened };
+        log.is_created_and_unopened = false;
         Ok(opening)
     }
 

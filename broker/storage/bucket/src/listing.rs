@@ -26,15 +26,14 @@ use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, Result};
 
 /// The first listing of the write-ahead log starts this many numbers before the fence, to find the previous owner's garbage.
 /// With the default settings, that garbage is up to 9,000 objects.
-const WAL_LOOK_BACK: u64 = 50_000;
+const WAL_NUMBERS_BEFORE_FENCE: u64 = 50_000;
 /// The first listing of another folder starts this many numbers before the boundary. Its garbage is up to 1,000 objects.
-const BOUNDARY_LOOK_BACK: u64 = 5_000;
-/// The whole folder is first listed after this many listings: an hour, with the default interval of the garbage collector.
-const FIRST_WHOLE_LISTING: u64 = 12;
-/// It is listed again every this many listings: daily, with the default interval.
-const WHOLE_LISTING_INTERVAL: u64 = 288;
-/// The value of [`NumberedFolder::start`] until a start is known.
-const UNKNOWN: u64 = u64::MAX;
+const NUMBERS_BEFORE_BOUNDARY: u64 = 5_000;
+/// That is an hour, with the default interval of the garbage collector.
+const LISTINGS_BEFORE_FIRST_WHOLE_ONE: u64 = 12;
+/// That is a day, with the default interval.
+const LISTINGS_PER_WHOLE_ONE: u64 = 288;
+const UNKNOWN_START: u64 = u64::MAX;
 
 pub(super) struct NumberedFolder {
     store: Arc<dyn ObjectStore>,
@@ -57,14 +56,14 @@ impl NumberedFolder {
     }
 
     fn new(store: Arc<dyn ObjectStore>, path: Path, boundary: Option<Path>) -> Arc<Self> {
-        Arc::new(Self { store, path, boundary, start: AtomicU64::new(UNKNOWN), listing_count: AtomicU64::new(0) })
+        Arc::new(Self { store, path, boundary, start: AtomicU64::new(UNKNOWN_START), listing_count: AtomicU64::new(0) })
     }
 
     /// Notes that this owner has written an object of the write-ahead log. Only the first call has an effect: that object is the
     /// fence, which decides where the first listing starts.
     pub(super) fn wal_written(&self, location: &Path) {
         if let Some(number) = number(location) {
-            self.init_start(number.saturating_sub(WAL_LOOK_BACK));
+            self.init_start(number.saturating_sub(WAL_NUMBERS_BEFORE_FENCE));
         }
     }
 
@@ -78,7 +77,7 @@ impl NumberedFolder {
         }
 
         let earlier_listings = self.listing_count.fetch_add(1, Ordering::Relaxed);
-        let is_whole_listing_due = earlier_listings % WHOLE_LISTING_INTERVAL == FIRST_WHOLE_LISTING;
+        let is_whole_listing_due = earlier_listings % LISTINGS_PER_WHOLE_ONE == LISTINGS_BEFORE_FIRST_WHOLE_ONE;
         if is_whole_listing_due {
             tokio::spawn(self.find_older_garbage());
         }
@@ -87,7 +86,7 @@ impl NumberedFolder {
 
     /// Lists the objects from the number `start` on. If there are none, or the start is unknown, it lists the whole folder.
     async fn list_from(&self, start: u64) -> Result<Vec<ObjectMeta>> {
-        let can_skip_objects = start != 0 && start != UNKNOWN;
+        let can_skip_objects = start != 0 && start != UNKNOWN_START;
         if can_skip_objects {
             // Without its extension, this name sorts just before the object with that number.
             let offset = self.path.clone().join(format!("{start:020}"));
@@ -109,16 +108,16 @@ impl NumberedFolder {
     }
 
     fn init_start(&self, start: u64) {
-        self.move_start(UNKNOWN, start);
+        self.move_start(UNKNOWN_START, start);
     }
 
     /// Derives the start from the folder's boundary, if it has one and the start is still unknown.
     async fn init_start_from_boundary(&self) -> Result<()> {
         if let Some(boundary) = &self.boundary
-            && self.start() == UNKNOWN
+            && self.start() == UNKNOWN_START
         {
             let deleted_up_to = self.read_boundary(boundary).await?;
-            self.init_start(deleted_up_to.saturating_sub(BOUNDARY_LOOK_BACK));
+            self.init_start(deleted_up_to.saturating_sub(NUMBERS_BEFORE_BOUNDARY));
         }
         Ok(())
     }
@@ -200,7 +199,7 @@ mod tests {
         let wal = NumberedFolder::wal(Arc::new(InMemory::new()), &Path::from("shards/1"));
         put(&wal, &[7, 100_000], "rows").await;
         wal.wal_written(&object(&wal, 100_000));
-        for _ in 0..=FIRST_WHOLE_LISTING {
+        for _ in 0..=LISTINGS_BEFORE_FIRST_WHOLE_ONE {
             assert_eq!(listed(&wal).await, [100_000]);
         }
         tokio::task::yield_now().await;

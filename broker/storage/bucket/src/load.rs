@@ -19,7 +19,7 @@ use super::moves::rules::first_own_segment;
 use super::partition::{BucketPartition, BucketSegment};
 use super::registry::ShardPartitions;
 use super::repair::skip::CreatedPartition;
-use super::rows::{Compacted, FORMAT_ROW, PartitionRow, RowMoves, SegmentRow, ShardRow};
+use super::rows::{Compacted, FORMAT_MARKER_VALUE, PartitionRow, RowMoves, SegmentRow, ShardRow};
 use super::writer::WriteOp;
 use super::{corrupt, unknown};
 
@@ -75,7 +75,7 @@ impl ShardHeaders {
     /// Returns the changes that create, without records, those of the partitions that the shard lacks.
     pub(super) fn create_missing(&self, partitions: impl Iterator<Item = CreatedPartition>) -> Vec<WriteOp> {
         let mut rows_by_id = BTreeMap::<PartitionId, Vec<RowMoves>>::new();
-        for row in self.partitions.values().filter(|row| !row.aside) {
+        for row in self.partitions.values().filter(|row| !row.is_set_aside) {
             rows_by_id.entry(row.id).or_default().push(row.moves);
         }
 
@@ -83,15 +83,16 @@ impl ShardHeaders {
         let mut next_number = self.next_number;
         for partition in partitions {
             let id = partition.id();
-            let made_by = partition.made_by();
+            let creating_move = partition.creating_move();
             // A row that an earlier move has sealed is from an earlier stay in this shard, and does not count.
             let rows = rows_by_id.get(&id).map(Vec::as_slice).unwrap_or_default();
-            let is_missing = rows.iter().all(|row| row.seal.is_some_and(|seal| seal.number < made_by));
+            let is_missing = rows.iter().all(|row| row.seal.is_some_and(|seal| seal.number < creating_move));
             if !is_missing {
                 continue;
             }
 
-            let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves { made_by, seal: None } };
+            let row =
+                PartitionRow { id, is_set_aside: false, log_start: 0, moves: RowMoves { creating_move, seal: None } };
             ops.push(WriteOp::Put(keys::partition(next_number), row.encode()));
             ops.push(first_own_segment(0).put_op(next_number, row.moves));
             next_number += 1;
@@ -104,7 +105,7 @@ impl ShardHeaders {
     pub(super) fn skip_offsets(&self, count: i64, spared_topics: &HashSet<Uuid>, now_ms: i64) -> Vec<WriteOp> {
         let mut ops = Vec::new();
         for (&number, row) in &self.partitions {
-            let is_active = !row.aside && row.moves.seal.is_none();
+            let is_active = !row.is_set_aside && row.moves.seal.is_none();
             let Some(last_segment) = self.segments.get(&number).and_then(|segments| segments.last()) else { continue };
             let start = last_segment.row.end;
             let Some(end) = start.checked_add(count) else { continue };
@@ -135,7 +136,7 @@ impl ShardHeaders {
         match ShardKey::parse(key).ok_or_else(unsupported_row)? {
             ShardKey::Shard => self.next_number = ShardRow::decode(value).ok_or_else(unsupported_row)?.next_number,
             // Such a key is only a marker, whose value is always the same.
-            ShardKey::Format(_) if FORMAT_ROW != value => return Err(unsupported_row()),
+            ShardKey::Format(_) if FORMAT_MARKER_VALUE != value => return Err(unsupported_row()),
             ShardKey::Format(format) => {
                 self.formats.insert(format);
             }
@@ -198,7 +199,7 @@ impl ShardHeaders {
 
         let mut partitions = ShardPartitions {
             next_number: self.next_number,
-            loaded: true,
+            are_headers_read: true,
             formats: self.formats.clone(),
             ..ShardPartitions::default()
         };
@@ -219,7 +220,7 @@ impl ShardHeaders {
             partitions.by_number.insert(number, partition.clone());
             if row.moves.seal.is_some() {
                 partitions.sealed.insert((row.id, number), partition);
-            } else if !row.aside {
+            } else if !row.is_set_aside {
                 let duplicate = partitions.by_id.insert(row.id, partition);
                 if duplicate.is_some() {
                     return Err(corrupt(format_args!(
@@ -256,7 +257,7 @@ mod tests {
     fn partition_row() -> PartitionRow {
         PartitionRow {
             id: PartitionId { topic: Uuid::from_u128(1), index: 0 },
-            aside: false,
+            is_set_aside: false,
             log_start: 0,
             moves: RowMoves::default(),
         }
@@ -299,7 +300,7 @@ mod tests {
             let mut headers = ShardHeaders { next_number: 9, ..ShardHeaders::default() };
             for (number, is_sealed) in (0..).zip(seals) {
                 let seal = is_sealed.then_some(Seal { number: 2 * number + 1, target: 1, is_imported: false });
-                let row = PartitionRow { moves: RowMoves { made_by: 2 * number, seal }, ..partition_row() };
+                let row = PartitionRow { moves: RowMoves { creating_move: 2 * number, seal }, ..partition_row() };
                 headers.add(&keys::partition(number), &row.encode()).expect("known");
             }
             headers.into_partitions().ok().map(|partitions| (partitions.sealed.len(), partitions.by_id.len()))

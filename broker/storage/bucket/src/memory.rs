@@ -149,8 +149,7 @@ pub(super) struct ShardMemory {
 #[derive(Default)]
 struct ShardUsage {
     undurable_bytes: usize,
-    /// The time since which the oldest undurable batch has been waiting.
-    oldest_undurable: Option<Instant>,
+    undurable_since: Option<Instant>,
     /// The part of `undurable_bytes` that belongs to internal topics.
     internal_bytes: usize,
     /// The part of `undurable_bytes` that was given to the journal.
@@ -215,7 +214,7 @@ impl ShardMemory {
         }
 
         usage.undurable_bytes += bytes;
-        usage.oldest_undurable.get_or_insert_with(Instant::now);
+        usage.undurable_since.get_or_insert_with(Instant::now);
         if usage.is_open() {
             self.broker.undurable_bytes.fetch_add(bytes, Ordering::AcqRel);
         }
@@ -246,7 +245,7 @@ impl ShardMemory {
 
         usage.undurable_bytes -= bytes;
         usage.internal_bytes -= internal_bytes;
-        usage.oldest_undurable =
+        usage.undurable_since =
             if usage.undurable_bytes == 0 { None } else { Some(next_write_since.unwrap_or_else(Instant::now)) };
         if usage.is_open() {
             self.broker.undurable_bytes.fetch_sub(bytes, Ordering::AcqRel);
@@ -254,7 +253,7 @@ impl ShardMemory {
     }
 
     fn report_waiting_time(&self, usage: &ShardUsage) {
-        if let Some(since) = usage.oldest_undurable
+        if let Some(since) = usage.undurable_since
             && let Some(observer) = self.flush_observer.get()
         {
             observer(since.elapsed());
@@ -282,7 +281,7 @@ impl ShardMemory {
 
     /// How long the oldest batch that is not durable has been waiting.
     pub(super) fn undurable_age(&self) -> Option<Duration> {
-        self.usage.lock().oldest_undurable.map(|since| since.elapsed())
+        self.usage.lock().undurable_since.map(|since| since.elapsed())
     }
 
     /// Counts bytes that are given to the journal. Returns the total of journaled bytes that are still undurable.
@@ -320,10 +319,18 @@ impl ShardMemory {
         self.update_flush_candidate(&usage);
     }
 
-    pub(super) fn set_flushing(&self, is_flushing: bool) {
+    pub(super) fn begin_flush(&self) {
+        self.set_phase_if_open(ShardPhase::Flushing);
+    }
+
+    pub(super) fn end_flush(&self) {
+        self.set_phase_if_open(ShardPhase::Active);
+    }
+
+    fn set_phase_if_open(&self, phase: ShardPhase) {
         let mut usage = self.usage.lock();
         if usage.is_open() {
-            usage.phase = if is_flushing { ShardPhase::Flushing } else { ShardPhase::Active };
+            usage.phase = phase;
         }
         self.update_flush_candidate(&usage);
     }
@@ -387,7 +394,7 @@ mod tests {
         assert!(!large.should_flush_memtable(&settings));
         small.add_to_memtable(2, 1);
         assert!(large.should_flush_memtable(&settings) && !small.should_flush_memtable(&settings));
-        large.set_flushing(true);
+        large.begin_flush();
         assert!(!small.should_flush_memtable(&settings), "the flush of the other one makes room");
         small.add_to_memtable(3, 60);
         assert!(small.should_flush_memtable(&settings), "a slow flush does not hold up the others");

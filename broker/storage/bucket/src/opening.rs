@@ -1,6 +1,6 @@
 //! Opens a shard's database, and says why if that fails.
 //!
-//! Each opening raises the database's *writer epoch*. That *fences* earlier owners: their writes fail from then on.
+//! Each opening raises the database's writer epoch. That fences earlier owners: their writes fail from then on.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use super::merges::ShardMerges;
 use super::merges::polls::MergePolls;
 use super::progress::Progress;
 use super::registry::PartitionRegistry;
-use super::repair::LOCKED;
+use super::repair::LOCK_EXTRACTOR_NAME;
 use super::retention::ShardRetention;
 use super::settings::ShardEnvironment;
 use super::shard::{close_database, shard_path};
@@ -34,8 +34,7 @@ use super::{corrupt, unknown};
 pub(super) struct OpenDatabase {
     pub(super) db: Db,
     pub(super) registry: Arc<PartitionRegistry>,
-    /// The id of the last write-ahead log object that this owner has written.
-    pub(super) wal_ids: watch::Receiver<u64>,
+    pub(super) last_written_wal_id: watch::Receiver<u64>,
 }
 
 /// Opens the database, which fences its earlier owners. With `expected_epoch`, it fails if the stored writer epoch differs.
@@ -87,7 +86,7 @@ pub(super) async fn open_database(
     // The searches for missing and corrupt objects bypass `store`, which records the other progress.
     let building = Box::pin(build_if_complete(builder, &store, &bucket, number));
     let db = on_each_answer(building, || progress.record_page()).await?;
-    Ok(OpenDatabase { db, registry, wal_ids: store.wal_ids.subscribe() })
+    Ok(OpenDatabase { db, registry, last_written_wal_id: store.last_written_wal_id.subscribe() })
 }
 
 /// Opens the database, unless objects of the shard are missing.
@@ -138,8 +137,8 @@ fn open_error(number: u32, error: &slatedb::Error) -> StoreError {
         ErrorKind::Closed(CloseReason::Fenced) => opened_by_another(number),
         ErrorKind::Data if is_lost_race(error) => opened_by_another(number),
         ErrorKind::Data => corrupt(format_args!("shard {number}: {error}")),
-        // During a repair, the manifest names `LOCKED` as its format of keys, which SlateDB refuses.
-        ErrorKind::Invalid if error.to_string().contains(LOCKED) => corrupt(format_args!(
+        // During a repair, the manifest names `LOCK_EXTRACTOR_NAME` as its format of keys, which SlateDB refuses.
+        ErrorKind::Invalid if error.to_string().contains(LOCK_EXTRACTOR_NAME) => corrupt(format_args!(
             "shard {number} is being repaired; if that was interrupted, repeat `lockgate cluster repair`"
         )),
         _ => unknown(format_args!("shard {number} cannot be opened: {error}")),

@@ -98,7 +98,7 @@ impl BucketSegment {
 
     /// The write that stores the segment's row. `moves` are those of its partition, and decide the row's version.
     pub(super) fn put_op(&self, number: PartitionNumber, moves: RowMoves) -> WriteOp {
-        let was_imported = moves.made_by > 0;
+        let was_imported = moves.creating_move > 0;
         let row = if was_imported { self.row.encode_version_2() } else { self.row.encode() };
         WriteOp::Put(keys::segment(number, self.start), row)
     }
@@ -132,13 +132,13 @@ pub(super) struct PartitionLog {
     /// Whether writes skip the journal for now, whatever the options say.
     pub(super) bypasses_journal: bool,
     has_writes: bool,
-    /// The partition was created by this owner and has never been opened, so it has no stored state.
-    pub(super) is_new: bool,
+    /// A partition that this owner has created has no stored state before its first opening.
+    pub(super) is_created_and_unopened: bool,
     /// The number of queued writes with which log compaction brings batches from the partition's old shard into this one.
     /// While there are any, scans wait for SlateDB, because they would miss those batches.
     pub(super) unwritten_replacements: usize,
     /// For each segment that [`super::gaps`] has checked, by start offset: whether it still has all its bytes.
-    pub(super) counted_segments: HashMap<Offset, bool>,
+    pub(super) is_complete_by_segment_start: HashMap<Offset, bool>,
 }
 
 /// The writes of an append, and the memory that it needs.
@@ -170,9 +170,9 @@ impl BucketPartition {
             last_write_bypassed_journal: false,
             bypasses_journal: false,
             has_writes: false,
-            is_new: false,
+            is_created_and_unopened: false,
             unwritten_replacements: 0,
-            counted_segments: HashMap::new(),
+            is_complete_by_segment_start: HashMap::new(),
         };
 
         let durable_log_start = AtomicI64::new(row.log_start);
@@ -194,13 +194,13 @@ impl BucketPartition {
     ) -> (Self, [WriteOp; 2]) {
         let class = RetentionClass::of(options);
         let segment = BucketSegment::empty(0, SegmentPrefix { class, time_span: class.time_span(now_ms) });
-        let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
+        let row = PartitionRow { id, is_set_aside: false, log_start: 0, moves: RowMoves::default() };
         let ops = [WriteOp::Put(keys::partition(number), row.encode()), segment.put_op(number, row.moves)];
 
         let mut partition = Self::new(number, row, vec![segment], None);
         let log = partition.log.get_mut();
         log.has_writes = true;
-        log.is_new = true;
+        log.is_created_and_unopened = true;
         (partition, ops)
     }
 
@@ -217,12 +217,12 @@ impl BucketPartition {
     }
 
     pub(super) fn set_aside_op(&self, log: &PartitionLog) -> WriteOp {
-        let row = PartitionRow { aside: true, ..self.row(log) };
+        let row = PartitionRow { is_set_aside: true, ..self.row(log) };
         WriteOp::Put(keys::partition(self.number), row.encode())
     }
 
     fn row(&self, log: &PartitionLog) -> PartitionRow {
-        PartitionRow { id: self.id, aside: false, log_start: log.log_start, moves: log.moves }
+        PartitionRow { id: self.id, is_set_aside: false, log_start: log.log_start, moves: log.moves }
     }
 
     pub(super) fn is_move_durable(&self, number: MoveNumber) -> bool {
@@ -264,7 +264,7 @@ impl PartitionLog {
     pub(super) fn start_opening(&mut self, options: PartitionOptions) -> Result<u64, StoreError> {
         self.check_unsealed()?;
         self.options = options;
-        self.counted_segments.clear();
+        self.is_complete_by_segment_start.clear();
         Ok(self.invalidate_handle("the partition was reopened"))
     }
 

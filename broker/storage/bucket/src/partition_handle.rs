@@ -1,6 +1,4 @@
 //! The handle of an open partition, which the log uses to append and read.
-//!
-//! The *durable end* is the offset below which all records are durable.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -42,8 +42,8 @@ pub struct ProbeResult {
     pub store_ms: i64,
 }
 
-/// Objects that concurrent requests try to write. A store that checks conditions too early may pass a single race by chance.
-const RACES: usize = 4;
+///  A store that checks conditions too early may pass a single race by chance.
+const RACED_OBJECTS: usize = 4;
 /// Concurrent requests for each of these objects. They are few, because some stores allow one change of an object per second.
 const REQUESTS_PER_RACE: usize = 3;
 
@@ -77,7 +77,7 @@ pub async fn probe_and_delete(bucket: &Bucket) -> Result<(ProbeResult, Option<De
 
 /// Unique paths for the probe's objects: one for the sequence of writes, and one for each race.
 fn new_object_paths(bucket: &Bucket) -> Vec<Path> {
-    (0..=RACES).map(|_| bucket.path(&format!("probe/{}", Uuid::new_v4()))).collect()
+    (0..=RACED_OBJECTS).map(|_| bucket.path(&format!("probe/{}", Uuid::new_v4()))).collect()
 }
 
 /// Runs the sequence of writes on the first of `paths`, and a race on each of the others.

@@ -9,11 +9,11 @@ use lockgate_log::store::StoreError;
 
 use super::unknown;
 
-/// The timeout is counted in this many checks for a response. So a pause of the process, however long, uses up only one check.
-const CHECKS: u32 = 15;
-/// A step ends after this many timeouts, because the database's background tasks get responses too. The time in which listings
+/// A pause of the process, however long, uses up only one check.
+const CHECKS_PER_TIMEOUT: u32 = 15;
+/// A step needs this limit, because the database's background tasks get responses too. The time in which listings
 /// advance does not count.
-const MAX_TIMEOUTS: u32 = 40;
+const MAX_TIMEOUTS_PER_STEP: u32 = 40;
 
 /// What the bucket has sent to a shard's database since the last check.
 #[derive(Clone, Default)]
@@ -46,9 +46,9 @@ impl Progress {
             unknown(format_args!("opening shard {shard} timed out after {} s {cause}", after.as_secs()))
         };
 
-        let mut checks_left = CHECKS * MAX_TIMEOUTS;
+        let mut checks_left = CHECKS_PER_TIMEOUT * MAX_TIMEOUTS_PER_STEP;
         while checks_left > 0 {
-            if let Ok(done) = tokio::time::timeout(timeout / CHECKS, &mut step).await {
+            if let Ok(done) = tokio::time::timeout(timeout / CHECKS_PER_TIMEOUT, &mut step).await {
                 return Ok(done);
             }
 
@@ -58,11 +58,11 @@ impl Progress {
             }
             let has_response = self.has_response.swap(false, Ordering::Relaxed);
             checks_without_response = if has_response { 0 } else { checks_without_response + 1 };
-            if checks_without_response == CHECKS {
+            if checks_without_response == CHECKS_PER_TIMEOUT {
                 return Err(timed_out(timeout, "without a response from the bucket"));
             }
         }
-        Err(timed_out(timeout * MAX_TIMEOUTS, "of slow responses from the bucket"))
+        Err(timed_out(timeout * MAX_TIMEOUTS_PER_STEP, "of slow responses from the bucket"))
     }
 }
 
@@ -75,7 +75,7 @@ mod tests {
         let timeout = Duration::from_secs(15);
         let progress = Progress::default();
         let long_step = async |record: fn(&Progress)| {
-            for _ in 0..4 * MAX_TIMEOUTS {
+            for _ in 0..4 * MAX_TIMEOUTS_PER_STEP {
                 tokio::time::sleep(timeout / 2).await;
                 record(&progress);
             }

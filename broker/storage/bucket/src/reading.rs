@@ -79,8 +79,9 @@ impl BucketPartitionHandle {
         let reached_end = if scan.is_full { None } else { batch_boundary };
 
         // Loading stops before a batch that is lost or unreadable.
-        let LoadedBatches { batches, has_all } = self.load_without_gaps(read.from, &scan.rows, reached_end).await?;
-        let is_complete = !scan.is_full && has_all;
+        let LoadedBatches { batches, has_all_batches } =
+            self.load_without_gaps(read.from, &scan.rows, reached_end).await?;
+        let is_complete = !scan.is_full && has_all_batches;
         for (last_offset, batch) in batches {
             slice.pieces.push(ByteSource::Memory(batch));
             slice.next_offset = last_offset + 1;
@@ -88,7 +89,7 @@ impl BucketPartitionHandle {
         Ok(is_complete)
     }
 
-    /// Finds the rows that SlateDB has for a range's batches. The scan is *full* if `read.max_bytes` has ended it.
+    /// Finds the rows that SlateDB has for a range's batches. It stops at `read.max_bytes`.
     async fn scan_until_full(&self, read: ReadRange) -> Result<RowScan<'_>, StoreError> {
         let mut scan = RowScan::new(self, read, ASSUMED_OFFSETS_PER_BATCH);
         while !scan.is_done() {

@@ -29,9 +29,9 @@ pub(super) struct ShardPartitions {
     pub(super) by_number: HashMap<PartitionNumber, Arc<BucketPartition>>,
     /// The number of the next partition. All smaller numbers were used.
     pub(super) next_number: PartitionNumber,
-    /// Whether the headers were read. SlateDB compacts as soon as it is open, and must not drop the data of partitions
+    ///  SlateDB compacts as soon as it is open, and must not drop the data of partitions
     /// that are not known yet.
-    pub(super) loaded: bool,
+    pub(super) are_headers_read: bool,
     pub(super) formats: HashSet<Format>,
     /// Writer epoch of the opening that read the headers.
     pub(super) writer_epoch: u64,
@@ -60,7 +60,7 @@ impl ShardPartitions {
         match self.by_number.get(&number) {
             Some(partition) => last_offset < partition.durable_log_start(),
             // A number that was assigned, and is no longer in the registry, belonged to a deleted partition.
-            None => self.loaded && number < self.next_number,
+            None => self.are_headers_read && number < self.next_number,
         }
     }
 

@@ -36,13 +36,13 @@ const RENEWAL_AGE: Duration = Duration::from_secs(15);
 
 /// Returns the bucket with a store that refuses to write and delete once a restore has begun there. Fails while one runs.
 pub async fn guard_against_restores(bucket: Bucket, clock: Arc<dyn Clock>) -> Result<Bucket, StoreError> {
-    let confirmed = Mutex::new(Moment::now(&*clock));
-    let own_restore = last_restore(&bucket).await?;
+    let confirmed_at = Mutex::new(Moment::now(&*clock));
+    let restore_at_start = last_restore(&bucket).await?;
     let guard = RestoreGuard {
-        bucket: bucket.clone(),
+        unguarded_bucket: bucket.clone(),
         clock,
-        own_restore,
-        confirmed,
+        restore_at_start,
+        confirmed_at,
         is_renewing: AtomicBool::new(false),
         is_reported: AtomicBool::new(false),
     };
@@ -68,38 +68,36 @@ impl Moment {
 }
 
 struct RestoreGuard {
-    /// The bucket without this guard.
-    bucket: Bucket,
+    unguarded_bucket: Bucket,
     clock: Arc<dyn Clock>,
-    /// The restore from which this broker's cluster comes, if any.
-    own_restore: Option<Bytes>,
+    restore_at_start: Option<Bytes>,
     /// When the reads of the last confirmation began.
-    confirmed: Mutex<Moment>,
+    confirmed_at: Mutex<Moment>,
     is_renewing: AtomicBool,
     is_reported: AtomicBool,
 }
 
 impl RestoreGuard {
     fn age(&self) -> Duration {
-        let confirmed = *self.confirmed.lock();
-        confirmed.age(&*self.clock)
+        let confirmed_at = *self.confirmed_at.lock();
+        confirmed_at.age(&*self.clock)
     }
 
     async fn confirm(&self) -> Result<(), StoreError> {
         let began = Moment::now(&*self.clock);
-        let restore = last_restore(&self.bucket).await?;
+        let restore = last_restore(&self.unguarded_bucket).await?;
         // If the object is only missing, the bucket was emptied, and its objects may be put back.
-        if restore.is_some() && restore != self.own_restore {
+        if restore.is_some() && restore != self.restore_at_start {
             let reason = "another cluster was restored at this URL, so this broker writes nothing; stop or restart it";
             if !self.is_reported.swap(true, Ordering::Relaxed) {
-                tracing::error!(url = self.bucket.url, "cluster replaced: {reason}");
+                tracing::error!(url = self.unguarded_bucket.url, "cluster replaced: {reason}");
             }
             return Err(rejected(reason));
         }
 
-        let mut confirmed = self.confirmed.lock();
-        if began.monotonic >= confirmed.monotonic {
-            *confirmed = began;
+        let mut confirmed_at = self.confirmed_at.lock();
+        if began.monotonic >= confirmed_at.monotonic {
+            *confirmed_at = began;
         }
         Ok(())
     }
@@ -145,7 +143,7 @@ struct GuardedStore(Arc<RestoreGuard>);
 
 impl GuardedStore {
     fn store(&self) -> &dyn ObjectStore {
-        &*self.0.bucket.store
+        &*self.0.unguarded_bucket.store
     }
 }
 

@@ -1,4 +1,4 @@
-//! *Rows*: the values other than batches in a shard. Each begins with its format's version.
+//! Encodes the values of a shard's headers and state. Each begins with its format's version.
 //!
 //! Version 2 of a partition's and a segment's row adds fields to version 1. Only partitions that take part in a move have it.
 
@@ -21,12 +21,11 @@ const IMPORTED_FLAG: u8 = 4;
 const SHARD_ROW_LEN: usize = 5;
 const STATE_HEADER_LEN: usize = 9;
 const PARTITION_ROW_V1_LEN: usize = 30;
-const PARTITION_ROW_LEN: usize = 42;
+const PARTITION_ROW_V2_LEN: usize = 42;
 const SEGMENT_ROW_V1_LEN: usize = 38;
-/// Bytes of a segment's row in version 2.
-pub(super) const SEGMENT_ROW_LEN: usize = 48;
+pub(super) const SEGMENT_ROW_V2_LEN: usize = 48;
 /// The value of a key whose presence says that the shard uses an optional format.
-pub(super) const FORMAT_ROW: Bytes = Bytes::from_static(&[VERSION]);
+pub(super) const FORMAT_MARKER_VALUE: Bytes = Bytes::from_static(&[VERSION]);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ShardRow {
@@ -38,8 +37,8 @@ pub(super) struct ShardRow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PartitionRow {
     pub(super) id: PartitionId,
-    /// Whether it was set aside because the cluster's metadata lacks it: the data is kept, but the id no longer leads to it.
-    pub(super) aside: bool,
+    /// A partition is set aside if the catalog lacks it. Its data is kept, but the id no longer leads to it.
+    pub(super) is_set_aside: bool,
     /// The log start, below which records may already be deleted. In a sealed row, the batches kept for the target start here.
     pub(super) log_start: Offset,
     pub(super) moves: RowMoves,
@@ -48,8 +47,8 @@ pub(super) struct PartitionRow {
 /// The moves that began and ended a partition's stay in a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RowMoves {
-    /// The move that made the row; 0 if the partition was created here.
-    pub(super) made_by: MoveNumber,
+    /// It is 0 if the partition was created here.
+    pub(super) creating_move: MoveNumber,
     pub(super) seal: Option<Seal>,
 }
 
@@ -66,7 +65,7 @@ pub(super) struct Seal {
 impl RowMoves {
     /// The last move that the row took part in; 0 if there was none.
     pub(super) fn last(self) -> MoveNumber {
-        self.seal.map_or(self.made_by, |seal| seal.number)
+        self.seal.map_or(self.creating_move, |seal| seal.number)
     }
 }
 
@@ -144,17 +143,17 @@ impl ShardRow {
 
 impl PartitionRow {
     pub(super) fn encode(self) -> Bytes {
-        let RowMoves { made_by, seal } = self.moves;
+        let RowMoves { creating_move, seal } = self.moves;
         let has_moved = self.moves != RowMoves::default();
 
-        let mut row = BytesMut::with_capacity(PARTITION_ROW_LEN);
+        let mut row = BytesMut::with_capacity(PARTITION_ROW_V2_LEN);
         row.put_u8(if has_moved { VERSION_2 } else { VERSION });
         row.put_u128(self.id.topic.as_u128());
         row.put_i32(self.id.index);
         row.put_u8(self.flags());
         row.put_i64(self.log_start);
         if has_moved {
-            row.put_u32(made_by);
+            row.put_u32(creating_move);
             row.put_u32(seal.map_or(0, |seal| seal.number));
             row.put_u32(seal.map_or(0, |seal| seal.target));
         }
@@ -163,7 +162,7 @@ impl PartitionRow {
 
     fn flags(self) -> u8 {
         let mut flags = 0;
-        if self.aside {
+        if self.is_set_aside {
             flags |= ASIDE_FLAG;
         }
         if let Some(seal) = self.moves.seal {
@@ -177,7 +176,7 @@ impl PartitionRow {
 
     pub(super) fn decode(row: &[u8]) -> Option<Self> {
         let mut fields = check_version_and_len(row, VERSION, PARTITION_ROW_V1_LEN)
-            .or_else(|| check_version_and_len(row, VERSION_2, PARTITION_ROW_LEN))?;
+            .or_else(|| check_version_and_len(row, VERSION_2, PARTITION_ROW_V2_LEN))?;
         let id = PartitionId { topic: Uuid::from_u128(fields.get_u128()), index: fields.get_i32() };
         let flags = fields.get_u8();
         let log_start = fields.get_i64();
@@ -185,14 +184,14 @@ impl PartitionRow {
         let mut moves = RowMoves::default();
         // Only version 2 has more fields.
         if fields.has_remaining() {
-            moves.made_by = fields.get_u32();
+            moves.creating_move = fields.get_u32();
             let seal =
                 Seal { number: fields.get_u32(), target: fields.get_u32(), is_imported: flags & IMPORTED_FLAG != 0 };
             if flags & SEALED_FLAG != 0 {
                 moves.seal = Some(seal);
             }
         }
-        Some(Self { id, aside: flags & ASIDE_FLAG != 0, log_start, moves })
+        Some(Self { id, is_set_aside: flags & ASIDE_FLAG != 0, log_start, moves })
     }
 }
 
@@ -217,7 +216,7 @@ impl SegmentRow {
     }
 
     fn common_fields(self, version: u8) -> BytesMut {
-        let mut row = BytesMut::with_capacity(SEGMENT_ROW_LEN);
+        let mut row = BytesMut::with_capacity(SEGMENT_ROW_V2_LEN);
         row.put_u8(version);
         row.put_u8(self.prefix.class.byte());
         row.put_u32(self.prefix.time_span);
@@ -230,7 +229,7 @@ impl SegmentRow {
 
     pub(super) fn decode(row: &[u8]) -> Option<Self> {
         let mut fields = check_version_and_len(row, VERSION, SEGMENT_ROW_V1_LEN)
-            .or_else(|| check_version_and_len(row, VERSION_2, SEGMENT_ROW_LEN))?;
+            .or_else(|| check_version_and_len(row, VERSION_2, SEGMENT_ROW_V2_LEN))?;
         let mut segment = Self {
             prefix: SegmentPrefix { class: RetentionClass::from_byte(fields.get_u8())?, time_span: fields.get_u32() },
             end: fields.get_i64(),
@@ -276,8 +275,8 @@ mod tests {
         let shard = ShardRow { next_number: 7 };
         assert_eq!(ShardRow::decode(&shard.encode()), Some(shard));
         let id = PartitionId { topic: Uuid::from_u128(5), index: -3 };
-        for aside in [false, true] {
-            let partition = PartitionRow { id, aside, log_start: 1 << 40, moves: RowMoves::default() };
+        for is_set_aside in [false, true] {
+            let partition = PartitionRow { id, is_set_aside, log_start: 1 << 40, moves: RowMoves::default() };
             assert_eq!(PartitionRow::decode(&partition.encode()), Some(partition));
         }
         for value in ["", "value"] {
@@ -303,8 +302,12 @@ mod tests {
     fn version_2_adds_moves_and_homes() {
         let hex = |row: &[u8]| row.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let id = PartitionId { topic: Uuid::from_u128(5), index: 3 };
-        let partition =
-            |made_by, seal| PartitionRow { id, aside: false, log_start: 9, moves: RowMoves { made_by, seal } };
+        let partition = |creating_move, seal| PartitionRow {
+            id,
+            is_set_aside: false,
+            log_start: 9,
+            moves: RowMoves { creating_move, seal },
+        };
         let seal = |is_imported| Some(Seal { number: 7, target: 2, is_imported });
         for (row, version, rest) in [
             (partition(0, None), 1, "000000000000000009"),

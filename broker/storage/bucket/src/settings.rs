@@ -26,10 +26,8 @@ const MAX_L0_FILES: usize = 128 + super::throttle::BLOCKED_L0_FILES;
 const CONCURRENT_L0_UPLOADS: usize = 2;
 /// Prefixes with only deleted records whose files are dropped in one round, beside the merges.
 const MAX_DRAINS: usize = 8;
-/// A merge reads this many pieces of each source file ahead.
-const MERGE_FETCH_TASKS: usize = 2;
-/// The size of such a piece (bytes).
-const MERGE_FETCH_BYTES: usize = 512 << 10;
+const MERGE_FETCHES_PER_SOURCE: usize = 2;
+const BYTES_PER_MERGE_FETCH: usize = 512 << 10;
 /// Size of merged files (bytes), with small and with large blocks. Every flush writes a manifest that lists all files, and a
 /// merge holds the index of one file for each source, about 2 MiB.
 const MERGED_FILE_BYTES: usize = 256 << 20;
@@ -106,9 +104,7 @@ impl BucketSettings {
         Self { max_undurable_bytes: bytes / 4, recent_bytes: bytes / 4, memtable_bytes: bytes / 2, ..self }
     }
 
-    /// SlateDB's settings. `local` says that the store is a directory, which does not support replacing an object only if
-    /// it is unchanged.
-    pub(super) fn slatedb(&self, local: bool) -> Settings {
+    pub(super) fn slatedb(&self, is_directory: bool) -> Settings {
         Settings {
             // The shard's own task flushes on demand.
             flush_interval: None,
@@ -125,7 +121,7 @@ impl BucketSettings {
             max_unflushed_bytes: 2 * self.memtable_bytes.max(self.l0_bytes) + self.max_undurable_bytes,
             // The compactor's own builder sets its options.
             compactor_options: None,
-            garbage_collector_options: Some(garbage_collector_options(self, local)),
+            garbage_collector_options: Some(garbage_collector_options(self, is_directory)),
             object_store_max_retries: Some(self.max_retries),
             ..Settings::default()
         }
@@ -153,8 +149,8 @@ impl BucketSettings {
             max_concurrent_compactions,
             compactions_poll_interval: intervals.worker,
             max_sst_size: if self.has_large_blocks() { LARGE_MERGED_FILE_BYTES } else { MERGED_FILE_BYTES },
-            max_fetch_tasks: MERGE_FETCH_TASKS,
-            bytes_to_fetch: MERGE_FETCH_BYTES,
+            max_fetch_tasks: MERGE_FETCHES_PER_SOURCE,
+            bytes_to_fetch: BYTES_PER_MERGE_FETCH,
             min_filter_keys: 0,
             max_subcompactions: 1,
             object_store_max_retries: Some(self.max_retries),
@@ -221,8 +217,8 @@ mod tests {
 
     #[test]
     fn slatedb_accepts_settings() {
-        for local in [false, true] {
-            BucketSettings::default().slatedb(local).validate().expect("SlateDB accepts them");
+        for is_directory in [false, true] {
+            BucketSettings::default().slatedb(is_directory).validate().expect("SlateDB accepts them");
         }
     }
 }

@@ -47,7 +47,7 @@ use super::preload::PreloadedState;
 use super::progress::Progress;
 use super::registry::ShardPartitions;
 use super::repair::skip::skip_requested_offsets;
-use super::rows::FORMAT_ROW;
+use super::rows::FORMAT_MARKER_VALUE;
 use super::settings::ShardEnvironment;
 use super::throttle::run_manifest_refresher;
 use super::writer::{ShardWriter, WriteCommand, WriteOp, WriteRoute};
@@ -66,10 +66,10 @@ pub struct Shard {
     pub(super) context: Arc<ShardContext>,
     /// The state of partitions that was read ahead of their opening.
     pub(super) preloaded: PreloadedState,
-    /// Asks the writer task to pause for a restore point.
-    pub(super) holds: mpsc::UnboundedSender<HoldRequest>,
+
+    pub(super) hold_sender: mpsc::UnboundedSender<HoldRequest>,
     /// The work of [`Shard::stop_writes`], which all its callers wait for.
-    last_writes: OnceLock<Shared<BoxFuture<'static, Result<(), StoreError>>>>,
+    stopping_writes: OnceLock<Shared<BoxFuture<'static, Result<(), StoreError>>>>,
     /// Cancelling this ends the tasks and closes the database. [`ShardContext::fail`] cancels it too.
     stop: CancellationToken,
     /// The shard's tasks. They have finished when the database is closed.
@@ -117,7 +117,7 @@ impl Shard {
     async fn start(
         bucket: &Bucket,
         number: u32,
-        OpenDatabase { db, registry, wal_ids }: OpenDatabase,
+        OpenDatabase { db, registry, last_written_wal_id }: OpenDatabase,
         environment: ShardEnvironment,
         progress: &Progress,
     ) -> Result<Arc<Self>, StoreError> {
@@ -130,7 +130,7 @@ impl Shard {
         *registry.write() = ShardPartitions { writer_epoch, ..partitions };
 
         let (command_sender, commands) = mpsc::unbounded_channel();
-        let (holds, hold_requests) = mpsc::unbounded_channel();
+        let (hold_sender, hold_requests) = mpsc::unbounded_channel();
         let stop = CancellationToken::new();
         let floor_tasks = environment.floor_tasks.clone();
         let context =
@@ -139,15 +139,15 @@ impl Shard {
         let spawner =
             TaskSpawner { context: &context, stop: &stop, span: Self::span(number), tasks: TaskTracker::new() };
         spawner.spawn_write_path(commands, hold_requests);
-        spawner.spawn_maintenance(wal_ids, &floor_tasks);
+        spawner.spawn_maintenance(last_written_wal_id, &floor_tasks);
         let tasks = spawner.finish();
 
         Ok(Arc::new(Self {
             number,
             context,
             preloaded: PreloadedState::default(),
-            holds,
-            last_writes: OnceLock::new(),
+            hold_sender,
+            stopping_writes: OnceLock::new(),
             stop,
             tasks,
         }))
@@ -190,7 +190,7 @@ impl Shard {
     /// Switches the shard to a format for good. Moves of partitions enable their format by themselves.
     pub async fn enable_format(&self, format: Format) -> Result<(), StoreError> {
         if !self.has_format(format) {
-            let header = WriteOp::Put(keys::format(format), FORMAT_ROW);
+            let header = WriteOp::Put(keys::format(format), FORMAT_MARKER_VALUE);
             self.context.write_durably(vec![header], WriteRoute::Journal)?.await?;
             if format == Format::DataObjects {
                 self.context.objects.enable();
@@ -228,8 +228,9 @@ impl Shard {
     /// A hand-over and the stop of the broker may both call this. Each of them waits, and gets the same result.
     pub async fn stop_writes(&self) -> Result<(), StoreError> {
         // The first caller creates the future. It is shared, so it runs once however many callers await it.
-        let last_writes = self.last_writes.get_or_init(|| store_last_writes(self.context.clone()).boxed().shared());
-        last_writes.clone().await
+        let stopping_writes =
+            self.stopping_writes.get_or_init(|| store_last_writes(self.context.clone()).boxed().shared());
+        stopping_writes.clone().await
     }
 
     /// Ends the shard at once. The outcome of pending writes is unknown to their callers. The database is closed in the
@@ -296,13 +297,17 @@ impl TaskSpawner<'_> {
     }
 
     /// Spawns the periodic tasks.
-    fn spawn_maintenance(&self, wal_ids: watch::Receiver<u64>, floor_tasks: &TaskTracker) {
+    fn spawn_maintenance(&self, last_written_wal_id: watch::Receiver<u64>, floor_tasks: &TaskTracker) {
         let context = self.context;
         let memtable_interval = context.settings.garbage_interval.min(MAX_MEMTABLE_AGE);
 
         self.spawn(Box::pin(run_memtable_flusher(context.clone(), memtable_interval, self.stop.clone())));
         self.spawn(Box::pin(run_manifest_refresher(context.clone(), self.stop.clone())));
-        self.spawn(Box::pin(floor_tasks.track_future(run_floor(context.clone(), wal_ids, self.stop.clone()))));
+        self.spawn(Box::pin(floor_tasks.track_future(run_floor(
+            context.clone(),
+            last_written_wal_id,
+            self.stop.clone(),
+        ))));
         self.spawn(Box::pin(run_sweep(context.clone(), self.stop.clone())));
         self.spawn(Box::pin(run_loans(context.clone(), self.stop.clone())));
         self.spawn(Box::pin(run_checkpoint_cleanup(context.clone(), self.stop.clone())));

@@ -3,13 +3,10 @@
 //! There are two limits, for two causes:
 //!
 //! - **The window, if the bucket cannot keep up.** Producers wait in turn while a shard's undurable bytes fill its
-//!   *window*. The window follows the bucket's speed, so that every write is stored within about a second. That also
+//!   window. The window follows the bucket's speed, so that every write is stored within about a second. That also
 //!   holds for writes that are not throttled, such as offset commits, which queue behind the producers' writes.
-//! - **The rate, if flushes of memtables or merges cannot keep up.** *Inline* bytes are those that go into SlateDB, and not
-//!   into data objects. They are limited to a rate, which is halved again and again as the backlog grows. So SlateDB does
+//! - **The rate, if flushes of memtables or merges cannot keep up.** Inline bytes are limited to a rate, which is halved again and again as the backlog grows. So SlateDB does
 //!   not reach its own limits, at which it would stop all writes.
-//!
-//! The *inline share* is the fraction of recent bytes that were inline.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,17 +28,15 @@ use super::settings::BucketSettings;
 const TARGET_LATENCY: Duration = Duration::from_secs(1);
 const MIN_WINDOW_BYTES: usize = 512 << 10;
 const FIRST_WINDOW_BYTES: usize = 4 << 20;
-/// Memory that SlateDB needs to write a batch to its write-ahead log, as a multiple of the batch.
-const INLINE_COPIES: f64 = 2.0;
+const WAL_MEMORY_PER_INLINE_BYTE: f64 = 2.0;
 /// The most weight that one group has in the moving average of the inline share, so that no group replaces the average.
 const MAX_GROUP_WEIGHT: f64 = 0.5;
 /// The rate at which throttling begins (bytes per second).
-const FIRST_RATE: f64 = (128 << 20) as f64;
+const FIRST_BYTES_PER_SECOND: f64 = (128 << 20) as f64;
 /// How often the rate can be halved. The lowest rate is thus 256 KiB per second.
 const MAX_HALVINGS: f64 = 9.0;
-/// The number of L0 files that a segment prefix may have before the rate is limited.
-const FREE_L0_FILES: usize = 20;
-/// The rate is halved for every this many L0 files above [`FREE_L0_FILES`].
+const MAX_UNTHROTTLED_L0_FILES: usize = 20;
+/// The rate is halved for every this many L0 files above [`MAX_UNTHROTTLED_L0_FILES`].
 const L0_FILES_PER_HALVING: f64 = 4.0;
 /// Extra L0 files that a prefix may have while its merge fails, because slowing producers would not repair the merge.
 /// New records avoid such a prefix. Only the prefix with the shard's metadata cannot be avoided, and keeps growing.
@@ -139,7 +134,7 @@ impl Throttle {
     /// For example, 64 MiB allow 64 MiB of batches for data objects, but only a third of that if all are inline.
     fn memory_limit(&self) -> usize {
         let inline_share = self.rate_limit.lock().inline_share;
-        let memory_per_byte = 1.0 + INLINE_COPIES * inline_share;
+        let memory_per_byte = 1.0 + WAL_MEMORY_PER_INLINE_BYTE * inline_share;
         (self.max_window as f64 / memory_per_byte) as usize
     }
 
@@ -159,7 +154,7 @@ impl Throttle {
 
     pub(super) fn set_l0_files(&self, files: usize) {
         self.l0_files.store(files, Ordering::Relaxed);
-        if files > FREE_L0_FILES {
+        if files > MAX_UNTHROTTLED_L0_FILES {
             self.too_many_l0_files.notify_one();
         }
         self.wake();
@@ -193,7 +188,7 @@ impl Throttle {
     /// | 36 | 1.25 | 4 | 8 MiB/s |
     /// | from 56 | from 1.5625 | 9 | 256 KiB/s |
     fn rate(&self, memtable_fill: f64) -> Option<f64> {
-        let excess_l0_files = self.l0_files.load(Ordering::Relaxed).saturating_sub(FREE_L0_FILES);
+        let excess_l0_files = self.l0_files.load(Ordering::Relaxed).saturating_sub(MAX_UNTHROTTLED_L0_FILES);
         let l0_halvings = excess_l0_files as f64 / L0_FILES_PER_HALVING;
         let memtable_halvings = (memtable_fill - 1.0) * HALVINGS_PER_MEMTABLE_LIMIT;
 
@@ -201,7 +196,7 @@ impl Throttle {
         let halvings = l0_halvings.max(memtable_halvings);
         if halvings > 0.0 {
             let slowdown = halvings.min(MAX_HALVINGS).exp2();
-            Some(FIRST_RATE / slowdown)
+            Some(FIRST_BYTES_PER_SECOND / slowdown)
         } else {
             None
         }
@@ -326,7 +321,7 @@ pub(super) async fn run_manifest_refresher(shard: Arc<ShardContext>, stop: Cance
 async fn refresh_manifest_while_throttled(shard: &ShardContext) {
     loop {
         shard.throttle.too_many_l0_files.notified().await;
-        while shard.throttle.l0_files.load(Ordering::Relaxed) > FREE_L0_FILES {
+        while shard.throttle.l0_files.load(Ordering::Relaxed) > MAX_UNTHROTTLED_L0_FILES {
             tokio::time::sleep(MANIFEST_REFRESH_INTERVAL.min(shard.settings.manifest_poll)).await;
             // The acknowledger sees the changed manifest, and updates `l0_files`.
             if let Err(error) = shard.db.refresh_manifest().await {
@@ -378,7 +373,7 @@ mod tests {
             throttle.set_l0_files(l0_files);
             throttle.rate(memtables).map(|rate| rate / MIB as f64)
         };
-        assert_eq!(rate(FREE_L0_FILES, 1.0), None);
+        assert_eq!(rate(MAX_UNTHROTTLED_L0_FILES, 1.0), None);
         assert_eq!([rate(24, 0.0), rate(28, 1.0625), rate(0, 1.25)], [Some(64.0), Some(32.0), Some(8.0)]);
         assert_eq!([rate(1_000, 0.0), rate(0, 9.0)], [Some(0.25), Some(0.25)]);
     }

@@ -10,8 +10,8 @@ use object_store::{
     Error, GetOptions, GetRange, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload, Result,
 };
 
-/// The end of the trailer, which follows the CRC-32C.
-const MAGIC: &[u8] = b"\xffcrc32c\xff";
+/// It follows the CRC-32C.
+const TRAILER_SUFFIX: &[u8] = b"\xffcrc32c\xff";
 
 fn has_trailer(location: &Path) -> bool {
     matches!(location.extension(), Some("manifest" | "compactions"))
@@ -22,13 +22,13 @@ pub(super) fn with_checksum(location: &Path, payload: PutPayload) -> PutPayload 
         return payload;
     }
     let crc = payload.iter().fold(0, |crc, bytes| crc32c::crc32c_append(crc, bytes));
-    payload.into_iter().chain([Bytes::from([&crc.to_be_bytes(), MAGIC].concat())]).collect()
+    payload.into_iter().chain([Bytes::from([&crc.to_be_bytes(), TRAILER_SUFFIX].concat())]).collect()
 }
 
 /// Returns the object, or empty bytes if it has a checksum that does not match. SlateDB reports an empty object as damage,
 /// whereas it would retry after an error.
 pub(super) fn verified(object: Bytes) -> Bytes {
-    match object.strip_suffix(MAGIC).and_then(<[u8]>::split_last_chunk) {
+    match object.strip_suffix(TRAILER_SUFFIX).and_then(<[u8]>::split_last_chunk) {
         Some((content, crc)) if crc32c::crc32c(content) != u32::from_be_bytes(*crc) => Bytes::new(),
         _ => object,
     }
@@ -36,7 +36,7 @@ pub(super) fn verified(object: Bytes) -> Bytes {
 
 /// Whether the object has a checksum, and matches it.
 pub(super) fn has_valid_checksum(object: &Bytes) -> bool {
-    object.ends_with(MAGIC) && !verified(object.clone()).is_empty()
+    object.ends_with(TRAILER_SUFFIX) && !verified(object.clone()).is_empty()
 }
 
 /// Reads an object. Verifies the checksum of a manifest or a list of compactions, and that a file has the whole requested range.

@@ -156,14 +156,13 @@ struct Unflushed {
 /// The commands for the journal that have no number yet.
 #[derive(Default)]
 struct JournalWrite {
-    /// Indexes of their changes in the group.
-    ops: Vec<usize>,
+    group_op_indexes: Vec<usize>,
     bytes: usize,
     batches: Vec<AppendedBatch>,
     /// Whether one of the commands stores the list of the journal's members.
     names_members: bool,
     /// Whether one of the commands has the route [`WriteRoute::Withheld`], which then applies to the whole write.
-    withholds: bool,
+    is_withheld: bool,
 }
 
 /// All commands since the last group.
@@ -307,7 +306,7 @@ impl ShardWriter {
         let is_journaled = route != WriteRoute::Bucket && self.shard.journal().is_some();
         let first_op_index = self.group.ops.len();
         if route == WriteRoute::Withheld {
-            self.write.withholds = true;
+            self.write.is_withheld = true;
         }
         self.add_changes(ops, is_journaled);
 
@@ -337,7 +336,7 @@ impl ShardWriter {
         self.group.bytes += bytes;
         self.group.ops.extend(ops);
         if is_journaled {
-            self.write.ops.extend(first_op_index..self.group.ops.len());
+            self.write.group_op_indexes.extend(first_op_index..self.group.ops.len());
             self.write.bytes += bytes;
         } else {
             self.group.has_unjournaled_ops = true;
@@ -359,16 +358,21 @@ impl ShardWriter {
 
     /// Gives the waiting commands to the journal as one write.
     fn end_write(&mut self) {
-        if self.write.ops.is_empty() {
+        if self.write.group_op_indexes.is_empty() {
             return;
         }
 
-        let JournalWrite { ops, bytes, batches, names_members, withholds } = std::mem::take(&mut self.write);
+        let JournalWrite { group_op_indexes, bytes, batches, names_members, is_withheld } =
+            std::mem::take(&mut self.write);
         // The backlog is what the journal has got and the bucket still lacks, this write included.
         let backlog_bytes = self.shard.memory.add_journaled(batches.iter().map(|batch| batch.bytes).sum());
         let exceeds_limit =
             bytes > MAX_JOURNALED_BYTES || backlog_bytes > self.shard.settings.max_journal_backlog_bytes;
-        let content = if exceeds_limit || withholds { MemberContent::Withheld } else { MemberContent::Changes(&ops) };
+        let content = if exceeds_limit || is_withheld {
+            MemberContent::Withheld
+        } else {
+            MemberContent::Changes(&group_op_indexes)
+        };
 
         // The acknowledger gets the write before the journal does. It wakes when the members answer, and must find the write then.
         if !batches.is_empty() {
@@ -442,7 +446,7 @@ impl ShardWriter {
             ops,
             uploads,
             readable_waiters,
-            flush,
+            should_flush_wal: flush,
             checkpoint: None,
         });
     }

@@ -23,10 +23,10 @@ use crate::error::Result;
 use crate::setup_error;
 
 const ADVICE: &str = "log in as for the aws command, or choose a profile with AWS_PROFILE";
-const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
+const ACCESS_KEY_VARIABLE: &str = "AWS_ACCESS_KEY_ID";
 const WEB_IDENTITY: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
-const CONTAINER: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
-const CONTAINER_FULL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+const CONTAINER_RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
+const CONTAINER_FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 const CONTAINER_TOKEN: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 
 /// Finds the credentials, as [`super::files::StoreBuilder::find_credentials`] describes.
@@ -40,10 +40,10 @@ pub(crate) async fn with_credentials(
     }
 
     let mut search = CredentialSearch::default();
-    if variables.has(ACCESS_KEY) || variables.has("AWS_SECRET_ACCESS_KEY") {
+    if variables.has(ACCESS_KEY_VARIABLE) || variables.has("AWS_SECRET_ACCESS_KEY") {
         return Ok(builder);
     }
-    search.skip(ACCESS_KEY, "not set");
+    search.skip(ACCESS_KEY_VARIABLE, "not set");
 
     if variables.has(WEB_IDENTITY) && variables.has("AWS_ROLE_ARN") {
         *files = CredentialFiles::of_token(WEB_IDENTITY, variables.get(WEB_IDENTITY))?;
@@ -58,18 +58,19 @@ pub(crate) async fn with_credentials(
         return Ok(builder.with_credentials(provider));
     }
 
-    if variables.has(CONTAINER) || (variables.has(CONTAINER_FULL) && variables.has(CONTAINER_TOKEN)) {
+    if variables.has(CONTAINER_RELATIVE_URI) || (variables.has(CONTAINER_FULL_URI) && variables.has(CONTAINER_TOKEN)) {
         *files = CredentialFiles::of_token(CONTAINER_TOKEN, variables.get(CONTAINER_TOKEN))?;
         return Ok(builder);
     }
-    if variables.has(CONTAINER_FULL) {
+    if variables.has(CONTAINER_FULL_URI) {
         // object_store supports the full URI only together with a token file. The aws command needs none.
         let no_profile = None;
-        let provider =
-            fetch_by_command(no_profile, variables).await.map_err(|error| search.failed_at(CONTAINER_FULL, error))?;
+        let provider = fetch_by_command(no_profile, variables)
+            .await
+            .map_err(|error| search.failed_at(CONTAINER_FULL_URI, error))?;
         return Ok(builder.with_credentials(provider));
     }
-    search.skip(CONTAINER, "not set");
+    search.skip(CONTAINER_RELATIVE_URI, "not set");
 
     with_instance_credentials(builder, variables, search).await
 }
@@ -114,11 +115,15 @@ async fn with_instance_credentials(
 
 type Provider = object_store::aws::AwsCredentialProvider;
 
-/// The credentials of this profile, regardless of those in the environment. `setting` is where its name comes from.
-pub(super) async fn named_profile_credentials(name: &str, setting: &str, variables: &Variables) -> Result<Provider> {
-    let profile = Profile::read_named(name, setting, variables)?;
+/// The credentials of this profile, regardless of those in the environment.
+pub(super) async fn named_profile_credentials(
+    name: &str,
+    name_origin: &str,
+    variables: &Variables,
+) -> Result<Provider> {
+    let profile = Profile::read_named(name, name_origin, variables)?;
     let provider = profile_credentials(&profile, variables, &CredentialSearch::default()).await?;
-    provider.ok_or_else(|| format!("the AWS profile {name:?} has no credential settings; check {setting}").into())
+    provider.ok_or_else(|| format!("the AWS profile {name:?} has no credential settings; check {name_origin}").into())
 }
 
 /// Returns `None` if the profile has no credential settings.

@@ -17,8 +17,8 @@ use crate::setup_error;
 const ADVICE: &str = "log in with `az login`";
 const COMMAND_ARGS: [&str; 6] =
     ["account", "get-access-token", "--resource", "https://storage.azure.com/", "--output", "json"];
-/// The variable with another address of the metadata service. Azure's own libraries use the same one.
-pub(super) const METADATA_HOST: &str = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
+///  Azure's own libraries use the same one.
+pub(super) const METADATA_HOST_VARIABLE: &str = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
 /// The shortest lifetime of a token. It is assumed for old versions of the az command, which print no `expires_on`.
 const SHORTEST_LIFETIME: Duration = Duration::from_secs(300);
 
@@ -45,7 +45,7 @@ pub(crate) async fn with_credentials(
         Err(reason) => search.skip("the az command", &reason.to_string()),
     }
 
-    let host = variables.get(METADATA_HOST);
+    let host = variables.get(METADATA_HOST_VARIABLE);
     let builder = match host {
         Some(host) => {
             builder.with_msi_endpoint(format!("{}/metadata/identity/oauth2/token", host.trim_end_matches('/')))

@@ -17,8 +17,8 @@ use crate::setup_error;
 
 const ADVICE: &str = "log in with `gcloud auth application-default login`";
 const COMMAND_ARGS: [&str; 3] = ["auth", "application-default", "print-access-token"];
-/// The assumed lifetime of a token from gcloud, which prints no expiry. A token lasts an hour, but may not be new.
-const LIFETIME: Duration = Duration::from_secs(600);
+/// gcloud prints no expiry. A token lasts an hour, but may not be new.
+const ASSUMED_GCLOUD_TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 
 /// Finds the credentials, as [`super::files::StoreBuilder::find_credentials`] describes.
 pub(crate) async fn with_credentials(
@@ -154,6 +154,9 @@ async fn fetch_by_command(variables: Variables) -> Result<NewCredential<GcpCrede
     })?;
     match output.trim() {
         "" => Err("the gcloud command prints no token".into()),
-        token => Ok(NewCredential { credential: GcpCredential { bearer: token.to_owned() }, lifetime: Some(LIFETIME) }),
+        token => Ok(NewCredential {
+            credential: GcpCredential { bearer: token.to_owned() },
+            lifetime: Some(ASSUMED_GCLOUD_TOKEN_LIFETIME),
+        }),
     }
 }

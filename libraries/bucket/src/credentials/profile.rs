@@ -44,10 +44,9 @@ impl Profile {
         }
     }
 
-    /// Reads the profile with this name. `setting` is where the name comes from.
-    pub(super) fn read_named(name: &str, setting: &str, variables: &Variables) -> Result<Self> {
+    pub(super) fn read_named(name: &str, name_origin: &str, variables: &Variables) -> Result<Self> {
         Self::find(name, variables)?.ok_or_else(|| {
-            format!("the AWS profile {name:?} is in neither ~/.aws/config nor ~/.aws/credentials; check {setting}")
+            format!("the AWS profile {name:?} is in neither ~/.aws/config nor ~/.aws/credentials; check {name_origin}")
                 .into()
         })
     }

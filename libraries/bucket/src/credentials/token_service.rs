@@ -37,9 +37,8 @@ impl TokenClient {
         StoreHttpConnector.connect(&options).map(Self).map_err(setup_error)
     }
 
-    /// Sends a request, and returns the body of a successful response. `secrets` lists the secrets in the request. They
-    /// are redacted from an error response, which may repeat them.
-    pub(super) async fn text(&self, request: &HttpRequest, secrets: &[&str]) -> Result<String> {
+    /// Sends a request, and returns the body of a successful response.  An error response may repeat the request's secrets.
+    pub(super) async fn text(&self, request: &HttpRequest, secrets_to_redact: &[&str]) -> Result<String> {
         let host = request.uri().host().unwrap_or_default();
         let TextResponse { status, mut body } = send_with_retries(&self.0, request)
             .await
@@ -48,15 +47,19 @@ impl TokenClient {
             return Ok(body);
         }
 
-        for secret in secrets.iter().filter(|secret| !secret.is_empty()) {
+        for secret in secrets_to_redact.iter().filter(|secret| !secret.is_empty()) {
             body = body.replace(secret, "…");
         }
         Err(SetupError::Refused { host: host.to_owned(), status, reason: response_reason(status, &body) })
     }
 
-    pub(super) async fn json<T: DeserializeOwned>(&self, request: &HttpRequest, secrets: &[&str]) -> Result<T> {
+    pub(super) async fn json<T: DeserializeOwned>(
+        &self,
+        request: &HttpRequest,
+        secrets_to_redact: &[&str],
+    ) -> Result<T> {
         let host = request.uri().host().unwrap_or_default();
-        parse_json(&self.text(request, secrets).await?)
+        parse_json(&self.text(request, secrets_to_redact).await?)
             .map_err(|why| format!("the response of {host} has {why}").into())
     }
 
@@ -65,7 +68,7 @@ impl TokenClient {
         &self,
         url: &str,
         fields: &[(&str, &str)],
-        secrets: &[&str],
+        secrets_to_redact: &[&str],
     ) -> Result<NewCredential<String>> {
         #[derive(Deserialize)]
         struct TokenResponse {
@@ -74,7 +77,7 @@ impl TokenClient {
             expires_in: Option<u32>,
         }
 
-        let response: TokenResponse = self.json(&form_request(url, fields)?, secrets).await?;
+        let response: TokenResponse = self.json(&form_request(url, fields)?, secrets_to_redact).await?;
         let lifetime = response.expires_in.map_or(DEFAULT_LIFETIME, |seconds| Duration::from_secs(seconds.into()));
         Ok(NewCredential { credential: checked_token(response.access_token.expose())?, lifetime: Some(lifetime) })
     }

@@ -230,12 +230,12 @@ impl ClusterUrl {
             (Google { bucket: source_bucket, endpoint: source_endpoint }, Google { endpoint, .. })
                 if endpoint == source_endpoint =>
             {
-                let copy_source = CopySource { header: GOOGLE_HEADER, value: source_bucket.clone() };
+                let copy_source = CopySource { header: GOOGLE_HEADER, location: source_bucket.clone() };
                 Some(StoreCopier { store: target.store.clone(), source: Some(copy_source) })
             }
             (Azure { account, container, endpoint: None }, Azure { endpoint: None, .. }) => {
                 let source_url = format!("https://{account}.blob.core.windows.net/{container}");
-                let copy_source = CopySource { header: AZURE_HEADER, value: source_url };
+                let copy_source = CopySource { header: AZURE_HEADER, location: source_url };
                 Some(StoreCopier { store: target.store.clone(), source: Some(copy_source) })
             }
             _ => None,

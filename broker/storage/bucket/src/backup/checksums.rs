@@ -1,7 +1,4 @@
 //! Tells whether the bytes of a data object, or of one of SlateDB's files, are intact.
-//!
-//! An object's row and the pointers into it identify a batch by its last offset. So a run of two batches, with the
-//! offsets 0 to 9 and 10 to 19, has `first_offset` 9 and `last_offset` 19.
 
 use std::collections::VecDeque;
 
@@ -10,13 +7,12 @@ use lockgate_log::store::header::{StoredBatchHeader, crc_matches};
 
 use crate::check::cursor::{Cursor, ends_with_crc, open_file};
 use crate::check::headers::Headers;
-use crate::check::segments::first_offset;
+use crate::check::segments::verified_base_offset;
 use crate::check::snapshot::{Snapshot, StoredFile};
 use crate::keys::{self, ShardKey};
 use crate::objects::layout::{BatchPointer, ObjectName, ObjectRow, ObjectRun};
 
-/// The bytes of a batch before its CRC, which does not cover them.
-const UNCOVERED_BYTES: usize = 17;
+const BYTES_BEFORE_CRC: usize = 17;
 
 struct Batch<'a> {
     header: StoredBatchHeader,
@@ -26,7 +22,7 @@ struct Batch<'a> {
 impl Batch<'_> {
     /// Compares the CRCs and all bytes that they cover.
     fn has_same_content(&self, other: &Self) -> bool {
-        self.bytes[UNCOVERED_BYTES..] == other.bytes[UNCOVERED_BYTES..]
+        self.bytes[BYTES_BEFORE_CRC..] == other.bytes[BYTES_BEFORE_CRC..]
     }
 }
 
@@ -61,7 +57,7 @@ pub(super) fn matches_row(mut bytes: &[u8], row: &ObjectRow) -> bool {
 fn matches_run(run_bytes: &[u8], run: &ObjectRun) -> bool {
     let Some(batches) = batches(run_bytes) else { return false };
     let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return false };
-    first.header.last_offset == run.first_offset
+    first.header.last_offset == run.first_batch_last_offset
         && last.header.last_offset == run.last_offset
         && are_consecutive(&batches)
 }
@@ -75,8 +71,7 @@ fn are_consecutive(batches: &[Batch<'_>]) -> bool {
 fn has_intact_batch(object: &[u8], pointer: &BatchPointer, last_offset: i64) -> bool {
     let range = pointer.range();
     let Some(batch) = object.get(range.start as usize..range.end as usize) else { return false };
-    // `first_offset` verifies the batch, and returns `None` for a corrupt one.
-    first_offset(batch, last_offset).is_some()
+    verified_base_offset(batch, last_offset).is_some()
 }
 
 /// Whether a data object has each batch that the shard still points to. After a repair or a compaction, that can be
@@ -88,7 +83,7 @@ pub(super) async fn matches_pointers(
     row: &ObjectRow,
 ) -> Result<bool, StoreError> {
     for run in &row.runs {
-        let is_emptied_by_compaction = run.first_offset > run.last_offset;
+        let is_emptied_by_compaction = run.first_batch_last_offset > run.last_offset;
         if is_emptied_by_compaction {
             continue;
         }
@@ -113,7 +108,7 @@ async fn find_last_damaged_batch(
     run: &ObjectRun,
 ) -> Result<Option<i64>, StoreError> {
     // The keys of all pointers into this object begin with `name.prefix`.
-    let batch_keys = keys::batch_range(name.prefix, run.partition, run.first_offset..run.last_offset + 1);
+    let batch_keys = keys::batch_range(name.prefix, run.partition, run.first_batch_last_offset..run.last_offset + 1);
     let mut cursor = Cursor::new(shard, name.prefix, batch_keys.start.clone());
     let mut last_damaged_offset = None;
     while let Some((key, value)) = cursor.next(&batch_keys).await? {

@@ -19,7 +19,7 @@ use super::inventory::{Inventory, file_ids, needed_objects};
 use super::lock::{LockKind, Locks};
 use super::plan::{Listings, ShardPlan};
 use super::transfer::{CorruptObjects, Transfers, differs};
-use super::{BACKUP, PARALLEL_SHARDS, PointStore, RestorePoint, delete_all, failed, put, store_checksums};
+use super::{BACKUP_FOLDER, PARALLEL_SHARDS, PointStore, RestorePoint, delete_all, failed, put, store_checksums};
 use crate::check::snapshot::Snapshot;
 use crate::integrity::has_objects;
 use crate::object_reads::{get, list, stem};
@@ -31,7 +31,7 @@ struct DeletionCandidates {
     /// The shard's listing. Data objects are removed from it as they turn out to be needed.
     listed: Inventory,
     /// The sets of files, as [`file_ids`] returns them, whose data objects were already removed from `listed`.
-    scanned: BTreeSet<Vec<u128>>,
+    scanned_file_sets: BTreeSet<Vec<u128>>,
 }
 
 /// The result of planning the copy of a point.
@@ -97,7 +97,7 @@ impl PointStore {
             deleted_ids.push(surplus_point.id.clone());
         }
         for (shard, candidates) in unused {
-            candidates.delete(&self.data(point), shard, kept_points).await?;
+            candidates.delete(&self.origin_bucket(point), shard, kept_points).await?;
         }
         Ok(deleted_ids)
     }
@@ -118,7 +118,7 @@ impl PointStore {
         }
 
         let trusted_point = if verify_again { None } else { find_trusted_point(&backup_points, point) };
-        let target = &self.data(point);
+        let target = &self.origin_bucket(point);
         let CopyPlan { plans, unused } = plan_copy(from, target, point, trusted_point).await?;
 
         // Corrupt objects do not stop the transfer. They are reported afterwards, and the record is then not written.
@@ -151,22 +151,29 @@ impl PointStore {
         let record_result = self.delete(id).await;
 
         let points = self.read_all().await?;
-        for origin_folder in self.folders(self.bucket.path(BACKUP).join("clusters")).await? {
+        for origin_folder in self.folders(self.bucket.path(BACKUP_FOLDER).join("clusters")).await? {
             let mut origin_points = points.clone();
-            origin_points.retain(|point| self.data(point).prefix == origin_folder);
-            let data = Bucket { prefix: origin_folder, ..self.bucket.clone() };
-            self.delete_unused_of_origin(&data, &origin_points).await?;
+            origin_points.retain(|point| self.origin_bucket(point).prefix == origin_folder);
+            let origin_bucket = Bucket { prefix: origin_folder, ..self.bucket.clone() };
+            self.delete_unused_of_origin(&origin_bucket, &origin_points).await?;
         }
         record_result
     }
 
-    /// Deletes the objects that none of `kept_points` needs, in all shards of one origin. `data` is that origin's folder.
-    async fn delete_unused_of_origin(&self, data: &Bucket, kept_points: &[RestorePoint]) -> Result<(), StoreError> {
-        for folder in self.folders(data.path("shards")).await? {
+    /// Deletes the objects that none of `kept_points` needs, in all shards of one origin.
+    async fn delete_unused_of_origin(
+        &self,
+        origin_bucket: &Bucket,
+        kept_points: &[RestorePoint],
+    ) -> Result<(), StoreError> {
+        for folder in self.folders(origin_bucket.path("shards")).await? {
             // The name of a shard's folder is its number.
             let Some(shard) = stem(&folder) else { continue };
-            let unused = DeletionCandidates { listed: Inventory::list(data, shard).await?, scanned: BTreeSet::new() };
-            unused.delete(data, shard, kept_points).await?;
+            let unused = DeletionCandidates {
+                listed: Inventory::list(origin_bucket, shard).await?,
+                scanned_file_sets: BTreeSet::new(),
+            };
+            unused.delete(origin_bucket, shard, kept_points).await?;
         }
         Ok(())
     }
@@ -181,20 +188,25 @@ impl PointStore {
 impl DeletionCandidates {
     /// Planning has removed the copied point's data objects from the listing, so that point's files count as scanned.
     fn after_planning(plan: &ShardPlan, target_listing: Inventory) -> Self {
-        let scanned = plan.source.files.keys().map(|prefix| file_ids(&plan.source, *prefix)).collect();
-        Self { listed: target_listing, scanned }
+        let scanned_file_sets = plan.source.files.keys().map(|prefix| file_ids(&plan.source, *prefix)).collect();
+        Self { listed: target_listing, scanned_file_sets }
     }
 
     /// Deletes the objects of shard `number` that none of `kept_points` needs. Deletes nothing if one of these points
     /// is damaged, because it is then unknown which objects that point needs.
-    async fn delete(mut self, data: &Bucket, number: u32, kept_points: &[RestorePoint]) -> Result<(), StoreError> {
+    async fn delete(
+        mut self,
+        origin_bucket: &Bucket,
+        number: u32,
+        kept_points: &[RestorePoint],
+    ) -> Result<(), StoreError> {
         // This snapshot only supplies the paths of the shard's folders.
-        let folders = Snapshot::empty(data, number);
-        let mut unused_manifests = list(&*data.store, &folders.folder("manifest")).await?;
+        let folders = Snapshot::empty(origin_bucket, number);
+        let mut unused_manifests = list(&*origin_bucket.store, &folders.folder("manifest")).await?;
         let mut unused_files = self.listed.files.clone();
         for point in kept_points {
             let Some(&manifest) = point.manifests.get(&number) else { continue };
-            let shard = self.listed.snapshot(data, number, manifest).await?;
+            let shard = self.listed.snapshot(origin_bucket, number, manifest).await?;
 
             unused_manifests.remove(&shard.numbered("manifest", manifest));
             for file in shard.files.values().flatten() {
@@ -208,14 +220,16 @@ impl DeletionCandidates {
             }
         }
 
-        // The folder `records` has the data objects, not the records of points.
-        let records = folders.folder("records");
-        let unused_objects = self.listed.objects.into_entries().map(move |(name, _size)| name.path(&records));
-        delete_all(data, unused_objects.chain(unused_files.into_keys()).chain(unused_manifests.into_keys())).await?;
+        // The folder `data_objects_folder` has the data objects, not the records of points.
+        let data_objects_folder = folders.folder("records");
+        let unused_objects =
+            self.listed.objects.into_entries().map(move |(name, _size)| name.path(&data_objects_folder));
+        delete_all(origin_bucket, unused_objects.chain(unused_files.into_keys()).chain(unused_manifests.into_keys()))
+            .await?;
 
         // The backup's lists of checksums still have entries for the deleted objects.
         let has_no_points = kept_points.is_empty();
-        store_checksums::prune(data, number, has_no_points).await
+        store_checksums::prune(origin_bucket, number, has_no_points).await
     }
 
     /// Removes the data objects that `shard` needs from the candidates.
@@ -223,7 +237,7 @@ impl DeletionCandidates {
         // Points often have the same files under a key prefix. Each set of files is scanned only once.
         let mut unscanned_prefixes = Vec::new();
         for &prefix in shard.files.keys() {
-            let is_new = self.scanned.insert(file_ids(shard, prefix));
+            let is_new = self.scanned_file_sets.insert(file_ids(shard, prefix));
             if is_new {
                 unscanned_prefixes.push(prefix);
             }
@@ -256,7 +270,7 @@ async fn plan_copy(
     point: &RestorePoint,
     trusted_point: Option<&RestorePoint>,
 ) -> Result<CopyPlan, StoreError> {
-    let source = &from.data(point);
+    let source = &from.origin_bucket(point);
     let mut planned_shards = stream::iter(point.manifests.clone())
         .map(|(number, manifest)| async move {
             let mut listings = Listings::read(source, target, number).await?;
@@ -317,8 +331,8 @@ async fn plan_shard(
 
 /// Copies the point's manifest, unless the target has it.
 async fn copy_manifest(source: &Snapshot, target: &Snapshot) -> Result<(), StoreError> {
-    let from = source.numbered("manifest", source.last_manifest);
-    let to = target.numbered("manifest", source.last_manifest);
+    let from = source.numbered("manifest", source.last_manifest_id);
+    let to = target.numbered("manifest", source.last_manifest_id);
     let (original, copy) = tokio::try_join!(get(&source.bucket, &from), get(&target.bucket, &to))?;
     let original = original.ok_or_else(|| unknown(format_args!("{from} was just deleted")))?;
 

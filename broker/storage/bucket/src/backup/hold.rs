@@ -32,8 +32,7 @@ use crate::registry::PartitionRegistry;
 use crate::shard::{Shard, shard_path};
 use crate::{rejected, unknown};
 
-/// The id of the manifest with the stored checkpoint.
-type CheckpointResult = Result<u64, slatedb::Error>;
+type ManifestIdResult = Result<u64, slatedb::Error>;
 
 struct Release {
     /// The writer confirms here that it was still held.
@@ -59,7 +58,7 @@ pub(crate) struct PendingCheckpoint {
     /// Counts this checkpoint as pending until it is dropped.
     registry: Arc<PartitionRegistry>,
     /// It is an `Option` so that it can be moved out of a type that implements `Drop`.
-    result: Option<oneshot::Sender<CheckpointResult>>,
+    result: Option<oneshot::Sender<ManifestIdResult>>,
     /// The last data object before the hold.
     pub(crate) last_object: ObjectId,
 }
@@ -68,7 +67,7 @@ pub(crate) struct PendingCheckpoint {
 pub struct ShardHold {
     number: u32,
     release: oneshot::Sender<Release>,
-    result: oneshot::Receiver<CheckpointResult>,
+    result: oneshot::Receiver<ManifestIdResult>,
 }
 
 impl Shard {
@@ -87,7 +86,7 @@ impl Shard {
         let (release_sender, release_receiver) = oneshot::channel();
         let pause = Pause { paused: paused_sender, released: release_receiver };
         // If the writer has ended, the request is dropped and `paused_receiver` fails.
-        _ = self.holds.send(HoldRequest { checkpoint, pause });
+        _ = self.hold_sender.send(HoldRequest { checkpoint, pause });
         paused_receiver.await.map_err(|_| self.context.dropped_write_error())?;
         Ok(ShardHold { number, release: release_sender, result: result_receiver })
     }
@@ -127,7 +126,7 @@ impl Pause {
 }
 
 impl PendingCheckpoint {
-    fn new(point_id: &str, registry: Arc<PartitionRegistry>, result_sender: oneshot::Sender<CheckpointResult>) -> Self {
+    fn new(point_id: &str, registry: Arc<PartitionRegistry>, result_sender: oneshot::Sender<ManifestIdResult>) -> Self {
         registry.write().pending_checkpoints += 1;
         // The writer sets the real value when it takes the request.
         let last_object = ObjectId::from_bits(0);
@@ -155,7 +154,7 @@ impl PendingCheckpoint {
         });
     }
 
-    fn finish(mut self, result: CheckpointResult) {
+    fn finish(mut self, result: ManifestIdResult) {
         let sender = self.result.take();
         // Dropping comes first, so that the checkpoint no longer counts as pending when the caller gets the result.
         drop(self);

@@ -20,10 +20,9 @@ use crate::object_reads::list;
 use crate::objects::layout::{ObjectId, ObjectName};
 use crate::shard::shard_path;
 
-/// The number of consecutive ids in a chunk of [`ObjectSizes`].
-const CHUNK_LEN: u64 = 64;
+const IDS_PER_CHUNK: u64 = 64;
 /// The value in a chunk for an id that has no object. An `Option<u32>` would take twice the memory.
-const ABSENT: u32 = u32::MAX;
+const ABSENT_SIZE: u32 = u32::MAX;
 /// Prefixes of a shard whose rows are read at the same time. Each scan holds up to 1 MiB of each of its files.
 const PARALLEL_PREFIXES: usize = 2;
 
@@ -31,7 +30,7 @@ const PARALLEL_PREFIXES: usize = 2;
 /// That needs about five bytes for each object.
 #[derive(Clone, Default)]
 pub(super) struct ObjectSizes {
-    chunks: BTreeMap<ChunkKey, Box<[u32; CHUNK_LEN as usize]>>,
+    chunks: BTreeMap<ChunkKey, Box<[u32; IDS_PER_CHUNK as usize]>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,33 +42,33 @@ struct ChunkKey {
 /// The chunk of an object, and the object's index in it.
 fn locate(name: ObjectName) -> (ChunkKey, usize) {
     let id = name.id.to_bits();
-    let index = id % CHUNK_LEN;
+    let index = id % IDS_PER_CHUNK;
     (ChunkKey { prefix: name.prefix, first_id: id - index }, index as usize)
 }
 
 impl ObjectSizes {
     pub(super) fn insert(&mut self, name: ObjectName, size: u64) {
-        // The size is capped, so that it cannot be mistaken for `ABSENT`.
-        *self.entry(name) = size.min(u64::from(ABSENT - 1)) as u32;
+        // The size is capped, so that it cannot be mistaken for `ABSENT_SIZE`.
+        *self.entry(name) = size.min(u64::from(ABSENT_SIZE - 1)) as u32;
     }
 
     pub(super) fn remove(&mut self, name: ObjectName) {
         if self.get(name).is_some() {
-            *self.entry(name) = ABSENT;
+            *self.entry(name) = ABSENT_SIZE;
         }
     }
 
     /// The slot with the object's size. Creates the slot's chunk if it does not exist.
     fn entry(&mut self, name: ObjectName) -> &mut u32 {
         let (key, index) = locate(name);
-        let chunk = self.chunks.entry(key).or_insert_with(|| Box::new([ABSENT; _]));
+        let chunk = self.chunks.entry(key).or_insert_with(|| Box::new([ABSENT_SIZE; _]));
         &mut chunk[index]
     }
 
     pub(super) fn get(&self, name: ObjectName) -> Option<u64> {
         let (key, index) = locate(name);
         let size = self.chunks.get(&key)?[index];
-        (size != ABSENT).then_some(size.into())
+        (size != ABSENT_SIZE).then_some(size.into())
     }
 
     /// Whether an object with this prefix was ever inserted.
@@ -81,7 +80,7 @@ impl ObjectSizes {
     /// The name and size of each object, ordered by prefix and id.
     pub(super) fn into_entries(self) -> Box<dyn Iterator<Item = (ObjectName, u64)> + Send> {
         Box::new(self.chunks.into_iter().flat_map(|(ChunkKey { prefix, first_id }, sizes)| {
-            let entries = (first_id..=u64::MAX).zip(*sizes).filter(|(_, size)| *size != ABSENT);
+            let entries = (first_id..=u64::MAX).zip(*sizes).filter(|(_, size)| *size != ABSENT_SIZE);
             entries.map(move |(id, size)| (ObjectName { prefix, id: ObjectId::from_bits(id) }, size.into()))
         }))
     }

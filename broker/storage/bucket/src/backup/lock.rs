@@ -21,14 +21,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::{BACKUP, delete, delete_all, put};
+use super::{BACKUP_FOLDER, delete, delete_all, put};
 use crate::check::retry;
 use crate::object_reads::list;
 use crate::{rejected, unknown};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
-/// The age at which a lock expires. A command that cannot renew its lock stops working well before that.
-const LIFETIME: Duration = Duration::from_secs(90);
+/// A command that cannot renew its lock stops working well before it expires.
+const LOCK_LIFETIME: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
@@ -57,7 +57,7 @@ impl LockKind {
 
 /// Fails unless a command could write its lock. No command waits for the lock that this writes.
 pub(super) async fn check_writable(bucket: &Bucket) -> Result<(), StoreError> {
-    let path = bucket.path(BACKUP).join("locks").join(format!("check-{}", Uuid::new_v4()));
+    let path = bucket.path(BACKUP_FOLDER).join("locks").join(format!("check-{}", Uuid::new_v4()));
     put(bucket, &path, "check".to_owned()).await?;
     // The error is ignored, because an immutable bucket refuses deletions but can still hold a backup.
     _ = delete(bucket, &path).await;
@@ -102,7 +102,7 @@ impl WaitStart {
 
         let age_at_start = (self.bucket_time - lock.last_modified).to_std().unwrap_or_default();
         let age = age_at_start + listed_at.duration_since(self.at);
-        if age > LIFETIME { LockState::Expired } else { LockState::Undecided }
+        if age > LOCK_LIFETIME { LockState::Expired } else { LockState::Undecided }
     }
 }
 
@@ -110,14 +110,19 @@ impl WaitStart {
 pub(super) struct Locks<'a> {
     bucket: &'a Bucket,
     folder: Path,
-    /// A random id of this command. It is part of the names of its locks.
-    holder: String,
+    /// It is random, and part of the names of the command's locks.
+    command_id: String,
     progress: &'a watch::Sender<TransferProgress>,
 }
 
 impl<'a> Locks<'a> {
     pub(super) fn new(bucket: &'a Bucket, progress: &'a watch::Sender<TransferProgress>) -> Self {
-        Self { bucket, folder: bucket.path(BACKUP).join("locks"), holder: Uuid::new_v4().to_string(), progress }
+        Self {
+            bucket,
+            folder: bucket.path(BACKUP_FOLDER).join("locks"),
+            command_id: Uuid::new_v4().to_string(),
+            progress,
+        }
     }
 
     /// Runs `work` under a lock of this kind. Fails if a running command holds a lock of the conflicting kind.
@@ -156,15 +161,15 @@ impl<'a> Locks<'a> {
     }
 
     fn is_own(&self, lock_path: &Path) -> bool {
-        lock_path.as_ref().contains(&self.holder)
+        lock_path.as_ref().contains(&self.command_id)
     }
 
     /// The path of this command's lock after that many renewals.
     fn path(&self, kind: LockKind, renewals: u32) -> Path {
-        self.folder.clone().join(format!("{}-{}-{renewals:08}", kind.name(), self.holder))
+        self.folder.clone().join(format!("{}-{}-{renewals:08}", kind.name(), self.command_id))
     }
 
-    /// Writes the next lock object, and tries to delete the previous one. Gives up after half of [`LIFETIME`], so that
+    /// Writes the next lock object, and tries to delete the previous one. Gives up after half of [`LOCK_LIFETIME`], so that
     /// the work stops before other commands consider the lock expired.
     async fn renew(&self, kind: LockKind, renewals: u32) -> Result<(), StoreError> {
         let next = self.path(kind, renewals);
@@ -174,7 +179,7 @@ impl<'a> Locks<'a> {
             _ = timeout(RENEWAL_INTERVAL, delete(self.bucket, &previous)).await;
             Ok(())
         };
-        timeout(LIFETIME / 2, renewal).await.map_err(|_| unknown(format_args!("writing {next} timed out")))?
+        timeout(LOCK_LIFETIME / 2, renewal).await.map_err(|_| unknown(format_args!("writing {next} timed out")))?
     }
 
     async fn begin_wait(&self) -> Result<WaitStart, StoreError> {
@@ -252,7 +257,7 @@ mod tests {
         let lock = locks[&path].clone();
         let start = WaitStart { locks, at: Instant::now(), bucket_time: lock.last_modified };
 
-        sleep(2 * LIFETIME).await;
+        sleep(2 * LOCK_LIFETIME).await;
         assert!(matches!(start.state_of(&path, &lock, start.at + POLL_INTERVAL), LockState::Undecided));
         assert!(matches!(start.state_of(&path, &lock, Instant::now()), LockState::Expired));
     }

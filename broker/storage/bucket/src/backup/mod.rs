@@ -64,10 +64,9 @@ use super::integrity::{has_objects, read_manifest};
 use super::{corrupt, rejected, unknown};
 use crate::object_reads::{get, list};
 
-/// The folder of the points' records. It is below `private/`, because a record contains the CA's key.
-const POINTS: &str = "private/points";
-/// The folder with everything that belongs to a backup.
-const BACKUP: &str = "private/backup";
+/// It is below `private/`, because a record contains the CA's key.
+const POINTS_FOLDER: &str = "private/points";
+const BACKUP_FOLDER: &str = "private/backup";
 const PARALLEL_READS: usize = 16;
 /// Shards that are listed at the same time.
 const PARALLEL_SHARDS: usize = 4;
@@ -167,7 +166,7 @@ impl PointStore {
 
     /// Opens the points at a URL: those of a backup if there is one, and otherwise those of a cluster.
     pub async fn find(bucket: Bucket) -> Result<Self, StoreError> {
-        Ok(Self { is_backup: has_objects(&bucket, &bucket.path(BACKUP)).await?, bucket })
+        Ok(Self { is_backup: has_objects(&bucket, &bucket.path(BACKUP_FOLDER)).await?, bucket })
     }
 
     pub fn is_backup(&self) -> bool {
@@ -203,13 +202,13 @@ impl PointStore {
 
     /// The folder with the points' records.
     fn folder(&self) -> Path {
-        if self.is_backup { self.bucket.path(BACKUP).join("points") } else { self.bucket.path(POINTS) }
+        if self.is_backup { self.bucket.path(BACKUP_FOLDER).join("points") } else { self.bucket.path(POINTS_FOLDER) }
     }
 
     /// This bucket, with its prefix set to the folder that contains the point's `shards/`.
-    fn data(&self, point: &RestorePoint) -> Bucket {
+    fn origin_bucket(&self, point: &RestorePoint) -> Bucket {
         let prefix = if self.is_backup {
-            self.bucket.path(&format!("{BACKUP}/clusters/{:08x}", point.origin))
+            self.bucket.path(&format!("{BACKUP_FOLDER}/clusters/{:08x}", point.origin))
         } else {
             self.bucket.prefix.clone()
         };

@@ -118,8 +118,7 @@ async fn object_rows(shard: &Snapshot, names: RangeInclusive<ObjectName>) -> Res
 /// The dead data objects that restore points still need.
 #[derive(Default)]
 pub(crate) struct PinnedObjects {
-    /// For each object, the manifest id of the newest point that has its row.
-    pinned_by: BTreeMap<ObjectName, u64>,
+    newest_pinning_manifest: BTreeMap<ObjectName, u64>,
 }
 
 /// A step of the binary search: some objects, and the indexes of the points that are left to examine for them.
@@ -184,19 +183,19 @@ impl PinnedObjects {
         let points = PointCheckpoint::all(&context.db.manifest());
         let manifests = BTreeSet::from_iter(points.iter().map(|point| point.manifest));
         // Objects that an earlier call has found in a point stay pinned as long as that point exists.
-        self.pinned_by.retain(|_, manifest| manifests.contains(manifest));
-        dead.retain(|name| !self.pinned_by.contains_key(name));
+        self.newest_pinning_manifest.retain(|_, manifest| manifests.contains(manifest));
+        dead.retain(|name| !self.newest_pinning_manifest.contains_key(name));
 
         // Search the points for the other objects, and leave out those that turn out to be pinned too.
         let mut lookup = PointLookup { context, snapshots: BTreeMap::new() };
         for names in dead.chunk_by(|one, other| one.prefix == other.prefix) {
             self.find_points(&mut lookup, &points, names.to_vec()).await?;
         }
-        dead.retain(|name| !self.pinned_by.contains_key(name));
+        dead.retain(|name| !self.newest_pinning_manifest.contains_key(name));
         Ok(dead)
     }
 
-    /// Finds the newest point that has each object's row, and adds it to `pinned_by`. A row is in all points between
+    /// Finds the newest point that has each object's row, and adds it to `newest_pinning_manifest`. A row is in all points between
     /// the object's upload and the row's removal, which allows a binary search.
     ///
     /// Example: of the points 0 to 4, only 1 and 2 have an object's row. Each step examines one point, the *pivot*:
@@ -230,7 +229,7 @@ impl PinnedObjects {
                     ObjectState::NotUploadedYet => after_pivot.names.push(name),
                     ObjectState::HasRow => {
                         // The pivot pins the object, but a newer point may pin it too.
-                        self.pinned_by.insert(name, points[pivot].manifest);
+                        self.newest_pinning_manifest.insert(name, points[pivot].manifest);
                         after_pivot.names.push(name);
                     }
                     ObjectState::Dead => before_pivot.names.push(name),

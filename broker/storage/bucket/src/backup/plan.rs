@@ -1,4 +1,4 @@
-//! Plans the copy of a shard's restore point from a *source* bucket to a *target* bucket, by comparing their listings.
+//! Plans the copy of a shard's restore point from one bucket to another, by comparing their listings.
 //!
 //! Invariant: a file or data object in the target is *trusted* to be intact only if a restore point that was verified
 //! there needs it. Other objects are verified before they are used, so the leftovers of a killed command do no harm.
@@ -23,8 +23,7 @@ pub(super) enum Action {
     Verify,
     /// Copies an object that the target lacks.
     Copy,
-    /// Reads the target's object, and replaces it if it is damaged.
-    Mend,
+    ReplaceIfDamaged,
 }
 
 pub(super) struct ShardPlan {
@@ -35,8 +34,7 @@ pub(super) struct ShardPlan {
     /// The data objects, grouped by the action that they need.
     pub(super) objects: BTreeMap<Action, ObjectSizes>,
     pub(super) bytes: u64,
-    /// The number of files and data objects of which the target already has a trusted copy.
-    pub(super) skipped: u64,
+    pub(super) already_trusted_count: u64,
     pub(super) checksums: Arc<StoreChecksums>,
 }
 
@@ -61,7 +59,7 @@ impl ShardPlan {
             files: Vec::new(),
             objects: BTreeMap::new(),
             bytes: 0,
-            skipped: 0,
+            already_trusted_count: 0,
             checksums: Arc::default(),
         }
     }
@@ -100,7 +98,7 @@ impl ShardPlan {
             let is_trusted = trusted_files.contains(&file.id.value());
             match action(file.meta.size, target_size, is_trusted) {
                 Some(action) => self.add_file(file, action),
-                None => self.skipped += 1,
+                None => self.already_trusted_count += 1,
             }
         }
     }
@@ -139,7 +137,7 @@ impl ShardPlan {
                 let is_trusted = trusted_objects.get(name).is_some();
                 match action(expected_size, target_size, is_trusted) {
                     Some(action) => self.add_object(name, expected_size, action),
-                    None => self.skipped += 1,
+                    None => self.already_trusted_count += 1,
                 }
             }
         }
@@ -163,9 +161,9 @@ fn action(expected_size: u64, target_size: Option<u64>, is_trusted: bool) -> Opt
     match target_size {
         Some(size) if is_trusted && size == expected_size => None,
         // The copy is unverified, or has the wrong size.
-        Some(_) => Some(Action::Mend),
+        Some(_) => Some(Action::ReplaceIfDamaged),
         // The target has lost a copy that a verified restore point needs.
-        None if is_trusted => Some(Action::Mend),
+        None if is_trusted => Some(Action::ReplaceIfDamaged),
         None => Some(Action::Copy),
     }
 }

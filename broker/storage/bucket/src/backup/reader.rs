@@ -19,7 +19,7 @@ use super::{PARALLEL_READS, PARALLEL_SHARDS, PointStore, RestorePoint};
 use crate::check::cursor::Cursor;
 use crate::check::headers::{Headers, StoredPartition};
 use crate::check::retry;
-use crate::check::segments::{batch_len, first_offset};
+use crate::check::segments::{batch_len, verified_base_offset};
 use crate::check::snapshot::Snapshot;
 use crate::corrupt;
 use crate::keys::{self, PartitionNumber, RetentionClass, SegmentPrefix, ShardKey};
@@ -29,8 +29,7 @@ use crate::partition::BucketSegment;
 use crate::rows::{SegmentHome, StateRow};
 use crate::shard::shard_path;
 
-/// A reader returns batches of about this size together (bytes).
-const CHUNK_BYTES: u64 = 4 << 20;
+const BYTES_PER_CALL: u64 = 4 << 20;
 
 /// The headers of all shards at a point.
 pub struct PointReader {
@@ -75,9 +74,9 @@ impl PointPartition {
 impl PointReader {
     pub fn open<'a>(from: &'a PointStore, point: &'a RestorePoint) -> BoxFuture<'a, Result<Self, StoreError>> {
         Box::pin(async move {
-            let data = &from.data(point);
+            let origin_bucket = &from.origin_bucket(point);
             let reads = stream::iter(point.manifests.clone())
-                .map(|(number, manifest)| retry(move || read_shard(from, point, data, number, manifest)));
+                .map(|(number, manifest)| retry(move || read_shard(from, point, origin_bucket, number, manifest)));
             let mut reads = reads.buffered(PARALLEL_SHARDS);
 
             let mut reader = Self { shards: BTreeMap::new(), rows: BTreeMap::new() };
@@ -91,9 +90,11 @@ impl PointReader {
     fn add_shard(&mut self, snapshot: Snapshot, headers: Headers) {
         for (number, partition) in headers.partitions {
             let row = partition.row;
-            let is_newest =
-                self.rows.get(&row.id).is_none_or(|other| other.partition.row.moves.made_by <= row.moves.made_by);
-            if !row.aside && is_newest {
+            let is_newest = self
+                .rows
+                .get(&row.id)
+                .is_none_or(|other| other.partition.row.moves.creating_move <= row.moves.creating_move);
+            if !row.is_set_aside && is_newest {
                 let home = SegmentHome { shard: snapshot.number, number };
                 self.rows.insert(row.id, LocatedPartition { home, partition });
             }
@@ -149,16 +150,16 @@ impl PointReader {
     }
 }
 
-/// Reads the snapshot and the headers of shard `number` at a point. `data` is the folder with the point's shards.
+/// Reads the snapshot and the headers of shard `number` at a point.
 async fn read_shard(
     from: &PointStore,
     point: &RestorePoint,
-    data: &Bucket,
+    origin_bucket: &Bucket,
     number: u32,
     manifest: u64,
 ) -> Result<(Snapshot, Headers), StoreError> {
-    let files = list(&*data.store, &shard_path(data, number).join("compacted")).await?;
-    let snapshot = Snapshot::of_listing(data, number, manifest, files).await?;
+    let files = list(&*origin_bucket.store, &shard_path(origin_bucket, number).join("compacted")).await?;
+    let snapshot = Snapshot::of_listing(origin_bucket, number, manifest, files).await?;
     from.check_manifest(point, &snapshot)?;
     let headers = Headers::read(&snapshot).await?;
     Ok((snapshot, headers))
@@ -205,7 +206,7 @@ impl<'a> PartitionReader<'a> {
         let start_offset = segment.start.max(self.partition.log_start);
         let start_key = keys::batch(segment.row.prefix, number, start_offset);
         let cursor = Cursor::new(shard, segment.row.prefix, start_key);
-        Ok(SegmentReader { shard, number, segment, cursor, next: start_offset, bytes: 0 })
+        Ok(SegmentReader { shard, number, segment, cursor, next_offset: start_offset, bytes_read: 0 })
     }
 }
 
@@ -214,10 +215,8 @@ struct SegmentReader<'a> {
     number: PartitionNumber,
     segment: BucketSegment,
     cursor: Cursor<'a>,
-    /// The offset after the batches that were read so far.
-    next: Offset,
-    /// The size of those batches.
-    bytes: u64,
+    next_offset: Offset,
+    bytes_read: u64,
 }
 
 /// A batch or a pointer to it.
@@ -248,16 +247,16 @@ impl SegmentReader<'_> {
     /// Returns the next batches, or `None` at the end of the segment.
     async fn next_batches(&mut self) -> Result<Option<Vec<Bytes>>, StoreError> {
         let prefix = self.segment.row.prefix;
-        let keys = keys::batch_range(prefix, self.number, self.next..self.segment.row.end);
+        let keys = keys::batch_range(prefix, self.number, self.next_offset..self.segment.row.end);
         let mut rows = Vec::new();
         let mut chunk_bytes = 0;
-        while chunk_bytes < CHUNK_BYTES
+        while chunk_bytes < BYTES_PER_CALL
             && let Some((key, value)) = self.cursor.next(&keys).await?
         {
             let Some(row) = BatchRow::decode(&key, value) else { continue };
             let len = batch_len(&row.value);
             chunk_bytes += len;
-            self.bytes += len;
+            self.bytes_read += len;
             rows.push(row);
         }
         if rows.is_empty() {
@@ -272,7 +271,7 @@ impl SegmentReader<'_> {
 
         for (row, batch) in rows.iter().zip(&batches) {
             self.check_next_batch(row, batch)?;
-            self.next = row.last_offset + 1;
+            self.next_offset = row.last_offset + 1;
         }
         Ok(Some(batches))
     }
@@ -280,8 +279,7 @@ impl SegmentReader<'_> {
     /// Fails if the batch is corrupt, or if damage may have changed which batch comes next.
     fn check_next_batch(&self, row: &BatchRow, batch: &[u8]) -> Result<(), StoreError> {
         let prefix = self.segment.row.prefix;
-        // `first_offset` also verifies the batch's size, last offset and CRC.
-        let Some(base_offset) = first_offset(batch, row.last_offset) else {
+        let Some(base_offset) = verified_base_offset(batch, row.last_offset) else {
             let place = match row.pointer {
                 Some(pointer) => ObjectName { prefix, id: pointer.object }.path(&self.shard.folder("records")),
                 None => self.shard.folder("compacted"),
@@ -291,7 +289,7 @@ impl SegmentReader<'_> {
 
         // Files are shared with other topics, so a damaged file concerns this partition only if offsets are missing.
         // For a compacted topic it always does, because lost tombstones can bring removed batches back.
-        let follows_hole = base_offset > self.next;
+        let follows_hole = base_offset > self.next_offset;
         if follows_hole || prefix.class == RetentionClass::COMPACTED {
             check_prefix(self.shard, prefix)?;
         }
@@ -301,12 +299,12 @@ impl SegmentReader<'_> {
     /// Fails if batches of the segment were lost. Call it after the last batch.
     fn check_complete(&self, log_start: Offset) -> Result<(), StoreError> {
         let BucketSegment { start, row } = self.segment;
-        if self.next < row.end {
+        if self.next_offset < row.end {
             check_prefix(self.shard, row.prefix)?;
         }
 
         // The sizes can be compared only if the segment was read from its start.
-        if start >= log_start && self.bytes < row.bytes {
+        if start >= log_start && self.bytes_read < row.bytes {
             let path = &self.shard.path;
             return Err(corrupt(format_args!("{path} lacks batches of the offsets {start}-{}", row.end - 1)));
         }

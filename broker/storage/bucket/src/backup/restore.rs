@@ -36,7 +36,7 @@ use crate::keys::{self, SegmentPrefix, SegmentPrefixExtractor};
 use crate::partition::BucketSegment;
 use crate::repair::files::{FileWriter, FixedClock};
 use crate::repair::manifest::Manifest;
-use crate::rows::FORMAT_ROW;
+use crate::rows::FORMAT_MARKER_VALUE;
 use crate::validation::with_checksum;
 use crate::writer::WriteOp;
 use crate::{BucketSettings, BucketStore, Shard, ShardEnvironment, ShardReport, check, corrupt, repair};
@@ -83,7 +83,7 @@ impl Restore {
     /// Plans the restore, and opens the point's shard 0 in memory. It writes nothing to the target.
     pub async fn open(from: &PointStore, target: &RestoreTarget<'_>) -> Result<Self, StoreError> {
         let point = target.point.clone();
-        let source = &from.data(&point);
+        let source = &from.origin_bucket(&point);
         let memory = &memory_bucket();
         let plans: Vec<_> = stream::iter(point.manifests.clone())
             .map(|(number, manifest)| {
@@ -139,7 +139,7 @@ impl Restore {
             // A partition that has moved is stored in several shards, so the maximum over all of them counts.
             for partition in retry(|| Headers::read(&plan.source)).await?.partitions.values() {
                 let end = ends.entry(partition.row.id).or_default();
-                if partition.row.aside {
+                if partition.row.is_set_aside {
                     continue;
                 }
                 for segment in &partition.segments {
@@ -263,25 +263,25 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreEr
 
     let source_manifest = match &shard.manifest {
         Some(manifest) => Manifest::of(manifest),
-        None => Manifest { last_write: Headers::read(shard).await?.last_write, ..Manifest::default() },
+        None => Manifest { last_sequence: Headers::read(shard).await?.last_sequence, ..Manifest::default() },
     };
     // Like a new database, the shard has no write-ahead log and has had no compactor. It needs no log, because a
     // checkpoint flushes all writes to files.
     let mut manifest = Manifest {
         writer_epoch: source_manifest.writer_epoch + epoch_step,
         // The sequence number of the additional writes below.
-        last_write: source_manifest.last_write + 1,
+        last_sequence: source_manifest.last_sequence + 1,
         trees: source_manifest.trees,
         ..Manifest::default()
     };
 
     let new_shard = Snapshot::empty(&plan.target, shard.number);
     // The keys that differ from the original shard's are written to an additional file.
-    let mut files = FileWriter::new(&new_shard, manifest.writer_epoch, manifest.last_write, time_ms);
+    let mut files = FileWriter::new(&new_shard, manifest.writer_epoch, manifest.last_sequence, time_ms);
     // The list of journal members is deleted, because they belong to the original cluster: if the new one asked them,
     // they would refuse the original writer from then on.
     files.add(WriteOp::Delete(keys::journal_members())).await?;
-    files.add(WriteOp::Put(keys::format(Format::Backups), FORMAT_ROW)).await?;
+    files.add(WriteOp::Put(keys::format(Format::Backups), FORMAT_MARKER_VALUE)).await?;
     let new_files = files.finish().await?;
 
     if shard.is_manifest_lost {

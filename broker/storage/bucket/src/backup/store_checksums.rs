@@ -27,8 +27,8 @@ const FOLDER: &str = "checksums";
 /// A shard's lists are merged when there are more than this. A merge has to list all of the shard's objects, so it is
 /// not done after every copy.
 const MAX_LISTS: usize = 32;
-/// The most entries of a list, so that it has at most 8 MiB, like the other requests of a copy.
-const MAX_ENTRIES: usize = 1 << 19;
+/// So a list has at most 8 MiB, like the other requests of a copy.
+const MAX_ENTRIES_PER_LIST: usize = 1 << 19;
 const MD5_HEX_DIGITS: usize = 32;
 
 /// An object's checksum combined with its name, so that one intact object cannot stand in for another.
@@ -126,7 +126,7 @@ async fn list_names(backup: &Bucket, shard: u32) -> Result<Vec<Path>, StoreError
 }
 
 async fn write(backup: &Bucket, shard: u32, fingerprints: &[Fingerprint]) -> Result<(), StoreError> {
-    for entries in fingerprints.chunks(MAX_ENTRIES) {
+    for entries in fingerprints.chunks(MAX_ENTRIES_PER_LIST) {
         let path = shard_path(backup, shard).join(FOLDER).join(Uuid::new_v4().to_string());
         let bytes = Vec::from_iter(entries.iter().flat_map(|Fingerprint(bits)| bits.to_be_bytes()));
         retry(|| put(backup, &path, bytes.clone())).await?;

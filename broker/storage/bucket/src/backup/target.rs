@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{BACKUP, CA_KEY, POINTS, RestorePoint, delete, delete_all, put};
+use super::{BACKUP_FOLDER, CA_KEY, POINTS_FOLDER, RestorePoint, delete, delete_all, put};
 use crate::check::retry;
 use crate::check::snapshot::Snapshot;
 use crate::integrity::{has_objects, read_manifest};
@@ -27,15 +27,13 @@ use crate::object_reads::{get, list};
 use crate::rejected;
 
 /// The object that names the point while a restore runs, so that the same command can continue it.
-const MARKER: &str = "shards/0/restoring";
-/// The object with the [`RestoreOutcome`].
-const OUTCOME: &str = "private/restored.json";
+const MARKER_OBJECT: &str = "shards/0/restoring";
+const OUTCOME_OBJECT: &str = "private/restored.json";
 /// The folder that has objects once brokers have served the cluster.
-const CONTROLLERS: &str = "controller";
+const CONTROLLERS_FOLDER: &str = "controller";
 const ADMIN_CREDENTIAL: &str = "admin/admin.json";
 const TERRAFORM_CREDENTIAL: &str = "admin/terraform.json";
-/// The object with the cluster's id and bootstrap addresses.
-const DESCRIPTION: &str = "public/cluster.json";
+const CLUSTER_DESCRIPTION_OBJECT: &str = "public/cluster.json";
 /// The first write-ahead log object of shard 0, with which the first controller fenced it. Garbage collection never
 /// deletes it.
 const FIRST_FENCE: &str = "shards/0/wal/00000000000000000001.sst";
@@ -59,8 +57,8 @@ async fn has_folder(bucket: &Bucket, name: &str) -> Result<bool, StoreError> {
 /// The content of the marker, if a restore is unfinished. The marker is ignored once brokers have served the cluster,
 /// because some restored buckets still have it.
 async fn read_marker(bucket: &Bucket) -> Result<Option<String>, StoreError> {
-    let Some(marker) = get(bucket, &bucket.path(MARKER)).await? else { return Ok(None) };
-    if has_folder(bucket, CONTROLLERS).await? {
+    let Some(marker) = get(bucket, &bucket.path(MARKER_OBJECT)).await? else { return Ok(None) };
+    if has_folder(bucket, CONTROLLERS_FOLDER).await? {
         return Ok(None);
     }
     Ok(Some(String::from_utf8_lossy(&marker).into()))
@@ -71,7 +69,7 @@ async fn read_marker(bucket: &Bucket) -> Result<Option<String>, StoreError> {
 pub async fn check_start(bucket: &Bucket, if_missing: IfMissing) -> Result<(), StoreError> {
     check_no_restore(bucket).await?;
     let url = bucket.object_url("");
-    if has_folder(bucket, BACKUP).await? && !has_folder(bucket, "shards/0").await? {
+    if has_folder(bucket, BACKUP_FOLDER).await? && !has_folder(bucket, "shards/0").await? {
         return Err(rejected(format_args!(
             "{url} has a backup, not a cluster; restore it to another URL with `lockgate backup restore`"
         )));
@@ -124,12 +122,12 @@ async fn has_traces_of_catalog(bucket: &Bucket) -> Result<bool, StoreError> {
         }
     }
 
-    if let Some(description) = read_json(bucket, DESCRIPTION).await?
+    if let Some(description) = read_json(bucket, CLUSTER_DESCRIPTION_OBJECT).await?
         && description["bootstrap_servers"][0].is_string()
     {
         return Ok(true);
     }
-    Ok(has_object(bucket, OUTCOME).await? || has_folder(bucket, POINTS).await?)
+    Ok(has_object(bucket, OUTCOME_OBJECT).await? || has_folder(bucket, POINTS_FOLDER).await?)
 }
 
 /// Whether the CA's key or the admin's credential exists. Shards alone do not prove that a cluster exists: brokers that
@@ -193,7 +191,7 @@ pub async fn is_emptied(bucket: &Bucket) -> Result<bool, StoreError> {
 /// restore runs.
 pub async fn last_restore(bucket: &Bucket) -> Result<Option<Bytes>, StoreError> {
     check_no_restore(bucket).await?;
-    get(bucket, &bucket.path(OUTCOME)).await
+    get(bucket, &bucket.path(OUTCOME_OBJECT)).await
 }
 
 /// Fails while a restore to this URL is unfinished.
@@ -235,7 +233,7 @@ impl<'a> RestoreTarget<'a> {
             return Ok(None);
         }
 
-        if let Some(json) = get(self.bucket, &self.bucket.path(OUTCOME)).await?
+        if let Some(json) = get(self.bucket, &self.bucket.path(OUTCOME_OBJECT)).await?
             && let Ok(outcome) = serde_json::from_slice::<RestoreOutcome>(&json)
             && has_folder(self.bucket, "shards/0").await?
         {
@@ -274,7 +272,7 @@ impl<'a> RestoreTarget<'a> {
     }
 
     async fn check_empty(&self) -> Result<(), StoreError> {
-        for folder in ["shards", "floors", CONTROLLERS, BACKUP, POINTS] {
+        for folder in ["shards", "floors", CONTROLLERS_FOLDER, BACKUP_FOLDER, POINTS_FOLDER] {
             if has_folder(self.bucket, folder).await? {
                 return Err(self.not_empty(&format!("{folder}/")));
             }
@@ -290,13 +288,13 @@ impl<'a> RestoreTarget<'a> {
     pub async fn begin(&self) -> Result<(), StoreError> {
         let bucket = self.bucket;
         let is_continued = read_marker(bucket).await?.is_some();
-        put(bucket, &bucket.path(MARKER), self.marker.clone()).await?;
+        put(bucket, &bucket.path(MARKER_OBJECT), self.marker.clone()).await?;
         if is_continued {
             return self.clear_earlier_attempt().await;
         }
 
         if has_object(bucket, CA_KEY).await? {
-            delete(bucket, &bucket.path(MARKER)).await?;
+            delete(bucket, &bucket.path(MARKER_OBJECT)).await?;
             return Err(self.not_empty("a broker that has just started"));
         }
         Ok(())
@@ -353,7 +351,7 @@ impl<'a> RestoreTarget<'a> {
         // With the marker's nonce, brokers can tell this restore from an earlier one of the same point.
         let mut content = serde_json::json!(outcome);
         content["marker"] = self.marker.as_str().into();
-        put(self.bucket, &self.bucket.path(OUTCOME), content.to_string()).await?;
-        delete(self.bucket, &self.bucket.path(MARKER)).await
+        put(self.bucket, &self.bucket.path(OUTCOME_OBJECT), content.to_string()).await?;
+        delete(self.bucket, &self.bucket.path(MARKER_OBJECT)).await
     }
 }

@@ -34,7 +34,7 @@ pub async fn write_sample_point(
     let mut files = FileWriter::new(&shard, 1, 1, 1);
     files.full_file_bytes = usize::MAX;
     let class = RetentionClass::from_byte(10).expect("the class of a week");
-    let run = ObjectRun { partition: 0, first_offset: 0, last_offset: 0, bytes: batch.len() as u32 };
+    let run = ObjectRun { partition: 0, first_batch_last_offset: 0, last_offset: 0, bytes: batch.len() as u32 };
     let row = ObjectRow { runs: vec![run] }.encode();
     let records = shard.folder("records");
     for time_span in 0..objects.div_ceil(OBJECTS_PER_SPAN) {

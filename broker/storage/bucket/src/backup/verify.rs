@@ -1,7 +1,7 @@
-//! Finds the *faults* of restore points: their missing and corrupt objects. It only reads.
+//! Finds the missing and corrupt objects of restore points. It only reads.
 //!
 //! One listing of each shard shows for all points which objects are missing or too short. Their content is verified
-//! only if the caller passes `checksums`: the [`Transfers`] that do the reading.
+//! only on request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,8 +22,7 @@ use crate::check::Fault;
 use crate::check::snapshot::Snapshot;
 use crate::keys::SegmentPrefix;
 
-/// The most damaged objects that are reported by name for each shard of a point.
-const MAX_NAMED_OBJECTS: usize = 100;
+const MAX_NAMED_OBJECTS_PER_SHARD: usize = 100;
 
 type Faults = BTreeMap<Path, Fault>;
 /// A point's position in the list of the points that are verified.
@@ -52,16 +51,16 @@ impl PointStore {
     /// [`Self::verify`] for all points.
     pub fn verify_all<'a>(
         &'a self,
-        checksums: Option<&'a Arc<Transfers>>,
+        checksum_reader: Option<&'a Arc<Transfers>>,
     ) -> BoxFuture<'a, Result<Vec<RestorePointStatus>, StoreError>> {
-        self.verify(None, checksums)
+        self.verify(None, checksum_reader)
     }
 
-    /// Verifies one point, or all. With `checksums`, it also reads each object once.
+    /// Verifies one point, or all. With `checksum_reader`, it also reads each object once.
     pub fn verify<'a>(
         &'a self,
         id: Option<&'a str>,
-        checksums: Option<&'a Arc<Transfers>>,
+        checksum_reader: Option<&'a Arc<Transfers>>,
     ) -> BoxFuture<'a, Result<Vec<RestorePointStatus>, StoreError>> {
         Box::pin(async move {
             let (points, unreadable_ids) = if id.is_some() {
@@ -71,7 +70,7 @@ impl PointStore {
             };
 
             let mut statuses = self.statuses_of(&points).await?;
-            self.verify_objects(&points, checksums, &mut statuses).await?;
+            self.verify_objects(&points, checksum_reader, &mut statuses).await?;
 
             // If a point is listed but could not be read, its record is corrupt.
             for id in unreadable_ids {
@@ -102,22 +101,24 @@ impl PointStore {
     async fn verify_objects(
         &self,
         points: &[RestorePoint],
-        checksums: Option<&Arc<Transfers>>,
+        checksum_reader: Option<&Arc<Transfers>>,
         statuses: &mut [RestorePointStatus],
     ) -> Result<(), StoreError> {
         // For each shard, the manifest id that each point has in it.
         let mut shards = BTreeMap::<ShardLocation, BTreeMap<PointIndex, u64>>::new();
         for (index, point) in points.iter().enumerate() {
             for (&number, &manifest) in &point.manifests {
-                let location = ShardLocation { cluster_folder: self.data(point).prefix, number };
+                let location = ShardLocation { cluster_folder: self.origin_bucket(point).prefix, number };
                 shards.entry(location).or_default().insert(index, manifest);
             }
         }
 
         let mut results = stream::iter(shards)
             .map(|(ShardLocation { cluster_folder, number }, manifests)| async move {
-                let data = Bucket { prefix: cluster_folder, ..self.bucket.clone() };
-                verify_shard(&data, number, manifests, checksums).await.map(|faults_by_point| (number, faults_by_point))
+                let origin_bucket = Bucket { prefix: cluster_folder, ..self.bucket.clone() };
+                verify_shard(&origin_bucket, number, manifests, checksum_reader)
+                    .await
+                    .map(|faults_by_point| (number, faults_by_point))
             })
             .buffered(PARALLEL_SHARDS);
         while let Some((number, faults_by_point)) = results.try_next().await? {
@@ -154,7 +155,7 @@ impl PointStore {
         if !faults.is_empty() && !status.missing_shards.contains(&shard) {
             status.missing_shards.push(shard);
         }
-        for (path, fault) in faults.iter().take(MAX_NAMED_OBJECTS) {
+        for (path, fault) in faults.iter().take(MAX_NAMED_OBJECTS_PER_SHARD) {
             status.damaged_objects.push(fault.of_object(&self.bucket, path));
         }
     }
@@ -166,36 +167,36 @@ fn faults_of(shard: &Snapshot) -> Faults {
 
 /// Finds the faults of one shard in several points.
 async fn verify_shard(
-    data: &Bucket,
+    origin_bucket: &Bucket,
     number: u32,
     manifests: BTreeMap<PointIndex, u64>,
-    checksums: Option<&Arc<Transfers>>,
+    checksum_reader: Option<&Arc<Transfers>>,
 ) -> Result<BTreeMap<PointIndex, Faults>, StoreError> {
-    let listing = Inventory::list(data, number).await?;
-    let unread = if checksums.is_some() { listing.clone() } else { Inventory::default() };
-    let mut objects = ShardObjects { listing, unread };
+    let listing = Inventory::list(origin_bucket, number).await?;
+    let unverified = if checksum_reader.is_some() { listing.clone() } else { Inventory::default() };
+    let mut objects = ShardObjects { listing, unverified };
     let mut intact_file_sets = IntactFileSets::default();
     let mut faults_by_point = BTreeMap::new();
 
     for (index, manifest) in manifests {
-        let shard = Arc::new(objects.listing.snapshot(data, number, manifest).await?);
+        let shard = Arc::new(objects.listing.snapshot(origin_bucket, number, manifest).await?);
         let prefixes_to_scan = intact_file_sets.prefixes_to_scan(&shard);
 
         // Compare the point with the listing, and collect the objects to read. Every step notes its faults in `shard`.
-        let mut read_plan = ShardPlan::empty(shard.clone(), data);
+        let mut read_plan = ShardPlan::empty(shard.clone(), origin_bucket);
         objects.plan_unread_files(&shard, &mut read_plan);
         let mut scans = needed_objects(&shard, prefixes_to_scan.clone());
         while let Some((prefix, needed_sizes)) = scans.try_next().await? {
             objects.check_data_objects(prefix, needed_sizes, &mut read_plan);
         }
 
-        if let Some(transfers) = checksums {
+        if let Some(transfers) = checksum_reader {
             transfers.run(&[read_plan], CorruptObjects::Skip).await?;
             objects.mark_damaged_as_unread(&shard);
         }
 
         intact_file_sets.add_undamaged(&shard, prefixes_to_scan);
-        faults_by_point.insert(index, faults_of(&shard).into_iter().take(MAX_NAMED_OBJECTS).collect());
+        faults_by_point.insert(index, faults_of(&shard).into_iter().take(MAX_NAMED_OBJECTS_PER_SHARD).collect());
     }
     Ok(faults_by_point)
 }
@@ -225,33 +226,33 @@ struct ShardObjects {
     listing: Inventory,
     /// Those whose checksums are still to be verified. Points share objects, and an intact one is read only for the
     /// first point that needs it. Empty if checksums are not verified.
-    unread: Inventory,
+    unverified: Inventory,
 }
 
 impl ShardObjects {
-    /// Moves the point's files from `unread` to the plan.
+    /// Moves the point's files from `unverified` to the plan.
     fn plan_unread_files(&mut self, shard: &Snapshot, plan: &mut ShardPlan) {
         for file in shard.files.values().flatten() {
-            let was_unread = self.unread.files.remove(&file.meta.location).is_some();
+            let was_unread = self.unverified.files.remove(&file.meta.location).is_some();
             if was_unread {
                 plan.add_file(file, Action::Verify);
             }
         }
     }
 
-    /// Notes in `plan.source` which of the needed data objects are missing or too short, up to [`MAX_NAMED_OBJECTS`].
-    /// Moves all objects that it does not note from `unread` to the plan.
+    /// Notes in `plan.source` which of the needed data objects are missing or too short, up to [`MAX_NAMED_OBJECTS_PER_SHARD`].
+    /// Moves all objects that it does not note from `unverified` to the plan.
     fn check_data_objects(&mut self, prefix: SegmentPrefix, needed_sizes: ObjectSizes, plan: &mut ShardPlan) {
         let records = plan.source.folder("records");
         let mut noted_faults = 0;
-        for (name, least_size) in needed_sizes.into_entries() {
-            if let Some(fault) = size_fault(self.listing.objects.get(name), least_size)
-                && noted_faults < MAX_NAMED_OBJECTS
+        for (name, min_size) in needed_sizes.into_entries() {
+            if let Some(fault) = size_fault(self.listing.objects.get(name), min_size)
+                && noted_faults < MAX_NAMED_OBJECTS_PER_SHARD
             {
                 plan.source.note(name.path(&records), fault, Some(prefix));
                 noted_faults += 1;
-            } else if let Some(size) = self.unread.objects.get(name) {
-                self.unread.objects.remove(name);
+            } else if let Some(size) = self.unverified.objects.get(name) {
+                self.unverified.objects.remove(name);
                 plan.add_object(name, size, Action::Verify);
             }
         }
@@ -261,16 +262,16 @@ impl ShardObjects {
     fn mark_damaged_as_unread(&mut self, shard: &Snapshot) {
         let records = shard.folder("records");
         for path in faults_of(shard).keys() {
-            self.unread.add_from(&self.listing, &records, path);
+            self.unverified.add_from(&self.listing, &records, path);
         }
     }
 }
 
 /// The fault that a listing shows. `listed_size` is `None` if the object is not listed.
-fn size_fault(listed_size: Option<u64>, least_size: u64) -> Option<Fault> {
+fn size_fault(listed_size: Option<u64>, min_size: u64) -> Option<Fault> {
     match listed_size {
         None => Some(Fault::Missing),
-        Some(size) if size < least_size => Some(Fault::Corrupt),
+        Some(size) if size < min_size => Some(Fault::Corrupt),
         Some(_) => None,
     }
 }

@@ -31,15 +31,13 @@ const AFTER_ALL_KEYS: [u8; 16] = [0xFF; 16];
 pub(crate) struct Cursor<'a> {
     shard: &'a Snapshot,
     prefix: SegmentPrefix,
-    /// The key at which the scan starts.
-    from: Bytes,
+    start_key: Bytes,
     /// The files and the write-ahead log, ordered by their next rows. A file is opened when the scan reaches its first
     /// key.
     sources: BTreeMap<Position, Box<Source<'a>>>,
-    /// The key of the row that was taken last. More rows with this key are older versions.
-    last_key: Bytes,
-    /// The highest sequence number of the rows so far.
-    pub last_write: u64,
+    ///  More rows with this key are older versions.
+    last_taken_key: Bytes,
+    pub last_sequence: u64,
     /// The latest write time of the rows so far (ms since 1970).
     pub last_write_ms: i64,
 }
@@ -84,12 +82,12 @@ struct UnreadBlocks {
 }
 
 impl<'a> Cursor<'a> {
-    /// Starts a scan of a prefix. Blocks before the key `from` are not read.
-    pub(crate) fn new(shard: &'a Snapshot, prefix: SegmentPrefix, from: Bytes) -> Self {
+    /// Starts a scan of a prefix. Blocks before the key `start_key` are not read.
+    pub(crate) fn new(shard: &'a Snapshot, prefix: SegmentPrefix, start_key: Bytes) -> Self {
         let mut sources = BTreeMap::new();
         let files = shard.files.get(&prefix).map(Vec::as_slice).unwrap_or_default();
         for (index, file) in files.iter().enumerate() {
-            if ends_before(file, &from) {
+            if ends_before(file, &start_key) {
                 continue;
             }
 
@@ -106,7 +104,7 @@ impl<'a> Cursor<'a> {
             sources.insert(position, Box::new(Source { rows, ..Source::default() }));
         }
 
-        Self { shard, prefix, from, sources, last_key: Bytes::new(), last_write: 0, last_write_ms: 0 }
+        Self { shard, prefix, start_key, sources, last_taken_key: Bytes::new(), last_sequence: 0, last_write_ms: 0 }
     }
 
     /// The next key in a range, with its value. Deleted keys, and rows before the range, are skipped.
@@ -147,11 +145,11 @@ impl<'a> Cursor<'a> {
 
     /// Records `row` as the last one taken. Returns `false`, and ignores it, if it is an older version of the last row.
     fn advance_to(&mut self, row: &RowEntry) -> bool {
-        if row.key == self.last_key {
+        if row.key == self.last_taken_key {
             return false;
         }
-        self.last_key = row.key.clone();
-        self.last_write = self.last_write.max(row.seq);
+        self.last_taken_key = row.key.clone();
+        self.last_sequence = self.last_sequence.max(row.seq);
         self.last_write_ms = self.last_write_ms.max(row.create_ts.unwrap_or(0));
         true
     }
@@ -186,8 +184,8 @@ impl<'a> Cursor<'a> {
         }
         let Some((sst, index)) = opened.content else { return Ok(None) };
 
-        // The index has the first key of each block. The last block that starts before `from` may contain `from`.
-        let first_block = index.partition_point(|key| *key < *self.from).saturating_sub(1);
+        // The index has the first key of each block. The last block that starts before `start_key` may contain `start_key`.
+        let first_block = index.partition_point(|key| *key < *self.start_key).saturating_sub(1);
         Ok(Some(UnreadBlocks { sst, blocks: first_block..index.len() }))
     }
 
@@ -252,5 +250,5 @@ pub(crate) fn ends_with_crc(bytes: &[u8]) -> bool {
 pub(crate) fn key_range(prefix: SegmentPrefix) -> Range<Bytes> {
     let start = prefix.to_bytes();
     let end = [&start[..], &AFTER_ALL_KEYS].concat();
-    start..Bytes::from(end)
+    start..Bytes::start_key(end)
 }

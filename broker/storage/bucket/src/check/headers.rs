@@ -1,14 +1,14 @@
 //! Reads the headers of a shard, and reconstructs those that are lost.
 //!
-//! Lost headers are derived from the batches, and from the headers that a moved partition has in other shards: its old
-//! shard *lends* the batches, and the new one *borrows* them.
+//! Lost headers are derived from the batches, and from the headers that a moved partition has in other shards: the
+//! lender and the borrower of its loan.
 //!
 //! For example, move 1 takes a partition with the offsets `0..100` from shard 3 to shard 5:
 //!
 //! | shard | partition's row | segments |
 //! | --- | --- | --- |
-//! | 3, the lender | `made_by: 0` (created here), seal with `number: 1, target: 5` | `0..100` without a home |
-//! | 5, the borrower | `made_by: 1`, no seal | `0..100` with its home in shard 3; later ones without a home |
+//! | 3, the lender | `creating_move: 0` (created here), seal with `number: 1, target: 5` | `0..100` without a home |
+//! | 5, the borrower | `creating_move: 1`, no seal | `0..100` with its home in shard 3; later ones without a home |
 //!
 //! If shard 3 loses these rows, [`Headers::add_loans`] derives them from those of shard 5. In the opposite case,
 //! [`Headers::lost_imports`] does.
@@ -30,7 +30,7 @@ use super::super::load::find_damage;
 use super::super::moves::rules::{exported_segments, first_own_segment};
 use super::super::partition::{BucketSegment, MAX_SEGMENT_BYTES};
 use super::super::rejected;
-use super::super::rows::{FORMAT_ROW, PartitionRow, RowMoves, Seal, SegmentHome, SegmentRow, ShardRow};
+use super::super::rows::{FORMAT_MARKER_VALUE, PartitionRow, RowMoves, Seal, SegmentHome, SegmentRow, ShardRow};
 use super::PartitionOffsets;
 use super::cursor::{Cursor, key_range};
 use super::segments::{ShardScan, batch_len};
@@ -47,8 +47,7 @@ pub(crate) struct Headers {
     pub partitions: BTreeMap<PartitionNumber, StoredPartition>,
     /// The headers that are not decoded here, such as format versions and the state of partitions.
     pub others: BTreeMap<Bytes, Bytes>,
-    /// The highest sequence number of the rows.
-    pub last_write: u64,
+    pub last_sequence: u64,
     /// The latest write time of the rows (ms since 1970).
     pub last_write_ms: i64,
 }
@@ -76,7 +75,7 @@ impl Headers {
                 rejected(format_args!("shard {} has a later format; use the release that wrote it", shard.number))
             })?;
         }
-        Ok(Self { last_write: rows.last_write, last_write_ms: rows.last_write_ms, ..headers })
+        Ok(Self { last_sequence: rows.last_sequence, last_write_ms: rows.last_write_ms, ..headers })
     }
 
     fn add(&mut self, key: Bytes, value: Bytes) -> Result<(), UnknownFormat> {
@@ -107,7 +106,7 @@ impl Headers {
     fn partition(&mut self, number: PartitionNumber) -> &mut StoredPartition {
         self.next_number = self.next_number.max(number + 1);
         let id = PartitionId { topic: Uuid::nil(), index: number as i32 };
-        let row = PartitionRow { id, aside: true, log_start: 0, moves: RowMoves::default() };
+        let row = PartitionRow { id, is_set_aside: true, log_start: 0, moves: RowMoves::default() };
         self.partitions.entry(number).or_insert(StoredPartition { row, segments: Vec::new() })
     }
 
@@ -154,7 +153,7 @@ impl Headers {
     fn identify_catalog(&mut self) {
         for partition in self.partitions.values_mut() {
             if partition.is_placeholder() && partition.row.id.index == 0 {
-                partition.row = PartitionRow { id: CATALOG_PARTITION, aside: false, ..partition.row };
+                partition.row = PartitionRow { id: CATALOG_PARTITION, is_set_aside: false, ..partition.row };
             }
         }
     }
@@ -166,7 +165,7 @@ impl Headers {
         for partition in newest_first.filter(|partition| partition.is_served()) {
             let is_newest = served_ids.insert(partition.row.id);
             if !is_newest {
-                partition.row.aside = true;
+                partition.row.is_set_aside = true;
             }
         }
     }
@@ -178,13 +177,13 @@ impl Headers {
         for (home, source) in moved {
             let Some(seal) = source.row.moves.seal.filter(|seal| seal.target == shard) else { continue };
             let mut known_partitions = self.partitions.values().chain(moved.iter().map(|(_, other)| other));
-            let is_imported =
-                known_partitions.any(|other| other.row.id == source.row.id && other.row.moves.made_by >= seal.number);
+            let is_imported = known_partitions
+                .any(|other| other.row.id == source.row.id && other.row.moves.creating_move >= seal.number);
             if is_imported {
                 continue;
             }
 
-            let row = PartitionRow { moves: RowMoves { made_by: seal.number, seal: None }, ..source.row };
+            let row = PartitionRow { moves: RowMoves { creating_move: seal.number, seal: None }, ..source.row };
             imports.push(StoredPartition {
                 row,
                 // The source's segments from the log start on. Each one with batches names the shard that has them.
@@ -198,12 +197,12 @@ impl Headers {
 impl ShardScan {
     /// Completes the headers, so that the segments of each partition are contiguous and include all its batches.
     ///
-    /// Also sets `offline` to the offsets that brokers cannot serve with the stored headers, and `lacks_headers` if any
+    /// Also sets `offline_offsets` to the offsets that brokers cannot serve with the stored headers, and `may_lack_headers` if any
     /// headers may be lost.
     pub(super) async fn complete_headers(&mut self, moved: &MovedRows) -> Result<(), StoreError> {
         let has_damaged_header_objects = self.shard.lacks_rows(SegmentPrefix::META);
-        self.offline = self.headers.broken_partitions();
-        self.lacks_headers = has_damaged_header_objects || !self.offline.is_empty();
+        self.offline_offsets = self.headers.broken_partitions();
+        self.may_lack_headers = has_damaged_header_objects || !self.offline_offsets.is_empty();
         if has_damaged_header_objects {
             // Old objects of the write-ahead log may still have the rows that the files have lost.
             self.shard.add_replaced_wal().await?;
@@ -214,7 +213,7 @@ impl ShardScan {
             partition.remove_overlaps();
         }
         self.lend_to_moved_partitions(moved);
-        if self.lacks_headers {
+        if self.may_lack_headers {
             self.rebuild_lost_rows(moved).await?;
         }
 
@@ -226,7 +225,7 @@ impl ShardScan {
         let borrowers = moved.iter().map(|(location, partition)| (location.shard, partition));
         let newly_lent_offsets = self.headers.add_loans(self.shard.number, borrowers);
         // Borrowers cannot read the offsets that the stored rows fail to lend.
-        self.offline.extend(newly_lent_offsets);
+        self.offline_offsets.extend(newly_lent_offsets);
     }
 
     /// Leaves at most one served partition for each id, and makes the segments of each partition contiguous.
@@ -238,7 +237,7 @@ impl ShardScan {
 
         for partition in self.headers.partitions.values_mut() {
             partition.close_holes();
-            if self.lacks_headers {
+            if self.may_lack_headers {
                 partition.roll();
             }
         }
@@ -257,7 +256,7 @@ impl ShardScan {
             let unused_number = self.headers.next_number;
             *self.headers.partition(unused_number) = import;
             // A shard with rows of moves has the mark of their format.
-            self.headers.others.insert(keys::format(Format::PartitionMoves), FORMAT_ROW);
+            self.headers.others.insert(keys::format(Format::PartitionMoves), FORMAT_MARKER_VALUE);
         }
         Ok(())
     }
@@ -339,11 +338,11 @@ impl StoredPartition {
     }
 
     fn was_imported(&self) -> bool {
-        self.row.moves.made_by > 0
+        self.row.moves.creating_move > 0
     }
 
     pub(super) fn is_served(&self) -> bool {
-        !self.row.aside && self.row.moves.seal.is_none()
+        !self.row.is_set_aside && self.row.moves.seal.is_none()
     }
 
     pub(super) fn offsets(&self) -> PartitionOffsets {
@@ -372,13 +371,13 @@ impl StoredPartition {
         }
 
         if self.is_placeholder() {
-            self.row = PartitionRow { id: borrower.id, aside: false, log_start: first_needed, ..self.row };
+            self.row = PartitionRow { id: borrower.id, is_set_aside: false, log_start: first_needed, ..self.row };
         }
         // The row of another partition is left alone. The offsets are reported all the same.
         if self.row.id == borrower.id {
             if self.row.moves.seal.is_none() {
                 self.row.moves.seal =
-                    Some(Seal { number: borrower.moves.made_by, target: borrower_shard, is_imported: true });
+                    Some(Seal { number: borrower.moves.creating_move, target: borrower_shard, is_imported: true });
             }
             self.row.log_start = self.row.log_start.min(first_needed);
             self.add_lent_segment(segment);

@@ -34,8 +34,8 @@ const READ_AHEAD_BYTES: usize = 256 << 10;
 /// A search ends when it has found this many missing objects.
 const MAX_MISSING_OBJECTS: usize = 1_000;
 
-/// Rounds of garbage collection from one search to the next: an hour by default.
-const SEARCH_ROUNDS: u32 = 12;
+/// That is an hour by default.
+const GARBAGE_ROUNDS_PER_SEARCH: u32 = 12;
 /// Pause before a damaged shard is opened again, because each attempt may write new objects to the bucket.
 const REOPEN_PAUSE: Duration = Duration::from_secs(10);
 
@@ -101,10 +101,8 @@ struct FailedRead {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadTarget {
-    /// The partition's state.
     State,
-    /// The partition's batches from this offset on.
-    Batches(Offset),
+    BatchesFrom(Offset),
 }
 
 impl ShardHealth {
@@ -128,7 +126,7 @@ impl ShardHealth {
 
     pub(crate) fn read_failed(&self, partition: PartitionNumber, offset: Offset, error: &StoreError) {
         if let StoreError::Corrupt(reason) = error {
-            let failure = FailedRead { target: ReadTarget::Batches(offset), reason: reason.clone() };
+            let failure = FailedRead { target: ReadTarget::BatchesFrom(offset), reason: reason.clone() };
             self.unreadable.lock().insert(partition, failure);
         }
     }
@@ -139,7 +137,7 @@ impl ShardHealth {
         let mut unreadable = self.unreadable.lock();
         let end = rows.last().map_or(from, |(last_offset, _)| last_offset + 1);
         if let Some(failure) = unreadable.get(&partition)
-            && let ReadTarget::Batches(failed_offset) = failure.target
+            && let ReadTarget::BatchesFrom(failed_offset) = failure.target
             && (from..end).contains(&failed_offset)
         {
             unreadable.remove(&partition);
@@ -160,7 +158,7 @@ impl Shard {
         let partitions = self.context.registry.read();
         let mut unreadable = self.context.health.unreadable.lock();
         unreadable.retain(|number, failure| match failure.target {
-            ReadTarget::Batches(offset) => !partitions.is_deleted(*number, offset),
+            ReadTarget::BatchesFrom(offset) => !partitions.is_deleted(*number, offset),
             // The state is deleted only with the whole partition, and so is the highest possible offset.
             ReadTarget::State => !partitions.is_deleted(*number, Offset::MAX),
         });
@@ -191,7 +189,7 @@ impl Shard {
             loop {
                 tokio::time::sleep(pause).await;
                 pause = match self.search_once().await {
-                    SearchOutcome::NothingMissing => one_round * SEARCH_ROUNDS,
+                    SearchOutcome::NothingMissing => one_round * GARBAGE_ROUNDS_PER_SEARCH,
                     SearchOutcome::ObjectsMissing | SearchOutcome::Failed => one_round,
                 };
             }

@@ -42,8 +42,8 @@ use crate::object_reads::{list, stem};
 const PARALLEL_READS: usize = 16;
 /// Shards that are checked at the same time. Each has its write-ahead log and one segment in memory.
 const PARALLEL_SHARDS: usize = 3;
-/// Failed reads in a row after which a check ends. A read also fails when an owner has just deleted the object.
-const MAX_ATTEMPTS: usize = 6;
+///  A read also fails when an owner has just deleted the object.
+const MAX_FAILED_READS_IN_A_ROW: usize = 6;
 /// The pause before the second scan. It lets acknowledged writes that only brokers have so far reach the bucket.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 
@@ -132,16 +132,16 @@ fn keep_confirmed_offsets(ranges: &mut Vec<PartitionOffsets>, earlier_ranges: &[
     });
 }
 
-/// Returns a report for each shard, by number. With `checksums`, it also reads the data objects.
-pub fn check(bucket: &Bucket, checksums: bool) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
-    check_scope(bucket, checksums, Scope::default(), watch::Sender::default())
+/// Returns a report for each shard, by number. With `verify_checksums`, it also reads the data objects.
+pub fn check(bucket: &Bucket, verify_checksums: bool) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
+    check_scope(bucket, verify_checksums, Scope::default(), watch::Sender::default())
 }
 
 /// Like [`check`], for the records within `scope`. It adds the size of all records to `progress`, and then that of the
 /// checked ones.
 pub fn check_scope(
     bucket: &Bucket,
-    checksums: bool,
+    verify_checksums: bool,
     scope: Scope,
     progress: watch::Sender<TransferProgress>,
 ) -> BoxFuture<'_, Result<Vec<ShardReport>, StoreError>> {
@@ -152,26 +152,36 @@ pub fn check_scope(
 
         let shards = list_shards(bucket).await?;
         let checks = stream::iter(shards)
-            .map(|number| check_shard(bucket, number, &moved_rows, checksums, prefixes.as_ref(), &progress));
+            .map(|number| check_shard(bucket, number, &moved_rows, verify_checksums, prefixes.as_ref(), &progress));
         let mut reports: Vec<_> = checks.buffered(PARALLEL_SHARDS).try_collect().await?;
 
         if reports.iter().any(ShardReport::is_damaged) {
-            confirm_damage(bucket, checksums, &mut reports).await?;
+            confirm_damage(bucket, verify_checksums, &mut reports).await?;
         }
         Ok(reports)
     })
 }
 
 /// Scans the damaged shards again after a pause. Their reports keep only the damage that both scans have found.
-async fn confirm_damage(bucket: &Bucket, checksums: bool, reports: &mut [ShardReport]) -> Result<(), StoreError> {
+async fn confirm_damage(
+    bucket: &Bucket,
+    verify_checksums: bool,
+    reports: &mut [ShardReport],
+) -> Result<(), StoreError> {
     tokio::time::sleep(CONFIRMATION_DELAY).await;
     let moved_rows = read_moved_rows(bucket).await?;
     let unwatched_progress = watch::Sender::default();
     for report in reports {
         if report.is_damaged() {
-            let mut second_report =
-                check_shard(bucket, report.shard, &moved_rows, checksums, Some(&report.prefixes), &unwatched_progress)
-                    .await?;
+            let mut second_report = check_shard(
+                bucket,
+                report.shard,
+                &moved_rows,
+                verify_checksums,
+                Some(&report.prefixes),
+                &unwatched_progress,
+            )
+            .await?;
             second_report.keep_confirmed(report);
             *report = second_report;
         }
@@ -184,7 +194,7 @@ pub(super) async fn check_shard(
     bucket: &Bucket,
     number: u32,
     moved_rows: &MovedRows,
-    checksums: bool,
+    verify_checksums: bool,
     only_prefixes: Option<&BTreeSet<SegmentPrefix>>,
     progress: &watch::Sender<TransferProgress>,
 ) -> Result<ShardReport, StoreError> {
@@ -192,7 +202,7 @@ pub(super) async fn check_shard(
     let mut next_key = Bytes::new();
     let mut failures_without_progress = 0;
     loop {
-        let mut scan = retry(|| ShardScan::new(bucket, number, moved_rows, checksums)).await?;
+        let mut scan = retry(|| ShardScan::new(bucket, number, moved_rows, verify_checksums)).await?;
         scan.progress = progress.clone();
         let start_key = next_key.clone();
         // Even if it fails, this adds its findings to `report`, and moves `next_key` past what it has examined.
@@ -200,15 +210,16 @@ pub(super) async fn check_shard(
 
         let has_progressed = next_key != start_key;
         failures_without_progress = if has_progressed { 0 } else { failures_without_progress + 1 };
-        if failures_without_progress == MAX_ATTEMPTS {
+        if failures_without_progress == MAX_FAILED_READS_IN_A_ROW {
             return Err(error);
         }
     }
 }
 
-/// Repeats `read` while it fails with an error that may be temporary, for at most [`MAX_ATTEMPTS`] attempts.
+/// Repeats `read` while it fails with an error that may be temporary, for at most [`MAX_FAILED_READS_IN_A_ROW`] attempts.
 pub(super) async fn retry<T, F: Future<Output = Result<T, StoreError>>>(read: impl Fn() -> F) -> Result<T, StoreError> {
-    let without_pauses = ConstantBuilder::new().with_delay(Duration::ZERO).with_max_times(MAX_ATTEMPTS - 1);
+    let without_pauses =
+        ConstantBuilder::new().with_delay(Duration::ZERO).with_max_times(MAX_FAILED_READS_IN_A_ROW - 1);
     (move || Box::pin(read())).retry(without_pauses).when(|error| matches!(error, StoreError::Unknown(_))).await
 }
 

@@ -1,7 +1,7 @@
 //! Finds the lost batches in each segment of a shard.
 //!
-//! A *hole* is a range of offsets without a batch, which Kafka's compaction may have left. A *gap* is a range of
-//! offsets whose records count as lost.
+//! Offsets without a batch may be a hole that Kafka's compaction has left. Those whose records count as lost become
+//! [`SegmentContent::gaps`].
 //!
 //! For example, the segment `0..30` has the batches `0..10` and `20..30`, so `10..20` is a hole. If the two batches add
 //! up to the size in the segment's row, compaction has removed the rest. If they are smaller, the hole is a gap.
@@ -36,12 +36,10 @@ pub(crate) struct ShardScan {
     pub headers: Headers,
     /// The data objects in the bucket, with their sizes.
     pub objects: BTreeMap<ObjectName, u64>,
-    /// Whether headers may be lost, so that `headers` is partly reconstructed.
-    pub lacks_headers: bool,
+    pub may_lack_headers: bool,
     /// The offsets that brokers refuse to read because of the shard's headers.
-    pub offline: Vec<PartitionOffsets>,
-    /// Whether all batches in data objects are read, to verify their checksums.
-    checksums: bool,
+    pub offline_offsets: Vec<PartitionOffsets>,
+    verify_checksums: bool,
     /// [`Self::examine`] adds the size of each segment that it has checked.
     pub progress: watch::Sender<TransferProgress>,
 }
@@ -57,18 +55,18 @@ pub(crate) struct SegmentContent {
 /// Whether one batch can be read.
 #[derive(PartialEq)]
 enum Readability {
-    No,
-    /// The batch is intact, and this is its first offset.
-    From(Offset),
+    Unreadable,
+
+    IntactFrom(Offset),
     /// The batch was not read, but its data object is long enough to hold it.
-    Presumably,
+    PresumedIntact,
 }
 
 impl Readability {
     fn of(batch: &[u8], last: Offset) -> Self {
-        match first_offset(batch, last) {
-            Some(first) => Self::From(first),
-            None => Self::No,
+        match verified_base_offset(batch, last) {
+            Some(first) => Self::IntactFrom(first),
+            None => Self::Unreadable,
         }
     }
 }
@@ -79,13 +77,21 @@ impl ShardScan {
         bucket: &Bucket,
         number: u32,
         moved: &MovedRows,
-        checksums: bool,
+        verify_checksums: bool,
     ) -> Result<Self, StoreError> {
         let shard = Snapshot::read(bucket, number).await?;
         let objects = list_objects(bucket, &shard.folder("records")).await?;
         let headers = Headers::read(&shard).await?;
         let progress = watch::Sender::default();
-        let mut scan = Self { shard, headers, objects, lacks_headers: false, offline: Vec::new(), checksums, progress };
+        let mut scan = Self {
+            shard,
+            headers,
+            objects,
+            may_lack_headers: false,
+            offline_offsets: Vec::new(),
+            verify_checksums,
+            progress,
+        };
         scan.complete_headers(moved).await?;
         Ok(scan)
     }
@@ -115,16 +121,16 @@ impl ShardScan {
         segments
     }
 
-    /// Adds the damage from the key `position` on to the report. It advances `position`, so that a scan can be resumed.
+    /// Adds the damage from the key `resume_key` on to the report. It advances `resume_key`, so that a scan can be resumed.
     /// `only_prefixes` limits the scan, unless headers are lost. The report is updated even if the scan fails.
     pub(crate) async fn examine(
         &self,
         only_prefixes: Option<&BTreeSet<SegmentPrefix>>,
-        position: &mut Bytes,
+        resume_key: &mut Bytes,
         report: &mut ShardReport,
     ) -> Result<(), StoreError> {
-        let only_prefixes = if self.lacks_headers { None } else { only_prefixes };
-        let scan_result = self.examine_segments(only_prefixes, position, report).await;
+        let only_prefixes = if self.may_lack_headers { None } else { only_prefixes };
+        let scan_result = self.examine_segments(only_prefixes, resume_key, report).await;
         self.report_damaged_objects(report);
         self.report_partitions(report);
         scan_result
@@ -146,44 +152,44 @@ impl ShardScan {
         report.unnamed.clear();
         for partition in self.headers.partitions.values() {
             let PartitionOffsets { id, offsets } = partition.offsets();
-            if !partition.row.aside {
+            if !partition.row.is_set_aside {
                 report.ends.insert(id, offsets.end);
             }
             // A partition whose own row is lost has the nil topic.
-            if self.lacks_headers && id.topic.is_nil() && !offsets.is_empty() {
+            if self.may_lack_headers && id.topic.is_nil() && !offsets.is_empty() {
                 report.unnamed.push(PartitionOffsets { id, offsets });
             }
         }
 
-        report.offline = self.offline.clone();
-        report.lacks_writes = self.lacks_headers;
+        report.offline = self.offline_offsets.clone();
+        report.lacks_writes = self.may_lack_headers;
         report.has_journal = self.headers.others.contains_key(&keys::journal_members());
     }
 
     async fn examine_segments(
         &self,
         only_prefixes: Option<&BTreeSet<SegmentPrefix>>,
-        position: &mut Bytes,
+        resume_key: &mut Bytes,
         report: &mut ShardReport,
     ) -> Result<(), StoreError> {
         for prefix in self.prefixes() {
             let end = key_range(prefix).end;
-            let is_done = end <= *position;
+            let is_done = end <= *resume_key;
             let is_selected = only_prefixes.is_none_or(|prefixes| prefixes.contains(&prefix));
             if is_done || !is_selected {
                 continue;
             }
 
-            let mut cursor = Cursor::new(&self.shard, prefix, position.clone());
+            let mut cursor = Cursor::new(&self.shard, prefix, resume_key.clone());
             for (number, segment) in self.segments(prefix) {
-                let is_segment_done = keys::batch(prefix, number, segment.start) < *position;
+                let is_segment_done = keys::batch(prefix, number, segment.start) < *resume_key;
                 if is_segment_done {
                     continue;
                 }
 
                 let gaps = self.read_segment(&mut cursor, number, segment).await?.gaps;
                 self.report_segment(number, &segment, gaps, report);
-                *position = keys::batch(prefix, number, segment.row.end);
+                *resume_key = keys::batch(prefix, number, segment.row.end);
                 if segment.row.bytes != UNKNOWN_BYTES {
                     self.progress.send_modify(|progress| progress.done_bytes += segment.row.bytes);
                 }
@@ -191,7 +197,7 @@ impl ShardScan {
 
             // The rest of the prefix is checked too, because damage there would stop SlateDB from merging its files.
             check_blocks_before(&mut cursor, &end).await?;
-            *position = end;
+            *resume_key = end;
         }
         Ok(())
     }
@@ -210,7 +216,7 @@ impl ShardScan {
         }
 
         let partition_row = self.headers.partitions[&number].row;
-        if !partition_row.aside {
+        if !partition_row.is_set_aside {
             report.lost.extend(gaps.into_iter().map(|offsets| PartitionOffsets { id: partition_row.id, offsets }));
         }
     }
@@ -241,7 +247,7 @@ impl ShardScan {
         // A run is the consecutive rows that point into the same data object, or into none.
         let runs = rows.chunk_by(|(_, value), (_, next_value)| object_of(value) == object_of(next_value));
         // Finding the holes needs each batch's first offset, which a pointer does not have.
-        let reads_objects = self.checksums || has_wrong_size;
+        let reads_objects = self.verify_checksums || has_wrong_size;
         let reads: Vec<_> = runs.map(|run| self.read_run(prefix, run, reads_objects)).collect();
         let verdicts: Vec<Readability> = stream::iter(reads).buffered(PARALLEL_READS).try_concat().await?;
 
@@ -265,7 +271,7 @@ impl ShardScan {
 
     /// Whether the headers, or a file of this prefix, have already turned out to be damaged.
     fn has_known_damage(&self, prefix: SegmentPrefix) -> bool {
-        self.lacks_headers || !self.offline.is_empty() || self.shard.lacks_rows(prefix)
+        self.may_lack_headers || !self.offline_offsets.is_empty() || self.shard.lacks_rows(prefix)
     }
 
     /// Checks a run of rows, which are either all batches or all pointers into one data object. Returns a result for
@@ -312,7 +318,7 @@ impl ShardScan {
             verdicts_by_size(pointers, range.end)
         };
 
-        if verdicts.contains(&Readability::No) {
+        if verdicts.contains(&Readability::Unreadable) {
             let fault = if object_size.is_some() { Fault::Corrupt } else { Fault::Missing };
             // With a prefix, the damage would count as a loss of SlateDB's rows.
             self.shard.note_without_prefix(path, fault);
@@ -327,7 +333,7 @@ fn verdicts_by_content(run: &[(Offset, Bytes)], pointers: &[BatchPointer], bytes
     for (pointer, (last_offset, _)) in pointers.iter().zip(run) {
         verdicts.push(match batch_in_run(bytes, &pointers[0], pointer) {
             Some(batch) => Readability::of(batch, *last_offset),
-            None => Readability::No,
+            None => Readability::Unreadable,
         });
     }
     verdicts
@@ -337,7 +343,15 @@ fn verdicts_by_content(run: &[(Offset, Bytes)], pointers: &[BatchPointer], bytes
 fn verdicts_by_size(pointers: &[BatchPointer], available_bytes: u64) -> Vec<Readability> {
     pointers
         .iter()
-        .map(|pointer| if pointer.range().end <= available_bytes { Readability::Presumably } else { Readability::No })
+        .map(
+            |pointer| {
+                if pointer.range().end <= available_bytes {
+                    Readability::PresumedIntact
+                } else {
+                    Readability::Unreadable
+                }
+            },
+        )
         .collect()
 }
 
@@ -356,7 +370,7 @@ fn object_of(value: &[u8]) -> Option<ObjectId> {
 
 /// Cuts the batch of `pointer` out of `bytes`, which begin with the batch of `first`.
 fn batch_in_run<'a>(bytes: &'a [u8], first: &BatchPointer, pointer: &BatchPointer) -> Option<&'a [u8]> {
-    let start = pointer.position.checked_sub(first.position)? as usize;
+    let start = pointer.resume_key.checked_sub(first.resume_key)? as usize;
     bytes.get(start..)?.get(..pointer.len as usize)
 }
 
@@ -373,12 +387,12 @@ impl SegmentContent {
         let mut next_offset = offsets.start;
         for ((last_offset, value), verdict) in rows.into_iter().zip(verdicts) {
             match verdict {
-                Readability::No => content.add_gap(next_offset..last_offset + 1),
-                Readability::From(base_offset) if is_incomplete => {
+                Readability::Unreadable => content.add_gap(next_offset..last_offset + 1),
+                Readability::IntactFrom(base_offset) if is_incomplete => {
                     content.add_gap(next_offset..base_offset);
                     content.rows.push((last_offset, value));
                 }
-                Readability::From(_) | Readability::Presumably => content.rows.push((last_offset, value)),
+                Readability::IntactFrom(_) | Readability::PresumedIntact => content.rows.push((last_offset, value)),
             }
             next_offset = last_offset + 1;
         }
@@ -401,7 +415,7 @@ impl SegmentContent {
 }
 
 /// The first offset of a batch. Returns `None` if the batch is damaged, or if its last offset is not `last`.
-pub(crate) fn first_offset(batch: &[u8], last: Offset) -> Option<Offset> {
+pub(crate) fn verified_base_offset(batch: &[u8], last: Offset) -> Option<Offset> {
     let header = StoredBatchHeader::parse(batch)?;
     let is_intact = header.size == batch.len() as u64 && header.last_offset == last && crc_matches(batch);
     is_intact.then_some(header.base_offset)

@@ -18,8 +18,8 @@ use object_store::{
 };
 use parking_lot::Mutex;
 
-/// The smallest size of a request (bytes). A scan holds this much memory for each file that it has open.
-const WINDOW_BYTES: u64 = 1 << 20;
+///  A scan holds this much memory for each file that it has open.
+const MIN_REQUEST_BYTES: u64 = 1 << 20;
 
 pub(super) struct WindowStore {
     store: Arc<dyn ObjectStore>,
@@ -61,11 +61,11 @@ impl WindowStore {
         Ok(window.bytes.get(range_in_window).map(Bytes::copy_from_slice))
     }
 
-    /// Fetches `range`, extended to [`WINDOW_BYTES`]: forwards, or backwards if the object ends too soon.
+    /// Fetches `range`, extended to [`MIN_REQUEST_BYTES`]: forwards, or backwards if the object ends too soon.
     async fn fetch_window(&self, range: &Range<u64>) -> Result<Window> {
         let ObjectMeta { location, size, .. } = &self.meta;
-        let start = range.start.min(size.saturating_sub(WINDOW_BYTES));
-        let end = range.end.max(start + WINDOW_BYTES).min(*size);
+        let start = range.start.min(size.saturating_sub(MIN_REQUEST_BYTES));
+        let end = range.end.max(start + MIN_REQUEST_BYTES).min(*size);
 
         let result = self.store.get_range(location, start..end).await;
         let bytes = result.map_err(|error| Error::Generic { store: "bucket", source: error.into() })?;

@@ -35,7 +35,7 @@ struct Entry {
     value: CachedEntry,
     bytes: usize,
     /// Whether the entry was read since it was added, or since eviction last spared it.
-    is_used: bool,
+    was_read_recently: bool,
 }
 
 impl Entries {
@@ -52,8 +52,8 @@ impl Entries {
             && let Some(key) = self.order.pop_front()
         {
             match self.by_key.get_mut(&key) {
-                Some(entry) if entry.is_used => {
-                    entry.is_used = false;
+                Some(entry) if entry.was_read_recently => {
+                    entry.was_read_recently = false;
                     self.order.push_back(key);
                 }
                 _ => self.remove(&key),
@@ -82,7 +82,7 @@ impl ClockCache {
     fn get(&self, key: &CachedKey) -> Option<CachedEntry> {
         let mut entries = self.entries.lock();
         let entry = entries.by_key.get_mut(key)?;
-        entry.is_used = true;
+        entry.was_read_recently = true;
         Some(entry.value.clone())
     }
 
@@ -93,7 +93,7 @@ impl ClockCache {
             entries.evict(self.max_bytes - bytes);
             entries.bytes += bytes;
             entries.order.push_back(key.clone());
-            entries.by_key.insert(key, Entry { value, bytes, is_used: false });
+            entries.by_key.insert(key, Entry { value, bytes, was_read_recently: false });
         }
     }
 

@@ -13,10 +13,9 @@ use slatedb::{Filter, FilterBuilder, FilterPolicy, FilterQuery, FilterTarget, Ro
 
 use super::super::keys::{PREFIX_LEN, ShardKey};
 
-/// Bytes that the keys of a partition's batches have in common.
-const PARTITION_LEN: usize = PREFIX_LEN + size_of::<u32>();
+const PARTITION_KEY_PREFIX_LEN: usize = PREFIX_LEN + size_of::<u32>();
 const OFFSET_LEN: usize = 8;
-const KEY_LEN: usize = PARTITION_LEN + OFFSET_LEN;
+const KEY_LEN: usize = PARTITION_KEY_PREFIX_LEN + OFFSET_LEN;
 /// An encoded entry is a partition's first key, and the offset of its last key.
 const ENTRY_LEN: usize = KEY_LEN + OFFSET_LEN;
 
@@ -80,8 +79,8 @@ struct UnsupportedKey;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OffsetFilter {
-    /// The first and last key of each partition, in order.
-    partitions: Vec<(Key, Key)>,
+    /// One pair for each partition, in order.
+    first_and_last_keys: Vec<(Key, Key)>,
 }
 
 impl OffsetFilter {
@@ -92,10 +91,10 @@ impl OffsetFilter {
         }
         let Ok(key) = Key::try_from(key) else { return Err(UnsupportedKey) };
 
-        match self.partitions.last_mut() {
+        match self.first_and_last_keys.last_mut() {
             Some((_, last)) if key < *last => return Err(UnsupportedKey),
-            Some((_, last)) if key[..PARTITION_LEN] == last[..PARTITION_LEN] => *last = key,
-            _ => self.partitions.push((key, key)),
+            Some((_, last)) if key[..PARTITION_KEY_PREFIX_LEN] == last[..PARTITION_KEY_PREFIX_LEN] => *last = key,
+            _ => self.first_and_last_keys.push((key, key)),
         }
         Ok(())
     }
@@ -105,32 +104,32 @@ impl OffsetFilter {
             return None;
         }
 
-        let mut partitions = Vec::with_capacity(data.len() / ENTRY_LEN);
+        let mut first_and_last_keys = Vec::with_capacity(data.len() / ENTRY_LEN);
         for entry in data.chunks(ENTRY_LEN) {
             let (first, last_offset) = entry.split_first_chunk::<KEY_LEN>()?;
             let mut last = *first;
-            last[PARTITION_LEN..].copy_from_slice(last_offset);
-            partitions.push((*first, last));
+            last[PARTITION_KEY_PREFIX_LEN..].copy_from_slice(last_offset);
+            first_and_last_keys.push((*first, last));
         }
 
-        let is_sorted = partitions.iter().flat_map(|(first, last)| [first, last]).is_sorted();
-        is_sorted.then_some(Self { partitions })
+        let is_sorted = first_and_last_keys.iter().flat_map(|(first, last)| [first, last]).is_sorted();
+        is_sorted.then_some(Self { first_and_last_keys })
     }
 
     /// Whether the file may have keys between these bounds.
     fn overlaps(&self, lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> bool {
-        if self.partitions.is_empty() {
+        if self.first_and_last_keys.is_empty() {
             return true;
         }
 
         // Skip the partitions that end before the lower bound. The next one overlaps unless it starts after the upper
         // bound.
-        let skipped = self.partitions.partition_point(|(_, last)| match lower {
+        let skipped = self.first_and_last_keys.partition_point(|(_, last)| match lower {
             Bound::Included(lower) => last.as_slice() < lower,
             Bound::Excluded(lower) => last.as_slice() <= lower,
             Bound::Unbounded => false,
         });
-        let Some((first, _)) = self.partitions.get(skipped) else { return false };
+        let Some((first, _)) = self.first_and_last_keys.get(skipped) else { return false };
         match upper {
             Bound::Included(upper) => first.as_slice() <= upper,
             Bound::Excluded(upper) => first.as_slice() < upper,
@@ -151,14 +150,14 @@ impl Filter for OffsetFilter {
     }
 
     fn encode(&self, writer: &mut dyn BufMut) {
-        for (first, last) in &self.partitions {
+        for (first, last) in &self.first_and_last_keys {
             writer.put_slice(first);
-            writer.put_slice(&last[PARTITION_LEN..]);
+            writer.put_slice(&last[PARTITION_KEY_PREFIX_LEN..]);
         }
     }
 
     fn size(&self) -> usize {
-        size_of_val(self.partitions.as_slice())
+        size_of_val(self.first_and_last_keys.as_slice())
     }
 
     fn clamp_allocated_size(&self) -> Arc<dyn Filter> {
@@ -172,7 +171,7 @@ pub fn fuzz_offset_filter(input: &[u8]) {
         let mut encoded = Vec::new();
         filter.encode(&mut encoded);
         assert_eq!(encoded, input);
-        for key in filter.partitions.iter().flat_map(|(first, last)| [first.as_slice(), last.as_slice()]) {
+        for key in filter.first_and_last_keys.iter().flat_map(|(first, last)| [first.as_slice(), last.as_slice()]) {
             assert!(filter.overlaps(Bound::Included(key), Bound::Included(key)));
         }
     }

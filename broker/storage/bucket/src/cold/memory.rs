@@ -11,16 +11,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 
-/// Bytes of one permit.
-const UNIT: usize = 1 << 10;
+const BYTES_PER_PERMIT: usize = 1 << 10;
 /// Sizes with the same highest bit are one class.
 const SIZE_CLASSES: usize = u32::BITS as usize;
 
 pub(super) struct LoadMemory {
     /// It is granted in order, so that no consumer starves.
     free: Arc<Semaphore>,
-    /// The total number of permits.
-    units: u32,
+    total_permits: u32,
     /// The number of loads that wait. Receivers are woken only when it rises from 0 to 1.
     waiters: watch::Sender<usize>,
     /// A lock for each class of sizes, see [`Self::reserve_in_turn`].
@@ -32,17 +30,17 @@ pub(super) struct Reservation(OwnedSemaphorePermit);
 
 impl LoadMemory {
     pub(super) fn new(bytes: usize) -> Self {
-        let units = u32::try_from(bytes / UNIT).unwrap_or(u32::MAX).max(1);
+        let permits = u32::try_from(bytes / BYTES_PER_PERMIT).unwrap_or(u32::MAX).max(1);
         Self {
-            free: Arc::new(Semaphore::new(units as usize)),
-            units,
+            free: Arc::new(Semaphore::new(permits as usize)),
+            total_permits: permits,
             waiters: watch::Sender::new(0),
             turns: Default::default(),
         }
     }
 
     pub(super) fn total_bytes(&self) -> usize {
-        self.units as usize * UNIT
+        self.total_permits as usize * BYTES_PER_PERMIT
     }
 
     pub(super) fn is_short(&self) -> bool {
@@ -55,19 +53,19 @@ impl LoadMemory {
     }
 
     pub(super) async fn reserve(&self, bytes: usize) -> Reservation {
-        let units = self.units_of(bytes);
-        if let Ok(permit) = self.free.clone().try_acquire_many_owned(units) {
+        let permits = self.permits_for(bytes);
+        if let Ok(permit) = self.free.clone().try_acquire_many_owned(permits) {
             return Reservation(permit);
         }
 
         let _waiter = Waiter::new(&self.waiters);
-        Reservation(self.free.clone().acquire_many_owned(units).await.expect("the semaphore is never closed"))
+        Reservation(self.free.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed"))
     }
 
     /// Reserves memory for a batch that is larger than its load expected. Only one such load of each class of sizes is in the
     /// queue at a time. So other loads wait for one large batch, and not for hundreds.
     pub(super) async fn reserve_in_turn(&self, bytes: usize) -> Reservation {
-        let class = self.units_of(bytes).max(1).ilog2() as usize;
+        let class = self.permits_for(bytes).max(1).ilog2() as usize;
         let _turn = self.turns[class].lock().await;
         self.reserve(bytes).await
     }
@@ -76,19 +74,19 @@ impl LoadMemory {
     /// growing loads could wait for each other.
     pub(super) fn try_resize(&self, reservation: Reservation, bytes: usize) -> Option<Reservation> {
         let Reservation(mut permit) = reservation;
-        let units = self.units_of(bytes);
-        if let Some(part) = permit.split(units as usize) {
+        let permits = self.permits_for(bytes);
+        if let Some(part) = permit.split(permits as usize) {
             return Some(Reservation(part));
         }
 
-        let missing_units = units - permit.num_permits() as u32;
-        permit.merge(self.free.clone().try_acquire_many_owned(missing_units).ok()?);
+        let missing_permits = permits - permit.num_permits() as u32;
+        permit.merge(self.free.clone().try_acquire_many_owned(missing_permits).ok()?);
         Some(Reservation(permit))
     }
 
     /// The permits that this many bytes need. A batch that is larger than the memory gets all of it.
-    fn units_of(&self, bytes: usize) -> u32 {
-        bytes.div_ceil(UNIT).min(self.units as usize) as u32
+    fn permits_for(&self, bytes: usize) -> u32 {
+        bytes.div_ceil(BYTES_PER_PERMIT).min(self.total_permits as usize) as u32
     }
 }
 
@@ -181,9 +179,9 @@ mod tests {
         let memory = LoadMemory::new(8 * MIB);
         let other = memory.try_resize(memory.reserve(MIB).await, 6 * MIB).expect("it grows");
         assert!(memory.try_resize(memory.reserve(MIB).await, 3 * MIB).is_none());
-        assert_eq!(memory.free.available_permits() * UNIT, 2 * MIB);
+        assert_eq!(memory.free.available_permits() * BYTES_PER_PERMIT, 2 * MIB);
 
         let _other = memory.try_resize(other, MIB).expect("it shrinks");
-        assert_eq!(memory.free.available_permits() * UNIT, 7 * MIB);
+        assert_eq!(memory.free.available_permits() * BYTES_PER_PERMIT, 7 * MIB);
     }
 }

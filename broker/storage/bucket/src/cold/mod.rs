@@ -44,10 +44,10 @@ use self::runtime::ColdRuntime;
 use self::warm::WarmedPrefixes;
 use crate::limits::{COLD_READS, COLD_REQUESTS};
 
-/// Limits of the read-ahead of scans (bytes). By default SlateDB fetches one block per request, but fewer and larger
+///  By default SlateDB fetches one block per request, but fewer and larger
 /// requests are cheaper, even if some of their data is not used.
-const MAX_READ_AHEAD: usize = 4 << 20;
-const MIN_READ_AHEAD: usize = 256 << 10;
+const MAX_SCAN_READ_AHEAD_BYTES: usize = 4 << 20;
+const MIN_SCAN_READ_AHEAD_BYTES: usize = 256 << 10;
 const MAX_FETCH_TASKS: usize = 4;
 /// Least time between two warnings about failed reads, because clients repeat a failed fetch at once.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -60,9 +60,9 @@ pub struct ColdReads {
     /// Limits the large blocks that are on their way from the bucket. A scan reads whole blocks, however little memory its
     /// load has reserved. The limit equals that of `memory`, so it slows only the scans that read more than expected.
     large_blocks: LoadMemory,
-    /// The permits for loads. No load waits for one while it has memory.
-    loads: Semaphore,
-    requests: Arc<Semaphore>,
+    /// No load waits for a permit while it has memory.
+    load_permits: Semaphore,
+    request_permits: Arc<Semaphore>,
     runtime: ColdRuntime,
     last_warning: Mutex<Option<Instant>>,
 }
@@ -88,8 +88,8 @@ impl ColdReads {
             cache: Arc::new(cache.build()),
             memory: LoadMemory::new(bytes / 2),
             large_blocks: LoadMemory::new(bytes / 2),
-            loads: Semaphore::new(COLD_READS),
-            requests: Arc::new(Semaphore::new(COLD_REQUESTS)),
+            load_permits: Semaphore::new(COLD_READS),
+            request_permits: Arc::new(Semaphore::new(COLD_REQUESTS)),
             runtime,
             last_warning: Mutex::default(),
         })
@@ -134,7 +134,7 @@ impl ShardReads {
 
 /// Options of a scan that reads about this number of bytes.
 pub(super) fn scan_options(bytes: usize) -> ScanOptions {
-    let read_ahead = bytes.clamp(MIN_READ_AHEAD, MAX_READ_AHEAD);
+    let read_ahead = bytes.clamp(MIN_SCAN_READ_AHEAD_BYTES, MAX_SCAN_READ_AHEAD_BYTES);
     ScanOptions::default()
         .with_read_ahead_bytes(read_ahead)
         .with_max_fetch_tasks(bytes.div_ceil(read_ahead).clamp(1, MAX_FETCH_TASKS))
@@ -145,7 +145,7 @@ pub(super) fn scan_options(bytes: usize) -> ScanOptions {
 
 /// Options of a scan whose data is not read again soon.
 pub(super) fn scan_once_options() -> ScanOptions {
-    scan_options(MAX_READ_AHEAD * MAX_FETCH_TASKS).with_cache_blocks(false)
+    scan_options(MAX_SCAN_READ_AHEAD_BYTES * MAX_FETCH_TASKS).with_cache_blocks(false)
 }
 
 #[cfg(test)]
@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn scans_read_ahead_by_expected_size() {
-        for (bytes, read_ahead, tasks) in [(1, MIN_READ_AHEAD, 1), (1 << 20, 1 << 20, 1), (64 << 20, MAX_READ_AHEAD, 4)]
+        for (bytes, read_ahead, tasks) in
+            [(1, MIN_SCAN_READ_AHEAD_BYTES, 1), (1 << 20, 1 << 20, 1), (64 << 20, MAX_SCAN_READ_AHEAD_BYTES, 4)]
         {
             let options = scan_options(bytes);
             assert_eq!((options.read_ahead_bytes, options.max_fetch_tasks), (read_ahead, tasks));

@@ -79,10 +79,10 @@ impl RangeQueue {
         }
 
         // Wait until a request could be sent, without keeping the permit. More ranges can queue up meanwhile.
-        drop(self.limits.requests.acquire().await);
+        drop(self.limits.request_permits.acquire().await);
         let queued = std::mem::take(&mut *self.queued.lock());
         for request in merge(queued) {
-            let permit = self.limits.requests.clone().acquire_owned().await;
+            let permit = self.limits.request_permits.clone().acquire_owned().await;
             let store = self.store.clone();
             tokio::spawn(async move {
                 request.send(&*store).await;

@@ -17,7 +17,7 @@ use slatedb::object_store_tag::{ObjectStoreCallTag, TableStoreKind};
 
 use super::super::keys::{RetentionClass, SegmentPrefix};
 use super::queue::{RangeQueue, RangeResponse};
-use super::{ColdReads, MIN_READ_AHEAD};
+use super::{ColdReads, MIN_SCAN_READ_AHEAD_BYTES};
 
 pub(super) struct QueuedStore {
     pub(super) store: Arc<dyn ObjectStore>,
@@ -56,7 +56,8 @@ impl ObjectStore for QueuedStore {
 
         // Small reads are limited well enough by their number.
         let len = (range.end - range.start) as usize;
-        let _reservation = if len > MIN_READ_AHEAD { Some(self.limits.large_blocks.reserve(len).await) } else { None };
+        let _reservation =
+            if len > MIN_SCAN_READ_AHEAD_BYTES { Some(self.limits.large_blocks.reserve(len).await) } else { None };
 
         let start = range.start;
         let RangeResponse { bytes, meta } = self.queue.get(location.clone(), range).await?;

@@ -105,9 +105,15 @@ pub(crate) struct RowScan<'a> {
 }
 
 impl<'a> RowScan<'a> {
-    /// Creates a scan without rows. `batch_offsets` is the expected number of offsets in a batch.
-    pub(crate) fn new(handle: &'a BucketPartitionHandle, read: ReadRange, batch_offsets: Offset) -> Self {
-        Self { handle, read, min_offsets: batch_offsets.max(1), rows: Vec::new(), bytes: 0, is_full: false }
+    pub(crate) fn new(handle: &'a BucketPartitionHandle, read: ReadRange, expected_offsets_per_batch: Offset) -> Self {
+        Self {
+            handle,
+            read,
+            min_offsets: expected_offsets_per_batch.max(1),
+            rows: Vec::new(),
+            bytes: 0,
+            is_full: false,
+        }
     }
 
     pub(crate) fn is_done(&self) -> bool {

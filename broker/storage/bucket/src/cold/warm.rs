@@ -16,8 +16,8 @@ use super::super::keys::{RetentionClass, SegmentPrefix};
 
 /// After this time the cache may have evicted the filters.
 const WARM_INTERVAL: Duration = Duration::from_secs(60);
-/// Indexes up to this size are loaded with the filter (bytes). Their files are small, so one scan needs many of them.
-const SMALL_INDEX_BYTES: u64 = 64 << 10;
+/// Files with such an index are small, so one scan needs many of them.
+const MAX_PRELOADED_INDEX_BYTES: u64 = 64 << 10;
 const PARALLEL_LOADS: usize = 256;
 
 /// The prefixes of a shard that were read recently.
@@ -59,7 +59,7 @@ async fn warm_prefix(db: &Db, prefix: SegmentPrefix) {
         if file.sst.info.filter_len > 0 {
             loads.push(load_into_cache(db, file.sst.id, CacheTarget::Filters));
         }
-        if file.sst.info.index_len <= SMALL_INDEX_BYTES {
+        if file.sst.info.index_len <= MAX_PRELOADED_INDEX_BYTES {
             loads.push(load_into_cache(db, file.sst.id, CacheTarget::Index));
         }
     }

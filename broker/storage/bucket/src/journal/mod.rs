@@ -37,8 +37,7 @@ use super::{corrupt, unknown};
 pub(super) const MAX_UNDURABLE_AGE: Duration = Duration::from_secs(5);
 /// More offsets than a partition can get within [`MAX_UNDURABLE_AGE`].
 pub const SKIPPED_OFFSETS: i64 = lockgate_extensions::SKIPPED_OFFSETS;
-/// The length that stands for the value of a deleted key in an encoded write.
-const DELETED: u32 = u32::MAX;
+const DELETED_VALUE_LEN: u32 = u32::MAX;
 
 /// Keeps the writes of one shard outside of the bucket.
 pub trait ShardJournal: Send + Sync + 'static {
@@ -93,15 +92,13 @@ pub struct AcceptedLoss {
 
 /// Finds the writes of a shard's previous owner that the bucket lacks.
 pub trait JournalReader: Send + Sync + 'static {
-    /// Returns the writes after the sequence number `last`, the last one in the bucket.
-    ///
-    /// `epoch` is SlateDB's number for the new owner, and `members` the content of the row that names the members.
+    /// Returns the writes after `last_durable_sequence`.
     fn read(
         &self,
         shard: u32,
-        epoch: u64,
-        members: Bytes,
-        last: u64,
+        new_writer_epoch: u64,
+        members_row: Bytes,
+        last_durable_sequence: u64,
     ) -> BoxFuture<'_, Result<RecoveredJournal, StoreError>>;
 }
 
@@ -226,7 +223,7 @@ pub(super) fn encode_write<'a>(written_ms: i64, ops: impl Iterator<Item = &'a Wr
             WriteOp::Delete(key) => (key, None),
         };
         write.put_u32(key.len() as u32);
-        write.put_u32(value.map_or(DELETED, |value| value.len() as u32));
+        write.put_u32(value.map_or(DELETED_VALUE_LEN, |value| value.len() as u32));
         write.put_slice(key);
         if let Some(value) = value {
             write.put_slice(value);
@@ -248,7 +245,7 @@ pub(super) fn decode_write(mut write: Bytes) -> Option<(i64, Vec<WriteOp>)> {
 
         let key = write.split_to(key_len);
         ops.push(match value_len {
-            DELETED => WriteOp::Delete(key),
+            DELETED_VALUE_LEN => WriteOp::Delete(key),
             len if len as usize <= write.len() => WriteOp::Put(key, write.split_to(len as usize)),
             _ => return None,
         });

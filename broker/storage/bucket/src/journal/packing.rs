@@ -1,7 +1,5 @@
 //! Shortens the writes that are sent to journal members, for the network between zones.
 //!
-//! A *write* is a list of *changes*. Each change puts or deletes one row.
-//!
 //! Each append also writes the rows of its segment and its producer. For a small batch these are as large as the batch, and repeat
 //! its offset, time and sequence number. So each number is sent as its difference from a *guess*, which the receiver can make too.
 //! Records are copied uncompressed, so that their size on the network reveals nothing about their content.
@@ -31,11 +29,11 @@ use lockgate_common::varint::{put_signed, take_i64};
 
 use self::Guess::{Near, Updates, Usually};
 use self::Quantity::{Offset, Partition, Prefix, Producer, Sequence, Time};
-use super::DELETED;
+use super::DELETED_VALUE_LEN;
 use crate::keys::ShardKey;
 
 /// Writes whose changes are larger on average are not packed (bytes). The saving would not justify the time for the copy.
-const MAX_AVERAGE_CHANGE: usize = 4 << 10;
+const MAX_AVERAGE_CHANGE_BYTES: usize = 4 << 10;
 /// A group has one field for each bit of the byte that marks its differences.
 const FIELDS_IN_GROUP: usize = 8;
 
@@ -51,8 +49,7 @@ enum Quantity {
     Sequence,
 }
 
-/// The number of variants of [`Quantity`].
-const QUANTITIES: usize = 6;
+const QUANTITY_COUNT: usize = 6;
 
 /// How sender and receiver predict the value of a field.
 #[derive(Clone, Copy)]
@@ -185,12 +182,12 @@ impl Layout {
 }
 
 /// The last value of each [`Quantity`] in one write.
-struct LastValues([i64; QUANTITIES]);
+struct LastValues([i64; QUANTITY_COUNT]);
 
 impl LastValues {
     /// The values at the start of a write: its time, and zero for the other quantities.
     fn at(written_ms: i64) -> Self {
-        let mut values = [0; QUANTITIES];
+        let mut values = [0; QUANTITY_COUNT];
         values[Time as usize] = written_ms;
         Self(values)
     }
@@ -214,14 +211,14 @@ impl LastValues {
 /// lengths (4 bytes each) and the row.
 struct Change<'a> {
     key_len: usize,
-    /// The length of the value, or [`DELETED`] if the change deletes the key.
+    /// The length of the value, or [`DELETED_VALUE_LEN`] if the change deletes the key.
     value_len: u32,
     /// The key, followed by the value.
     row: &'a [u8],
 }
 
 fn row_len(key_len: usize, value_len: u32) -> usize {
-    if value_len == DELETED { key_len } else { key_len + value_len as usize }
+    if value_len == DELETED_VALUE_LEN { key_len } else { key_len + value_len as usize }
 }
 
 /// Splits what follows the time in an encoded write. Returns `None` if the last change is incomplete.
@@ -242,7 +239,7 @@ pub fn pack_write(write: &[u8]) -> Option<Bytes> {
     let written_ms = rest.try_get_i64().ok()?;
     let changes = parse_changes(rest)?;
 
-    if write.len() > changes.len().max(1) * MAX_AVERAGE_CHANGE {
+    if write.len() > changes.len().max(1) * MAX_AVERAGE_CHANGE_BYTES {
         return None;
     }
 
@@ -390,7 +387,7 @@ mod tests {
 
     #[test]
     fn large_batches_are_not_copied() {
-        let ops = sample_keys().map(|key| WriteOp::Put(key, vec![0; MAX_AVERAGE_CHANGE].into()));
+        let ops = sample_keys().map(|key| WriteOp::Put(key, vec![0; MAX_AVERAGE_CHANGE_BYTES].into()));
         assert_eq!(pack_write(&encode_write(5_000, ops.iter())), None);
     }
 }

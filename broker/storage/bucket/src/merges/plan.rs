@@ -1,7 +1,6 @@
 //! Chooses the files of a shard that are merged next.
 //!
-//! A *cleanup* is a series of merges that rewrites all files of a prefix in order to drop deleted records. The other
-//! records are *live*.
+//! A *cleanup* is a series of merges that rewrites all files of a prefix in order to drop deleted records.
 //!
 //! | files | are merged |
 //! | --- | --- |
@@ -38,10 +37,8 @@ const MAX_SOURCES: usize = 16;
 const MIN_SMALL_SOURCES: usize = 8;
 /// Up to this number of runs in a prefix, only small runs are merged. A read needs a request for each run.
 const MANY_RUNS: usize = 48;
-/// A run is small below this multiple of a memtable's size.
-const SMALL_RUN: u64 = 2;
-/// A run is large above this multiple of a memtable's size.
-const LARGE_RUN: u64 = 64;
+const SMALL_RUN_MEMTABLES: u64 = 2;
+const LARGE_RUN_MEMTABLES: u64 = 64;
 /// A merge's result should be this many times as large as its largest source. Otherwise one large run would be rewritten for
 /// every few newer ones.
 const MIN_RUN_GROWTH: u64 = 4;
@@ -208,14 +205,13 @@ struct Candidate {
 }
 
 pub(crate) struct MergePlanner {
-    /// The size of a full memtable, and so of a full L0 file.
-    l0_bytes: u64,
+    memtable_bytes: u64,
     cleanups: HashMap<SegmentPrefix, Cleanup>,
 }
 
 impl MergePlanner {
-    pub(crate) fn new(l0_bytes: u64) -> Self {
-        Self { l0_bytes, cleanups: HashMap::new() }
+    pub(crate) fn new(memtable_bytes: u64) -> Self {
+        Self { memtable_bytes, cleanups: HashMap::new() }
     }
 
     /// The most urgent merge of each kind. They share no files.
@@ -290,7 +286,7 @@ impl MergePlanner {
         }
         let Some(live_bytes) = files.live_bytes else { return false };
 
-        let min_deleted_bytes = (2 * self.l0_bytes).clamp(*MIN_DELETED_BYTES.start(), *MIN_DELETED_BYTES.end());
+        let min_deleted_bytes = (2 * self.memtable_bytes).clamp(*MIN_DELETED_BYTES.start(), *MIN_DELETED_BYTES.end());
         let stored_bytes = total_bytes(&files.l0) + total_bytes(&files.runs);
         stored_bytes > live_bytes.saturating_mul(2).saturating_add(min_deleted_bytes)
     }
@@ -314,7 +310,7 @@ impl MergePlanner {
 
     /// Whether a run counts as small. Runs of headers always do: headers are overwritten, so merging does not make their runs grow.
     fn is_small(&self, files: &PrefixFiles, bytes: u64) -> bool {
-        has_headers(files.prefix) || bytes < SMALL_RUN * self.l0_bytes
+        has_headers(files.prefix) || bytes < SMALL_RUN_MEMTABLES * self.memtable_bytes
     }
 
     /// The next regular merge of runs.
@@ -355,7 +351,7 @@ impl MergePlanner {
     fn is_worthwhile(&self, sources: &[Source], is_at_limit: bool) -> bool {
         let largest_bytes = sources.iter().map(|run| run.bytes).max().unwrap_or(0);
         let grows_enough = largest_bytes <= total_bytes(sources) / MIN_RUN_GROWTH;
-        let has_large_run = largest_bytes > LARGE_RUN * self.l0_bytes;
+        let has_large_run = largest_bytes > LARGE_RUN_MEMTABLES * self.memtable_bytes;
         grows_enough && (is_at_limit || !has_large_run)
     }
 }

@@ -20,7 +20,7 @@ use super::super::clock::ClusterClock;
 use super::super::settings::BucketSettings;
 
 /// After a change, a poll is delayed by at most the regular interval divided by this, so that a burst of changes shares one poll.
-const DELAY_DIVISOR: u32 = 40;
+const DELAYS_PER_INTERVAL: u32 = 40;
 
 /// The clock of a shard's database.
 pub(crate) struct MergePolls {
@@ -46,11 +46,16 @@ pub(crate) fn poll_intervals(settings: &BucketSettings) -> PollIntervals {
 
 impl MergePolls {
     pub(crate) fn new(clock: Arc<ClusterClock>, settings: &BucketSettings) -> Arc<Self> {
-        let delay = settings.compactor_poll.min(settings.garbage_age) / DELAY_DIVISOR;
+        let delay_after_change = settings.compactor_poll.min(settings.garbage_age) / DELAYS_PER_INTERVAL;
         let intervals = poll_intervals(settings);
-        let coordinator =
-            PollClock { clock: clock.clone(), interval: intervals.coordinator, delay, wake: Arc::default() };
-        let worker = PollClock { clock: clock.clone(), interval: intervals.worker, delay, wake: Arc::default() };
+        let coordinator = PollClock {
+            clock: clock.clone(),
+            interval: intervals.coordinator,
+            delay_after_change,
+            wake: Arc::default(),
+        };
+        let worker =
+            PollClock { clock: clock.clone(), interval: intervals.worker, delay_after_change, wake: Arc::default() };
         Arc::new(Self { clock, coordinator, worker, has_new_merges: AtomicBool::new(false) })
     }
 
@@ -106,8 +111,8 @@ impl SystemClock for MergePolls {
 struct PollClock {
     clock: Arc<ClusterClock>,
     interval: Duration,
-    /// Time between a change and the poll. The changes within it share one poll.
-    delay: Duration,
+    /// The changes within this time share one poll.
+    delay_after_change: Duration,
     wake: Arc<Notify>,
 }
 
@@ -127,7 +132,7 @@ impl SystemClock for PollClock {
         Box::pin(async move {
             let was_woken = tokio::time::timeout(duration, self.wake.notified()).await.is_ok();
             if was_woken {
-                tokio::time::sleep(self.delay).await;
+                tokio::time::sleep(self.delay_after_change).await;
                 // Discard a wake-up that came during the delay: the poll that follows sees that change too.
                 self.discard_wake_up();
             }

@@ -10,18 +10,17 @@ use lockgate_log::store::{Offset, StoreError};
 use super::super::context::ShardContext;
 use super::super::partition::BucketPartition;
 use super::super::rejected;
-use super::super::rows::{SEGMENT_ROW_LEN, SegmentHome};
+use super::super::rows::{SEGMENT_ROW_V2_LEN, SegmentHome};
 use super::messages::{ExportPage, ExportRequest};
 use super::rules::{exported_segments, is_exportable};
 use crate::limits::MAX_SHARD_RESPONSE_BYTES;
 
-/// The size of one segment in a response.
-const SEGMENT_BYTES: usize = size_of::<Offset>() + SEGMENT_ROW_LEN;
+const ENCODED_SEGMENT_BYTES: usize = size_of::<Offset>() + SEGMENT_ROW_V2_LEN;
 
 impl ShardContext {
     /// The next page of each partition, or why there is none. All are read at once, and get equal parts of the response.
     pub(super) async fn export(&self, requests: &[ExportRequest]) -> Vec<Result<ExportPage, String>> {
-        let max_bytes = (MAX_SHARD_RESPONSE_BYTES / requests.len().max(1)).max(SEGMENT_BYTES);
+        let max_bytes = (MAX_SHARD_RESPONSE_BYTES / requests.len().max(1)).max(ENCODED_SEGMENT_BYTES);
         let pages = join_all(requests.iter().map(|request| self.export_page(request, max_bytes))).await;
         pages.into_iter().map(|page| page.map_err(refusal_reason)).collect()
     }
@@ -31,7 +30,7 @@ impl ShardContext {
         partition.check_undamaged()?;
         self.confirm_moved_row(&partition, request.number).await?;
 
-        let max_segments = max_bytes / SEGMENT_BYTES;
+        let max_segments = max_bytes / ENCODED_SEGMENT_BYTES;
         let mut page = {
             let log = partition.log.lock();
             let own_home = SegmentHome { shard: self.number, number: partition.number };
@@ -42,7 +41,7 @@ impl ShardContext {
 
         // The state follows the last segment, in the room that is left.
         if page.segments.len() < max_segments {
-            let bytes_left = max_bytes - page.segments.len() * SEGMENT_BYTES;
+            let bytes_left = max_bytes - page.segments.len() * ENCODED_SEGMENT_BYTES;
             let state = self.read_state(partition.number, &request.state_from, bytes_left).await?;
             page.state = state.entries;
             page.is_last = state.is_last;

@@ -23,7 +23,7 @@ use super::{MovedRow, PartitionMove, invalid_response};
 use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
 
 /// All rows of a partition, joined into one page.
-type Fetched = Result<ExportPage, StoreError>;
+type FetchedRows = Result<ExportPage, StoreError>;
 
 /// A partition whose source has more pages.
 struct UnfinishedFetch {
@@ -70,7 +70,7 @@ impl Shard {
         &self,
         partitions: &mut ShardPartitions,
         moves: &[PartitionMove],
-        mut exports: BTreeMap<usize, Fetched>,
+        mut exports: BTreeMap<usize, FetchedRows>,
     ) -> StagedImports {
         let mut results = Vec::with_capacity(moves.len());
         let mut rows = Vec::new();
@@ -94,7 +94,7 @@ impl Shard {
     }
 
     /// Fetches the rows of the partitions that are not imported yet, and returns them by the index of their move.
-    async fn fetch_missing(&self, moves: &[PartitionMove]) -> BTreeMap<usize, Fetched> {
+    async fn fetch_missing(&self, moves: &[PartitionMove]) -> BTreeMap<usize, FetchedRows> {
         let mut by_source: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
         for (index, partition_move) in moves.iter().enumerate() {
             let decision = self.decide(&self.context.registry.read(), partition_move);
@@ -113,7 +113,7 @@ impl Shard {
     }
 
     /// Fetches all pages for the moves at `indexes`. Each request asks for the next page of every unfinished partition.
-    async fn fetch(&self, source: u32, moves: &[PartitionMove], indexes: &[usize]) -> Vec<(usize, Fetched)> {
+    async fn fetch(&self, source: u32, moves: &[PartitionMove], indexes: &[usize]) -> Vec<(usize, FetchedRows)> {
         let mut unfinished: Vec<_> = indexes.iter().map(|&index| UnfinishedFetch { index, rows: None }).collect();
         let mut finished = Vec::new();
         while !unfinished.is_empty() {
@@ -171,7 +171,7 @@ impl Shard {
         &self,
         partitions: &mut ShardPartitions,
         partition_move: &PartitionMove,
-        export: Option<Fetched>,
+        export: Option<FetchedRows>,
         ops: &mut Vec<WriteOp>,
     ) -> Result<(), StoreError> {
         // The decision is made again, because another call may have been faster.
@@ -186,7 +186,7 @@ impl Shard {
 /// The partition's newest row, with the move that created it. A partition that has moved away and back has several rows here.
 fn newest_row(partitions: &ShardPartitions, partition_move: &PartitionMove) -> Option<MovedRow> {
     let partition = partitions.rows_of(partition_move.id).next_back()?;
-    let creating_move = partition.log.lock().moves.made_by;
+    let creating_move = partition.log.lock().moves.creating_move;
     Some(MovedRow { partition: partition.clone(), move_number: creating_move })
 }
 
@@ -234,8 +234,8 @@ fn add_partition(
     ops: &mut Vec<WriteOp>,
 ) -> Result<(), StoreError> {
     let ExportPage { log_start, end, mut segments, state, .. } = exported;
-    let moves = RowMoves { made_by: partition_move.number, seal: None };
-    let row = PartitionRow { id: partition_move.id, aside: false, log_start, moves };
+    let moves = RowMoves { creating_move: partition_move.number, seal: None };
+    let row = PartitionRow { id: partition_move.id, is_set_aside: false, log_start, moves };
     // The batches of the exported segments stay where they are. Appends in this shard go to a new, empty segment.
     segments.push(first_own_segment(end));
     if find_damage(&row, &segments).is_some() || segments[0].start > log_start {

@@ -218,8 +218,8 @@ impl ShardContext {
         let mut loans = Vec::with_capacity(rows.len());
         for SealedRow { partition, seal } in rows {
             let home = SegmentHome { shard: self.number, number: partition.number };
-            let sealing_move = seal.number;
-            loans.push(Loan { id: partition.id, home, sealed_by: sealing_move });
+
+            loans.push(Loan { id: partition.id, home, sealing_move: seal.number });
         }
 
         let needed_offsets = match self.call(current_shard, Request::Loans(loans)).await? {
@@ -250,7 +250,7 @@ impl ShardContext {
         let partition = self.registry.read().by_id.get(&loan.id).cloned()?;
         partition.check_undamaged().ok()?;
         let log = partition.log.lock();
-        needed_from(log.moves, log.log_start, &log.segments, loan.home, loan.sealed_by)
+        needed_from(log.moves, log.log_start, &log.segments, loan.home, loan.sealing_move)
     }
 
     /// Moves the start of a loan to `needed_from`. The first call also deletes the partition's state rows here, because an

@@ -11,14 +11,14 @@ use uuid::Uuid;
 
 use super::super::keys::{PREFIX_LEN, PartitionNumber, SegmentPrefix};
 use super::super::partition::BucketSegment;
-use super::super::rows::{SEGMENT_ROW_LEN, SegmentHome, SegmentRow, StateRow};
+use super::super::rows::{SEGMENT_ROW_V2_LEN, SegmentHome, SegmentRow, StateRow};
 use super::MoveNumber;
 use crate::limits::MAX_SHARD_REQUEST_PARTITIONS;
 
-const EXPORT: u8 = 1;
-const READ: u8 = 2;
-const LOANS: u8 = 3;
-const DAMAGE: u8 = 4;
+const KIND_EXPORT: u8 = 1;
+const KIND_READ: u8 = 2;
+const KIND_LOANS: u8 = 3;
+const KIND_DAMAGE: u8 = 4;
 /// The bytes that each entry of [`LentRows`] needs besides its value: an offset (8) and a length (4).
 pub(super) const ROW_OVERHEAD_BYTES: usize = 12;
 
@@ -85,8 +85,8 @@ pub(super) struct LoanRead {
 pub(super) struct LentRows {
     /// The last offset of each batch, and the batch or a pointer to its place in the bucket.
     pub(super) rows: Vec<(Offset, Bytes)>,
-    /// Bytes of the next batch; 0 if the range has no more.
-    pub(super) next_len: u32,
+    /// It is 0 if the range has no more.
+    pub(super) next_batch_len: u32,
 }
 
 /// Identifies a loan: its partition, the place of its batches, and the move that has left them there.
@@ -94,26 +94,26 @@ pub(super) struct LentRows {
 pub(super) struct Loan {
     pub(super) id: PartitionId,
     pub(super) home: SegmentHome,
-    pub(super) sealed_by: MoveNumber,
+    pub(super) sealing_move: MoveNumber,
 }
 
 impl Request {
     pub(super) fn encode(&self) -> Bytes {
         match self {
-            Self::Export(requests) => encode(EXPORT, requests),
-            Self::Read(read) => encode(READ, read),
-            Self::Loans(loans) => encode(LOANS, loans),
-            Self::Damage(ids) => encode(DAMAGE, ids),
+            Self::Export(requests) => encode(KIND_EXPORT, requests),
+            Self::Read(read) => encode(KIND_READ, read),
+            Self::Loans(loans) => encode(KIND_LOANS, loans),
+            Self::Damage(ids) => encode(KIND_DAMAGE, ids),
         }
     }
 
     /// Decodes a request. Returns `None` if it is invalid, or names too many partitions.
     pub(super) fn decode(mut input: Bytes) -> Option<Self> {
         let request = match input.try_get_u8().ok()? {
-            EXPORT => Self::Export(Field::read(&mut input)?),
-            READ => Self::Read(Field::read(&mut input)?),
-            LOANS => Self::Loans(Field::read(&mut input)?),
-            DAMAGE => Self::Damage(Field::read(&mut input)?),
+            KIND_EXPORT => Self::Export(Field::read(&mut input)?),
+            KIND_READ => Self::Read(Field::read(&mut input)?),
+            KIND_LOANS => Self::Loans(Field::read(&mut input)?),
+            KIND_DAMAGE => Self::Damage(Field::read(&mut input)?),
             _ => return None,
         };
 
@@ -131,19 +131,19 @@ impl Request {
 impl Response {
     pub(super) fn encode(&self) -> Bytes {
         match self {
-            Self::Export(pages) => encode(EXPORT, pages),
-            Self::Read(rows) => encode(READ, rows),
-            Self::Loans(needed) => encode(LOANS, needed),
-            Self::Damage(damaged) => encode(DAMAGE, damaged),
+            Self::Export(pages) => encode(KIND_EXPORT, pages),
+            Self::Read(rows) => encode(KIND_READ, rows),
+            Self::Loans(needed) => encode(KIND_LOANS, needed),
+            Self::Damage(damaged) => encode(KIND_DAMAGE, damaged),
         }
     }
 
     pub(super) fn decode(mut input: Bytes) -> Option<Self> {
         let response = match input.try_get_u8().ok()? {
-            EXPORT => Self::Export(Field::read(&mut input)?),
-            READ => Self::Read(Field::read(&mut input)?),
-            LOANS => Self::Loans(Field::read(&mut input)?),
-            DAMAGE => Self::Damage(Field::read(&mut input)?),
+            KIND_EXPORT => Self::Export(Field::read(&mut input)?),
+            KIND_READ => Self::Read(Field::read(&mut input)?),
+            KIND_LOANS => Self::Loans(Field::read(&mut input)?),
+            KIND_DAMAGE => Self::Damage(Field::read(&mut input)?),
             _ => return None,
         };
         input.is_empty().then_some(response)
@@ -193,8 +193,8 @@ fields! {
     ExportRequest { id, number, target, segments_from, state_from }
     ExportPage { log_start, end, segments, state, is_last }
     LoanRead { id, number, prefix, offsets, max_bytes }
-    LentRows { rows, next_len }
-    Loan { id, home, sealed_by }
+    LentRows { rows, next_batch_len }
+    Loan { id, home, sealing_move }
     SegmentHome { shard, number }
     BucketSegment { start, row }
     StateRow { end, value }
@@ -278,7 +278,7 @@ impl Field for SegmentRow {
     }
 
     fn read(input: &mut Bytes) -> Option<Self> {
-        Self::decode(&take_bytes(input, SEGMENT_ROW_LEN)?)
+        Self::decode(&take_bytes(input, SEGMENT_ROW_V2_LEN)?)
     }
 }
 
@@ -426,9 +426,11 @@ mod tests {
                     max_bytes: self.0.random(),
                 }),
                 2 => Request::Damage(self.list(Self::id)),
-                _ => {
-                    Request::Loans(self.list(|any| Loan { id: any.id(), home: any.home(), sealed_by: any.0.random() }))
-                }
+                _ => Request::Loans(self.list(|any| Loan {
+                    id: any.id(),
+                    home: any.home(),
+                    sealing_move: any.0.random(),
+                })),
             }
         }
 
@@ -437,7 +439,7 @@ mod tests {
                 0 => Response::Export(self.list(Self::page)),
                 1 => Response::Read(LentRows {
                     rows: self.list(|any| (any.offset(), any.bytes())),
-                    next_len: self.0.random(),
+                    next_batch_len: self.0.random(),
                 }),
                 2 => Response::Damage(self.list(|any| (any.id(), any.bytes()))),
                 _ => Response::Loans(self.list(|any| any.list(Self::offset).pop())),
@@ -469,7 +471,7 @@ mod tests {
     #[test]
     fn request_with_too_many_partitions_is_refused() {
         let mut any = Any(lockgate_seed::rng(1));
-        let loan = Loan { id: any.id(), home: any.home(), sealed_by: 1 };
+        let loan = Loan { id: any.id(), home: any.home(), sealing_move: 1 };
         let decodes = |count| Request::decode(Request::Loans(vec![loan; count]).encode()).is_some();
         assert!(decodes(MAX_SHARD_REQUEST_PARTITIONS) && !decodes(MAX_SHARD_REQUEST_PARTITIONS + 1));
     }

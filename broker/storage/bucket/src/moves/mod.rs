@@ -10,7 +10,7 @@
 //! | the partition's row is sealed: it takes no more writes | source | [`seal`] |
 //! | the rows are fetched in pages, and written under a new partition number | target | [`export`], [`import`] |
 //! | the catalog stores the new shard, which opens the partition | | |
-//! | old batches stay in their *home* shard as a *loan*, and are read from there | | [`read`] |
+//! | old batches stay in their [home](crate::rows::SegmentHome) shard as a *loan*, and are read from there | | [`read`] |
 //! | the home asks the new shard, the *borrower*, which batches it still needs, and deletes the rest | home | [`loans`] |
 //!
 //! A segment names its home directly, however often its partition has moved since. [`rules`] has the decisions, without I/O.
@@ -50,7 +50,7 @@ use lockgate_log::store::StoreError;
 use self::messages::{Request, Response};
 use super::context::ShardContext;
 use super::partition::BucketPartition;
-use super::rows::FORMAT_ROW;
+use super::rows::FORMAT_MARKER_VALUE;
 use super::writer::{WriteOp, WriteRoute};
 use super::{BucketStore, Shard, keys, rejected};
 
@@ -169,7 +169,7 @@ impl ShardContext {
             return MoveWrite::NothingToWrite;
         }
         // A shard with rows of moves has the mark of their format.
-        ops.push(WriteOp::Put(keys::format(Format::PartitionMoves), FORMAT_ROW));
+        ops.push(WriteOp::Put(keys::format(Format::PartitionMoves), FORMAT_MARKER_VALUE));
         // The write is withheld from the journal, because the journal may lack earlier writes of these partitions.
         match self.write_durably(ops, WriteRoute::Withheld) {
             Ok(durable_write) => MoveWrite::Queued(durable_write),

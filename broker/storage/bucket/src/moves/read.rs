@@ -58,15 +58,15 @@ impl BucketPartitionHandle {
     ) -> Result<LoanPage, StoreError> {
         let max_bytes = u32::try_from(max_bytes).unwrap_or(u32::MAX);
         let read = LoanRead { id: self.partition.id, number: home.number, prefix, offsets: offsets.clone(), max_bytes };
-        let Response::Read(LentRows { rows, next_len }) = self.ask_home(home.shard, read).await? else {
+        let Response::Read(LentRows { rows, next_batch_len }) = self.ask_home(home.shard, read).await? else {
             return Err(invalid_response());
         };
 
         // In the response, a length of 0 means that no batch follows.
-        let next_len = if next_len == 0 { None } else { Some(next_len as usize) };
+        let next_batch_len = if next_batch_len == 0 { None } else { Some(next_batch_len as usize) };
         let is_ordered = rows.is_sorted_by(|(one, _), (two, _)| one < two);
         let is_in_range = rows.iter().all(|(last_offset, _)| offsets.contains(last_offset));
-        let makes_progress = !rows.is_empty() || next_len.is_none();
+        let makes_progress = !rows.is_empty() || next_batch_len.is_none();
         let is_valid = is_ordered && is_in_range && makes_progress;
         if !is_valid {
             return Err(invalid_response());
@@ -74,7 +74,7 @@ impl BucketPartitionHandle {
 
         let rows =
             rows.into_iter().map(|(last_offset, value)| BatchRow::decode(Some(home.shard), prefix, last_offset, value));
-        Ok(LoanPage { rows: rows.collect::<Result<_, _>>()?, next_batch_len: next_len })
+        Ok(LoanPage { rows: rows.collect::<Result<_, _>>()?, next_batch_len })
     }
 }
 
@@ -95,7 +95,7 @@ impl ShardContext {
         let scanned_bytes = max_bytes.min(MAX_SHARD_RESPONSE_BYTES);
         let mut scan = StoredRows::scan(self, read.prefix, read.number, read.offsets.clone(), scanned_bytes).await?;
 
-        let mut page = LentRows { rows: Vec::new(), next_len: 0 };
+        let mut page = LentRows { rows: Vec::new(), next_batch_len: 0 };
         // The two sizes differ for batches in data objects, of which the response has only the pointers.
         let mut batch_bytes = 0;
         let mut response_bytes = 0;
@@ -106,7 +106,7 @@ impl ShardContext {
             let exceeds_limit = batch_bytes > max_bytes || response_bytes > MAX_SHARD_RESPONSE_BYTES;
             if exceeds_limit && !page.rows.is_empty() {
                 // The length is at least 1, because 0 means that no batch follows.
-                page.next_len = u32::try_from(len).unwrap_or(u32::MAX).max(1);
+                page.next_batch_len = u32::try_from(len).unwrap_or(u32::MAX).max(1);
                 break;
             }
             page.rows.push((last_offset, value));

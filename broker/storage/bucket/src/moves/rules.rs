@@ -23,7 +23,7 @@ pub(super) fn decide_seal(rows: &[RowMoves], partition_move: &PartitionMove) -> 
     }
 
     let unsealed_row = rows.iter().find(|row| row.seal.is_none());
-    if unsealed_row.is_some_and(|row| row.made_by < number) {
+    if unsealed_row.is_some_and(|row| row.creating_move < number) {
         return Ok(Step::Write);
     }
 
@@ -40,7 +40,7 @@ pub(super) fn is_exportable(row: RowMoves, number: MoveNumber, target: u32) -> b
 
 /// Decides whether a move has to import the partition. `rows` are all of the partition's rows in the target shard.
 pub(super) fn decide_import(rows: &[RowMoves], number: MoveNumber) -> Result<Step, StoreError> {
-    if rows.iter().any(|row| row.made_by >= number) {
+    if rows.iter().any(|row| row.creating_move >= number) {
         return Ok(Step::IsWritten);
     }
     let are_sealed_by_earlier_moves = rows.iter().all(|row| row.seal.is_some_and(|seal| seal.number < number));
@@ -75,9 +75,9 @@ pub(super) fn needed_from(
     log_start: Offset,
     segments: &[BucketSegment],
     home: SegmentHome,
-    sealed_by: MoveNumber,
+    sealing_move: MoveNumber,
 ) -> Option<Offset> {
-    if row.seal.is_some() || row.made_by < sealed_by {
+    if row.seal.is_some() || row.creating_move < sealing_move {
         return None;
     }
 
@@ -89,5 +89,5 @@ pub(super) fn needed_from(
 /// keeps delayed requests from creating or importing the partition again.
 pub(super) fn is_obsolete(row: RowMoves, is_empty: bool, rows: &[RowMoves]) -> bool {
     let Some(seal) = row.seal else { return false };
-    is_empty && seal.is_imported && rows.iter().any(|other| other.made_by > seal.number)
+    is_empty && seal.is_imported && rows.iter().any(|other| other.creating_move > seal.number)
 }

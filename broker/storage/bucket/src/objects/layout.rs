@@ -117,16 +117,15 @@ impl BatchPointer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectRun {
     pub partition: PartitionNumber,
-    /// The last offset of the run's first batch. It is above `last_offset` if compaction has left no batch.
-    pub first_offset: Offset,
-    /// The last offset of the run's last batch.
+    /// It is above `last_offset` if compaction has left no batch.
+    pub first_batch_last_offset: Offset,
     pub last_offset: Offset,
     pub bytes: u32,
 }
 
 impl ObjectRun {
     pub(super) fn offsets(&self) -> RangeInclusive<Offset> {
-        self.first_offset..=self.last_offset
+        self.first_batch_last_offset..=self.last_offset
     }
 }
 
@@ -147,7 +146,7 @@ impl ObjectRow {
         row.put_u8(VERSION);
         for run in &self.runs {
             row.put_u32(run.partition);
-            row.put_i64(run.first_offset);
+            row.put_i64(run.first_batch_last_offset);
             row.put_i64(run.last_offset);
             row.put_u32(run.bytes);
         }
@@ -162,7 +161,7 @@ impl ObjectRow {
 
         let runs = runs.iter().map(|run| run.as_slice()).map(|mut run| ObjectRun {
             partition: run.get_u32(),
-            first_offset: run.get_i64(),
+            first_batch_last_offset: run.get_i64(),
             last_offset: run.get_i64(),
             bytes: run.get_u32(),
         });
@@ -207,7 +206,8 @@ mod tests {
         assert_eq!(name.path(&Path::from("records")).as_ref(), "records/5-20813/0000000003-0000000258");
         let pointer = BatchPointer { object: name.id, position: 4, len: 5 };
         assert_eq!(hex(pointer.encode()), "ff0100000003000001020000000400000005");
-        let row = ObjectRow { runs: vec![ObjectRun { partition: 7, first_offset: 6, last_offset: 8, bytes: 9 }] };
+        let row =
+            ObjectRow { runs: vec![ObjectRun { partition: 7, first_batch_last_offset: 6, last_offset: 8, bytes: 9 }] };
         assert_eq!(hex(row.encode()), "01000000070000000000000006000000000000000800000009");
     }
 
@@ -236,7 +236,7 @@ mod tests {
             let count = random.random_range(1..5);
             let run = |_| ObjectRun {
                 partition: random.random(),
-                first_offset: random.random(),
+                first_batch_last_offset: random.random(),
                 last_offset: random.random(),
                 bytes: random.random(),
             };

@@ -35,20 +35,19 @@ pub(super) struct DataObjects {
     pub(super) folder: Path,
     /// Whether the shard has durably switched to format 5, which allows data objects.
     enabled: AtomicBool,
-    /// The bits of the [`ObjectId`] that [`Self::last_durable`] returns.
-    last_durable: AtomicU64,
+    last_durable_id_bits: AtomicU64,
     pub(super) sweep: SweepState,
 }
 
 impl DataObjects {
     /// `epoch` is the writer epoch of this opening, which has fenced the owners of all earlier objects.
     pub(super) fn new(store: Arc<dyn ObjectStore>, shard: &Path, epoch: u32, enabled: bool) -> Self {
-        let last_durable = AtomicU64::new(ObjectId { epoch, counter: 0 }.to_bits());
+        let last_durable_id_bits = AtomicU64::new(ObjectId { epoch, counter: 0 }.to_bits());
         Self {
             store,
             folder: objects_folder(shard),
             enabled: AtomicBool::new(enabled),
-            last_durable,
+            last_durable_id_bits,
             sweep: SweepState::default(),
         }
     }
@@ -68,10 +67,10 @@ impl DataObjects {
 
     /// The last object such that the rows of all objects up to it are durable, or will never be.
     pub(super) fn last_durable(&self) -> ObjectId {
-        ObjectId::from_bits(self.last_durable.load(Ordering::Acquire))
+        ObjectId::from_bits(self.last_durable_id_bits.load(Ordering::Acquire))
     }
 
     pub(super) fn advance_last_durable(&self, id: ObjectId) {
-        self.last_durable.fetch_max(id.to_bits(), Ordering::AcqRel);
+        self.last_durable_id_bits.fetch_max(id.to_bits(), Ordering::AcqRel);
     }
 }

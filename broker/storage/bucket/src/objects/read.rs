@@ -1,6 +1,4 @@
 //! Reads batches from data objects. SlateDB's checksums do not cover them, so each batch is checked here.
-//!
-//! Here, a *run* is a series of rows that are all inline, or that point to adjacent ranges, which one request reads.
 
 use std::ops::Range;
 
@@ -92,12 +90,13 @@ pub(crate) type LoadedBatch = (Offset, Bytes);
 /// Loads the batches of the rows, and stops at the first one that cannot be read. It fails only if that is the very first batch.
 /// So consumers get all records before the damage, and none after it.
 pub(crate) async fn load_batches(shard: &ShardContext, rows: &[BatchRow]) -> Result<Vec<LoadedBatch>, StoreError> {
-    let loads: Vec<_> = rows.chunk_by(BatchRow::is_followed_by).map(|run| load_run(shard, run)).collect();
-    let mut runs = stream::iter(loads).buffered(PARALLEL_REQUESTS);
+    let loads: Vec<_> =
+        rows.chunk_by(BatchRow::is_followed_by).map(|adjacent_rows| load_adjacent(shard, adjacent_rows)).collect();
+    let mut loads_in_order = stream::iter(loads).buffered(PARALLEL_REQUESTS);
 
     let mut batches = Vec::with_capacity(rows.len());
-    while let Some(run) = runs.next().await {
-        for batch in run {
+    while let Some(loaded_batches) = loads_in_order.next().await {
+        for batch in loaded_batches {
             match batch {
                 Ok(batch) => batches.push(batch),
                 Err(error) if batches.is_empty() => return Err(error),
@@ -108,20 +107,21 @@ pub(crate) async fn load_batches(shard: &ShardContext, rows: &[BatchRow]) -> Res
     Ok(batches)
 }
 
-/// Returns a result for each batch of a run, or a single error if the request fails.
-async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBatch, StoreError>> {
-    let Some(BatchValue::Pointer { home, object, range }) = run.first().map(|row| &row.value) else {
-        // The first row is inline, so all rows of the run are.
-        return run.iter().filter_map(BatchRow::inline_batch).map(Ok).collect();
+/// Returns a result for each of the rows, which are all inline or point to adjacent ranges,
+/// or a single error if the request fails.
+async fn load_adjacent(shard: &ShardContext, adjacent_rows: &[BatchRow]) -> Vec<Result<LoadedBatch, StoreError>> {
+    let Some(BatchValue::Pointer { home, object, range }) = adjacent_rows.first().map(|row| &row.value) else {
+        // The first row is inline, so all are.
+        return adjacent_rows.iter().filter_map(BatchRow::inline_batch).map(Ok).collect();
     };
 
     let path = match home {
         Some(home) => object.path(&objects_folder(&shard_path(&shard.bucket, *home))),
         None => shard.objects.path(*object),
     };
-    let run_bytes: u64 = run.iter().map(|row| row.len() as u64).sum();
-    let run_range = range.start..range.start + run_bytes;
-    let mut rest = match shard.reads.queue.get(path.clone(), run_range).await {
+    let total_bytes: u64 = adjacent_rows.iter().map(|row| row.len() as u64).sum();
+    let whole_range = range.start..range.start + total_bytes;
+    let mut rest = match shard.reads.queue.get(path.clone(), whole_range).await {
         Ok(response) => response.bytes,
         Err(object_store::Error::NotFound { .. }) => {
             return vec![Err(corrupt(format_args!("data object {path} is missing; {REMEDY}")))];
@@ -129,8 +129,8 @@ async fn load_run(shard: &ShardContext, run: &[BatchRow]) -> Vec<Result<LoadedBa
         Err(error) => return vec![Err(rejected(format_args!("reading data object {path} failed: {error}")))],
     };
 
-    let mut batches = Vec::with_capacity(run.len());
-    for row in run {
+    let mut batches = Vec::with_capacity(adjacent_rows.len());
+    for row in adjacent_rows {
         let batch = rest.split_to(row.len().min(rest.len()));
         batches.push(match find_damage(row, &batch) {
             None => Ok((row.last_offset, batch)),

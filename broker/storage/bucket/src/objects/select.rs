@@ -1,6 +1,6 @@
 //! Decides which batches of a group go into data objects.
 //!
-//! A *run* is a group's batches of one partition under one segment prefix.
+//! A group's batches of one partition under one segment prefix become an [`ObjectRun`] if they are large enough.
 
 use bytes::Bytes;
 use lockgate_log::store::Offset;
@@ -87,11 +87,11 @@ fn new_object(ops: &mut Vec<WriteOp>, name: ObjectName, runs: &[&[Candidate]]) -
 }
 
 fn describe_run(run: &[Candidate]) -> Option<ObjectRun> {
-    let first_offset = run.first()?.last_offset;
+    let first_batch_last_offset = run.first()?.last_offset;
     let last = run.last()?;
     Some(ObjectRun {
         partition: last.partition,
-        first_offset,
+        first_batch_last_offset,
         last_offset: last.last_offset,
         bytes: total_len(run) as u32,
     })

@@ -18,8 +18,8 @@ use super::super::journal::batch;
 use super::super::writer::WriteOp;
 use super::super::{BucketSettings, unknown};
 
-/// The size at which a file is full (bytes). Building a file takes three times its size in memory.
-const FILE_BYTES: usize = 32 << 20;
+///  Building a file takes three times its size in memory.
+const FULL_FILE_BYTES: usize = 32 << 20;
 /// The distance between the random seeds of two files. SlateDB derives file names from the seed, and increments it for each
 /// thread. With adjacent seeds, two files could get the same name and replace each other.
 const SEEDS_PER_FILE: u64 = 1 << 12;
@@ -28,10 +28,9 @@ pub(crate) struct FileWriter<'a> {
     shard: &'a Snapshot,
     /// All rows get the sequence number and time of the shard's last write. So later writes, which only other brokers have kept,
     /// can still be applied, and the clock of the repairing machine has no effect.
-    last_write: u64,
+    last_sequence: u64,
     last_write_ms: i64,
-    /// The seed for the name of the next file.
-    seed: u64,
+    file_name_seed: u64,
     pub(crate) full_file_bytes: usize,
     ops: Vec<WriteOp>,
     ops_bytes: usize,
@@ -49,14 +48,14 @@ impl Clock for FixedClock {
 }
 
 impl<'a> FileWriter<'a> {
-    pub(crate) fn new(shard: &'a Snapshot, epoch: u64, last_write: u64, last_write_ms: i64) -> Self {
+    pub(crate) fn new(shard: &'a Snapshot, epoch: u64, last_sequence: u64, last_write_ms: i64) -> Self {
         Self {
             shard,
-            last_write,
+            last_sequence,
             last_write_ms,
             // The epoch rises with each repair, so each repair has its own range of seeds.
-            seed: epoch << 32,
-            full_file_bytes: FILE_BYTES,
+            file_name_seed: epoch << 32,
+            full_file_bytes: FULL_FILE_BYTES,
             ops: Vec::new(),
             ops_bytes: 0,
             files: Vec::new(),
@@ -84,20 +83,20 @@ impl<'a> FileWriter<'a> {
     /// Builds a file from the collected rows, and uploads it.
     async fn write_file(&mut self) -> Result<(), StoreError> {
         self.ops_bytes = 0;
-        self.seed += SEEDS_PER_FILE;
+        self.file_name_seed += SEEDS_PER_FILE;
 
         let memory = Arc::new(InMemory::new());
-        let is_local = false;
-        let settings = BucketSettings::default().slatedb(is_local);
+        let is_directory = false;
+        let settings = BucketSettings::default().slatedb(is_directory);
         let builder = Db::builder(self.shard.path.clone(), memory.clone())
             .with_settings(Settings { garbage_collector_options: None, ..settings })
             .with_system_clock(ClusterClock::new(Arc::new(FixedClock(self.last_write_ms))))
             .with_filter_policies(filter_policies())
             .with_db_cache_disabled()
-            .with_seed(self.seed);
+            .with_seed(self.file_name_seed);
         let db = builder.build().await.map_err(unknown)?;
 
-        let options = WriteOptions { seqnum: self.last_write };
+        let options = WriteOptions { seqnum: self.last_sequence };
         db.write_with_options(batch(std::mem::take(&mut self.ops)), &options).await.map_err(unknown)?;
         db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await.map_err(unknown)?;
         db.close().await.map_err(unknown)?;

@@ -3,7 +3,7 @@
 //!
 //! They are FlatBuffers. Each field is a pair of its position in SlateDB's schema and its value.
 //!
-//! Each of SlateDB's segments refers to its files by *views*: pairs of an id of their own and the file's id.
+//! Each of SlateDB's segments refers to its files by views: pairs of an id of their own and the file's id.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use slatedb::manifest::{SsTableHandle, SsTableView};
 use uuid::Uuid;
 
 /// The format version of both objects, and of all of a shard's files.
-const VERSION: u16 = 2;
+const FORMAT_VERSION_2: u16 = 2;
 // The values of SlateDB's `FilterFormat`.
 const LEGACY_FILTER: u8 = 0;
 const COMPOSITE_FILTER: u8 = 1;
@@ -43,12 +43,9 @@ pub(crate) struct Manifest {
     /// Raising an epoch fences the previous writer or compactor.
     pub(crate) writer_epoch: u64,
     pub(crate) compactor_epoch: u64,
-    /// The files have all writes up to this object of the write-ahead log.
-    pub(crate) replay_after: u64,
-    /// The id of the last object of the write-ahead log.
-    pub(crate) last_wal: u64,
-    /// The sequence number of the last write in the files.
-    pub(crate) last_write: u64,
+    pub(crate) replay_after_wal_id: u64,
+    pub(crate) last_wal_id: u64,
+    pub(crate) last_sequence: u64,
     /// The files, by segment prefix.
     pub(crate) trees: BTreeMap<Bytes, Tree>,
     /// The earlier manifests that are kept for restoring the cluster. These checkpoints have a name and do not expire.
@@ -99,16 +96,15 @@ impl Manifest {
         Self {
             writer_epoch: stored.writer_epoch(),
             compactor_epoch: stored.compactor_epoch(),
-            replay_after: stored.replay_after_wal_id(),
-            last_wal: stored.next_wal_sst_id().saturating_sub(1),
-            last_write: stored.last_l0_seq(),
+            replay_after_wal_id: stored.replay_after_wal_id(),
+            last_wal_id: stored.next_wal_sst_id().saturating_sub(1),
+            last_sequence: stored.last_l0_seq(),
             trees: trees.collect(),
             checkpoints,
         }
     }
 
-    /// Encodes the manifest. `key_format` names the way in which keys are divided into segments.
-    pub(crate) fn encode(&self, key_format: &str) -> Bytes {
+    pub(crate) fn encode(&self, extractor_name: &str) -> Bytes {
         const INITIALIZED: u16 = 2;
         const WRITER_EPOCH: u16 = 3;
         const COMPACTOR_EPOCH: u16 = 4;
@@ -131,14 +127,14 @@ impl Manifest {
             (INITIALIZED, Byte(1)),
             (WRITER_EPOCH, U64(self.writer_epoch)),
             (COMPACTOR_EPOCH, U64(self.compactor_epoch)),
-            (REPLAY_AFTER_WAL_ID, U64(self.replay_after)),
-            (WAL_ID_LAST_SEEN, U64(self.last_wal)),
+            (REPLAY_AFTER_WAL_ID, U64(self.replay_after_wal_id)),
+            (WAL_ID_LAST_SEEN, U64(self.last_wal_id)),
             (SSTS, List(files.map(|view| file(&view.sst)).collect())),
             (CHECKPOINTS, List(self.checkpoints.iter().map(checkpoint).collect())),
-            (LAST_L0_SEQ, U64(self.last_write)),
-            (RECENT_SNAPSHOT_MIN_SEQ, U64(self.last_write)),
+            (LAST_L0_SEQ, U64(self.last_sequence)),
+            (RECENT_SNAPSHOT_MIN_SEQ, U64(self.last_sequence)),
             (SEGMENTS, List(segments.collect())),
-            (SEGMENT_EXTRACTOR_NAME, Text(key_format.to_owned())),
+            (SEGMENT_EXTRACTOR_NAME, Text(extractor_name.to_owned())),
             // There are no L0 files or runs outside of segments.
             (L0, List(Vec::new())),
             (COMPACTED, List(Vec::new())),
@@ -207,7 +203,7 @@ fn file(handle: &SsTableHandle) -> Value {
     const INFO: u16 = 1;
     const FORMAT_VERSION: u16 = 2;
 
-    Table(vec![(ID, ulid(handle.id.value().0)), (INFO, file_info(handle)), (FORMAT_VERSION, U16(VERSION))])
+    Table(vec![(ID, ulid(handle.id.value().0)), (INFO, file_info(handle)), (FORMAT_VERSION, U16(FORMAT_VERSION_2))])
 }
 
 /// The places of a file's parts, and its first and last key.
@@ -247,7 +243,7 @@ fn encode(fields: Vec<(u16, Value)>) -> Bytes {
     let mut builder = FlatBufferBuilder::new();
     let root = add_table(&mut builder, &fields);
     builder.finish_minimal(root);
-    [&VERSION.to_be_bytes(), builder.finished_data()].concat().into()
+    [&FORMAT_VERSION_2.to_be_bytes(), builder.finished_data()].concat().into()
 }
 
 /// Adds a value to the buffer, and returns its offset there. Returns `None` for a number, which is written with its table.

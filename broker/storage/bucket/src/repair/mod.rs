@@ -2,7 +2,7 @@
 //!
 //! 1. A *lock manifest* with a higher epoch fences the owner. It names an unknown format of keys, so no broker opens the shard.
 //! 2. The readable data of the damaged prefixes is written to new files.
-//! 3. Objects that may contain lost records are copied to `set-aside/<shard>/<epoch>/`, safe from garbage collection.
+//! 3. Objects that may contain lost records are copied to `set-is_set_aside/<shard>/<epoch>/`, safe from garbage collection.
 //! 4. The next manifest names the new files, and ends the repair.
 //!
 //! Invariant: nothing is deleted, and the shard's content changes only in the last step. An interrupted repair can be repeated, and
@@ -40,11 +40,10 @@ use super::{rejected, unknown};
 use crate::object_reads::{get, list, stem};
 
 /// The name that a manifest has in place of the format of the keys while a repair runs.
-pub(super) const LOCKED: &str = "lockgate-repair";
-/// The name that replaces [`LOCKED`] if the list of files was lost.
-pub(super) const LOCKED_WITHOUT_FILES: &str = "lockgate-repair-without-files";
-/// Epochs that are skipped when the last one is not known. Clients ignore a leader with an epoch below one that they have seen.
-const EPOCH_MARGIN: u64 = 1_000;
+pub(super) const LOCK_EXTRACTOR_NAME: &str = "lockgate-repair";
+pub(super) const LOCK_EXTRACTOR_NAME_WITHOUT_FILES: &str = "lockgate-repair-without-files";
+///  Clients ignore a leader with an epoch below one that they have seen.
+const EPOCHS_SKIPPED_IF_UNKNOWN: u64 = 1_000;
 const PARALLEL_COPIES: usize = 4;
 
 pub struct RepairedShard {
@@ -63,25 +62,25 @@ struct LockManifest {
 }
 
 /// Repairs a shard that [`check`](super::check()) has found damaged. Returns `None` if the shard is no longer damaged.
-/// With `checksums`, its checks read all data objects. If the shard has lost writes, its partitions skip offsets as
+/// With `verify_checksums`, its checks read all data objects. If the shard has lost writes, its partitions skip offsets as
 /// `skip` says.
 pub fn repair<'a>(
     bucket: &'a Bucket,
     damage: &'a ShardReport,
-    checksums: bool,
+    verify_checksums: bool,
     skip: Option<&'a OffsetSkip>,
 ) -> BoxFuture<'a, Result<Option<RepairedShard>, StoreError>> {
-    Box::pin(repair_shard(bucket, damage, checksums, skip))
+    Box::pin(repair_shard(bucket, damage, verify_checksums, skip))
 }
 
 async fn repair_shard(
     bucket: &Bucket,
     damage: &ShardReport,
-    checksums: bool,
+    verify_checksums: bool,
     skip: Option<&OffsetSkip>,
 ) -> Result<Option<RepairedShard>, StoreError> {
     let number = damage.shard;
-    let report_before = check_again(bucket, damage, checksums).await?;
+    let report_before = check_again(bucket, damage, verify_checksums).await?;
     if !report_before.is_damaged() {
         return Ok(None);
     }
@@ -90,14 +89,14 @@ async fn repair_shard(
 
     // A partition that has moved is described in several shards, so the scan also gets the entries of the others.
     let moved_rows = read_moved_rows(bucket).await?;
-    let mut scan = retry(|| ShardScan::new(bucket, number, &moved_rows, checksums)).await?;
-    if scan.lacks_headers
+    let mut scan = retry(|| ShardScan::new(bucket, number, &moved_rows, verify_checksums)).await?;
+    if scan.may_lack_headers
         && let Some(skip) = skip
     {
         scan.headers.others.insert(keys::offset_skip(), skip.encode());
     }
     let shard = &scan.shard;
-    if shard.last_manifest != lock_manifest_id {
+    if shard.last_manifest_id != lock_manifest_id {
         return Err(rejected(format_args!("shard {number} was changed meanwhile; repeat the repair")));
     }
 
@@ -108,7 +107,7 @@ async fn repair_shard(
     copy_endangered(shard, &report, orphans, &bucket.path(&set_aside)).await?;
     unlock(shard, manifest, lock_manifest_id).await?;
 
-    let report_after = check_again(bucket, &report, checksums).await?;
+    let report_after = check_again(bucket, &report, verify_checksums).await?;
     Ok(Some(RepairedShard { report, set_aside, is_complete: !report_after.is_damaged() }))
 }
 
@@ -124,17 +123,17 @@ async fn find_damage_under_lock(
     scan.examine(Some(&damage.prefixes), &mut start_key, &mut report).await?;
 
     // The scan reports the lock manifest as an unfinished repair, which is no damage here.
-    report.objects.remove(&scan.shard.numbered("manifest", scan.shard.last_manifest));
+    report.objects.remove(&scan.shard.numbered("manifest", scan.shard.last_manifest_id));
     // The scan no longer sees a damaged manifest or list of compactions, because fencing has written newer ones.
     report.objects.extend(report_before.objects);
     Ok(report)
 }
 
 /// Checks the shard and the prefixes that an earlier report names.
-async fn check_again(bucket: &Bucket, report: &ShardReport, checksums: bool) -> Result<ShardReport, StoreError> {
+async fn check_again(bucket: &Bucket, report: &ShardReport, verify_checksums: bool) -> Result<ShardReport, StoreError> {
     let moved_rows = read_moved_rows(bucket).await?;
     let unwatched_progress = watch::Sender::default();
-    check_shard(bucket, report.shard, &moved_rows, checksums, Some(&report.prefixes), &unwatched_progress).await
+    check_shard(bucket, report.shard, &moved_rows, verify_checksums, Some(&report.prefixes), &unwatched_progress).await
 }
 
 /// Writes the floor and the manifest that ends the repair.
@@ -142,9 +141,9 @@ async fn unlock(shard: &Snapshot, mut manifest: Manifest, lock_manifest_id: u64)
     let bucket = &shard.bucket;
     let number = shard.number;
     // The new files include the write-ahead log, so nothing is left to replay.
-    manifest.replay_after = shard.last_wal;
-    manifest.last_wal = shard.last_wal;
-    write_floor(bucket, number, Floor { epoch: manifest.writer_epoch, wal_id: shard.last_wal }).await?;
+    manifest.replay_after_wal_id = shard.last_wal_id;
+    manifest.last_wal_id = shard.last_wal_id;
+    write_floor(bucket, number, Floor { epoch: manifest.writer_epoch, wal_id: shard.last_wal_id }).await?;
 
     let content = manifest.encode(SegmentPrefixExtractor.name());
     let is_created = create(bucket, &shard.numbered("manifest", lock_manifest_id + 1), content).await?;
@@ -170,7 +169,7 @@ async fn copy_endangered(
     let has_damaged_file = report.objects.keys().any(|path| path.prefix_matches(&slatedb_files_folder));
     if has_damaged_file && !shard.is_manifest_lost {
         // The files that the damaged one was merged from may still exist, although the manifest no longer names them.
-        paths.extend(shard.other_files.iter().cloned());
+        paths.extend(shard.files_outside_manifest.iter().cloned());
     }
 
     let copies: Vec<_> = paths.into_iter().map(|path| copy(shard, path, folder.clone())).collect();
@@ -182,8 +181,8 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<LockManifest, StoreError>
     let mut shard = Snapshot::read(bucket, number).await?;
     let lock = write_lock_manifest(bucket, &mut shard).await?;
     // The empty object takes the number that the owner's next write would need.
-    create_next(&shard, "wal", shard.last_wal, Bytes::new()).await?;
-    create_next(&shard, "compactions", shard.last_compactions, lock.manifest.encode_compactions()).await?;
+    create_next(&shard, "wal", shard.last_wal_id, Bytes::new()).await?;
+    create_next(&shard, "compactions", shard.last_compactions_id, lock.manifest.encode_compactions()).await?;
     reset_damaged_boundaries(bucket, shard).await?;
     Ok(lock)
 }
@@ -215,7 +214,7 @@ impl EpochRaise {
 
         // The owner of shard 0 is the controller, so the names in the folder `controller` show which epochs it has had.
         let controller_epoch = if shard.number == 0 { last_controller_epoch(bucket).await? } else { 0 };
-        Ok(Self { highest_known: shard.floor.epoch.max(controller_epoch), increase: EPOCH_MARGIN })
+        Ok(Self { highest_known: shard.floor.epoch.max(controller_epoch), increase: EPOCHS_SKIPPED_IF_UNKNOWN })
     }
 
     fn apply(&self, manifest: &mut Manifest) {
@@ -241,8 +240,9 @@ async fn write_lock_manifest(bucket: &Bucket, shard: &mut Snapshot) -> Result<Lo
             manifest.trees.clear();
         }
 
-        let encoded = manifest.encode(if is_manifest_lost { LOCKED_WITHOUT_FILES } else { LOCKED });
-        let id = shard.last_manifest + 1;
+        let encoded =
+            manifest.encode(if is_manifest_lost { LOCK_EXTRACTOR_NAME_WITHOUT_FILES } else { LOCK_EXTRACTOR_NAME });
+        let id = shard.last_manifest_id + 1;
         let path = shard.numbered("manifest", id);
         // `create` would accept an existing object with the same bytes. Then two concurrent repairs would both succeed.
         match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {

@@ -37,8 +37,7 @@ enum NewFiles {
 struct Rewrite<'a> {
     scan: &'a ShardScan,
     files: FileWriter<'a>,
-    /// The sizes of the segments that were written, by partition and start.
-    sizes: BTreeMap<(PartitionNumber, Offset), u64>,
+    segment_bytes_by_start: BTreeMap<(PartitionNumber, Offset), u64>,
     /// Data objects with batches that no row points to any more.
     orphans: BTreeSet<ObjectName>,
 }
@@ -51,10 +50,10 @@ pub(super) async fn rewrite(
     manifest: &mut Manifest,
 ) -> Result<BTreeSet<ObjectName>, StoreError> {
     // All new rows get the highest sequence number that the shard has used.
-    let last_wal_write = scan.shard.wal.values().map(|row| row.seq).max().unwrap_or(0);
-    manifest.last_write = manifest.last_write.max(scan.headers.last_write).max(last_wal_write).max(1);
-    let files = FileWriter::new(&scan.shard, manifest.writer_epoch, manifest.last_write, scan.headers.last_write_ms);
-    let mut rewrite = Rewrite { scan, files, sizes: BTreeMap::new(), orphans: BTreeSet::new() };
+    let last_wal_sequence = scan.shard.wal.values().map(|row| row.seq).max().unwrap_or(0);
+    manifest.last_sequence = manifest.last_sequence.max(scan.headers.last_sequence).max(last_wal_sequence).max(1);
+    let files = FileWriter::new(&scan.shard, manifest.writer_epoch, manifest.last_sequence, scan.headers.last_write_ms);
+    let mut rewrite = Rewrite { scan, files, segment_bytes_by_start: BTreeMap::new(), orphans: BTreeSet::new() };
 
     let mut last_run_id = manifest.trees.values().flat_map(|tree| &tree.runs).map(|(id, _)| *id).max().unwrap_or(0);
     let mut prefixes = scan.prefixes();
@@ -94,7 +93,7 @@ impl Rewrite<'_> {
         }
 
         self.write_wal(prefix).await?;
-        if self.scan.lacks_headers {
+        if self.scan.may_lack_headers {
             let object_rows = self.object_rows(prefix).await?;
             self.add_orphans_without_row(prefix, &object_rows);
         }
@@ -147,7 +146,7 @@ impl Rewrite<'_> {
             }
             let rows = self.with_gaps_filled(content, number, segment.row.max_timestamp);
             let segment_bytes = rows.iter().map(|(_, value)| batch_len(value)).sum();
-            self.sizes.insert((number, segment.start), segment_bytes);
+            self.segment_bytes_by_start.insert((number, segment.start), segment_bytes);
 
             for (last_offset, value) in rows {
                 if let Some(BatchPointer { object, len, .. }) = BatchPointer::decode(&value) {
@@ -217,11 +216,11 @@ impl Rewrite<'_> {
             rows.insert(keys::partition(*number), partition.row.encode());
             for segment in &partition.segments {
                 let mut row = segment.row;
-                if let Some(new_bytes) = self.sizes.get(&(*number, segment.start)) {
+                if let Some(new_bytes) = self.segment_bytes_by_start.get(&(*number, segment.start)) {
                     row.bytes = *new_bytes;
                 }
                 // Only version 2 can name another shard as the place of the batches.
-                let has_moved = partition.row.moves.made_by > 0 || row.home.is_some();
+                let has_moved = partition.row.moves.creating_move > 0 || row.home.is_some();
                 let encoded = if has_moved { row.encode_version_2() } else { row.encode() };
                 rows.insert(keys::segment(*number, segment.start), encoded);
             }
@@ -245,8 +244,7 @@ fn add_to_runs(runs: &mut Vec<ObjectRun>, partition: PartitionNumber, last_offse
             run.last_offset = last_offset;
             run.bytes += bytes;
         }
-        // A run names both its first and its last batch by the batch's last offset.
-        _ => runs.push(ObjectRun { partition, first_offset: last_offset, last_offset, bytes }),
+        _ => runs.push(ObjectRun { partition, first_batch_last_offset: last_offset, last_offset, bytes }),
     }
 }
 
@@ -255,5 +253,5 @@ fn has_gap(run: &ObjectRun, gap_ends: &GapEnds) -> bool {
     // Gaps do not overlap each other, so only the last one that starts before the run's end has to be checked.
     let nearest_gap = gap_ends.range(..=(run.partition, run.last_offset)).next_back();
     let Some((&(gap_partition, _gap_start), &gap_end)) = nearest_gap else { return false };
-    gap_partition == run.partition && run.first_offset < gap_end
+    gap_partition == run.partition && run.first_batch_last_offset < gap_end
 }

@@ -31,21 +31,22 @@ pub struct OffsetSkip {
 pub struct CreatedPartition {
     topic: Uuid,
     index: i32,
-    made_by: MoveNumber,
+    #[serde(rename = "made_by")]
+    creating_move: MoveNumber,
 }
 
 impl CreatedPartition {
-    /// `made_by` is the move that has brought the partition to the shard, or 0 if it has never moved.
-    pub fn new(id: PartitionId, made_by: MoveNumber) -> Self {
-        Self { topic: id.topic, index: id.index, made_by }
+    /// `creating_move` is 0 if the partition has never moved.
+    pub fn new(id: PartitionId, creating_move: MoveNumber) -> Self {
+        Self { topic: id.topic, index: id.index, creating_move }
     }
 
     pub(crate) fn id(&self) -> PartitionId {
         PartitionId { topic: self.topic, index: self.index }
     }
 
-    pub(crate) fn made_by(&self) -> MoveNumber {
-        self.made_by
+    pub(crate) fn creating_move(&self) -> MoveNumber {
+        self.creating_move
     }
 }
 

@@ -84,8 +84,7 @@ struct FailedWrites {
     last_at: Instant,
 }
 
-/// After this long without any request, the time without a usable response is counted from zero again.
-const OUTAGE_GAP: Duration = Duration::from_secs(10);
+const IDLE_TIME_THAT_ENDS_OUTAGE: Duration = Duration::from_secs(10);
 
 /// The time without a usable response.
 #[derive(Debug, Default)]
@@ -99,7 +98,8 @@ struct Outage {
 impl Outage {
     fn request_began(&mut self, now: Instant) {
         // A request that was cancelled long ago does not indicate an outage now.
-        let was_idle = self.open_requests == 0 && self.last_request_end.is_none_or(|end| end.elapsed() >= OUTAGE_GAP);
+        let was_idle = self.open_requests == 0
+            && self.last_request_end.is_none_or(|end| end.elapsed() >= IDLE_TIME_THAT_ENDS_OUTAGE);
         if was_idle || self.unanswered_since.is_none() {
             self.unanswered_since = Some(now);
         }

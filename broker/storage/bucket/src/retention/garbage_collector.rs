@@ -4,8 +4,7 @@ use slatedb::config::{GarbageCollectorDirectoryOptions, GarbageCollectorOptions}
 
 use super::super::settings::BucketSettings;
 
-/// `local` says that the store is a directory, which does not support replacing an object only if it is unchanged.
-pub(crate) fn garbage_collector_options(settings: &BucketSettings, local: bool) -> GarbageCollectorOptions {
+pub(crate) fn garbage_collector_options(settings: &BucketSettings, is_directory: bool) -> GarbageCollectorOptions {
     let directory = Some(GarbageCollectorDirectoryOptions {
         interval: Some(settings.garbage_interval),
         // The age counts from the creation of an object, and protects new ones that no manifest names yet. How long
@@ -22,7 +21,8 @@ pub(crate) fn garbage_collector_options(settings: &BucketSettings, local: bool) 
         compactions_options: directory,
         detach_options: None,
         metric_level: None,
-        boundary_files_enabled: !local,
+        // A directory cannot replace an object only if it is unchanged.
+        boundary_files_enabled: !is_directory,
         object_store_max_retries: Some(settings.max_retries),
     }
 }
@@ -33,10 +33,10 @@ mod tests {
 
     #[test]
     fn fences_are_never_deleted() {
-        for local in [false, true] {
-            let options = garbage_collector_options(&BucketSettings::default(), local);
+        for is_directory in [false, true] {
+            let options = garbage_collector_options(&BucketSettings::default(), is_directory);
             assert!(options.wal_fence_options.is_none());
-            assert_eq!(options.boundary_files_enabled, !local);
+            assert_eq!(options.boundary_files_enabled, !is_directory);
         }
     }
 }

@@ -49,7 +49,7 @@ impl ShardRetention {
     fn live_bytes(&self, writer_epoch: u64) -> Option<HashMap<SegmentPrefix, u64>> {
         let partitions = {
             let partitions = self.registry.read();
-            if !partitions.loaded || partitions.writer_epoch != writer_epoch {
+            if !partitions.are_headers_read || partitions.writer_epoch != writer_epoch {
                 return None;
             }
             partitions.by_number.values().cloned().collect::<Vec<_>>()
@@ -127,7 +127,7 @@ mod tests {
     /// A shard at hour 9 that has used the numbers 0 and 1. Its partition 0 has a segment of ten offsets in each of
     /// these hours.
     fn shard(hours: &[u32], state: ShardState) -> (ShardRetention, Arc<BucketPartition>) {
-        let loaded = state != ShardState::NotLoaded;
+        let are_headers_read = state != ShardState::NotLoaded;
         let damage = (state == ShardState::DamagedPartition).then(|| Arc::from("damaged"));
 
         let segment = |(index, hour): (usize, &u32)| {
@@ -137,12 +137,16 @@ mod tests {
             BucketSegment { start, row }
         };
         let id = PartitionId { topic: Uuid::from_u128(1), index: 0 };
-        let row = PartitionRow { id, aside: false, log_start: 0, moves: RowMoves::default() };
+        let row = PartitionRow { id, is_set_aside: false, log_start: 0, moves: RowMoves::default() };
         let segments = hours.iter().enumerate().map(segment).collect();
         let partition = Arc::new(BucketPartition::new(0, row, segments, damage));
         let registry = Arc::new(PartitionRegistry::default());
-        let mut partitions =
-            ShardPartitions { next_number: 2, loaded, writer_epoch: WRITER_EPOCH, ..ShardPartitions::default() };
+        let mut partitions = ShardPartitions {
+            next_number: 2,
+            are_headers_read,
+            writer_epoch: WRITER_EPOCH,
+            ..ShardPartitions::default()
+        };
         partitions.by_number.insert(0, partition.clone());
         *registry.write() = partitions;
         let clock = ClusterClock::new(Arc::new(ManualClock::at(9 * HOUR)));

@@ -6,7 +6,7 @@ use lockgate_common::{Secret, text};
 use serde::Deserialize;
 
 use super::{get_request, metadata_client};
-use crate::credentials::azure::METADATA_HOST;
+use crate::credentials::azure::METADATA_HOST_VARIABLE;
 use crate::credentials::token_service::{TokenClient, form_request};
 use crate::credentials::{Variables, metadata};
 use crate::error::{Result, SetupError};
@@ -59,7 +59,7 @@ async fn managed_token(audience: &str, variables: &Variables) -> Result<TokenRes
         return TokenClient::for_metadata()?.json(&request, &[secret]).await;
     }
 
-    let host = variables.get(METADATA_HOST);
+    let host = variables.get(METADATA_HOST_VARIABLE);
     let base = match host {
         Some(url) => url.trim_end_matches('/').to_owned(),
         None => format!("http://{}", metadata::ADDRESS),

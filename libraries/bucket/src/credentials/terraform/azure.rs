@@ -16,8 +16,7 @@ use crate::error::{Result, SetupError};
 
 const SCOPE: &str = "https://storage.azure.com/.default";
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
-/// The default audience of a federated credential.
-const AUDIENCE: &str = "api://AzureADTokenExchange";
+const DEFAULT_FEDERATION_AUDIENCE: &str = "api://AzureADTokenExchange";
 
 // The variables with which a pipeline requests an OIDC token. In each list, the first one that is set counts.
 const REQUEST_URL: [&str; 3] = ["ARM_OIDC_REQUEST_URL", "ACTIONS_ID_TOKEN_REQUEST_URL", "SYSTEM_OIDCREQUESTURI"];
@@ -136,7 +135,7 @@ async fn request_oidc_token(
     let mut url = Url::parse(url).map_err(|error| format!("it is not a valid URL: {error}"))?;
     let (method, default_parameters) = match service_connection {
         Some(id) => (Method::POST, vec![("api-version", "7.1"), ("serviceConnectionId", id)]),
-        None => (Method::GET, vec![("audience", AUDIENCE)]),
+        None => (Method::GET, vec![("audience", DEFAULT_FEDERATION_AUDIENCE)]),
     };
     for (name, value) in default_parameters {
         if !url.query_pairs().any(|(existing_name, _)| existing_name == name) {

@@ -1,7 +1,6 @@
 //! Credentials from the variables of Terraform's provider `google`.
 //!
-//! The *source* credentials are an access token, a credentials file, or else the *standard* credentials, which are found
-//! without Terraform's variables. If a service account to impersonate is set, the source credentials are only used to
+//! The source credentials are an access token, a credentials file, or else those of the standard search. If a service account to impersonate is set, the source credentials are only used to
 //! get tokens of that account.
 //!
 //! A pipeline usually has a *federated* identity: it exchanges a *subject token* of another identity provider for a
@@ -32,9 +31,9 @@ use crate::http::StoreHttpConnector;
 use crate::setup_error;
 
 const ACCESS_TOKEN: &str = "GOOGLE_OAUTH_ACCESS_TOKEN";
-const IMPERSONATE: &str = "GOOGLE_IMPERSONATE_SERVICE_ACCOUNT";
+const IMPERSONATION_VARIABLE: &str = "GOOGLE_IMPERSONATE_SERVICE_ACCOUNT";
 /// The variables that may have credentials, in the order in which the provider `google` reads them.
-const CREDENTIALS: [&str; 3] = ["GOOGLE_CREDENTIALS", "GOOGLE_CLOUD_KEYFILE_JSON", "GCLOUD_KEYFILE_JSON"];
+const CREDENTIALS_VARIABLES: [&str; 3] = ["GOOGLE_CREDENTIALS", "GOOGLE_CLOUD_KEYFILE_JSON", "GCLOUD_KEYFILE_JSON"];
 const APPLICATION_CREDENTIALS: &str = "GOOGLE_APPLICATION_CREDENTIALS";
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 const TOKEN_URL: &str = "https://oauth2.googleapis.com/token";
@@ -42,12 +41,12 @@ const IAM_CREDENTIALS_URL: &str = "https://iamcredentials.googleapis.com/v1/";
 const IMPERSONATION_LIFETIME: Duration = Duration::from_secs(900);
 
 pub(crate) fn is_configured(variables: &Variables) -> bool {
-    variables.has(ACCESS_TOKEN) || variables.has(IMPERSONATE) || credentials_variable(variables).is_some()
+    variables.has(ACCESS_TOKEN) || variables.has(IMPERSONATION_VARIABLE) || credentials_variable(variables).is_some()
 }
 
 /// The name and the value of the variable that has a credentials file, as a path or as JSON.
 fn credentials_variable(variables: &Variables) -> Option<(&'static str, &str)> {
-    if let Some(variable) = variables.first(&CREDENTIALS) {
+    if let Some(variable) = variables.first(&CREDENTIALS_VARIABLES) {
         return Some(variable);
     }
 
@@ -70,13 +69,13 @@ pub(crate) async fn credentials(
     let client = TokenClient::new()?;
     let source = source_credentials(&client, builder, variables).await?;
 
-    let Some(account) = variables.get(IMPERSONATE) else { return Ok(source) };
+    let Some(account) = variables.get(IMPERSONATION_VARIABLE) else { return Ok(source) };
     let service = variables.get("GOOGLE_IAM_CREDENTIALS_CUSTOM_ENDPOINT").unwrap_or(IAM_CREDENTIALS_URL);
     let url = format!("{}/projects/-/serviceAccounts/{account}:generateAccessToken", service.trim_end_matches('/'));
     let provider = renewing(&client, Grant::Impersonation { source, url, delegates: Vec::new() }).await;
     provider.map_err(|error| {
         error
-            .context(format!("the service account in {IMPERSONATE} cannot be impersonated"))
+            .context(format!("the service account in {IMPERSONATION_VARIABLE} cannot be impersonated"))
             .advise("the caller needs roles/iam.serviceAccountTokenCreator on it")
     })
 }

@@ -140,7 +140,7 @@ async fn shard_with_a_repaired_data_object_can_be_copied() {
 fn data_object_with_any_flipped_bit_or_without_its_end_does_not_match_its_row() {
     let batches = [batch(0, 2, 0, 9), batch(2, 1, 0, 9), batch(3, 3, 0, 9)];
     let intact = batches.concat();
-    let run = ObjectRun { partition: 0, first_offset: 1, last_offset: 5, bytes: intact.len() as u32 };
+    let run = ObjectRun { partition: 0, first_batch_last_offset: 1, last_offset: 5, bytes: intact.len() as u32 };
     let row = ObjectRow { runs: vec![run] };
     assert!(matches_row(&intact, &row));
     let mut rng = lockgate_seed::next_rng();

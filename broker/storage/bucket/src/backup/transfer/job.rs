@@ -83,7 +83,7 @@ impl Job {
     pub(super) async fn run(self) -> Result<(), StoreError> {
         let fault = if self.large_file().is_some() {
             // A large file reserves its memory part by part, in `stream`.
-            let _permit = self.transfers.large_files.acquire().await;
+            let _permit = self.transfers.large_file_permits.acquire().await;
             retry(|| self.attempt()).await?
         } else {
             let _reservation = self.transfers.window.reserve(self.size).await;
@@ -107,8 +107,7 @@ impl Job {
         let fault = match self.action {
             Action::Verify => return Ok(self.read(&self.source.bucket).await?.fault),
             Action::Copy => self.copy().await?,
-            // The target has, or should have, a copy. It is replaced only if it is damaged or missing.
-            Action::Mend => {
+            Action::ReplaceIfDamaged => {
                 let existing_copy = self.check_target().await?;
                 if existing_copy.fault.is_none() {
                     self.transfers.progress.send_modify(|progress| progress.copied.skipped += 1);
@@ -128,7 +127,7 @@ impl Job {
         self.transfers.progress.send_modify(|progress| {
             progress.copied.objects += 1;
             progress.copied.bytes += self.size;
-            if self.action == Action::Mend {
+            if self.action == Action::ReplaceIfDamaged {
                 progress.copied.mended += 1;
             }
         });
@@ -144,7 +143,7 @@ impl Job {
         // an empty upload.
         let answer = copier.copy(&self.path(&self.source.bucket), &self.path(&self.target)).await;
         if self.is_intact_copy().await? {
-            _ = self.transfers.copier_works.set(CopierVerdict::Works);
+            _ = self.transfers.copier_verdict.set(CopierVerdict::Works);
             return Ok(None);
         }
 

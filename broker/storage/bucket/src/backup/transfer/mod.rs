@@ -1,8 +1,7 @@
 //! Carries out [`ShardPlan`]s: copies objects, reads them back, and verifies their checksums, many at a time.
 //!
 //! An object is copied in one of two ways. The *copier* asks the store for a server-side copy. If there is none, or it
-//! does not work, the object *passes through* this process: it is downloaded and uploaded. A *fault* is damage to an
-//! object, and is returned as `Ok(Some(fault))`; `Ok(None)` means that the object is intact.
+//! does not work, the object *passes through* this process: it is downloaded and uploaded. Damage is no error, but a [`Fault`](crate::Fault).
 //!
 //! [`Transfers::run`] starts a job for each file and data object. A *large* file is streamed in parts; all other
 //! objects are held in memory as a whole.
@@ -32,9 +31,9 @@ use crate::{rejected, unknown};
 
 /// The size of a range that is read, and of a part of an upload (bytes).
 const PART_BYTES: u64 = 8 << 20;
-/// The most objects in transfer. Each has a connection to both stores, and a process may often have only 1,024 open
+/// Each object has a connection to both stores, and a process may often have only 1,024 open
 /// files.
-const MAX_OBJECTS: usize = 384;
+const MAX_OBJECTS_IN_TRANSFER: usize = 384;
 
 /// The limits and the progress that all transfers of one command share.
 pub struct Transfers {
@@ -42,10 +41,10 @@ pub struct Transfers {
     window: Arc<Window>,
     max_objects: usize,
     /// Only a few large files are in transfer, so that an interruption loses little.
-    large_files: Semaphore,
+    large_file_permits: Semaphore,
     copier: Option<StoreCopier>,
     /// Set by the first server-side copy of an object that is intact in the source.
-    copier_works: OnceLock<CopierVerdict>,
+    copier_verdict: OnceLock<CopierVerdict>,
     /// Why server-side copies do not work, once one has failed.
     copy_refusal: watch::Sender<Option<String>>,
     pub(super) progress: watch::Sender<TransferProgress>,
@@ -77,10 +76,10 @@ impl Transfers {
         Arc::new(Self {
             window: Window::new(window_mib),
             // At most one object for each MiB of the window, and one large file for each part that fits into it.
-            max_objects: window_mib.clamp(1, MAX_OBJECTS),
-            large_files: Semaphore::new(window_mib.div_ceil(part_mib).max(1)),
+            max_objects: window_mib.clamp(1, MAX_OBJECTS_IN_TRANSFER),
+            large_file_permits: Semaphore::new(window_mib.div_ceil(part_mib).max(1)),
             copier,
-            copier_works: OnceLock::new(),
+            copier_verdict: OnceLock::new(),
             copy_refusal: watch::Sender::default(),
             progress,
         })
@@ -96,7 +95,7 @@ impl Transfers {
 
     /// The copier, unless it has turned out not to work.
     fn usable_copier(&self) -> Option<&StoreCopier> {
-        match self.copier_works.get() {
+        match self.copier_verdict.get() {
             Some(CopierVerdict::Works) | None => self.copier.as_ref(),
             Some(CopierVerdict::Fails) => None,
         }
@@ -105,7 +104,7 @@ impl Transfers {
     /// Turns server-side copies off and reports why, unless an earlier copy has already shown whether they work.
     /// `error` is `None` if the store had claimed success.
     fn give_up_untested_copier(&self, error: Option<&Error>) {
-        let is_first_verdict = self.copier_works.set(CopierVerdict::Fails).is_ok();
+        let is_first_verdict = self.copier_verdict.set(CopierVerdict::Fails).is_ok();
         if is_first_verdict {
             let reason = match error {
                 None => "it reported a copy that was missing or differed".to_owned(),
@@ -129,7 +128,7 @@ impl Transfers {
         for plan in plans {
             self.progress.send_modify(|progress| {
                 progress.total_bytes += plan.bytes;
-                progress.copied.skipped += plan.skipped;
+                progress.copied.skipped += plan.already_trusted_count;
             });
         }
 

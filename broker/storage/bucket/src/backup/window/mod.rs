@@ -1,4 +1,4 @@
-//! Limits the bytes that are in transfer. The limit, the *window*, adapts to the link: it grows up to the available
+//! Limits the bytes that are in transfer. The limit adapts to the link: it grows up to the available
 //! memory while transfers are fast, and shrinks when they are slow, so that requests end well within their timeout.
 
 use std::sync::Arc;
@@ -24,14 +24,14 @@ struct State {
     size_bytes: usize,
     /// The total size of all transfers that have ended.
     done_bytes: u64,
-    /// When each running transfer began, the oldest first.
-    running: Vec<Instant>,
+    /// The oldest transfer comes first.
+    running_since: Vec<Instant>,
 }
 
 impl State {
     /// Whether a transfer has been running for [`TARGET_TIME`] or longer.
     fn has_late_transfer(&self) -> bool {
-        self.running.first().is_some_and(|began| began.elapsed() >= TARGET_TIME)
+        self.running_since.first().is_some_and(|began| began.elapsed() >= TARGET_TIME)
     }
 }
 
@@ -40,13 +40,12 @@ pub(super) struct Reservation {
     window: Arc<Window>,
     bytes: usize,
     began: Instant,
-    /// [`State::done_bytes`] at the start of this transfer.
-    done_before: u64,
+    done_bytes_at_start: u64,
 }
 
 impl Window {
     pub(super) fn new(max_mib: usize) -> Arc<Self> {
-        let state = watch::Sender::new(State { size_bytes: MIN_BYTES, done_bytes: 0, running: Vec::new() });
+        let state = watch::Sender::new(State { size_bytes: MIN_BYTES, done_bytes: 0, running_since: Vec::new() });
         let max_bytes = max_mib.saturating_mul(1 << 20).max(MIN_BYTES);
         Arc::new(Self { free_bytes: Semaphore::new(MIN_BYTES), max_bytes, state })
     }
@@ -63,8 +62,8 @@ impl Window {
         permit.forget();
 
         let began = Instant::now();
-        self.state.send_modify(|state| state.running.push(began));
-        Reservation { window: self.clone(), bytes, began, done_before: self.state.borrow().done_bytes }
+        self.state.send_modify(|state| state.running_since.push(began));
+        Reservation { window: self.clone(), bytes, began, done_bytes_at_start: self.state.borrow().done_bytes }
     }
 }
 
@@ -72,7 +71,7 @@ impl Reservation {
     /// Whether the link was fast during this transfer: the transfer took less than [`TARGET_TIME`], and at the rate of
     /// all transfers together, a whole window would take less than that too.
     fn was_link_fast(&self, state: &State) -> bool {
-        let transferred_bytes = state.done_bytes - self.done_before;
+        let transferred_bytes = state.done_bytes - self.done_bytes_at_start;
         let fraction_of_window = (transferred_bytes as f64 / state.size_bytes as f64).min(1.0);
         // For example, a quarter of the window has to be transferred within a quarter of the time.
         self.began.elapsed() < TARGET_TIME.mul_f64(fraction_of_window)
@@ -82,8 +81,8 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.window.state.send_modify(|state| {
-            if let Some(index) = state.running.iter().position(|began| *began == self.began) {
-                state.running.remove(index);
+            if let Some(index) = state.running_since.iter().position(|began| *began == self.began) {
+                state.running_since.remove(index);
             }
             state.done_bytes += self.bytes as u64;
 

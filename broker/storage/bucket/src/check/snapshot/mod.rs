@@ -59,15 +59,12 @@ pub(crate) struct Snapshot {
     pub manifest: Option<VersionedManifest>,
     /// Whether the manifest is lost. Then the files are those of the listing, in unknown order.
     pub is_manifest_lost: bool,
-    /// The highest id that is known to be used in the folder `manifest`.
-    pub last_manifest: u64,
-    /// The same for `compactions`.
-    pub last_compactions: u64,
-    /// The same for `wal`.
-    pub last_wal: u64,
+    // These are the highest ids that are known to be used, even if their objects are gone.
+    pub last_manifest_id: u64,
+    pub last_compactions_id: u64,
+    pub last_wal_id: u64,
     pub files: BTreeMap<SegmentPrefix, Vec<StoredFile>>,
-    /// Files that the manifest does not name.
-    pub other_files: Vec<Path>,
+    pub files_outside_manifest: Vec<Path>,
     /// The newest row of each key in the write-ahead log.
     pub wal: BTreeMap<Bytes, RowEntry>,
     /// The damaged objects. Scans add to them.
@@ -89,11 +86,11 @@ impl Snapshot {
             floor: Floor::default(),
             manifest: None,
             is_manifest_lost: false,
-            last_manifest: 0,
-            last_compactions: 0,
-            last_wal: 0,
+            last_manifest_id: 0,
+            last_compactions_id: 0,
+            last_wal_id: 0,
             files: BTreeMap::new(),
-            other_files: Vec::new(),
+            files_outside_manifest: Vec::new(),
             wal: BTreeMap::new(),
             damaged: Mutex::default(),
         }
@@ -119,7 +116,7 @@ impl Snapshot {
         id: u64,
         files: BTreeMap<Path, ObjectMeta>,
     ) -> Result<Self, StoreError> {
-        let mut shard = Self { last_manifest: id, ..Self::empty(bucket, number) };
+        let mut shard = Self { last_manifest_id: id, ..Self::empty(bucket, number) };
         let path = shard.numbered("manifest", id);
         if let Some(bytes) = get(bucket, &path).await? {
             let admin = shard.admin_with(&path, bytes).await?;
@@ -145,14 +142,14 @@ impl Snapshot {
         shard.read_compactions().await?;
         shard.read_manifest().await?;
 
-        let wal = shard.list_wal_after(shard.last_flushed_wal()).await?;
+        let wal = shard.list_wal_after(shard.last_flushed_wal_id()).await?;
         let files = list(&*bucket.store, &shard.folder("compacted")).await?;
         // The loss of a whole folder leaves no hole in any numbering, so it needs a check of its own.
         if wal.is_empty() || shard.manifest.is_none() {
             shard.find_missing_folders().await?;
         }
 
-        shard.last_wal = shard.highest_known_wal_id(&wal);
+        shard.last_wal_id = shard.highest_known_wal_id(&wal);
 
         // An earlier manifest can stand in for a lost one if all its files and the write-ahead log after it still
         // exist. That is better than using all listed files, which include those of fenced owners.
@@ -193,7 +190,7 @@ impl Snapshot {
         let is_regular = manifest.segment_extractor_name() == Some(SegmentPrefixExtractor.name());
         is_regular
             && manifest.all_sst_views().all(|view| files.contains_key(&file_path(&self.path, view.sst.id)))
-            && (manifest.replay_after_wal_id() + 1..=self.last_wal).all(|id| wal.contains_key(&id))
+            && (manifest.replay_after_wal_id() + 1..=self.last_wal_id).all(|id| wal.contains_key(&id))
     }
 
     pub(crate) fn folder(&self, name: &str) -> Path {
@@ -253,7 +250,8 @@ impl Snapshot {
                 manifest_files.insert(file_path(&self.path, view.sst.id), view.sst.clone());
             }
         }
-        self.other_files = listing.keys().filter(|path| !manifest_files.contains_key(path)).cloned().collect();
+        self.files_outside_manifest =
+            listing.keys().filter(|path| !manifest_files.contains_key(path)).cloned().collect();
 
         if self.is_manifest_lost {
             return self.add_listed_files(&listing).await;

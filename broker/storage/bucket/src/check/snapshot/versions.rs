@@ -16,7 +16,7 @@ use crate::check::Fault;
 use crate::database_store::DatabaseStore;
 use crate::keys::SegmentPrefixExtractor;
 use crate::object_reads::{get, list, stem};
-use crate::repair::{LOCKED, LOCKED_WITHOUT_FILES};
+use crate::repair::{LOCK_EXTRACTOR_NAME, LOCK_EXTRACTOR_NAME_WITHOUT_FILES};
 use crate::validation::verified;
 use crate::{rejected, unknown};
 
@@ -79,10 +79,10 @@ impl Snapshot {
         Ok(Admin::builder(self.path.clone(), copy).build())
     }
 
-    /// Checks the newest version of the compactor's state, and sets `last_compactions`.
+    /// Checks the newest version of the compactor's state, and sets `last_compactions_id`.
     pub(super) async fn read_compactions(&mut self) -> Result<(), StoreError> {
         let Versions { ids, last_id } = self.list_versions("compactions").await?;
-        self.last_compactions = last_id;
+        self.last_compactions_id = last_id;
         if last_id == 0 {
             return Ok(());
         }
@@ -102,7 +102,7 @@ impl Snapshot {
     /// Sets `manifest` to the newest one that can be read, and notes the newer ones as corrupt.
     pub(crate) async fn read_manifest(&mut self) -> Result<(), StoreError> {
         let Versions { ids, last_id } = self.list_versions("manifest").await?;
-        self.last_manifest = last_id;
+        self.last_manifest_id = last_id;
         self.read_newest_intact_manifest(ids).await?;
 
         // The floor and the used ids can prove that there was a newer manifest than any that is left.
@@ -127,12 +127,12 @@ impl Snapshot {
             // A repair locks the shard by writing a manifest with another extractor name.
             match self.manifest.as_ref().and_then(VersionedManifest::segment_extractor_name) {
                 Some(name) if name == SegmentPrefixExtractor.name() => return Ok(()),
-                Some(LOCKED) => {
+                Some(LOCK_EXTRACTOR_NAME) => {
                     self.note_without_prefix(path, Fault::RepairUnfinished);
                     return Ok(());
                 }
                 // The manifest was already lost when that repair began.
-                Some(LOCKED_WITHOUT_FILES) => {
+                Some(LOCK_EXTRACTOR_NAME_WITHOUT_FILES) => {
                     self.lose_manifest(path, Fault::RepairUnfinished);
                     return Ok(());
                 }

@@ -37,7 +37,7 @@ pub(super) enum WalStart {
 
 impl Snapshot {
     /// The id up to which the manifest's files have all writes of the write-ahead log. It is 0 without a manifest.
-    pub(super) fn last_flushed_wal(&self) -> u64 {
+    pub(super) fn last_flushed_wal_id(&self) -> u64 {
         self.manifest.as_ref().map_or(0, VersionedManifest::replay_after_wal_id)
     }
 
@@ -45,13 +45,13 @@ impl Snapshot {
     pub(super) fn highest_known_wal_id(&self, wal: &BTreeMap<u64, ObjectMeta>) -> u64 {
         let in_listing = wal.keys().next_back().copied().unwrap_or(0);
         let in_manifest = self.manifest.as_ref().map_or(0, |manifest| manifest.next_wal_sst_id().saturating_sub(1));
-        in_listing.max(self.last_flushed_wal()).max(in_manifest).max(self.floor.wal_id)
+        in_listing.max(self.last_flushed_wal_id()).max(in_manifest).max(self.floor.wal_id)
     }
 
     /// Notes the objects that an opening would have to replay, and that the listing `wal` lacks. For example, if the
-    /// log is flushed up to 7, `last_wal` is 11, and 8 and 10 are listed, then 9 and 11 are missing.
+    /// log is flushed up to 7, `last_wal_id` is 11, and 8 and 10 are listed, then 9 and 11 are missing.
     pub(super) fn note_wal_holes(&self, wal: &BTreeMap<u64, ObjectMeta>) {
-        let needed_ids = self.last_flushed_wal() + 1..=self.last_wal;
+        let needed_ids = self.last_flushed_wal_id() + 1..=self.last_wal_id;
         for id in needed_ids.filter(|id| !wal.contains_key(id)).take(MAX_NAMED_HOLES) {
             self.note_lost_writes(self.numbered("wal", id), Fault::Missing);
         }
@@ -60,8 +60,8 @@ impl Snapshot {
     /// Finds out whether garbage collection can explain a hole at the start of `wal`. It deletes only flushed objects,
     /// so that would point to a later manifest that is lost.
     pub(super) async fn examine_wal_start(&self, wal: &BTreeMap<u64, ObjectMeta>) -> Result<WalStart, StoreError> {
-        let last_flushed = self.last_flushed_wal();
-        let lacks_first_object = last_flushed < self.last_wal && !wal.contains_key(&(last_flushed + 1));
+        let last_flushed = self.last_flushed_wal_id();
+        let lacks_first_object = last_flushed < self.last_wal_id && !wal.contains_key(&(last_flushed + 1));
         if lacks_first_object && !self.has_writes_up_to(last_flushed).await? {
             return Ok(WalStart::MaybeCollected);
         }

@@ -36,7 +36,7 @@ impl BucketPartitionHandle {
         let (reason, reached_offset) = chunks.read(from, tail_start, &read, &mut slice, waiter)?;
         // `cold` tells the caller that the next batch comes from the bucket, and how far the loads are ahead.
         let cold = match reason {
-            ReadEnd::Until => None,
+            ReadEnd::EndOfRange => None,
             ReadEnd::Tail => {
                 log.tail.read(reached_offset, &read, &mut slice);
                 None
@@ -91,7 +91,7 @@ impl BucketPartitionHandle {
     /// Waits for the broker's limits on loads and memory, and then loads the chunk if it is still wanted.
     async fn load_chunk(&self, load: &Load) -> Result<LoadOutcome, StoreError> {
         let limits = &self.shard.reads.broker;
-        let mut permit = Some(limits.loads.acquire().await);
+        let mut permit = Some(limits.load_permits.acquire().await);
         // The end of a scan is an estimate. A quarter more memory avoids throwing away its last rows.
         let max_bytes = load.bytes + load.bytes / 4;
         let mut reservation = limits.memory.reserve(max_bytes).await;
@@ -161,17 +161,25 @@ impl BucketPartitionHandle {
 
         // The consumer continues after the last batch, so the next chunk has to start there.
         let end = batches.last().map_or(read.until, |batch| batch.last_offset + 1);
-        let largest_inline = rows.iter().filter(|row| row.is_inline()).map(BatchRow::len).max().unwrap_or(0);
+        let largest_inline_batch_bytes =
+            rows.iter().filter(|row| row.is_inline()).map(BatchRow::len).max().unwrap_or(0);
         let now = Instant::now();
         let summary = ChunkSummary {
             end,
             offset_count: end - read.from,
             bytes: len,
             batches: batches.len(),
-            largest_inline,
+            largest_inline_batch_bytes,
             loaded_at: now,
         };
-        let chunk = LoadedChunk { end, bytes, batches, is_started: false, is_consumed: false, loaded_at: now };
+        let chunk = LoadedChunk {
+            end,
+            bytes,
+            batches,
+            has_returned_any_batch: false,
+            has_returned_last_batch: false,
+            loaded_at: now,
+        };
         Ok((chunk, summary))
     }
 }

@@ -1,6 +1,6 @@
 //! Loads batches for consumers in the background, and keeps them until a fetch takes them.
 //!
-//! A *load* reads consecutive batches, a *chunk*, from the bucket. It goes on when the fetch that started it has to
+//! Each load fills one [`Chunk`]. It goes on when the fetch that started it has to
 //! answer. Chunks end where the partition's tail starts.
 //!
 //! The life of a chunk:
@@ -44,7 +44,7 @@ use crate::limits::{READ_AHEAD_AGE_WHEN_FULL, READ_AHEAD_IDLE};
 const MAX_GROWTH: f64 = 8.0;
 /// The time that a consumer should need to read a chunk. Chunks grow or shrink towards it, so slow consumers hold
 /// little memory.
-const CHUNK_TIME: Duration = Duration::from_secs(1);
+const TARGET_CHUNK_READ_TIME: Duration = Duration::from_secs(1);
 /// A chunk has room for at least this many inline batches: a scan also reads the block before its first row, which is a
 /// whole batch if batches are large.
 const MIN_INLINE_BATCHES: usize = 8;
@@ -75,8 +75,7 @@ struct ChunkSummary {
     offset_count: Offset,
     bytes: usize,
     batches: usize,
-    /// The size of the largest inline batch, or 0.
-    largest_inline: usize,
+    largest_inline_batch_bytes: usize,
     loaded_at: Instant,
 }
 
@@ -84,10 +83,10 @@ impl ChunkSummary {
     /// The size of the next chunk. This is called when the consumer begins to read the present chunk. So the time since
     /// the present chunk was loaded shows how long the consumer was busy with the previous one.
     fn next_bytes(&self, max_bytes: usize) -> usize {
-        // For example, a consumer that needed half of `CHUNK_TIME` gets twice as many bytes.
-        let growth = CHUNK_TIME.div_duration_f64(self.loaded_at.elapsed()).min(MAX_GROWTH);
+        // For example, a consumer that needed half of `TARGET_CHUNK_READ_TIME` gets twice as many bytes.
+        let growth = TARGET_CHUNK_READ_TIME.div_duration_f64(self.loaded_at.elapsed()).min(MAX_GROWTH);
         let wanted_bytes = ((self.bytes as f64 * growth) as usize).max(MIN_READ_AHEAD_BYTES);
-        let min_bytes_for_inline = self.largest_inline.saturating_mul(MIN_INLINE_BATCHES);
+        let min_bytes_for_inline = self.largest_inline_batch_bytes.saturating_mul(MIN_INLINE_BATCHES);
         wanted_bytes.min(max_bytes).max(min_bytes_for_inline)
     }
 
@@ -125,10 +124,8 @@ struct LoadedChunk {
     end: Offset,
     bytes: ChunkBytes,
     batches: Vec<BatchEnd>,
-    /// Whether any batch was returned to a fetch.
-    is_started: bool,
-    /// Whether the last batch was returned to a fetch.
-    is_consumed: bool,
+    has_returned_any_batch: bool,
+    has_returned_last_batch: bool,
     loaded_at: Instant,
 }
 
@@ -152,8 +149,7 @@ enum ChunkBytes {
 enum ReadEnd {
     /// The next batch does not fit.
     Full,
-    /// The read has reached the end of its range.
-    Until,
+    EndOfRange,
     /// The next batch is not loaded.
     Missing,
     /// The next batch is in the partition's tail.
@@ -196,10 +192,10 @@ impl LoadedChunk {
         let added_bytes = self.add_to_slice(first_index..first_index + count, slice);
 
         if matches!(outcome, ChunkRead::Finished) {
-            self.is_consumed = true;
+            self.has_returned_last_batch = true;
         }
-        if added_bytes > 0 || self.is_consumed {
-            self.is_started = true;
+        if added_bytes > 0 || self.has_returned_last_batch {
+            self.has_returned_any_batch = true;
         }
         outcome
     }
@@ -225,7 +221,7 @@ impl LoadedChunk {
         let candidates = &self.batches[first_index..];
         for (count, batch) in candidates.iter().enumerate() {
             if batch.last_offset >= read.until {
-                return Selection { count, outcome: ChunkRead::Stopped(ReadEnd::Until) };
+                return Selection { count, outcome: ChunkRead::Stopped(ReadEnd::EndOfRange) };
             }
             let batch_bytes = batch.end_byte - self.bytes_before(first_index + count);
             if !read.fits(slice_bytes, batch_bytes) {
@@ -274,7 +270,7 @@ impl Chunk {
     /// its age counts, and a chunk that was read to its end goes at once.
     fn time_left(&self, is_memory_full: bool) -> Duration {
         match &self.state {
-            ChunkState::Loaded(chunk) if is_memory_full && chunk.is_consumed => Duration::ZERO,
+            ChunkState::Loaded(chunk) if is_memory_full && chunk.has_returned_last_batch => Duration::ZERO,
             ChunkState::Loaded(chunk) if is_memory_full => {
                 READ_AHEAD_AGE_WHEN_FULL.saturating_sub(chunk.loaded_at.elapsed())
             }
@@ -370,7 +366,7 @@ impl Chunks {
                 }
             }
         }
-        let reason = if from >= tail_start { ReadEnd::Tail } else { ReadEnd::Until };
+        let reason = if from >= tail_start { ReadEnd::Tail } else { ReadEnd::EndOfRange };
         Ok((reason, from))
     }
 
@@ -399,7 +395,7 @@ impl Chunks {
     fn next_start(&mut self, mut from: Offset, waiter: &Arc<Notify>) -> Option<Offset> {
         while let Some((_, chunk)) = self.find(from) {
             match &chunk.state {
-                ChunkState::Loaded(content) if content.is_started => {
+                ChunkState::Loaded(content) if content.has_returned_any_batch => {
                     if !content.batches.is_empty() {
                         waiter.notify_one();
                     }

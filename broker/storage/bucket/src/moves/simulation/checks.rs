@@ -50,7 +50,7 @@ impl World {
             return;
         }
         let rows = || self.shards.iter().flat_map(|shard| shard.bucket.rows.values());
-        let Some(newest) = rows().max_by_key(|row| row.moves.made_by) else { return };
+        let Some(newest) = rows().max_by_key(|row| row.moves.creating_move) else { return };
         let outcome = match rows().filter(|row| row.moves.seal.is_none()).count() {
             0 | 1 => self.check_catalog(),
             _ => Err("the partition has two unsealed rows".to_owned()),
@@ -69,7 +69,7 @@ impl World {
     fn check_catalog(&self) -> Result<(), String> {
         let catalog = self.catalog();
         let mut rows = self.shards[catalog.shard as usize].bucket.rows.values();
-        match rows.find(|row| row.moves.made_by == catalog.placement.last_move).map(|row| row.moves.seal) {
+        match rows.find(|row| row.moves.creating_move == catalog.placement.last_move).map(|row| row.moves.seal) {
             // The move's own steps may have emptied the source.
             None if self.running.is_some() => Ok(()),
             None => Err(format!("shard {} lacks the row that the catalog names", catalog.shard)),

@@ -26,7 +26,7 @@ impl World {
     fn served(&mut self, owner: OwnerId) -> Option<(PartitionNumber, Row)> {
         let catalog = self.catalog_of(owner);
         let (number, row) = self.owner(owner).memory.unsealed()?;
-        let is_served = catalog.shard == owner.shard && catalog.placement.last_move == row.moves.made_by;
+        let is_served = catalog.shard == owner.shard && catalog.placement.last_move == row.moves.creating_move;
         (is_served && !catalog.is_deleted).then(|| (number, row.clone()))
     }
 
@@ -172,7 +172,7 @@ impl World {
         let segments =
             exported_segments(&row.segments, row.log_start, SegmentHome { shard: owner.shard, number: *number });
         let exported = Row {
-            moves: RowMoves { made_by: wanted.number, seal: None },
+            moves: RowMoves { creating_move: wanted.number, seal: None },
             log_start: row.log_start,
             segments: segments.chain([first_own_segment(row.end())]).collect(),
             state: if has_state { row.state } else { State::default() },
@@ -287,7 +287,9 @@ impl World {
             }
         }
         let mut rows = self.owner(owner).memory.moves();
-        rows.extend(self.has(Mutation::NewestSealedRowRemoved).then_some(RowMoves { made_by: u32::MAX, seal: None }));
+        rows.extend(
+            self.has(Mutation::NewestSealedRowRemoved).then_some(RowMoves { creating_move: u32::MAX, seal: None }),
+        );
         let is_obsolete = |row: &Row| is_obsolete(row.moves, row.log_start >= row.end(), &rows);
         if self.owner(owner).memory.rows.values().any(is_obsolete) {
             self.write(owner, |database| database.rows.retain(|_, row| !is_obsolete(row)));

@@ -1,6 +1,6 @@
 //! An index in memory of a shard's data objects, from which the sweep learns which ones to examine.
 //!
-//! Keeping all runs would need too much memory, so objects with adjacent names form a *block*, which keeps one summary for each
+//! Keeping all runs would need too much memory, so objects with adjacent names form a [`Block`], which keeps one summary for each
 //! partition. The summary tells without a request whether a run may have died.
 //!
 //! Names sort by prefix, epoch and counter. The names in a block differ only in their counters.
@@ -14,8 +14,7 @@ use super::super::layout::{ObjectId, ObjectName, ObjectRun};
 use super::DataObjectUsage;
 use crate::keys::PartitionNumber;
 
-/// The number of object counters that one block covers.
-pub(super) const BLOCK_LEN: u32 = 1_024;
+pub(super) const COUNTERS_PER_BLOCK: u32 = 1_024;
 /// The most blocks that the sweep reads in one scan. All runs of their objects are in memory during that scan.
 const MAX_SCANNED_BLOCKS: usize = 8;
 
@@ -71,8 +70,8 @@ pub(super) struct LiveObject {
 struct LiveRuns {
     /// A range that covers all the runs.
     offsets: RangeInclusive<Offset>,
-    /// The lowest last offset among the runs. No run is trimmed away until the log start has passed it.
-    first_end: Offset,
+    ///  No run is trimmed away until the log start has passed it.
+    lowest_last_offset: Offset,
 }
 
 struct IndexedObject {
@@ -103,7 +102,7 @@ impl Block {
     fn has_changed(&self, replaced: &OffsetRanges, is_deleted: impl Fn(PartitionNumber, Offset) -> bool) -> bool {
         self.has_new_objects
             || self.live.iter().any(|(partition, runs)| {
-                is_deleted(*partition, runs.first_end) || replaced.overlaps(*partition, &runs.offsets)
+                is_deleted(*partition, runs.lowest_last_offset) || replaced.overlaps(*partition, &runs.offsets)
             })
     }
 
@@ -128,10 +127,10 @@ impl Block {
         let mut by_partition = BTreeMap::new();
         for LiveObject { runs, .. } in objects {
             for run in runs {
-                let only_this_run = LiveRuns { offsets: run.offsets(), first_end: run.last_offset };
+                let only_this_run = LiveRuns { offsets: run.offsets(), lowest_last_offset: run.last_offset };
                 let summary = by_partition.entry(run.partition).or_insert(only_this_run);
                 summary.offsets = covering_range(&summary.offsets, &run.offsets());
-                summary.first_end = summary.first_end.min(run.last_offset);
+                summary.lowest_last_offset = summary.lowest_last_offset.min(run.last_offset);
             }
         }
         self.live = by_partition.into_iter().collect();
@@ -150,12 +149,12 @@ fn with_counter(name: ObjectName, counter: u32) -> ObjectName {
 
 /// The first name of the block to which an object belongs.
 fn block_start(name: ObjectName) -> ObjectName {
-    with_counter(name, name.id.counter - name.id.counter % BLOCK_LEN)
+    with_counter(name, name.id.counter - name.id.counter % COUNTERS_PER_BLOCK)
 }
 
 /// The last name of the block that begins at `start`.
 fn block_end(start: ObjectName) -> ObjectName {
-    with_counter(start, start.id.counter + (BLOCK_LEN - 1))
+    with_counter(start, start.id.counter + (COUNTERS_PER_BLOCK - 1))
 }
 
 /// A block that may have a dead object.
@@ -260,7 +259,7 @@ mod tests {
         let prefix = SegmentPrefix { class: RetentionClass::from_byte(8).expect("a class"), time_span: 1 };
         let name = |counter| ObjectName { prefix, id: ObjectId { epoch: 1, counter } };
         let mut index = ObjectIndex::default();
-        for counter in 0..20 * BLOCK_LEN {
+        for counter in 0..20 * COUNTERS_PER_BLOCK {
             index.insert(name(counter), 10);
         }
         let nothing = OffsetRanges::default();
@@ -271,18 +270,23 @@ mod tests {
                 let offset = Offset::from(name.id.counter);
                 LiveObject {
                     name,
-                    runs: vec![ObjectRun { partition: 7, first_offset: offset, last_offset: offset, bytes: 6 }],
+                    runs: vec![ObjectRun {
+                        partition: 7,
+                        first_batch_last_offset: offset,
+                        last_offset: offset,
+                        bytes: 6,
+                    }],
                 }
             };
             index.set_live_runs(&blocks, index.names(&blocks).into_iter().map(runs).collect());
         }
-        let objects = u64::from(20 * BLOCK_LEN);
+        let objects = u64::from(20 * COUNTERS_PER_BLOCK);
         assert_eq!(index.usage(), DataObjectUsage { objects, bytes: 10 * objects, dead_bytes: 4 * objects });
         index.insert(name(5), 10);
         assert_eq!(index.changed(&nothing, |_, _| false), [], "a listing has found a known object");
-        let block = |number: u32| name(number * BLOCK_LEN)..=name((number + 1) * BLOCK_LEN - 1);
+        let block = |number: u32| name(number * COUNTERS_PER_BLOCK)..=name((number + 1) * COUNTERS_PER_BLOCK - 1);
         let mut replaced = OffsetRanges::default();
-        replaced.add(7, Offset::from(9 * BLOCK_LEN)..=Offset::from(9 * BLOCK_LEN + 5));
+        replaced.add(7, Offset::from(9 * COUNTERS_PER_BLOCK)..=Offset::from(9 * COUNTERS_PER_BLOCK + 5));
         replaced.add(8, 0..=Offset::MAX);
         assert_eq!(index.changed(&replaced, |_, offset| offset < 1), [block(0), block(9)]);
     }

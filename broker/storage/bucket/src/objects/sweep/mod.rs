@@ -103,12 +103,11 @@ trait SweptShard {
     async fn delete(&self, name: ObjectName) -> Result<(), StoreError>;
 }
 
-/// The errors of a round. The next round tries again.
+/// The first error of each step of a round. The next round tries again.
 #[derive(Debug, Default)]
 struct RoundErrors {
-    /// The first error in deleting dead objects.
     deleting: Option<StoreError>,
-    /// The first error in searching for dead objects.
+
     searching: Option<StoreError>,
 }
 
@@ -150,8 +149,7 @@ struct Sweeper {
     /// The shard may have data objects, so a listing may find some.
     may_have_objects: bool,
     round: u64,
-    /// The round in which the bucket is listed next.
-    next_listing: u64,
+    next_listing_round: u64,
     /// Uploaded objects that are not in the index yet, because they come after the last durable object.
     uploaded: Vec<SizedObject>,
     /// Offsets that Kafka's compaction has replaced. They are kept until a round has checked all blocks against them.
@@ -168,7 +166,7 @@ impl Sweeper {
             garbage_age,
             may_have_objects,
             round: 0,
-            next_listing: 1,
+            next_listing_round: 1,
             uploaded: Vec::new(),
             replaced: OffsetRanges::default(),
             index: ObjectIndex::default(),
@@ -287,7 +285,7 @@ impl Sweeper {
 
     /// Adds the bucket's objects up to the last durable one to the index, if a listing is due in this round.
     async fn list_if_due(&mut self, shard: &impl SweptShard) -> Result<(), StoreError> {
-        if self.round < self.next_listing {
+        if self.round < self.next_listing_round {
             return Ok(());
         }
 
@@ -298,7 +296,7 @@ impl Sweeper {
             }
         });
         listing.await?;
-        self.next_listing = self.round.saturating_mul(LISTING_BACKOFF);
+        self.next_listing_round = self.round.saturating_mul(LISTING_BACKOFF);
         Ok(())
     }
 
@@ -400,10 +398,10 @@ fn shrink_run(run: &mut ObjectRun, object: ObjectId, pointers: &BTreeMap<Offset,
     let mut offsets = pointers.range(run.offsets()).filter(|(_, id)| **id == object).map(|(offset, _)| *offset);
     match offsets.next() {
         Some(first) => {
-            run.first_offset = first;
+            run.first_batch_last_offset = first;
             run.last_offset = offsets.next_back().unwrap_or(first);
         }
         // A first offset after the last one marks the run as empty.
-        None => run.first_offset = run.last_offset + 1,
+        None => run.first_batch_last_offset = run.last_offset + 1,
     }
 }

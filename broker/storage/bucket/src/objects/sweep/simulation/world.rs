@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::super::index::BLOCK_LEN;
+use super::super::index::COUNTERS_PER_BLOCK;
 use super::mutation::Mutation;
 use super::owner::{Group, Owner};
 use crate::keys::{self, PartitionNumber, RetentionClass, SegmentPrefix, ShardKey};
@@ -166,7 +166,7 @@ impl World {
         self.needs_check = true;
         let epoch = if self.has(Mutation::NamesReused) { 1 } else { self.owners.len() as u32 + 1 };
         // The counter starts near the end of a block, so that a run has several blocks.
-        self.owners.push(Owner::new(ObjectId { epoch, counter: BLOCK_LEN - 4 }, &self.durable));
+        self.owners.push(Owner::new(ObjectId { epoch, counter: COUNTERS_PER_BLOCK - 4 }, &self.durable));
         self.owners.len() - 1
     }
 
