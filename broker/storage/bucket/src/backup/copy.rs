@@ -20,6 +20,7 @@ use super::lock::{LockKind, Locks};
 use super::plan::{Listings, ShardPlan};
 use super::transfer::{CorruptObjects, Transfers, differs};
 use super::{BACKUP_FOLDER, PARALLEL_SHARDS, PointStore, RestorePoint, delete_all, failed, put, store_checksums};
+use crate::check::snapshot::ShardFolder;
 use crate::check::snapshot::Snapshot;
 use crate::integrity::has_objects;
 use crate::object_reads::{get, list, stem};
@@ -202,13 +203,13 @@ impl DeletionCandidates {
     ) -> Result<(), StoreError> {
         // This snapshot only supplies the paths of the shard's folders.
         let folders = Snapshot::empty(origin_bucket, number);
-        let mut unused_manifests = list(&*origin_bucket.store, &folders.folder("manifest")).await?;
+        let mut unused_manifests = list(&*origin_bucket.store, &folders.folder(ShardFolder::Manifests)).await?;
         let mut unused_files = self.listed.files.clone();
         for point in kept_points {
             let Some(&manifest) = point.manifests.get(&number) else { continue };
             let shard = self.listed.snapshot(origin_bucket, number, manifest).await?;
 
-            unused_manifests.remove(&shard.numbered("manifest", manifest));
+            unused_manifests.remove(&shard.numbered(ShardFolder::Manifests, manifest));
             for file in shard.files.values().flatten() {
                 unused_files.remove(&file.meta.location);
             }
@@ -221,7 +222,7 @@ impl DeletionCandidates {
         }
 
         // The folder `data_objects_folder` has the data objects, not the records of points.
-        let data_objects_folder = folders.folder("records");
+        let data_objects_folder = folders.folder(ShardFolder::DataObjects);
         let unused_objects =
             self.listed.objects.into_entries().map(move |(name, _size)| name.path(&data_objects_folder));
         delete_all(origin_bucket, unused_objects.chain(unused_files.into_keys()).chain(unused_manifests.into_keys()))
@@ -331,8 +332,8 @@ async fn plan_shard(
 
 /// Copies the point's manifest, unless the target has it.
 async fn copy_manifest(source: &Snapshot, target: &Snapshot) -> Result<(), StoreError> {
-    let from = source.numbered("manifest", source.last_manifest_id);
-    let to = target.numbered("manifest", source.last_manifest_id);
+    let from = source.numbered(ShardFolder::Manifests, source.last_manifest_id);
+    let to = target.numbered(ShardFolder::Manifests, source.last_manifest_id);
     let (original, copy) = tokio::try_join!(get(&source.bucket, &from), get(&target.bucket, &to))?;
     let original = original.ok_or_else(|| unknown(format_args!("{from} was just deleted")))?;
 

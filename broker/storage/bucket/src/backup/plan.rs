@@ -14,6 +14,7 @@ use object_store::ObjectMeta;
 use super::inventory::{Inventory, ObjectSizes, file_ids, needed_objects};
 use super::store_checksums::StoreChecksums;
 use crate::check::Fault;
+use crate::check::snapshot::ShardFolder;
 use crate::check::snapshot::{Snapshot, StoredFile, file_path};
 use crate::objects::layout::ObjectName;
 
@@ -128,7 +129,7 @@ impl ShardPlan {
                 listings.target.objects.remove(name);
                 if source_size.is_none() && target_size.is_none() {
                     // Neither bucket has the object, so it is recorded as damage of the restore point.
-                    source.note(name.path(&source.folder("records")), Fault::Missing, Some(prefix));
+                    source.note(name.path(&source.folder(ShardFolder::DataObjects)), Fault::Missing, Some(prefix));
                     continue;
                 }
 

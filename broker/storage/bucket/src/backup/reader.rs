@@ -20,6 +20,7 @@ use crate::check::cursor::Cursor;
 use crate::check::headers::{Headers, StoredPartition};
 use crate::check::retry;
 use crate::check::segments::{batch_len, verified_base_offset};
+use crate::check::snapshot::ShardFolder;
 use crate::check::snapshot::Snapshot;
 use crate::corrupt;
 use crate::keys::{self, PartitionNumber, RetentionClass, SegmentPrefix, ShardKey};
@@ -281,8 +282,10 @@ impl SegmentReader<'_> {
         let prefix = self.segment.row.prefix;
         let Some(base_offset) = verified_base_offset(batch, row.last_offset) else {
             let place = match row.pointer {
-                Some(pointer) => ObjectName { prefix, id: pointer.object }.path(&self.shard.folder("records")),
-                None => self.shard.folder("compacted"),
+                Some(pointer) => {
+                    ObjectName { prefix, id: pointer.object }.path(&self.shard.folder(ShardFolder::DataObjects))
+                }
+                None => self.shard.folder(ShardFolder::Files),
             };
             return Err(corrupt(format_args!("the batch with offset {} in {place} is corrupt", row.last_offset)));
         };
@@ -318,7 +321,7 @@ async fn read_run(shard: &Snapshot, prefix: SegmentPrefix, run: &[BatchRow]) -> 
     let first_row = &run[0];
     let Some(first_pointer) = first_row.pointer else { return Ok(vec![first_row.value.clone()]) };
 
-    let path = ObjectName { prefix, id: first_pointer.object }.path(&shard.folder("records"));
+    let path = ObjectName { prefix, id: first_pointer.object }.path(&shard.folder(ShardFolder::DataObjects));
     let start = first_pointer.range().start;
     let len: u64 = run.iter().map(|row| batch_len(&row.value)).sum();
 

@@ -28,6 +28,7 @@ use super::{
     CA_KEY, PARALLEL_SHARDS, PointStore, RestorePoint, RestoreTarget, TRUST_FILES, delete, memory_bucket, put,
 };
 use crate::check::headers::Headers;
+use crate::check::snapshot::ShardFolder;
 use crate::check::snapshot::Snapshot;
 use crate::check::{Scope, retry};
 use crate::clock::ClusterClock;
@@ -125,9 +126,9 @@ impl Restore {
         if self.from.is_backup && self.point.is_verified && copies_on_server {
             let plans_without_catalog = &mut self.plans[1..];
             for plan in plans_without_catalog {
-                let (checksums, covered_bytes) = StoreChecksums::load(plan).await?;
-                plan.checksums = Arc::new(checksums);
-                bytes -= covered_bytes;
+                let recorded = StoreChecksums::load(plan).await?;
+                plan.checksums = Arc::new(recorded.checksums);
+                bytes -= recorded.covered_bytes;
             }
         }
         Ok(bytes)
@@ -295,7 +296,7 @@ async fn write_manifest(plan: &ShardPlan, epoch_step: u64) -> Result<(), StoreEr
     let header_tree = manifest.trees.entry(SegmentPrefix::META.to_bytes()).or_default();
     header_tree.l0.splice(..0, new_files);
 
-    let path = new_shard.numbered("manifest", 1);
+    let path = new_shard.numbered(ShardFolder::Manifests, 1);
     let content = manifest.encode(SegmentPrefixExtractor.name());
     put(&plan.target, &path, with_checksum(&path, content.into())).await?;
     Ok(())

@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::plan::ShardPlan;
 use super::{PARALLEL_READS, delete_all, failed, put};
 use crate::check::retry;
+use crate::check::snapshot::ShardFolder;
 use crate::object_reads::{get, list};
 use crate::objects::layout::ObjectName;
 use crate::shard::shard_path;
@@ -60,12 +61,16 @@ pub(super) struct StoreChecksums {
     verified: Mutex<Vec<Fingerprint>>,
 }
 
+pub(super) struct RecordedChecksums {
+    pub(super) checksums: StoreChecksums,
+    pub(super) covered_bytes: u64,
+}
+
 impl StoreChecksums {
-    /// Reads the recorded fingerprints of the objects in a restore's plan. Also returns the total size of the objects
-    /// that have such a fingerprint.
-    pub(super) async fn load(plan: &ShardPlan) -> Result<(Self, u64), StoreError> {
+    /// Reads the recorded fingerprints of the objects in a restore's plan.
+    pub(super) async fn load(plan: &ShardPlan) -> Result<RecordedChecksums, StoreError> {
         let shard = &plan.source;
-        let records = shard.folder("records");
+        let records = shard.folder(ShardFolder::DataObjects);
         let files = BTreeMap::from_iter(plan.files.iter().map(|(file, _)| (&file.meta.location, file.meta.size)));
 
         let mut recorded = Vec::new();
@@ -84,7 +89,7 @@ impl StoreChecksums {
         .await?;
 
         recorded.sort_unstable();
-        Ok((Self { recorded, ..Self::default() }, covered_bytes))
+        Ok(RecordedChecksums { checksums: Self { recorded, ..Self::default() }, covered_bytes })
     }
 
     pub(super) fn has_recorded(&self) -> bool {

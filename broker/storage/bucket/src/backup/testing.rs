@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::pinned::PointCheckpoint;
 use super::{CA_KEY, PointStore, RestorePoint, put};
+use crate::check::snapshot::ShardFolder;
 use crate::check::snapshot::Snapshot;
 use crate::keys::{self, RetentionClass, SegmentPrefix, SegmentPrefixExtractor};
 use crate::objects::layout::{ObjectId, ObjectName, ObjectRow, ObjectRun};
@@ -36,7 +37,7 @@ pub async fn write_sample_point(
     let class = RetentionClass::from_byte(10).expect("the class of a week");
     let run = ObjectRun { partition: 0, first_batch_last_offset: 0, last_offset: 0, bytes: batch.len() as u32 };
     let row = ObjectRow { runs: vec![run] }.encode();
-    let records = shard.folder("records");
+    let records = shard.folder(ShardFolder::DataObjects);
     for time_span in 0..objects.div_ceil(OBJECTS_PER_SPAN) {
         let prefix = SegmentPrefix { class, time_span };
         for counter in (time_span * OBJECTS_PER_SPAN..objects).take(OBJECTS_PER_SPAN as usize) {
@@ -57,7 +58,7 @@ pub async fn write_sample_point(
     let id = RestorePoint::id_at(0);
     let name = PointCheckpoint::name(&id, ObjectId { epoch: 1, counter: objects });
     manifest.checkpoints.push(Checkpoint { id: Uuid::new_v4(), manifest_id: 1, created_seconds: 0, name });
-    let path = shard.numbered("manifest", 1);
+    let path = shard.numbered(ShardFolder::Manifests, 1);
     put(bucket, &path, with_checksum(&path, manifest.encode(SegmentPrefixExtractor.name()).into())).await?;
     let point = RestorePoint {
         id,

@@ -19,6 +19,7 @@ use super::plan::{Action, ShardPlan};
 use super::transfer::{CorruptObjects, Transfers};
 use super::{PARALLEL_SHARDS, PointStore, RestorePoint};
 use crate::check::Fault;
+use crate::check::snapshot::ShardFolder;
 use crate::check::snapshot::Snapshot;
 use crate::keys::SegmentPrefix;
 
@@ -243,7 +244,7 @@ impl ShardObjects {
     /// Notes in `plan.source` which of the needed data objects are missing or too short, up to [`MAX_NAMED_OBJECTS_PER_SHARD`].
     /// Moves all objects that it does not note from `unverified` to the plan.
     fn check_data_objects(&mut self, prefix: SegmentPrefix, needed_sizes: ObjectSizes, plan: &mut ShardPlan) {
-        let records = plan.source.folder("records");
+        let records = plan.source.folder(ShardFolder::DataObjects);
         let mut noted_faults = 0;
         for (name, min_size) in needed_sizes.into_entries() {
             if let Some(fault) = size_fault(self.listing.objects.get(name), min_size)
@@ -260,7 +261,7 @@ impl ShardObjects {
 
     /// Lets later points read the damaged objects again, so that each point that needs one reports it.
     fn mark_damaged_as_unread(&mut self, shard: &Snapshot) {
-        let records = shard.folder("records");
+        let records = shard.folder(ShardFolder::DataObjects);
         for path in faults_of(shard).keys() {
             self.unverified.add_from(&self.listing, &records, path);
         }

@@ -30,6 +30,7 @@ use super::cursor::{Cursor, key_range};
 use super::headers::{Headers, MovedRows, UNKNOWN_BYTES};
 use super::snapshot::Snapshot;
 use super::{Fault, PARALLEL_READS, PartitionOffsets, ShardReport};
+use crate::check::snapshot::ShardFolder;
 
 pub(crate) struct ShardScan {
     pub shard: Snapshot,
@@ -80,7 +81,7 @@ impl ShardScan {
         verify_checksums: bool,
     ) -> Result<Self, StoreError> {
         let shard = Snapshot::read(bucket, number).await?;
-        let objects = list_objects(bucket, &shard.folder("records")).await?;
+        let objects = list_objects(bucket, &shard.folder(ShardFolder::DataObjects)).await?;
         let headers = Headers::read(&shard).await?;
         let progress = watch::Sender::default();
         let mut scan = Self {
@@ -302,7 +303,7 @@ impl ShardScan {
         let first = &pointers[0];
         let last = &pointers[pointers.len() - 1];
         let name = ObjectName { prefix, id: first.object };
-        let path = name.path(&self.shard.folder("records"));
+        let path = name.path(&self.shard.folder(ShardFolder::DataObjects));
         let object_size = self.objects.get(&name).copied();
 
         // The part of the run that the object has. It is empty if the object is missing.

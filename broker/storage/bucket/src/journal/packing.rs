@@ -62,8 +62,12 @@ enum Guess {
     Updates(Quantity),
 }
 
-/// The width of a big-endian number (bytes), and its guess.
-type Field = (usize, Guess);
+/// A big-endian number in a row.
+struct Field {
+    _name: &'static str,
+    width: usize,
+    guess: Guess,
+}
 
 /// The numbers at the start of one kind of row. A row is a key, directly followed by its value.
 struct Layout {
@@ -87,73 +91,72 @@ const LAYOUTS: [Layout; 4] = [
 
 /// The key of a batch (prefix, partition, last offset), and then the header of Kafka's record batch.
 const BATCH: &[Field] = &[
-    (5, Updates(Prefix)),
-    (4, Updates(Partition)),
-    (8, Updates(Offset)), // last offset
-    (8, Updates(Offset)), // base offset
-    (4, Usually(0)),      // length
-    (4, Usually(0)),      // leader epoch
-    (1, Usually(2)),      // magic
-    (4, Usually(0)),      // CRC
-    (2, Usually(0)),      // attributes
-    (4, Usually(0)),      // last offset delta
-    (8, Updates(Time)),   // base timestamp
-    (8, Updates(Time)),   // largest timestamp
-    (8, Updates(Producer)),
-    (2, Usually(0)), // producer epoch
-    (4, Updates(Sequence)),
-    (4, Usually(1)), // records
+    Field { _name: "prefix", width: 5, guess: Updates(Prefix) },
+    Field { _name: "partition", width: 4, guess: Updates(Partition) },
+    Field { _name: "last_offset", width: 8, guess: Updates(Offset) },
+    Field { _name: "base_offset", width: 8, guess: Updates(Offset) },
+    Field { _name: "length", width: 4, guess: Usually(0) },
+    Field { _name: "leader_epoch", width: 4, guess: Usually(0) },
+    Field { _name: "magic", width: 1, guess: Usually(2) },
+    Field { _name: "crc", width: 4, guess: Usually(0) },
+    Field { _name: "attributes", width: 2, guess: Usually(0) },
+    Field { _name: "last_offset_delta", width: 4, guess: Usually(0) },
+    Field { _name: "base_timestamp", width: 8, guess: Updates(Time) },
+    Field { _name: "max_timestamp", width: 8, guess: Updates(Time) },
+    Field { _name: "producer_id", width: 8, guess: Updates(Producer) },
+    Field { _name: "producer_epoch", width: 2, guess: Usually(0) },
+    Field { _name: "base_sequence", width: 4, guess: Updates(Sequence) },
+    Field { _name: "record_count", width: 4, guess: Usually(1) },
 ];
 
 /// The key of a segment (the first three fields), and then its value.
 const SEGMENT: &[Field] = &[
-    (6, Usually(2)), // the prefix of metadata (five zeros), and the kind of key
-    (4, Near(Partition)),
-    (8, Near(Offset)), // start
-    (1, Usually(1)),   // version
-    (5, Near(Prefix)),
-    (8, Near(Offset)), // end
-    (8, Usually(0)),   // bytes
-    (8, Near(Time)),   // largest timestamp
-    (8, Near(Time)),   // first append
+    Field { _name: "meta_prefix_and_key_kind", width: 6, guess: Usually(2) },
+    Field { _name: "partition", width: 4, guess: Near(Partition) },
+    Field { _name: "start", width: 8, guess: Near(Offset) },
+    Field { _name: "row_version", width: 1, guess: Usually(1) },
+    Field { _name: "prefix", width: 5, guess: Near(Prefix) },
+    Field { _name: "end", width: 8, guess: Near(Offset) },
+    Field { _name: "bytes", width: 8, guess: Usually(0) },
+    Field { _name: "max_timestamp", width: 8, guess: Near(Time) },
+    Field { _name: "first_append_ms", width: 8, guess: Near(Time) },
 ];
 
 /// The key of a producer's state (the first four fields), and then its value.
 const PRODUCER_STATE: &[Field] = &[
-    (6, Usually(3)), // the prefix of metadata (five zeros), and the kind of key
-    (4, Near(Partition)),
-    (1, Usually(b'p' as i64)),
-    (8, Near(Producer)),
-    (1, Usually(1)),     // version of the row
-    (8, Near(Offset)),   // end
-    (1, Usually(2)),     // version of the state
-    (2, Usually(0)),     // producer epoch
-    (8, Near(Time)),     // last seen
-    (4, Near(Sequence)), // contiguous sequences
-    // Each of the last five batches has its first sequence number, last offset delta, base offset and timestamp.
-    (1, Usually(5)),
-    (4, Near(Sequence)),
-    (4, Usually(0)),
-    (8, Near(Offset)),
-    (8, Near(Time)),
-    (4, Near(Sequence)),
-    (4, Usually(0)),
-    (8, Near(Offset)),
-    (8, Near(Time)),
-    (4, Near(Sequence)),
-    (4, Usually(0)),
-    (8, Near(Offset)),
-    (8, Near(Time)),
-    (4, Near(Sequence)),
-    (4, Usually(0)),
-    (8, Near(Offset)),
-    (8, Near(Time)),
-    (4, Near(Sequence)),
-    (4, Usually(0)),
-    (8, Near(Offset)),
-    (8, Near(Time)),
-    (4, Usually(-1)), // coordinator epoch
-    (8, Usually(-1)), // open transaction
+    Field { _name: "meta_prefix_and_key_kind", width: 6, guess: Usually(3) },
+    Field { _name: "partition", width: 4, guess: Near(Partition) },
+    Field { _name: "entry_kind", width: 1, guess: Usually(b'p' as i64) },
+    Field { _name: "producer_id", width: 8, guess: Near(Producer) },
+    Field { _name: "row_version", width: 1, guess: Usually(1) },
+    Field { _name: "end", width: 8, guess: Near(Offset) },
+    Field { _name: "state_version", width: 1, guess: Usually(2) },
+    Field { _name: "producer_epoch", width: 2, guess: Usually(0) },
+    Field { _name: "last_seen_ms", width: 8, guess: Near(Time) },
+    Field { _name: "contiguous_sequences", width: 4, guess: Near(Sequence) },
+    Field { _name: "batch_count", width: 1, guess: Usually(5) },
+    Field { _name: "base_sequence", width: 4, guess: Near(Sequence) },
+    Field { _name: "last_offset_delta", width: 4, guess: Usually(0) },
+    Field { _name: "base_offset", width: 8, guess: Near(Offset) },
+    Field { _name: "timestamp", width: 8, guess: Near(Time) },
+    Field { _name: "base_sequence", width: 4, guess: Near(Sequence) },
+    Field { _name: "last_offset_delta", width: 4, guess: Usually(0) },
+    Field { _name: "base_offset", width: 8, guess: Near(Offset) },
+    Field { _name: "timestamp", width: 8, guess: Near(Time) },
+    Field { _name: "base_sequence", width: 4, guess: Near(Sequence) },
+    Field { _name: "last_offset_delta", width: 4, guess: Usually(0) },
+    Field { _name: "base_offset", width: 8, guess: Near(Offset) },
+    Field { _name: "timestamp", width: 8, guess: Near(Time) },
+    Field { _name: "base_sequence", width: 4, guess: Near(Sequence) },
+    Field { _name: "last_offset_delta", width: 4, guess: Usually(0) },
+    Field { _name: "base_offset", width: 8, guess: Near(Offset) },
+    Field { _name: "timestamp", width: 8, guess: Near(Time) },
+    Field { _name: "base_sequence", width: 4, guess: Near(Sequence) },
+    Field { _name: "last_offset_delta", width: 4, guess: Usually(0) },
+    Field { _name: "base_offset", width: 8, guess: Near(Offset) },
+    Field { _name: "timestamp", width: 8, guess: Near(Time) },
+    Field { _name: "coordinator_epoch", width: 4, guess: Usually(-1) },
+    Field { _name: "open_transaction_offset", width: 8, guess: Usually(-1) },
 ];
 
 impl Layout {
@@ -171,7 +174,7 @@ impl Layout {
     /// The fields that fit into a row of this length.
     fn fields_in(&self, len: usize) -> &'static [Field] {
         let mut end = 0;
-        for (index, (width, _)) in self.fields.iter().enumerate() {
+        for (index, Field { width, .. }) in self.fields.iter().enumerate() {
             end += width;
             if end > len {
                 return &self.fields[..index];
@@ -274,7 +277,7 @@ fn pack_group(group: &[Field], row: &mut &[u8], last_values: &mut LastValues, pa
     // This byte gets one bit for each field of the group that differs from its guess.
     let marks_position = packed.len();
     packed.put_u8(0);
-    for (bit, &(width, guess)) in group.iter().enumerate() {
+    for (bit, &Field { width, guess, .. }) in group.iter().enumerate() {
         let value = row.get_int(width);
         let difference = value.wrapping_sub(last_values.guess(guess));
         if difference != 0 {
@@ -327,7 +330,7 @@ fn unpack_change(packed: &mut &[u8], last_values: &mut LastValues, write: &mut V
 /// Reverses [`pack_group`]. Returns `None` if the group is damaged.
 fn unpack_group(group: &[Field], packed: &mut &[u8], last_values: &mut LastValues, write: &mut Vec<u8>) -> Option<()> {
     let marks = packed.try_get_u8().ok()?;
-    for (bit, &(width, guess)) in group.iter().enumerate() {
+    for (bit, &Field { width, guess, .. }) in group.iter().enumerate() {
         let difference = if marks & (1 << bit) == 0 { 0 } else { take_i64(packed)? };
         let value = last_values.guess(guess).wrapping_add(difference);
         write.put_int(value, width);

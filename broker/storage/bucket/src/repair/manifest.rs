@@ -24,8 +24,12 @@ const COMPOSITE_FILTER: u8 = 1;
 pub(crate) struct Tree {
     /// The files that were flushed from memory and are not merged yet.
     pub(crate) l0: Vec<SsTableView>,
-    /// The sorted runs, each with its id.
-    pub(crate) runs: Vec<(u32, Vec<SsTableView>)>,
+    pub(crate) runs: Vec<SortedRun>,
+}
+
+pub(crate) struct SortedRun {
+    pub(crate) id: u32,
+    pub(crate) files: Vec<SsTableView>,
 }
 
 impl Tree {
@@ -34,7 +38,7 @@ impl Tree {
     }
 
     fn all_files(&self) -> impl Iterator<Item = &SsTableView> {
-        self.runs.iter().flat_map(|(_id, files)| files).chain(&self.l0)
+        self.runs.iter().flat_map(|run| &run.files).chain(&self.l0)
     }
 }
 
@@ -76,7 +80,11 @@ use Value::{Byte, Data, List, Table, Text, U16, U32, U64};
 impl Manifest {
     pub(crate) fn of(stored: &VersionedManifest) -> Self {
         let trees = stored.segments().iter().map(|segment| {
-            let runs = segment.compacted().iter().map(|run| (run.id, run.sst_views().to_vec())).collect();
+            let runs = segment
+                .compacted()
+                .iter()
+                .map(|run| SortedRun { id: run.id, files: run.sst_views().to_vec() })
+                .collect();
             (segment.prefix().clone(), Tree { l0: segment.l0().iter().cloned().collect(), runs })
         });
 
@@ -155,15 +163,15 @@ fn segment(prefix: &Bytes, tree: &Tree) -> Value {
     const L0: u16 = 2;
     const COMPACTED: u16 = 3;
 
-    let runs = tree.runs.iter().map(|(id, files)| sorted_run(*id, files));
+    let runs = tree.runs.iter().map(sorted_run);
     Table(vec![(PREFIX, Data(prefix.clone())), (L0, views(&tree.l0)), (COMPACTED, List(runs.collect()))])
 }
 
-fn sorted_run(id: u32, files: &[SsTableView]) -> Value {
+fn sorted_run(run: &SortedRun) -> Value {
     const ID: u16 = 0;
     const SSTS: u16 = 1;
 
-    Table(vec![(ID, U32(id)), (SSTS, views(files))])
+    Table(vec![(ID, U32(run.id)), (SSTS, views(&run.files))])
 }
 
 fn views(views: &[SsTableView]) -> Value {

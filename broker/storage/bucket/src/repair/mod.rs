@@ -37,6 +37,7 @@ use super::floor::{Floor, write_floor};
 use super::keys::{self, SegmentPrefixExtractor};
 use super::objects::layout::ObjectName;
 use super::{rejected, unknown};
+use crate::check::snapshot::ShardFolder;
 use crate::object_reads::{get, list, stem};
 
 /// The name that a manifest has in place of the format of the keys while a repair runs.
@@ -123,7 +124,7 @@ async fn find_damage_under_lock(
     scan.examine(Some(&damage.prefixes), &mut start_key, &mut report).await?;
 
     // The scan reports the lock manifest as an unfinished repair, which is no damage here.
-    report.objects.remove(&scan.shard.numbered("manifest", scan.shard.last_manifest_id));
+    report.objects.remove(&scan.shard.numbered(ShardFolder::Manifests, scan.shard.last_manifest_id));
     // The scan no longer sees a damaged manifest or list of compactions, because fencing has written newer ones.
     report.objects.extend(report_before.objects);
     Ok(report)
@@ -146,7 +147,7 @@ async fn unlock(shard: &Snapshot, mut manifest: Manifest, lock_manifest_id: u64)
     write_floor(bucket, number, Floor { epoch: manifest.writer_epoch, wal_id: shard.last_wal_id }).await?;
 
     let content = manifest.encode(SegmentPrefixExtractor.name());
-    let is_created = create(bucket, &shard.numbered("manifest", lock_manifest_id + 1), content).await?;
+    let is_created = create(bucket, &shard.numbered(ShardFolder::Manifests, lock_manifest_id + 1), content).await?;
     if !is_created {
         return Err(rejected(format_args!("another repair of shard {number} has begun")));
     }
@@ -161,11 +162,11 @@ async fn copy_endangered(
     orphans: BTreeSet<ObjectName>,
     folder: &Path,
 ) -> Result<(), StoreError> {
-    let data_objects_folder = shard.folder("records");
+    let data_objects_folder = shard.folder(ShardFolder::DataObjects);
     let mut paths: BTreeSet<_> = orphans.into_iter().map(|name| name.path(&data_objects_folder)).collect();
     paths.extend(report.objects.iter().filter(|(_, fault)| **fault == Fault::Corrupt).map(|(path, _)| path.clone()));
 
-    let slatedb_files_folder = shard.folder("compacted");
+    let slatedb_files_folder = shard.folder(ShardFolder::Files);
     let has_damaged_file = report.objects.keys().any(|path| path.prefix_matches(&slatedb_files_folder));
     if has_damaged_file && !shard.is_manifest_lost {
         // The files that the damaged one was merged from may still exist, although the manifest no longer names them.
@@ -181,15 +182,16 @@ async fn fence(bucket: &Bucket, number: u32) -> Result<LockManifest, StoreError>
     let mut shard = Snapshot::read(bucket, number).await?;
     let lock = write_lock_manifest(bucket, &mut shard).await?;
     // The empty object takes the number that the owner's next write would need.
-    create_next(&shard, "wal", shard.last_wal_id, Bytes::new()).await?;
-    create_next(&shard, "compactions", shard.last_compactions_id, lock.manifest.encode_compactions()).await?;
+    create_next(&shard, ShardFolder::Wal, shard.last_wal_id, Bytes::new()).await?;
+    create_next(&shard, ShardFolder::Compactions, shard.last_compactions_id, lock.manifest.encode_compactions())
+        .await?;
     reset_damaged_boundaries(bucket, shard).await?;
     Ok(lock)
 }
 
 /// Sets each damaged boundary to 0.
 async fn reset_damaged_boundaries(bucket: &Bucket, shard: Snapshot) -> Result<(), StoreError> {
-    let boundaries = shard.folder("gc");
+    let boundaries = shard.folder(ShardFolder::Boundaries);
     for path in shard.damaged.into_inner().into_keys() {
         if path.prefix_matches(&boundaries) {
             bucket.store.put(&path, "0".into()).await.map_err(unknown)?;
@@ -224,7 +226,7 @@ impl EpochRaise {
 }
 
 fn has_damaged_manifest(shard: &Snapshot) -> bool {
-    let manifests = shard.folder("manifest");
+    let manifests = shard.folder(ShardFolder::Manifests);
     shard.damaged.lock().keys().any(|path| path.prefix_matches(&manifests))
 }
 
@@ -243,7 +245,7 @@ async fn write_lock_manifest(bucket: &Bucket, shard: &mut Snapshot) -> Result<Lo
         let encoded =
             manifest.encode(if is_manifest_lost { LOCK_EXTRACTOR_NAME_WITHOUT_FILES } else { LOCK_EXTRACTOR_NAME });
         let id = shard.last_manifest_id + 1;
-        let path = shard.numbered("manifest", id);
+        let path = shard.numbered(ShardFolder::Manifests, id);
         // `create` would accept an existing object with the same bytes. Then two concurrent repairs would both succeed.
         match bucket.store.put_opts(&path, encoded.into(), PutMode::Create.into()).await {
             Ok(_) => return Ok(LockManifest { id, manifest }),
@@ -260,7 +262,7 @@ async fn last_controller_epoch(bucket: &Bucket) -> Result<u64, StoreError> {
 }
 
 /// Creates the next object in a folder of numbered objects. `last` is the highest number that is known to be used.
-async fn create_next(shard: &Snapshot, folder: &str, last: u64, content: Bytes) -> Result<(), StoreError> {
+async fn create_next(shard: &Snapshot, folder: ShardFolder, last: u64, content: Bytes) -> Result<(), StoreError> {
     let bucket = &shard.bucket;
     // The owner may have written more objects since, and garbage collection may have freed the numbers just after `last`.
     let listing = bucket.store.list_with_offset(Some(&shard.folder(folder)), &shard.numbered(folder, last));

@@ -21,7 +21,7 @@ use super::super::objects::layout::{BatchPointer, ObjectId, ObjectName, ObjectRo
 use super::super::rows::{ShardRow, StateRow};
 use super::super::writer::WriteOp;
 use super::files::FileWriter;
-use super::manifest::{Manifest, Tree};
+use super::manifest::{Manifest, SortedRun, Tree};
 
 /// The end of each gap, by its partition and start.
 type GapEnds = BTreeMap<(PartitionNumber, Offset), Offset>;
@@ -55,7 +55,7 @@ pub(super) async fn rewrite(
     let files = FileWriter::new(&scan.shard, manifest.writer_epoch, manifest.last_sequence, scan.headers.last_write_ms);
     let mut rewrite = Rewrite { scan, files, segment_bytes_by_start: BTreeMap::new(), orphans: BTreeSet::new() };
 
-    let mut last_run_id = manifest.trees.values().flat_map(|tree| &tree.runs).map(|(id, _)| *id).max().unwrap_or(0);
+    let mut last_run_id = manifest.trees.values().flat_map(|tree| &tree.runs).map(|run| run.id).max().unwrap_or(0);
     let mut prefixes = scan.prefixes();
     prefixes.extend(damaged);
     prefixes.extend(scan.objects.keys().map(|name| name.prefix));
@@ -70,7 +70,7 @@ pub(super) async fn rewrite(
                 last_run_id += 1;
                 *tree = Tree::default();
                 if !files.is_empty() {
-                    tree.runs.push((last_run_id, files));
+                    tree.runs.push(SortedRun { id: last_run_id, files });
                 }
             }
             NewFiles::Additional(files) => {

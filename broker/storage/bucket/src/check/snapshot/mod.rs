@@ -1,15 +1,5 @@
 //! Reads what is left of a possibly damaged shard.
 //!
-//! SlateDB keeps a shard in these folders:
-//!
-//! | folder | content |
-//! | --- | --- |
-//! | `manifest` | numbered versions of the list of files |
-//! | `compactions` | numbered versions of the compactor's state |
-//! | `compacted` | the files (SSTs), each with the rows of one prefix |
-//! | `wal` | the numbered objects of the write-ahead log |
-//! | `gc` | for the first two folders, the boundary |
-//!
 //! Unlike SlateDB, a snapshot does not fail at damage. It *notes* the object in [`Snapshot::damaged`], and continues
 //! with what is left.
 //!
@@ -41,6 +31,34 @@ use crate::keys::{SegmentPrefix, SegmentPrefixExtractor};
 use crate::object_reads::{get, list, stem};
 use crate::shard::shard_path;
 use crate::{corrupt, unknown};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ShardFolder {
+    /// Numbered versions of the list of files.
+    Manifests,
+    /// Numbered versions of the compactor's state.
+    Compactions,
+    /// The numbered objects of the write-ahead log.
+    Wal,
+    /// SlateDB's files (SSTs), each with the rows of one prefix.
+    Files,
+    DataObjects,
+    /// The garbage collector's boundaries of the manifests and the compactions.
+    Boundaries,
+}
+
+impl ShardFolder {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Manifests => "manifest",
+            Self::Compactions => "compactions",
+            Self::Wal => "wal",
+            Self::Files => "compacted",
+            Self::DataObjects => "records",
+            Self::Boundaries => "gc",
+        }
+    }
+}
 
 /// A shard at one moment: its newest manifest, the files in it, and the write-ahead log after it.
 ///
@@ -102,7 +120,7 @@ impl Snapshot {
         let files = list(&*bucket.store, &shard_path(bucket, number).join("compacted")).await?;
         let shard = Self::of_listing(bucket, number, id, files).await?;
         if shard.is_manifest_lost {
-            let path = shard.numbered("manifest", id);
+            let path = shard.numbered(ShardFolder::Manifests, id);
             return Err(corrupt(format_args!("{path} of a restore point is missing or corrupt")));
         }
         Ok(shard)
@@ -117,7 +135,7 @@ impl Snapshot {
         files: BTreeMap<Path, ObjectMeta>,
     ) -> Result<Self, StoreError> {
         let mut shard = Self { last_manifest_id: id, ..Self::empty(bucket, number) };
-        let path = shard.numbered("manifest", id);
+        let path = shard.numbered(ShardFolder::Manifests, id);
         if let Some(bytes) = get(bucket, &path).await? {
             let admin = shard.admin_with(&path, bytes).await?;
             shard.manifest = decode_manifest(&admin, id).await?;
@@ -143,7 +161,7 @@ impl Snapshot {
         shard.read_manifest().await?;
 
         let wal = shard.list_wal_after(shard.last_flushed_wal_id()).await?;
-        let files = list(&*bucket.store, &shard.folder("compacted")).await?;
+        let files = list(&*bucket.store, &shard.folder(ShardFolder::Files)).await?;
         // The loss of a whole folder leaves no hole in any numbering, so it needs a check of its own.
         if wal.is_empty() || shard.manifest.is_none() {
             shard.find_missing_folders().await?;
@@ -193,13 +211,13 @@ impl Snapshot {
             && (manifest.replay_after_wal_id() + 1..=self.last_wal_id).all(|id| wal.contains_key(&id))
     }
 
-    pub(crate) fn folder(&self, name: &str) -> Path {
-        self.path.clone().join(name)
+    pub(crate) fn folder(&self, folder: ShardFolder) -> Path {
+        self.path.clone().join(folder.name())
     }
 
-    /// The path of the object with this id in `manifest`, `compactions` or `wal`.
-    pub(crate) fn numbered(&self, folder: &str, id: u64) -> Path {
-        let extension = if folder == "wal" { "sst" } else { folder };
+    /// The path of the object with this id in a folder of numbered objects.
+    pub(crate) fn numbered(&self, folder: ShardFolder, id: u64) -> Path {
+        let extension = if folder == ShardFolder::Wal { "sst" } else { folder.name() };
         self.folder(folder).join(format!("{id:020}.{extension}"))
     }
 
@@ -226,13 +244,17 @@ impl Snapshot {
     async fn find_missing_folders(&mut self) -> Result<(), StoreError> {
         if self.damaged.get_mut().is_empty() {
             match find_missing(&self.bucket, self.number).await? {
-                Some(MissingObjects::Manifests) => self.lose_manifest(self.folder("manifest"), Fault::Missing),
-                Some(MissingObjects::WholeWal { .. }) => self.lose_manifest(self.folder("wal"), Fault::Missing),
+                Some(MissingObjects::Manifests) => {
+                    self.lose_manifest(self.folder(ShardFolder::Manifests), Fault::Missing)
+                }
+                Some(MissingObjects::WholeWal { .. }) => {
+                    self.lose_manifest(self.folder(ShardFolder::Wal), Fault::Missing)
+                }
                 _ => {}
             }
         } else if self.manifest.is_none() && !self.is_manifest_lost {
             // The damage that was noted already proves that the shard has existed.
-            self.lose_manifest(self.folder("manifest"), Fault::Missing);
+            self.lose_manifest(self.folder(ShardFolder::Manifests), Fault::Missing);
         }
         Ok(())
     }

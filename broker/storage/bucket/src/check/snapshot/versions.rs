@@ -11,6 +11,7 @@ use object_store::path::Path;
 use slatedb::admin::Admin;
 use slatedb::{PrefixExtractor, VersionedManifest};
 
+use super::ShardFolder;
 use super::{Snapshot, decoded};
 use crate::check::Fault;
 use crate::database_store::DatabaseStore;
@@ -41,8 +42,8 @@ impl Boundary {
 }
 
 impl Snapshot {
-    async fn list_versions(&self, folder: &str) -> Result<Versions, StoreError> {
-        let path = self.folder("gc").join(format!("{folder}.boundary"));
+    async fn list_versions(&self, folder: ShardFolder) -> Result<Versions, StoreError> {
+        let path = self.folder(ShardFolder::Boundaries).join(format!("{}.boundary", folder.name()));
         let boundary = match get(&self.bucket, &path).await? {
             Some(text) => Boundary::parse(&text),
             None => Boundary::GarbageUpTo(0),
@@ -81,17 +82,17 @@ impl Snapshot {
 
     /// Checks the newest version of the compactor's state, and sets `last_compactions_id`.
     pub(super) async fn read_compactions(&mut self) -> Result<(), StoreError> {
-        let Versions { ids, last_id } = self.list_versions("compactions").await?;
+        let Versions { ids, last_id } = self.list_versions(ShardFolder::Compactions).await?;
         self.last_compactions_id = last_id;
         if last_id == 0 {
             return Ok(());
         }
         if ids.is_empty() {
-            self.note_without_prefix(self.folder("compactions"), Fault::Missing);
+            self.note_without_prefix(self.folder(ShardFolder::Compactions), Fault::Missing);
             return Ok(());
         }
 
-        let path = self.numbered("compactions", last_id);
+        let path = self.numbered(ShardFolder::Compactions, last_id);
         let admin = self.admin_of(&path).await?;
         if decoded(admin.read_compactions(Some(last_id))).await?.is_none() {
             self.note_without_prefix(path, Fault::Corrupt);
@@ -101,7 +102,7 @@ impl Snapshot {
 
     /// Sets `manifest` to the newest one that can be read, and notes the newer ones as corrupt.
     pub(crate) async fn read_manifest(&mut self) -> Result<(), StoreError> {
-        let Versions { ids, last_id } = self.list_versions("manifest").await?;
+        let Versions { ids, last_id } = self.list_versions(ShardFolder::Manifests).await?;
         self.last_manifest_id = last_id;
         self.read_newest_intact_manifest(ids).await?;
 
@@ -111,7 +112,7 @@ impl Snapshot {
             None => self.floor.epoch > 0 || last_id > 0,
         };
         if !self.is_manifest_lost && lacks_manifests {
-            self.lose_manifest(self.folder("manifest"), Fault::Missing);
+            self.lose_manifest(self.folder(ShardFolder::Manifests), Fault::Missing);
         }
         Ok(())
     }
@@ -120,7 +121,7 @@ impl Snapshot {
     async fn read_newest_intact_manifest(&mut self, ids: Vec<u64>) -> Result<(), StoreError> {
         let mut later_formats = 0;
         for id in ids {
-            let path = self.numbered("manifest", id);
+            let path = self.numbered(ShardFolder::Manifests, id);
             let admin = self.admin_of(&path).await?;
             self.manifest = decode_manifest(&admin, id).await?;
 

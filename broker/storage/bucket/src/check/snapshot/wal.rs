@@ -7,6 +7,7 @@ use lockgate_log::store::StoreError;
 use object_store::ObjectMeta;
 use slatedb::{RowEntry, VersionedManifest, WalReader};
 
+use super::ShardFolder;
 use super::{Snapshot, decoded};
 use crate::check::window::WindowStore;
 use crate::check::{Fault, PARALLEL_READS};
@@ -53,7 +54,7 @@ impl Snapshot {
     pub(super) fn note_wal_holes(&self, wal: &BTreeMap<u64, ObjectMeta>) {
         let needed_ids = self.last_flushed_wal_id() + 1..=self.last_wal_id;
         for id in needed_ids.filter(|id| !wal.contains_key(id)).take(MAX_NAMED_HOLES) {
-            self.note_lost_writes(self.numbered("wal", id), Fault::Missing);
+            self.note_lost_writes(self.numbered(ShardFolder::Wal, id), Fault::Missing);
         }
     }
 
@@ -74,7 +75,10 @@ impl Snapshot {
 
     /// Lists the objects of the write-ahead log whose ids are above `after`, by id.
     pub(super) async fn list_wal_after(&self, after: u64) -> Result<BTreeMap<u64, ObjectMeta>, StoreError> {
-        let listing = self.bucket.store.list_with_offset(Some(&self.folder("wal")), &self.numbered("wal", after));
+        let listing = self
+            .bucket
+            .store
+            .list_with_offset(Some(&self.folder(ShardFolder::Wal)), &self.numbered(ShardFolder::Wal, after));
         let listed: Vec<_> = listing.try_collect().await.map_err(unknown)?;
         Ok(listed.into_iter().filter_map(|meta| Some((stem(&meta.location)?, meta))).collect())
     }

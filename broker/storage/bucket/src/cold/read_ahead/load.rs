@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    BatchEnd, Chunk, ChunkBytes, ChunkState, ChunkSummary, Load, LoadOutcome, LoadedChunk, ReadAhead, ReadEnd,
+    BatchEnd, Chunk, ChunkBytes, ChunkState, ChunkSummary, Load, LoadOutcome, LoadedChunk, ReadAhead, ReadEnd, ReadStop,
 };
 use crate::cold::ColdReads;
 use crate::cold::memory::Reservation;
@@ -33,7 +33,7 @@ impl BucketPartitionHandle {
         }
 
         let mut chunks = self.read_ahead.chunks.lock();
-        let (reason, reached_offset) = chunks.read(from, tail_start, &read, &mut slice, waiter)?;
+        let ReadStop { reason, reached_offset } = chunks.read(from, tail_start, &read, &mut slice, waiter)?;
         // `cold` tells the caller that the next batch comes from the bucket, and how far the loads are ahead.
         let cold = match reason {
             ReadEnd::EndOfRange => None,

@@ -156,6 +156,12 @@ enum ReadEnd {
     Tail,
 }
 
+struct ReadStop {
+    reason: ReadEnd,
+    /// It advances only by whole chunks.
+    reached_offset: Offset,
+}
+
 /// How far a read got in one chunk.
 enum ChunkRead {
     /// The read has taken the chunk's last batch, and can continue in the next chunk.
@@ -333,8 +339,7 @@ impl Chunks {
         self.summaries.push_back(summary);
     }
 
-    /// Adds loaded batches to a slice. Returns why it stopped, and the end of the last chunk that it has finished, or
-    /// `from` if it has finished none.
+    /// Adds loaded batches to a slice.
     fn read(
         &mut self,
         mut from: Offset,
@@ -342,13 +347,15 @@ impl Chunks {
         read: &ReadRange,
         slice: &mut BatchSlice,
         waiter: &Arc<Notify>,
-    ) -> Result<(ReadEnd, Offset), StoreError> {
+    ) -> Result<ReadStop, StoreError> {
         while from < tail_start.min(read.until) {
-            let Some((start, chunk)) = self.find(from) else { return Ok((ReadEnd::Missing, from)) };
+            let Some((start, chunk)) = self.find(from) else {
+                return Ok(ReadStop { reason: ReadEnd::Missing, reached_offset: from });
+            };
             match &mut chunk.state {
                 ChunkState::Loaded(content) => {
                     if let ChunkRead::Stopped(reason) = content.read(from, read, slice) {
-                        return Ok((reason, from));
+                        return Ok(ReadStop { reason, reached_offset: from });
                     }
                     from = content.end;
                     chunk.consumed.notify_one();
@@ -362,12 +369,12 @@ impl Chunks {
                 }
                 ChunkState::Loading { .. } | ChunkState::Failed(_) => {
                     chunk.add_waiter(waiter);
-                    return Ok((ReadEnd::Missing, from));
+                    return Ok(ReadStop { reason: ReadEnd::Missing, reached_offset: from });
                 }
             }
         }
         let reason = if from >= tail_start { ReadEnd::Tail } else { ReadEnd::EndOfRange };
-        Ok((reason, from))
+        Ok(ReadStop { reason, reached_offset: from })
     }
 
     /// Bytes from `from` on that are loaded or being loaded.
