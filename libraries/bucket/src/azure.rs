@@ -15,7 +15,7 @@ use super::credentials::{CredentialChain, Variables, terraform};
 use super::http::SharedHttpConnector;
 use super::url::OpenError;
 use super::{is_http, retry_config, setup_error};
-use crate::error::Result;
+use crate::error::{Result, SetupError};
 
 /// Where object_store expects an emulator.
 const EMULATOR_URL: &str = "http://127.0.0.1:10000";
@@ -91,7 +91,7 @@ fn container_url(
         format!("https://{account}.blob.core.windows.net")
     };
 
-    let invalid = || "the store's endpoint is not an http:// or https:// URL".to_owned();
+    let invalid = || SetupError::invalid("the store's endpoint is not an http:// or https:// URL");
     let mut url = Url::parse(&service).map_err(|_| invalid())?;
     let segments: &[&str] = if is_emulator { &[account, container] } else { &[container] };
     url.path_segments_mut().map_err(|()| invalid())?.extend(segments);

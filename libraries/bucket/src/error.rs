@@ -36,6 +36,10 @@ pub enum SetupError {
 }
 
 impl SetupError {
+    pub(crate) fn invalid(what: impl Into<String>) -> Self {
+        Self::Invalid(what.into())
+    }
+
     /// For use with `map_err`: turns an I/O error into "`place` cannot be read".
     pub(crate) fn unreadable(place: impl ToString) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Unreadable { place: place.to_string(), source }
@@ -53,17 +57,5 @@ impl SetupError {
 impl From<object_store::Error> for SetupError {
     fn from(error: object_store::Error) -> Self {
         Self::Store(reason(&error))
-    }
-}
-
-impl From<String> for SetupError {
-    fn from(what: String) -> Self {
-        Self::Invalid(what)
-    }
-}
-
-impl From<&str> for SetupError {
-    fn from(what: &str) -> Self {
-        Self::Invalid(what.to_owned())
     }
 }

@@ -19,7 +19,7 @@ use super::files::CredentialFiles;
 use super::profile::{CredentialSource, Profile};
 use super::renewing::{NewCredential, RenewingProvider, lifetime_until};
 use super::{CredentialSearch, Variables, metadata};
-use crate::error::Result;
+use crate::error::{Result, SetupError};
 use crate::setup_error;
 
 const ADVICE: &str = "log in as for the aws command, or choose a profile with AWS_PROFILE";
@@ -123,7 +123,9 @@ pub(super) async fn named_profile_credentials(
 ) -> Result<Provider> {
     let profile = Profile::read_named(name, name_origin, variables)?;
     let provider = profile_credentials(&profile, variables, &CredentialSearch::default()).await?;
-    provider.ok_or_else(|| format!("the AWS profile {name:?} has no credential settings; check {name_origin}").into())
+    provider.ok_or_else(|| {
+        SetupError::Invalid(format!("the AWS profile {name:?} has no credential settings; check {name_origin}"))
+    })
 }
 
 /// Returns `None` if the profile has no credential settings.
@@ -155,9 +157,9 @@ async fn fetch_by_process(line: &str, variables: &Variables) -> Result<Provider>
 
 async fn run_process(line: String, variables: Variables) -> Result<NewCredential<AwsCredential>> {
     let output = command::run_shell(&variables, &line).await.map_err(|error| match error {
-        CommandError::NotInstalled => "there is no sh to run its credential_process".to_owned(),
+        CommandError::NotInstalled => SetupError::invalid("there is no sh to run its credential_process"),
         CommandError::Failed(reason) => {
-            format!("its credential_process failed: {reason}; run it to see why")
+            SetupError::Invalid(format!("its credential_process failed: {reason}; run it to see why"))
         }
     })?;
     parse_printed(&output).map_err(|error| error.context("the output of its credential_process is invalid"))
@@ -176,11 +178,11 @@ async fn run_command(profile: Option<String>, variables: Variables) -> Result<Ne
     }
 
     let output = command::query(&variables, "aws", &args).await.map_err(|error| match error {
-        CommandError::NotInstalled => "they need the aws command, which is not installed".to_owned(),
+        CommandError::NotInstalled => SetupError::invalid("they need the aws command, which is not installed"),
         CommandError::Failed(reason) if reason.contains("Invalid choice") => {
-            "they need version 2 of the aws command, and an older one is installed".to_owned()
+            SetupError::invalid("they need version 2 of the aws command, and an older one is installed")
         }
-        CommandError::Failed(reason) => format!("`aws {}` says: {reason}", args.join(" ")),
+        CommandError::Failed(reason) => SetupError::Invalid(format!("`aws {}` says: {reason}", args.join(" "))),
     })?;
     parse_printed(&output).map_err(|error| error.context("the output of the aws command is invalid"))
 }
@@ -199,22 +201,23 @@ struct PrintedCredential {
 
 /// Parses the credential that a program has printed. The output is secret, so no error quotes it.
 fn parse_printed(output: &str) -> Result<NewCredential<AwsCredential>> {
-    let printed: PrintedCredential = serde_json::from_str(output)
-        .map_err(|error| format!("unexpected content at line {}, column {}", error.line(), error.column()))?;
+    let printed: PrintedCredential = serde_json::from_str(output).map_err(|error| {
+        SetupError::Invalid(format!("unexpected content at line {}, column {}", error.line(), error.column()))
+    })?;
     if printed.version != 1 {
-        return Err(format!("its version is {}, but only 1 is supported", printed.version).into());
+        return Err(SetupError::Invalid(format!("its version is {}, but only 1 is supported", printed.version)));
     }
 
     let lifetime = match printed.expiration.as_deref() {
         None | Some("") => None,
         Some(text) => {
             let expiry = DateTime::parse_from_rfc3339(text)
-                .map_err(|_| "its Expiration is not a timestamp such as 2026-01-31T12:00:00Z")?;
+                .map_err(|_| SetupError::invalid("its Expiration is not a timestamp such as 2026-01-31T12:00:00Z"))?;
             Some(lifetime_until(expiry.into()))
         }
     };
     if lifetime == Some(Duration::ZERO) {
-        return Err("they have expired; log in again".into());
+        return Err(SetupError::invalid("they have expired; log in again"));
     }
 
     let credential = AwsCredential {

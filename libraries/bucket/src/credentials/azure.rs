@@ -11,7 +11,7 @@ use super::command::{self, CommandError};
 use super::files::CredentialFiles;
 use super::renewing::{NewCredential, RenewingProvider, lifetime_until};
 use super::{CredentialSearch, Variables, metadata};
-use crate::error::Result;
+use crate::error::{Result, SetupError};
 use crate::setup_error;
 
 const ADVICE: &str = "log in with `az login`";
@@ -78,11 +78,15 @@ struct PrintedCredential {
 
 async fn fetch_by_command(variables: Variables) -> Result<NewCredential<AzureCredential>> {
     let output = command::query(&variables, "az", &COMMAND_ARGS).await.map_err(|error| match error {
-        CommandError::NotInstalled => "not installed".to_owned(),
-        CommandError::Failed(reason) => reason,
+        CommandError::NotInstalled => SetupError::invalid("not installed"),
+        CommandError::Failed(reason) => SetupError::Invalid(reason),
     })?;
     let printed: PrintedCredential = serde_json::from_str(&output).map_err(|error| {
-        format!("unexpected content at line {}, column {} of its output", error.line(), error.column())
+        SetupError::Invalid(format!(
+            "unexpected content at line {}, column {} of its output",
+            error.line(),
+            error.column()
+        ))
     })?;
 
     let lifetime = match printed.expires_on {

@@ -237,7 +237,7 @@ impl<B: StoreBuilder> Reloader<B> {
         let builder = self.builder.clone().find_credentials(&self.variables, &mut files).await?;
         // Other paths mean that the search has ended at another source, such as the machine's identity.
         if files.paths != self.files.paths {
-            return Err("the files are missing or have no credentials".into());
+            return Err(SetupError::invalid("the files are missing or have no credentials"));
         }
 
         // Test the new credentials against the store: a file may be half written, and a new key may not be valid yet.

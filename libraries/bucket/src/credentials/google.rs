@@ -128,8 +128,9 @@ async fn with_credentials_file(
 
     let place = format!("the application-default credentials in {}", path.display());
     let text = text::read(path).map_err(SetupError::unreadable(&place))?;
-    let CredentialType { r#type: kind } = serde_json::from_str(&text)
-        .map_err(|error| format!("{place} cannot be used: unexpected content at line {}", error.line()))?;
+    let CredentialType { r#type: kind } = serde_json::from_str(&text).map_err(|error| {
+        SetupError::Invalid(format!("{place} cannot be used: unexpected content at line {}", error.line()))
+    })?;
 
     match &*kind {
         "service_account" => Ok(builder.with_service_account_key(normalized_account(&text)?)),
@@ -149,11 +150,13 @@ pub(super) async fn command_credentials(variables: &Variables) -> Result<GcpCred
 
 async fn fetch_by_command(variables: Variables) -> Result<NewCredential<GcpCredential>> {
     let output = command::query(&variables, "gcloud", &COMMAND_ARGS).await.map_err(|error| match error {
-        CommandError::NotInstalled => "they need the gcloud command, which is not installed".to_owned(),
-        CommandError::Failed(reason) => format!("`gcloud {}` says: {reason}", COMMAND_ARGS.join(" ")),
+        CommandError::NotInstalled => SetupError::invalid("they need the gcloud command, which is not installed"),
+        CommandError::Failed(reason) => {
+            SetupError::Invalid(format!("`gcloud {}` says: {reason}", COMMAND_ARGS.join(" ")))
+        }
     })?;
     match output.trim() {
-        "" => Err("the gcloud command prints no token".into()),
+        "" => Err(SetupError::invalid("the gcloud command prints no token")),
         token => Ok(NewCredential {
             credential: GcpCredential { bearer: token.to_owned() },
             lifetime: Some(ASSUMED_GCLOUD_TOKEN_LIFETIME),

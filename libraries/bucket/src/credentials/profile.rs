@@ -46,8 +46,9 @@ impl Profile {
 
     pub(super) fn read_named(name: &str, name_origin: &str, variables: &Variables) -> Result<Self> {
         Self::find(name, variables)?.ok_or_else(|| {
-            format!("the AWS profile {name:?} is in neither ~/.aws/config nor ~/.aws/credentials; check {name_origin}")
-                .into()
+            SetupError::Invalid(format!(
+                "the AWS profile {name:?} is in neither ~/.aws/config nor ~/.aws/credentials; check {name_origin}"
+            ))
         })
     }
 
@@ -156,7 +157,9 @@ fn read_section(path: Option<PathBuf>, is_wanted: impl Fn(&str) -> bool) -> Resu
     };
 
     // The parser's errors have the number of a line, but not its text.
-    let sections = parser().read(text).map_err(|reason| format!("{} is invalid: {reason}", path.display()))?;
+    let sections = parser()
+        .read(text)
+        .map_err(|reason| SetupError::Invalid(format!("{} is invalid: {reason}", path.display())))?;
     let Some((_, section)) = sections.iter().rfind(|(heading, _)| is_wanted(heading)) else { return Ok(None) };
 
     let mut settings = Settings::new();

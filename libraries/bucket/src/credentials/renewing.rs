@@ -127,8 +127,11 @@ mod tests {
         let count = Arc::new(AtomicU32::new(0));
         let fetch = move || {
             let credential = count.fetch_add(1, Ordering::SeqCst) + 1;
-            let fetched =
-                if credential > 2 { Err("no more".into()) } else { Ok(NewCredential { credential, lifetime }) };
+            let fetched = if credential > 2 {
+                Err(crate::SetupError::invalid("no more"))
+            } else {
+                Ok(NewCredential { credential, lifetime })
+            };
             async move { fetched }.boxed()
         };
         RenewingProvider::start(Box::new(fetch)).await.expect("the first one")

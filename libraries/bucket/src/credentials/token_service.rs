@@ -60,7 +60,7 @@ impl TokenClient {
     ) -> Result<T> {
         let host = request.uri().host().unwrap_or_default();
         parse_json(&self.text(request, secrets_to_redact).await?)
-            .map_err(|why| format!("the response of {host} has {why}").into())
+            .map_err(|why| SetupError::Invalid(format!("the response of {host} has {why}")))
     }
 
     /// An access token from an OAuth 2.0 token endpoint.
@@ -90,10 +90,11 @@ pub(super) fn form_request(url: &str, fields: &[(&str, &str)]) -> Result<HttpReq
 
 /// Completes a request with its body. Fails if a header is invalid, or the URL is not one for HTTP or HTTPS.
 pub(super) fn with_body(request: Builder, body: String) -> Result<HttpRequest> {
-    let request: HttpRequest = request.body(body.into()).map_err(|error| format!("invalid URL or token: {error}"))?;
+    let request: HttpRequest =
+        request.body(body.into()).map_err(|error| SetupError::Invalid(format!("invalid URL or token: {error}")))?;
     match request.uri().scheme_str() {
         Some("https" | "http") => Ok(request),
-        _ => Err("the URL of a token service must begin with https://".into()),
+        _ => Err(SetupError::invalid("the URL of a token service must begin with https://")),
     }
 }
 
@@ -102,7 +103,7 @@ pub(super) fn checked_token(token: &str) -> Result<String> {
     if !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) {
         Ok(token.to_owned())
     } else {
-        Err("the token is empty, or contains spaces or special characters".into())
+        Err(SetupError::invalid("the token is empty, or contains spaces or special characters"))
     }
 }
 

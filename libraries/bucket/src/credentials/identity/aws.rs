@@ -50,13 +50,15 @@ impl AwsKeySource {
             Some(region) => Some(region.to_owned()),
             None => default_region(self.identity.profile.as_deref(), &self.variables)?,
         };
-        let region = region.ok_or("the AWS region is unknown; set it in the SASL settings, or with AWS_REGION")?;
+        let region = region.ok_or_else(|| {
+            SetupError::invalid("the AWS region is unknown; set it in the SASL settings, or with AWS_REGION")
+        })?;
 
         // The region becomes part of a host name, so its characters are restricted.
         if !region.is_empty() && region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) {
             Ok(region)
         } else {
-            Err(format!("{region:?} is not an AWS region such as eu-west-1").into())
+            Err(SetupError::Invalid(format!("{region:?} is not an AWS region such as eu-west-1")))
         }
     }
 
@@ -107,7 +109,8 @@ impl AwsKeySource {
         let session_token = credential.token.as_deref();
         let secrets_to_redact = session_token.as_slice();
         let body = TokenClient::new()?.text(&request, secrets_to_redact).await?;
-        let token = xml_element(&body, "WebIdentityToken").ok_or("the response of STS has no WebIdentityToken")?;
+        let token = xml_element(&body, "WebIdentityToken")
+            .ok_or_else(|| SetupError::invalid("the response of STS has no WebIdentityToken"))?;
         checked_token(token).map(Secret::new)
     }
 }

@@ -31,7 +31,9 @@ pub(super) async fn token(audience: &str, variables: &Variables) -> Result<Secre
 
 /// Exchanges the token of a Kubernetes service account.
 async fn workload_token(file: &Path, audience: &str, variables: &Variables) -> Result<TokenResponse> {
-    let required = |name: &str| variables.get(name).ok_or_else(|| format!("{FEDERATED_TOKEN} is set without {name}"));
+    let required = |name: &str| {
+        variables.get(name).ok_or_else(|| SetupError::Invalid(format!("{FEDERATED_TOKEN} is set without {name}")))
+    };
     let assertion = text::read_secret(file).map_err(SetupError::unreadable(FEDERATED_TOKEN))?;
     let authority = variables.get("AZURE_AUTHORITY_HOST").unwrap_or(DEFAULT_AUTHORITY).trim_end_matches('/');
     let url = format!("{authority}/{}/oauth2/v2.0/token", required("AZURE_TENANT_ID")?);

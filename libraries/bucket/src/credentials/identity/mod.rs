@@ -13,7 +13,7 @@ pub use self::aws::{AwsKeySource, AwsKeys};
 use super::command::{self, CommandError};
 use super::token_service::{TokenClient, with_body};
 use super::{Variables, metadata};
-use crate::error::Result;
+use crate::error::{Result, SetupError};
 
 /// Where a token with the program's identity comes from.
 #[derive(Debug)]
@@ -38,8 +38,8 @@ impl CloudIdentity {
 pub async fn command_output(line: &Secret) -> Result<Secret> {
     match command::run_shell(&Variables::of_process(), line.expose()).await {
         Ok(output) => Ok(Secret::new(output)),
-        Err(CommandError::NotInstalled) => Err("there is no sh to run it".into()),
-        Err(CommandError::Failed(reason)) => Err(format!("{reason}; run it to see why").into()),
+        Err(CommandError::NotInstalled) => Err(SetupError::invalid("there is no sh to run it")),
+        Err(CommandError::Failed(reason)) => Err(SetupError::Invalid(format!("{reason}; run it to see why"))),
     }
 }
 
@@ -47,14 +47,15 @@ pub async fn command_output(line: &Secret) -> Result<Secret> {
 /// error ends with `advice`.
 async fn metadata_client(endpoint: Option<&str>, advice: &str) -> Result<TokenClient> {
     if !metadata::is_reachable(endpoint).await {
-        return Err(format!("{} cannot be reached; {advice}", metadata::NAME_IN_ERRORS).into());
+        return Err(SetupError::Invalid(format!("{} cannot be reached; {advice}", metadata::NAME_IN_ERRORS)));
     }
     TokenClient::for_metadata()
 }
 
 fn get_request(url: &str, query: &[(&str, &str)], header: (&str, &str)) -> Result<HttpRequest> {
-    let url = Url::parse_with_params(url, query)
-        .map_err(|error| format!("the address of {} is not valid ({error})", metadata::NAME_IN_ERRORS))?;
+    let url = Url::parse_with_params(url, query).map_err(|error| {
+        SetupError::Invalid(format!("the address of {} is not valid ({error})", metadata::NAME_IN_ERRORS))
+    })?;
     let (header_name, header_value) = header;
     with_body(Request::get(url.as_str()).header(header_name, header_value), String::new())
 }

@@ -9,7 +9,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsAuthorizer, AwsCr
 use crate::credentials::renewing::{NewCredential, RenewingProvider};
 use crate::credentials::token_service::{TokenClient, checked_token, form_request};
 use crate::credentials::{Variables, aws};
-use crate::error::Result;
+use crate::error::{Result, SetupError};
 use crate::read::xml_element;
 use crate::setup_error;
 
@@ -96,7 +96,10 @@ impl RoleSession {
         let body = self.client.text(&request, secrets_to_redact).await?;
 
         let element = |name: &str| {
-            checked_token(xml_element(&body, name).ok_or_else(|| format!("the response of STS has no {name}"))?)
+            checked_token(
+                xml_element(&body, name)
+                    .ok_or_else(|| SetupError::Invalid(format!("the response of STS has no {name}")))?,
+            )
         };
         let credential = AwsCredential {
             key_id: element("AccessKeyId")?,

@@ -44,7 +44,7 @@ enum Proof {
 
 async fn fetch_token(client: TokenClient, variables: Variables) -> Result<NewCredential<AzureCredential>> {
     let client_id = value_or_file(&variables, "ARM_CLIENT_ID")?.unwrap_or_default();
-    let tenant = variables.get("ARM_TENANT_ID").ok_or("ARM_TENANT_ID is not set")?;
+    let tenant = variables.get("ARM_TENANT_ID").ok_or_else(|| SetupError::invalid("ARM_TENANT_ID is not set"))?;
     let url = format!("{}/{tenant}/oauth2/v2.0/token", authority_host(&variables)?);
 
     let (proof, secret) = match value_or_file(&variables, "ARM_CLIENT_SECRET")? {
@@ -74,9 +74,9 @@ fn authority_host(variables: &Variables) -> Result<&str> {
         "public" | "global" => Ok(authority_hosts::AZURE_PUBLIC_CLOUD),
         "usgovernment" | "usgovernmentl4" | "usgovernmentl5" | "dod" => Ok(authority_hosts::AZURE_GOVERNMENT),
         "china" => Ok(authority_hosts::AZURE_CHINA),
-        other => {
-            Err(format!("ARM_ENVIRONMENT {other:?} is not known; set AZURE_AUTHORITY_HOST to its login URL").into())
-        }
+        other => Err(SetupError::Invalid(format!(
+            "ARM_ENVIRONMENT {other:?} is not known; set AZURE_AUTHORITY_HOST to its login URL"
+        ))),
     }
 }
 
@@ -97,7 +97,7 @@ fn value_or_file(variables: &Variables, name: &str) -> Result<Option<String>> {
 /// enabled OIDC with `use_oidc` in the block of `azurerm`, which this provider cannot see.
 async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<String> {
     if variables.get("ARM_USE_OIDC").is_some_and(|value| value.eq_ignore_ascii_case("false") || value == "0") {
-        return Err("ARM_CLIENT_SECRET is not set, and ARM_USE_OIDC is false".into());
+        return Err(SetupError::invalid("ARM_CLIENT_SECRET is not set, and ARM_USE_OIDC is false"));
     }
     if let Some(token) = value_or_file(variables, "ARM_OIDC_TOKEN")? {
         return Ok(token);
@@ -112,11 +112,14 @@ async fn oidc_token(client: &TokenClient, variables: &Variables) -> Result<Strin
     }
 
     if variables.has("ARM_CLIENT_CERTIFICATE") || variables.has("ARM_CLIENT_CERTIFICATE_PATH") {
-        return Err("client certificates are not supported; log in with `az login --service-principal`".into());
+        return Err(SetupError::invalid(
+            "client certificates are not supported; log in with `az login --service-principal`",
+        ));
     }
-    Err("set ARM_CLIENT_SECRET, ARM_OIDC_TOKEN or ARM_OIDC_TOKEN_FILE_PATH; in GitHub Actions, give the job \
-         the permission `id-token: write`; in Azure Pipelines, set SYSTEM_ACCESSTOKEN"
-        .into())
+    Err(SetupError::invalid(
+        "set ARM_CLIENT_SECRET, ARM_OIDC_TOKEN or ARM_OIDC_TOKEN_FILE_PATH; in GitHub Actions, give the job \
+         the permission `id-token: write`; in Azure Pipelines, set SYSTEM_ACCESSTOKEN",
+    ))
 }
 
 /// Requests an OIDC token from Azure Pipelines if there is a service connection, and otherwise from GitHub Actions.
@@ -132,7 +135,7 @@ async fn request_oidc_token(
         value: Secret,
     }
 
-    let mut url = Url::parse(url).map_err(|error| format!("it is not a valid URL: {error}"))?;
+    let mut url = Url::parse(url).map_err(|error| SetupError::Invalid(format!("it is not a valid URL: {error}")))?;
     let (method, default_parameters) = match service_connection {
         Some(id) => (Method::POST, vec![("api-version", "7.1"), ("serviceConnectionId", id)]),
         None => (Method::GET, vec![("audience", DEFAULT_FEDERATION_AUDIENCE)]),

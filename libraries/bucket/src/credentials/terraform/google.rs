@@ -109,7 +109,8 @@ async fn from_variable(client: &TokenClient, value: &str, variables: &Variables)
     }
 
     let path = value.strip_prefix("~/").and_then(|path| variables.at_home(path)).unwrap_or_else(|| value.into());
-    let json = text::read(&path).map_err(|error| format!("it is neither JSON nor a readable file ({error})"))?;
+    let json = text::read(&path)
+        .map_err(|error| SetupError::Invalid(format!("it is neither JSON nor a readable file ({error})")))?;
     let gcloud_variables = &variables.with(APPLICATION_CREDENTIALS, &path.to_string_lossy());
     from_json(client, &json, JsonOrigin::File { gcloud_variables }).await
 }
@@ -148,7 +149,7 @@ fn from_json<'a>(
 }
 
 fn parse_credentials<T: DeserializeOwned>(json: &str) -> Result<T> {
-    parse_json(json).map_err(|problem| format!("the JSON has {problem}").into())
+    parse_json(json).map_err(|problem| SetupError::Invalid(format!("the JSON has {problem}")))
 }
 
 async fn impersonated_account(client: &TokenClient, json: &str) -> Result<GcpCredentialProvider> {
@@ -179,7 +180,7 @@ async fn from_gcloud(origin: JsonOrigin<'_>) -> Result<GcpCredentialProvider> {
     match origin {
         JsonOrigin::File { gcloud_variables } => standard::command_credentials(gcloud_variables).await,
         JsonOrigin::Inline => {
-            Err("this type of credentials needs the gcloud command, and a path instead of JSON".into())
+            Err(SetupError::invalid("this type of credentials needs the gcloud command, and a path instead of JSON"))
         }
     }
 }
@@ -262,9 +263,10 @@ impl SubjectTokenSource {
         let Some(field) = self.format.as_ref().and_then(|format| format.subject_token_field_name.as_ref()) else {
             return Ok(content.trim().to_owned());
         };
-        let object: Map<String, Value> = parse_json(&content).map_err(|why| format!("the subject token has {why}"))?;
+        let object: Map<String, Value> =
+            parse_json(&content).map_err(|why| SetupError::Invalid(format!("the subject token has {why}")))?;
         let token = object.get(field).and_then(Value::as_str).map(str::to_owned);
-        token.ok_or_else(|| format!("the subject token has no field {field:?}").into())
+        token.ok_or_else(|| SetupError::Invalid(format!("the subject token has no field {field:?}")))
     }
 }
 
