@@ -9,7 +9,7 @@ use slatedb::config::{CompactionWorkerOptions, CompactorOptions};
 use slatedb::{Settings, SstBlockSize};
 use tokio_util::task::TaskTracker;
 
-use super::check::health::OfflineShards;
+use super::check::health::offline::OfflineShards;
 use super::clock::ClusterClock;
 use super::cold::ColdReads;
 use super::journal::JournalReader;

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use lockgate_log::store::StoreError;
 use lockgate_log::store::header::{StoredBatchHeader, crc_matches};
 
-use crate::check::cursor::{Cursor, ends_with_crc, open_file};
+use crate::check::cursor::Cursor;
+use crate::check::file::{ends_with_crc, open_file};
 use crate::check::headers::Headers;
 use crate::check::segments::verified_base_offset;
 use crate::check::snapshot::{Snapshot, StoredFile};

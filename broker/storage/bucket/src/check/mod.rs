@@ -10,6 +10,7 @@
 //! - Damage is reported only if a second, later scan finds it again, because owners write and delete during the check.
 
 pub(super) mod cursor;
+pub(super) mod file;
 pub(super) mod headers;
 pub(super) mod health;
 pub(super) mod segments;
