@@ -210,14 +210,16 @@ mod tests {
         check(Some("half"), CredentialSource::None);
     }
 
+    const CREDENTIALS_FILE_NAME: &str = "keys";
+
     fn default_profile(config: &str, credentials: &str) -> Result<Profile> {
         let home = tempfile::tempdir().expect("a folder");
         std::fs::write(home.path().join("config"), config).expect("written");
-        std::fs::write(home.path().join("keys"), credentials).expect("written");
+        std::fs::write(home.path().join(CREDENTIALS_FILE_NAME), credentials).expect("written");
         let variables = Variables::from([
             ("HOME", home.path().to_str().expect("text")),
             ("AWS_CONFIG_FILE", "~/config"),
-            ("AWS_SHARED_CREDENTIALS_FILE", "~/keys"),
+            ("AWS_SHARED_CREDENTIALS_FILE", &*format!("~/{CREDENTIALS_FILE_NAME}")),
         ]);
         Profile::read_named("default", "the test", &variables)
     }
@@ -247,9 +249,14 @@ mod tests {
 
     #[test]
     fn error_names_file_and_line_without_their_text() {
-        for credentials in ["[default]\n= hunter2\n", "[default]\n[hunter2\n"] {
-            let error = default_profile("", credentials).err().expect("invalid").to_string();
-            assert!(error.contains("keys is invalid: line 2") && !error.contains("hunter2"), "{error}");
+        let secret_without_name = "[default]\n= hunter2\n";
+        let secret_in_unclosed_heading = "[default]\n[hunter2\n";
+        let empty_config = "";
+
+        for credentials in [secret_without_name, secret_in_unclosed_heading] {
+            let error = default_profile(empty_config, credentials).err().expect("invalid").to_string();
+            assert!(error.contains(&format!("{CREDENTIALS_FILE_NAME} is invalid: line 2")), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
         }
     }
 

@@ -11,6 +11,7 @@ use crate::limits::MAX_RUNS;
 
 const MIB: u64 = 1 << 20;
 const DAY_MS: i64 = 86_400_000;
+const UNLIMITED_RETENTION_MS: i64 = -1;
 /// Bytes of the batches in a memtable of 32 MiB. With 10 MiB/s it is full after `L0_FILE_MS`.
 const L0_FILE_BYTES: u64 = 24 * MIB;
 const L0_FILE_MS: i64 = 2_400;
@@ -20,16 +21,15 @@ const MERGE_BYTES_PER_MS: u64 = 80 * MIB / 1_000;
 
 #[derive(Debug, Default)]
 struct Outcome {
-    /// How often each record was merged, on average.
-    merges: f64,
+    merges_per_record: f64,
     most_l0_files: usize,
     most_runs: usize,
 }
 
 impl Outcome {
-    /// Bytes written for each byte of a batch. With batches of 1 KiB, the write-ahead log has 1.3 for each, and other files 1.04.
-    fn bytes_written(&self) -> f64 {
-        1.3 + 1.04 * (1.0 + self.merges)
+    /// With batches of 1 KiB, the write-ahead log has 1.3 bytes for each of theirs, and other files 1.04.
+    fn write_amplification(&self) -> f64 {
+        1.3 + 1.04 * (1.0 + self.merges_per_record)
     }
 }
 
@@ -48,8 +48,15 @@ fn finish(files: &mut PrefixFiles, merge: &Merge, new_run: u32) -> u64 {
     bytes
 }
 
-/// A shard that gets 10 MiB/s. The planner runs after each `files_per_step` L0 files.
-fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
+struct Scenario {
+    retention_ms: i64,
+    days: i64,
+    l0_files_per_plan: i64,
+}
+
+/// Simulates a shard that gets 10 MiB/s.
+fn simulate(Scenario { retention_ms, days, l0_files_per_plan }: Scenario) -> Outcome {
+    let class = class(retention_ms);
     let mut planner = MergePlanner::new(32 * MIB);
     let slots = MergeSlots::new(2).for_shard(Default::default());
     let mut prefixes = Vec::<PrefixFiles>::new();
@@ -59,7 +66,7 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
     let mut merged = 0;
     let mut ids = 0..;
 
-    for now_ms in (0..days * DAY_MS).step_by((files_per_step * L0_FILE_MS) as usize) {
+    for now_ms in (0..days * DAY_MS).step_by((l0_files_per_plan * L0_FILE_MS) as usize) {
         let prefix = SegmentPrefix { class, time_span: class.time_span(now_ms) };
         if prefixes.first().is_none_or(|files| files.prefix != prefix) {
             for files in &mut prefixes {
@@ -70,7 +77,7 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
                 PrefixFiles { prefix, l0: vec![], runs: vec![], has_time_span_ended: false, live_bytes: None },
             );
         }
-        for id in ids.by_ref().take(files_per_step as usize) {
+        for id in ids.by_ref().take(l0_files_per_plan as usize) {
             prefixes[0].l0.insert(0, Source { id: SourceId::SortedRun(id), bytes: L0_FILE_BYTES, is_busy: false });
             flushed += L0_FILE_BYTES;
         }
@@ -100,8 +107,8 @@ fn simulate(class: RetentionClass, days: i64, files_per_step: i64) -> Outcome {
         }
     }
 
-    outcome.merges = merged as f64 / flushed as f64;
-    println!("{class:?}, {days} days: {outcome:?}, {:.2} bytes written for each", outcome.bytes_written());
+    outcome.merges_per_record = merged as f64 / flushed as f64;
+    println!("{class:?}, {days} days: {outcome:?}, {:.2} bytes written for each", outcome.write_amplification());
     outcome
 }
 
@@ -111,18 +118,20 @@ fn class(retention_ms: i64) -> RetentionClass {
 
 #[test]
 fn default_retention_is_written_about_four_times_and_never_throttled() {
-    let day = simulate(class(7 * DAY_MS), 1, 1);
+    let day = simulate(Scenario { retention_ms: 7 * DAY_MS, days: 1, l0_files_per_plan: 1 });
     // The rest up to 4.5 is for metadata, which the model leaves out.
-    assert!((3.4..4.2).contains(&day.bytes_written()), "{day:?}");
+    assert!((3.4..4.2).contains(&day.write_amplification()), "{day:?}");
     assert!(day.most_l0_files <= 20 && day.most_runs <= 56, "{day:?}");
-    let week = simulate(class(7 * DAY_MS), 7, 16);
-    assert!((3.4..4.2).contains(&week.bytes_written()) && week.most_runs <= 56, "{week:?}");
+    let week = simulate(Scenario { retention_ms: 7 * DAY_MS, days: 7, l0_files_per_plan: 16 });
+    assert!((3.4..4.2).contains(&week.write_amplification()) && week.most_runs <= 56, "{week:?}");
 }
 
 #[test]
 fn week_in_one_prefix_has_a_bounded_number_of_runs() {
-    let week = simulate(class(-1), 7, 16);
-    assert!((2.0..3.5).contains(&week.merges), "{week:?}");
+    let week = simulate(Scenario { retention_ms: UNLIMITED_RETENTION_MS, days: 7, l0_files_per_plan: 16 });
+    // A week has 252,000 L0 files, and a merge takes 16. Two rounds of merges leave about 1,000 runs, and three leave 62.
+    // So at `MAX_RUNS`, nearly all records were merged twice, most three times, and few more often.
+    assert!((2.0..3.5).contains(&week.merges_per_record), "{week:?}");
     // New runs arrive while large ones are merged, which takes up to an hour.
     assert!((MAX_RUNS..2 * MAX_RUNS).contains(&week.most_runs), "{week:?}");
 }

@@ -107,6 +107,8 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
     const WRITER_EPOCH: u64 = 7;
+    const OFFSETS_PER_SEGMENT: i64 = 10;
+    const SEGMENT_BYTES: u64 = 1;
 
     /// A prefix of a class with time spans of an hour.
     pub(super) fn prefix(time_span: u32) -> SegmentPrefix {
@@ -124,16 +126,15 @@ mod tests {
         shard(hours, ShardState::Loaded)
     }
 
-    /// A shard at hour 9 that has used the numbers 0 and 1. Its partition 0 has a segment of ten offsets in each of
-    /// these hours.
+    /// A shard at hour 9 that has used the numbers 0 and 1. Its partition 0 has a segment in each of these hours.
     fn shard(hours: &[u32], state: ShardState) -> (ShardRetention, Arc<BucketPartition>) {
         let are_headers_read = state != ShardState::NotLoaded;
         let damage = (state == ShardState::DamagedPartition).then(|| Arc::from("damaged"));
 
         let segment = |(index, hour): (usize, &u32)| {
-            let start = index as i64 * 10;
+            let start = index as i64 * OFFSETS_PER_SEGMENT;
             let prefix = prefix(*hour);
-            let row = SegmentRow { bytes: 1, ..SegmentRow::empty(prefix, start + 10) };
+            let row = SegmentRow { bytes: SEGMENT_BYTES, ..SegmentRow::empty(prefix, start + OFFSETS_PER_SEGMENT) };
             BucketSegment { start, row }
         };
         let id = PartitionId { topic: Uuid::from_u128(1), index: 0 };
@@ -153,29 +154,47 @@ mod tests {
         (ShardRetention { registry, clock }, partition)
     }
 
-    /// The live bytes of each time span.
-    fn live_bytes(retention: &ShardRetention) -> Option<Vec<(u32, u64)>> {
-        let live = retention.live_bytes(WRITER_EPOCH)?;
-        let mut live: Vec<_> = live.into_iter().map(|(prefix, bytes)| (prefix.time_span, bytes)).collect();
+    #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+    struct LiveBytes {
+        hour: u32,
+        bytes: u64,
+    }
+
+    fn live_bytes(retention: &ShardRetention) -> Option<Vec<LiveBytes>> {
+        let by_prefix = retention.live_bytes(WRITER_EPOCH)?;
+        let mut live: Vec<_> =
+            by_prefix.into_iter().map(|(prefix, bytes)| LiveBytes { hour: prefix.time_span, bytes }).collect();
         live.sort();
         Some(live)
     }
 
     #[test]
     fn live_bytes_are_those_above_the_log_start() {
-        let (retention, partition) = loaded_shard(&[3, 5, 5, 9]);
-        assert_eq!(live_bytes(&retention), Some(vec![(3, 1), (5, 2), (9, 1)]));
-        partition.advance_durable_log_start(25);
-        assert_eq!(live_bytes(&retention), Some(vec![(5, 1), (9, 1)]), "a partly deleted segment counts as a whole");
-        partition.advance_durable_log_start(40);
+        let segment_hours = [3, 5, 5, 9];
+        let (retention, partition) = loaded_shard(&segment_hours);
+        let one_segment_at = |hour| LiveBytes { hour, bytes: SEGMENT_BYTES };
+        let two_segments_at = |hour| LiveBytes { hour, bytes: 2 * SEGMENT_BYTES };
+        assert_eq!(live_bytes(&retention), Some(vec![one_segment_at(3), two_segments_at(5), one_segment_at(9)]));
+
+        let middle_of_third_segment = 2 * OFFSETS_PER_SEGMENT + OFFSETS_PER_SEGMENT / 2;
+        partition.advance_durable_log_start(middle_of_third_segment);
+        assert_eq!(
+            live_bytes(&retention),
+            Some(vec![one_segment_at(5), one_segment_at(9)]),
+            "a partly deleted segment counts as a whole"
+        );
+
+        let log_end = partition.log.lock().end();
+        partition.advance_durable_log_start(log_end);
         assert_eq!(live_bytes(&retention), Some(vec![]));
     }
 
     #[test]
     fn foreign_segments_are_not_live_bytes() {
-        let (retention, partition) = loaded_shard(&[3, 5]);
+        let segment_hours = [3, 5];
+        let (retention, partition) = loaded_shard(&segment_hours);
         partition.log.lock().segments[0].row.home = Some(SegmentHome { shard: 2, number: 0 });
-        assert_eq!(live_bytes(&retention), Some(vec![(5, 1)]));
+        assert_eq!(live_bytes(&retention), Some(vec![LiveBytes { hour: 5, bytes: SEGMENT_BYTES }]));
     }
 
     #[test]
