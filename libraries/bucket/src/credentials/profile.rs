@@ -216,10 +216,11 @@ mod tests {
         let home = tempfile::tempdir().expect("a folder");
         std::fs::write(home.path().join("config"), config).expect("written");
         std::fs::write(home.path().join(CREDENTIALS_FILE_NAME), credentials).expect("written");
+        let credentials_path = format!("~/{CREDENTIALS_FILE_NAME}");
         let variables = Variables::from([
             ("HOME", home.path().to_str().expect("text")),
             ("AWS_CONFIG_FILE", "~/config"),
-            ("AWS_SHARED_CREDENTIALS_FILE", &*format!("~/{CREDENTIALS_FILE_NAME}")),
+            ("AWS_SHARED_CREDENTIALS_FILE", &credentials_path),
         ]);
         Profile::read_named("default", "the test", &variables)
     }

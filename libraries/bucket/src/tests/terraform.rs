@@ -196,24 +196,53 @@ fn external_account(source: serde_json::Value) -> serde_json::Value {
 }
 
 #[tokio::test]
-async fn google_uses_access_token_or_credentials() {
-    // An emulator's key: the store gets an empty token.
-    let account = json!({
-        "type": "service_account", "private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true
-    });
-    let cloud = MockCloud::start(TestHome::new().file("key.json", &account.to_string()).file("jwt", "a.b.c\n")).await;
+async fn google_prefers_an_access_token_to_credentials() {
+    let cloud = MockCloud::start(TestHome::new()).await;
     let user = authorized_user("r");
     let both = [("GOOGLE_OAUTH_ACCESS_TOKEN", "given"), ("GOOGLE_CREDENTIALS", &user)];
-    cloud.assert_signed(GOOGLE, &both, "Bearer given", &[]).await;
+    let no_token_requests = &[];
+
+    cloud.assert_signed(GOOGLE, &both, "Bearer given", no_token_requests).await;
+}
+
+#[tokio::test]
+async fn google_refreshes_the_token_of_a_user_from_each_variable() {
+    let cloud = MockCloud::start(TestHome::new()).await;
+    let user = authorized_user("r");
+    let refresh_request = ["POST /token ", "refresh_token=r"];
+
     for name in ["GOOGLE_CREDENTIALS", "GOOGLE_CLOUD_KEYFILE_JSON", "GCLOUD_KEYFILE_JSON"] {
-        cloud.assert_signed(GOOGLE, &[(name, &user)], "Bearer issued", &[&["POST /token ", "refresh_token=r"]]).await;
+        cloud.assert_signed(GOOGLE, &[(name, &user)], "Bearer issued", &[&refresh_request]).await;
     }
-    for value in ["HOME/key.json", "~/key.json", &account.to_string()] {
-        cloud.assert_signed(GOOGLE, &[("GOOGLE_CREDENTIALS", value)], "GET /b/", &[]).await;
+}
+
+#[tokio::test]
+async fn google_sends_no_token_with_an_emulators_key_from_a_path_or_from_json() {
+    let emulator_key = json!({
+        "type": "service_account", "private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true
+    });
+    let emulator_key = emulator_key.to_string();
+    let cloud = MockCloud::start(TestHome::new().file("key.json", &emulator_key)).await;
+
+    for value in ["HOME/key.json", "~/key.json", &emulator_key] {
+        let bucket = cloud.open(GOOGLE, &[("GOOGLE_CREDENTIALS", value)]).await.expect("opened");
+        assert_eq!(bucket.text(NAME).await, Ok("text".to_owned()));
+
+        let read = cloud.store.requests().pop().expect("a request");
+        assert!(read.starts_with("GET /b/"), "{read}");
+        assert!(!read.to_ascii_lowercase().contains("authorization:"), "{read}");
+        assert_eq!(cloud.services.requests(), Vec::<String>::new());
     }
+}
+
+#[tokio::test]
+async fn google_exchanges_the_subject_token_of_a_federated_identity() {
+    let cloud = MockCloud::start(TestHome::new().file("jwt", "a.b.c\n")).await;
     let federated = external_account(json!({"file": "HOME/jwt"})).to_string();
-    let exchange = ["POST /v1/token ", "token-exchange", "audience=pool&subject_token_type=jwt&subject_token=a.b.c"];
-    cloud.assert_signed(GOOGLE, &[("GOOGLE_CREDENTIALS", &federated)], "Bearer issued", &[&exchange]).await;
+    let exchange_request =
+        ["POST /v1/token ", "token-exchange", "audience=pool&subject_token_type=jwt&subject_token=a.b.c"];
+
+    cloud.assert_signed(GOOGLE, &[("GOOGLE_CREDENTIALS", &federated)], "Bearer issued", &[&exchange_request]).await;
 }
 
 #[tokio::test]
