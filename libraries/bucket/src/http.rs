@@ -136,7 +136,6 @@ fn build_client(builder: ClientBuilder, roots: Arc<RootCertStore>) -> Result<Cli
 #[derive(Debug)]
 struct StoreHttpService {
     client: Client,
-
     background_client: Client,
     /// `None` for the metadata service, whose requests are not retried early.
     early_retrier: Option<EarlyRetrier>,

@@ -29,9 +29,9 @@ use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt, Result};
 const WAL_NUMBERS_BEFORE_FENCE: u64 = 50_000;
 /// The first listing of another folder starts this many numbers before the boundary. Its garbage is up to 1,000 objects.
 const NUMBERS_BEFORE_BOUNDARY: u64 = 5_000;
-/// That is an hour, with the default interval of the garbage collector.
+/// With the garbage collector's default interval, these listings take an hour.
 const LISTINGS_BEFORE_FIRST_WHOLE_ONE: u64 = 12;
-/// That is a day, with the default interval.
+/// With the default interval, these listings take a day.
 const LISTINGS_PER_WHOLE_ONE: u64 = 288;
 const UNKNOWN_START: u64 = u64::MAX;
 

@@ -42,7 +42,7 @@ pub struct ProbeResult {
     pub store_ms: i64,
 }
 
-///  A store that checks conditions too early may pass a single race by chance.
+/// A store that checks conditions too early may pass a single race by chance.
 const RACED_OBJECTS: usize = 4;
 /// Concurrent requests for each of these objects. They are few, because some stores allow one change of an object per second.
 const REQUESTS_PER_RACE: usize = 3;

@@ -9,7 +9,7 @@ use lockgate_log::store::StoreError;
 
 use super::unknown;
 
-/// A pause of the process, however long, uses up only one check.
+/// The timeout is counted in checks, so that a pause of the process, however long, uses up only one.
 const CHECKS_PER_TIMEOUT: u32 = 15;
 /// A step needs this limit, because the database's background tasks get responses too. The time in which listings
 /// advance does not count.

@@ -29,7 +29,7 @@ pub(super) struct ShardPartitions {
     pub(super) by_number: HashMap<PartitionNumber, Arc<BucketPartition>>,
     /// The number of the next partition. All smaller numbers were used.
     pub(super) next_number: PartitionNumber,
-    ///  SlateDB compacts as soon as it is open, and must not drop the data of partitions
+    /// SlateDB compacts as soon as it is open, and must not drop the data of partitions
     /// that are not known yet.
     pub(super) are_headers_read: bool,
     pub(super) formats: HashSet<Format>,

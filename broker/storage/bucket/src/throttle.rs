@@ -5,8 +5,9 @@
 //! - **The window, if the bucket cannot keep up.** Producers wait in turn while a shard's undurable bytes fill its
 //!   window. The window follows the bucket's speed, so that every write is stored within about a second. That also
 //!   holds for writes that are not throttled, such as offset commits, which queue behind the producers' writes.
-//! - **The rate, if flushes of memtables or merges cannot keep up.** Inline bytes are limited to a rate, which is halved again and again as the backlog grows. So SlateDB does
-//!   not reach its own limits, at which it would stop all writes.
+//! - **The rate, if flushes of memtables or merges cannot keep up.** Inline bytes are limited to a rate, which is
+//!   halved again and again as the backlog grows. So SlateDB does not reach its own limits, at which it would stop all
+//!   writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

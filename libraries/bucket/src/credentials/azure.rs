@@ -17,7 +17,7 @@ use crate::setup_error;
 const ADVICE: &str = "log in with `az login`";
 const COMMAND_ARGS: [&str; 6] =
     ["account", "get-access-token", "--resource", "https://storage.azure.com/", "--output", "json"];
-///  Azure's own libraries use the same one.
+/// Azure's own libraries use the same one.
 pub(super) const METADATA_HOST_VARIABLE: &str = "AZURE_POD_IDENTITY_AUTHORITY_HOST";
 /// The shortest lifetime of a token. It is assumed for old versions of the az command, which print no `expires_on`.
 const SHORTEST_LIFETIME: Duration = Duration::from_secs(300);

@@ -37,7 +37,7 @@ impl TokenClient {
         StoreHttpConnector.connect(&options).map(Self).map_err(setup_error)
     }
 
-    /// Sends a request, and returns the body of a successful response.  An error response may repeat the request's secrets.
+    /// Sends a request, and returns the body of a successful response. An error response may repeat the request's secrets.
     pub(super) async fn text(&self, request: &HttpRequest, secrets_to_redact: &[&str]) -> Result<String> {
         let host = request.uri().host().unwrap_or_default();
         let TextResponse { status, mut body } = send_with_retries(&self.0, request)

@@ -221,7 +221,6 @@ impl DeletionCandidates {
             }
         }
 
-        // The folder `data_objects_folder` has the data objects, not the records of points.
         let data_objects_folder = folders.folder(ShardFolder::DataObjects);
         let unused_objects =
             self.listed.objects.into_entries().map(move |(name, _size)| name.path(&data_objects_folder));

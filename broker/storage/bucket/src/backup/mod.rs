@@ -64,7 +64,7 @@ use super::integrity::{has_objects, read_manifest};
 use super::{corrupt, rejected, unknown};
 use crate::object_reads::{get, list};
 
-/// It is below `private/`, because a record contains the CA's key.
+/// This folder is below `private/`, because a record contains the CA's key.
 const POINTS_FOLDER: &str = "private/points";
 const BACKUP_FOLDER: &str = "private/backup";
 const PARALLEL_READS: usize = 16;

@@ -28,7 +28,7 @@ const FOLDER: &str = "checksums";
 /// A shard's lists are merged when there are more than this. A merge has to list all of the shard's objects, so it is
 /// not done after every copy.
 const MAX_LISTS: usize = 32;
-/// So a list has at most 8 MiB, like the other requests of a copy.
+/// With this, a list has at most 8 MiB, like the other requests of a copy.
 const MAX_ENTRIES_PER_LIST: usize = 1 << 19;
 const MD5_HEX_DIGITS: usize = 32;
 

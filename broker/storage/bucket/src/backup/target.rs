@@ -4,7 +4,7 @@
 //! exists. After writing the marker, the restore looks for the CA's key: if that exists, a broker has started first,
 //! and the restore gives up.
 //!
-//! The functions of this file are the brokers' checks. [`RestoreTarget`] is the restore's side: `check`, `begin`, and
+//! [`check_no_restore`] is the brokers' side. [`RestoreTarget`] is the restore's side: `check`, `begin`, and
 //! `finish`.
 
 use bytes::Bytes;

@@ -29,7 +29,7 @@ pub(crate) struct Cursor<'a> {
     /// The files and the write-ahead log, ordered by their next rows. A file is opened when the scan reaches its first
     /// key.
     sources: BTreeMap<Position, Box<Source<'a>>>,
-    ///  More rows with this key are older versions.
+    /// More rows with this key are older versions.
     last_taken_key: Bytes,
     pub last_sequence: u64,
     /// The latest write time of the rows so far (ms since 1970).
@@ -198,5 +198,5 @@ fn ends_before(file: &StoredFile, key: &Bytes) -> bool {
 pub(crate) fn key_range(prefix: SegmentPrefix) -> Range<Bytes> {
     let start = prefix.to_bytes();
     let end = [&start[..], &AFTER_ALL_KEYS].concat();
-    start..Bytes::start_key(end)
+    start..Bytes::from(end)
 }

@@ -43,7 +43,7 @@ use crate::object_reads::{list, stem};
 const PARALLEL_READS: usize = 16;
 /// Shards that are checked at the same time. Each has its write-ahead log and one segment in memory.
 const PARALLEL_SHARDS: usize = 3;
-///  A read also fails when an owner has just deleted the object.
+/// A read also fails when an owner has just deleted the object.
 const MAX_FAILED_READS_IN_A_ROW: usize = 6;
 /// The pause before the second scan. It lets acknowledged writes that only brokers have so far reach the bucket.
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);

@@ -371,7 +371,7 @@ fn object_of(value: &[u8]) -> Option<ObjectId> {
 
 /// Cuts the batch of `pointer` out of `bytes`, which begin with the batch of `first`.
 fn batch_in_run<'a>(bytes: &'a [u8], first: &BatchPointer, pointer: &BatchPointer) -> Option<&'a [u8]> {
-    let start = pointer.resume_key.checked_sub(first.resume_key)? as usize;
+    let start = pointer.position.checked_sub(first.position)? as usize;
     bytes.get(start..)?.get(..pointer.len as usize)
 }
 

@@ -18,7 +18,7 @@ use object_store::{
 };
 use parking_lot::Mutex;
 
-///  A scan holds this much memory for each file that it has open.
+/// A scan holds this much memory for each file that it has open.
 const MIN_REQUEST_BYTES: u64 = 1 << 20;
 
 pub(super) struct WindowStore {

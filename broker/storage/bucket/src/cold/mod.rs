@@ -44,7 +44,7 @@ use self::runtime::ColdRuntime;
 use self::warm::WarmedPrefixes;
 use crate::limits::{COLD_READS, COLD_REQUESTS};
 
-///  By default SlateDB fetches one block per request, but fewer and larger
+/// By default SlateDB fetches one block per request, but fewer and larger
 /// requests are cheaper, even if some of their data is not used.
 const MAX_SCAN_READ_AHEAD_BYTES: usize = 4 << 20;
 const MIN_SCAN_READ_AHEAD_BYTES: usize = 256 << 10;

@@ -29,7 +29,7 @@ use lockgate_common::varint::{put_signed, take_i64};
 
 use self::Guess::{Near, Updates, Usually};
 use self::Quantity::{Offset, Partition, Prefix, Producer, Sequence, Time};
-use super::DELETED_VALUE_LEN;
+use super::encoding::DELETED_VALUE_LEN;
 use crate::keys::ShardKey;
 
 /// Writes whose changes are larger on average are not packed (bytes). The saving would not justify the time for the copy.

@@ -129,8 +129,8 @@ fn default_retention_is_written_about_four_times_and_never_throttled() {
 #[test]
 fn week_in_one_prefix_has_a_bounded_number_of_runs() {
     let week = simulate(Scenario { retention_ms: UNLIMITED_RETENTION_MS, days: 7, l0_files_per_plan: 16 });
-    // A week has 252,000 L0 files, and a merge takes 16. Two rounds of merges leave about 1,000 runs, and three leave 62.
-    // So at `MAX_RUNS`, nearly all records were merged twice, most three times, and few more often.
+    // A week has 252,000 L0 files, and a merge takes 16. Two rounds of merges would leave about 1,000 runs, and three
+    // about 60. So staying near `MAX_RUNS` takes two to three merges. The upper bound adds a margin.
     assert!((2.0..3.5).contains(&week.merges_per_record), "{week:?}");
     // New runs arrive while large ones are merged, which takes up to an hour.
     assert!((MAX_RUNS..2 * MAX_RUNS).contains(&week.most_runs), "{week:?}");

@@ -1,4 +1,4 @@
-//! Limits how many merges run at once. Each needs a slot. All shards of a broker share the slots,
+//! Limits how many merges run at once. Each merge needs a slot. All shards of a broker share the slots,
 //! and get them in the order in which they asked.
 //!
 //! The slots limit memory. A large merge buffers 1 MiB and the index of each of its up to 16 inputs, and 10 MiB of its output.

@@ -107,8 +107,8 @@ pub(crate) async fn load_batches(shard: &ShardContext, rows: &[BatchRow]) -> Res
     Ok(batches)
 }
 
-/// Returns a result for each of the rows, which are all inline or point to adjacent ranges,
-/// or a single error if the request fails.
+/// Returns a result for each row, or a single error if the request fails. The rows are all inline, or point to adjacent
+/// ranges.
 async fn load_adjacent(shard: &ShardContext, adjacent_rows: &[BatchRow]) -> Vec<Result<LoadedBatch, StoreError>> {
     let Some(BatchValue::Pointer { home, object, range }) = adjacent_rows.first().map(|row| &row.value) else {
         // The first row is inline, so all are.

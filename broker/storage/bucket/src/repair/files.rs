@@ -18,7 +18,7 @@ use super::super::journal::batch;
 use super::super::writer::WriteOp;
 use super::super::{BucketSettings, unknown};
 
-///  Building a file takes three times its size in memory.
+/// Building a file takes three times its size in memory.
 const FULL_FILE_BYTES: usize = 32 << 20;
 /// The distance between the random seeds of two files. SlateDB derives file names from the seed, and increments it for each
 /// thread. With adjacent seeds, two files could get the same name and replace each other.

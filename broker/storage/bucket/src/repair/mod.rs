@@ -2,7 +2,7 @@
 //!
 //! 1. A *lock manifest* with a higher epoch fences the owner. It names an unknown format of keys, so no broker opens the shard.
 //! 2. The readable data of the damaged prefixes is written to new files.
-//! 3. Objects that may contain lost records are copied to `set-is_set_aside/<shard>/<epoch>/`, safe from garbage collection.
+//! 3. Objects that may contain lost records are copied to `set-aside/<shard>/<epoch>/`, safe from garbage collection.
 //! 4. The next manifest names the new files, and ends the repair.
 //!
 //! Invariant: nothing is deleted, and the shard's content changes only in the last step. An interrupted repair can be repeated, and
@@ -43,7 +43,7 @@ use crate::object_reads::{get, list, stem};
 /// The name that a manifest has in place of the format of the keys while a repair runs.
 pub(super) const LOCK_EXTRACTOR_NAME: &str = "lockgate-repair";
 pub(super) const LOCK_EXTRACTOR_NAME_WITHOUT_FILES: &str = "lockgate-repair-without-files";
-///  Clients ignore a leader with an epoch below one that they have seen.
+/// Clients ignore a leader with an epoch below one that they have seen.
 const EPOCHS_SKIPPED_IF_UNKNOWN: u64 = 1_000;
 const PARALLEL_COPIES: usize = 4;
 

@@ -1,7 +1,7 @@
 //! Credentials from the variables of Terraform's provider `google`.
 //!
-//! The source credentials are an access token, a credentials file, or else those of the standard search. If a service account to impersonate is set, the source credentials are only used to
-//! get tokens of that account.
+//! The source credentials are an access token, a credentials file, or else those of the standard search. If a service
+//! account to impersonate is set, the source credentials are only used to get tokens of that account.
 //!
 //! A pipeline usually has a *federated* identity: it exchanges a *subject token* of another identity provider for a
 //! Google token. This module makes that exchange itself, because a pipeline's machine may lack the gcloud command.

@@ -1,7 +1,8 @@
 //! Carries out [`ShardPlan`]s: copies objects, reads them back, and verifies their checksums, many at a time.
 //!
 //! An object is copied in one of two ways. The *copier* asks the store for a server-side copy. If there is none, or it
-//! does not work, the object *passes through* this process: it is downloaded and uploaded. Damage is no error, but a [`Fault`](crate::Fault).
+//! does not work, the object *passes through* this process: it is downloaded and uploaded. Damage is no error, but a
+//! [`Fault`](crate::Fault).
 //!
 //! [`Transfers::run`] starts a job for each file and data object. A *large* file is streamed in parts; all other
 //! objects are held in memory as a whole.

@@ -39,7 +39,7 @@ enum ReadTarget {
 impl ShardHealth {
     /// Notes the result of reading a partition's state, and returns it. `Corrupt` is turned into `Rejected`, so that
     /// opening the partition is retried, and succeeds once the damaged file is restored.
-    pub(crate) fn state_read<T>(
+    pub(crate) fn note_state_read<T>(
         &self,
         partition: PartitionNumber,
         read: Result<T, StoreError>,

@@ -23,7 +23,7 @@ const READ_AHEAD_BYTES: usize = 256 << 10;
 /// A search ends when it has found this many missing objects.
 const MAX_MISSING_OBJECTS: usize = 1_000;
 
-/// That is an hour by default.
+/// With the default settings, searches are an hour apart.
 const GARBAGE_ROUNDS_PER_SEARCH: u32 = 12;
 enum SearchOutcome {
     NothingMissing,

@@ -70,7 +70,7 @@ pub(super) struct LiveObject {
 struct LiveRuns {
     /// A range that covers all the runs.
     offsets: RangeInclusive<Offset>,
-    ///  No run is trimmed away until the log start has passed it.
+    /// No run is trimmed away until the log start has passed it.
     lowest_last_offset: Offset,
 }
 
