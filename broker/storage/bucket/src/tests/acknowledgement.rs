@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{BucketSettings, JournalReader, RecoveredJournal, Shard, ShardEnvironment, ShardJournal};
 use super::{bucket_on, create_partition, environment, open_with, settings, store_of};
+use crate::tests::LARGE_SEGMENT_BYTES;
 
 const JOURNALED: bool = true;
 const BUCKET_ONLY: bool = false;
@@ -76,7 +77,7 @@ struct TestShard {
 }
 
 fn partition_options(journaled: bool) -> PartitionOptions {
-    PartitionOptions { journaled, ..options(1 << 20) }
+    PartitionOptions { journaled, ..options(LARGE_SEGMENT_BYTES) }
 }
 
 impl TestShard {

@@ -13,6 +13,7 @@ use super::super::shard::shard_path;
 use super::super::{BucketSettings, Shard};
 use super::merges::{flush_batch, wait_until};
 use super::{create_partition, environment, in_memory, open_with, settings, store_of};
+use crate::tests::LARGE_SEGMENT_BYTES;
 
 enum FileContent {
     Headers,
@@ -48,7 +49,7 @@ async fn open_shard() -> Arc<Shard> {
 async fn failing_merge_does_not_throttle_producers_and_ends_when_its_file_is_restored() {
     for compacted in [false, true] {
         let shard = open_shard().await;
-        let options = PartitionOptions { compacted, ..options(1 << 20) };
+        let options = PartitionOptions { compacted, ..options(LARGE_SEGMENT_BYTES) };
         let store = store_of(shard.clone());
         let (_, damaged) = create_partition(&store, options.clone()).await;
         let (_, other) = create_partition(&store, options).await;
@@ -78,9 +79,9 @@ async fn failing_merge_does_not_throttle_producers_and_ends_when_its_file_is_res
 async fn only_the_partition_whose_state_is_damaged_cannot_move() {
     let shard = open_shard().await;
     let store = store_of(shard.clone());
-    let (_, handle) = create_partition(&store, options(1 << 20)).await;
+    let (_, handle) = create_partition(&store, options(LARGE_SEGMENT_BYTES)).await;
     let damaged = shard.partitions()[0];
-    create_partition(&store, options(1 << 20)).await;
+    create_partition(&store, options(LARGE_SEGMENT_BYTES)).await;
     let entry = |key: u8| StateEntry { key: vec![key].into(), value: vec![0; 1_000].into() };
     handle.checkpoint(0, (0..100).map(entry).collect()).await.expect("stored");
     shard.flush_memory().await.expect("flushed");

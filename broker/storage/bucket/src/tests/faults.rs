@@ -10,6 +10,7 @@ use lockgate_log::store::{FlushTiming, PartitionOptions, ReadRange, Store, Store
 use super::super::testing::{ConditionalWrites, EMPTY_PAGE_TIME, TestStore};
 use super::super::{BucketSettings, Shard};
 use super::{bucket_on, create_partition, environment, open, open_with, settings, store_of};
+use crate::tests::LARGE_SEGMENT_BYTES;
 
 fn small_settings() -> BucketSettings {
     BucketSettings {
@@ -25,9 +26,10 @@ fn small_settings() -> BucketSettings {
 async fn stalled_store_limits_memory_and_holds_back_producers() {
     let test_store = TestStore::new(ConditionalWrites::Honored);
     let shard = open_with(&bucket_on(test_store.clone()), environment(small_settings())).await;
-    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(LARGE_SEGMENT_BYTES)).await;
     let (_, internal) =
-        create_partition(&store_of(shard.clone()), PartitionOptions { internal: true, ..options(1 << 20) }).await;
+        create_partition(&store_of(shard.clone()), PartitionOptions { internal: true, ..options(LARGE_SEGMENT_BYTES) })
+            .await;
     assert_eq!(shard.undurable_age(), None);
     test_store.hold(true);
     let mut taken = Vec::new();
@@ -68,7 +70,7 @@ async fn slow_store_accepts_more_data_than_memory() {
     // A read may take long on a busy machine, and its files must not be deleted meanwhile.
     let settings = BucketSettings { garbage_age: Duration::from_secs(60), ..small_settings() };
     let shard = open_with(&bucket, environment(settings.clone())).await;
-    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(LARGE_SEGMENT_BYTES)).await;
     let mut next = 0;
     let mut all = Vec::new();
     let began = Instant::now();
@@ -89,7 +91,7 @@ async fn slow_store_accepts_more_data_than_memory() {
     drop(shard);
     let shard = open_with(&bucket, environment(settings)).await;
     let id = store_of(shard.clone()).list().await.expect("listed")[0];
-    let (handle, loaded) = store_of(shard.clone()).open(id, options(1 << 20)).await.expect("opened");
+    let (handle, loaded) = store_of(shard.clone()).open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened");
     assert_eq!(loaded.end, next);
     assert!(read_all(&*handle, 0, next, 1 << 20).await == all);
     shard.close().await.expect("closed");
@@ -100,7 +102,7 @@ async fn appends_within_an_interval_share_a_flush() {
     let test_store = TestStore::new(ConditionalWrites::Honored);
     let every = BucketSettings { flush_interval: Duration::from_millis(100), ..settings() };
     let shard = open_with(&bucket_on(test_store.clone()), environment(every)).await;
-    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(LARGE_SEGMENT_BYTES)).await;
     let before = test_store.puts.load(Ordering::SeqCst);
     let began = Instant::now();
     for offset in 0..200 {
@@ -121,7 +123,7 @@ async fn failing_store_ends_the_shard_without_acknowledging() {
     let bucket = bucket_on(test_store.clone());
     let quick = BucketSettings { max_retries: 1, ..settings() };
     let shard = open_with(&bucket, environment(quick)).await;
-    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(LARGE_SEGMENT_BYTES)).await;
     append(&*handle, &batch(0, 1, 0, 10), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 1).await;
     test_store.fail(true);
@@ -139,7 +141,7 @@ async fn failing_store_ends_the_shard_without_acknowledging() {
     let shard = open(&bucket).await;
     let store = store_of(shard.clone());
     let id = store.list().await.expect("listed")[0];
-    let (_, loaded) = store.open(id, options(1 << 20)).await.expect("opened");
+    let (_, loaded) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened");
     assert!((1..=2).contains(&loaded.end), "unacknowledged records may survive");
     shard.close().await.expect("closed");
 }
@@ -175,7 +177,7 @@ async fn opening_ends_at_its_timeout() {
     for attempt in 0..=usize::MAX {
         let created = async {
             let shard = Shard::open(&bucket, 0, None, environment(settings())).await?;
-            let created = store_of(shard.clone()).create(new_id(), options(1 << 20)).await;
+            let created = store_of(shard.clone()).create(new_id(), options(LARGE_SEGMENT_BYTES)).await;
             _ = shard.close().await;
             created
         };
@@ -192,7 +194,7 @@ async fn read_ends_at_its_timeout() {
     let bucket = bucket_on(test_store.clone());
     let short_timeout = BucketSettings { read_timeout: Duration::from_millis(200), recent_bytes: 0, ..settings() };
     let shard = open_with(&bucket, environment(short_timeout)).await;
-    let (_, handle) = create_partition(&store_of(shard.clone()), options(1 << 20)).await;
+    let (_, handle) = create_partition(&store_of(shard.clone()), options(LARGE_SEGMENT_BYTES)).await;
     append(&*handle, &batch(0, 1, 0, 10), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 1).await;
     shard.flush_memory().await.expect("flushed");

@@ -16,13 +16,14 @@ use super::super::requests::count_requests;
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::super::{BucketStore, Shard, stored_epoch};
 use super::{bucket_on, create_partition, environment, in_memory, open, settings, store_of};
+use crate::tests::{LARGE_SEGMENT_BYTES, SMALLEST_SEGMENT_BYTES};
 
 async fn reopen(store: &BucketStore, id: PartitionId) -> (Arc<dyn PartitionStore>, LoadedLog) {
-    store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"))
+    store.open(id, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
 async fn create(store: &BucketStore) -> (PartitionId, Arc<dyn PartitionStore>) {
-    create_partition(store, options(1 << 20)).await
+    create_partition(store, options(LARGE_SEGMENT_BYTES)).await
 }
 
 /// A batch that differs for each writer.
@@ -47,7 +48,7 @@ async fn old_owner_is_fenced_when_another_opens_the_shard() {
     assert_eq!(end, 1);
     assert!(matches!(append(&*handle, &record(2, 1), FlushTiming::Now), Err(StoreError::Unknown(_))));
     assert!(old.failed().borrow().is_some());
-    assert!(matches!(old_store.open(id, options(1)).await.err(), Some(StoreError::NotOwner(_))));
+    assert!(matches!(old_store.open(id, options(SMALLEST_SEGMENT_BYTES)).await.err(), Some(StoreError::NotOwner(_))));
     let new_store = store_of(new);
     let (handle, loaded) = reopen(&new_store, id).await;
     assert_eq!(loaded.end, 1);
@@ -64,7 +65,7 @@ async fn partition_whose_shard_is_released_while_it_opens_has_another_owner() {
     let (id, handle) = create(&store_of(shard.clone())).await;
     test_store.hold(true);
     append(&*handle, &record(0, 1), FlushTiming::Now).expect("appended");
-    let mut opening = ShardStore::open(&*shard, id, options(1 << 20), PartitionPlacement::default());
+    let mut opening = ShardStore::open(&*shard, id, options(LARGE_SEGMENT_BYTES), PartitionPlacement::default());
     assert!((&mut opening).now_or_never().is_none(), "it waits until the batch is durable");
     shard.abort();
     test_store.hold(false);
@@ -128,14 +129,14 @@ async fn partition_of_a_closed_shard_returns_not_owner() {
     let bucket = in_memory();
     let store = BucketStore::new(Arc::new(|id: PartitionId| (id.index != 9).then_some(0)));
     let id = new_id();
-    assert!(matches!(store.create(id, options(1)).await, Err(StoreError::NotOwner(_))));
-    assert!(matches!(store.open(id, options(1)).await.err(), Some(StoreError::NotOwner(_))));
+    assert!(matches!(store.create(id, options(SMALLEST_SEGMENT_BYTES)).await, Err(StoreError::NotOwner(_))));
+    assert!(matches!(store.open(id, options(SMALLEST_SEGMENT_BYTES)).await.err(), Some(StoreError::NotOwner(_))));
     let unknown = PartitionId { index: 9, ..id };
-    assert!(matches!(store.open(unknown, options(1)).await.err(), Some(StoreError::NotFound)));
+    assert!(matches!(store.open(unknown, options(SMALLEST_SEGMENT_BYTES)).await.err(), Some(StoreError::NotFound)));
     assert!(store.insert(open(&bucket).await).is_none());
-    store.create(id, options(1)).await.expect("created");
+    store.create(id, options(SMALLEST_SEGMENT_BYTES)).await.expect("created");
     let shard = store.remove(0).expect("the shard was open");
-    assert!(matches!(store.open(id, options(1)).await.err(), Some(StoreError::NotOwner(_))));
+    assert!(matches!(store.open(id, options(SMALLEST_SEGMENT_BYTES)).await.err(), Some(StoreError::NotOwner(_))));
     assert_eq!(store.list().await.expect("listed"), []);
     shard.close().await.expect("closed");
 }

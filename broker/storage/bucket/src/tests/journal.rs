@@ -22,6 +22,7 @@ use super::{
     NEVER_MOVED, WITH_CHECKSUMS, bucket_on, environment, in_memory, manual_environment, open_with, settings, store_of,
 };
 use crate::object_reads::list;
+use crate::tests::LARGE_SEGMENT_BYTES;
 
 /// A single journal member, which acknowledges at once.
 struct TestJournal {
@@ -74,8 +75,8 @@ async fn records_in_the_journal_are_acknowledged_and_recovered() {
     let id = new_id();
     let store = store_of(shard.clone());
     // Returns when the bucket has the partition, and so also the members.
-    store.create(id, options(1 << 20)).await.expect("created");
-    let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    store.create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
+    let (handle, _) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
     let records: Vec<_> = (0..5).map(|offset| batch(offset, 1, 7, 20)).chain([gap(5..END)]).collect();
     // The creation may have requested one more flush.
     test_store.hold(true);
@@ -91,7 +92,7 @@ async fn records_in_the_journal_are_acknowledged_and_recovered() {
     assert!(without_reader.is_some_and(|error| error.to_string().contains("journal members")));
     let next = ShardEnvironment { journal: Some(journal), ..environment(settings) };
     let next = store_of(open_with(&bucket, next).await);
-    let (handle, loaded) = next.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    let (handle, loaded) = next.open(id, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(loaded.end, END);
     assert!(read_all(&*handle, 0, END + 4, 1 << 20).await == records.concat());
     // The members of the old owner are not asked again.
@@ -113,13 +114,13 @@ async fn gap_of_a_repair_follows_the_records_in_the_journal() {
     let store = store_of(shard.clone());
     let [written, lost, last] = [new_id(), new_id(), new_id()];
     for id in [written, lost] {
-        store.create(id, options(1 << 20)).await.expect("created");
+        store.create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
     }
     let wal = list(&*bucket.store, &bucket.path("shards/0/wal")).await.expect("listed");
     let lost_object = wal.into_keys().max().expect("it has the creation");
-    store.create(last, options(1 << 20)).await.expect("created");
+    store.create(last, options(LARGE_SEGMENT_BYTES)).await.expect("created");
 
-    let (handle, _) = store.open(written, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    let (handle, _) = store.open(written, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
     let records = batch(0, 3, 7, 20);
     test_store.hold(true);
     append(&*handle, &records, FlushTiming::Now).expect("appended");
@@ -139,10 +140,11 @@ async fn gap_of_a_repair_follows_the_records_in_the_journal() {
     for _opening in 0..2 {
         let next = ShardEnvironment { journal: Some(journal.clone()), ..environment(settings.clone()) };
         let next = store_of(open_with(&bucket, next).await);
-        let (handle, loaded) = next.open(written, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+        let (handle, loaded) =
+            next.open(written, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(loaded.end, end);
         assert!(read_all(&*handle, 0, end, 1 << 20).await == [records.clone(), gap(3..end)].concat());
-        let (_, loaded) = next.open(lost, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+        let (_, loaded) = next.open(lost, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(loaded.end, SKIPPED_OFFSETS);
         next.close().await.expect("closed");
     }
@@ -159,7 +161,7 @@ async fn row_is_read_without_opening_the_shard() {
     for members in [Some(Bytes::from_static(b"the members")), None] {
         shard.name_journal_members(members.clone()).expect("written");
         // Returns when the bucket has the partition, and so also the row.
-        store.create(new_id(), options(1 << 20)).await.expect("created");
+        store.create(new_id(), options(LARGE_SEGMENT_BYTES)).await.expect("created");
         let row = read_stored_journal_row(&bucket, 0).await.expect("read");
         assert_eq!(row.members, members);
         assert!(row.last_write > last_write && row.fencing_epoch <= shard.epoch() as u64, "{row:?}");
@@ -192,9 +194,9 @@ async fn partitions_skip_offsets_once_after_a_loss_unless_they_are_mirrored() {
     let store = store_of(shard.clone());
     let [written, empty, mirrored] = [new_id(), new_id(), new_id()];
     for id in [written, empty, mirrored] {
-        store.create(id, options(1 << 20)).await.expect("created");
+        store.create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
     }
-    let (handle, _) = store.open(written, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    let (handle, _) = store.open(written, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
     append(&*handle, &batch(0, 3, 7, 20), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, 3).await;
     shard.abort();
@@ -204,11 +206,14 @@ async fn partitions_skip_offsets_once_after_a_loss_unless_they_are_mirrored() {
     open_with(&bucket, with_loss()).await.abort();
     let store = store_of(open_with(&bucket, with_loss()).await);
     for (id, end) in [(empty, SKIPPED_OFFSETS), (mirrored, 0)] {
-        assert_eq!(store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}")).1.end, end);
+        assert_eq!(
+            store.open(id, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}")).1.end,
+            end
+        );
     }
 
     let end = 3 + SKIPPED_OFFSETS;
-    let (handle, _) = store.open(written, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    let (handle, _) = store.open(written, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
     append(&*handle, &batch(end, 1, 8, 20), FlushTiming::Now).expect("appended");
     wait_durable(&*handle, end + 1).await;
     let after_loss = [gap(3..end), batch(end, 1, 8, 20)].concat();
@@ -227,14 +232,14 @@ async fn owners_with_earlier_clocks_write_during_and_after_a_recovery() {
     };
     let crash_with_members = async |shard: Arc<Shard>| {
         shard.name_journal_members(Some(Bytes::from_static(b"the members"))).expect("written");
-        store_of(shard.clone()).create(new_id(), options(1 << 20)).await.expect("created");
+        store_of(shard.clone()).create(new_id(), options(LARGE_SEGMENT_BYTES)).await.expect("created");
         shard.abort();
     };
     crash_with_members(open_at(20_000).await).await;
     crash_with_members(open_at(0).await).await;
     // This owner writes nothing but the end of the recovery.
     open_at(50_000).await.abort();
-    store_of(open_at(0).await).create(new_id(), options(1 << 20)).await.expect("created");
+    store_of(open_at(0).await).create(new_id(), options(LARGE_SEGMENT_BYTES)).await.expect("created");
 }
 
 #[tokio::test]
@@ -247,7 +252,7 @@ async fn journal_acknowledges_neither_a_seal_nor_an_import() {
     let id = new_id();
     let store = store_of(source.clone());
     store.insert(target.clone());
-    store.create(id, options(1 << 20)).await.expect("created");
+    store.create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
     let moves = [PartitionMove { id, number: 1, source: 0, target: 1 }];
     for (shard, mut step) in [(&source, source.seal(&moves, |_| {}).boxed()), (&target, target.import(&moves))] {
         let journal = Arc::new(TestJournal { shard: Arc::downgrade(shard), writes: Mutex::default() });
@@ -277,8 +282,8 @@ async fn members_get_nothing_while_the_bucket_lacks_too_much() {
     shard.attach_journal(journal.clone());
     let id = new_id();
     let store = store_of(shard.clone());
-    store.create(id, options(1 << 20)).await.expect("created");
-    let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    store.create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
+    let (handle, _) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
     journal.writes.lock().clear();
     // The creation may have requested one more flush.
     test_store.hold(true);
@@ -304,8 +309,8 @@ async fn second_caller_of_stop_writes_waits_for_the_bucket_too() {
     shard.name_journal_members(Some(Bytes::from_static(b"the members"))).expect("written");
     let id = new_id();
     let store = store_of(shard.clone());
-    store.create(id, options(1 << 20)).await.expect("created");
-    let (handle, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    store.create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
+    let (handle, _) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
 
     test_store.hold(true);
     append(&*handle, &batch(0, 1, 7, 20), FlushTiming::Now).expect("appended");
@@ -320,6 +325,6 @@ async fn second_caller_of_stop_writes_waits_for_the_bucket_too() {
 
     // This owner cannot read journals, so it would fail if the shard still named members.
     let next = store_of(open_with(&bucket, environment(settings())).await);
-    let (_, loaded) = next.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    let (_, loaded) = next.open(id, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(loaded.end, 1);
 }

@@ -17,6 +17,7 @@ use super::super::keys::{RetentionClass, SegmentPrefix};
 use super::super::requests::{RequestKind, count_requests};
 use super::super::{BucketSettings, Shard, stored_epoch};
 use super::{bucket_on, create_partition, environment, in_memory, open, open_with, settings, store_of};
+use crate::tests::LARGE_SEGMENT_BYTES;
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -83,7 +84,8 @@ async fn shards_merge_on_two_levels_without_waiting_for_polls() {
     let fill = async |number| {
         let shard = Shard::open(&bucket, number, None, environment.clone()).await.expect("opened");
         let store = store_of(shard.clone());
-        let (_, handle) = create_partition(&store, PartitionOptions { compacted: true, ..options(1 << 20) }).await;
+        let (_, handle) =
+            create_partition(&store, PartitionOptions { compacted: true, ..options(LARGE_SEGMENT_BYTES) }).await;
         let mut all = Vec::new();
         for offset in 0..64 {
             all.extend(flush_batch(&shard, &*handle, offset).await);
@@ -141,7 +143,7 @@ async fn short_time_spans_are_written_only_with_format_5() {
     let bucket = in_memory();
     let shard = open(&bucket).await;
     let store = store_of(shard.clone());
-    let week = PartitionOptions { retention_ms: 7 * DAY_MS, ..options(1 << 20) };
+    let week = PartitionOptions { retention_ms: 7 * DAY_MS, ..options(LARGE_SEGMENT_BYTES) };
     let (_, handle) = create_partition(&store, week.clone()).await;
     let classes = async || record_files(&shard).await.iter().map(|files| files.class).collect::<Vec<_>>();
     let mut all = flush_batch(&shard, &*handle, 0).await;
@@ -169,9 +171,9 @@ async fn shard_on_s3_lists_from_an_offset_and_keeps_its_fences() {
         let shard = open(&bucket).await;
         let store = store_of(shard.clone());
         if owner == 0 {
-            store.create(id, options(1 << 20)).await.expect("created");
+            store.create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
         }
-        let (handle, _) = store.open(id, options(1 << 20)).await.expect("opened");
+        let (handle, _) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened");
         for offset in owner * 6..(owner + 1) * 6 {
             all.extend(flush_batch(&shard, &*handle, offset).await);
         }

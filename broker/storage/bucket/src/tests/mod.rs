@@ -33,6 +33,9 @@ pub(super) const WITH_CHECKSUMS: bool = true;
 pub(super) const WITHOUT_CHECKSUMS: bool = false;
 pub(super) const NO_OFFSET_SKIP: Option<&OffsetSkip> = None;
 const NEVER_MOVED: MoveNumber = 0;
+pub(crate) const LARGE_SEGMENT_BYTES: u64 = 1 << 20;
+/// Each batch then gets a segment of its own.
+pub(crate) const SMALLEST_SEGMENT_BYTES: u64 = 1;
 
 /// Settings with short intervals, because requests cost nothing here.
 pub(super) fn settings() -> BucketSettings {

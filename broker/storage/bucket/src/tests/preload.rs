@@ -11,6 +11,7 @@ use lockgate_log::store::{PartitionId, StateEntry, Store};
 use super::super::Shard;
 use super::super::testing::{ConditionalWrites, TestStore};
 use super::{bucket_on, open, store_of};
+use crate::tests::LARGE_SEGMENT_BYTES;
 
 fn state(values: &[u8]) -> Vec<StateEntry> {
     let entry = |value: &u8| StateEntry { key: Bytes::from(vec![*value]), value: Bytes::from(vec![*value; 100]) };
@@ -18,13 +19,13 @@ fn state(values: &[u8]) -> Vec<StateEntry> {
 }
 
 async fn store_state(shard: &Arc<Shard>, id: PartitionId, values: &[u8]) {
-    let opened = store_of(shard.clone()).open(id, options(1 << 20)).await;
+    let opened = store_of(shard.clone()).open(id, options(LARGE_SEGMENT_BYTES)).await;
     opened.unwrap_or_else(|error| panic!("{error}")).0.checkpoint(0, state(values)).await.expect("stored");
 }
 
 async fn assert_state(shard: &Arc<Shard>, id: PartitionId, values: &[u8]) {
     let store = store_of(shard.clone());
-    let opened = tokio::time::timeout(Duration::from_secs(60), store.open(id, options(1 << 20))).await;
+    let opened = tokio::time::timeout(Duration::from_secs(60), store.open(id, options(LARGE_SEGMENT_BYTES))).await;
     assert_eq!(opened.expect("in time").unwrap_or_else(|error| panic!("{error}")).1.state, state(values));
 }
 
@@ -35,7 +36,7 @@ async fn preloaded_state_is_complete_and_needs_no_request() {
     let partitions = [&[1, 2][..], &[], &[3, 4], &[5], &[]].map(|values| (new_id(), values));
     let shard = open(&bucket).await;
     for (id, values) in partitions {
-        store_of(shard.clone()).create(id, options(1 << 20)).await.expect("created");
+        store_of(shard.clone()).create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
         store_state(&shard, id, values).await;
     }
     shard.flush_memory().await.expect("flushed");
@@ -71,8 +72,8 @@ async fn checkpoint_reads_nothing_back() {
     let shard = open(&bucket_on(objects.clone())).await;
     let store = store_of(shard.clone());
     let id = new_id();
-    store.create(id, options(1 << 20)).await.expect("created");
-    let (partition, _) = store.open(id, options(1 << 20)).await.unwrap_or_else(|error| panic!("{error}"));
+    store.create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
+    let (partition, _) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.unwrap_or_else(|error| panic!("{error}"));
 
     let producers: Vec<_> = (0..=100).collect();
     partition.checkpoint(0, state(&producers[..100])).await.expect("stored");

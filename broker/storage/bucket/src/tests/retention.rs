@@ -13,17 +13,18 @@ use super::super::keys::{RetentionClass, SegmentPrefix};
 use super::super::testing::stored_bytes;
 use super::super::{BucketSettings, BucketStore, Shard, ShardEnvironment};
 use super::{create_partition, in_memory, manual_environment, open_with, settings, store_of};
+use crate::tests::LARGE_SEGMENT_BYTES;
 
 const MINUTE: i64 = 60_000;
 const PADDING: usize = 20_000;
 
 /// Options with a retention of an hour, and so with time spans of ten minutes.
 fn one_hour() -> PartitionOptions {
-    PartitionOptions { retention_ms: 60 * MINUTE, ..options(1 << 20) }
+    PartitionOptions { retention_ms: 60 * MINUTE, ..options(LARGE_SEGMENT_BYTES) }
 }
 
 fn compacted() -> PartitionOptions {
-    PartitionOptions { compacted: true, ..options(1 << 20) }
+    PartitionOptions { compacted: true, ..options(LARGE_SEGMENT_BYTES) }
 }
 
 struct TestShard {

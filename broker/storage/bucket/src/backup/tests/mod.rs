@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::clock::ClusterClock;
 use crate::limits::{MIN_OBJECT_BYTES, UNRECORDED_CHECKPOINT_AGE};
+use crate::tests::LARGE_SEGMENT_BYTES;
 use crate::tests::{
     NO_OFFSET_SKIP, WITH_CHECKSUMS, WITHOUT_CHECKSUMS, bucket_on, environment, open_with, settings, store_of,
 };
@@ -86,8 +87,8 @@ impl TestShard {
             shard.enable_format(format).await.expect("enabled");
         }
         let store = store_of(shard.clone());
-        store.create(id, options(1 << 20)).await.expect("created");
-        let partition = store.open(id, options(1 << 20)).await.expect("opened").0;
+        store.create(id, options(LARGE_SEGMENT_BYTES)).await.expect("created");
+        let partition = store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened").0;
         Self { points: PointStore::of_cluster(bucket.clone()), bucket, clock, shard, id, partition }
     }
 
@@ -139,7 +140,7 @@ impl TestShard {
             !crate::check(target, WITH_CHECKSUMS).await.expect("checked").iter().any(crate::ShardReport::is_damaged)
         );
         let shard = open_with(target, environment(settings())).await;
-        let partition = store_of(shard.clone()).open(self.id, options(1 << 20)).await.expect("opened").0;
+        let partition = store_of(shard.clone()).open(self.id, options(LARGE_SEGMENT_BYTES)).await.expect("opened").0;
         let expected: Vec<_> = offsets.clone().map(record).collect();
         assert!(read_all(&*partition, offsets.start, offsets.end, 8 << 20).await == expected.concat());
         append(&*partition, &record(offsets.end), FlushTiming::Soon).expect("it has no later records");

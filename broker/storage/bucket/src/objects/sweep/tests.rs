@@ -18,6 +18,7 @@ use crate::keys::{self, RetentionClass, SegmentPrefix};
 use crate::limits::MIN_OBJECT_BYTES;
 use crate::requests::{RequestKind, RequestStats, count_requests};
 use crate::testing::{ConditionalWrites, TestStore};
+use crate::tests::LARGE_SEGMENT_BYTES;
 use crate::tests::{bucket_on, environment, open_with, settings, store_of};
 use crate::writer::{WriteOp, WriteRoute};
 use crate::{BucketSettings, BucketStore, Shard};
@@ -131,10 +132,10 @@ async fn shard_leaves_no_data_object_of_expired_or_deleted_partitions() {
     let garbage_age = Duration::from_millis(100);
     let owner =
         TestShard::new(BucketSettings { garbage_age, garbage_interval: garbage_age, ..manual_settings() }).await;
-    let (_, by_time) = owner.create(PartitionOptions { retention_ms: 60_000, ..options(1 << 20) }).await;
+    let (_, by_time) = owner.create(PartitionOptions { retention_ms: 60_000, ..options(LARGE_SEGMENT_BYTES) }).await;
     // This partition has no limit in time, as with `retention.bytes` alone, so its prefix stays in use.
-    let (_, by_size) = owner.create(options(1 << 20)).await;
-    let (deleted_id, deleted) = owner.create(options(1 << 20)).await;
+    let (_, by_size) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
+    let (deleted_id, deleted) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
     for handle in [&by_time, &by_size, &deleted] {
         fill(&[handle], 0..2).await;
     }
@@ -164,8 +165,8 @@ async fn shard_leaves_no_data_object_of_expired_or_deleted_partitions() {
 #[tokio::test]
 async fn shared_object_stays_until_its_last_run_is_deleted() {
     let mut owner = TestShard::new(manual_settings()).await;
-    let (_, one) = owner.create(options(1 << 20)).await;
-    let (_, two) = owner.create(options(1 << 20)).await;
+    let (_, one) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
+    let (_, two) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
     fill(&[&one, &two], 0..1).await;
     one.trim(1).await.expect("trimmed");
     owner.sweep(2).await;
@@ -188,10 +189,10 @@ async fn shared_object_stays_until_its_last_run_is_deleted() {
 #[tokio::test]
 async fn paused_owner_deletes_nothing_of_the_next_one() {
     let mut old = TestShard::new(manual_settings()).await;
-    let (id, handle) = old.create(options(1 << 20)).await;
+    let (id, handle) = old.create(options(LARGE_SEGMENT_BYTES)).await;
     fill(&[&handle], 0..1).await;
     let new = old.next_owner().await;
-    let (handle, _) = new.store.open(id, options(1 << 20)).await.expect("opened");
+    let (handle, _) = new.store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened");
     fill(&[&handle], 1..3).await;
     // The old owner lists the new objects, and has no rows of them.
     old.sweep(5).await;
@@ -206,7 +207,7 @@ async fn paused_owner_deletes_nothing_of_the_next_one() {
 #[tokio::test]
 async fn orphans_are_deleted_also_if_they_are_uploaded_late() {
     let old = TestShard::new(manual_settings()).await;
-    let (id, handle) = old.create(options(1 << 20)).await;
+    let (id, handle) = old.create(options(LARGE_SEGMENT_BYTES)).await;
     fill(&[&handle], 0..1).await;
     let mut kept = old.objects().await;
     old.upload_orphan(old.shard.epoch(), 2).await;
@@ -218,7 +219,7 @@ async fn orphans_are_deleted_also_if_they_are_uploaded_late() {
     old.upload_orphan(old.shard.epoch(), 3).await;
     new.sweep(3).await;
     assert_eq!(new.objects().await, kept);
-    assert_records(&new.store.open(id, options(1 << 20)).await.expect("opened").0, 0..1).await;
+    assert_records(&new.store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened").0, 0..1).await;
 }
 
 #[tokio::test]
@@ -226,7 +227,7 @@ async fn objects_of_a_drained_prefix_are_deleted() {
     let poll = Duration::from_millis(50);
     let mut owner =
         TestShard::new(BucketSettings { compactor_poll: poll, manifest_poll: poll, ..manual_settings() }).await;
-    let (_, handle) = owner.create(options(1 << 20)).await;
+    let (_, handle) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
     fill(&[&handle], 0..1).await;
     owner.shard.flush_memory().await.expect("flushed");
     handle.trim(1).await.expect("trimmed");
@@ -265,8 +266,8 @@ async fn objects_that_compaction_has_emptied_are_deleted() {
 #[tokio::test]
 async fn damaged_partition_stops_the_sweep_and_one_set_aside_keeps_its_objects() {
     let mut owner = TestShard::new(manual_settings()).await;
-    let (aside_id, aside) = owner.create(options(1 << 20)).await;
-    let (_, trimmed) = owner.create(options(1 << 20)).await;
+    let (aside_id, aside) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
+    let (_, trimmed) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
     fill(&[&aside], 0..1).await;
     let kept = owner.objects().await;
     fill(&[&trimmed], 0..1).await;
@@ -285,7 +286,7 @@ async fn damaged_partition_stops_the_sweep_and_one_set_aside_keeps_its_objects()
 #[tokio::test]
 async fn damaged_row_keeps_its_object() {
     let mut owner = TestShard::new(manual_settings()).await;
-    fill(&[&owner.create(options(1 << 20)).await.1], 0..1).await;
+    fill(&[&owner.create(options(LARGE_SEGMENT_BYTES)).await.1], 0..1).await;
     let names = owner.objects().await;
     let damage = vec![WriteOp::Put(keys::object(names[0]), Bytes::from_static(b"damaged"))];
     owner.shard.context.write_durably(damage, WriteRoute::Bucket).expect("sent").await.expect("written");
@@ -305,7 +306,7 @@ async fn damaged_row_keeps_its_object() {
 #[tokio::test]
 async fn failed_deletions_are_counted_and_repeated() {
     let mut owner = TestShard::new(manual_settings()).await;
-    let (_, handle) = owner.create(options(1 << 20)).await;
+    let (_, handle) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
     fill(&[&handle], 0..1).await;
     handle.trim(1).await.expect("trimmed");
     owner.sweep(1).await;
@@ -322,7 +323,7 @@ async fn failed_deletions_are_counted_and_repeated() {
 #[tokio::test]
 async fn sweep_needs_no_request_while_nothing_changes() {
     let mut owner = TestShard::new(manual_settings()).await;
-    let (_, handle) = owner.create(options(1 << 20)).await;
+    let (_, handle) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
     append(&*handle, &batch(0, 1, 0, 10), FlushTiming::Soon).expect("appended");
     wait_durable(&*handle, 1).await;
     // Any request would fail the sweep.
@@ -340,7 +341,7 @@ async fn sweep_needs_no_request_while_nothing_changes() {
 #[tokio::test]
 async fn rows_wait_for_their_upload_and_a_failed_one_ends_the_shard() {
     let owner = TestShard::new(BucketSettings { max_retries: 2, ..manual_settings() }).await;
-    let (id, handle) = owner.create(options(1 << 20)).await;
+    let (id, handle) = owner.create(options(LARGE_SEGMENT_BYTES)).await;
     owner.test_store.refuse_data_objects(true);
     append(&*handle, &record(0), FlushTiming::Soon).expect("appended");
     let mut failed = owner.shard.failed();
@@ -351,5 +352,5 @@ async fn rows_wait_for_their_upload_and_a_failed_one_ends_the_shard() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(failed.borrow().as_ref().is_some_and(|reason| reason.contains("shards/0/records/")));
-    assert_eq!(owner.next_owner().await.store.open(id, options(1 << 20)).await.expect("opened").1.end, 0);
+    assert_eq!(owner.next_owner().await.store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened").1.end, 0);
 }

@@ -9,6 +9,7 @@ use object_store::{ObjectStoreExt, PutPayload};
 
 use super::*;
 use crate::object_reads::{get, list};
+use crate::tests::LARGE_SEGMENT_BYTES;
 use crate::tests::{NEVER_MOVED, NO_OFFSET_SKIP, WITH_CHECKSUMS, WITHOUT_CHECKSUMS};
 use crate::{CreatedPartition, Fault, OffsetSkip, SKIPPED_OFFSETS, ShardReport, check, repair};
 
@@ -24,7 +25,7 @@ fn batch_of_varying_size(offset: Offset) -> Bytes {
 async fn filled_cluster() -> (Cluster, [PartitionId; 2], Objects) {
     let mut cluster = Cluster::with_shards(3, manual_settings()).await;
     let ids = [new_id(), new_id()];
-    let options = PartitionOptions { retention_ms: -1, ..options(1 << 20) };
+    let options = PartitionOptions { retention_ms: -1, ..options(LARGE_SEGMENT_BYTES) };
     cluster.shard(1).enable_format(Format::DataObjects).await.expect("enabled");
     for id in ids {
         cluster.catalog.lock().insert(id, (1, PartitionPlacement::default()));

@@ -13,6 +13,7 @@ use lockgate_log::store::{FlushTiming, StateEntry, Store, StoreError};
 use super::{Cluster, assert_records, fill, manual_settings, record, small_segments};
 use crate::keys::{self, ShardKey};
 use crate::limits::{MAX_SHARD_REQUEST_PARTITIONS, MAX_SHARD_RESPONSE_BYTES};
+use crate::tests::SMALLEST_SEGMENT_BYTES;
 use crate::{PartitionMove, PartitionPlacement, Shard};
 
 async fn rows(shard: &Shard) -> Vec<(ShardKey, Bytes)> {
@@ -192,8 +193,9 @@ async fn hundreds_of_partitions_move_with_one_write_of_each_shard() {
 #[tokio::test]
 async fn many_segments_and_large_state_move_in_pages() {
     let cluster = Cluster::with_shards(2, manual_settings()).await;
-    let (id, handle) = cluster.create(options(1)).await;
-    let others = join_all((1..MAX_SHARD_REQUEST_PARTITIONS).map(|_| cluster.create(options(1)))).await;
+    let (id, handle) = cluster.create(options(SMALLEST_SEGMENT_BYTES)).await;
+    let others =
+        join_all((1..MAX_SHARD_REQUEST_PARTITIONS).map(|_| cluster.create(options(SMALLEST_SEGMENT_BYTES)))).await;
     // The partition has more segments than fit into its part of the first response.
     fill(&handle, 0..200).await;
     let entry = |key: u8| StateEntry { key: vec![key].into(), value: vec![key; MAX_SHARD_RESPONSE_BYTES / 16].into() };
@@ -207,7 +209,7 @@ async fn many_segments_and_large_state_move_in_pages() {
     for moved in &moves {
         cluster.finish(*moved);
     }
-    let (moved, loaded) = cluster.open_with(id, options(1)).await.expect("opened");
+    let (moved, loaded) = cluster.open_with(id, options(SMALLEST_SEGMENT_BYTES)).await.expect("opened");
     assert!(loaded.state == state && loaded.end == 200 && moved.segments().len() == 201);
 }
 
