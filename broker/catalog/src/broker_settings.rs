@@ -1,6 +1,6 @@
 //! The cluster-wide settings that each broker has reported, and the format that it supports.
 //!
-//! Some settings should be equal in the config files of all brokers. Each broker stores its values as a *report* in the
+//! Some settings should be equal in the config files of all brokers. Each broker stores its values as a [`SettingsReport`] in the
 //! catalog, so that the cluster can show differences and choose the safest value.
 //!
 //! One of these settings is `hold_features`. It keeps the format from rising, so that a downgrade stays possible.

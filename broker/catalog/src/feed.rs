@@ -4,7 +4,7 @@
 //! ([`Catalog::apply`]). An update leads from one version, its *base*, to a later one.
 //!
 //! The leader has no queue per follower, only one history of the newest changes. A follower that is further behind than the
-//! history gets a *snapshot*: an update without a base that has the whole catalog.
+//! history gets a [snapshot](CatalogImage::snapshot), in an update without a base.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

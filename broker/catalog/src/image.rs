@@ -313,7 +313,7 @@ impl CatalogImage {
         }
     }
 
-    /// The records that rebuild this image.
+    /// The image's *snapshot*: the records that rebuild it.
     pub fn snapshot(&self) -> Vec<CatalogRecord> {
         let mut records = vec![CatalogRecord::SnapshotStart];
         self.add_cluster_records(&mut records);

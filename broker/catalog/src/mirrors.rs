@@ -1,9 +1,8 @@
 //! Mirrors and the state of their topics, as the catalog stores them.
 //!
-//! A mirror's topics refuse producers until a *promotion*, which first waits for all records of the source, or a
-//! *failover*, which does not. A *sealed* topic gets no records at all.
+//! A mirror's topics refuse producers until mirroring ends with a [`MirrorOutcome`].
 //!
-//! A topic's *origin* is its [`TopicMirror`], which has its source and its state. A promotion leads through the states `Mirroring`,
+//! A promotion leads a topic through the states `Mirroring`,
 //! `Promoting`, `Sealed` and `Ended`. A mirror usually creates its topics, but it can also *adopt* an existing topic, and append
 //! to the records that the topic has.
 
@@ -113,7 +112,7 @@ impl Mirror {
     }
 }
 
-/// The origin of a topic. It outlives the mirror, because it is needed to mirror the topic back to its source.
+/// The *origin* of a topic: its source and its state. It outlives the mirror, because it is needed to mirror the topic back to its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicMirror {
     pub mirror: Uuid,
@@ -188,7 +187,9 @@ impl TopicMirrorState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MirrorOutcome {
+    /// A *promotion* makes a topic writable once it has all records of the source.
     Promoted,
+    /// A *failover* makes a topic writable without waiting for the source.
     FailedOver,
 }
 

@@ -49,7 +49,7 @@ impl CatalogImage {
         self.topics.values().chain(self.retained.values().map(|retained| &retained.topic))
     }
 
-    /// The stored topics that were deleted under this name, restored or not, each with the time of that deletion.
+    /// The *former topics* of a name: the stored topics that were deleted under it, restored or not, each with the time of that deletion.
     pub fn former_topics(&self, name: &str) -> impl Iterator<Item = (Uuid, i64)> {
         self.former_names.get(name).into_iter().flatten().map(|(id, deleted_ms)| (*id, *deleted_ms))
     }

@@ -1,6 +1,6 @@
 //! Writes the catalog's log, and replays it into an image. Only the catalog's leader has a writer.
 //!
-//! A *snapshot* is a run of records that rebuilds the whole image. It is appended like any change, and the records
+//! A [snapshot](CatalogImage::snapshot) is appended like any change, and the records
 //! before it can then be deleted.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Builds the records that start, queue and finish moves of partitions.
 //!
-//! In a move, the *source* shard first *seals* the partition against writes, and the *target* shard then *imports* it.
+//! In a move, the source shard first seals the partition against writes, and the target shard then imports it.
 //! The leader epoch that clients see must not fall in a move; see [`Placement::epoch_offset`].
 
 use lockgate_log::store::PartitionId;

@@ -4,8 +4,7 @@
 //! A config's value comes from the first of these sources that has one: the topic, the broker configs that were set through the
 //! API, the broker's config file, and the built-in default in [`TOPIC_CONFIGS`].
 //!
-//! The file's defaults that decide how long records live are also *remembered*: stored in the catalog, so that a line
-//! that is lost from the file deletes no records.
+//! The file's defaults that decide how long records live are also [`remembered`].
 
 pub mod acknowledge;
 pub mod legacy_lz4;

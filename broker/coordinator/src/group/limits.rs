@@ -81,8 +81,7 @@ pub const ZONE_SETTLE_TIME: Duration = Duration::from_secs(30);
 /// After this time a group with racks is assigned again, even if the zones keep changing.
 pub const MAX_ZONE_SETTLE_TIME: Duration = Duration::from_secs(600);
 
-/// The most links in an assignment by zones. A link pairs a kind of partition (by subscribers and zone) with a class of
-/// members (by subscription and zone). A usual group has nine links. The computing time grows with the square of their
+/// The most links in an assignment by zones. A usual group has nine. The computing time grows with the square of their
 /// number, and is tens of milliseconds at this limit.
 pub const MAX_ZONE_LINKS: usize = 2_500;
 

@@ -40,8 +40,7 @@ impl GroupMemory {
     }
 }
 
-/// Decides whether a change fits into the memory limit. A part of the limit, the *reserve*, is only for principals that
-/// use little memory.
+/// Decides whether a change fits into the memory limit. That is a [`SharedLimit`], with a reserve.
 #[derive(Clone, Copy)]
 pub(super) struct MemoryRoom<'a> {
     /// The memory of all groups. It is `None` only in tests without a limit.

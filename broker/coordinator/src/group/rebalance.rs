@@ -4,7 +4,7 @@
 //! 2. The group holds back the response to each JoinGroup.
 //! 3. When all members have joined, or at the deadline, a new generation begins and all responses are sent.
 //!
-//! A group that was empty holds the responses back for an *initial delay*, so that members which start together need
+//! A group that was empty holds the responses back for an [initial delay](JoinTimer::Initial), so that members which start together need
 //! only one rebalance.
 
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! Keeps the offsets of a deleted topic while it can be restored, and gives them back when it is.
 //!
 //! Offsets are stored by topic name, and a new topic may take the name of a deleted one. So the deleted topic's offsets
-//! are *parked*: moved to an *alias*, which is a name made from the topic's id. When the topic is restored, they are
+//! are *parked*: moved to its [`id_alias`]. When the topic is restored, they are
 //! *unparked*: moved to its current name. An offset that needs either step is *misplaced*.
 //!
 //! | Event | The offsets of the topic with id 7 are under |
 //! |---|---|
 //! | The group commits for `orders`, which has id 7. | `orders` |
-//! | `orders` is deleted, and can still be restored: it is in its *grace period*. | the alias of 7 |
+//! | `orders` is deleted, and is [retained](lockgate_catalog::retained). | the alias of 7 |
 //! | A new `orders` with id 8 gets commits. | the alias of 7 |
 //! | Topic 7 is restored as `old-orders`. | `old-orders` |
 //!

@@ -1,7 +1,7 @@
 //! Regular expressions that clients send to select topics or transactional ids. They match whole names. Kafka's syntax is RE2's, which
 //! the library almost supports: see [`re2`].
 //!
-//! A short pattern can be expensive to compile or to match, so both are paid from a budget. It counts *steps*, not time, so that all
+//! A short pattern can be expensive to compile or to match, so both are paid from a budget. It counts [steps](limits), not time, so that all
 //! brokers give the same answer under any load.
 //!
 //! Matching builds an automaton as it goes. A known transition costs next to nothing. A new one costs as much as the states at its

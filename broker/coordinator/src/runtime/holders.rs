@@ -1,8 +1,6 @@
 //! Who holds the groups or transactional ids of a coordinator, and whether a principal may create another one.
 //!
-//! An entry's *holder* is the principal that has created it. All principals share one limit of entries. Beyond that
-//! limit there is a *reserve*, which is only for principals that hold few entries: at most [`SharedLimit::little`]. So
-//! one principal that fills the limit does not lock out the others.
+//! An entry counts for the principal that has created it. All principals share one [`SharedLimit`] of entries, with its reserve.
 //!
 //! A principal with many entries must not get the reserve after a restart. So its entries get *holder records*, which name
 //! the principal, and which other readers of the topic skip. Most clusters need none: see [`needs_holder_record`].

@@ -28,7 +28,7 @@ pub trait MarkerWriter: Send + Sync + 'static {
     fn write<'a>(&'a self, topic: &'a str, partition: i32, marker: EndMarker) -> BoxFuture<'a, bool>;
 
     /// Returns the id and the deletion time (ms) of each topic that was deleted under this name and is still stored. To address
-    /// such a topic, [`Self::write`] takes an *alias*: a name that is made from the topic's id.
+    /// such a topic, [`Self::write`] takes its [`id_alias`](lockgate_catalog::retained::id_alias).
     fn former_topics(&self, _name: &str) -> Vec<(Uuid, i64)> {
         Vec::new()
     }

@@ -1,7 +1,8 @@
 //! Transactions with a topic that was deleted with a grace period, and may be restored.
 //!
-//! A transaction knows only the names of its topics. Its markers also go to the *former* topics: those that had one of these names
-//! while the transaction was open. So if such a topic is restored, the transaction has the same outcome there as in its other topics.
+//! A transaction knows only the names of its topics. Its markers also go to the
+//! [former topics](lockgate_catalog::CatalogImage::former_topics) that had one of these names while the transaction was open. So if
+//! such a topic is restored, the transaction has the same outcome there as in its other topics.
 
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ impl TransactionCoordinator {
         self.decide(entry, latest, decision).await
     }
 
-    /// Returns the [aliases](super::MarkerWriter::former_topics) of the former topics with this name that may have records of
+    /// Returns the [`id_alias`] of each of the former topics with this name that may have records of
     /// the transaction.
     pub(super) fn former_topics_of(&self, transaction: &Transaction, topic: &str) -> Vec<Arc<str>> {
         let earliest_ms = transaction.started_ms.saturating_sub(DELETION_CLOCK_MARGIN_MS);

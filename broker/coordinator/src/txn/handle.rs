@@ -81,8 +81,7 @@ impl TransactionHandle {
     }
 }
 
-/// Reads a partition. Returns the latest state of each transactional id, and the *holders*: the principals that created the
-/// ids, towards whose limits they count. Holders are stored in records of their own.
+/// Reads a partition. Returns the latest state of each transactional id, and their holders.
 pub(super) async fn read_transactions(
     log: &dyn StateLog,
     partition: i32,

@@ -4,7 +4,7 @@
 //! partitions in the session's [ready queue](super::ready): it reads their logs and acquires records. If they have
 //! nothing, the fetch parks.
 //!
-//! A partition is *cold* if its next records are only in object storage. No read waits for them: the fetch starts to load them,
+//! No read waits for the records of a [`ColdPartition`]: the fetch starts to load them,
 //! and is woken when they arrive.
 
 use std::collections::VecDeque;

@@ -1,5 +1,5 @@
 //! Share groups (KIP-932). Members share partitions, so an assignment takes effect without a revocation. For each
-//! partition the group also stores a [`delivery`] *state*: the start offset, and the progress of the records after it.
+//! partition the group also stores a [delivery state](lockgate_share_groups::state), in [`delivery`].
 //!
 //! A request first *plans* its records, which changes nothing. They are applied when they are appended, and the
 //! response waits until they are durable. Replaying them from the log leads to the same state.

@@ -1,7 +1,7 @@
 //! Assigns the tasks of a streams group. It balances the active tasks, moves as little state as it can, and puts a
 //! task's standbys into other processes, and if possible other racks.
 //!
-//! A *copy* of a task is the active task or one of its standbys. A member's *load* is its number of copies. A *rack* is
+//! A member's *load* is its number of task copies, active or standby. A *rack* is
 //! a process's values of the configured tags, such as `[zone-a, cluster-1]`.
 //!
 //! The steps are:

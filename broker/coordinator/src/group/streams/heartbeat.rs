@@ -8,8 +8,8 @@
 //!    *initial rebalance delay*.
 //! 4. The member's tasks move one step towards its target, and are sent in the response.
 //!
-//! Three sets of a member's tasks appear here: it *owns* those that it reports, is *assigned* those that it may run now,
-//! and has those that the assignor has chosen as its *target*.
+//! Three sets of a member's tasks appear here: it owns those that it reports, its current assignment has those that it may
+//! run now, and its target assignment has those that the assignor has chosen.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! Places partitions on members. The goals are, in this order: an even load, partitions in their member's zone, and
 //! few changes of owner.
-//!
-//! - A *zone* is an availability zone, Kafka's rack.
 //! - A *unit* is a set of partitions that go to one member together. Its *owner* is the member that has it now.
 //! - A *subscription* is a set of topics that one or more members subscribe to.
 //! - The *audience* of a unit is the set of subscriptions that include its topics.
