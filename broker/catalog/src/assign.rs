@@ -16,11 +16,10 @@ impl CatalogImage {
     /// Chooses a shard for each of `count` new partitions of a topic. It prefers the shards with the fewest partitions of this
     /// topic, and among those the one with the fewest partitions of all topics.
     ///
-    /// `existing_shards` has the shard of each partition that the topic has already. A single broker has no shards, so its
-    /// result is empty.
-    pub fn assign_shards(&self, existing_shards: &[u32], count: i32) -> Vec<u32> {
+    /// A single broker has no shards, so its result is empty.
+    pub fn assign_shards(&self, shards_of_existing_partitions: &[u32], count: i32) -> Vec<u32> {
         let mut topic_partitions_by_shard: BTreeMap<u32, usize> = BTreeMap::new();
-        for shard in existing_shards {
+        for shard in shards_of_existing_partitions {
             *topic_partitions_by_shard.entry(*shard).or_default() += 1;
         }
 

@@ -19,7 +19,7 @@ use crate::CatalogRecord;
 use crate::topic_config::remembered::DefaultsSection;
 
 /// The hidden config with a broker's report is named by this prefix and the broker's address.
-const REPORT_PREFIX: &str = "lockgate.settings.";
+const REPORT_CONFIG_PREFIX: &str = "lockgate.settings.";
 
 /// A reported value with this prefix is a checksum, because the value may be a secret.
 pub const CHECKSUM_PREFIX: &str = "checksum:";
@@ -95,23 +95,22 @@ impl CatalogRecord {
     /// The record that stores the report of a broker.
     pub fn settings_of(address: &str, report: &SettingsReport) -> Self {
         let value = Some(serde_json::json!(report).to_string());
-        Self::BrokerConfig { name: format!("{REPORT_PREFIX}{address}"), value }
+        Self::BrokerConfig { name: format!("{REPORT_CONFIG_PREFIX}{address}"), value }
     }
 
     pub fn remove_settings_of(address: &str) -> Self {
-        Self::BrokerConfig { name: format!("{REPORT_PREFIX}{address}"), value: None }
+        Self::BrokerConfig { name: format!("{REPORT_CONFIG_PREFIX}{address}"), value: None }
     }
 }
 
 impl BrokerSettings {
-    /// Whether the broker config with this name is one of the hidden configs that [`Self::apply`] reads.
-    pub(crate) fn is_stored_in(config: &str) -> bool {
-        config.starts_with(REPORT_PREFIX)
+    pub(crate) fn is_report_config(config: &str) -> bool {
+        config.starts_with(REPORT_CONFIG_PREFIX)
     }
 
     /// Stores the report in a hidden broker config. A missing or unreadable value removes the report.
     pub(crate) fn apply(&mut self, config: &str, value: Option<&str>) {
-        let Some(address) = config.strip_prefix(REPORT_PREFIX) else { return };
+        let Some(address) = config.strip_prefix(REPORT_CONFIG_PREFIX) else { return };
         match value.and_then(|value| serde_json::from_str(value).ok()) {
             Some(report) => self.reports.insert(address.to_owned(), report),
             None => self.reports.remove(address),

@@ -26,33 +26,31 @@ const MAX_HISTORY_BYTES: usize = 4 << 20;
 #[derive(Default)]
 pub(super) struct UpdateHistory {
     updates: VecDeque<HistoryEntry>,
-    /// The size of the records of all `updates`.
-    bytes: usize,
+    record_bytes: usize,
 }
 
 struct HistoryEntry {
-    /// The version of the image that the update applies to.
-    base: u64,
+    base_version: u64,
     update: CatalogUpdate,
 }
 
 impl UpdateHistory {
     /// Adds the change from `base` to `version`, and drops the oldest changes if the history gets too large.
     pub(super) fn push(&mut self, base: u64, version: u64, records: Vec<Bytes>) {
-        self.bytes += size(&records);
+        self.record_bytes += total_bytes(&records);
         let update = CatalogUpdate { base: Some(base), version, records };
-        self.updates.push_back(HistoryEntry { base, update });
+        self.updates.push_back(HistoryEntry { base_version: base, update });
 
         // The newest change is always kept, even if it is larger than the limit.
         while self.updates.len() > 1 && self.exceeds_limits() {
             if let Some(oldest) = self.updates.pop_front() {
-                self.bytes -= size(&oldest.update.records);
+                self.record_bytes -= total_bytes(&oldest.update.records);
             }
         }
     }
 
     fn exceeds_limits(&self) -> bool {
-        self.updates.len() > MAX_HISTORY_UPDATES || self.bytes > MAX_HISTORY_BYTES
+        self.updates.len() > MAX_HISTORY_UPDATES || self.record_bytes > MAX_HISTORY_BYTES
     }
 
     /// Removes all changes. The leader does so after it has reread its log, because the history may then have a gap.
@@ -62,20 +60,19 @@ impl UpdateHistory {
 
     /// The change that begins at this version.
     fn update_after(&self, version: u64) -> Option<&CatalogUpdate> {
-        let index = self.updates.binary_search_by_key(&version, |entry| entry.base).ok()?;
+        let index = self.updates.binary_search_by_key(&version, |entry| entry.base_version).ok()?;
         self.updates.get(index).map(|entry| &entry.update)
     }
 }
 
-fn size(records: &[Bytes]) -> usize {
+fn total_bytes(records: &[Bytes]) -> usize {
     records.iter().map(Bytes::len).sum()
 }
 
 enum NextUpdate {
     Change(CatalogUpdate),
     Snapshot(Arc<CatalogImage>),
-    /// The follower is up to date.
-    Nothing,
+    UpToDate,
 }
 
 enum Wakeup {
@@ -106,7 +103,7 @@ impl FeedFollower {
             let update = match self.next_update() {
                 NextUpdate::Change(update) => update,
                 NextUpdate::Snapshot(image) => snapshot_update(&image)?,
-                NextUpdate::Nothing => match self.wait_for_version().await {
+                NextUpdate::UpToDate => match self.wait_for_version().await {
                     Wakeup::NewVersion => continue,
                     Wakeup::FeedEnded => return None,
                 },
@@ -135,7 +132,7 @@ impl FeedFollower {
         let image = self.catalog.image();
         let Some(version) = self.version else { return NextUpdate::Snapshot(image) };
         if version == image.version {
-            return NextUpdate::Nothing;
+            return NextUpdate::UpToDate;
         }
 
         match history.update_after(version) {
@@ -212,14 +209,14 @@ impl Catalog {
             return Err(CatalogError::Feed("this broker leads the catalog itself".to_owned()));
         }
         let current = self.image();
-        if role.usable && version <= current.version {
+        if role.has_read_catalog && version <= current.version {
             return Ok(current.version);
         }
 
         let mut image = starting_image(&current, base, version)?;
         batch.apply(&mut image);
         image.version = version;
-        role.usable = true;
+        role.has_read_catalog = true;
         self.publish(image);
         Ok(version)
     }

@@ -182,12 +182,12 @@ impl Catalog {
         outcome.send_replace(Some(answer.map(drop)));
 
         if is_outdated {
-            let earlier_rejections = self.rejections_in_a_row.fetch_add(1, Ordering::Relaxed);
+            let earlier_rejections = self.outdated_proposals_in_a_row.fetch_add(1, Ordering::Relaxed);
             let pause_ms = RETRY_PAUSES_MS[earlier_rejections.min(RETRY_PAUSES_MS.len() - 1)];
             let _ = timeout(NEWER_IMAGE_TIMEOUT, self.wait_until_version(base_version + 1)).await;
             sleep(Duration::from_millis(pause_ms)).await;
         } else {
-            self.rejections_in_a_row.store(0, Ordering::Relaxed);
+            self.outdated_proposals_in_a_row.store(0, Ordering::Relaxed);
         }
         drop(turn);
     }

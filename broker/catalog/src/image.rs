@@ -270,7 +270,7 @@ impl CatalogImage {
     fn set_broker_config(&mut self, name: &str, value: Option<&str>) {
         if name == schema_ids::CONFIG_NAME {
             self.schema_ids.apply(value);
-        } else if BrokerSettings::is_stored_in(name) {
+        } else if BrokerSettings::is_report_config(name) {
             Arc::make_mut(&mut self.broker_settings).apply(name, value);
         } else if !format::is_obsolete_config(name) {
             let configs = Arc::make_mut(&mut self.broker_configs);

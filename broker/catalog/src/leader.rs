@@ -2,7 +2,7 @@
 //!
 //! A *commit* has these steps:
 //!
-//! 1. Lock the log's writer. Read the log again if the writer is *stale*: the log may have records that the image lacks.
+//! 1. Lock the log's writer. Read the log again if it may have records that the image lacks.
 //! 2. Let this broker's [group](super::group) of changes decide on the newest image, or check that a proposal is based on it.
 //! 3. Append the records to the log.
 //! 4. Publish the new image, so that this broker's readers and the followers see it.
@@ -32,8 +32,7 @@ use super::{Catalog, CatalogError, CatalogImage, CatalogLog, CatalogRole};
 /// How long the leader's own changes wait for a follower to repeat a proposal that was outdated. Otherwise a steady stream of
 /// them would outdate every proposal.
 const RETRY_WAIT: Duration = Duration::from_millis(50);
-/// How many such proposals may come before a group of the leader's own changes.
-const MAX_RETRIES_FIRST: usize = 2;
+const MAX_RETRIES_BEFORE_OWN_CHANGES: usize = 2;
 /// The answer to a proposal that has outdated others is delayed by this time, so that those come before its sender's next one.
 const YIELD_PAUSE: Duration = Duration::from_millis(25);
 
@@ -185,7 +184,7 @@ impl Catalog {
     async fn lock_writer(&self, leader: &CatalogLeader) -> Result<LockedWriter, ProposeError> {
         let locking = Arc::clone(&leader.writer).lock_owned();
         let mut writer = leader.while_leading(locking).await.map_err(|_| not_leader_error())?;
-        if writer.stale {
+        if writer.needs_reread {
             self.reread(leader, &mut writer).await.map_err(ProposeError::Unknown)?;
         }
         Ok(writer)
@@ -193,7 +192,7 @@ impl Catalog {
 
     /// Locks the writer for this broker's own changes, after followers have had the chance to repeat outdated proposals.
     pub(super) async fn lock_writer_after_retries(&self, leader: &CatalogLeader) -> Result<LockedWriter, ProposeError> {
-        for _ in 0..MAX_RETRIES_FIRST {
+        for _ in 0..MAX_RETRIES_BEFORE_OWN_CHANGES {
             let writer = self.lock_writer(leader).await?;
             if !leader.expects_retry.swap(false, Ordering::Relaxed) {
                 return Ok(writer);
@@ -245,7 +244,7 @@ impl Catalog {
         leader.check_term(&role)?;
         if let Err(error) = self.refuse_older_image(&image) {
             // The image is not published, so the next change has to read the log again.
-            writer.stale = true;
+            writer.needs_reread = true;
             return Err(error);
         }
 
@@ -279,7 +278,7 @@ impl Catalog {
             Ok(written) => written,
             Err(error) => {
                 // The log may have a part of the snapshot, beyond the image's version. So the next change has to read it again.
-                writer.stale = true;
+                writer.needs_reread = true;
                 return Err(error);
             }
         };

@@ -136,8 +136,7 @@ pub struct Catalog {
     /// The changes that this broker proposes next, as a follower. A leader has a group of its own, so that it never waits for the
     /// answer of its predecessor.
     open_proposal: OpenGroup,
-    /// How many of this broker's last proposals were outdated.
-    rejections_in_a_row: AtomicUsize,
+    outdated_proposals_in_a_row: AtomicUsize,
     /// This lock is held while the image is replaced, so that no new watch misses a revocation.
     password_watches: parking_lot::Mutex<PasswordWatches>,
 }
@@ -147,15 +146,14 @@ struct CatalogRole {
     leader: Option<Arc<CatalogLeader>>,
     /// Increases each time this broker stops leading.
     term: u64,
-    /// Whether a complete catalog has been read.
-    usable: bool,
+    has_read_catalog: bool,
 }
 
 impl CatalogRole {
     fn begin_term(&mut self, leader: Arc<CatalogLeader>) {
         self.end_term();
         self.leader = Some(leader);
-        self.usable = true;
+        self.has_read_catalog = true;
     }
 
     fn end_term(&mut self) {
@@ -200,7 +198,7 @@ impl Catalog {
             role: parking_lot::Mutex::default(),
             controller,
             open_proposal: OpenGroup::default(),
-            rejections_in_a_row: AtomicUsize::new(0),
+            outdated_proposals_in_a_row: AtomicUsize::new(0),
             password_watches: parking_lot::Mutex::default(),
         })
     }
@@ -217,7 +215,7 @@ impl Catalog {
     }
 
     pub fn is_usable(&self) -> bool {
-        self.role.lock().usable
+        self.role.lock().has_read_catalog
     }
 
     pub async fn wait_until_usable(&self) {

@@ -45,7 +45,7 @@ pub fn topic_of_subject(subject: &str) -> Option<&str> {
 
 /// Finds the namespace whose prefix the name starts with. Prefixes do not overlap, so the only candidate is the greatest prefix
 /// that does not sort after the name.
-fn find<'a>(map: &'a BTreeMap<String, Arc<StoredNamespace>>, name: &str) -> Option<&'a StoredNamespace> {
+fn find_by_prefix<'a>(map: &'a BTreeMap<String, Arc<StoredNamespace>>, name: &str) -> Option<&'a StoredNamespace> {
     let (prefix, namespace) = map.range::<str, _>((Bound::Unbounded, Bound::Included(name))).next_back()?;
     name.starts_with(prefix).then_some(namespace)
 }
@@ -86,9 +86,13 @@ impl Namespaces {
         }
 
         match resource {
-            ResourceType::Topic => find(&self.by_prefix, name).or_else(|| find(&self.by_dead_letter_prefix, name)),
+            ResourceType::Topic => {
+                find_by_prefix(&self.by_prefix, name).or_else(|| find_by_prefix(&self.by_dead_letter_prefix, name))
+            }
             ResourceType::Subject if let Some(topic) = topic_of_subject(name) => self.of(ResourceType::Topic, topic),
-            ResourceType::Subject | ResourceType::Group | ResourceType::TransactionalId => find(&self.by_prefix, name),
+            ResourceType::Subject | ResourceType::Group | ResourceType::TransactionalId => {
+                find_by_prefix(&self.by_prefix, name)
+            }
             ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => None,
         }
     }

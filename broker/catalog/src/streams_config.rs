@@ -17,7 +17,7 @@ pub(crate) const SESSION_TIMEOUT: &str = "streams.session.timeout.ms";
 pub(crate) const TASK_OFFSET_INTERVAL: &str = "streams.task.offset.interval.ms";
 pub(crate) const WARMUP_REPLICAS: &str = "streams.num.warmup.replicas";
 
-/// The maximum number of client tags that count for the placement of standby tasks. Kafka Streams has the same limit.
+/// Kafka Streams has the same limit.
 const MAX_RACK_TAGS: usize = 5;
 
 /// The configs of streams groups. Each has a dynamic broker config as its default.

@@ -9,9 +9,8 @@ use super::batch::CatalogBatch;
 use super::{CatalogError, CatalogImage, CatalogLog, CatalogRecord};
 
 /// The log is replaced by a snapshot when it has twice the records that the image needs, plus this many.
-const SNAPSHOT_SLACK: usize = 20_000;
-/// Records per atomic batch of a snapshot, to limit the size of batches.
-const SNAPSHOT_BATCH: usize = 1_000;
+const SNAPSHOT_SLACK_RECORDS: usize = 20_000;
+const SNAPSHOT_RECORDS_PER_BATCH: usize = 1_000;
 
 /// Where a snapshot is in the log.
 pub(super) struct WrittenSnapshot {
@@ -28,20 +27,20 @@ struct ReplayedLog {
 pub(super) struct CatalogLogWriter {
     log: Box<dyn CatalogLog>,
     records_in_log: usize,
-    /// Whether the outcome of an append is unknown. The log is then read again before the next change.
-    pub(super) stale: bool,
+    /// Set while the outcome of an append is unknown.
+    pub(super) needs_reread: bool,
 }
 
 impl CatalogLogWriter {
     pub(super) async fn open(log: Box<dyn CatalogLog>) -> Result<(Self, CatalogImage), CatalogError> {
         let ReplayedLog { image, records_in_log } = replay(log.as_ref()).await?;
-        Ok((Self { log, records_in_log, stale: false }, image))
+        Ok((Self { log, records_in_log, needs_reread: false }, image))
     }
 
     pub(super) async fn reread(&mut self) -> Result<CatalogImage, CatalogError> {
         let ReplayedLog { image, records_in_log } = replay(self.log.as_ref()).await?;
         self.records_in_log = records_in_log;
-        self.stale = false;
+        self.needs_reread = false;
         Ok(image)
     }
 
@@ -49,17 +48,16 @@ impl CatalogLogWriter {
     pub(super) async fn append(&mut self, encoded: Vec<Bytes>) -> Result<u64, CatalogError> {
         let count = encoded.len();
         // The flag is set before the await: if the caller is dropped meanwhile, the outcome is unknown.
-        self.stale = true;
+        self.needs_reread = true;
         let offset = self.log.append(encoded).await?;
-        self.stale = false;
+        self.needs_reread = false;
         self.records_in_log += count;
         Ok(offset as u64 + count as u64)
     }
 
     /// Whether the log has many more records than the image needs.
     pub(super) fn is_long(&self, image: &CatalogImage) -> bool {
-        // An estimate of the number of records in a snapshot.
-        let needed_records = image.topics.len()
+        let estimated_snapshot_records = image.topics.len()
             + image.acls.len()
             + image.users.len()
             + image.broker_configs.len()
@@ -69,7 +67,7 @@ impl CatalogLogWriter {
             + image.former_names.values().map(|ids| ids.len()).sum::<usize>()
             + image.quotas.values().map(|values| values.len()).sum::<usize>()
             + image.moves.record_count();
-        self.records_in_log >= needed_records * 2 + SNAPSHOT_SLACK
+        self.records_in_log >= estimated_snapshot_records * 2 + SNAPSHOT_SLACK_RECORDS
     }
 
     /// Appends a snapshot of the image, in several batches.
@@ -77,7 +75,7 @@ impl CatalogLogWriter {
         let records = image.snapshot();
         let mut start_offset = image.version;
         let mut version = image.version;
-        for (index, batch) in records.chunks(SNAPSHOT_BATCH).enumerate() {
+        for (index, batch) in records.chunks(SNAPSHOT_RECORDS_PER_BATCH).enumerate() {
             let encoded_records = CatalogBatch::encode(batch.to_vec())?.into_encoded();
             version = self.append(encoded_records).await?;
             if index == 0 {

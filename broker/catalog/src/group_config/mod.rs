@@ -85,11 +85,11 @@ impl GroupTimes {
         }
     }
 
-    /// Checks that the session timeout is within `allowed_ms`. `prefix`, such as `consumer`, starts the config's name in the error.
-    fn validate_session_bounds(self, prefix: &str, allowed_ms: &RangeInclusive<u64>) -> Result<(), String> {
+    /// Checks that the session timeout is within `allowed_ms`.
+    fn validate_session_bounds(self, config_prefix: &str, allowed_ms: &RangeInclusive<u64>) -> Result<(), String> {
         let session_ms = self.session_timeout.as_millis() as u64;
         if !allowed_ms.contains(&session_ms) {
-            let name = format!("{prefix}.session.timeout.ms");
+            let name = format!("{config_prefix}.session.timeout.ms");
             return Err(format!(
                 "{name} must be from {} to {}, but it is {session_ms}",
                 allowed_ms.start(),
@@ -99,35 +99,37 @@ impl GroupTimes {
         Ok(())
     }
 
-    /// Checks that the session timeout is longer than the heartbeat interval. `prefix` starts the configs' names in the error.
-    fn validate(self, prefix: &str) -> Result<(), String> {
+    /// Checks that the session timeout is longer than the heartbeat interval.
+    fn validate(self, config_prefix: &str) -> Result<(), String> {
         if self.heartbeat_interval >= self.session_timeout {
-            let name = format!("{prefix}.session.timeout.ms");
+            let name = format!("{config_prefix}.session.timeout.ms");
             let session = self.session_timeout.as_millis() as u64;
             let interval = self.heartbeat_interval.as_millis();
-            return Err(format!("{name} ({session}) must be greater than {prefix}.heartbeat.interval.ms ({interval})"));
+            return Err(format!(
+                "{name} ({session}) must be greater than {config_prefix}.heartbeat.interval.ms ({interval})"
+            ));
         }
         Ok(())
     }
 }
 
-/// Checks configs of a group that depend on each other. `session_timeouts` are the allowed ones (milliseconds).
+/// Checks configs of a group that depend on each other.
 pub fn validate_together(
     configs: &BTreeMap<String, String>,
     defaults: GroupTimes,
     image: &CatalogImage,
-    session_timeouts: RangeInclusive<u64>,
+    allowed_session_timeouts_ms: RangeInclusive<u64>,
 ) -> Result<(), String> {
     let consumer_times = defaults.with(configs);
     // The bounds apply only to a timeout that the group sets itself.
     if configs.contains_key(SESSION_TIMEOUT) {
-        consumer_times.validate_session_bounds("consumer", &session_timeouts)?;
+        consumer_times.validate_session_bounds("consumer", &allowed_session_timeouts_ms)?;
     }
     consumer_times.validate("consumer")?;
 
     let streams_times = StreamsConfig::new(Some(configs), &image.broker_configs).times;
     if configs.contains_key(streams_config::SESSION_TIMEOUT) {
-        streams_times.validate_session_bounds("streams", &session_timeouts)?;
+        streams_times.validate_session_bounds("streams", &allowed_session_timeouts_ms)?;
     }
     streams_times.validate("streams")
 }
@@ -137,7 +139,7 @@ pub fn validate_together(
 pub fn validate_streams_defaults(
     new_broker_configs: &BTreeMap<String, String>,
     image: &CatalogImage,
-    session_timeouts: RangeInclusive<u64>,
+    allowed_session_timeouts_ms: RangeInclusive<u64>,
 ) -> Result<(), String> {
     let new_defaults = StreamsConfig::defaults(new_broker_configs).times;
     let old_defaults = StreamsConfig::defaults(&image.broker_configs).times;
@@ -146,7 +148,7 @@ pub fn validate_streams_defaults(
     }
 
     if new_broker_configs.contains_key("group.streams.session.timeout.ms") {
-        new_defaults.validate_session_bounds("group.streams", &session_timeouts)?;
+        new_defaults.validate_session_bounds("group.streams", &allowed_session_timeouts_ms)?;
     }
     new_defaults.validate("group.streams")?;
 

@@ -4,8 +4,7 @@ use super::{ASSIGNOR_OFFLOAD, HEARTBEAT_INTERVAL, MAX_LAG, SESSION_TIMEOUT};
 use crate::topic_config::{ConfigDefinition, ConfigType, ValidValues};
 use crate::{share_config, streams_config};
 
-/// The largest value of a config of type `Int`.
-const INT: i64 = i32::MAX as i64;
+const INT_MAX: i64 = i32::MAX as i64;
 
 /// Every group config, sorted by name. `broker_name` is the broker config with the default, or empty if there is none.
 pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
@@ -14,7 +13,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "",
         kind: ConfigType::Long,
         default: "0",
-        valid: ValidValues::Number(0, i64::MAX),
+        valid: ValidValues::Number { min: 0, max: i64::MAX },
         doc: "Age of the oldest unread record above which an alert fires, also without members (ms); 0 for none.",
     },
     ConfigDefinition {
@@ -22,7 +21,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.consumer.heartbeat.interval.ms",
         kind: ConfigType::Int,
         default: "5000",
-        valid: ValidValues::Number(1, INT),
+        valid: ValidValues::Number { min: 1, max: INT_MAX },
         doc: "Interval between heartbeats of members (ms); must be less than `consumer.session.timeout.ms`.",
     },
     ConfigDefinition {
@@ -30,7 +29,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.consumer.session.timeout.ms",
         kind: ConfigType::Int,
         default: "45000",
-        valid: ValidValues::Number(1, INT),
+        valid: ValidValues::Number { min: 1, max: INT_MAX },
         doc: "Time without a heartbeat after which a member is removed from the group (ms).",
     },
     ConfigDefinition {
@@ -54,7 +53,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.share.assignment.interval.ms",
         kind: ConfigType::Int,
         default: "1000",
-        valid: ValidValues::Number(0, 15_000),
+        valid: ValidValues::Number { min: 0, max: 15_000 },
         doc: "No effect; partitions are assigned as soon as the group changes.",
     },
     ConfigDefinition {
@@ -78,7 +77,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.share.delivery.count.limit",
         kind: ConfigType::Int,
         default: "5",
-        valid: ValidValues::Number(2, INT),
+        valid: ValidValues::Number { min: 2, max: INT_MAX },
         doc: "How often a record is delivered at most.",
     },
     ConfigDefinition {
@@ -86,7 +85,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.share.heartbeat.interval.ms",
         kind: ConfigType::Int,
         default: "5000",
-        valid: ValidValues::Number(1, INT),
+        valid: ValidValues::Number { min: 1, max: INT_MAX },
         doc: "Interval between heartbeats of the members of a share group (ms).",
     },
     ConfigDefinition {
@@ -102,7 +101,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.share.partition.max.record.locks",
         kind: ConfigType::Int,
         default: "2000",
-        valid: ValidValues::Number(100, INT),
+        valid: ValidValues::Number { min: 100, max: INT_MAX },
         doc: "Records of a partition that may be in flight, counted from the start offset.",
     },
     ConfigDefinition {
@@ -110,7 +109,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.share.record.lock.duration.ms",
         kind: ConfigType::Int,
         default: "30000",
-        valid: ValidValues::Number(1_000, INT),
+        valid: ValidValues::Number { min: 1_000, max: INT_MAX },
         doc: "Time for which a member holds a record before it is delivered again (ms).",
     },
     ConfigDefinition {
@@ -118,7 +117,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "",
         kind: ConfigType::Int,
         default: "3600000",
-        valid: ValidValues::Number(0, share_config::LONGEST_BACKOFF_MS as i64),
+        valid: ValidValues::Number { min: 0, max: share_config::LONGEST_BACKOFF_MS as i64 },
         doc: "Longest delay of a redelivery (ms).",
     },
     ConfigDefinition {
@@ -126,7 +125,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "",
         kind: ConfigType::Int,
         default: "0",
-        valid: ValidValues::Number(0, share_config::LONGEST_BACKOFF_MS as i64),
+        valid: ValidValues::Number { min: 0, max: share_config::LONGEST_BACKOFF_MS as i64 },
         doc: "Delay of a record's second delivery (ms), which doubles with each further one; 0 for none.",
     },
     ConfigDefinition {
@@ -142,7 +141,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.share.session.timeout.ms",
         kind: ConfigType::Int,
         default: "45000",
-        valid: ValidValues::Number(1, INT),
+        valid: ValidValues::Number { min: 1, max: INT_MAX },
         doc: "Time without a heartbeat after which a member is removed from a share group (ms).",
     },
     ConfigDefinition {
@@ -150,7 +149,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.streams.acceptable.recovery.lag",
         kind: ConfigType::Long,
         default: "10000",
-        valid: ValidValues::Number(0, i64::MAX),
+        valid: ValidValues::Number { min: 0, max: i64::MAX },
         doc: "Sent to the members of a streams group. No effect on assignments, which have no warm-up tasks.",
     },
     ConfigDefinition {
@@ -158,7 +157,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.streams.assignment.interval.ms",
         kind: ConfigType::Int,
         default: "1000",
-        valid: ValidValues::Number(0, 15_000),
+        valid: ValidValues::Number { min: 0, max: 15_000 },
         doc: "No effect; tasks are assigned as soon as the group changes.",
     },
     ConfigDefinition {
@@ -182,7 +181,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.streams.heartbeat.interval.ms",
         kind: ConfigType::Int,
         default: "5000",
-        valid: ValidValues::Number(1, INT),
+        valid: ValidValues::Number { min: 1, max: INT_MAX },
         doc: "Interval between heartbeats of the members of a streams group (ms); must be less than `streams.session.timeout.ms`.",
     },
     ConfigDefinition {
@@ -190,7 +189,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.streams.initial.rebalance.delay.ms",
         kind: ConfigType::Int,
         default: "3000",
-        valid: ValidValues::Number(0, INT),
+        valid: ValidValues::Number { min: 0, max: INT_MAX },
         doc: "Time for which an empty streams group waits for more members before it assigns tasks (ms).",
     },
     ConfigDefinition {
@@ -198,7 +197,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.streams.num.standby.replicas",
         kind: ConfigType::Int,
         default: "0",
-        valid: ValidValues::Number(0, 2),
+        valid: ValidValues::Number { min: 0, max: 2 },
         doc: "Standby tasks of each stateful task.",
     },
     ConfigDefinition {
@@ -206,7 +205,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.streams.num.warmup.replicas",
         kind: ConfigType::Int,
         default: "2",
-        valid: ValidValues::Number(0, 20),
+        valid: ValidValues::Number { min: 0, max: 20 },
         doc: "No effect; there are no warm-up tasks.",
     },
     ConfigDefinition {
@@ -222,7 +221,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.streams.session.timeout.ms",
         kind: ConfigType::Int,
         default: "45000",
-        valid: ValidValues::Number(1, INT),
+        valid: ValidValues::Number { min: 1, max: INT_MAX },
         doc: "Time without a heartbeat after which a member is removed from a streams group (ms).",
     },
     ConfigDefinition {
@@ -230,7 +229,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         broker_name: "group.streams.task.offset.interval.ms",
         kind: ConfigType::Int,
         default: "60000",
-        valid: ValidValues::Number(15_000, INT),
+        valid: ValidValues::Number { min: 15_000, max: INT_MAX },
         doc: "Interval in which the members of a streams group report the offsets of their tasks (ms).",
     },
 ];

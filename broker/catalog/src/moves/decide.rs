@@ -83,7 +83,7 @@ impl MovePlan {
         let running_move = self.image.moves.running.get(&id).cloned();
         self.check_possible(placement, to)?;
 
-        let is_chosen_by_person = cause.pins();
+        let is_chosen_by_person = cause.is_chosen_by_person();
         if is_chosen_by_person {
             self.pin(id, placement);
         } else {
@@ -162,7 +162,7 @@ impl MovePlan {
             "a move starts where the last ended"
         );
 
-        let is_chosen_by_person = this_move.cause.pins();
+        let is_chosen_by_person = this_move.cause.is_chosen_by_person();
         let new_placement = Placement {
             shard: this_move.to,
             move_number: number,

@@ -44,8 +44,8 @@ impl MoveCause {
         }
     }
 
-    /// Whether a person chose the target, so that balancing has to leave the partition there.
-    fn pins(self) -> bool {
+    /// Balancing has to leave the partition in a target that a person has chosen.
+    fn is_chosen_by_person(self) -> bool {
         match self {
             Self::Reassignment | Self::Cancellation => true,
             Self::Rebalance | Self::Balancer => false,
@@ -127,7 +127,7 @@ pub struct Moves {
     /// The last finished moves, oldest first.
     pub history: Arc<VecDeque<FinishedMove>>,
     /// The placements of partitions that were ever moved or pinned. All others are in the shard in which they were created.
-    placed: Arc<BTreeMap<PartitionId, Placement>>,
+    placements: Arc<BTreeMap<PartitionId, Placement>>,
 }
 
 /// The range of map keys that covers all partitions of a topic.
@@ -145,7 +145,7 @@ fn remove_topic<T: Clone>(map: &mut Arc<BTreeMap<PartitionId, T>>, topic: Uuid) 
 impl Moves {
     /// The placement of a partition that was ever moved or pinned. Cheaper than [`CatalogImage::placement`].
     pub fn placed(&self, id: PartitionId) -> Option<Placement> {
-        self.placed.get(&id).copied()
+        self.placements.get(&id).copied()
     }
 
     /// Whether no partition is moving, or was ever moved or pinned.
@@ -161,7 +161,7 @@ impl Moves {
     /// Returns a copy of `topic` that has the current shards of its moved partitions. A topic record may name outdated shards.
     pub(crate) fn with_current_shards(&self, topic: &Topic) -> Topic {
         let mut topic = topic.clone();
-        for (id, placement) in self.placed.range(partitions_of(topic.id)) {
+        for (id, placement) in self.placements.range(partitions_of(topic.id)) {
             if let Some(shard) = topic.shards.get_mut(id.index as usize) {
                 *shard = placement.shard;
             }
@@ -171,7 +171,7 @@ impl Moves {
 
     pub(crate) fn forget_topic(&mut self, topic: Uuid) {
         remove_topic(&mut self.running, topic);
-        remove_topic(&mut self.placed, topic);
+        remove_topic(&mut self.placements, topic);
     }
 
     pub(crate) fn add_to_history(&mut self, finished: &FinishedMove) {
@@ -189,12 +189,12 @@ impl Moves {
 
     /// The number of records that [`Self::snapshot`] returns.
     pub(crate) fn record_count(&self) -> usize {
-        self.placed.len() + self.running.len() + self.history.len()
+        self.placements.len() + self.running.len() + self.history.len()
     }
 
     /// The records that rebuild this part of the image. They have to be applied after the records of the topics.
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = CatalogRecord> {
-        let placements = self.placed.iter().map(|(id, placement)| placed_record(*id, *placement));
+        let placements = self.placements.iter().map(|(id, placement)| placed_record(*id, *placement));
         let running_moves = self.running.values().cloned().map(CatalogRecord::MoveStarted);
         let finished_moves = self.history.iter().cloned().map(CatalogRecord::MoveFinished);
         placements.chain(running_moves).chain(finished_moves)
@@ -232,7 +232,7 @@ impl CatalogImage {
             return;
         }
 
-        Arc::make_mut(&mut self.moves.placed).insert(id, placement);
+        Arc::make_mut(&mut self.moves.placements).insert(id, placement);
         if self.moves.running.get(&id).is_some_and(|running| running.number <= placement.move_number) {
             Arc::make_mut(&mut self.moves.running).remove(&id);
         }

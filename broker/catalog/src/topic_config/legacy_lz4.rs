@@ -8,15 +8,18 @@ use std::convert::Infallible;
 use super::TopicDefaults;
 use crate::{Catalog, CatalogError, CatalogRecord, ChangeError};
 
-/// The name of the broker config that is the marker. It is stored data, and so cannot change.
-const MARKER: &str = "lockgate.mask.min.insync.replicas";
+/// This name is stored data, and so cannot change.
+const MARKER_CONFIG_NAME: &str = "lockgate.mask.min.insync.replicas";
 
 /// Marks a catalog that has never been changed, and so has no topics.
 pub async fn mark_new_catalog(catalog: &Catalog) -> Result<(), CatalogError> {
     let change = catalog.change(|image| {
         let mut records = Vec::new();
         if image.version == 0 {
-            records.push(CatalogRecord::BrokerConfig { name: MARKER.to_owned(), value: Some("true".to_owned()) });
+            records.push(CatalogRecord::BrokerConfig {
+                name: MARKER_CONFIG_NAME.to_owned(),
+                value: Some("true".to_owned()),
+            });
         }
         Ok::<_, Infallible>((records, ()))
     });
@@ -24,7 +27,7 @@ pub async fn mark_new_catalog(catalog: &Catalog) -> Result<(), CatalogError> {
 }
 
 pub(super) fn may_be_stored(defaults: &TopicDefaults) -> bool {
-    !defaults.dynamic.contains_key(MARKER)
+    !defaults.dynamic.contains_key(MARKER_CONFIG_NAME)
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use lockgate_log::{CleanupPolicy, CompressionType, LogConfig, TimestampType, Wri
 
 use self::remembered::LifetimeConfig;
 pub use self::table::TOPIC_CONFIGS;
-use self::table::{DESCRIBED_IF_SET, RECORD_NAME_STRATEGY, TOPIC_RECORD_NAME_STRATEGY};
+use self::table::{PREFIXES_DESCRIBED_IF_SET, RECORD_NAME_STRATEGY, TOPIC_RECORD_NAME_STRATEGY};
 pub use self::values::{check_length, check_value, list_items, normalize};
 pub use self::vendors::VENDOR_CONFIGS;
 
@@ -51,10 +51,15 @@ pub enum ConfigSource {
 #[derive(Clone, Copy, Debug)]
 pub enum ValidValues {
     Boolean,
-    /// An integer from the first to the second number, inclusive.
-    Number(i64, i64),
-    /// An integer in the range of the first two numbers, or exactly the third number.
-    NumberOr(i64, i64, i64),
+    Number {
+        min: i64,
+        max: i64,
+    },
+    NumberOr {
+        min: i64,
+        max: i64,
+        other: i64,
+    },
     /// A fraction from 0 to 1.
     Ratio,
     OneOf(&'static [&'static str]),
@@ -64,9 +69,11 @@ pub enum ValidValues {
     ThrottledReplicas,
     /// See [`OffsetReset`](crate::share_config::OffsetReset).
     OffsetReset,
-    /// A config of a feature that Lockgate lacks. The first text is the only valid value, which turns the feature off.
-    /// The second one names the feature in the error message.
-    Unsupported(&'static str, &'static str),
+    /// A config of a feature that Lockgate lacks, so that it can only be turned off.
+    Unsupported {
+        off_value: &'static str,
+        feature: &'static str,
+    },
     Any,
 }
 
@@ -172,7 +179,7 @@ impl<'a> EffectiveConfig<'a> {
         if is_set {
             return true;
         }
-        !DESCRIBED_IF_SET.iter().any(|prefix| self.config.name.starts_with(prefix))
+        !PREFIXES_DESCRIBED_IF_SET.iter().any(|prefix| self.config.name.starts_with(prefix))
     }
 }
 

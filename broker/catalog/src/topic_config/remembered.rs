@@ -73,7 +73,7 @@ impl LifetimeConfig {
         if self == Self::CleanupPolicy {
             return list_items(value).any(|policy| !has_policy(other, policy));
         }
-        limit(value) < limit(other)
+        parse_limit(value) < parse_limit(other)
     }
 
     /// The value that keeps records longest among these files. Returns `None` if there are no files, or if they disagree on the
@@ -83,7 +83,7 @@ impl LifetimeConfig {
         let mut values = files.iter().map(|file| file.get(self.name()).map_or(fallback, |value| value.trim()));
 
         if self != Self::CleanupPolicy {
-            return values.max_by_key(|value| limit(value));
+            return values.max_by_key(|value| parse_limit(value));
         }
 
         let first_policy = values.next()?;
@@ -99,7 +99,7 @@ fn has_policy(policies: &str, policy: &str) -> bool {
 }
 
 /// Parses a time or size for comparison. A negative value means "no limit": it does not parse, and so becomes `u64::MAX`.
-fn limit(value: &str) -> u64 {
+fn parse_limit(value: &str) -> u64 {
     value.parse().unwrap_or(u64::MAX)
 }
 

@@ -13,33 +13,33 @@ const fn config(
     ConfigDefinition { name, broker_name, kind, default, valid, doc }
 }
 
-// The largest values of the types `Int` and `Long`, the latter also as text.
-const INT: i64 = i32::MAX as i64;
-const LONG: i64 = i64::MAX;
-const LONG_MAX: &str = "9223372036854775807";
+const INT_MAX: i64 = i32::MAX as i64;
+const LONG_MAX: i64 = i64::MAX;
+const LONG_MAX_TEXT: &str = "9223372036854775807";
 /// Kafka's default of `max.decompressed.message.bytes`, the size of Java's largest array.
 const NO_RECORD_LIMIT: &str = "2147483639";
 
-const THROTTLED: &str = "No effect; partitions have no replicas.";
-const OWN_FLUSH: &str = "No effect; records are flushed when producers wait for acknowledgements.";
-const TIERED: &str = "No effect; there is no tiered storage.";
-const OLD_FORMATS: &str = "No effect; records always have format 2. Kafka 4.0 removed this config.";
-const ONLY_DEFAULT: &str = "Only the default is accepted, so that topic definitions from Kafka can be used.";
-const GZIP_LEVEL: &str = "Level for compressing batches when `compression.type` is `gzip`; -1 is the codec's default.";
-const LZ4_LEVEL: &str = "No effect; batches are compressed with lz4's fast mode, as with Kafka's default level.";
-const ZSTD_LEVEL: &str = "Level for compressing batches when `compression.type` is `zstd`.";
-const KEY_VALIDATION: &str = "Refuses records whose key lacks the id of a schema that is registered for the topic.";
-const VALUE_VALIDATION: &str = "Refuses records whose value lacks the id of a schema that is registered for the topic.";
-const STRATEGY: &str = "The serializers' subject name strategy, which selects the subjects for validation.";
+const THROTTLED_REPLICAS_DOC: &str = "No effect; partitions have no replicas.";
+const FLUSH_DOC: &str = "No effect; records are flushed when producers wait for acknowledgements.";
+const TIERED_STORAGE_DOC: &str = "No effect; there is no tiered storage.";
+const OLD_FORMATS_DOC: &str = "No effect; records always have format 2. Kafka 4.0 removed this config.";
+const ONLY_DEFAULT_DOC: &str = "Only the default is accepted, so that topic definitions from Kafka can be used.";
+const GZIP_LEVEL_DOC: &str =
+    "Level for compressing batches when `compression.type` is `gzip`; -1 is the codec's default.";
+const LZ4_LEVEL_DOC: &str = "No effect; batches are compressed with lz4's fast mode, as with Kafka's default level.";
+const ZSTD_LEVEL_DOC: &str = "Level for compressing batches when `compression.type` is `zstd`.";
+const KEY_VALIDATION_DOC: &str = "Refuses records whose key lacks the id of a schema that is registered for the topic.";
+const VALUE_VALIDATION_DOC: &str =
+    "Refuses records whose value lacks the id of a schema that is registered for the topic.";
+const STRATEGY_DOC: &str = "The serializers' subject name strategy, which selects the subjects for validation.";
 
 const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
 pub(super) const TOPIC_RECORD_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
 pub(super) const RECORD_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
 pub(super) const STRATEGIES: &[&str] = &[TOPIC_NAME_STRATEGY, TOPIC_RECORD_NAME_STRATEGY, RECORD_NAME_STRATEGY];
 
-/// Name prefixes of the configs that DescribeConfigs lists only if they are set. Tools copy the listed configs to Apache Kafka,
-/// and some of its releases refuse these.
-pub(super) const DESCRIBED_IF_SET: &[&str] = &[
+/// Tools copy the configs that DescribeConfigs lists to Apache Kafka, and some of its releases refuse these.
+pub(super) const PREFIXES_DESCRIBED_IF_SET: &[&str] = &[
     acknowledge::NAME,
     "confluent.",
     "errors.deadletterqueue.",
@@ -74,8 +74,15 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "How old records are removed: `delete` removes them by time and size, `compact` keeps the newest record \
              of each key. Both may be set. If empty, all records are kept.",
         ),
-        config("compression.gzip.level", "compression.gzip.level", Int, "-1", NumberOr(1, 9, -1), GZIP_LEVEL),
-        config("compression.lz4.level", "compression.lz4.level", Int, "9", Number(1, 17), LZ4_LEVEL),
+        config(
+            "compression.gzip.level",
+            "compression.gzip.level",
+            Int,
+            "-1",
+            NumberOr { min: 1, max: 9, other: -1 },
+            GZIP_LEVEL_DOC,
+        ),
+        config("compression.lz4.level", "compression.lz4.level", Int, "9", Number { min: 1, max: 17 }, LZ4_LEVEL_DOC),
         config(
             "compression.type",
             "compression.type",
@@ -84,17 +91,31 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
             "Codec of stored batches; `producer` keeps the producer's codec.",
         ),
-        config("compression.zstd.level", "compression.zstd.level", Int, "3", Number(-131_072, 22), ZSTD_LEVEL),
-        config("confluent.key.schema.validation", "", Boolean, "false", ValidValues::Boolean, KEY_VALIDATION),
-        config("confluent.key.subject.name.strategy", "", String, TOPIC_NAME_STRATEGY, OneOf(STRATEGIES), STRATEGY),
-        config("confluent.value.schema.validation", "", Boolean, "false", ValidValues::Boolean, VALUE_VALIDATION),
-        config("confluent.value.subject.name.strategy", "", String, TOPIC_NAME_STRATEGY, OneOf(STRATEGIES), STRATEGY),
+        config(
+            "compression.zstd.level",
+            "compression.zstd.level",
+            Int,
+            "3",
+            Number { min: -131_072, max: 22 },
+            ZSTD_LEVEL_DOC,
+        ),
+        config("confluent.key.schema.validation", "", Boolean, "false", ValidValues::Boolean, KEY_VALIDATION_DOC),
+        config("confluent.key.subject.name.strategy", "", String, TOPIC_NAME_STRATEGY, OneOf(STRATEGIES), STRATEGY_DOC),
+        config("confluent.value.schema.validation", "", Boolean, "false", ValidValues::Boolean, VALUE_VALIDATION_DOC),
+        config(
+            "confluent.value.subject.name.strategy",
+            "",
+            String,
+            TOPIC_NAME_STRATEGY,
+            OneOf(STRATEGIES),
+            STRATEGY_DOC,
+        ),
         config(
             "delete.retention.ms",
             "log.cleaner.delete.retention.ms",
             Long,
             "86400000",
-            Number(0, LONG),
+            Number { min: 0, max: LONG_MAX },
             "Time for which a compacted topic keeps tombstones, so that slow consumers see the deletion (ms).",
         ),
         config(
@@ -110,29 +131,36 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "log.segment.delete.delay.ms",
             Long,
             "60000",
-            Number(0, LONG),
+            Number { min: 0, max: LONG_MAX },
             "No effect; files stay readable until open reads have finished.",
         ),
-        config("flush.messages", "log.flush.interval.messages", Long, LONG_MAX, Number(1, LONG), OWN_FLUSH),
-        config("flush.ms", "log.flush.interval.ms", Long, LONG_MAX, Number(0, LONG), OWN_FLUSH),
-        config("follower.replication.throttled.replicas", "", List, "", ThrottledReplicas, THROTTLED),
+        config(
+            "flush.messages",
+            "log.flush.interval.messages",
+            Long,
+            LONG_MAX_TEXT,
+            Number { min: 1, max: LONG_MAX },
+            FLUSH_DOC,
+        ),
+        config("flush.ms", "log.flush.interval.ms", Long, LONG_MAX_TEXT, Number { min: 0, max: LONG_MAX }, FLUSH_DOC),
+        config("follower.replication.throttled.replicas", "", List, "", ThrottledReplicas, THROTTLED_REPLICAS_DOC),
         config(
             "index.interval.bytes",
             "log.index.interval.bytes",
             Int,
             "4096",
-            Number(0, INT),
+            Number { min: 0, max: INT_MAX },
             "No effect; the broker chooses the density of its indexes.",
         ),
-        config("leader.replication.throttled.replicas", "", List, "", ThrottledReplicas, THROTTLED),
-        config("local.retention.bytes", "", Long, "-2", Number(-2, LONG), TIERED),
-        config("local.retention.ms", "", Long, "-2", Number(-2, LONG), TIERED),
+        config("leader.replication.throttled.replicas", "", List, "", ThrottledReplicas, THROTTLED_REPLICAS_DOC),
+        config("local.retention.bytes", "", Long, "-2", Number { min: -2, max: LONG_MAX }, TIERED_STORAGE_DOC),
+        config("local.retention.ms", "", Long, "-2", Number { min: -2, max: LONG_MAX }, TIERED_STORAGE_DOC),
         config(
             "max.compaction.lag.ms",
             "log.cleaner.max.compaction.lag.ms",
             Long,
-            LONG_MAX,
-            Number(1, LONG),
+            LONG_MAX_TEXT,
+            Number { min: 1, max: LONG_MAX },
             "Maximum time before a record of a compacted topic is compacted (ms).",
         ),
         config(
@@ -140,41 +168,41 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "",
             Int,
             NO_RECORD_LIMIT,
-            Unsupported(NO_RECORD_LIMIT, "a topic's own limit for decompressed records"),
-            ONLY_DEFAULT,
+            Unsupported { off_value: NO_RECORD_LIMIT, feature: "a topic's own limit for decompressed records" },
+            ONLY_DEFAULT_DOC,
         ),
         config(
             "max.message.bytes",
             "message.max.bytes",
             Int,
             "1048588",
-            Number(0, INT),
+            Number { min: 0, max: INT_MAX },
             "Maximum size of a record batch as sent by the producer (bytes).",
         ),
-        config("message.downconversion.enable", "", Boolean, "true", ValidValues::Boolean, OLD_FORMATS),
-        config("message.format.version", "", String, "3.0-IV1", ValidValues::Any, OLD_FORMATS),
+        config("message.downconversion.enable", "", Boolean, "true", ValidValues::Boolean, OLD_FORMATS_DOC),
+        config("message.format.version", "", String, "3.0-IV1", ValidValues::Any, OLD_FORMATS_DOC),
         config(
             "message.timestamp.after.max.ms",
             "log.message.timestamp.after.max.ms",
             Long,
             "3600000",
-            Number(0, LONG),
+            Number { min: 0, max: LONG_MAX },
             "How far a record's own timestamp may be ahead of the broker's clock.",
         ),
         config(
             "message.timestamp.before.max.ms",
             "log.message.timestamp.before.max.ms",
             Long,
-            LONG_MAX,
-            Number(0, LONG),
+            LONG_MAX_TEXT,
+            Number { min: 0, max: LONG_MAX },
             "How far a record's own timestamp may be behind the broker's clock.",
         ),
         config(
             "message.timestamp.difference.max.ms",
             "",
             Long,
-            LONG_MAX,
-            Number(0, LONG),
+            LONG_MAX_TEXT,
+            Number { min: 0, max: LONG_MAX },
             "Kafka 3's name for both `message.timestamp.after.max.ms` and `message.timestamp.before.max.ms`. A limit that \
              the topic has in one of those takes precedence.",
         ),
@@ -199,7 +227,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "log.cleaner.min.compaction.lag.ms",
             Long,
             "0",
-            Number(0, LONG),
+            Number { min: 0, max: LONG_MAX },
             "Minimum time before a record of a compacted topic is compacted (ms).",
         ),
         config(
@@ -207,7 +235,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "min.insync.replicas",
             Int,
             "1",
-            Number(1, INT),
+            Number { min: 1, max: INT_MAX },
             "No effect; records are durable without replicas. Described as 1 with `mask_min_insync_replicas`.",
         ),
         config(
@@ -218,17 +246,17 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             ValidValues::Boolean,
             "No effect; the broker decides by itself how segment files grow.",
         ),
-        config("remote.copy.lag.bytes", "", Long, "-1", Number(-1, LONG), TIERED),
-        config("remote.copy.lag.ms", "", Long, "0", Number(-1, LONG), TIERED),
-        config("remote.log.copy.disable", "", Boolean, "false", ValidValues::Boolean, TIERED),
-        config("remote.log.delete.on.disable", "", Boolean, "false", ValidValues::Boolean, TIERED),
-        config("remote.storage.enable", "", Boolean, "false", ValidValues::Boolean, TIERED),
+        config("remote.copy.lag.bytes", "", Long, "-1", Number { min: -1, max: LONG_MAX }, TIERED_STORAGE_DOC),
+        config("remote.copy.lag.ms", "", Long, "0", Number { min: -1, max: LONG_MAX }, TIERED_STORAGE_DOC),
+        config("remote.log.copy.disable", "", Boolean, "false", ValidValues::Boolean, TIERED_STORAGE_DOC),
+        config("remote.log.delete.on.disable", "", Boolean, "false", ValidValues::Boolean, TIERED_STORAGE_DOC),
+        config("remote.storage.enable", "", Boolean, "false", ValidValues::Boolean, TIERED_STORAGE_DOC),
         config(
             "retention.bytes",
             "log.retention.bytes",
             Long,
             "-1",
-            Number(-1, LONG),
+            Number { min: -1, max: LONG_MAX },
             "Largest size of a partition before its oldest segments are deleted; -1 means without limit.",
         ),
         config(
@@ -236,7 +264,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "log.retention.ms",
             Long,
             "604800000",
-            Number(-1, LONG),
+            Number { min: -1, max: LONG_MAX },
             "How long records are kept; -1 means forever.",
         ),
         config(
@@ -245,7 +273,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             Int,
             "1073741824",
             // Kafka's minimum (KIP-1030), to avoid a file for every few batches.
-            Number(1 << 20, INT),
+            Number { min: 1 << 20, max: INT_MAX },
             "Size at which a segment is closed and the next one begins.",
         ),
         config(
@@ -253,7 +281,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "log.index.size.max.bytes",
             Int,
             "10485760",
-            Number(4, INT),
+            Number { min: 4, max: INT_MAX },
             "No effect; the broker chooses the size of its indexes.",
         ),
         config(
@@ -261,7 +289,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "log.roll.jitter.ms",
             Long,
             "0",
-            Number(0, LONG),
+            Number { min: 0, max: LONG_MAX },
             "Maximum random time by which segments are closed earlier than `segment.ms`, different for each partition \
              (ms).",
         ),
@@ -270,7 +298,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = {
             "log.roll.ms",
             Long,
             "604800000",
-            Number(1, LONG),
+            Number { min: 1, max: LONG_MAX },
             "Age at which a segment is closed even when it is small.",
         ),
         config(

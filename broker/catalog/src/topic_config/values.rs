@@ -13,13 +13,13 @@ pub fn check_value(name: &str, kind: ConfigType, valid: ValidValues, value: &str
     match valid {
         ValidValues::Boolean if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") => Ok(()),
         ValidValues::Boolean => invalid("Expected value to be either true or false"),
-        ValidValues::Number(min, max) => match text.parse::<i64>().ok().filter(|number| type_holds(kind, *number)) {
+        ValidValues::Number { min, max } => match text.parse::<i64>().ok().filter(|number| fits_type(kind, *number)) {
             Some(number) if number < min => invalid(&format!("Value must be at least {min}")),
             Some(number) if number > max => invalid(&format!("Value must be no more than {max}")),
             Some(_) => Ok(()),
             None => invalid(&format!("Not a number of type {}", type_name(kind))),
         },
-        ValidValues::NumberOr(min, max, other) => match text.parse::<i64>() {
+        ValidValues::NumberOr { min, max, other } => match text.parse::<i64>() {
             Ok(number) if (min..=max).contains(&number) || number == other => Ok(()),
             Ok(_) => invalid(&format!("Value must be between {min} and {max} or equal to {other}")),
             Err(_) => invalid(&format!("Not a number of type {}", type_name(kind))),
@@ -46,25 +46,27 @@ pub fn check_value(name: &str, kind: ConfigType, valid: ValidValues, value: &str
              format 'by_duration:<PnDTnHnMn.nS>'."
         )),
         ValidValues::Any => Ok(()),
-        ValidValues::Unsupported(accepted, _) if text.eq_ignore_ascii_case(accepted) => Ok(()),
-        ValidValues::Unsupported(accepted, feature) => {
-            invalid(&format!("Lockgate does not support {feature}; remove the config, or set it to {accepted}"))
+        ValidValues::Unsupported { off_value, .. } if text.eq_ignore_ascii_case(off_value) => Ok(()),
+        ValidValues::Unsupported { off_value, feature } => {
+            invalid(&format!("Lockgate does not support {feature}; remove the config, or set it to {off_value}"))
         }
-        ValidValues::ThrottledReplicas if text.is_empty() || text == "*" || list_items(text).all(is_replica) => Ok(()),
+        ValidValues::ThrottledReplicas
+            if text.is_empty() || text == "*" || list_items(text).all(is_partition_and_broker) =>
+        {
+            Ok(())
+        }
         ValidValues::ThrottledReplicas => {
             invalid("Must be the literal '*' or a list of replicas in the form [partitionId]:[brokerId]")
         }
     }
 }
 
-/// Whether an item has the form `partition:broker`.
-fn is_replica(item: &str) -> bool {
+fn is_partition_and_broker(item: &str) -> bool {
     item.split_once(':')
         .is_some_and(|(partition, broker)| partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok())
 }
 
-/// Whether the number is within the range of the type.
-fn type_holds(kind: ConfigType, number: i64) -> bool {
+fn fits_type(kind: ConfigType, number: i64) -> bool {
     match kind {
         ConfigType::Int => i32::try_from(number).is_ok(),
         ConfigType::Short => i16::try_from(number).is_ok(),

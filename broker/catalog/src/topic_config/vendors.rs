@@ -13,24 +13,23 @@ const fn switch(name: &'static str) -> ConfigDefinition {
 }
 
 const fn number(name: &'static str) -> ConfigDefinition {
-    ignored(name, ConfigType::Long, "-1", ValidValues::Number(i64::MIN, i64::MAX))
+    ignored(name, ConfigType::Long, "-1", ValidValues::Number { min: i64::MIN, max: i64::MAX })
 }
 
 const fn text(name: &'static str) -> ConfigDefinition {
     ignored(name, ConfigType::String, "", ValidValues::Any)
 }
 
-/// A config that accepts only `value`, because any other value would turn on `feature`, which Lockgate lacks.
-const fn only(name: &'static str, value: &'static str, feature: &'static str) -> ConfigDefinition {
-    ignored(name, ConfigType::String, value, ValidValues::Unsupported(value, feature))
+const fn unsupported(name: &'static str, off_value: &'static str, feature: &'static str) -> ConfigDefinition {
+    ignored(name, ConfigType::String, off_value, ValidValues::Unsupported { off_value, feature })
 }
 
 /// The configs by name. They are described only for topics that have them, and mirrors do not copy them.
 pub static VENDOR_CONFIGS: &[ConfigDefinition] = &[
-    only("compaction.strategy", "offset", "compaction by timestamp or header"),
+    unsupported("compaction.strategy", "offset", "compaction by timestamp or header"),
     text("confluent.placement.constraints"),
     number("confluent.prefer.tier.fetch.ms"),
-    only("confluent.schema.validation.context.name", "default", "validation in a schema context"),
+    unsupported("confluent.schema.validation.context.name", "default", "validation in a schema context"),
     switch("confluent.segment.speculative.prefetch.enable"),
     text("confluent.tier.cleaner.compact.min.efficiency"),
     number("confluent.tier.cleaner.compact.segment.min.bytes"),
@@ -50,21 +49,21 @@ pub static VENDOR_CONFIGS: &[ConfigDefinition] = &[
     switch("redpanda.cloud_topic.enabled"),
     switch("redpanda.iceberg.delete"),
     text("redpanda.iceberg.invalid.record.action"),
-    only("redpanda.iceberg.mode", "disabled", "Iceberg tables"),
+    unsupported("redpanda.iceberg.mode", "disabled", "Iceberg tables"),
     text("redpanda.iceberg.partition.spec"),
     number("redpanda.iceberg.target.lag.ms"),
-    only("redpanda.key.schema.id.validation", "false", "this name for confluent.key.schema.validation"),
+    unsupported("redpanda.key.schema.id.validation", "false", "this name for confluent.key.schema.validation"),
     text("redpanda.key.subject.name.strategy"),
     text("redpanda.leaders.preference"),
     switch("redpanda.remote.allowgaps"),
-    only("redpanda.remote.delete", "true", "keeping a deleted topic's records without a time limit"),
+    unsupported("redpanda.remote.delete", "true", "keeping a deleted topic's records without a time limit"),
     switch("redpanda.remote.read"),
-    only("redpanda.remote.recovery", "false", "recovery from Redpanda's bucket"),
+    unsupported("redpanda.remote.recovery", "false", "recovery from Redpanda's bucket"),
     switch("redpanda.remote.write"),
-    only("redpanda.schema.registry.context", ".", "validation in a schema context"),
+    unsupported("redpanda.schema.registry.context", ".", "validation in a schema context"),
     text("redpanda.storage.mode"),
     text("redpanda.storage.mode.impl"),
-    only("redpanda.value.schema.id.validation", "false", "this name for confluent.value.schema.validation"),
+    unsupported("redpanda.value.schema.id.validation", "false", "this name for confluent.value.schema.validation"),
     text("redpanda.value.subject.name.strategy"),
     text("remote.log.msk.disable.policy"),
     number("replication.factor"),

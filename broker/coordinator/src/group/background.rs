@@ -19,6 +19,7 @@ use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::loaded::LoadedPartition;
 use super::lock::GroupLock;
 use super::state::{CurrentTime, Group};
+use super::timers::DueTimer;
 use crate::runtime::{Coordinator, CoordinatorRuntime, LoadedState};
 
 const MAX_SLEEP: Duration = Duration::from_secs(3_600);
@@ -91,10 +92,10 @@ impl GroupCoordinator {
             let wake_at = self.timers.next().unwrap_or_else(|| Instant::now() + MAX_SLEEP);
             tokio::select! {
                 () = tokio::time::sleep_until(wake_at) => {}
-                () = self.timers.next_changed.notified() => {}
+                () = self.timers.earliest_changed.notified() => {}
             }
 
-            for (due_at, entry) in self.timers.due(Instant::now()) {
+            for DueTimer { due_at, entry } in self.timers.take_due(Instant::now()) {
                 if self.lacked_lease_recently(entry.partition) {
                     // The members could not send heartbeats, so their sessions must not expire yet.
                     self.timers.add(Instant::now() + LEASE_CHECK_INTERVAL, &entry);
@@ -149,18 +150,21 @@ impl GroupCoordinator {
 
     fn note_missing_leases(&self) {
         let now = Instant::now();
-        let mut without_lease = self.without_lease.lock();
-        without_lease.retain(|_, lacked_at| now.duration_since(*lacked_at) < LEASE_GRACE_PERIOD);
+        let mut lease_last_missing_at = self.lease_last_missing_at.lock();
+        lease_last_missing_at.retain(|_, lacked_at| now.duration_since(*lacked_at) < LEASE_GRACE_PERIOD);
         for partition in self.runtime.partitions.iter() {
             let is_loaded = partition.error().is_none();
             if is_loaded && !self.runtime.log.has_lease(partition.index) {
-                without_lease.insert(partition.index, now);
+                lease_last_missing_at.insert(partition.index, now);
             }
         }
     }
 
     fn lacked_lease_recently(&self, partition: i32) -> bool {
-        self.without_lease.lock().get(&partition).is_some_and(|lacked_at| lacked_at.elapsed() < LEASE_GRACE_PERIOD)
+        self.lease_last_missing_at
+            .lock()
+            .get(&partition)
+            .is_some_and(|lacked_at| lacked_at.elapsed() < LEASE_GRACE_PERIOD)
     }
 
     async fn run_offset_expiration(self: &Arc<Self>) {

@@ -19,8 +19,7 @@ const MAX_LOG_LINES_PER_SECOND: usize = 100;
 
 #[derive(Default)]
 pub struct RebalanceCauses {
-    /// Newest first.
-    recent: Mutex<VecDeque<Cause>>,
+    newest_first: Mutex<VecDeque<Cause>>,
     log_limiter: Mutex<LogRateLimiter>,
 }
 
@@ -28,7 +27,7 @@ pub struct RebalanceCauses {
 #[derive(Default)]
 struct LogRateLimiter {
     window_start: Option<Instant>,
-    causes: usize,
+    causes_in_window: usize,
 }
 
 impl LogRateLimiter {
@@ -38,12 +37,12 @@ impl LogRateLimiter {
         let mut suppressed_lines = 0;
         let starts_new_window = self.window_start.is_none_or(|window_start| (now - window_start).as_secs() >= 1);
         if starts_new_window {
-            suppressed_lines = self.causes.saturating_sub(MAX_LOG_LINES_PER_SECOND);
-            *self = Self { window_start: Some(now), causes: 0 };
+            suppressed_lines = self.causes_in_window.saturating_sub(MAX_LOG_LINES_PER_SECOND);
+            *self = Self { window_start: Some(now), causes_in_window: 0 };
         }
 
-        self.causes += 1;
-        if self.causes <= MAX_LOG_LINES_PER_SECOND { Some(suppressed_lines) } else { None }
+        self.causes_in_window += 1;
+        if self.causes_in_window <= MAX_LOG_LINES_PER_SECOND { Some(suppressed_lines) } else { None }
     }
 }
 
@@ -57,25 +56,25 @@ impl RebalanceCauses {
     pub(super) fn add(&self, group: &Arc<str>, text: &str) {
         let text = printable(text, MAX_CAUSE_CHARS);
         let at = Instant::now();
-        let log_permit = self.log_limiter.lock().admit(at);
-        if let Some(suppressed) = log_permit {
+        let suppressed_if_logged = self.log_limiter.lock().admit(at);
+        if let Some(suppressed) = suppressed_if_logged {
             tracing::info!(%group, cause = text, suppressed, "group rebalances");
         }
 
-        let mut causes = self.recent.lock();
+        let mut causes = self.newest_first.lock();
         causes.push_front(Cause { group: group.clone(), at, text });
         causes.truncate(MAX_RECENT_CAUSES);
     }
 
     /// Returns the causes of a group's recent rebalances, newest first.
     pub fn of(&self, group: &str) -> Vec<ClientEvent> {
-        self.recent.lock().iter().filter(|cause| *cause.group == *group).map(Cause::event).collect()
+        self.newest_first.lock().iter().filter(|cause| *cause.group == *group).map(Cause::event).collect()
     }
 
     /// The causes of all groups that have any, by group, each newest first.
     pub fn by_group(&self) -> BTreeMap<String, Vec<ClientEvent>> {
         let mut groups: BTreeMap<String, Vec<ClientEvent>> = BTreeMap::new();
-        for cause in &*self.recent.lock() {
+        for cause in &*self.newest_first.lock() {
             groups.entry(cause.group.to_string()).or_default().push(cause.event());
         }
         groups
@@ -100,13 +99,13 @@ pub(super) fn describe(member: &str, client: MemberClient<'_>, event: &str) -> S
 
 impl ClassicGroup {
     /// Records that a member has caused a rebalance.
-    /// `reason` is the client's own (KIP-800), and may be empty. Java's clients send up to 255 characters.
-    pub(super) fn note_cause(&mut self, id: &str, event: &str, reason: &str) {
+    /// The client's reason (KIP-800) may be empty. Java's clients send up to 255 characters.
+    pub(super) fn note_cause(&mut self, id: &str, event: &str, client_reason: &str) {
         if let Some(member) = self.members.get(id) {
-            let event = format!("{event}: {reason:.255}");
+            let event = format!("{event}: {client_reason:.255}");
             let client = MemberClient { id: &member.client_id, host: &member.client_host };
             // An empty reason leaves the separator at the end of the text.
-            self.new_causes.push(describe(id, client, event.trim_end_matches(": ")));
+            self.unrecorded_causes.push(describe(id, client, event.trim_end_matches(": ")));
         }
     }
 }

@@ -132,7 +132,7 @@ impl GroupCoordinator {
 
     fn record_rebalance_causes(&self, entry: &GroupEntry, group: &mut Group) {
         let GroupKind::Classic(classic) = &mut group.kind else { return };
-        for cause in std::mem::take(&mut classic.new_causes) {
+        for cause in std::mem::take(&mut classic.unrecorded_causes) {
             self.causes.add(&entry.id, &cause);
         }
     }

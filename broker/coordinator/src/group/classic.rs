@@ -40,10 +40,9 @@ pub(super) enum JoinTimer {
     /// The first members of an empty group wait for more members. This *initial delay* has one or more periods.
     Initial {
         at: Instant,
-        /// The time that is left for further periods.
-        remaining: Duration,
-        /// Whether a member has joined in the current period. Only then does another one follow.
-        new_member_added: bool,
+        time_for_further_periods: Duration,
+        /// Without a new member, no further period follows.
+        has_new_member_in_period: bool,
     },
     /// The members of a group that was not empty have to join again by `at`.
     Rebalance { at: Instant },
@@ -63,8 +62,7 @@ pub(super) struct ClassicGroup {
     pub(super) leader: Option<Arc<str>>,
     /// In the order in which they have joined.
     pub(super) members: IndexMap<Arc<str>, ClassicMember>,
-    /// Member ids by instance id.
-    pub(super) static_members: HashMap<Arc<str>, Arc<str>>,
+    pub(super) member_ids_by_instance: HashMap<Arc<str>, Arc<str>>,
     /// Member ids that were given to new clients, each with the deadline for joining with that id.
     pub(super) unused_member_ids: HashMap<Arc<str>, Instant>,
     pub(super) unsynced_members: HashSet<Arc<str>>,
@@ -74,7 +72,7 @@ pub(super) struct ClassicGroup {
     /// The writes that the current request needs. The coordinator appends them before it releases the group's lock.
     pub(super) metadata_writes: Vec<MetadataWrite>,
     /// The rebalance causes of the current request. The coordinator takes them before it releases the group's lock.
-    pub(super) new_causes: Vec<String>,
+    pub(super) unrecorded_causes: Vec<String>,
 }
 
 impl ClassicGroup {
@@ -89,10 +87,10 @@ impl ClassicGroup {
             protocol: None,
             leader: None,
             members: IndexMap::new(),
-            static_members: HashMap::new(),
+            member_ids_by_instance: HashMap::new(),
             unused_member_ids: HashMap::new(),
             unsynced_members: HashSet::new(),
-            new_causes: Vec::new(),
+            unrecorded_causes: Vec::new(),
             join_timer: None,
             sync_deadline: None,
             metadata_writes: Vec::new(),
@@ -116,7 +114,7 @@ impl ClassicGroup {
         for member in value.members {
             let member = ClassicMember::from_record(member, value.protocol.as_ref(), now.at);
             if let Some(instance) = &member.instance {
-                group.static_members.insert(Arc::clone(instance), Arc::clone(&member.id));
+                group.member_ids_by_instance.insert(Arc::clone(instance), Arc::clone(&member.id));
             }
             group.members.insert(Arc::clone(&member.id), member);
         }
@@ -165,7 +163,7 @@ impl ClassicGroup {
     /// Checks that the member exists, and that the instance id, if there is one, belongs to it.
     pub(super) fn check_member(&self, member: &str, instance: Option<&Arc<str>>) -> Result<(), ResponseError> {
         if let Some(instance) = instance {
-            match self.static_members.get(instance) {
+            match self.member_ids_by_instance.get(instance) {
                 None => return Err(ResponseError::UnknownMemberId),
                 Some(current) if &**current != member => return Err(ResponseError::FencedInstanceId),
                 Some(_) => {}
@@ -186,7 +184,7 @@ impl ClassicGroup {
             self.protocol_type = Some(protocol_type);
         }
         if let Some(instance) = &member.instance {
-            self.static_members.insert(Arc::clone(instance), Arc::clone(&member.id));
+            self.member_ids_by_instance.insert(Arc::clone(instance), Arc::clone(&member.id));
         }
         self.leader.get_or_insert_with(|| Arc::clone(&member.id));
         self.unused_member_ids.remove(&member.id);
@@ -197,7 +195,7 @@ impl ClassicGroup {
     pub(super) fn remove(&mut self, id: &str) -> Option<ClassicMember> {
         let member = self.members.shift_remove(id)?;
         if let Some(instance) = &member.instance {
-            self.static_members.remove(instance);
+            self.member_ids_by_instance.remove(instance);
         }
         if self.is_leader(id) {
             self.leader = self.members.keys().next().cloned();
@@ -295,7 +293,7 @@ impl ClassicGroup {
         let join_deadline = self.join_timer.map(|timer| match timer {
             JoinTimer::Initial { at, .. } | JoinTimer::Rebalance { at } => at,
         });
-        let session_deadlines = self.members.values().filter_map(|member| member.deadline);
+        let session_deadlines = self.members.values().filter_map(|member| member.session_deadline);
         let unused_id_deadlines = self.unused_member_ids.values().copied();
         session_deadlines.chain(unused_id_deadlines).chain(join_deadline).chain(self.sync_deadline).min()
     }

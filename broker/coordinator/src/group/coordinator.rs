@@ -46,13 +46,11 @@ pub struct GroupCoordinator {
     pub causes: RebalanceCauses,
     pub(super) timers: GroupTimers,
     pub(super) memory: GroupMemory,
-    /// Resolves the regular expressions that are not quick.
-    pub(super) regex_queue: WorkQueue,
+    pub(super) slow_regex_queue: WorkQueue,
     /// Runs the heartbeats that make a group much larger.
-    pub(super) growing_groups: WorkQueue,
-    /// When this broker last lacked the lease for each partition of the offsets topic. Heartbeats are refused without
-    /// it, so members cannot extend their sessions.
-    pub(super) without_lease: Mutex<HashMap<i32, Instant>>,
+    pub(super) growing_group_queue: WorkQueue,
+    /// By partition of the offsets topic. Heartbeats are refused without the lease, so members cannot extend their sessions.
+    pub(super) lease_last_missing_at: Mutex<HashMap<i32, Instant>>,
 }
 
 /// This many comparisons of names, or moves of members in their list, take as long as one of [`MAX_QUICK_ITEMS`].
@@ -120,9 +118,9 @@ impl GroupCoordinator {
             causes: RebalanceCauses::default(),
             timers: GroupTimers::default(),
             memory: GroupMemory::default(),
-            regex_queue: WorkQueue::default(),
-            growing_groups: WorkQueue::default(),
-            without_lease: Mutex::default(),
+            slow_regex_queue: WorkQueue::default(),
+            growing_group_queue: WorkQueue::default(),
+            lease_last_missing_at: Mutex::default(),
         })
     }
 

@@ -5,7 +5,7 @@
 
 use std::num::NonZeroU16;
 
-use super::mirrored::COPIED_TIMESTAMP;
+use super::mirrored::COPIED_COMMIT_TIMESTAMP;
 use super::offsets::GroupOffsets;
 use super::records::OffsetCommitValue;
 
@@ -30,7 +30,7 @@ impl GroupOffsets {
     /// Whether the group has offsets, and committed none of them after its first hour.
     pub(super) fn are_all_of_first_hour(&self) -> bool {
         let is_early = |value: &OffsetCommitValue| {
-            value.second_of_first_hour.is_some() || value.commit_timestamp == COPIED_TIMESTAMP
+            value.second_of_first_hour.is_some() || value.commit_timestamp == COPIED_COMMIT_TIMESTAMP
         };
         self.iter().next().is_some() && self.iter().all(|stored| is_early(stored.value))
     }
@@ -50,7 +50,7 @@ mod tests {
                 commit_timestamp,
                 expire_timestamp: None,
                 second_of_first_hour: match commit_timestamp {
-                    COPIED_TIMESTAMP => None,
+                    COPIED_COMMIT_TIMESTAMP => None,
                     _ => offsets.second_of_first_hour(commit_timestamp),
                 },
                 topic_id: None,
@@ -67,8 +67,8 @@ mod tests {
         assert!(!is_short_lived_after((1..3_610_000).step_by(300)));
         assert!(!is_short_lived_after([5, 86_400_000]), "a nightly job");
         assert!(
-            is_short_lived_after([86_400_000, COPIED_TIMESTAMP])
-                && !is_short_lived_after([5, 86_400_000, COPIED_TIMESTAMP])
+            is_short_lived_after([86_400_000, COPIED_COMMIT_TIMESTAMP])
+                && !is_short_lived_after([5, 86_400_000, COPIED_COMMIT_TIMESTAMP])
         );
         assert!(!is_short_lived_after([]), "it has no offsets");
     }

@@ -25,7 +25,7 @@ use crate::runtime::{StateLog, StoredHolders, log_skipped_record};
 type OffsetsByPartition = HashMap<TopicPartition, OffsetCommitValue>;
 
 /// A group numbers its appends from 1, to track which are durable. Loaded offsets get 0, which always counts as durable.
-const ALREADY_DURABLE: u64 = 0;
+const LOADED_CHANGE_NUMBER: u64 = 0;
 
 /// The latest values of all keys in a partition.
 #[derive(Default)]
@@ -36,8 +36,8 @@ pub(super) struct LoadedPartition {
     streams_groups: HashMap<Arc<str>, StreamsGroup>,
     share_groups: HashMap<Arc<str>, ShareGroup>,
     offsets: HashMap<Arc<str>, OffsetsByPartition>,
-    /// Offsets of open transactions, by group and producer id.
-    pending: HashMap<Arc<str>, HashMap<i64, OffsetsByPartition>>,
+    /// Offsets of open transactions.
+    pending_by_group_and_producer: HashMap<Arc<str>, HashMap<i64, OffsetsByPartition>>,
 }
 
 impl LoadedPartition {
@@ -126,7 +126,7 @@ impl LoadedPartition {
             && let Some(value) = value
         {
             let value = OffsetCommitValue::decode(value)?;
-            let producers = self.pending.entry(group).or_default();
+            let producers = self.pending_by_group_and_producer.entry(group).or_default();
             producers.entry(producer_id).or_default().insert((topic, partition), value);
         }
         Ok(())
@@ -134,7 +134,7 @@ impl LoadedPartition {
 
     /// Drops pending offsets that a later commit without a transaction replaces.
     fn remove_pending(&mut self, group: &str, partition: &TopicPartition) {
-        if let Some(producers) = self.pending.get_mut(group) {
+        if let Some(producers) = self.pending_by_group_and_producer.get_mut(group) {
             for offsets in producers.values_mut() {
                 offsets.remove(partition);
             }
@@ -142,13 +142,13 @@ impl LoadedPartition {
     }
 
     fn end_transaction(&mut self, marker: &EndMarker) {
-        for (group, producers) in &mut self.pending {
+        for (group, producers) in &mut self.pending_by_group_and_producer {
             let Some(offsets) = producers.remove(&marker.producer_id) else { continue };
             if marker.commit {
                 self.offsets.entry(Arc::clone(group)).or_default().extend(offsets);
             }
         }
-        self.pending.retain(|_, producers| !producers.is_empty());
+        self.pending_by_group_and_producer.retain(|_, producers| !producers.is_empty());
     }
 
     /// Returns the groups with their sessions started. Consumers that assign partitions themselves store only offsets,
@@ -191,10 +191,10 @@ impl LoadedPartition {
             group.kind = GroupKind::Share(Box::new(share));
         }
 
-        for (id, producers) in self.pending {
+        for (id, producers) in self.pending_by_group_and_producer {
             for (producer_id, offsets) in producers.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {
                 let group = find_or_create(&mut groups, Arc::clone(&id), settings, now);
-                group.offsets.pending.add(producer_id, offsets.into_iter().collect(), ALREADY_DURABLE);
+                group.offsets.pending.add(producer_id, offsets.into_iter().collect(), LOADED_CHANGE_NUMBER);
             }
         }
 

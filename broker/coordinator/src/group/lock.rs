@@ -19,8 +19,8 @@ use crate::runtime::detach_if_waiting;
 pub struct GroupLock {
     group: AppendLock<Group>,
     turn: tokio::sync::Mutex<()>,
-    /// The requests that have the turn or wait for it.
-    queued: AtomicUsize,
+    /// Includes the request that has the turn.
+    queued_requests: AtomicUsize,
     size: Mutex<GroupSize>,
     may_have_pending_offsets: AtomicBool,
 }
@@ -29,7 +29,7 @@ impl GroupLock {
     pub(super) fn new(group: Group) -> Self {
         Self {
             turn: tokio::sync::Mutex::new(()),
-            queued: AtomicUsize::new(0),
+            queued_requests: AtomicUsize::new(0),
             size: Mutex::new(group.size()),
             may_have_pending_offsets: AtomicBool::new(!group.offsets.pending.is_empty()),
             group: AppendLock::new(group),
@@ -50,7 +50,7 @@ impl GroupLock {
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        self.queued.load(SeqCst) > 0
+        self.queued_requests.load(SeqCst) > 0
     }
 
     /// The group's size after its last change.
@@ -89,7 +89,7 @@ impl Turn<'_> {
         }
 
         self.is_queued = true;
-        self.lock.queued.fetch_add(1, SeqCst);
+        self.lock.queued_requests.fetch_add(1, SeqCst);
         // Otherwise Tokio could make the request yield before it has its place in the queue.
         self._guard = Some(tokio::task::coop::unconstrained(self.lock.turn.lock()).await);
     }
@@ -98,7 +98,7 @@ impl Turn<'_> {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         if self.is_queued {
-            self.lock.queued.fetch_sub(1, SeqCst);
+            self.lock.queued_requests.fetch_sub(1, SeqCst);
         }
     }
 }

@@ -107,14 +107,13 @@ pub(super) struct ClassicMember {
     pub(super) rebalance_timeout: Duration,
     pub(super) protocols: Vec<GroupProtocol>,
     pub(super) assignment: Bytes,
-    /// Whether the member waits for its first generation.
-    pub(super) is_new: bool,
+    pub(super) awaits_first_generation: bool,
     /// `None` unless a JoinGroup is waiting. The same holds for `sync_reply` and a SyncGroup.
     pub(super) join_reply: Option<oneshot::Sender<JoinResult>>,
     pub(super) sync_reply: Option<oneshot::Sender<SyncResult>>,
-    /// The end of the session. It is `None` if the session ran out while a request was waiting. The response to that
+    /// `None` if the session ran out while a request was waiting. The response to that
     /// request starts a new session.
-    pub(super) deadline: Option<Instant>,
+    pub(super) session_deadline: Option<Instant>,
 }
 
 impl ClassicMember {
@@ -128,10 +127,10 @@ impl ClassicMember {
             rebalance_timeout: join.rebalance_timeout,
             protocols: join.protocols,
             assignment: Bytes::new(),
-            is_new: true,
+            awaits_first_generation: true,
             join_reply: Some(reply),
             sync_reply: None,
-            deadline: None,
+            session_deadline: None,
         }
     }
 
@@ -152,10 +151,10 @@ impl ClassicMember {
             rebalance_timeout: duration_from_ms(value.rebalance_timeout_ms),
             protocols,
             assignment: value.assignment,
-            is_new: false,
+            awaits_first_generation: false,
             join_reply: None,
             sync_reply: None,
-            deadline: Some(now + session_timeout),
+            session_deadline: Some(now + session_timeout),
         }
     }
 
@@ -191,7 +190,7 @@ impl ClassicMember {
     }
 
     pub(super) fn restart_session(&mut self, now: Instant) {
-        self.deadline = Some(now + self.session_timeout);
+        self.session_deadline = Some(now + self.session_timeout);
     }
 
     pub(super) fn answer_join(&mut self, result: JoinResult) {

@@ -20,8 +20,8 @@ use super::offsets::TopicPartition;
 use super::records::OffsetCommitValue;
 use super::state::{CurrentTime, Group, GroupChange, GroupKind};
 
-/// The commit time of a copied offset: before the creation of any mirror.
-pub(super) const COPIED_TIMESTAMP: i64 = 0;
+/// This is before the creation of any mirror.
+pub(super) const COPIED_COMMIT_TIMESTAMP: i64 = 0;
 
 /// An offset of the source. It has no leader epoch, because the source's epochs mean nothing here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,7 +172,7 @@ impl GroupCoordinator {
         let partitions =
             group.offsets.partitions_where(|_, value| value.topic_id.is_some_and(|id| topics.contains(&id)));
         let removes_all_offsets = match &group.kind {
-            GroupKind::Share(share) => share.topics().all(|origin| topics.contains(&origin.topic)),
+            GroupKind::Share(share) => share.state_origins().all(|origin| topics.contains(&origin.topic)),
             GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => {
                 partitions.len() == group.offsets.len()
             }
@@ -199,7 +199,7 @@ fn commit_values(
                 offset,
                 leader_epoch: -1,
                 metadata: metadata.into(),
-                commit_timestamp: COPIED_TIMESTAMP,
+                commit_timestamp: COPIED_COMMIT_TIMESTAMP,
                 expire_timestamp: None,
                 second_of_first_hour: None,
                 topic_id: Some(topic.id),
@@ -222,11 +222,11 @@ impl Group {
 
     fn copied_topics(&self) -> BTreeSet<Uuid> {
         if let GroupKind::Share(share) = &self.kind {
-            return share.topics().filter(|origin| origin.is_copy).map(|origin| origin.topic).collect();
+            return share.state_origins().filter(|origin| origin.is_copy).map(|origin| origin.topic).collect();
         }
         self.offsets
             .iter()
-            .filter(|stored| stored.value.commit_timestamp == COPIED_TIMESTAMP)
+            .filter(|stored| stored.value.commit_timestamp == COPIED_COMMIT_TIMESTAMP)
             .filter_map(|stored| stored.value.topic_id)
             .collect()
     }
@@ -243,8 +243,9 @@ impl Group {
     /// Whether the group has made a commit of its own since then. Commits in flight and in open transactions count too,
     /// because a copied offset that is appended after them would replace them.
     fn has_committed_since(&self, since_ms: i64) -> bool {
-        let is_own =
-            |value: &OffsetCommitValue| value.commit_timestamp > COPIED_TIMESTAMP && value.commit_timestamp >= since_ms;
+        let is_own = |value: &OffsetCommitValue| {
+            value.commit_timestamp > COPIED_COMMIT_TIMESTAMP && value.commit_timestamp >= since_ms
+        };
         let has_own_in_flight = self.in_flight().any(|change| match change {
             GroupChange::OffsetsCommitted(offsets) => offsets.iter().any(|(_, value)| is_own(value)),
             _ => false,
@@ -265,7 +266,7 @@ impl Group {
         let Some(mirror) = topic.and_then(|topic| topic.mirror.as_ref()) else {
             // A copied offset can lack a mirrored topic if the topic has not reached this broker yet, or was deleted
             // and restored. Such an offset is kept, because its commit time says nothing about its age.
-            return value.commit_timestamp == COPIED_TIMESTAMP;
+            return value.commit_timestamp == COPIED_COMMIT_TIMESTAMP;
         };
 
         match &mirror.state {

@@ -70,7 +70,7 @@ impl ClassicGroup {
 
     fn identify_joiner(&self, join: &JoinRequest) -> Joiner {
         if join.member.is_empty() {
-            match join.instance.as_ref().and_then(|instance| self.static_members.get(instance)) {
+            match join.instance.as_ref().and_then(|instance| self.member_ids_by_instance.get(instance)) {
                 Some(old_id) => Joiner::RestartedStatic { old_id: Arc::clone(old_id) },
                 None => Joiner::WithoutId,
             }
@@ -193,15 +193,15 @@ impl ClassicGroup {
     /// Adds a member, whose response waits for the next generation.
     fn join_new(&mut self, id: Arc<str>, join: JoinRequest, reply: JoinSender, now: CurrentTime) {
         if self.state == GroupState::PreparingRebalance
-            && let Some(JoinTimer::Initial { new_member_added, .. }) = &mut self.join_timer
+            && let Some(JoinTimer::Initial { has_new_member_in_period, .. }) = &mut self.join_timer
         {
-            *new_member_added = true;
+            *has_new_member_in_period = true;
         }
 
         let protocol_type = Arc::clone(&join.protocol_type);
         let reason = join.reason.clone();
         let mut member = ClassicMember::new(id.clone(), join, reply);
-        member.deadline = Some(now.at + NEW_MEMBER_JOIN_TIMEOUT);
+        member.session_deadline = Some(now.at + NEW_MEMBER_JOIN_TIMEOUT);
         self.add(member, protocol_type);
 
         self.note_cause(&id, "joined", &reason);
@@ -283,7 +283,7 @@ impl ClassicGroup {
             self.unsynced_members.insert(Arc::clone(new));
         }
         if let Some(instance) = instance {
-            self.static_members.insert(instance, Arc::clone(new));
+            self.member_ids_by_instance.insert(instance, Arc::clone(new));
         }
         true
     }
@@ -323,8 +323,9 @@ impl ClassicGroup {
     ///
     /// With a delay of 3 s and a rebalance timeout of 10 s, the periods end after 3, 6, 9 and 10 s.
     fn wait_for_more_members(&mut self, delay: Duration, time_left: Duration, now: CurrentTime) {
-        let remaining = time_left.saturating_sub(delay);
-        self.join_timer = Some(JoinTimer::Initial { at: now.at + delay, remaining, new_member_added: false });
+        let time_for_further_periods = time_left.saturating_sub(delay);
+        self.join_timer =
+            Some(JoinTimer::Initial { at: now.at + delay, time_for_further_periods, has_new_member_in_period: false });
     }
 
     /// Completes the join phase if all members have joined, but not before the end of the initial delay.
@@ -339,10 +340,10 @@ impl ClassicGroup {
     /// Extends the initial delay, or completes the join phase, if its deadline has passed.
     pub(super) fn check_join_timer(&mut self, now: CurrentTime) {
         match self.join_timer {
-            Some(JoinTimer::Initial { at, remaining, new_member_added }) if at <= now.at => {
-                if new_member_added && !remaining.is_zero() {
-                    let delay = self.settings.initial_rebalance_delay.min(remaining);
-                    self.wait_for_more_members(delay, remaining, now);
+            Some(JoinTimer::Initial { at, time_for_further_periods, has_new_member_in_period }) if at <= now.at => {
+                if has_new_member_in_period && !time_for_further_periods.is_zero() {
+                    let delay = self.settings.initial_rebalance_delay.min(time_for_further_periods);
+                    self.wait_for_more_members(delay, time_for_further_periods, now);
                 } else {
                     self.complete_join(now);
                 }
@@ -421,7 +422,7 @@ impl ClassicGroup {
         for (member, response) in self.members.values_mut().zip(responses) {
             member.answer_join(Ok(response));
             member.restart_session(now.at);
-            member.is_new = false;
+            member.awaits_first_generation = false;
             self.unsynced_members.insert(Arc::clone(&member.id));
         }
     }

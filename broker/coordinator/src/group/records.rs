@@ -80,13 +80,12 @@ const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 
 // Only offsets of version 1 have an expiry time, and only those of version 4 have a topic id.
-const OFFSET_VERSION: i16 = 3;
+const PLAIN_OFFSET_VERSION: i16 = 3;
 const OFFSET_VERSION_WITH_EXPIRY: i16 = 1;
 const OFFSET_VERSION_WITH_TOPIC_ID: i16 = 4;
 const GROUP_VERSION: i16 = 3;
 
-/// The latest version of both offset and group values.
-const LATEST_VERSION: i16 = 4;
+const LATEST_VALUE_VERSION: i16 = 4;
 const FIRST_FLEXIBLE_VERSION: i16 = 4;
 
 const TOPIC_ID_TAG: u32 = 0;
@@ -133,7 +132,7 @@ impl OffsetCommitValue {
         let version = match (self.expire_timestamp, self.topic_id) {
             (Some(_), _) => OFFSET_VERSION_WITH_EXPIRY,
             (None, Some(_)) => OFFSET_VERSION_WITH_TOPIC_ID,
-            (None, None) => OFFSET_VERSION,
+            (None, None) => PLAIN_OFFSET_VERSION,
         };
 
         let is_flexible = version >= FIRST_FLEXIBLE_VERSION;
@@ -160,7 +159,7 @@ impl OffsetCommitValue {
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, RecordError> {
-        let (mut reader, version) = RecordReader::with_version(bytes, LATEST_VERSION, FIRST_FLEXIBLE_VERSION)?;
+        let (mut reader, version) = RecordReader::with_version(bytes, LATEST_VALUE_VERSION, FIRST_FLEXIBLE_VERSION)?;
         let mut value = Self {
             offset: reader.read_i64()?,
             leader_epoch: if version >= 3 { reader.read_i32()? } else { -1 },
@@ -224,7 +223,7 @@ impl GroupMetadataValue {
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, RecordError> {
-        let (mut reader, version) = RecordReader::with_version(bytes, LATEST_VERSION, FIRST_FLEXIBLE_VERSION)?;
+        let (mut reader, version) = RecordReader::with_version(bytes, LATEST_VALUE_VERSION, FIRST_FLEXIBLE_VERSION)?;
         let value = Self {
             protocol_type: reader.read_string()?,
             generation: reader.read_i32()?,
@@ -328,22 +327,61 @@ mod tests {
         assert_eq!(OffsetCommitValue::decode(value.encode()), Ok(value));
     }
 
+    const TOPIC_ID: Uuid = Uuid::from_bytes([7; 16]);
+
+    fn offset_with_topic_id() -> OffsetCommitValue {
+        OffsetCommitValue {
+            offset: 42,
+            leader_epoch: 3,
+            metadata: "m".into(),
+            commit_timestamp: 9,
+            expire_timestamp: None,
+            second_of_first_hour: None,
+            topic_id: Some(TOPIC_ID),
+        }
+    }
+
     #[test]
     fn offset_values_of_version_4_have_topic_id() {
-        let mut bytes = BytesMut::from(&b"\0\x04\0\0\0\0\0\0\0\x2a\0\0\0\x03\x02m\0\0\0\0\0\0\0\x09\x01\0\x10"[..]);
-        bytes.put_slice(&[7; 16]);
-        let bytes = bytes.freeze();
-        let value = OffsetCommitValue::decode(bytes.clone()).expect("version 4");
-        assert_eq!((value.offset, value.leader_epoch, &*value.metadata, value.commit_timestamp), (42, 3, "m", 9));
-        assert_eq!(value.topic_id, Some(Uuid::from_bytes([7; 16])));
-        assert_eq!(value.encode(), bytes);
-        let early = OffsetCommitValue { second_of_first_hour: NonZeroU16::new(3_600), ..value.clone() };
-        assert_eq!(OffsetCommitValue::decode(early.encode()), Ok(early));
-        let long = OffsetCommitValue { metadata: "x".repeat(4_096).into(), ..value.clone() };
-        assert_eq!(OffsetCommitValue::decode(long.encode()), Ok(long));
-        let none =
-            OffsetCommitValue::decode(OffsetCommitValue { topic_id: Some(Uuid::nil()), ..value.clone() }.encode());
-        assert_eq!(none, Ok(OffsetCommitValue { topic_id: None, ..value }));
+        let value = offset_with_topic_id();
+        let compact_metadata = b"\x02m";
+        let tagged_field_count = 1;
+        let tag = 0;
+        let field_bytes = 16;
+
+        let mut expected = BytesMut::new();
+        expected.put_i16(4);
+        expected.put_i64(value.offset);
+        expected.put_i32(value.leader_epoch);
+        expected.put_slice(compact_metadata);
+        expected.put_i64(value.commit_timestamp);
+        expected.put_u8(tagged_field_count);
+        expected.put_u8(tag);
+        expected.put_u8(field_bytes);
+        expected.put_slice(TOPIC_ID.as_bytes());
+        let expected = expected.freeze();
+
+        assert_eq!(value.encode(), expected);
+        assert_eq!(OffsetCommitValue::decode(expected), Ok(value));
+    }
+
+    #[test]
+    fn second_of_first_hour_round_trips() {
+        let value = OffsetCommitValue { second_of_first_hour: NonZeroU16::new(3_600), ..offset_with_topic_id() };
+        assert_eq!(OffsetCommitValue::decode(value.encode()), Ok(value));
+    }
+
+    #[test]
+    fn longest_offset_metadata_round_trips() {
+        let metadata = "x".repeat(crate::group::limits::MAX_OFFSET_METADATA_BYTES).into();
+        let value = OffsetCommitValue { metadata, ..offset_with_topic_id() };
+        assert_eq!(OffsetCommitValue::decode(value.encode()), Ok(value));
+    }
+
+    #[test]
+    fn nil_topic_id_is_decoded_as_none() {
+        let value = OffsetCommitValue { topic_id: Some(Uuid::nil()), ..offset_with_topic_id() };
+        assert_eq!(OffsetCommitValue::decode(value.encode()), Ok(OffsetCommitValue { topic_id: None, ..value }));
     }
 
     #[test]

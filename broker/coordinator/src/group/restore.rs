@@ -89,8 +89,8 @@ impl Arrival {
 struct OffsetMoves {
     /// The offsets to write, under their new names.
     copies: BTreeMap<TopicPartition, OffsetCommitValue>,
-    /// The old keys, which get tombstones.
-    removed: Vec<TopicPartition>,
+    /// These get tombstones.
+    old_keys: Vec<TopicPartition>,
 }
 
 /// Returns the next move of an offset that is stored under `topic`, or `None` if the offset can stay.
@@ -184,7 +184,7 @@ impl Group {
             // The old key stays while an open transaction has an offset for it, which a tombstone would delete too.
             let is_in_open_transaction = self.offsets.is_unstable(topic, *partition);
             if !is_in_open_transaction {
-                moves.removed.push(source.clone());
+                moves.old_keys.push(source.clone());
             }
         }
         moves
@@ -249,13 +249,13 @@ impl GroupCoordinator {
         self: &Arc<Self>,
         entry: &Arc<GroupEntry>,
         group: &mut Group,
-        OffsetMoves { copies, removed }: OffsetMoves,
+        OffsetMoves { copies, old_keys }: OffsetMoves,
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
         if !copies.is_empty() {
             let _receiver = self.write_offsets(entry, group, copies.into_iter().collect(), now)?;
         }
-        let _receiver = self.remove_offsets(entry, group, removed, now)?;
+        let _receiver = self.remove_offsets(entry, group, old_keys, now)?;
         Ok(())
     }
 }

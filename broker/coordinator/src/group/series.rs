@@ -18,8 +18,8 @@ use super::coordinator::{GroupCoordinator, GroupEntry};
 use super::offsets::StoredOffset;
 use super::state::{Group, GroupKind, GroupState};
 
-/// The series that count towards the limit for each group, besides those of its offsets: its state and its members.
-const SERIES_PER_GROUP: usize = 2;
+/// A group's state and its members.
+const FIXED_SERIES_PER_GROUP: usize = 2;
 /// The limit of sums is this multiple of the limit of series.
 const SUMS_PER_SERIES: usize = 5;
 
@@ -100,10 +100,10 @@ impl SeriesBudget {
 
     /// Spends the budget for a group and its committed offsets, in the finest detail that still fits.
     fn spend_on_group(&mut self, group: &GroupSeries) -> Detail {
-        let series_needed = SERIES_PER_GROUP + group.offsets.len();
+        let series_needed = FIXED_SERIES_PER_GROUP + group.offsets.len();
         // The offsets of one topic are next to each other.
         let topic_count = group.offsets.chunk_by(|a, b| a.topic == b.topic).count();
-        let sums_needed = SERIES_PER_GROUP + topic_count;
+        let sums_needed = FIXED_SERIES_PER_GROUP + topic_count;
 
         if series_needed <= self.series_left {
             self.series_left -= series_needed;

@@ -197,7 +197,7 @@ impl ClassicGroup {
         }
 
         let id = if member.is_empty() {
-            let current = instance.and_then(|instance| self.static_members.get(instance));
+            let current = instance.and_then(|instance| self.member_ids_by_instance.get(instance));
             Arc::clone(current.ok_or(ResponseError::UnknownMemberId)?)
         } else {
             self.check_member(member, instance)?;
@@ -245,7 +245,7 @@ impl ClassicGroup {
         let expired_members: Vec<_> = self
             .members
             .values()
-            .filter(|member| member.deadline.is_some_and(|deadline| deadline <= now.at))
+            .filter(|member| member.session_deadline.is_some_and(|deadline| deadline <= now.at))
             .map(|member| Arc::clone(&member.id))
             .collect();
         for id in expired_members {
@@ -257,15 +257,15 @@ impl ClassicGroup {
     fn check_session(&mut self, id: &Arc<str>, now: CurrentTime) {
         let Some(member) = self.members.get_mut(id) else { return };
         // Removing another expired member may have ended the join phase, which restarts all sessions.
-        if member.deadline.is_none_or(|deadline| deadline > now.at) {
+        if member.session_deadline.is_none_or(|deadline| deadline > now.at) {
             return;
         }
 
         // A member with a waiting request sends no heartbeats, so its session is suspended until the response. A new
         // member is the exception, because its deadline is the limit for that very wait.
         let is_waiting = member.join_reply.is_some() || member.sync_reply.is_some();
-        if is_waiting && !member.is_new {
-            member.deadline = None;
+        if is_waiting && !member.awaits_first_generation {
+            member.session_deadline = None;
             return;
         }
 

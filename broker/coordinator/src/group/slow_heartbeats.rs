@@ -53,7 +53,7 @@ impl GroupCoordinator {
         if items <= 3 * held_items + MAX_QUICK_ITEMS {
             return off_worker(apply);
         }
-        self.growing_groups.run(&requester.principal, apply).await
+        self.growing_group_queue.run(&requester.principal, apply).await
     }
 }
 

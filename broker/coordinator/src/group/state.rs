@@ -25,7 +25,6 @@ use crate::runtime::{EntryHolder, Requester};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CurrentTime {
     pub(super) at: Instant,
-    /// Milliseconds since 1970.
     pub(super) wall_ms: i64,
 }
 
@@ -127,10 +126,10 @@ pub(super) struct Group {
     pub(super) offsets_placed_for_version: Option<u64>,
     /// In the order of the log.
     in_flight: VecDeque<InFlightChange>,
-    /// The number of the last appended change, or 0 before the first one.
-    last_change: u64,
-    /// Number of the last durable change. Replaced when the group is closed, which wakes all waiting requests.
-    durable: watch::Sender<u64>,
+    /// 0 before the first change.
+    last_change_number: u64,
+    /// Replaced when the group is closed, which wakes all waiting requests.
+    durable_change_number: watch::Sender<u64>,
     /// When the group's timer is due. Set by the coordinator.
     pub(super) timer_at: Option<Instant>,
     /// The group's part of the memory of all groups. Set by the coordinator.
@@ -167,8 +166,8 @@ impl Group {
             offsets: GroupOffsets::default(),
             offsets_placed_for_version: None,
             in_flight: VecDeque::new(),
-            last_change: 0,
-            durable: watch::Sender::new(0),
+            last_change_number: 0,
+            durable_change_number: watch::Sender::new(0),
             timer_at: None,
             memory_share: None,
             member_memory_bytes: 0,
@@ -211,15 +210,15 @@ impl Group {
 
         self.in_flight.clear();
         // Dropping the old sender makes every `DurabilityWait` fail.
-        self.durable = watch::Sender::new(0);
+        self.durable_change_number = watch::Sender::new(0);
         self.mark_dead(now);
     }
 
     /// Returns the number of the change.
     pub(super) fn add_in_flight(&mut self, change: GroupChange) -> u64 {
-        self.last_change += 1;
-        self.in_flight.push_back(InFlightChange { number: self.last_change, change });
-        self.last_change
+        self.last_change_number += 1;
+        self.in_flight.push_back(InFlightChange { number: self.last_change_number, change });
+        self.last_change_number
     }
 
     /// Applies all changes up to this number, which are durable.
@@ -234,7 +233,7 @@ impl Group {
             }
         }
 
-        self.durable.send_if_modified(|last_durable_change| {
+        self.durable_change_number.send_if_modified(|last_durable_change| {
             let has_advanced = number > *last_durable_change;
             if has_advanced {
                 *last_durable_change = number;
@@ -352,8 +351,8 @@ impl Group {
         }
     }
 
-    pub(super) fn last_change(&self) -> u64 {
-        self.last_change
+    pub(super) fn last_change_number(&self) -> u64 {
+        self.last_change_number
     }
 
     pub(super) fn in_flight(&self) -> impl Iterator<Item = &GroupChange> {
@@ -478,17 +477,17 @@ impl Group {
 /// Waits until all changes of a group that were appended so far are durable.
 pub(super) struct DurabilityWait {
     change: u64,
-    durable: watch::Receiver<u64>,
+    durable_change_number: watch::Receiver<u64>,
 }
 
 impl DurabilityWait {
     pub(super) fn new(group: &Group) -> Self {
-        Self { change: group.last_change, durable: group.durable.subscribe() }
+        Self { change: group.last_change_number, durable_change_number: group.durable_change_number.subscribe() }
     }
 
     pub(super) async fn wait(mut self) -> Result<(), ResponseError> {
         let change = self.change;
-        match self.durable.wait_for(|durable| *durable >= change).await {
+        match self.durable_change_number.wait_for(|durable| *durable >= change).await {
             Ok(_) => Ok(()),
             // The group was closed.
             Err(_) => Err(ResponseError::NotCoordinator),

@@ -14,13 +14,17 @@ use super::coordinator::GroupEntry;
 #[derive(Default)]
 pub(super) struct GroupTimers {
     queue: Mutex<BinaryHeap<Reverse<GroupTimer>>>,
-    /// Notified when a new timer is due earlier than all others.
-    pub(super) next_changed: Notify,
+    pub(super) earliest_changed: Notify,
 }
 
 struct GroupTimer {
     at: Instant,
     group: Weak<GroupEntry>,
+}
+
+pub(super) struct DueTimer {
+    pub(super) due_at: Instant,
+    pub(super) entry: Arc<GroupEntry>,
 }
 
 impl GroupTimers {
@@ -31,7 +35,7 @@ impl GroupTimers {
         drop(queue);
 
         if is_first {
-            self.next_changed.notify_one();
+            self.earliest_changed.notify_one();
         }
     }
 
@@ -39,15 +43,15 @@ impl GroupTimers {
         self.queue.lock().peek().map(|Reverse(first)| first.at)
     }
 
-    /// Removes the timers that are due. Returns the time and the group of each, unless the group has been dropped.
-    pub(super) fn due(&self, now: Instant) -> Vec<(Instant, Arc<GroupEntry>)> {
+    /// Leaves out the timers of groups that have been dropped.
+    pub(super) fn take_due(&self, now: Instant) -> Vec<DueTimer> {
         let mut queue = self.queue.lock();
         let mut due = Vec::new();
         while queue.peek().is_some_and(|Reverse(first)| first.at <= now) {
             if let Some(Reverse(timer)) = queue.pop()
                 && let Some(group) = timer.group.upgrade()
             {
-                due.push((timer.at, group));
+                due.push(DueTimer { due_at: timer.at, entry: group });
             }
         }
         due

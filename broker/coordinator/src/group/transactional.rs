@@ -18,12 +18,12 @@ use super::offsets::TopicPartition;
 use super::records::OffsetCommitValue;
 use super::state::{CurrentTime, Group, GroupChange, GroupKind, GroupState};
 use crate::runtime::Requester;
+use crate::txn::ProducerIdAndEpoch;
 
 /// Offsets that a producer commits in a transaction (TxnOffsetCommit).
 pub struct TransactionalOffsetCommit {
     pub member: MemberIdentity,
-    /// Producer id and epoch.
-    pub producer: (i64, i16),
+    pub producer: ProducerIdAndEpoch,
     /// Ties the commit to the check that its transaction includes the group: see [`GroupCoordinator::begin_verification`].
     pub guard: Option<VerificationGuard>,
     pub offsets: Vec<(TopicPartition, OffsetCommitValue)>,
@@ -33,17 +33,22 @@ pub struct TransactionalOffsetCommit {
 #[derive(Debug, Default)]
 pub(super) struct PendingTransactionalOffsets {
     by_producer: HashMap<i64, TransactionOffsets>,
-    /// The partition index and the producer id of each offset, by topic.
-    by_topic: BTreeMap<Arc<str>, BTreeSet<(i32, i64)>>,
+    by_topic: BTreeMap<Arc<str>, BTreeSet<PendingKey>>,
     len: usize,
     bytes: usize,
 }
 
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct PendingKey {
+    partition: i32,
+    producer_id: i64,
+}
+
 #[derive(Debug, Default)]
 struct TransactionOffsets {
-    /// The number of the group's last change that added offsets. It precedes the marker in the log, so it is durable once the
+    /// The group's last change that added offsets precedes the marker in the log, so it is durable once the
     /// marker is.
-    last_change: u64,
+    last_change_number: u64,
     offsets: BTreeMap<TopicPartition, OffsetCommitValue>,
 }
 
@@ -66,8 +71,10 @@ impl PendingTransactionalOffsets {
 
     /// Returns one of the producers that have an offset for the partition.
     fn first_producer(&self, topic: &str, partition: i32) -> Option<i64> {
-        let (_, producer_id) = self.by_topic.get(topic)?.range((partition, i64::MIN)..=(partition, i64::MAX)).next()?;
-        Some(*producer_id)
+        let first_key = PendingKey { partition, producer_id: i64::MIN };
+        let last_key = PendingKey { partition, producer_id: i64::MAX };
+        let key = self.by_topic.get(topic)?.range(first_key..=last_key).next()?;
+        Some(key.producer_id)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &TopicPartition> {
@@ -78,12 +85,17 @@ impl PendingTransactionalOffsets {
         self.by_producer.values().flat_map(|transaction| &transaction.offsets)
     }
 
-    /// Adds offsets to a producer's transaction. `change` is the number of the group's change that has appended them.
-    pub(super) fn add(&mut self, producer_id: i64, offsets: Vec<(TopicPartition, OffsetCommitValue)>, change: u64) {
+    /// Adds offsets to a producer's transaction.
+    pub(super) fn add(
+        &mut self,
+        producer_id: i64,
+        offsets: Vec<(TopicPartition, OffsetCommitValue)>,
+        change_number: u64,
+    ) {
         let transaction = self.by_producer.entry(producer_id).or_default();
-        transaction.last_change = change;
+        transaction.last_change_number = change_number;
         for ((topic, partition), value) in offsets {
-            self.by_topic.entry(Arc::clone(&topic)).or_default().insert((partition, producer_id));
+            self.by_topic.entry(Arc::clone(&topic)).or_default().insert(PendingKey { partition, producer_id });
             self.bytes += value.bytes();
             match transaction.offsets.insert((topic, partition), value) {
                 Some(before) => self.bytes -= before.bytes(),
@@ -119,7 +131,7 @@ impl PendingTransactionalOffsets {
         self.len -= 1;
         self.bytes -= value.bytes();
         if let Some(partitions) = self.by_topic.get_mut(topic) {
-            partitions.remove(&(*partition, producer_id));
+            partitions.remove(&PendingKey { partition: *partition, producer_id });
             if partitions.is_empty() {
                 self.by_topic.remove(topic);
             }
@@ -161,7 +173,7 @@ impl Group {
         let Some(transaction) = self.offsets.pending.take(producer_id) else { return };
         // The marker is durable, so the transaction's changes and all before them are too. Apply those first, so that an earlier
         // commit cannot overwrite the transaction's offsets later.
-        self.apply_durable(transaction.last_change, now);
+        self.apply_durable(transaction.last_change_number, now);
         if commit {
             self.offsets.apply(transaction.offsets.into_iter().collect());
         }
@@ -180,7 +192,7 @@ impl GroupCoordinator {
     pub fn begin_verification(
         &self,
         group: &str,
-        (producer_id, epoch): (i64, i16),
+        (producer_id, epoch): ProducerIdAndEpoch,
     ) -> Result<Option<VerificationGuard>, ResponseError> {
         let partition = self.partition_for(group)?;
         self.runtime.log.begin_verification(partition, producer_id, epoch).map_err(|error| match error {
@@ -236,7 +248,7 @@ impl GroupCoordinator {
 
             let outcome_receiver =
                 self.apply_when_durable(entry, group, Ok(durability), GroupChange::TransactionalOffsets, now)?;
-            let change_number = group.last_change();
+            let change_number = group.last_change_number();
             let (producer_id, _) = producer;
             group.offsets.pending.add(producer_id, offsets, change_number);
             Ok(outcome_receiver)

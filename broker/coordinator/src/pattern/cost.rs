@@ -10,10 +10,10 @@ use regex_syntax::ast::{self, Ast, ClassSetBinaryOp, ClassSetItem, Flag, Flags, 
 const ALL_CODE_POINTS: usize = char::MAX as usize + 1;
 const FOLDED_CODE_POINTS_PER_STEP: usize = 4;
 const SORTED_RANGES_PER_STEP: usize = 4;
-/// The most ranges in a named class, such as `\w` or `\p{Letter}`.
-const NAMED_CLASS_RANGES: usize = 1_000;
-/// Looking up a Unicode property. The slowest, `\p{Age=…}`, merges a table for each version of Unicode.
-const PROPERTY_STEPS: usize = 10_000;
+/// Named classes are those such as `\w` or `\p{Letter}`.
+const MAX_NAMED_CLASS_RANGES: usize = 1_000;
+/// The slowest property, `\p{Age=…}`, merges a table for each version of Unicode.
+const PROPERTY_LOOKUP_STEPS: usize = 10_000;
 
 /// The steps for translating a pattern in the library's own syntax. An invalid one is not translated, and takes none.
 pub fn translation_steps_of_text(pattern: &str) -> usize {
@@ -30,10 +30,8 @@ struct Estimate {
     steps: usize,
     /// Stays set to the end of the pattern, even where the flag ends earlier.
     ignores_case: bool,
-    /// At least the number of code points in the current class.
-    code_points: usize,
-    /// At least the number of ranges in the current class.
-    ranges: usize,
+    max_class_code_points: usize,
+    max_class_ranges: usize,
 }
 
 impl Estimate {
@@ -44,29 +42,29 @@ impl Estimate {
     }
 
     fn add_range(&mut self, code_points: usize) {
-        self.code_points = ALL_CODE_POINTS.min(self.code_points + code_points);
-        self.ranges += 1;
+        self.max_class_code_points = ALL_CODE_POINTS.min(self.max_class_code_points + code_points);
+        self.max_class_ranges += 1;
     }
 
     fn add_named_class(&mut self) {
-        self.code_points = ALL_CODE_POINTS;
-        self.ranges += NAMED_CLASS_RANGES;
+        self.max_class_code_points = ALL_CODE_POINTS;
+        self.max_class_ranges += MAX_NAMED_CLASS_RANGES;
         self.charge_sorting();
     }
 
     fn add_property(&mut self) {
-        self.steps += PROPERTY_STEPS;
+        self.steps += PROPERTY_LOOKUP_STEPS;
         self.add_named_class();
         self.charge_folding();
     }
 
     fn charge_sorting(&mut self) {
-        self.steps += self.ranges / SORTED_RANGES_PER_STEP;
+        self.steps += self.max_class_ranges / SORTED_RANGES_PER_STEP;
     }
 
     fn charge_folding(&mut self) {
         if self.ignores_case {
-            self.steps += self.code_points / FOLDED_CODE_POINTS_PER_STEP;
+            self.steps += self.max_class_code_points / FOLDED_CODE_POINTS_PER_STEP;
         }
         self.charge_sorting();
     }
@@ -82,8 +80,8 @@ impl Visitor for Estimate {
 
     fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
         // The items of a class are not nodes, so every node begins outside of a class.
-        self.code_points = 0;
-        self.ranges = 0;
+        self.max_class_code_points = 0;
+        self.max_class_ranges = 0;
 
         match node {
             Ast::Flags(set) => self.note_flags(&set.flags),

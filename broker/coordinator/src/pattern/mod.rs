@@ -75,8 +75,7 @@ pub(crate) struct NamePattern {
     start: LazyStateID,
     /// The steps for entering or leaving each state by a new transition.
     state_steps: HashMap<LazyStateID, usize>,
-    /// Whether a name that ends in a state matches.
-    endings: HashMap<LazyStateID, bool>,
+    is_match_by_final_state: HashMap<LazyStateID, bool>,
     /// Each new transition may have to try these branches, although they do not make its states larger.
     repeated_branches: usize,
     budget: Budget,
@@ -116,7 +115,7 @@ impl NamePattern {
             cache,
             start,
             state_steps: HashMap::new(),
-            endings: HashMap::new(),
+            is_match_by_final_state: HashMap::new(),
             repeated_branches,
             budget,
         };
@@ -153,13 +152,13 @@ impl NamePattern {
         if state.is_quit() {
             return self.run_program(name);
         }
-        if let Some(&is_match) = self.endings.get(&state) {
+        if let Some(&is_match) = self.is_match_by_final_state.get(&state) {
             return Ok(is_match);
         }
 
         let is_match =
             self.add_transition(state, |automaton, cache| automaton.next_eoi_state(cache, state))?.is_match();
-        self.endings.insert(state, is_match);
+        self.is_match_by_final_state.insert(state, is_match);
         Ok(is_match)
     }
 

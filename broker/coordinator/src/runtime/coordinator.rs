@@ -35,11 +35,10 @@ pub struct CoordinatorRuntime<T> {
     pub admission: Admission,
     /// Changes that are being stored. They finish even if their client disconnects.
     pub tasks: TaskTracker,
-    /// Whether a broker that runs without a cluster is still in its first attempt to open the topic.
-    opening: AtomicBool,
-    /// The partitions that have to be reloaded.
-    failed: Mutex<Vec<FailedPartition>>,
-    failure: Notify,
+    /// Only a single broker sets this.
+    is_in_first_open_attempt: AtomicBool,
+    partitions_to_reload: Mutex<Vec<FailedPartition>>,
+    reload_needed: Notify,
 }
 
 #[derive(PartialEq, Eq)]
@@ -55,16 +54,15 @@ enum StaleEntries {
 }
 
 impl<T> CoordinatorRuntime<T> {
-    /// The coordinator's entries are resources of type `resource`, and `limit` limits their number.
-    pub fn new(log: Arc<dyn StateLog>, resource: ResourceType, limit: usize) -> Self {
+    pub fn new(log: Arc<dyn StateLog>, entry_type: ResourceType, max_entries: usize) -> Self {
         Self {
             log,
             partitions: CoordinatorPartitions::default(),
-            admission: Admission::new(resource, limit),
+            admission: Admission::new(entry_type, max_entries),
             tasks: TaskTracker::new(),
-            opening: AtomicBool::new(false),
-            failed: Mutex::default(),
-            failure: Notify::new(),
+            is_in_first_open_attempt: AtomicBool::new(false),
+            partitions_to_reload: Mutex::default(),
+            reload_needed: Notify::new(),
         }
     }
 
@@ -75,10 +73,10 @@ impl<T> CoordinatorRuntime<T> {
     }
 
     fn add_failed(&self, partition: FailedPartition) {
-        let mut failed = self.failed.lock();
+        let mut failed = self.partitions_to_reload.lock();
         if !failed.contains(&partition) {
             failed.push(partition);
-            self.failure.notify_one();
+            self.reload_needed.notify_one();
         }
     }
 }
@@ -111,7 +109,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     fn run(self: Arc<Self>, ownership: PartitionOwnership, stop: CancellationToken) -> BoxFuture<'static, ()> {
         // This is set before the task runs, or the broker would be ready for a moment before the partitions load.
         let is_single_broker = ownership == PartitionOwnership::All;
-        self.runtime().opening.store(is_single_broker, Ordering::Release);
+        self.runtime().is_in_first_open_attempt.store(is_single_broker, Ordering::Release);
 
         Box::pin(async move {
             tokio::select! {
@@ -131,7 +129,7 @@ pub trait Coordinator: Send + Sync + Sized + 'static {
     /// Whether partitions are still being loaded.
     fn is_loading(&self) -> bool {
         let runtime = self.runtime();
-        runtime.opening.load(Ordering::Acquire) || runtime.partitions.is_loading()
+        runtime.is_in_first_open_attempt.load(Ordering::Acquire) || runtime.partitions.is_loading()
     }
 
     /// Makes this broker the coordinator of a partition's ids. Only with [`PartitionOwnership::Assigned`].
@@ -209,7 +207,7 @@ async fn open<C: Coordinator>(coordinator: &C, ownership: PartitionOwnership) {
             Ok(count) => break count,
             Err(error) => {
                 // Stop reporting the coordinator as loading, so that the broker becomes ready and serves its other topics.
-                runtime.opening.store(false, Ordering::Release);
+                runtime.is_in_first_open_attempt.store(false, Ordering::Release);
                 tracing::error!(topic = runtime.log.topic(), %error, "coordinator topic cannot be opened, retrying");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -217,7 +215,7 @@ async fn open<C: Coordinator>(coordinator: &C, ownership: PartitionOwnership) {
     };
 
     runtime.partitions.create(partition_count, ownership);
-    runtime.opening.store(false, Ordering::Release);
+    runtime.is_in_first_open_attempt.store(false, Ordering::Release);
 }
 
 async fn load_all<C: Coordinator>(coordinator: &Arc<C>) {
@@ -276,8 +274,8 @@ fn report_failed_load<T>(
 async fn reload_failed<C: Coordinator>(coordinator: &Arc<C>) {
     let runtime = coordinator.runtime();
     loop {
-        runtime.failure.notified().await;
-        let failed_partitions = std::mem::take(&mut *runtime.failed.lock());
+        runtime.reload_needed.notified().await;
+        let failed_partitions = std::mem::take(&mut *runtime.partitions_to_reload.lock());
         for failed_partition in failed_partitions {
             start_reload(coordinator, failed_partition);
         }

@@ -28,9 +28,9 @@ use tokio::time::Instant;
 
 use super::{CoordinatorEntry, CoordinatorRuntime};
 
-/// The first bytes of the key of a holder record. The number is far from those of Kafka's keys and from that of share state
-/// (10000). The rest of the key is the entry's id, and the value is the principal.
-const KEY_VERSION: [u8; 2] = 11_000_i16.to_be_bytes();
+/// The number is far from those of Kafka's keys and from that of share state (10000).
+/// The rest of the key is the entry's id, and the value is the principal.
+const HOLDER_KEY_PREFIX: [u8; 2] = 11_000_i16.to_be_bytes();
 /// Holder records begin at this fraction (1/n) of [`SharedLimit::little`].
 const STORED_FROM_DIVISOR: u64 = 2;
 const TOMBSTONES_PER_BATCH: usize = 500;
@@ -62,8 +62,7 @@ pub struct Admission {
     /// The number of entries of each principal.
     pub holdings: Arc<Holdings>,
     counts: Mutex<Counts>,
-    /// When a reached limit was last logged.
-    logged_at: Mutex<Option<Instant>>,
+    limit_logged_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -78,8 +77,7 @@ struct Counts {
 #[derive(Debug)]
 pub struct EntryHolder {
     holding: Holding,
-    /// Whether the entry gets a holder record in the log.
-    is_stored: bool,
+    has_holder_record: bool,
 }
 
 impl EntryHolder {
@@ -91,7 +89,7 @@ impl EntryHolder {
 impl Admission {
     pub(super) fn new(resource: ResourceType, limit: usize) -> Self {
         let limit = SharedLimit::fixed(limit);
-        Self { resource, limit, holdings: Arc::default(), counts: Mutex::default(), logged_at: Mutex::default() }
+        Self { resource, limit, holdings: Arc::default(), counts: Mutex::default(), limit_logged_at: Mutex::default() }
     }
 
     pub fn own_counts(&self) -> NamespaceCounts {
@@ -151,11 +149,11 @@ impl Admission {
     }
 
     fn log_rate_limited(&self, write_log: impl FnOnce()) {
-        let mut logged_at = self.logged_at.lock();
-        let is_due = logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL);
+        let mut limit_logged_at = self.limit_logged_at.lock();
+        let is_due = limit_logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL);
         if is_due {
-            *logged_at = Some(Instant::now());
-            drop(logged_at);
+            *limit_logged_at = Some(Instant::now());
+            drop(limit_logged_at);
             write_log();
         }
     }
@@ -181,15 +179,15 @@ impl<T> CoordinatorRuntime<T> {
             self.admission.add_to_namespace(id, &requester.image);
         }
 
-        let is_stored = held_count.is_some_and(|count| needs_holder_record(*limit, count));
+        let has_holder_record = held_count.is_some_and(|count| needs_holder_record(*limit, count));
         let holding = holdings.take(principal, 1);
-        Ok(EntryHolder { holding, is_stored })
+        Ok(EntryHolder { holding, has_holder_record })
     }
 
     /// Appends the holder record of a new entry, if [`Self::admit`] has decided that it needs one.
     pub(crate) fn store_holder(&self, entry: &CoordinatorEntry<T>, holder: Option<&EntryHolder>, now_ms: i64) {
         if let Some(holder) = holder
-            && holder.is_stored
+            && holder.has_holder_record
             && let Some(principal) = holder.principal()
         {
             self.append_holder(entry, HolderValue::Principal(principal), now_ms);
@@ -199,7 +197,7 @@ impl<T> CoordinatorRuntime<T> {
     /// Deletes the record of an entry's holder. Call it before the entry is removed, so that the tombstone comes before
     /// the record for the next entry with the same id.
     pub(crate) fn forget_holder(&self, entry: &CoordinatorEntry<T>, holder: Option<&EntryHolder>, now_ms: i64) {
-        if holder.is_some_and(|holder| holder.is_stored) {
+        if holder.is_some_and(|holder| holder.has_holder_record) {
             self.append_holder(entry, HolderValue::Tombstone, now_ms);
         }
     }
@@ -216,7 +214,7 @@ impl<T> CoordinatorRuntime<T> {
     /// has no holder record.
     pub(crate) fn loaded_holder(&self, holders: &mut StoredHolders, id: &str) -> Option<EntryHolder> {
         let principal = holders.principals.remove(id)?;
-        Some(EntryHolder { holding: self.admission.holdings.take(Some(&principal), 1), is_stored: true })
+        Some(EntryHolder { holding: self.admission.holdings.take(Some(&principal), 1), has_holder_record: true })
     }
 
     /// Removes the records of holders whose entries were never stored, or were deleted without these records.
@@ -261,7 +259,7 @@ enum HolderValue<'a> {
 }
 
 fn holder_record(id: &str, value: HolderValue<'_>, timestamp: i64) -> NewRecord {
-    let key = Some([&KEY_VERSION, id.as_bytes()].concat().into());
+    let key = Some([&HOLDER_KEY_PREFIX, id.as_bytes()].concat().into());
     let value = match value {
         HolderValue::Principal(principal) => Some(Bytes::copy_from_slice(principal.as_bytes())),
         HolderValue::Tombstone => None,
@@ -278,7 +276,7 @@ pub(crate) struct StoredHolders {
 impl StoredHolders {
     /// Applies a holder's record. Returns false for any other kind of record.
     pub(crate) fn apply(&mut self, record: &Record) -> bool {
-        let Some(id) = record.key.as_ref().and_then(|key| key.strip_prefix(&KEY_VERSION)) else { return false };
+        let Some(id) = record.key.as_ref().and_then(|key| key.strip_prefix(&HOLDER_KEY_PREFIX)) else { return false };
         let id = String::from_utf8_lossy(id).into_owned();
         match &record.value {
             Some(principal) => self.principals.insert(id, String::from_utf8_lossy(principal).into_owned()),

@@ -52,15 +52,18 @@ impl RecordReader {
         Self { bytes, flexible }
     }
 
-    /// Reads the version, and returns it with a reader for the fields after it. Fails for a version above `latest`. Versions from
-    /// `first_flexible` on are flexible.
-    pub fn with_version(bytes: Bytes, latest: i16, first_flexible: i16) -> Result<(Self, i16), RecordError> {
+    /// Reads the version, and returns it with a reader for the fields after it.
+    pub fn with_version(
+        bytes: Bytes,
+        latest_version: i16,
+        first_flexible_version: i16,
+    ) -> Result<(Self, i16), RecordError> {
         let mut reader = Self::new(bytes, NOT_FLEXIBLE);
         let version = reader.read_i16()?;
-        if !(0..=latest).contains(&version) {
+        if !(0..=latest_version).contains(&version) {
             return Err(RecordError::UnknownVersion(version));
         }
-        reader.flexible = version >= first_flexible;
+        reader.flexible = version >= first_flexible_version;
         Ok((reader, version))
     }
 

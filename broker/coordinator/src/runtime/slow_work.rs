@@ -34,13 +34,13 @@ pub(crate) async fn detach_if_waiting<T: Send + 'static>(
 /// Limits the processors and the memory that jobs of one kind take together. Principals take turns, with one job each.
 pub(crate) struct WorkQueue {
     running: Semaphore,
-    /// For each principal with jobs, the lock that its first job holds.
-    principals: Mutex<HashMap<Arc<str>, Weak<tokio::sync::Mutex<()>>>>,
+    /// Has an entry for each principal with jobs.
+    first_job_locks: Mutex<HashMap<Arc<str>, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl Default for WorkQueue {
     fn default() -> Self {
-        Self { running: Semaphore::new(CONCURRENT_JOBS), principals: Mutex::default() }
+        Self { running: Semaphore::new(CONCURRENT_JOBS), first_job_locks: Mutex::default() }
     }
 }
 
@@ -60,7 +60,7 @@ impl WorkQueue {
     }
 
     fn jobs_of(&self, principal: &Arc<str>) -> Arc<tokio::sync::Mutex<()>> {
-        let mut principals = self.principals.lock();
+        let mut principals = self.first_job_locks.lock();
         if let Some(jobs) = principals.get(principal).and_then(Weak::upgrade) {
             return jobs;
         }

@@ -26,9 +26,9 @@ use uuid::Uuid;
 
 use super::records::RecordError;
 use super::topic::StateTopic;
+use crate::txn::ProducerIdAndEpoch;
 
-/// Bytes read at a time while a partition is loaded.
-const READ_BYTES: usize = 4 << 20;
+const LOAD_CHUNK_BYTES: usize = 4 << 20;
 
 /// Resolves when an append is durable.
 pub type AppendFuture = BoxFuture<'static, Result<(), LogError>>;
@@ -56,12 +56,12 @@ pub trait StateLog: Send + Sync + 'static {
         producer_epoch: i16,
     ) -> Result<Option<VerificationGuard>, LogError>;
 
-    /// Like [`Self::append`], as part of a transaction. `producer` is the producer's id and epoch.
+    /// Like [`Self::append`], as part of a transaction.
     fn append_transactional(
         &self,
         partition: i32,
         records: &[NewRecord],
-        producer: (i64, i16),
+        producer: ProducerIdAndEpoch,
         guard: Option<VerificationGuard>,
     ) -> Result<AppendFuture, LogError>;
 
@@ -116,8 +116,7 @@ pub struct StateTopicLog {
     logs: Arc<LogManager>,
     /// Absent for a single broker.
     lease: Option<LeaseCheck>,
-    /// The number of partitions, in case the topic has to be created.
-    partitions: i32,
+    partitions_of_new_topic: i32,
     /// Whether a journal acknowledges this log's appends. If so, that is also the default for all other topics.
     is_journaled: bool,
     /// Absent until the topic is open.
@@ -132,7 +131,15 @@ impl StateTopicLog {
         lease: Option<LeaseCheck>,
         partitions: i32,
     ) -> Self {
-        Self { topic, catalog, logs, lease, partitions, is_journaled: false, id: OnceLock::new() }
+        Self {
+            topic,
+            catalog,
+            logs,
+            lease,
+            partitions_of_new_topic: partitions,
+            is_journaled: false,
+            id: OnceLock::new(),
+        }
     }
 
     pub fn with_journal(self, is_journaled: bool) -> Self {
@@ -157,7 +164,7 @@ impl StateTopicLog {
 
     async fn open_topic(&self) -> Result<i32, LogError> {
         let definition = self.topic;
-        let partitions = self.partitions;
+        let partitions = self.partitions_of_new_topic;
         let catalog = self.catalog.clone();
         let logs = self.logs.clone();
         let in_cluster = self.needs_leases();
@@ -187,7 +194,7 @@ impl StateTopicLog {
         let bounds = partition.bounds();
         let mut next_offset = bounds.log_start;
         while next_offset < bounds.log_end {
-            let slice = partition.read_to_log_end(next_offset, READ_BYTES).await?;
+            let slice = partition.read_to_log_end(next_offset, LOAD_CHUNK_BYTES).await?;
             if slice.is_empty() {
                 break;
             }
@@ -238,7 +245,7 @@ impl StateLog for StateTopicLog {
         &self,
         partition: i32,
         records: &[NewRecord],
-        producer: (i64, i16),
+        producer: ProducerIdAndEpoch,
         guard: Option<VerificationGuard>,
     ) -> Result<AppendFuture, LogError> {
         Ok(append_future(self.partition(partition)?.append_transactional(records, producer, guard)?))

@@ -35,8 +35,10 @@ impl Coordinator for TransactionCoordinator {
                     transaction = transaction.fenced_by_restore(now_ms);
                 }
                 let holder = self.runtime.loaded_holder(&mut holders, &id);
-                handles
-                    .push((id, TransactionHandle::new(transaction, coordinator_epoch, holder, &self.memory, now_ms)));
+                handles.push((
+                    id,
+                    TransactionHandle::new(transaction, coordinator_epoch, holder, &self.open_partition_bytes, now_ms),
+                ));
             }
 
             // The loop has taken out the holders of all ids that exist.
@@ -49,7 +51,7 @@ impl Coordinator for TransactionCoordinator {
         self.id_added.notify_one();
         // Write the markers of a transaction that was loaded as PrepareCommit or PrepareAbort. One that a request has prepared
         // since the load is completed by that request.
-        if entry.was_prepared {
+        if entry.was_loaded_as_prepared {
             self.spawn_completion(entry, DecisionSource::Load);
         }
     }

@@ -64,11 +64,9 @@ pub struct TransactionCoordinator {
     pub(super) timed_out_count: AtomicUsize,
     /// Notified when a transactional id is created or loaded. The periodic check for timeouts starts only then.
     pub(super) id_added: tokio::sync::Notify,
-    /// Matches the patterns of listings.
-    pub(super) patterns: WorkQueue,
-    /// The bytes of the partitions in unfinished transactions.
-    pub(super) memory: Arc<Holdings>,
-    memory_logged_at: parking_lot::Mutex<Option<Instant>>,
+    pub(super) pattern_queue: WorkQueue,
+    pub(super) open_partition_bytes: Arc<Holdings>,
+    memory_limit_logged_at: parking_lot::Mutex<Option<Instant>>,
 }
 
 enum InitOutcome {
@@ -92,20 +90,20 @@ impl TransactionCoordinator {
             producer_ids,
             timed_out_count: AtomicUsize::new(0),
             id_added: tokio::sync::Notify::new(),
-            patterns: WorkQueue::default(),
-            memory: Arc::default(),
-            memory_logged_at: parking_lot::Mutex::default(),
+            pattern_queue: WorkQueue::default(),
+            open_partition_bytes: Arc::default(),
+            memory_limit_logged_at: parking_lot::Mutex::default(),
         })
     }
 
-    /// Handles an InitProducerId request that has a transactional id. `current` is the id and epoch of a producer that wants to
-    /// continue after an error, and `None` for a new producer.
+    /// Handles an InitProducerId request that has a transactional id. A producer continues after an error; a new one
+    /// passes `None`.
     pub async fn init_producer_id(
         self: &Arc<Self>,
         requester: &Requester,
         id: &str,
         timeout_ms: i32,
-        current: Option<ProducerIdAndEpoch>,
+        continuing_producer: Option<ProducerIdAndEpoch>,
     ) -> Result<ProducerIdAndEpoch, ResponseError> {
         check_id(id)?;
         if !(1..=self.settings.max_timeout_ms).contains(&timeout_ms) {
@@ -117,7 +115,7 @@ impl TransactionCoordinator {
         let requester = requester.clone();
         self.run_detached(async move {
             let entry = coordinator.find_or_create(&id, timeout_ms, requester).await?;
-            coordinator.init_detached(entry, timeout_ms, current).await
+            coordinator.init_detached(entry, timeout_ms, continuing_producer).await
         })
         .await
     }
@@ -127,10 +125,10 @@ impl TransactionCoordinator {
         self: &Arc<Self>,
         entry: Arc<TransactionEntry>,
         timeout_ms: i32,
-        current: Option<ProducerIdAndEpoch>,
+        continuing_producer: Option<ProducerIdAndEpoch>,
     ) -> Result<ProducerIdAndEpoch, ResponseError> {
         loop {
-            match self.init_or_abort(&entry, timeout_ms, current).await? {
+            match self.init_or_abort(&entry, timeout_ms, continuing_producer).await? {
                 InitOutcome::Initialized(producer) => return Ok(producer),
                 // The next attempt begins by waiting for the markers of this abort.
                 InitOutcome::AbortedOpenTransaction => {}
@@ -142,11 +140,11 @@ impl TransactionCoordinator {
         self: &Arc<Self>,
         entry: &Arc<TransactionEntry>,
         timeout_ms: i32,
-        current: Option<ProducerIdAndEpoch>,
+        continuing_producer: Option<ProducerIdAndEpoch>,
     ) -> Result<InitOutcome, ResponseError> {
         let mut latest = self.lock_completed(entry).await?;
         let now_ms = self.clock.now_ms();
-        match latest.transaction.init(current, timeout_ms, now_ms)? {
+        match latest.transaction.init(continuing_producer, timeout_ms, now_ms)? {
             InitAction::Unchanged => {}
             InitAction::Store(next_state) => self.append_without_waiting(entry, &mut latest, next_state)?,
             InitAction::ReplaceProducerId => {
@@ -210,18 +208,18 @@ impl TransactionCoordinator {
         let limit = SharedLimit::fixed(MAX_OPEN_TRANSACTION_BYTES);
         let principal = latest.memory.holder();
         let increase = next.partition_bytes().saturating_sub(latest.transaction.partition_bytes());
-        if self.memory.admits_at(limit, self.memory.total(), principal, increase) {
+        if self.open_partition_bytes.admits_at(limit, self.open_partition_bytes.total(), principal, increase) {
             return Ok(());
         }
 
-        let mut logged_at = self.memory_logged_at.lock();
+        let mut logged_at = self.memory_limit_logged_at.lock();
         if logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
             *logged_at = Some(Instant::now());
             tracing::warn!(
                 transactional_id = id,
                 principal,
                 limit_bytes = limit.0,
-                largest_holders = ?self.memory.largest(),
+                largest_holders = ?self.open_partition_bytes.largest(),
                 "memory limit of open transactions reached: no partitions are added until transactions end; see `lockgate transaction list`"
             );
         }
@@ -484,7 +482,7 @@ impl TransactionCoordinator {
                 self.runtime.log.leader_epoch(partition.index).map_err(|_| ResponseError::NotCoordinator)?;
             self.id_added.notify_one();
             let transaction = Transaction::new(producer_id, timeout_ms, now_ms);
-            Ok(TransactionHandle::new(transaction, coordinator_epoch, Some(holder), &self.memory, now_ms))
+            Ok(TransactionHandle::new(transaction, coordinator_epoch, Some(holder), &self.open_partition_bytes, now_ms))
         })?;
         // Store which principal the id counts for, so that the next load knows it too.
         self.runtime.store_holder(&entry, entry.holder.as_ref(), now_ms);

@@ -25,8 +25,8 @@ pub(super) type TransactionEntry = CoordinatorEntry<TransactionHandle>;
 pub struct TransactionHandle {
     /// Leader epoch of the partition at its load. Markers carry it, so that partitions can fence earlier coordinators.
     pub(super) coordinator_epoch: i32,
-    /// Whether the transaction was loaded as PrepareCommit or PrepareAbort, so that its markers may be missing.
-    pub(super) was_prepared: bool,
+    /// The markers of such a transaction may be missing.
+    pub(super) was_loaded_as_prepared: bool,
     pub(super) latest: Mutex<LatestTransaction>,
     /// Notified when the markers of a transaction are all written, and when the partition is unloaded.
     pub(super) completed: Notify,
@@ -66,7 +66,7 @@ impl TransactionHandle {
         let durable = future::ready(Ok(())).boxed().shared();
         Self {
             coordinator_epoch,
-            was_prepared: transaction.status.is_prepared(),
+            was_loaded_as_prepared: transaction.status.is_prepared(),
             latest: Mutex::new(LatestTransaction {
                 times_out_at: Instant::now() + transaction.time_left(now_ms),
                 // A loaded open transaction is assumed to need the bucket, because its topics' configs may have changed.

@@ -88,8 +88,8 @@ impl Transaction {
 
         let producer = (open.producer_id, open.producer_epoch);
         let is_last_transaction = if self.client_version >= TRANSACTION_VERSION_2 {
-            // Each transaction has its own epoch. `is_ended` compares it with that of the last completed one.
-            self.is_ended(producer)
+            // Each transaction has its own epoch. `ran_last_completed_transaction` compares it with that of the last completed one.
+            self.ran_last_completed_transaction(producer)
         } else {
             // Transactions of older clients share an epoch, so only the time of the last append (`last_seen`) tells them apart.
             self.producer() == producer && (self.started_ms..=self.updated_ms).contains(&open.last_seen)

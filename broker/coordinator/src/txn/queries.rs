@@ -61,7 +61,7 @@ impl TransactionCoordinator {
 
         let entries = match pattern {
             Some(pattern) => {
-                let matching = self.patterns.run(&requester.principal, || self.entries_matching(pattern)).await;
+                let matching = self.pattern_queue.run(&requester.principal, || self.entries_matching(pattern)).await;
                 // The response has no field for the reason.
                 matching.map_err(|_| ResponseError::InvalidRegularExpression)?
             }

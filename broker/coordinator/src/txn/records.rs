@@ -11,14 +11,13 @@ use crate::runtime::records::{FLEXIBLE, NOT_FLEXIBLE, RecordError, RecordReader,
 const KEY_VERSION: i16 = 0;
 /// No version of the key is flexible, so this is above all of them.
 const FIRST_FLEXIBLE_KEY_VERSION: i16 = i16::MAX;
-/// The version that is written. It is also the first flexible one, with compact lengths and tagged fields.
 const VALUE_VERSION: i16 = 1;
+const FIRST_FLEXIBLE_VALUE_VERSION: i16 = 1;
 const NO_PRODUCER_ID: i64 = -1;
 
-// The tags of optional fields.
-const PREVIOUS_PRODUCER_ID: u32 = 0;
-const NEXT_PRODUCER_ID: u32 = 1;
-const CLIENT_VERSION: u32 = 2;
+const PREVIOUS_PRODUCER_ID_TAG: u32 = 0;
+const NEXT_PRODUCER_ID_TAG: u32 = 1;
+const CLIENT_VERSION_TAG: u32 = 2;
 
 pub(super) fn encode_key(id: &str) -> Bytes {
     let mut key = RecordWriter::with_version(KEY_VERSION, NOT_FLEXIBLE);
@@ -64,20 +63,19 @@ fn put_partitions(value: &mut RecordWriter, partitions: &TransactionPartitions) 
 fn tagged_fields(transaction: &Transaction) -> Vec<(u32, Bytes)> {
     let mut fields = Vec::new();
     if let Some(id) = transaction.previous_producer_id {
-        fields.push((PREVIOUS_PRODUCER_ID, Bytes::copy_from_slice(&id.to_be_bytes())));
+        fields.push((PREVIOUS_PRODUCER_ID_TAG, Bytes::copy_from_slice(&id.to_be_bytes())));
     }
     if let Some(id) = transaction.next_producer_id {
-        fields.push((NEXT_PRODUCER_ID, Bytes::copy_from_slice(&id.to_be_bytes())));
+        fields.push((NEXT_PRODUCER_ID_TAG, Bytes::copy_from_slice(&id.to_be_bytes())));
     }
     if transaction.client_version > 0 {
-        fields.push((CLIENT_VERSION, Bytes::copy_from_slice(&transaction.client_version.to_be_bytes())));
+        fields.push((CLIENT_VERSION_TAG, Bytes::copy_from_slice(&transaction.client_version.to_be_bytes())));
     }
     fields
 }
 
 pub fn decode_value(value: Bytes) -> Result<Transaction, RecordError> {
-    // `VALUE_VERSION` is both the latest version and the first flexible one.
-    let (mut value, _) = RecordReader::with_version(value, VALUE_VERSION, VALUE_VERSION)?;
+    let (mut value, _) = RecordReader::with_version(value, VALUE_VERSION, FIRST_FLEXIBLE_VALUE_VERSION)?;
     let producer_id = value.read_i64()?;
     let epoch = value.read_i16()?;
     let timeout_ms = value.read_i32()?;
@@ -119,9 +117,9 @@ fn read_partitions(value: &mut RecordReader) -> Result<TransactionPartitions, Re
 
 fn read_tagged_field(transaction: &mut Transaction, tag: u32, mut field: Bytes) -> Result<(), RecordError> {
     match tag {
-        PREVIOUS_PRODUCER_ID => transaction.previous_producer_id = read_producer_id(field)?,
-        NEXT_PRODUCER_ID => transaction.next_producer_id = read_producer_id(field)?,
-        CLIENT_VERSION => transaction.client_version = field.try_get_i16().map_err(|_| RecordError::TooShort)?,
+        PREVIOUS_PRODUCER_ID_TAG => transaction.previous_producer_id = read_producer_id(field)?,
+        NEXT_PRODUCER_ID_TAG => transaction.next_producer_id = read_producer_id(field)?,
+        CLIENT_VERSION_TAG => transaction.client_version = field.try_get_i16().map_err(|_| RecordError::TooShort)?,
         _ => {}
     }
     Ok(())

@@ -349,7 +349,7 @@ impl Transaction {
 
     /// Decides on the EndTxn of a client that gets a new epoch after each transaction. Its retry is recognized by the old epoch.
     fn end_with_epoch_bump(&self, producer: ProducerIdAndEpoch, commit: bool) -> Result<EndAction, ResponseError> {
-        if self.is_ended(producer) {
+        if self.ran_last_completed_transaction(producer) {
             // The sender's transaction is over. This is a valid retry only if it asks for the same outcome.
             let was_committed = self.status == TransactionStatus::CompleteCommit;
             return if commit == was_committed {
@@ -388,7 +388,7 @@ impl Transaction {
     }
 
     /// Whether this is the id and epoch with which the last completed transaction ran.
-    pub(super) fn is_ended(&self, (id, epoch): ProducerIdAndEpoch) -> bool {
+    pub(super) fn ran_last_completed_transaction(&self, (id, epoch): ProducerIdAndEpoch) -> bool {
         // The epoch alone does not tell: InitProducerId also increases it, but leaves the status `Empty`.
         if !matches!(self.status, TransactionStatus::CompleteCommit | TransactionStatus::CompleteAbort) {
             return false;

@@ -108,8 +108,7 @@ impl StateLog for MemoryLog {
 struct MemoryMarkers {
     written: Mutex<Vec<(String, i32, EndMarker)>>,
     blocked: Mutex<bool>,
-    /// Deletions of topics with the name `t`.
-    former: Mutex<Vec<(uuid::Uuid, i64)>>,
+    deletions_of_topic_t: Mutex<Vec<(uuid::Uuid, i64)>>,
 }
 
 impl MarkerWriter for MemoryMarkers {
@@ -124,23 +123,30 @@ impl MarkerWriter for MemoryMarkers {
     }
 
     fn former_topics(&self, _: &str) -> Vec<(uuid::Uuid, i64)> {
-        self.former.lock().clone()
+        self.deletions_of_topic_t.lock().clone()
     }
 }
 
-/// The next id, and the first one after a restore.
 #[derive(Default)]
-struct ProducerIdCounter(AtomicI64, AtomicI64);
+struct ProducerIdCounter {
+    next: AtomicI64,
+    first_after_restore: AtomicI64,
+}
 
 impl ProducerIdGenerator for ProducerIdCounter {
     fn next(&self) -> BoxFuture<'_, Result<i64, ResponseError>> {
-        Box::pin(async { Ok(self.0.fetch_add(1, Ordering::SeqCst)) })
+        Box::pin(async { Ok(self.next.fetch_add(1, Ordering::SeqCst)) })
     }
 
     fn is_from_before_restore(&self, id: i64) -> bool {
-        id < self.1.load(Ordering::SeqCst)
+        id < self.first_after_restore.load(Ordering::SeqCst)
     }
 }
+
+struct Partition(i32);
+
+/// The client's transaction version.
+struct ClientVersion(i16);
 
 struct CoordinatorFixture {
     memory: Arc<MemoryLog>,
@@ -191,7 +197,12 @@ impl CoordinatorFixture {
         self.coordinator.init_producer_id(Requester::for_tests(), ID, 60_000, None).await
     }
 
-    async fn add(&self, producer: ProducerIdAndEpoch, index: i32, version: i16) -> Result<(), ResponseError> {
+    async fn add(
+        &self,
+        producer: ProducerIdAndEpoch,
+        Partition(index): Partition,
+        ClientVersion(version): ClientVersion,
+    ) -> Result<(), ResponseError> {
         self.coordinator.add_partitions(ID, producer, [(Arc::from("t"), [index].into())].into(), version).await
     }
 
@@ -199,7 +210,7 @@ impl CoordinatorFixture {
         &self,
         producer: ProducerIdAndEpoch,
         commit: bool,
-        version: i16,
+        ClientVersion(version): ClientVersion,
     ) -> Result<ProducerIdAndEpoch, ResponseError> {
         self.coordinator.end_transaction(ID, producer, commit, version).await
     }
@@ -219,35 +230,38 @@ impl CoordinatorFixture {
 async fn restore_aborts_open_transactions_and_fences_all_epochs() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
-    fixture.add(producer, 1, 1).await.unwrap();
-    fixture.ids.1.store(producer.0 + 1, Ordering::SeqCst);
+    fixture.add(producer, Partition(1), ClientVersion(1)).await.unwrap();
+    fixture.ids.first_after_restore.store(producer.0 + 1, Ordering::SeqCst);
     let fixture = fixture.restart().await;
     fixture.wait_for_status(TransactionStatus::CompleteAbort).await;
     assert_eq!(fixture.commits(), [ABORT]);
     for epoch in 0..3 {
-        assert!(fixture.add((producer.0, epoch), 1, 1).await.is_err());
-        assert!(fixture.end((producer.0, epoch), COMMIT, 5).await.is_err());
+        assert!(fixture.add((producer.0, epoch), Partition(1), ClientVersion(1)).await.is_err());
+        assert!(fixture.end((producer.0, epoch), COMMIT, ClientVersion(5)).await.is_err());
     }
     let next = fixture.init().await.unwrap();
     assert_ne!(next.0, producer.0);
-    fixture.restart().await.add(next, 1, 1).await.unwrap();
+    fixture.restart().await.add(next, Partition(1), ClientVersion(1)).await.unwrap();
 }
 
 #[tokio::test]
 async fn open_transactions_share_a_limit_on_memory() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
-    fixture.add(producer, 0, 1).await.unwrap();
-    let one_partition = fixture.coordinator.memory.total();
+    fixture.add(producer, Partition(0), ClientVersion(1)).await.unwrap();
+    let one_partition = fixture.coordinator.open_partition_bytes.total();
     assert!(one_partition > 0);
     let fixture = fixture.restart().await;
-    let memory = &fixture.coordinator.memory;
+    let memory = &fixture.coordinator.open_partition_bytes;
     assert_eq!(memory.total(), one_partition, "a loaded transaction counts");
 
     let others = memory.take(Some("User:test"), limits::MAX_OPEN_TRANSACTION_BYTES as u64);
-    assert_eq!(fixture.add(producer, 1, 1).await, Err(ResponseError::CoordinatorNotAvailable));
-    fixture.add(producer, 0, 1).await.unwrap();
-    fixture.end(producer, COMMIT, 1).await.unwrap();
+    assert_eq!(
+        fixture.add(producer, Partition(1), ClientVersion(1)).await,
+        Err(ResponseError::CoordinatorNotAvailable)
+    );
+    fixture.add(producer, Partition(0), ClientVersion(1)).await.unwrap();
+    fixture.end(producer, COMMIT, ClientVersion(1)).await.unwrap();
     fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
     drop(others);
     assert_eq!(memory.total(), 0);
@@ -256,9 +270,10 @@ async fn open_transactions_share_a_limit_on_memory() {
 #[tokio::test]
 async fn principal_with_few_partitions_gets_the_reserve_of_memory() {
     let fixture = CoordinatorFixture::new().await;
-    let _other = fixture.coordinator.memory.take(Some("User:other"), limits::MAX_OPEN_TRANSACTION_BYTES as u64);
+    let _other =
+        fixture.coordinator.open_partition_bytes.take(Some("User:other"), limits::MAX_OPEN_TRANSACTION_BYTES as u64);
     let producer = fixture.init().await.unwrap();
-    fixture.add(producer, 0, 1).await.unwrap();
+    fixture.add(producer, Partition(0), ClientVersion(1)).await.unwrap();
 }
 
 #[tokio::test]
@@ -266,9 +281,9 @@ async fn commit_writes_marker_to_each_partition() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
     assert_eq!(producer.1, 0);
-    fixture.add(producer, 1, 1).await.unwrap();
-    fixture.add(producer, 2, 1).await.unwrap();
-    assert_eq!(fixture.end(producer, COMMIT, 1).await, Ok(producer));
+    fixture.add(producer, Partition(1), ClientVersion(1)).await.unwrap();
+    fixture.add(producer, Partition(2), ClientVersion(1)).await.unwrap();
+    assert_eq!(fixture.end(producer, COMMIT, ClientVersion(1)).await, Ok(producer));
     fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
     let written = fixture.markers.written.lock().clone();
     let marker = EndMarker {
@@ -280,10 +295,10 @@ async fn commit_writes_marker_to_each_partition() {
         decided_ms: Some(1_000),
     };
     assert_eq!(written, [("t".to_owned(), 1, marker), ("t".to_owned(), 2, marker)]);
-    assert_eq!(fixture.end(producer, COMMIT, 1).await, Ok(producer), "a retry");
+    assert_eq!(fixture.end(producer, COMMIT, ClientVersion(1)).await, Ok(producer), "a retry");
     let next = fixture.init().await.unwrap();
     assert_eq!(next, (producer.0, 1));
-    assert_eq!(fixture.add(producer, 1, 1).await, Err(ResponseError::ProducerFenced));
+    assert_eq!(fixture.add(producer, Partition(1), ClientVersion(1)).await, Err(ResponseError::ProducerFenced));
 }
 
 #[tokio::test]
@@ -292,15 +307,15 @@ async fn deletion_of_a_topic_aborts_open_transactions_and_not_decided_ones() {
         let fixture = CoordinatorFixture::new().await;
         let id = uuid::Uuid::from_u128(1);
         let producer = fixture.init().await.unwrap();
-        fixture.add(producer, 0, 1).await.unwrap();
+        fixture.add(producer, Partition(0), ClientVersion(1)).await.unwrap();
         *fixture.markers.blocked.lock() = true;
         if is_decided {
-            fixture.end(producer, COMMIT, 1).await.unwrap();
+            fixture.end(producer, COMMIT, ClientVersion(1)).await.unwrap();
         }
         fixture.clock.advance(1);
-        fixture.markers.former.lock().push((id, fixture.coordinator.now_ms()));
+        fixture.markers.deletions_of_topic_t.lock().push((id, fixture.coordinator.now_ms()));
         if !is_decided {
-            assert_eq!(fixture.end(producer, COMMIT, 1).await, Err(ResponseError::ProducerFenced));
+            assert_eq!(fixture.end(producer, COMMIT, ClientVersion(1)).await, Err(ResponseError::ProducerFenced));
         }
         *fixture.markers.blocked.lock() = false;
         let status = if is_decided { TransactionStatus::CompleteCommit } else { TransactionStatus::CompleteAbort };
@@ -312,8 +327,8 @@ async fn deletion_of_a_topic_aborts_open_transactions_and_not_decided_ones() {
         let producer = fixture.init().await.unwrap();
         for (pause_ms, markers) in [(0, 2), (limits::DELETION_CLOCK_MARGIN_MS + 1, 3)] {
             fixture.clock.advance(pause_ms);
-            fixture.add(producer, 0, 1).await.unwrap();
-            fixture.end(producer, COMMIT, 1).await.unwrap();
+            fixture.add(producer, Partition(0), ClientVersion(1)).await.unwrap();
+            fixture.end(producer, COMMIT, ClientVersion(1)).await.unwrap();
             fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
             assert_eq!(fixture.commits(), vec![COMMIT; markers]);
         }
@@ -324,13 +339,17 @@ async fn deletion_of_a_topic_aborts_open_transactions_and_not_decided_ones() {
 async fn next_transaction_waits_for_markers_of_previous_one() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
-    fixture.add(producer, 1, 2).await.unwrap();
+    fixture.add(producer, Partition(1), ClientVersion(2)).await.unwrap();
     *fixture.markers.blocked.lock() = true;
-    let next = fixture.end(producer, COMMIT, 2).await.unwrap();
+    let next = fixture.end(producer, COMMIT, ClientVersion(2)).await.unwrap();
     assert_eq!(next, (producer.0, 1));
-    assert_eq!(fixture.add(next, 1, 2).await, Err(ResponseError::ConcurrentTransactions), "after the timeout");
+    assert_eq!(
+        fixture.add(next, Partition(1), ClientVersion(2)).await,
+        Err(ResponseError::ConcurrentTransactions),
+        "after the timeout"
+    );
     *fixture.markers.blocked.lock() = false;
-    fixture.add(next, 1, 2).await.unwrap();
+    fixture.add(next, Partition(1), ClientVersion(2)).await.unwrap();
     fixture.wait_for_status(TransactionStatus::Ongoing).await;
 }
 
@@ -338,9 +357,9 @@ async fn next_transaction_waits_for_markers_of_previous_one() {
 async fn marker_that_is_missing_at_a_stop_is_written_by_the_next_coordinator() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
-    fixture.add(producer, 1, 2).await.unwrap();
+    fixture.add(producer, Partition(1), ClientVersion(2)).await.unwrap();
     *fixture.markers.blocked.lock() = true;
-    fixture.end(producer, COMMIT, 2).await.unwrap();
+    fixture.end(producer, COMMIT, ClientVersion(2)).await.unwrap();
 
     fixture.stop.cancel();
     fixture.coordinator.runtime.tasks.wait().await;
@@ -355,12 +374,12 @@ async fn marker_that_is_missing_at_a_stop_is_written_by_the_next_coordinator() {
 async fn init_aborts_open_transaction_of_previous_producer() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
-    fixture.add(producer, 1, 1).await.unwrap();
+    fixture.add(producer, Partition(1), ClientVersion(1)).await.unwrap();
     let next = fixture.init().await.unwrap();
     assert_eq!(next, (producer.0, 2), "one epoch fences the previous producer, the next is for the new one");
     assert_eq!(fixture.commits(), [ABORT]);
     assert_eq!(fixture.markers.written.lock()[0].2.producer_epoch, 1);
-    assert_eq!(fixture.end(producer, COMMIT, 1).await, Err(ResponseError::ProducerFenced));
+    assert_eq!(fixture.end(producer, COMMIT, ClientVersion(1)).await, Err(ResponseError::ProducerFenced));
 }
 
 #[tokio::test]
@@ -370,8 +389,8 @@ async fn decision_survives_crash_after_any_append() {
         fixture.memory.durable_appends.store(appends, Ordering::SeqCst);
         let outcome = async {
             let producer = fixture.init().await?;
-            fixture.add(producer, 1, 1).await?;
-            fixture.end(producer, COMMIT, 1).await?;
+            fixture.add(producer, Partition(1), ClientVersion(1)).await?;
+            fixture.end(producer, COMMIT, ClientVersion(1)).await?;
             Ok::<_, ResponseError>(producer)
         }
         .await;
@@ -385,7 +404,7 @@ async fn decision_survives_crash_after_any_append() {
             (3.., Ok(producer)) => {
                 fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
                 assert!(fixture.commits().iter().all(|commit| *commit) && !fixture.commits().is_empty(), "{appends}");
-                assert_eq!(fixture.end(producer, COMMIT, 1).await, Ok(producer));
+                assert_eq!(fixture.end(producer, COMMIT, ClientVersion(1)).await, Ok(producer));
             }
             (_, other) => panic!("after {appends} appends: {other:?}"),
         }
@@ -397,10 +416,10 @@ async fn failed_append_reloads_partition() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
     fixture.memory.durable_appends.store(0, Ordering::SeqCst);
-    assert_eq!(fixture.add(producer, 1, 1).await, Err(ResponseError::NotCoordinator));
+    assert_eq!(fixture.add(producer, Partition(1), ClientVersion(1)).await, Err(ResponseError::NotCoordinator));
     fixture.memory.durable_appends.store(i64::MAX, Ordering::SeqCst);
     loop {
-        match fixture.add(producer, 1, 1).await {
+        match fixture.add(producer, Partition(1), ClientVersion(1)).await {
             Ok(()) => break,
             Err(ResponseError::CoordinatorLoadInProgress) => tokio::task::yield_now().await,
             other => panic!("{other:?}"),
@@ -412,11 +431,11 @@ async fn failed_append_reloads_partition() {
 async fn timed_out_transactions_are_aborted_and_unused_ids_expire() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
-    fixture.add(producer, 1, 1).await.unwrap();
+    fixture.add(producer, Partition(1), ClientVersion(1)).await.unwrap();
     tokio::time::advance(Duration::from_secs(60)).await;
     fixture.wait_for_status(TransactionStatus::CompleteAbort).await;
     assert_eq!(fixture.coordinator.timed_out_count(), 1);
-    assert_eq!(fixture.end(producer, COMMIT, 1).await, Err(ResponseError::ProducerFenced));
+    assert_eq!(fixture.end(producer, COMMIT, ClientVersion(1)).await, Err(ResponseError::ProducerFenced));
     fixture.clock.advance(10_000);
     fixture.coordinator.remove_expired_ids().await;
     assert_eq!(fixture.coordinator.describe(ID).await, Err(ResponseError::TransactionalIdNotFound));
@@ -431,7 +450,7 @@ async fn transaction_times_out_after_clock_is_set_back() {
     for restarts in [false, true] {
         let mut fixture = CoordinatorFixture::new().await;
         let producer = fixture.init().await.unwrap();
-        fixture.add(producer, 1, 1).await.unwrap();
+        fixture.add(producer, Partition(1), ClientVersion(1)).await.unwrap();
         fixture.clock.advance(-3_600_000);
         if restarts {
             fixture = fixture.restart().await;
@@ -449,10 +468,10 @@ async fn transaction_times_out_after_clock_is_set_back() {
 async fn transaction_stays_open_after_clock_is_set_forward() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
-    fixture.add(producer, 1, 1).await.unwrap();
+    fixture.add(producer, Partition(1), ClientVersion(1)).await.unwrap();
     fixture.clock.advance(3_600_000);
     tokio::time::advance(Duration::from_secs(30)).await;
-    fixture.end(producer, COMMIT, 1).await.unwrap();
+    fixture.end(producer, COMMIT, ClientVersion(1)).await.unwrap();
     fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
 }
 
@@ -465,9 +484,12 @@ async fn invalid_requests_are_refused() {
         fixture.coordinator.init_producer_id(Requester::for_tests(), "", 1, None).await,
         Err(ResponseError::InvalidRequest)
     );
-    assert_eq!(fixture.add((0, 0), 1, 1).await, Err(ResponseError::InvalidProducerIdMapping));
+    assert_eq!(fixture.add((0, 0), Partition(1), ClientVersion(1)).await, Err(ResponseError::InvalidProducerIdMapping));
     let producer = fixture.init().await.unwrap();
-    assert_eq!(fixture.add((producer.0 + 1, 0), 1, 1).await, Err(ResponseError::InvalidProducerIdMapping));
+    assert_eq!(
+        fixture.add((producer.0 + 1, 0), Partition(1), ClientVersion(1)).await,
+        Err(ResponseError::InvalidProducerIdMapping)
+    );
     let known = fixture.coordinator.init_producer_id(Requester::for_tests(), ID, 1, Some((producer.0, 5))).await;
     assert_eq!(known, Err(ResponseError::ProducerFenced));
 }
@@ -498,9 +520,9 @@ async fn only_transactions_with_a_bucket_topic_wait_for_the_bucket() {
     // The topic's config when the partition is added, and at the end.
     for (first, last) in [(true, true), (false, false), (true, false), (false, true), (false, false)] {
         fixture.memory.is_outlived.store(first, Ordering::SeqCst);
-        assert_eq!(waits_for_bucket(&fixture, fixture.add(producer, 1, 1)).await, first);
+        assert_eq!(waits_for_bucket(&fixture, fixture.add(producer, Partition(1), ClientVersion(1))).await, first);
         fixture.memory.is_outlived.store(last, Ordering::SeqCst);
-        assert_eq!(waits_for_bucket(&fixture, fixture.end(producer, COMMIT, 1)).await, first || last);
+        assert_eq!(waits_for_bucket(&fixture, fixture.end(producer, COMMIT, ClientVersion(1))).await, first || last);
         fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
     }
     assert_eq!(fixture.commits(), [COMMIT; 5]);
@@ -510,10 +532,10 @@ async fn only_transactions_with_a_bucket_topic_wait_for_the_bucket() {
 async fn loaded_transactions_wait_for_the_bucket() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
-    fixture.add(producer, 1, 1).await.unwrap();
+    fixture.add(producer, Partition(1), ClientVersion(1)).await.unwrap();
     let fixture = fixture.restart().await;
     *fixture.markers.blocked.lock() = true;
-    assert!(waits_for_bucket(&fixture, fixture.end(producer, COMMIT, 1)).await);
+    assert!(waits_for_bucket(&fixture, fixture.end(producer, COMMIT, ClientVersion(1))).await);
 
     let stalled = fixture.memory.bucket.clone().lock_owned().await;
     fixture.stop.cancel();

@@ -37,20 +37,20 @@ pub struct Applied {
     results: Vec<(PartitionId, Result<Changed, ShareError>)>,
 }
 
-/// Applies the acknowledgements of a request to the live states. `may_renew` says whether the request may renew record locks.
+/// Applies the acknowledgements of a request to the live states.
 pub fn acknowledge(
     broker: &dyn Broker,
     access: &Access,
     leases: &ConfirmedLeases,
     session: &ShareSession,
     acknowledgements: Acknowledgements<'_>,
-    may_renew: bool,
+    may_renew_locks: bool,
 ) -> Applied {
     // A request without any acknowledgements gets results only for the partitions with an error.
     let has_acknowledgements = acknowledgements.values().any(|batches| !batches.is_empty());
     let mut results = Vec::new();
     for (id, batches) in acknowledgements {
-        let result = apply_to_partition(broker, access, leases, session, id, &batches, may_renew);
+        let result = apply_to_partition(broker, access, leases, session, id, &batches, may_renew_locks);
         if has_acknowledgements || result.is_err() {
             results.push((id, result));
         }
@@ -65,13 +65,13 @@ fn apply_to_partition(
     session: &ShareSession,
     id: PartitionId,
     batches: &[Acknowledgement<'_>],
-    may_renew: bool,
+    may_renew_locks: bool,
 ) -> Result<Changed, ShareError> {
     let topic = readable_topic(access, id)?;
     if batches.is_empty() {
         return Ok(Changed::Nothing);
     }
-    if !may_renew && batches.iter().any(|batch| batch.types.contains(&(AcknowledgeType::Renew as i8))) {
+    if !may_renew_locks && batches.iter().any(|batch| batch.types.contains(&(AcknowledgeType::Renew as i8))) {
         return Err(ShareError::new(ResponseError::InvalidRequest, "renewing locks needs version 2 and IsRenewAck"));
     }
 
@@ -79,7 +79,7 @@ fn apply_to_partition(
     live.log.check(broker, leases)?;
 
     let now = Instant::now().into_std();
-    let member = session.holder();
+    let member = session.lock_owner();
     let Some(result) = live.change(|state, config| state.acknowledge(member, batches, config, now)) else {
         // The state is closed, or not loaded yet.
         return Err(no_state_error(broker, topic, id.index));
@@ -116,8 +116,8 @@ impl Applied {
             let outcome = outcomes.of(id);
             match result {
                 Ok(Changed::State { live, confirmation }) => {
-                    let is_stored = wait_until_stored(confirmation, deadline).await;
-                    writes.push(StateWrite { id, live, is_stored });
+                    let write_end = wait_until_stored(confirmation, deadline).await;
+                    writes.push(StateWrite { id, live, write_end });
                 }
                 Ok(Changed::Nothing) => outcome.acknowledge_error = None,
                 Err(error) => outcome.acknowledge_error = Some(error),
@@ -127,9 +127,9 @@ impl Applied {
     }
 }
 
-async fn wait_until_stored(confirmation: Confirmation, deadline: Instant) -> IsStored {
-    let Ok(is_confirmed) = timeout_at(deadline, confirmation.wait()).await else { return IsStored::TimedOut };
-    if is_confirmed { IsStored::Yes } else { IsStored::PartitionClosed }
+async fn wait_until_stored(confirmation: Confirmation, deadline: Instant) -> WriteEnd {
+    let Ok(is_confirmed) = timeout_at(deadline, confirmation.wait()).await else { return WriteEnd::TimedOut };
+    if is_confirmed { WriteEnd::Stored } else { WriteEnd::PartitionClosed }
 }
 
 /// Acknowledgements whose writes have ended, with whether each was stored.
@@ -141,11 +141,11 @@ pub struct Written {
 struct StateWrite {
     id: PartitionId,
     live: Arc<LivePartition>,
-    is_stored: IsStored,
+    write_end: WriteEnd,
 }
 
-enum IsStored {
-    Yes,
+enum WriteEnd {
+    Stored,
     /// The live state was dropped before the coordinator confirmed the write.
     PartitionClosed,
     TimedOut,
@@ -158,8 +158,8 @@ impl Written {
 
     /// Returns the result for each partition. It is a success if the state was stored, and this broker still leads the partition.
     pub fn confirm(mut self, broker: &dyn Broker, leases: &ConfirmedLeases) -> Outcomes {
-        for StateWrite { id, live, is_stored } in self.writes {
-            self.outcomes.of(id).acknowledge_error = confirm(broker, leases, &live, is_stored).err();
+        for StateWrite { id, live, write_end } in self.writes {
+            self.outcomes.of(id).acknowledge_error = confirm(broker, leases, &live, write_end).err();
         }
         self.outcomes
     }
@@ -169,18 +169,18 @@ fn confirm(
     broker: &dyn Broker,
     leases: &ConfirmedLeases,
     live: &LivePartition,
-    is_stored: IsStored,
+    write_end: WriteEnd,
 ) -> Result<(), ShareError> {
     // Leadership is checked after the write, because a new leader may have loaded the state before the write arrived.
     live.log.check(broker, leases)?;
 
-    match is_stored {
-        IsStored::Yes => Ok(()),
-        IsStored::PartitionClosed => Err(ShareError::new(
+    match write_end {
+        WriteEnd::Stored => Ok(()),
+        WriteEnd::PartitionClosed => Err(ShareError::new(
             ResponseError::NotLeaderOrFollower,
             "the group's offsets were changed, or the partition has a new leader; records may be delivered again",
         )),
-        IsStored::TimedOut => Err(ShareError::new(
+        WriteEnd::TimedOut => Err(ShareError::new(
             ResponseError::CoordinatorNotAvailable,
             "timed out storing the acknowledgement with the group's coordinator; records may be delivered again",
         )),

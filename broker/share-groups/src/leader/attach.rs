@@ -15,7 +15,7 @@ use lockgate_log::{LogError, Partition};
 
 use super::Broker;
 use super::coordinator::{is_refusal, load_states};
-use super::live::LivePartition;
+use super::live::{LivePartition, StateOrigin};
 use super::sessions::ShareSession;
 use super::{LoadedShareState, ShareStateLoad};
 use super::{ShareError, readable_topic};
@@ -143,7 +143,7 @@ async fn load_missing_states(
         return;
     }
 
-    let _load_guard = session.group.loading.lock().await;
+    let _load_guard = session.group.load_lock.lock().await;
     // Another session may have loaded some of the states during the wait for the lock.
     let partitions_to_load: Vec<_> = partitions.iter().filter(|live| live.needs_load()).collect();
     let loads = partitions_to_load.chunks(SHARE_LOAD_PARTITIONS).map(|chunk| load(broker, leases, session, chunk));
@@ -204,7 +204,7 @@ async fn install(
     live: &Arc<LivePartition>,
     loaded_state: LoadedShareState,
 ) -> Result<(), LogError> {
-    let is_stored = loaded_state.snapshot.is_some();
+    let origin = if loaded_state.snapshot.is_some() { StateOrigin::Coordinator } else { StateOrigin::OffsetReset };
     let snapshot = match loaded_state.snapshot {
         Some(snapshot) => snapshot,
         None => {
@@ -217,7 +217,7 @@ async fn install(
     // A closed partition reports bounds of 0. `check` fails for a closed one, so its success proves that these bounds are real.
     let readable_offsets = live.log.partition.bounds().readable();
     live.log.check(broker, leases)?;
-    live.load(&snapshot, readable_offsets, loaded_state.state_epoch, is_stored);
+    live.load(&snapshot, readable_offsets, loaded_state.state_epoch, origin);
     Ok(())
 }
 

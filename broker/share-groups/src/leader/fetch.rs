@@ -148,10 +148,9 @@ pub struct ShareFetch<'a> {
     served: IndexSet<PartitionId>,
     /// The partition that ended the last wait, if one did.
     woken_for: Option<PartitionId>,
-    /// Whether the session had unattached partitions when the fetch began.
-    should_attach: bool,
-    /// Whether a partition has an error that the client has not been told of. The fetch then responds without waiting.
-    has_new_errors: bool,
+    began_with_unattached: bool,
+    /// With such an error, the fetch responds without waiting.
+    has_unreported_errors: bool,
 }
 
 impl Drop for ShareFetch<'_> {
@@ -183,8 +182,8 @@ impl<'a> ShareFetch<'a> {
     ) -> Self {
         let mut state = session.state.lock();
         // After a change of the catalog, all partitions are visited.
-        let is_outdated = state.catalog_version != access.image().version;
-        state.catalog_version = access.image().version;
+        let is_outdated = state.catalog_version_of_full_visit != access.image().version;
+        state.catalog_version_of_full_visit = access.image().version;
         let ready = if is_outdated { state.slots.keys().copied().collect() } else { VecDeque::new() };
 
         Self {
@@ -199,14 +198,14 @@ impl<'a> ShareFetch<'a> {
             deferred: Vec::new(),
             served: IndexSet::new(),
             woken_for: None,
-            should_attach: !state.unattached.is_empty(),
-            has_new_errors: false,
+            began_with_unattached: !state.unattached.is_empty(),
+            has_unreported_errors: false,
         }
     }
 
     /// Runs rounds until there is something to respond, or the deadline has passed. The results go to `outcomes`.
     pub async fn run(mut self) {
-        if self.should_attach {
+        if self.began_with_unattached {
             self.attach().await;
         }
 
@@ -224,7 +223,7 @@ impl<'a> ShareFetch<'a> {
     }
 
     fn next_step(&self, findings: RoundFindings) -> NextStep {
-        if !self.served.is_empty() || self.has_new_errors {
+        if !self.served.is_empty() || self.has_unreported_errors {
             return NextStep::Respond;
         }
         if findings.has_closed_partition {
@@ -299,7 +298,7 @@ impl<'a> ShareFetch<'a> {
                     error = ResponseError::UnknownTopicOrPartition.into();
                 }
                 if !had_error {
-                    self.has_new_errors = true;
+                    self.has_unreported_errors = true;
                 }
                 self.outcomes.of(id).error = Some(error);
             }
@@ -496,7 +495,7 @@ impl<'a> ShareFetch<'a> {
         let batches = batch_offsets(list);
         let read = LogRead { offsets: from..list.next_offset, batches: &batches };
         let FetchLimits { mode, max_records, batch_size, .. } = self.limits;
-        let request = AcquireRequest { member: self.session.holder(), mode, max_records, batch_size };
+        let request = AcquireRequest { member: self.session.lock_owner(), mode, max_records, batch_size };
 
         let now = Instant::now().into_std();
         let Some(ranges) = live.change(|state, config| state.acquire(&request, &read, config, now)) else {

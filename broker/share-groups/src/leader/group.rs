@@ -66,12 +66,11 @@ impl GroupRules {
 pub struct LiveGroup {
     pub(super) name: Arc<str>,
     pub(super) metrics: Arc<Metrics>,
-    /// This lock is held while states are loaded, because each load of a partition fences the one before it.
-    pub(super) loading: tokio::sync::Mutex<()>,
-    /// Wakes the group's task.
-    pub(super) notify: Notify,
-    /// The number of the group's sessions. It rises only while the table of groups is locked.
-    sessions: AtomicUsize,
+    /// Loads must not overlap, because each load of a partition fences the one before it.
+    pub(super) load_lock: tokio::sync::Mutex<()>,
+    pub(super) wake_task: Notify,
+    /// It rises only while the table of groups is locked.
+    session_count: AtomicUsize,
     partitions: Mutex<HashMap<PartitionId, Arc<LivePartition>>>,
     rules: Mutex<GroupRules>,
     work_queue: Mutex<WorkQueue>,
@@ -82,8 +81,8 @@ pub struct LiveGroup {
 struct WorkQueue {
     /// Partitions with something to store, with dead letters to write, or without users.
     due: VecDeque<Arc<LivePartition>>,
-    /// When the group's task has to look for ended locks and delays. None of them ends earlier.
-    timeout: Option<Instant>,
+    /// No lock or delay ends earlier.
+    earliest_timeout: Option<Instant>,
 }
 
 impl LiveGroup {
@@ -91,9 +90,9 @@ impl LiveGroup {
         Self {
             name: name.into(),
             metrics: broker.parts().metrics.clone(),
-            loading: Default::default(),
-            notify: Notify::new(),
-            sessions: AtomicUsize::new(0),
+            load_lock: Default::default(),
+            wake_task: Notify::new(),
+            session_count: AtomicUsize::new(0),
             partitions: Mutex::default(),
             rules: Mutex::new(GroupRules::of(broker, name)),
             work_queue: Mutex::default(),
@@ -113,18 +112,18 @@ impl LiveGroup {
             }
         };
 
-        group.sessions.fetch_add(1, Ordering::AcqRel);
+        group.session_count.fetch_add(1, Ordering::AcqRel);
         group
     }
 
     /// Removes a session, and wakes the group's task, which removes the group if it is unused now.
     pub(super) fn leave(&self) {
-        self.sessions.fetch_sub(1, Ordering::AcqRel);
-        self.notify.notify_one();
+        self.session_count.fetch_sub(1, Ordering::AcqRel);
+        self.wake_task.notify_one();
     }
 
     fn has_sessions(&self) -> bool {
-        self.sessions.load(Ordering::Acquire) > 0
+        self.session_count.load(Ordering::Acquire) > 0
     }
 
     /// Removes a group without sessions from the broker, unless partitions still have work. Returns whether it did.
@@ -224,7 +223,7 @@ impl LiveGroup {
 
     pub(super) fn schedule(&self, live: Arc<LivePartition>) {
         self.work_queue.lock().due.push_back(live);
-        self.notify.notify_one();
+        self.wake_task.notify_one();
     }
 
     pub(super) fn next_due(&self) -> Option<Arc<LivePartition>> {
@@ -234,21 +233,21 @@ impl LiveGroup {
     /// Notes that a lock or delay ends at this time. Wakes the group's task if that is earlier than all others.
     pub(super) fn note_timeout(&self, at: Instant) {
         let mut work_queue = self.work_queue.lock();
-        if work_queue.timeout.is_none_or(|earliest| at < earliest) {
-            work_queue.timeout = Some(at);
-            self.notify.notify_one();
+        if work_queue.earliest_timeout.is_none_or(|earliest| at < earliest) {
+            work_queue.earliest_timeout = Some(at);
+            self.wake_task.notify_one();
         }
     }
 
     /// When the group's task has to call [`Self::expire`], or `None` if no lock or delay has been noted.
-    pub(super) fn timeout(&self) -> Option<Instant> {
-        self.work_queue.lock().timeout
+    pub(super) fn earliest_timeout(&self) -> Option<Instant> {
+        self.work_queue.lock().earliest_timeout
     }
 
     /// Ends the locks and delays whose time is over.
     pub(super) fn expire(&self, now: Instant) {
         // Each `change` below notes the next timeout of its partition again.
-        self.work_queue.lock().timeout = None;
+        self.work_queue.lock().earliest_timeout = None;
         for live in self.partitions() {
             live.change(|state, config| state.expire(config, now.into_std()));
         }

@@ -26,8 +26,7 @@ use crate::limits::{
 };
 use crate::state::Snapshot;
 
-/// The approximate bytes that a partition adds to a write, besides its encoded state.
-const WRITE_OVERHEAD_BYTES: usize = 100;
+const WRITE_OVERHEAD_BYTES_PER_PARTITION: usize = 100;
 
 struct WrittenPartition {
     live: Arc<LivePartition>,
@@ -52,13 +51,11 @@ pub(super) struct GroupTask {
     broker: Arc<dyn Broker>,
     group: Arc<LiveGroup>,
     writes: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
-    /// After a failed write, no other starts before this time.
-    paused_until: Option<Instant>,
-    /// Since when writes have been failing without a warning in the log. `None` while writes succeed.
-    failing_since: Option<Instant>,
+    writes_paused_until: Option<Instant>,
+    /// `None` while writes succeed.
+    warn_at: Option<Instant>,
     next_check: Instant,
-    /// The next search for ended locks and delays does not run before this time.
-    earliest_expiry: Instant,
+    expiry_scan_not_before: Instant,
 }
 
 impl Drop for GroupTask {
@@ -69,16 +66,16 @@ impl Drop for GroupTask {
 
 impl GroupTask {
     pub(super) fn new(broker: Arc<dyn Broker>, group: Arc<LiveGroup>) -> Self {
-        let earliest_expiry = Instant::now();
+        let expiry_scan_not_before = Instant::now();
         let next_check = Instant::now() + SHARE_STATE_CHECK_INTERVAL;
         Self {
             broker,
             group,
             writes: FuturesUnordered::new(),
-            paused_until: None,
-            failing_since: None,
+            writes_paused_until: None,
+            warn_at: None,
             next_check,
-            earliest_expiry,
+            expiry_scan_not_before,
         }
     }
 
@@ -104,7 +101,7 @@ impl GroupTask {
             }
             tokio::select! {
                 Some(write) = self.writes.next() => self.finish_write(write),
-                () = group.notify.notified() => {}
+                () = group.wake_task.notified() => {}
                 () = &mut timer => self.run_timers(),
                 // A stopping broker wakes the task once, because the group may then be removed although it has partitions.
                 () = &mut stop_signal, if !has_seen_stop => has_seen_stop = true,
@@ -117,7 +114,7 @@ impl GroupTask {
         if let Some(expiry) = self.next_expiry() {
             next = next.min(expiry);
         }
-        if let Some(until) = self.paused_until {
+        if let Some(until) = self.writes_paused_until {
             next = next.min(until);
         }
         next
@@ -125,17 +122,17 @@ impl GroupTask {
 
     /// When to search for ended locks and delays: when the first one ends, but not too soon after the last search.
     fn next_expiry(&self) -> Option<Instant> {
-        self.group.timeout().map(|at| at.max(self.earliest_expiry))
+        self.group.earliest_timeout().map(|at| at.max(self.expiry_scan_not_before))
     }
 
     fn run_timers(&mut self) {
         let now = Instant::now();
-        if self.paused_until.is_some_and(|until| until <= now) {
-            self.paused_until = None;
+        if self.writes_paused_until.is_some_and(|until| until <= now) {
+            self.writes_paused_until = None;
         }
 
         if self.next_expiry().is_some_and(|at| at <= now) {
-            self.earliest_expiry = now + SHARE_EXPIRY_INTERVAL;
+            self.expiry_scan_not_before = now + SHARE_EXPIRY_INTERVAL;
             self.group.refresh_rules(self.broker.as_ref());
             self.group.expire(now);
         }
@@ -151,7 +148,7 @@ impl GroupTask {
 
     /// Starts writes until none is due or too many are in flight. Starts none during the pause after a failure.
     fn start_due_writes(&mut self) {
-        while self.paused_until.is_none()
+        while self.writes_paused_until.is_none()
             && self.writes.len() < SHARE_WRITES_IN_FLIGHT
             && let Some(write) = self.prepare_write()
         {
@@ -170,7 +167,8 @@ impl GroupTask {
             // This also starts to write the partition's dead letters, if any are due.
             match live.take_work(&self.broker) {
                 Some(entry) => {
-                    bytes += WRITE_OVERHEAD_BYTES + entry.snapshot.as_ref().map_or(0, Snapshot::encoded_len);
+                    bytes +=
+                        WRITE_OVERHEAD_BYTES_PER_PARTITION + entry.snapshot.as_ref().map_or(0, Snapshot::encoded_len);
                     partitions.push(WrittenPartition { live, sequence: entry.sequence });
                     entries.push(entry);
                 }
@@ -217,17 +215,17 @@ impl GroupTask {
 
         match failure {
             Some(error) => self.pause_after_failure(error),
-            None => self.failing_since = None,
+            None => self.warn_at = None,
         }
     }
 
     /// Delays the next write. While writes keep failing, logs a warning once per [`SHARE_STATE_TIMEOUT`].
     fn pause_after_failure(&mut self, error: ResponseError) {
         let now = Instant::now();
-        self.paused_until = Some(now + SHARE_STATE_RETRY_PAUSE);
-        let failing_since = *self.failing_since.get_or_insert(now);
-        if now - failing_since >= SHARE_STATE_TIMEOUT {
-            self.failing_since = Some(now);
+        self.writes_paused_until = Some(now + SHARE_STATE_RETRY_PAUSE);
+        let warn_at = *self.warn_at.get_or_insert(now + SHARE_STATE_TIMEOUT);
+        if now >= warn_at {
+            self.warn_at = Some(now + SHARE_STATE_TIMEOUT);
             tracing::warn!(group = &*self.group.name, %error, "delivery state not stored, retrying");
         }
     }

@@ -31,9 +31,9 @@ pub const FINAL_EPOCH: i32 = -1;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct SessionKey {
     group: Box<str>,
-    /// The name under which the session locks records. It has the principal besides the member id, so that a client
+    /// It has the principal besides the member id, so that a client
     /// cannot acknowledge another principal's records by using its member id.
-    holder: Arc<str>,
+    lock_owner: Arc<str>,
     principal: Arc<str>,
 }
 
@@ -49,8 +49,8 @@ impl SessionKey {
         }
 
         // The length keeps the text unambiguous, because a member id may contain spaces.
-        let holder = format!("{} {member} {}", member.len(), principal.as_str());
-        Ok(Self { group: group.into(), holder: holder.into(), principal: principal.shared() })
+        let lock_owner = format!("{} {member} {}", member.len(), principal.as_str());
+        Ok(Self { group: group.into(), lock_owner: lock_owner.into(), principal: principal.shared() })
     }
 }
 
@@ -128,8 +128,7 @@ pub(super) struct SessionState {
     holdings: Option<SessionHoldings>,
     /// Whether any fetch of this session has returned records.
     pub(super) has_delivered: bool,
-    /// The version of the catalog at which a fetch last looked at all partitions.
-    pub(super) catalog_version: u64,
+    pub(super) catalog_version_of_full_visit: u64,
     pub(super) slots: HashMap<PartitionId, Slot>,
     /// Partitions that are new or have had an error. They deliver once their state is loaded or checked.
     pub(super) unattached: IndexSet<PartitionId>,
@@ -161,8 +160,8 @@ impl ShareSession {
         }
     }
 
-    pub(super) fn holder(&self) -> &Arc<str> {
-        &self.key.holder
+    pub(super) fn lock_owner(&self) -> &Arc<str> {
+        &self.key.lock_owner
     }
 
     /// The delivery state of a partition, or `None` if the partition is not in the session or not attached.
@@ -185,7 +184,7 @@ impl ShareSession {
         self.group.refresh_rules(broker);
         let now = Instant::now().into_std();
         for live in self.group.partitions() {
-            live.change(|state, config| state.release_member(self.holder(), config, now));
+            live.change(|state, config| state.release_member(self.lock_owner(), config, now));
         }
     }
 }

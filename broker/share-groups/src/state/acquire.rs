@@ -131,7 +131,7 @@ impl SharePartition {
                     let state =
                         State::Acquired { member: Arc::clone(request.member), until: now + config.lock_duration };
                     let first = first_delivery.unwrap_or_else(|| FirstDelivery { offsets: offsets.clone(), at: now });
-                    Delivery { state, count, first: Some(first) }
+                    Delivery { state, count, first_delivery: Some(first) }
                 }
             };
             changes.push((offsets, delivery));
@@ -156,7 +156,7 @@ fn plan_steps(
     read: &LogRead<'_>,
     config: &DeliveryConfig,
 ) -> Vec<PlannedStep> {
-    let budget = Budget { request, config, start: window.start(), taken: 0 };
+    let budget = Budget { request, config, planned_start_offset: window.start(), planned_records: 0 };
     let mut selection = Selection { request, config, steps: Vec::new(), budget };
     // The steps are valid whether the walk has reached the end of the read or has stopped at a limit.
     let _ = selection.select(window, read);
@@ -181,7 +181,7 @@ fn piece_size(delivery: &Delivery, config: &DeliveryConfig) -> Option<i64> {
         return None;
     }
 
-    let first_delivery = delivery.first.as_ref()?;
+    let first_delivery = delivery.first_delivery.as_ref()?;
     let is_last_delivery = failed_deliveries + 1 >= limit;
     if is_last_delivery {
         return Some(1);
@@ -274,7 +274,7 @@ impl Selection<'_> {
             return ControlFlow::Continue(());
         }
 
-        let records_before_batch = self.budget.taken;
+        let records_before_batch = self.budget.planned_records;
         // All offsets after the window are treated as one more span.
         let new_span = Span { offsets: window.end()..i64::MAX, delivery: Delivery::NEW };
         let spans = window.spans_from(offsets.start).iter().chain([&new_span]);
@@ -283,7 +283,7 @@ impl Selection<'_> {
             match span.delivery.state {
                 State::Available if content == Content::Records => {
                     let is_new = overlap.start >= window.end();
-                    let is_batch_begun = self.budget.taken > records_before_batch;
+                    let is_batch_begun = self.budget.planned_records > records_before_batch;
                     self.deliver(&AvailableRecords {
                         offsets: overlap,
                         delivery: &span.delivery,
@@ -307,14 +307,18 @@ impl Selection<'_> {
     fn deliver(&mut self, records: &AvailableRecords<'_>) -> ControlFlow<()> {
         let AvailableRecords { offsets, delivery, .. } = records;
         let piece = piece_size(delivery, self.config);
-        let step = Step::Deliver { earlier_deliveries: delivery.count, first_delivery: delivery.first.clone(), piece };
+        let step = Step::Deliver {
+            earlier_deliveries: delivery.count,
+            first_delivery: delivery.first_delivery.clone(),
+            piece,
+        };
         if !self.may_join_plan(&step) {
             return ControlFlow::Break(());
         }
 
         let record_count = self.budget.room_at(records, piece).min(len(offsets));
         if record_count > 0 {
-            self.budget.taken += record_count;
+            self.budget.planned_records += record_count;
             self.push(offsets.start..offsets.start + record_count, step);
         }
         if record_count == len(offsets) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -349,17 +353,15 @@ impl Selection<'_> {
 struct Budget<'a> {
     request: &'a AcquireRequest<'a>,
     config: &'a DeliveryConfig,
-    /// The start offset after the steps so far.
-    start: i64,
-    /// The number of records that the steps so far deliver.
-    taken: i64,
+    planned_start_offset: i64,
+    planned_records: i64,
 }
 
 impl Budget<'_> {
     /// Moves the planned start offset past these finished offsets, if they begin at it. That also raises the lock limit.
     fn pass(&mut self, offsets: &Range<i64>) {
-        if offsets.start == self.start {
-            self.start = offsets.end;
+        if offsets.start == self.planned_start_offset {
+            self.planned_start_offset = offsets.end;
         }
     }
 
@@ -371,20 +373,20 @@ impl Budget<'_> {
             room = room.min(self.room_below_lock_limit(records.offsets.start));
         }
         if let Some(piece_size) = piece {
-            room = room.min(piece_size - self.taken);
+            room = room.min(piece_size - self.planned_records);
         }
         room
     }
 
     /// Once `max_records` is reached, a batch that is begun may be completed, but no further batch may begin.
     fn room_in_request(&self, is_batch_begun: bool) -> i64 {
-        let records_left = i64::from(self.request.max_records) - self.taken;
+        let records_left = i64::from(self.request.max_records) - self.planned_records;
         if records_left > 0 || is_batch_begun { self.with_overshoot(records_left) } else { records_left }
     }
 
     /// New records from `offset` on need at least one free lock, even if their batch is begun.
     fn room_below_lock_limit(&self, offset: i64) -> i64 {
-        let free_locks = lock_limit(self.start, self.config) - offset;
+        let free_locks = lock_limit(self.planned_start_offset, self.config) - offset;
         if free_locks > 0 { self.with_overshoot(free_locks) } else { free_locks }
     }
 

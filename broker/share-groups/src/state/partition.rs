@@ -68,21 +68,21 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// Restores the state for a log with the offsets `log`.
+    /// Restores the state from its snapshot.
     ///
     /// States of offsets beyond the log's end are dropped, because other records will get these offsets. A start offset beyond
     /// it is kept, as in Kafka: delivery begins when the log reaches it.
-    pub fn new(snapshot: &Snapshot, log: Range<i64>, now: Instant) -> Self {
+    pub fn new(snapshot: &Snapshot, log_offsets: Range<i64>, now: Instant) -> Self {
         let spans = snapshot
             .ranges()
             .iter()
-            .take_while(|range| range.offsets.start < log.end)
-            .map(|range| restore_span(range, log.end, now));
-        let exceeds_log = snapshot.ranges().last().is_some_and(|range| range.offsets.end > log.end);
+            .take_while(|range| range.offsets.start < log_offsets.end)
+            .map(|range| restore_span(range, log_offsets.end, now));
+        let exceeds_log = snapshot.ranges().last().is_some_and(|range| range.offsets.end > log_offsets.end);
         let window = Window::new(snapshot.start_offset(), spans);
 
         let mut partition = Self { window, is_changed: exceeds_log, counters: None };
-        partition.advance_log_start(log.start);
+        partition.advance_log_start(log_offsets.start);
         partition
     }
 
@@ -223,7 +223,7 @@ impl SharePartition {
                 State::AwaitingDeadLetter(_) => gauges.awaiting_dead_letter += len(offsets) as u64,
                 State::Available | State::Finished => {}
             }
-            if let Some(first) = &delivery.first
+            if let Some(first) = &delivery.first_delivery
                 && gauges.oldest_open.is_none_or(|oldest| first.at < oldest)
             {
                 gauges.oldest_open = Some(first.at);
@@ -241,13 +241,15 @@ impl SharePartition {
 fn restore_span(range: &StoredRange, log_end: i64, now: Instant) -> Span {
     let offsets = range.offsets.start..range.offsets.end.min(log_end);
     let count = range.delivery_count;
-    let first = Some(FirstDelivery { offsets: offsets.clone(), at: now });
+    let first_delivery = Some(FirstDelivery { offsets: offsets.clone(), at: now });
 
     let delivery = match range.state {
         StoredState::Finished => Delivery::FINISHED,
         StoredState::Available if count == 0 => Delivery::NEW,
-        StoredState::Available => Delivery { state: State::Available, count, first },
-        StoredState::AwaitingDeadLetter(cause) => Delivery { state: State::AwaitingDeadLetter(cause), count, first },
+        StoredState::Available => Delivery { state: State::Available, count, first_delivery },
+        StoredState::AwaitingDeadLetter(cause) => {
+            Delivery { state: State::AwaitingDeadLetter(cause), count, first_delivery }
+        }
     };
     Span { offsets, delivery }
 }

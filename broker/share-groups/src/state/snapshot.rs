@@ -11,9 +11,9 @@ use thiserror::Error;
 
 const VERSION: u8 = 0;
 /// The encoded version, start offset and number of ranges.
-const HEADER_LEN: usize = 1 + 8 + 4;
+const HEADER_BYTES: usize = 1 + 8 + 4;
 /// The encoded length, state and delivery count of one range.
-const RANGE_LEN: usize = 8 + 1 + 2;
+const RANGE_BYTES: usize = 8 + 1 + 2;
 
 /// Why a record gets a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,7 +134,7 @@ impl Snapshot {
     }
 
     pub fn encoded_len(&self) -> usize {
-        HEADER_LEN + self.ranges.len() * RANGE_LEN
+        HEADER_BYTES + self.ranges.len() * RANGE_BYTES
     }
 
     pub fn encode(&self, out: &mut impl BufMut) {
@@ -157,7 +157,7 @@ impl Snapshot {
 
         let start_offset = bytes.try_get_i64()?;
         let count = bytes.try_get_u32()? as usize;
-        if count > bytes.remaining() / RANGE_LEN {
+        if count > bytes.remaining() / RANGE_BYTES {
             return Err(SnapshotError::Truncated);
         }
 

@@ -42,12 +42,12 @@ pub(crate) struct Delivery {
     /// The number of deliveries so far, including one that has not ended.
     pub count: i16,
     /// `None` before the first delivery and when finished.
-    pub first: Option<FirstDelivery>,
+    pub first_delivery: Option<FirstDelivery>,
 }
 
 impl Delivery {
-    pub(crate) const NEW: Self = Self { state: State::Available, count: 0, first: None };
-    pub(crate) const FINISHED: Self = Self { state: State::Finished, count: 0, first: None };
+    pub(crate) const NEW: Self = Self { state: State::Available, count: 0, first_delivery: None };
+    pub(crate) const FINISHED: Self = Self { state: State::Finished, count: 0, first_delivery: None };
 
     pub(crate) fn has_timed_out(&self, now: Instant) -> bool {
         matches!(self.state, State::Acquired { until, .. } if until <= now)

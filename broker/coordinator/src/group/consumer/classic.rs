@@ -69,7 +69,7 @@ impl ConsumerGroup {
                 protocols: join.protocols.clone(),
             }),
         };
-        let owned_partitions = partitions_by_id(context.image, &subscription.owned);
+        let owned_partitions = partitions_by_id(context.image, &subscription.owned_partitions);
 
         // If the subscription has changed, this also raises the group's epoch and computes a new target assignment.
         self.update_member(&id, metadata, context, now).map_err(|error| error.code)?;
@@ -128,7 +128,7 @@ impl ConsumerGroup {
     fn join_static_member(&mut self, join: &JoinRequest, id: &Arc<str>) -> Result<(), ResponseError> {
         let Some(instance) = &join.instance else { return Ok(()) };
         let is_new = join.member.is_empty();
-        match self.static_members.get(instance).cloned() {
+        match self.member_ids_by_instance.get(instance).cloned() {
             Some(owner_id) if is_new => {
                 self.replace(&owner_id, id);
             }
@@ -226,7 +226,7 @@ impl ConsumerGroup {
     /// Returns the id of the member that has sent a request, after checking its ids and generation.
     fn classic_member(&self, identity: &MemberIdentity) -> Result<Arc<str>, ResponseError> {
         if let Some(instance) = &identity.instance {
-            match self.static_members.get(instance) {
+            match self.member_ids_by_instance.get(instance) {
                 None => return Err(ResponseError::UnknownMemberId),
                 Some(current) if *current != identity.member => return Err(ResponseError::FencedInstanceId),
                 Some(_) => {}
@@ -254,7 +254,7 @@ impl ConsumerGroup {
         let id = match instance {
             None => member,
             Some(instance) => {
-                let current = self.static_members.get(instance).ok_or(ResponseError::UnknownMemberId)?;
+                let current = self.member_ids_by_instance.get(instance).ok_or(ResponseError::UnknownMemberId)?;
                 // An administrator can name a static member by its instance id alone, with an empty member id.
                 if !member.is_empty() && member != current {
                     return Err(ResponseError::FencedInstanceId);

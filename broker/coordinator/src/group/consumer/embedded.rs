@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::group::TopicPartition;
 use crate::runtime::records::{NOT_FLEXIBLE, RecordError, RecordReader, RecordWriter};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ConsumerSubscription {
     pub(super) topics: BTreeSet<Arc<str>>,
-    /// The partitions that the member has now, as topic name and partition index.
-    pub(super) owned: Vec<(Arc<str>, i32)>,
+    pub(super) owned_partitions: Vec<TopicPartition>,
     pub(super) rack: Option<Arc<str>>,
 }
 
@@ -23,16 +23,16 @@ pub(super) fn decode_subscription(bytes: &Bytes) -> Result<ConsumerSubscription,
     let topics = reader.read_array(RecordReader::read_string)?.into_iter().collect();
     reader.skip_nullable_bytes()?; // user data
 
-    let owned = if version >= 1 { read_partitions(&mut reader)? } else { Vec::new() };
+    let owned_partitions = if version >= 1 { read_partitions(&mut reader)? } else { Vec::new() };
     if version >= 2 {
         let _generation = reader.read_i32()?;
     }
     let rack = if version >= 3 { reader.read_nullable_string()? } else { None };
-    Ok(ConsumerSubscription { topics, owned, rack })
+    Ok(ConsumerSubscription { topics, owned_partitions, rack })
 }
 
 /// Decodes an assignment into topic names and partitions. Empty bytes mean that the member has none.
-pub(in crate::group) fn decode_assignment(bytes: &Bytes) -> Result<Vec<(Arc<str>, i32)>, RecordError> {
+pub(in crate::group) fn decode_assignment(bytes: &Bytes) -> Result<Vec<TopicPartition>, RecordError> {
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
@@ -41,7 +41,7 @@ pub(in crate::group) fn decode_assignment(bytes: &Bytes) -> Result<Vec<(Arc<str>
     read_partitions(&mut reader)
 }
 
-fn read_partitions(reader: &mut RecordReader) -> Result<Vec<(Arc<str>, i32)>, RecordError> {
+fn read_partitions(reader: &mut RecordReader) -> Result<Vec<TopicPartition>, RecordError> {
     let topics = reader.read_array(|reader| {
         let topic = reader.read_string()?;
         let indexes = reader.read_array(RecordReader::read_i32)?;
@@ -88,7 +88,7 @@ mod tests {
             Ok(ConsumerSubscription { topics: topics.clone(), ..Default::default() })
         );
         let new = b"\0\x03\0\0\0\x01\0\x01a\xff\xff\xff\xff\0\0\0\x01\0\x01a\0\0\0\x01\0\0\0\x05\0\0\0\x02\0\x01r";
-        let expected = ConsumerSubscription { topics, owned: vec![("a".into(), 5)], rack: Some("r".into()) };
+        let expected = ConsumerSubscription { topics, owned_partitions: vec![("a".into(), 5)], rack: Some("r".into()) };
         assert_eq!(decode_subscription(&Bytes::from_static(new)), Ok(expected));
         assert!(decode_subscription(&Bytes::from_static(b"\0\0\x7f\xff\xff\xff")).is_err());
         assert!(decode_subscription(&Bytes::new()).is_err());

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::member::{ConsumerMember, MemberMetadata};
 use super::records::ConsumerRecord;
-use super::regexes::invalid_regex;
+use super::regexes::{StoredMatches, invalid_regex};
 use super::{Assignor, ConsumerGroup, ConsumerProtocol, RequestContext, partitions_by_topic};
 use crate::group::ConsumerGroupSettings;
 use crate::group::limits::{MAX_ASSIGNOR_NAME_CHARS, MAX_GROUP_BYTES, MAX_NAME_BYTES, MIN_HEARTBEAT_INTERVAL};
@@ -271,7 +271,7 @@ impl ConsumerGroup {
         }
 
         let matches_changed = match matches {
-            Some(matches) => self.store_matches(matches, now)?,
+            Some(matches) => self.store_matches(matches, now)? == StoredMatches::Changed,
             None => false,
         };
         if subscription_changed {

@@ -54,10 +54,8 @@ pub(in crate::group) enum SubscriptionRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct ResolvedRegex {
     pub(in crate::group) topics: BTreeSet<Arc<str>>,
-    /// The version of the catalog whose topics were matched.
-    pub(in crate::group) version: i64,
-    /// When the expression was matched (ms since 1970).
-    pub(in crate::group) at_ms: i64,
+    pub(in crate::group) image_version: i64,
+    pub(in crate::group) matched_at_ms: i64,
 }
 
 impl ConsumerRecord {
@@ -141,8 +139,8 @@ fn put_current_assignment(value: &mut RecordWriter, current: &CurrentAssignment<
 
 fn put_resolved_regex(value: &mut RecordWriter, resolved: &ResolvedRegex) {
     put_strings(value, &resolved.topics);
-    value.put_i64(resolved.version);
-    value.put_i64(resolved.at_ms);
+    value.put_i64(resolved.image_version);
+    value.put_i64(resolved.matched_at_ms);
 }
 
 fn encode_member_metadata(metadata: &MemberMetadata) -> Bytes {
@@ -234,7 +232,11 @@ fn read_current_assignment(reader: &mut RecordReader) -> Result<CurrentAssignmen
 }
 
 fn read_resolved_regex(reader: &mut RecordReader) -> Result<ResolvedRegex, RecordError> {
-    Ok(ResolvedRegex { topics: read_strings(reader)?, version: reader.read_i64()?, at_ms: reader.read_i64()? })
+    Ok(ResolvedRegex {
+        topics: read_strings(reader)?,
+        image_version: reader.read_i64()?,
+        matched_at_ms: reader.read_i64()?,
+    })
 }
 
 /// Entry point for `fuzz/`: passes bytes to all decoders of consumer groups.
@@ -290,7 +292,7 @@ mod tests {
             ConsumerRecord::CurrentAssignment("m".into(), Some(current)),
             ConsumerRecord::Protocol(SubscriptionRecord::Regex(
                 "t.*".into(),
-                Some(ResolvedRegex { topics: ["t1".into()].into(), version: 12, at_ms: 1_000 }),
+                Some(ResolvedRegex { topics: ["t1".into()].into(), image_version: 12, matched_at_ms: 1_000 }),
             )),
         ]
     }

@@ -39,6 +39,12 @@ pub(in crate::group) struct RegexMatches {
     image_version: i64,
 }
 
+#[derive(PartialEq, Eq)]
+pub(super) enum StoredMatches {
+    Changed,
+    Unchanged,
+}
+
 impl DueRegex {
     /// Returns the expression of the heartbeat's member, if it is new or due for a refresh. `group` is `None` unless it is a consumer group.
     pub(super) fn of(
@@ -57,7 +63,7 @@ impl DueRegex {
 
         if let Some(group) = group
             && let Some(resolved) = group.protocol.regexes.get(regex)
-            && !group.is_due(resolved, image, now)
+            && !group.is_refresh_due(resolved, image, now)
         {
             return None;
         }
@@ -146,9 +152,9 @@ impl GroupCoordinator {
             turn.hold().await;
             let search = || due.find_topics(&image, may_describe, MAX_REGEX_STEPS);
             found = if due.is_new {
-                self.regex_queue.run(&requester.principal, search).await
+                self.slow_regex_queue.run(&requester.principal, search).await
             } else {
-                let Some(found) = self.regex_queue.try_run(search) else { return Ok(None) };
+                let Some(found) = self.slow_regex_queue.try_run(search) else { return Ok(None) };
                 found
             };
         }
@@ -157,26 +163,34 @@ impl GroupCoordinator {
 }
 
 impl ConsumerGroup {
-    /// Stores the matches of a subscribed expression. Returns whether they have changed.
-    pub(super) fn store_matches(&mut self, matches: &RegexMatches, now: CurrentTime) -> Result<bool, GroupError> {
+    /// Stores the matches of a subscribed expression.
+    pub(super) fn store_matches(
+        &mut self,
+        matches: &RegexMatches,
+        now: CurrentTime,
+    ) -> Result<StoredMatches, GroupError> {
         let old_topics = self.protocol.regexes.get(&matches.regex).map(|resolved| resolved.topics.clone());
         let topics = matches.topics.as_ref().or(old_topics.as_ref()).cloned().unwrap_or_default();
         let has_changed = old_topics.as_ref() != Some(&topics);
         self.put_matches(matches, topics, now);
         if !has_changed {
-            return Ok(false);
+            return Ok(StoredMatches::Unchanged);
         }
 
-        let Err(error) = self.check_subscription_count() else { return Ok(true) };
-        // New topics must not end the members of a group that has worked so far.
-        let Some(old_topics) = old_topics else { return Err(error) };
-        warn_of_old_matches(&self.id, &error);
-        self.put_matches(matches, old_topics, now);
-        Ok(false)
+        match (self.check_subscription_count(), old_topics) {
+            (Ok(()), _) => Ok(StoredMatches::Changed),
+            (Err(error), None) => Err(error),
+            // New topics must not end the members of a group that has worked so far.
+            (Err(error), Some(old_topics)) => {
+                warn_of_old_matches(&self.id, &error);
+                self.put_matches(matches, old_topics, now);
+                Ok(StoredMatches::Unchanged)
+            }
+        }
     }
 
     fn put_matches(&mut self, matches: &RegexMatches, topics: Topics, now: CurrentTime) {
-        let resolved = ResolvedRegex { topics, version: matches.image_version, at_ms: now.wall_ms };
+        let resolved = ResolvedRegex { topics, image_version: matches.image_version, matched_at_ms: now.wall_ms };
         self.apply_and_queue(ConsumerRecord::Protocol(SubscriptionRecord::Regex(
             Arc::clone(&matches.regex),
             Some(resolved),
@@ -219,11 +233,11 @@ impl ConsumerGroup {
 
     /// Whether an expression has to be resolved again. As in Kafka, that happens at most every ten seconds if the
     /// catalog has changed. It also happens at a longer interval, because access rights may have changed.
-    fn is_due(&self, resolved: &ResolvedRegex, image: &CatalogImage, now: CurrentTime) -> bool {
+    fn is_refresh_due(&self, resolved: &ResolvedRegex, image: &CatalogImage, now: CurrentTime) -> bool {
         // The difference is absolute, because the clock may have been set back.
-        let age_ms = now.wall_ms.abs_diff(resolved.at_ms);
+        let age_ms = now.wall_ms.abs_diff(resolved.matched_at_ms);
         let interval_ms = u64::try_from(self.consumer_settings().regex_refresh.as_millis()).unwrap_or(u64::MAX);
-        let image_changed = stored_version(image) != resolved.version;
+        let image_changed = stored_version(image) != resolved.image_version;
         age_ms >= interval_ms || (image_changed && age_ms >= MIN_REGEX_REFRESH_INTERVAL_MS)
     }
 }

@@ -6,12 +6,11 @@ use std::sync::Arc;
 
 use super::member::MemberMetadata;
 
-/// Numbers of members by topic name and by regular expression.
 #[derive(Debug, Default)]
 pub(super) struct SubscriptionCounts {
-    names: BTreeMap<Arc<str>, usize>,
-    regexes: BTreeMap<Arc<str>, usize>,
-    /// The sum of the numbers in `names`.
+    members_by_name: BTreeMap<Arc<str>, usize>,
+    members_by_regex: BTreeMap<Arc<str>, usize>,
+    /// The sum of the numbers in `members_by_name`.
     name_count: usize,
     members_with_rack: usize,
 }
@@ -30,10 +29,10 @@ impl SubscriptionCounts {
     fn add_member(&mut self, member: &MemberMetadata) {
         self.name_count += member.topic_names.len();
         for name in &member.topic_names {
-            add(&mut self.names, name);
+            add(&mut self.members_by_name, name);
         }
         if let Some(regex) = &member.regex {
-            add(&mut self.regexes, regex);
+            add(&mut self.members_by_regex, regex);
         }
         if member.rack.is_some() {
             self.members_with_rack += 1;
@@ -43,10 +42,10 @@ impl SubscriptionCounts {
     fn remove_member(&mut self, member: &MemberMetadata) {
         self.name_count -= member.topic_names.len();
         for name in &member.topic_names {
-            remove(&mut self.names, name);
+            remove(&mut self.members_by_name, name);
         }
         if let Some(regex) = &member.regex {
-            remove(&mut self.regexes, regex);
+            remove(&mut self.members_by_regex, regex);
         }
         if member.rack.is_some() {
             self.members_with_rack -= 1;
@@ -58,11 +57,11 @@ impl SubscriptionCounts {
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.names.keys()
+        self.members_by_name.keys()
     }
 
     pub(super) fn regexes(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.regexes.keys()
+        self.members_by_regex.keys()
     }
 
     pub(super) fn name_count(&self) -> usize {
@@ -70,11 +69,11 @@ impl SubscriptionCounts {
     }
 
     pub(super) fn members_with(&self, regex: &str) -> usize {
-        self.regexes.get(regex).copied().unwrap_or(0)
+        self.members_by_regex.get(regex).copied().unwrap_or(0)
     }
 
     pub(super) fn has_regex(&self, regex: &str) -> bool {
-        self.regexes.contains_key(regex)
+        self.members_by_regex.contains_key(regex)
     }
 }
 

@@ -76,7 +76,7 @@ impl GroupCoordinator {
         now: CurrentTime,
     ) -> Result<(), ResponseError> {
         let Some(modern) = P::group(&mut group.kind) else { return Ok(()) };
-        if let Some(cause) = modern.pending_cause() {
+        if let Some(cause) = modern.pending_rebalance_cause() {
             self.causes.add(&entry.id, &cause);
         }
 

@@ -14,7 +14,7 @@ use crate::group::state::CurrentTime;
 impl<P: Protocol> ModernGroup<P> {
     /// Returns a member's deadlines for changing them, and remembers the member for [`Self::next_deadline`].
     pub(in crate::group) fn deadlines_of(&mut self, id: &Arc<str>) -> &mut MemberDeadlines {
-        self.changed_deadlines.push(Arc::clone(id));
+        self.members_with_new_deadlines.push(Arc::clone(id));
         self.deadlines.entry(Arc::clone(id)).or_default()
     }
 
@@ -70,9 +70,9 @@ impl<P: Protocol> ModernGroup<P> {
     /// Returns the earliest deadline, and clears the list of changed deadlines. If the group has a timer, only the
     /// deadlines in that list are considered, because the timer already covers the others.
     pub(in crate::group) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
-        let changed_deadlines = std::mem::take(&mut self.changed_deadlines);
+        let members_with_new_deadlines = std::mem::take(&mut self.members_with_new_deadlines);
         if has_timer {
-            changed_deadlines.iter().filter_map(|id| self.deadlines.get(id)?.next()).min()
+            members_with_new_deadlines.iter().filter_map(|id| self.deadlines.get(id)?.next()).min()
         } else {
             self.deadlines.values().filter_map(|deadlines| deadlines.next()).min()
         }
@@ -82,7 +82,7 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::group) fn start_sessions(&mut self, image: &CatalogImage, now: CurrentTime) {
         let times = P::times(self, image);
         for (id, member) in &self.members {
-            self.changed_deadlines.push(Arc::clone(id));
+            self.members_with_new_deadlines.push(Arc::clone(id));
             let deadlines = self.deadlines.entry(Arc::clone(id)).or_default();
             deadlines.session = Some(now.at + member.session_timeout(times.session_timeout));
             if member.current.state == MemberState::UnrevokedPartitions && !member.is_classic() {

@@ -9,8 +9,7 @@
 //! 2. It joins as member `b`, with epoch 0. [`ModernGroup::replace`] gives it the place and the partitions of `a`.
 //! 3. A late heartbeat of `a` is refused, because `i` now belongs to `b`.
 //!
-//! `owned` is always the set of partitions that the member reports in its heartbeat, or `None` if the heartbeat omits
-//! them.
+//! `reported_partitions` is `None` if a heartbeat omits them.
 
 use std::sync::Arc;
 
@@ -68,7 +67,7 @@ impl<P: Protocol> ModernGroup<P> {
         instance: Option<&Arc<str>>,
     ) -> Result<(), GroupError> {
         let max = self.settings.consumer.max_size;
-        let is_returning_static = instance.is_some_and(|instance| self.static_members.contains_key(instance));
+        let is_returning_static = instance.is_some_and(|instance| self.member_ids_by_instance.contains_key(instance));
         let has_place = is_returning_static || self.members.contains_key(member);
         if self.members.len() >= max && !has_place {
             let message = format!("The {} group has reached its maximum capacity of {max} members.", P::NAME);
@@ -84,11 +83,11 @@ impl<P: Protocol> ModernGroup<P> {
         id: &Arc<str>,
         instance: Option<&Arc<str>>,
         epoch: i32,
-        owned: Option<&Partitions<P::Key>>,
+        reported_partitions: Option<&Partitions<P::Key>>,
     ) -> Result<Option<MemberOf<P>>, GroupError> {
         match instance {
-            None => self.find_dynamic_member(id, epoch, owned),
-            Some(instance) => self.find_or_replace_static_member(id, instance, epoch, owned),
+            None => self.find_dynamic_member(id, epoch, reported_partitions),
+            Some(instance) => self.find_or_replace_static_member(id, instance, epoch, reported_partitions),
         }
     }
 
@@ -96,11 +95,11 @@ impl<P: Protocol> ModernGroup<P> {
         &self,
         id: &str,
         epoch: i32,
-        owned: Option<&Partitions<P::Key>>,
+        reported_partitions: Option<&Partitions<P::Key>>,
     ) -> Result<Option<MemberOf<P>>, GroupError> {
         match self.members.get(id) {
             Some(member) => {
-                check_member_epoch::<P>(member, epoch, owned)?;
+                check_member_epoch::<P>(member, epoch, reported_partitions)?;
                 Ok(Some(member.clone()))
             }
             None if epoch == JOIN_GROUP_EPOCH => Ok(None),
@@ -113,14 +112,14 @@ impl<P: Protocol> ModernGroup<P> {
         id: &Arc<str>,
         instance: &str,
         epoch: i32,
-        owned: Option<&Partitions<P::Key>>,
+        reported_partitions: Option<&Partitions<P::Key>>,
     ) -> Result<Option<MemberOf<P>>, GroupError> {
         let is_joining = epoch == JOIN_GROUP_EPOCH;
-        match self.static_members.get(instance).cloned() {
+        match self.member_ids_by_instance.get(instance).cloned() {
             // The instance id is new. The member id may be new too, or belong to a member that joins again.
             None if is_joining => Ok(self.members.get(id).cloned()),
             None => Err(unknown_instance(instance)),
-            Some(owner_id) if owner_id == *id => self.resume_static_member(id, epoch, owned),
+            Some(owner_id) if owner_id == *id => self.resume_static_member(id, epoch, reported_partitions),
             // A restarted member takes its instance id over from its previous member id.
             Some(owner_id) if is_joining => {
                 self.check_instance_released(id, instance, &owner_id)?;
@@ -135,14 +134,14 @@ impl<P: Protocol> ModernGroup<P> {
         &mut self,
         id: &Arc<str>,
         epoch: i32,
-        owned: Option<&Partitions<P::Key>>,
+        reported_partitions: Option<&Partitions<P::Key>>,
     ) -> Result<Option<MemberOf<P>>, GroupError> {
         let Some(member) = self.members.get(id).cloned() else { return Err(unknown_member(id, &self.id)) };
         if epoch == JOIN_GROUP_EPOCH && has_left_temporarily::<P>(&member) {
             // The member returns from a temporary leave. Replacing it with itself resets its epochs.
             return Ok(self.replace(id, id));
         }
-        check_member_epoch::<P>(&member, epoch, owned)?;
+        check_member_epoch::<P>(&member, epoch, reported_partitions)?;
         Ok(Some(member))
     }
 
@@ -183,11 +182,11 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::group) fn reconcile_and_renew_session(
         &mut self,
         id: &Arc<str>,
-        owned: Option<&Partitions<P::Key>>,
+        reported_partitions: Option<&Partitions<P::Key>>,
         image: &CatalogImage,
         now: CurrentTime,
     ) -> Result<CurrentAssignment<P::Key>, GroupError> {
-        let reconciled = self.reconcile(id, owned)?;
+        let reconciled = self.reconcile(id, reported_partitions)?;
 
         let member = self.members.get(id).ok_or(ResponseError::UnknownMemberId)?;
         let current = member.current.clone();
@@ -221,7 +220,7 @@ impl<P: Protocol> ModernGroup<P> {
         image: &CatalogImage,
     ) -> Result<(), GroupError> {
         if let Some(instance) = instance {
-            match self.static_members.get(instance) {
+            match self.member_ids_by_instance.get(instance) {
                 None => return Err(unknown_instance(instance)),
                 Some(owner_id) if owner_id != id => return Err(fenced_instance(id, instance, owner_id)),
                 Some(_) => {}
@@ -342,12 +341,12 @@ fn has_left_temporarily<P: Protocol>(member: &MemberOf<P>) -> bool {
 fn check_member_epoch<P: Protocol>(
     member: &MemberOf<P>,
     epoch: i32,
-    owned: Option<&Partitions<P::Key>>,
+    reported_partitions: Option<&Partitions<P::Key>>,
 ) -> Result<(), GroupError> {
     let current = &member.current;
     let missed_response = epoch < current.epoch
         && epoch == current.previous_epoch
-        && owned.is_some_and(|owned| owned.is_subset(&current.assigned));
+        && reported_partitions.is_some_and(|reported| reported.is_subset(&current.assigned));
     if epoch == current.epoch || epoch == JOIN_GROUP_EPOCH || missed_response {
         return Ok(());
     }

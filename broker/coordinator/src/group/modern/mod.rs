@@ -129,8 +129,7 @@ pub(super) struct ModernGroup<P: Protocol> {
     pub(super) target_assignment_epoch: i32,
     pub(super) members: BTreeMap<Arc<str>, Member<P::Key, P::Metadata>>,
     pub(super) target_assignments: BTreeMap<Arc<str>, Partitions<P::Key>>,
-    /// Member ids by instance id.
-    pub(super) static_members: HashMap<Arc<str>, Arc<str>>,
+    pub(super) member_ids_by_instance: HashMap<Arc<str>, Arc<str>>,
     /// The member that owns each claim. A member owns a partition until it has finished revoking it.
     pub(super) owners: HashMap<P::Claim, Arc<str>>,
     /// The earliest time for the next target assignment, see [`Self::set_target_assignment`]. `None` after a load.
@@ -140,8 +139,8 @@ pub(super) struct ModernGroup<P: Protocol> {
     /// Counts the changes of members' metadata and assignments, so that a cache can tell when it is outdated.
     pub(super) member_changes: u32,
     deadlines: HashMap<Arc<str>, MemberDeadlines>,
-    /// Members with new deadlines since the last [`Self::next_deadline`].
-    changed_deadlines: Vec<Arc<str>>,
+    /// [`Self::next_deadline`] clears this list.
+    members_with_new_deadlines: Vec<Arc<str>>,
     /// Approximate memory of all members' metadata.
     member_bytes: usize,
     /// The [items](Partitions::item_count) of all target assignments.
@@ -168,13 +167,13 @@ impl<P: Protocol> ModernGroup<P> {
             target_assignment_epoch: 0,
             members: BTreeMap::new(),
             target_assignments: BTreeMap::new(),
-            static_members: HashMap::new(),
+            member_ids_by_instance: HashMap::new(),
             owners: HashMap::new(),
             next_assignment_at: None,
             hashed_image_version: None,
             member_changes: 0,
             deadlines: HashMap::new(),
-            changed_deadlines: Vec::new(),
+            members_with_new_deadlines: Vec::new(),
             member_bytes: 0,
             target_items: 0,
             current_items: 0,
@@ -331,12 +330,12 @@ impl<P: Protocol> ModernGroup<P> {
         let after = self.members.get(id).map(|member| &member.metadata);
 
         if let Some(instance) = before.as_ref().and_then(Metadata::instance)
-            && self.static_members.get(instance) == Some(id)
+            && self.member_ids_by_instance.get(instance) == Some(id)
         {
-            self.static_members.remove(instance);
+            self.member_ids_by_instance.remove(instance);
         }
         if let Some(instance) = after.and_then(Metadata::instance) {
-            self.static_members.insert(Arc::clone(instance), Arc::clone(id));
+            self.member_ids_by_instance.insert(Arc::clone(instance), Arc::clone(id));
         }
 
         self.member_bytes += after.map_or(0, Metadata::bytes);
@@ -366,7 +365,7 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Describes why the pending records raise the group epoch, or returns `None` if they do not. Clients of these
     /// protocols send no reason, so it is derived from the first change of a member.
-    fn pending_cause(&self) -> Option<String> {
+    fn pending_rebalance_cause(&self) -> Option<String> {
         if !self.pending_records().any(|record| matches!(record, GroupRecord::GroupEpoch(_))) {
             return None;
         }

@@ -39,7 +39,7 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::group) fn reconcile(
         &mut self,
         id: &Arc<str>,
-        owned: Option<&Partitions<P::Key>>,
+        reported_partitions: Option<&Partitions<P::Key>>,
     ) -> Result<Reconciled, GroupError> {
         let Some(member) = self.members.get(id) else { return Ok(Reconciled::Unchanged) };
         if member.is_reconciled_to(self.target_assignment_epoch) {
@@ -48,18 +48,18 @@ impl<P: Protocol> ModernGroup<P> {
 
         let current = &member.current;
         let is_still_revoking =
-            current.state == MemberState::UnrevokedPartitions && may_still_have(owned, &current.revoking);
+            current.state == MemberState::UnrevokedPartitions && may_still_have(reported_partitions, &current.revoking);
         if is_still_revoking {
             return Ok(Reconciled::Unchanged);
         }
 
         // A member whose state was stored by a newer release has to start over without partitions.
-        let reports_no_partitions = owned.is_some_and(Partitions::is_empty);
+        let reports_no_partitions = reported_partitions.is_some_and(Partitions::is_empty);
         if current.state == MemberState::Unknown && !reports_no_partitions {
             return Err(unknown_state(P::NAME));
         }
 
-        let next = self.next_assignment(id, member, owned);
+        let next = self.next_assignment(id, member, reported_partitions);
         if next == *current {
             return Ok(Reconciled::Unchanged);
         }
@@ -86,7 +86,7 @@ impl<P: Protocol> ModernGroup<P> {
         &self,
         id: &str,
         member: &Member<P::Key, P::Metadata>,
-        owned: Option<&Partitions<P::Key>>,
+        reported_partitions: Option<&Partitions<P::Key>>,
     ) -> CurrentAssignment<P::Key> {
         let current = &member.current;
         let empty_target = Partitions::default();
@@ -94,7 +94,7 @@ impl<P: Protocol> ModernGroup<P> {
         let Split { assigned, revoking } = Self::split_by_target(&current.assigned, target);
 
         let mut next = CurrentAssignment { previous_epoch: current.epoch, assigned, ..Default::default() };
-        let has_to_revoke = !revoking.is_empty() && may_still_have(owned, &revoking);
+        let has_to_revoke = !revoking.is_empty() && may_still_have(reported_partitions, &revoking);
         if has_to_revoke {
             next.epoch = self.revocation_epoch(current);
             next.state = MemberState::UnrevokedPartitions;
@@ -220,6 +220,6 @@ fn unknown_state(group_type: &str) -> GroupError {
 }
 
 /// Whether a member may still have any of `partitions`: it has reported one of them, or sent no report.
-fn may_still_have<K: Clone + Ord>(owned: Option<&Partitions<K>>, partitions: &Partitions<K>) -> bool {
-    owned.is_none_or(|owned| owned.overlaps(partitions))
+fn may_still_have<K: Clone + Ord>(reported_partitions: Option<&Partitions<K>>, partitions: &Partitions<K>) -> bool {
+    reported_partitions.is_none_or(|reported| reported.overlaps(partitions))
 }

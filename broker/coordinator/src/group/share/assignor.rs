@@ -24,8 +24,7 @@ use crate::group::modern::Assignment;
 
 pub(super) const NAME: &str = "simple";
 
-/// A partition, as an index into its pool.
-type Position = usize;
+type PoolIndex = usize;
 
 pub(super) struct MemberSpec<'a> {
     /// Ids of the subscribed topics that exist.
@@ -77,7 +76,7 @@ fn pools_by_subscribers(
 
 /// Distributes a pool among the members that have these previous assignments. Returns the positions in `pool` of each
 /// member's partitions.
-fn balance(previous: &[&Assignment], pool: &[PartitionKey]) -> Vec<Vec<Position>> {
+fn balance(previous: &[&Assignment], pool: &[PartitionKey]) -> Vec<Vec<PoolIndex>> {
     let member_count = previous.len();
     let mut seating = Seating::new(member_count, pool);
 
@@ -89,7 +88,7 @@ fn balance(previous: &[&Assignment], pool: &[PartitionKey]) -> Vec<Vec<Position>
     seating.keep_as_extra_seats(previous, quota, extra_seats);
 
     let mut vacancies = list_vacancies(seating.free_seats);
-    let mut seats_by_member = seating.taken;
+    let mut seats_by_member = seating.seats_by_member;
     fill_up_to_quota(&mut seats_by_member, quota, &mut vacancies);
     hand_out_extra_seats(&mut seats_by_member, quota, vacancies);
     seats_by_member
@@ -100,10 +99,9 @@ struct Seating {
     seats_per_partition: usize,
     /// The pool's topics, in ascending order.
     topics: Vec<Uuid>,
-    positions: HashMap<PartitionKey, Position>,
+    positions: HashMap<PartitionKey, PoolIndex>,
     free_seats: Vec<usize>,
-    /// For each member, the partitions in which it has a seat.
-    taken: Vec<Vec<Position>>,
+    seats_by_member: Vec<Vec<PoolIndex>>,
 }
 
 impl Seating {
@@ -116,12 +114,12 @@ impl Seating {
             topics,
             positions: pool.iter().copied().zip(0..).collect(),
             free_seats: vec![seats_per_partition; pool.len()],
-            taken: vec![Vec::new(); member_count],
+            seats_by_member: vec![Vec::new(); member_count],
         }
     }
 
     fn seat_count(&self, member: usize) -> usize {
-        self.taken[member].len()
+        self.seats_by_member[member].len()
     }
 
     fn keep_up_to_quota(&mut self, previous: &[&Assignment], quota: usize) {
@@ -151,7 +149,7 @@ impl Seating {
 
     /// Gives a member free seats in its previous partitions, until it has `max_seats`.
     fn keep_previous(&mut self, member: usize, previous: &Assignment, max_seats: usize) {
-        let member_seats = &mut self.taken[member];
+        let member_seats = &mut self.seats_by_member[member];
         // A group may have thousands of pools, so the member's partitions in other pools are not visited.
         for partition in self.topics.iter().flat_map(|topic| previous.of_topic(topic).map(|index| (*topic, index))) {
             let Some(&position) = self.positions.get(&partition) else {
@@ -174,16 +172,16 @@ impl Seating {
 }
 
 /// Yields each partition once for each of its free seats: the counts `[2, 0, 1]` become the positions `0, 0, 2`.
-fn list_vacancies(free_seats: Vec<usize>) -> impl Iterator<Item = Position> {
+fn list_vacancies(free_seats: Vec<usize>) -> impl Iterator<Item = PoolIndex> {
     free_seats.into_iter().enumerate().flat_map(|(position, seats)| std::iter::repeat_n(position, seats))
 }
 
 /// Gives free seats to the members below the quota. None gets a partition twice: if partitions have several seats, the
 /// quota is 1.
 fn fill_up_to_quota(
-    seats_by_member: &mut [Vec<Position>],
+    seats_by_member: &mut [Vec<PoolIndex>],
     quota: usize,
-    vacancies: &mut impl Iterator<Item = Position>,
+    vacancies: &mut impl Iterator<Item = PoolIndex>,
 ) {
     for positions in seats_by_member {
         let missing = quota.saturating_sub(positions.len());
@@ -193,9 +191,9 @@ fn fill_up_to_quota(
 
 /// Gives each free seat to a member that has neither an extra seat nor a seat in that partition.
 fn hand_out_extra_seats(
-    seats_by_member: &mut [Vec<Position>],
+    seats_by_member: &mut [Vec<PoolIndex>],
     quota: usize,
-    vacancies: impl Iterator<Item = Position>,
+    vacancies: impl Iterator<Item = PoolIndex>,
 ) {
     for position in vacancies {
         let member_with_room =

@@ -231,7 +231,7 @@ impl GroupCoordinator {
         let expired: Vec<_> = share
             .members
             .iter()
-            .filter(|(_, member)| member.deadline.is_some_and(|at| at <= now.at))
+            .filter(|(_, member)| member.session_deadline.is_some_and(|at| at <= now.at))
             .map(|(id, _)| Arc::clone(id))
             .collect();
         if expired.is_empty() {

@@ -81,8 +81,8 @@ struct Subscriber<'a> {
 struct PlannedTarget {
     records: Vec<ShareRecord>,
     epoch: i32,
-    /// The partitions of the heartbeat's sender, if the heartbeat has computed a new assignment.
-    new_partitions: Option<Assignment>,
+    /// `None` unless the heartbeat has computed a new assignment.
+    new_sender_partitions: Option<Assignment>,
 }
 
 impl ShareGroup {
@@ -111,15 +111,15 @@ impl ShareGroup {
         let target_is_behind = self.target_epoch < group_epoch;
         let target_may_be_outdated = subscription_changed || catalog_changed || target_is_behind;
 
-        let PlannedTarget { mut records, epoch, new_partitions } = if target_may_be_outdated {
+        let PlannedTarget { mut records, epoch, new_sender_partitions } = if target_may_be_outdated {
             let sender = Subscriber { id, topic_names: &metadata.topic_names, target: &member.target };
             self.plan_target(sender, subscription_changed, image)
         } else {
-            PlannedTarget { records: Vec::new(), epoch: self.target_epoch, new_partitions: None }
+            PlannedTarget { records: Vec::new(), epoch: self.target_epoch, new_sender_partitions: None }
         };
 
         if epoch != member.current.epoch {
-            let partitions = new_partitions.unwrap_or_else(|| member.target.clone());
+            let partitions = new_sender_partitions.unwrap_or_else(|| member.target.clone());
             let current = MemberAssignment { epoch, previous_epoch: member.current.epoch, partitions };
             records.push(ShareRecord::Current(Arc::clone(id), Some(current)));
         }
@@ -149,7 +149,7 @@ impl ShareGroup {
         let GroupEpoch { epoch, .. } = raised_epoch.unwrap_or(self.epoch);
         let is_target_up_to_date = epoch <= self.target_epoch;
         if is_target_up_to_date {
-            return PlannedTarget { records, epoch, new_partitions: None };
+            return PlannedTarget { records, epoch, new_sender_partitions: None };
         }
 
         let mut targets = assign(&subscribers, &topics);
@@ -160,7 +160,7 @@ impl ShareGroup {
         }
         records.push(ShareRecord::TargetEpoch(Some(epoch)));
         let sender_target = targets.swap_remove(sender_index);
-        PlannedTarget { records, epoch, new_partitions: Some(sender_target) }
+        PlannedTarget { records, epoch, new_sender_partitions: Some(sender_target) }
     }
 
     /// The next group epoch, if a subscription or the subscribed `topics` have changed. Each epoch has a hash of its topics.

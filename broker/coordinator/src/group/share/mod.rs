@@ -45,8 +45,7 @@ struct ShareMember {
     current: MemberAssignment,
     /// The partitions that the assignor has chosen for the member. Its next heartbeat makes them current.
     target: Assignment,
-    /// When the member's session expires, unless it sends a heartbeat before.
-    deadline: Option<Instant>,
+    session_deadline: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -62,8 +61,8 @@ pub(super) struct ShareGroup {
     state_bytes: usize,
     /// The version of the catalog at the last check of the subscribed topics.
     checked_image_version: Option<u64>,
-    /// The earliest of the deadlines that were set since the last call of [`Self::next_deadline`].
-    new_deadline: Option<Instant>,
+    /// [`Self::next_deadline`] clears it.
+    earliest_new_deadline: Option<Instant>,
 }
 
 /// The number of delivery states, and the memory, that planned records would add to a group.
@@ -182,25 +181,29 @@ impl ShareGroup {
 
     fn set_deadline(&mut self, id: &str, at: Instant) {
         if let Some(member) = self.members.get_mut(id) {
-            member.deadline = Some(at);
-            if self.new_deadline.is_none_or(|earliest| at < earliest) {
-                self.new_deadline = Some(at);
+            member.session_deadline = Some(at);
+            if self.earliest_new_deadline.is_none_or(|earliest| at < earliest) {
+                self.earliest_new_deadline = Some(at);
             }
         }
     }
 
     pub(super) fn start_sessions(&mut self, timeout: Duration, now: Instant) {
         for member in self.members.values_mut() {
-            member.deadline = Some(now + timeout);
+            member.session_deadline = Some(now + timeout);
         }
     }
 
     /// Returns the earliest session deadline. If the group has a timer, only the deadlines that were set since the last
     /// call are considered, because the timer already covers the older ones.
-    /// Each call clears `new_deadline`.
+    /// Each call clears `earliest_new_deadline`.
     pub(super) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
-        let new_deadline = self.new_deadline.take();
-        if has_timer { new_deadline } else { self.members.values().filter_map(|member| member.deadline).min() }
+        let earliest_new_deadline = self.earliest_new_deadline.take();
+        if has_timer {
+            earliest_new_deadline
+        } else {
+            self.members.values().filter_map(|member| member.session_deadline).min()
+        }
     }
 }
 

@@ -20,8 +20,8 @@ use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{CommittedOffset, GroupError, MirroredOffset};
 use crate::runtime::Requester;
 
-/// The `changed_ms` of a mirror's copy, which has not been changed in this cluster.
-const COPIED_MS: i64 = 0;
+/// A mirror's copy has not been changed in this cluster.
+const CHANGED_MS_OF_COPY: i64 = 0;
 
 /// The position of a share group in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,11 +41,11 @@ pub(in crate::group) struct StateOrigin {
 
 impl StoredState {
     pub(super) fn counts_as_copy(&self) -> bool {
-        self.changed_ms == COPIED_MS
+        self.changed_ms == CHANGED_MS_OF_COPY
     }
 
     fn was_changed_here_since(&self, since_ms: i64) -> bool {
-        self.changed_ms > COPIED_MS && self.changed_ms >= since_ms
+        self.changed_ms > CHANGED_MS_OF_COPY && self.changed_ms >= since_ms
     }
 }
 
@@ -64,8 +64,8 @@ impl ShareGroup {
         Some(snapshot.start_offset())
     }
 
-    /// Returns one item for each state, so a topic appears once for each of its partitions.
-    pub(in crate::group) fn topics(&self) -> impl Iterator<Item = StateOrigin> {
+    /// A topic appears once for each of its partitions.
+    pub(in crate::group) fn state_origins(&self) -> impl Iterator<Item = StateOrigin> {
         self.states.iter().map(|(&(topic, _), state)| StateOrigin { topic, is_copy: state.counts_as_copy() })
     }
 
@@ -81,7 +81,7 @@ impl ShareGroup {
                 snapshot: state.snapshot.clone(),
             });
         }
-        for (topic, partition) in self.added_partitions(image) {
+        for (topic, partition) in self.partitions_without_state(image) {
             offsets.push(ShareOffset { topic, partition, leader_epoch: 0, snapshot: Some(Snapshot::at(0)) });
         }
 
@@ -89,8 +89,7 @@ impl ShareGroup {
         offsets
     }
 
-    /// The partitions of the group's topics that have no state yet.
-    fn added_partitions(&self, image: &CatalogImage) -> impl Iterator<Item = PartitionKey> {
+    fn partitions_without_state(&self, image: &CatalogImage) -> impl Iterator<Item = PartitionKey> {
         self.topic_ids()
             .filter_map(|id| image.topic_by_id(id))
             .flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index)))
@@ -303,7 +302,7 @@ impl GroupCoordinator {
                 continue;
             }
 
-            let state = reset_state(offset, COPIED_MS);
+            let state = reset_state(offset, CHANGED_MS_OF_COPY);
             if share.states.get(&(topic, partition)) != Some(&state) {
                 records.push(ShareRecord::State((topic, partition), Some(state)));
             }

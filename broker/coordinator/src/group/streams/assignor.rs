@@ -50,10 +50,10 @@ pub(super) struct SubtopologySpec {
 struct Task<'a> {
     subtopology: &'a SubtopologySpec,
     partition: i32,
-    /// The task's copies in the previous assignment, the active one first.
-    previous: Vec<PreviousCopy>,
-    /// The state that members have on disk, the newest first.
-    stored: Vec<StoredCopy>,
+    /// The active one is first.
+    previous_copies: Vec<PreviousCopy>,
+    /// The newest is first.
+    stored_copies: Vec<StoredCopy>,
     /// The members that have a copy in the new assignment, the active one first.
     copies: Vec<MemberIndex>,
 }
@@ -122,7 +122,13 @@ fn tasks<'a>(members: &[MemberSpec], subtopologies: &'a [SubtopologySpec]) -> Ve
             previous.sort_by_key(|copy| (copy.role, copy.member));
             let mut stored = stored_by_task.remove(&(&*subtopology.id, partition)).unwrap_or_default();
             stored.sort_by_key(|copy| (Reverse(copy.offset), copy.member));
-            tasks.push(Task { subtopology, partition, previous, stored, copies: Vec::new() });
+            tasks.push(Task {
+                subtopology,
+                partition,
+                previous_copies: previous,
+                stored_copies: stored,
+                copies: Vec::new(),
+            });
         }
     }
 
@@ -164,7 +170,7 @@ fn assign_active(tasks: &mut [Task], loads: &mut Loads) {
 fn assign_to_previous_members(tasks: &mut [Task], loads: &mut Loads, quota: &mut Quota) {
     for role in [Role::Active, Role::Standby] {
         for task in tasks.iter_mut().filter(|task| task.is_unassigned()) {
-            let candidates = task.previous.iter().filter(|copy| copy.role == role).map(|copy| copy.member);
+            let candidates = task.previous_copies.iter().filter(|copy| copy.role == role).map(|copy| copy.member);
             if let Some(member) = candidates.min_by_key(|member| loads.of_members[*member])
                 && quota.has_room(member, loads)
             {
@@ -201,15 +207,15 @@ fn best_member_with_state(
     loads: &Loads,
     quota: &Quota,
 ) -> Option<MemberIndex> {
-    let newest = task.stored.first()?;
-    let accepted_copies = task.stored.iter().filter(|copy| match accepted_state {
+    let newest = task.stored_copies.first()?;
+    let accepted_copies = task.stored_copies.iter().filter(|copy| match accepted_state {
         AcceptedState::Newest => copy.offset == newest.offset,
         AcceptedState::Any => true,
     });
 
     // All members of a process can use the state on its disk, so the least loaded one stands for the process.
     let (_, best_member) = accepted_copies
-        .map(|copy| (copy.offset, loads.least_loaded_beside(copy.member)))
+        .map(|copy| (copy.offset, loads.least_loaded_in_process_of(copy.member)))
         .filter(|&(_, member)| quota.has_room(member, loads))
         .min_by_key(|&(offset, member)| (Reverse(offset), loads.of_members[member]))?;
     Some(best_member)
@@ -257,8 +263,8 @@ fn assign_standbys_to_members_with_state(tasks: &mut [Task], loads: &mut Loads) 
     let mut quota = Quota::new(copy_count, &loads.of_members);
 
     for task in tasks {
-        let previous_members = task.previous.iter().map(|copy| copy.member);
-        let members_with_state = task.stored.iter().map(|copy| loads.least_loaded_beside(copy.member));
+        let previous_members = task.previous_copies.iter().map(|copy| copy.member);
+        let members_with_state = task.stored_copies.iter().map(|copy| loads.least_loaded_in_process_of(copy.member));
         let candidates: Vec<_> = previous_members.chain(members_with_state).collect();
 
         for member in candidates {
@@ -404,8 +410,7 @@ impl<'a> Loads<'a> {
         task.copies.push(member);
     }
 
-    /// Returns the least loaded member of the process that `member` belongs to.
-    fn least_loaded_beside(&self, member: MemberIndex) -> MemberIndex {
+    fn least_loaded_in_process_of(&self, member: MemberIndex) -> MemberIndex {
         let process = &self.processes[self.process_of[member]];
         process.least_loaded_member().unwrap_or(member)
     }

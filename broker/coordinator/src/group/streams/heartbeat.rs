@@ -100,7 +100,7 @@ impl StreamsGroup {
 
         if request.shutdown_application && !self.is_empty() {
             // Only the first member that asks for the shutdown is remembered.
-            self.protocol.shutdown_by.get_or_insert(id);
+            self.protocol.shutdown_requested_by.get_or_insert(id);
         }
         Ok(result)
     }
@@ -129,7 +129,7 @@ impl StreamsGroup {
         }
         if self.is_empty() {
             // The first member starts the delay. It becomes part of the group only when its metadata is stored below.
-            self.protocol.delayed_until = Some(now.at + config.initial_rebalance_delay);
+            self.protocol.initial_delay_end = Some(now.at + config.initial_rebalance_delay);
         }
         let old_metadata = old_member.as_ref().map(|member| &member.metadata);
         let effect = self.store_metadata(id, heartbeat, old_metadata)?;
@@ -183,7 +183,7 @@ impl StreamsGroup {
 
     /// Returns the time that is left of the initial rebalance delay, or `None` if it is over.
     fn initial_delay_left(&self, now: CurrentTime) -> Option<Duration> {
-        let until = self.protocol.delayed_until?;
+        let until = self.protocol.initial_delay_end?;
         if now.at < until { Some(until - now.at) } else { None }
     }
 
@@ -242,7 +242,7 @@ impl StreamsGroup {
             .with_heartbeat_interval_ms(duration_to_ms(interval))
             .with_task_offset_interval_ms(duration_to_ms(config.task_offset_interval))
             .with_acceptable_recovery_lag(config.acceptable_recovery_lag)
-            .with_status(Some(self.statuses(id, heartbeat, config, initial_delay_left.is_some())))
+            .with_status(Some(self.statuses(id, heartbeat, config, initial_delay_left)))
             .with_endpoint_information_epoch(endpoint_epoch)
             .with_partitions_by_user_endpoint(has_new_endpoints.then(|| self.partitions_by_endpoint()))
     }
@@ -343,10 +343,10 @@ impl StreamsGroup {
         id: &Arc<str>,
         heartbeat: &StreamsHeartbeat,
         config: &StreamsConfig,
-        is_delayed: bool,
+        initial_delay_left: Option<Duration>,
     ) -> Vec<Status> {
         let mut statuses = Vec::new();
-        if is_delayed {
+        if initial_delay_left.is_some() {
             let detail = "Assignment delayed due to the configured initial rebalance delay.";
             statuses.push(StreamsStatus::AssignmentDelayed.with(detail.into()));
         }
@@ -356,8 +356,8 @@ impl StreamsGroup {
             statuses.push(problem.clone());
         }
 
-        if self.protocol.shutdown_by.is_some() || heartbeat.request.shutdown_application {
-            let member = self.protocol.shutdown_by.as_ref().unwrap_or(id);
+        if self.protocol.shutdown_requested_by.is_some() || heartbeat.request.shutdown_application {
+            let member = self.protocol.shutdown_requested_by.as_ref().unwrap_or(id);
             statuses.push(StreamsStatus::ShutdownApplication.with(format!(
                 "Streams group member {member} encountered a fatal error and requested a shutdown for the entire \
                  application."
@@ -377,11 +377,12 @@ impl StreamsGroup {
     }
 }
 
-/// The error for a member whose topology differs from that of the other members. The arguments are topology epochs.
-fn different_topology_error(member_epoch: i32, group_epoch: i32) -> GroupError {
-    if member_epoch < group_epoch {
-        let message =
-            format!("The member's topology epoch {member_epoch} is behind the group's topology epoch {group_epoch}.");
+/// The error for a member whose topology differs from that of the other members.
+fn different_topology_error(member_topology_epoch: i32, group_topology_epoch: i32) -> GroupError {
+    if member_topology_epoch < group_topology_epoch {
+        let message = format!(
+            "The member's topology epoch {member_topology_epoch} is behind the group's topology epoch {group_topology_epoch}."
+        );
         return GroupError::new(ResponseError::StreamsTopologyFenced, message);
     }
     invalid_request(

@@ -48,10 +48,8 @@ pub(super) struct StreamsProtocol {
     topology: Option<Arc<StoredTopology>>,
     /// The topology's topics with their partitions. `None` between a change of the topology and the next heartbeat.
     topics: Option<ConfiguredTopics>,
-    /// The end of the initial rebalance delay.
-    delayed_until: Option<Instant>,
-    /// The member that has asked all others to shut down.
-    shutdown_by: Option<Arc<str>>,
+    initial_delay_end: Option<Instant>,
+    shutdown_requested_by: Option<Arc<str>>,
     members_with_endpoint: usize,
     /// Members are sent the endpoints whenever the *endpoint epoch* changes. This is its first value. It is taken from the
     /// clock, so that they are sent again after the group is loaded from the log.
@@ -64,7 +62,7 @@ pub(super) struct StreamsProtocol {
 
 impl StreamsProtocol {
     fn task_offset_bytes(&self) -> usize {
-        self.task_offsets.bytes + self.task_end_offsets.bytes
+        self.task_offsets.memory_bytes + self.task_end_offsets.memory_bytes
     }
 }
 
@@ -123,7 +121,7 @@ impl Protocol for StreamsProtocol {
 
     /// Returns the key of the active tasks that read a topic.
     fn key_of(&self, topic: &str, _: &OffsetCommitValue) -> Option<TaskKey> {
-        let reading_subtopology = self.topology.as_ref()?.readers.get(topic)?;
+        let reading_subtopology = self.topology.as_ref()?.subtopology_by_input.get(topic)?;
         Some(TaskKey { role: Role::Active, subtopology: Arc::clone(reading_subtopology) })
     }
 
@@ -137,7 +135,7 @@ impl Protocol for StreamsProtocol {
     }
 
     fn bytes(&self) -> usize {
-        self.topology.as_ref().map_or(0, |topology| topology.bytes) + self.task_offset_bytes()
+        self.topology.as_ref().map_or(0, |topology| topology.memory_bytes) + self.task_offset_bytes()
     }
 
     /// The members subscribe through the topology, which [`Self::bytes`] counts.
@@ -156,7 +154,7 @@ impl Protocol for StreamsProtocol {
 
     fn on_members_removed(group: &mut StreamsGroup, image: &CatalogImage) {
         if group.is_empty() {
-            group.protocol.shutdown_by = None;
+            group.protocol.shutdown_requested_by = None;
         }
         group.forget_task_offsets();
         group.update_epoch(EpochIncrease::Always, image);
@@ -211,7 +209,7 @@ impl StreamsGroup {
     /// The topics that members read. A group without members reads none, although it keeps its topology.
     pub(super) fn subscribed_topics(&self) -> impl Iterator<Item = Arc<str>> {
         let running_topology = if self.is_empty() { None } else { self.protocol.topology.as_ref() };
-        running_topology.into_iter().flat_map(|topology| topology.readers.keys()).cloned()
+        running_topology.into_iter().flat_map(|topology| topology.subtopology_by_input.keys()).cloned()
     }
 
     /// Drops the offsets of members that have left or were replaced.

@@ -13,8 +13,7 @@ use crate::group::memory::MemoryRoom;
 #[derive(Debug, Default)]
 pub(super) struct TaskOffsets {
     by_member: HashMap<Arc<str>, Vec<TaskOffset>>,
-    /// Approximate memory.
-    pub(super) bytes: usize,
+    pub(super) memory_bytes: usize,
 }
 
 impl TaskOffsets {
@@ -24,12 +23,12 @@ impl TaskOffsets {
 
     /// Replaces a member's offsets. They are only a hint, so they are dropped if there is no room for them.
     pub(super) fn set(&mut self, member: &Arc<str>, offsets: &[TaskOffset], room: MemoryRoom<'_>) {
-        let bytes_before = self.bytes;
+        let bytes_before = self.memory_bytes;
         if let Some(previous) = self.by_member.remove(member) {
-            self.bytes -= bytes_of(&previous);
+            self.memory_bytes -= bytes_of(&previous);
         }
 
-        let bytes_after = self.bytes + bytes_of(offsets);
+        let bytes_after = self.memory_bytes + bytes_of(offsets);
         let added_bytes = bytes_after.saturating_sub(bytes_before);
         if bytes_after > MAX_GROUP_BYTES || !room.fits(added_bytes) {
             return;
@@ -43,12 +42,12 @@ impl TaskOffsets {
                 .with_offset(task.offset)
         });
         self.by_member.insert(Arc::clone(member), copies.collect());
-        self.bytes = bytes_after;
+        self.memory_bytes = bytes_after;
     }
 
     pub(super) fn retain(&mut self, is_member: impl Fn(&str) -> bool) {
         for (_, offsets) in self.by_member.extract_if(|member, _| !is_member(member)) {
-            self.bytes -= bytes_of(&offsets);
+            self.memory_bytes -= bytes_of(&offsets);
         }
     }
 }

@@ -63,8 +63,7 @@ pub(super) struct Input {
     pub(super) partition_count: i32,
 }
 
-/// Numbers of partitions by topic name.
-type Counts<'a> = HashMap<&'a str, i32>;
+type PartitionCounts<'a> = HashMap<&'a str, i32>;
 
 impl ConfiguredTopics {
     pub(super) fn new(topology: &StoredTopology, image: &CatalogImage) -> Self {
@@ -77,7 +76,7 @@ impl ConfiguredTopics {
     /// Fails if a source topic is missing, or if partition counts conflict.
     fn derive(topology: &StoredTopology, image: &CatalogImage) -> Result<Self, Status> {
         let missing_sources = source_topics(topology).filter(|name| image.topic(name).is_none());
-        if let Some(names) = summary(missing_sources) {
+        if let Some(names) = list_for_status(missing_sources) {
             return Err(StreamsStatus::MissingSourceTopics.with(format!("Source topics {names} are missing.")));
         }
 
@@ -97,7 +96,7 @@ impl ConfiguredTopics {
         add_changelog_counts(topology, &mut counts);
 
         let missing = missing_internal_topics(topology, &counts, image)?;
-        let problem = summary(missing.keys().copied())
+        let problem = list_for_status(missing.keys().copied())
             .map(|names| StreamsStatus::MissingInternalTopics.with(format!("Internal topics are missing: {names}")));
         let inputs = sorted_inputs(topology, &counts);
         let partitions = counts.into_iter().map(|(name, count)| (name.to_owned(), count)).collect();
@@ -118,7 +117,7 @@ impl ConfiguredTopics {
     }
 }
 
-fn sorted_inputs(topology: &StoredTopology, counts: &Counts<'_>) -> HashMap<String, Vec<Input>> {
+fn sorted_inputs(topology: &StoredTopology, counts: &PartitionCounts<'_>) -> HashMap<String, Vec<Input>> {
     let mut by_subtopology = HashMap::new();
     for subtopology in topology.subtopologies() {
         let mut inputs = Vec::new();
@@ -140,7 +139,7 @@ fn existing_count(image: &CatalogImage, name: &str) -> Option<i32> {
 }
 
 /// Gives each changelog one partition for each task of its subtopology. After this, every internal topic has a count.
-fn add_changelog_counts<'a>(topology: &'a StoredTopology, counts: &mut Counts<'a>) {
+fn add_changelog_counts<'a>(topology: &'a StoredTopology, counts: &mut PartitionCounts<'a>) {
     for subtopology in topology.subtopologies() {
         let task_count = subtopology.inputs().filter_map(|name| counts.get(name.as_str())).copied().max().unwrap_or(0);
         for topic in internal_topics(subtopology) {
@@ -154,7 +153,7 @@ fn add_changelog_counts<'a>(topology: &'a StoredTopology, counts: &mut Counts<'a
 /// `counts`, which has them all.
 fn missing_internal_topics<'a>(
     topology: &'a StoredTopology,
-    counts: &Counts<'a>,
+    counts: &PartitionCounts<'a>,
     image: &CatalogImage,
 ) -> Result<BTreeMap<&'a str, TopicInfo>, Status> {
     let mut missing = BTreeMap::new();
@@ -168,7 +167,7 @@ fn missing_internal_topics<'a>(
                 continue;
             };
             if found != partitions {
-                return Err(incorrect(format!(
+                return Err(incorrectly_partitioned(format!(
                     "Existing topic {name} has different number of partitions: expected {partitions}, found {found}"
                 )));
             }
@@ -182,8 +181,7 @@ fn missing_internal_topics<'a>(
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct KnownInput {
     count: i32,
-    /// The index of the subtopology that reads the topic.
-    reader: usize,
+    reading_subtopology: usize,
 }
 
 /// Returns the partition counts of the repartition topics. A topic without a count of its own gets that of the largest
@@ -191,23 +189,23 @@ struct KnownInput {
 pub(super) fn repartition_counts<'a>(
     subtopologies: std::slice::Iter<'a, Subtopology>,
     source_partition_count: impl Fn(&str) -> i32,
-) -> Counts<'a> {
+) -> PartitionCounts<'a> {
     let subtopologies = subtopologies.as_slice();
-    let mut counts = Counts::new();
+    let mut counts = PartitionCounts::new();
     // For each topic whose count is not derived yet, the index of the subtopology that reads it.
     let mut waiting_readers = HashMap::new();
     let mut inputs = BinaryHeap::new();
 
     for (index, subtopology) in subtopologies.iter().enumerate() {
         for name in &subtopology.source_topics {
-            inputs.push(KnownInput { count: source_partition_count(name), reader: index });
+            inputs.push(KnownInput { count: source_partition_count(name), reading_subtopology: index });
         }
         for topic in &subtopology.repartition_source_topics {
             if topic.partitions == UNSPECIFIED_COUNT {
                 waiting_readers.insert(topic.name.as_str(), index);
             } else {
                 counts.insert(&topic.name, topic.partitions);
-                inputs.push(KnownInput { count: topic.partitions, reader: index });
+                inputs.push(KnownInput { count: topic.partitions, reading_subtopology: index });
             }
         }
     }
@@ -223,23 +221,23 @@ fn pass_counts_downstream<'a>(
     subtopologies: &'a [Subtopology],
     mut inputs: BinaryHeap<KnownInput>,
     mut waiting_readers: HashMap<&'a str, usize>,
-    counts: &mut Counts<'a>,
+    counts: &mut PartitionCounts<'a>,
 ) {
     let mut has_passed_count_on = vec![false; subtopologies.len()];
-    while let Some(KnownInput { count, reader }) = inputs.pop() {
-        if has_passed_count_on[reader] {
+    while let Some(KnownInput { count, reading_subtopology }) = inputs.pop() {
+        if has_passed_count_on[reading_subtopology] {
             // The subtopology has another input that is at least as large.
             continue;
         }
-        has_passed_count_on[reader] = true;
+        has_passed_count_on[reading_subtopology] = true;
 
-        for sink in &subtopologies[reader].repartition_sink_topics {
+        for sink in &subtopologies[reading_subtopology].repartition_sink_topics {
             let Some(next_reader) = waiting_readers.remove(sink.as_str()) else {
                 // The topic has its count already, or no subtopology reads it.
                 continue;
             };
             counts.insert(sink, count);
-            inputs.push(KnownInput { count, reader: next_reader });
+            inputs.push(KnownInput { count, reading_subtopology: next_reader });
         }
     }
 }
@@ -275,7 +273,7 @@ fn joined_topics<'a>(subtopology: &'a Subtopology, group: &CopartitionGroup) -> 
 fn copartition<'a>(
     subtopology: &'a Subtopology,
     group: &CopartitionGroup,
-    counts: &mut Counts<'a>,
+    counts: &mut PartitionCounts<'a>,
     image: &CatalogImage,
 ) -> Result<(), Status> {
     let JoinedTopics { fixed_names, flexible_names } = joined_topics(subtopology, group);
@@ -289,12 +287,12 @@ fn copartition<'a>(
 }
 
 /// The largest partition count of these topics. If a topic exists, its real count is used instead of the derived one.
-fn largest_count(names: &[&str], counts: &Counts<'_>, image: &CatalogImage) -> Option<i32> {
+fn largest_count(names: &[&str], counts: &PartitionCounts<'_>, image: &CatalogImage) -> Option<i32> {
     names.iter().filter_map(|&name| existing_count(image, name).or_else(|| counts.get(name).copied())).max()
 }
 
 /// The partition count that all these topics have, or `None` if none of them has a count. Fails if their counts differ.
-fn common_fixed_count(fixed_names: Vec<&str>, counts: &Counts<'_>) -> Result<Option<i32>, Status> {
+fn common_fixed_count(fixed_names: Vec<&str>, counts: &PartitionCounts<'_>) -> Result<Option<i32>, Status> {
     let mut fixed_counts = BTreeMap::new();
     for name in fixed_names {
         if let Some(count) = counts.get(name) {
@@ -306,17 +304,19 @@ fn common_fixed_count(fixed_names: Vec<&str>, counts: &Counts<'_>) -> Result<Opt
     if fixed_counts.values().any(|count| *count != first_count) {
         let entries: Vec<_> = fixed_counts.iter().map(|(name, count)| format!("{name}={count}")).collect();
         let topics = entries.join(", ");
-        return Err(incorrect(format!("Following topics do not have the same number of partitions: [{{{topics}}}]")));
+        return Err(incorrectly_partitioned(format!(
+            "Following topics do not have the same number of partitions: [{{{topics}}}]"
+        )));
     }
     Ok(Some(first_count))
 }
 
-fn incorrect(detail: String) -> Status {
+fn incorrectly_partitioned(detail: String) -> Status {
     StreamsStatus::IncorrectlyPartitionedTopics.with(detail)
 }
 
 /// Lists topics for a status, sorted and without duplicates. Returns `None` if there are none.
-fn summary<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
+fn list_for_status<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
     let names = Vec::from_iter(BTreeSet::from_iter(names));
     if names.is_empty() {
         return None;

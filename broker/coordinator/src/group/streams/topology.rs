@@ -25,10 +25,8 @@ pub(in crate::group) struct StoredTopology {
     topology: Topology,
     /// The bytes in which `topology` is stored. Topologies are compared by these.
     pub(super) encoded: Bytes,
-    /// For each input topic, the id of the subtopology that reads it.
-    pub(super) readers: HashMap<Arc<str>, Arc<str>>,
-    /// Approximate memory.
-    pub(super) bytes: usize,
+    pub(super) subtopology_by_input: HashMap<Arc<str>, Arc<str>>,
+    pub(super) memory_bytes: usize,
 }
 
 impl StoredTopology {
@@ -52,8 +50,11 @@ impl StoredTopology {
         let mut encoded = Vec::new();
         sorted.encode(&mut encoded, STORED_MESSAGE_VERSION).map_err(|error| invalid(error.to_string()))?;
         let stored = Self::decode(encoded.into()).map_err(|error| invalid(error.to_string()))?;
-        if stored.bytes > MAX_GROUP_BYTES {
-            return Err(invalid(format!("The topology needs {} bytes; the limit is {MAX_GROUP_BYTES}.", stored.bytes)));
+        if stored.memory_bytes > MAX_GROUP_BYTES {
+            return Err(invalid(format!(
+                "The topology needs {} bytes; the limit is {MAX_GROUP_BYTES}.",
+                stored.memory_bytes
+            )));
         }
         Ok(stored)
     }
@@ -65,17 +66,17 @@ impl StoredTopology {
             return Err(RecordError::InvalidTopology);
         }
 
-        let mut readers = HashMap::new();
+        let mut subtopology_by_input = HashMap::new();
         let mut items = 0;
         for subtopology in &topology.subtopologies {
             let id: Arc<str> = subtopology.subtopology_id.as_str().into();
-            readers.extend(subtopology.inputs().map(|topic| (topic.as_str().into(), Arc::clone(&id))));
+            subtopology_by_input.extend(subtopology.inputs().map(|topic| (topic.as_str().into(), Arc::clone(&id))));
             let configs: usize = internal_topics(subtopology).map(|topic| topic.topic_configs.len()).sum();
             // For the memory estimate, the subtopology itself and each of its parts count as one item.
             items += 1 + subtopology.topics().count() + subtopology.copartition_groups.len() + configs;
         }
 
-        Ok(Self { topology, readers, bytes: encoded.len() + items * TOPOLOGY_ITEM_BYTES, encoded })
+        Ok(Self { topology, subtopology_by_input, memory_bytes: encoded.len() + items * TOPOLOGY_ITEM_BYTES, encoded })
     }
 
     pub(super) fn epoch(&self) -> i32 {

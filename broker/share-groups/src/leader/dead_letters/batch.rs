@@ -23,8 +23,7 @@ pub(super) struct BatchSettings {
 pub(super) struct Letters {
     pub batch: Bytes,
     pub count: u64,
-    /// The dead letters that are still due after this batch.
-    pub rest: VecDeque<DeadLetterRange>,
+    pub still_due: VecDeque<DeadLetterRange>,
 }
 
 struct Original {
@@ -74,7 +73,7 @@ pub(super) fn build(
         }
     }
 
-    Letters { batch: with_header(&body, count, settings.timestamp), count: count as u64, rest: due_ranges }
+    Letters { batch: with_header(&body, count, settings.timestamp), count: count as u64, still_due: due_ranges }
 }
 
 /// Turns `count` encoded records into a record batch.
@@ -153,7 +152,7 @@ mod tests {
                 assert_eq!(view.header("__dlq.errors.delivery.count"), Some(&b"2"[..]));
                 found.push((view.header("__dlq.errors.offset").expect("an offset")[0], view.value.map(<[u8]>::len)));
             }
-            due = letters.rest;
+            due = letters.still_due;
         }
         assert_eq!(found, [(b'0', Some(400)), (b'2', Some(400)), (b'3', None), (b'4', None)]);
     }

@@ -33,9 +33,9 @@ use crate::limits::{
 use crate::state::DeadLetterRange;
 
 /// Bounds the memory of the process for batches of dead letters.
-static WRITES: Semaphore = Semaphore::const_new(DEAD_LETTER_WRITES);
-/// Limits warnings by group and reason, because all partitions of a group fail together.
-static WARNINGS: LazyLock<LogLimiter<(String, String)>> =
+static WRITE_PERMITS: Semaphore = Semaphore::const_new(DEAD_LETTER_WRITES);
+/// The key has no partition, because all partitions of a group fail together.
+static WARNINGS_BY_GROUP_AND_REASON: LazyLock<LogLimiter<(String, String)>> =
     LazyLock::new(|| LogLimiter::new(DEAD_LETTER_WARNING_INTERVAL, DEAD_LETTER_WARNINGS));
 
 #[derive(Debug, Error)]
@@ -45,7 +45,7 @@ enum WriteError {
     #[error("cannot read the records: {0}")]
     Read(#[from] LogError),
     #[error("the topic refuses them; a compacted topic needs keys, so set its config cleanup.policy=delete")]
-    Invalid,
+    InvalidRecord,
     #[error("the topic's leader did not store them: {0}")]
     Append(#[from] ResponseError),
 }
@@ -99,7 +99,7 @@ async fn pause_before_retry(pause: Duration, catalog_changes: &mut watch::Receiv
 
 /// Counts a warning against the rate limit for its group and reason, and returns whether it may be logged.
 pub(super) fn may_warn(group: &str, reason: String) -> bool {
-    WARNINGS.admit((group.to_owned(), reason), Instant::now()).is_some()
+    WARNINGS_BY_GROUP_AND_REASON.admit((group.to_owned(), reason), Instant::now()).is_some()
 }
 
 enum BatchOutcome {
@@ -212,10 +212,10 @@ impl Writer<'_> {
     /// The batch's size limit is halved `halvings` times.
     async fn write_batch(&mut self, config: &DeadLetterConfig, halvings: u32) -> Result<(), WriteError> {
         let broker = self.broker;
-        let (target, allowed_bytes) = broker.clone().dead_letter_target(&config.topic).await?;
-        let _permit = WRITES.acquire().await;
+        let (target, topic_max_batch_bytes) = broker.clone().dead_letter_target(&config.topic).await?;
+        let _permit = WRITE_PERMITS.acquire().await;
 
-        let settings = self.batch_settings(allowed_bytes, halvings);
+        let settings = self.batch_settings(topic_max_batch_bytes, halvings);
         let SourceRecords { batches, end_offset } = if config.copies_records && self.may_copy() {
             self.read(self.due[0].offsets.start).await?
         } else {
@@ -224,11 +224,11 @@ impl Writer<'_> {
 
         let due_ranges = self.due.clone();
         let build_task = tokio::task::spawn_blocking(move || batch::build(&settings, due_ranges, &batches, end_offset));
-        let Letters { batch, count, rest } = build_task.await.map_err(|_| ResponseError::UnknownServerError)?;
+        let Letters { batch, count, still_due } = build_task.await.map_err(|_| ResponseError::UnknownServerError)?;
 
         self.append_letters(&target, batch).await?;
 
-        self.due = rest;
+        self.due = still_due;
         broker.parts().metrics.count_share(
             self.group,
             self.topic.name.as_str(),
@@ -242,15 +242,14 @@ impl Writer<'_> {
         let target_index = self.partition.id().index % target.partitions;
         match tokio::time::timeout(DEAD_LETTER_TIMEOUT, self.broker.append(target, target_index, batch)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(ResponseError::InvalidRecord)) => Err(WriteError::Invalid),
+            Ok(Err(ResponseError::InvalidRecord)) => Err(WriteError::InvalidRecord),
             Ok(Err(code)) => Err(WriteError::Append(code)),
             Err(_elapsed) => Err(WriteError::Append(ResponseError::RequestTimedOut)),
         }
     }
 
-    /// The settings of the next batch. `allowed_bytes` is the size of the largest batch that the dead letter topic takes.
-    fn batch_settings(&self, allowed_bytes: usize, halvings: u32) -> BatchSettings {
-        let full_batch_bytes = allowed_bytes.min(DEAD_LETTER_BATCH_BYTES);
+    fn batch_settings(&self, topic_max_batch_bytes: usize, halvings: u32) -> BatchSettings {
+        let full_batch_bytes = topic_max_batch_bytes.min(DEAD_LETTER_BATCH_BYTES);
         BatchSettings {
             group: self.group.to_owned(),
             topic: self.topic.name.as_str().to_owned(),

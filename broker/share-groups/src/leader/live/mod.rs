@@ -38,8 +38,7 @@ struct Inner {
     phase: Phase,
     /// The sessions that use the partition. The one that has waited longest comes first.
     subscribers: Vec<Subscriber>,
-    /// Whether the partition is on the group's work queue.
-    is_due: bool,
+    is_on_work_queue: bool,
 }
 
 enum Phase {
@@ -55,14 +54,19 @@ struct Loaded {
     /// The epoch that the coordinator gave with the load. It refuses writes with an outdated one.
     state_epoch: u64,
     progress: WriteProgress,
-    /// The task that is writing dead letters, if there is one.
-    dead_letters: Option<AbortOnDropHandle<()>>,
+    dead_letter_task: Option<AbortOnDropHandle<()>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteOutcome {
     Stored,
     Failed,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StateOrigin {
+    Coordinator,
+    OffsetReset,
 }
 
 struct Subscriber {
@@ -143,12 +147,12 @@ impl Inner {
 }
 
 impl Loaded {
-    fn new(state: SharePartition, state_epoch: u64, is_stored: bool) -> Self {
+    fn new(state: SharePartition, state_epoch: u64, origin: StateOrigin) -> Self {
         let mut progress = WriteProgress::default();
-        if !is_stored {
+        if origin == StateOrigin::OffsetReset {
             progress.add_change();
         }
-        Self { state, state_epoch, progress, dead_letters: None }
+        Self { state, state_epoch, progress, dead_letter_task: None }
     }
 
     /// Makes a write due if the state has changed since the last call.
@@ -169,13 +173,13 @@ impl Loaded {
 
     /// Whether dead letters are due, and no task is writing any.
     fn has_new_dead_letters(&self) -> bool {
-        self.dead_letters.is_none() && self.state.dead_letters().next().is_some()
+        self.dead_letter_task.is_none() && self.state.dead_letters().next().is_some()
     }
 }
 
 impl LivePartition {
     pub(super) fn new(group: Arc<LiveGroup>, log: Arc<WatchedLog>) -> Arc<Self> {
-        let inner = Inner { phase: Phase::NotLoaded, subscribers: Vec::with_capacity(1), is_due: false };
+        let inner = Inner { phase: Phase::NotLoaded, subscribers: Vec::with_capacity(1), is_on_work_queue: false };
         Arc::new(Self { group, log, inner: Mutex::new(inner) })
     }
 
@@ -196,16 +200,16 @@ impl LivePartition {
         matches!(self.inner.lock().phase, Phase::Closed)
     }
 
-    /// Sets the loaded state. `is_stored` is false for the first state of a partition, which the coordinator does not have yet.
+    /// Sets the loaded state. One that does not come from the coordinator has yet to be stored there.
     pub(super) fn load(
         self: &Arc<Self>,
         snapshot: &Snapshot,
         log_offsets: Range<Offset>,
         state_epoch: u64,
-        is_stored: bool,
+        origin: StateOrigin,
     ) {
         let state = SharePartition::new(snapshot, log_offsets, Instant::now().into_std());
-        let mut loaded = Loaded::new(state, state_epoch, is_stored);
+        let mut loaded = Loaded::new(state, state_epoch, origin);
 
         let rules = self.group.rules();
         let mut inner = self.inner.lock();
@@ -347,8 +351,8 @@ impl LivePartition {
 
     /// Puts the partition into the work queue if the group's task has to write something for it, or to remove it.
     fn schedule_if_due(self: &Arc<Self>, inner: &mut Inner) {
-        if !inner.is_due && (inner.has_work() || inner.is_unused()) {
-            inner.is_due = true;
+        if !inner.is_on_work_queue && (inner.has_work() || inner.is_unused()) {
+            inner.is_on_work_queue = true;
             self.group.schedule(self.clone());
         }
     }
@@ -357,12 +361,12 @@ impl LivePartition {
     /// and returns the write to send to the coordinator, if one is due.
     pub(super) fn take_work(self: &Arc<Self>, broker: &Arc<dyn Broker>) -> Option<ShareStateWrite> {
         let mut inner = self.inner.lock();
-        inner.is_due = false;
+        inner.is_on_work_queue = false;
         let Phase::Loaded(loaded) = &mut inner.phase else { return None };
 
         if loaded.has_new_dead_letters() {
             let task = tokio::spawn(essential("dead letters", self.clone().archive(broker.clone())));
-            loaded.dead_letters = Some(AbortOnDropHandle::new(task));
+            loaded.dead_letter_task = Some(AbortOnDropHandle::new(task));
         }
 
         if loaded.progress.is_write_due() { Some(loaded.begin_write(self.id())) } else { None }
@@ -406,7 +410,7 @@ impl LivePartition {
     fn forget_dead_letter_task(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
         if let Phase::Loaded(loaded) = &mut inner.phase {
-            loaded.dead_letters = None;
+            loaded.dead_letter_task = None;
             self.schedule_if_due(&mut inner);
         }
     }

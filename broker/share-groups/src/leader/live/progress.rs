@@ -9,24 +9,21 @@ use tokio::sync::oneshot;
 ///
 /// An example of how the four sequence numbers move:
 ///
-/// | Event                            | `changed` | `wanted` | `sent` | `confirmed` |
-/// |----------------------------------|-----------|----------|--------|-------------|
-/// | A stored state is loaded.        | 0         | 0        | 0      | 0           |
-/// | A member accepts a record.       | 1         | 1        | 0      | 0           |
-/// | Write 1 begins.                  | 1         | 1        | 1      | 0           |
-/// | Write 1 fails.                   | 1         | 1        | 0      | 0           |
-/// | A check is requested.            | 1         | 2        | 0      | 0           |
-/// | Write 2 begins, and succeeds.    | 1         | 2        | 2      | 2           |
+/// | Event                         | `last_change` | `last_change_or_check` | `last_sent` | `last_confirmed` |
+/// | ----------------------------- | ------------- | ---------------------- | ----------- | ---------------- |
+/// | A stored state is loaded.     | 0             | 0                      | 0           | 0                |
+/// | A member accepts a record.    | 1             | 1                      | 0           | 0                |
+/// | Write 1 begins.               | 1             | 1                      | 1           | 0                |
+/// | Write 1 fails.                | 1             | 1                      | 0           | 0                |
+/// | A check is requested.         | 1             | 2                      | 0           | 0                |
+/// | Write 2 begins, and succeeds. | 1             | 2                      | 2           | 2                |
 #[derive(Default)]
 pub(super) struct WriteProgress {
-    /// The sequence number of the last change.
-    changed: u64,
-    /// The sequence number of the last change or check.
-    wanted: u64,
+    last_change: u64,
+    last_change_or_check: u64,
     /// The numbers up to this one need no new write: they are confirmed, or a write with them is in flight.
-    sent: u64,
-    /// The sequence number of the last write that succeeded.
-    confirmed: u64,
+    last_sent: u64,
+    last_confirmed: u64,
     /// Each waiter is told when its sequence number is confirmed.
     waiters: Vec<ConfirmationWaiter>,
 }
@@ -54,42 +51,42 @@ impl Confirmation {
 
 impl WriteProgress {
     pub(super) fn add_change(&mut self) {
-        self.wanted += 1;
-        self.changed = self.wanted;
+        self.last_change_or_check += 1;
+        self.last_change = self.last_change_or_check;
     }
 
     pub(super) fn add_check(&mut self) {
-        self.wanted += 1;
+        self.last_change_or_check += 1;
     }
 
     /// Whether there is a change or check that no write has carried yet, or whose write has failed.
     pub(super) fn is_write_due(&self) -> bool {
-        self.wanted > self.sent
+        self.last_change_or_check > self.last_sent
     }
 
     pub(super) fn has_unstored_change(&self) -> bool {
-        self.changed > self.confirmed
+        self.last_change > self.last_confirmed
     }
 
     /// Notes that a write begins, and returns its sequence number.
     pub(super) fn mark_all_sent(&mut self) -> u64 {
-        self.sent = self.wanted;
-        self.sent
+        self.last_sent = self.last_change_or_check;
+        self.last_sent
     }
 
     /// Makes a new write due, unless another one has already taken the place of the failed one.
     pub(super) fn note_failed_write(&mut self, sequence: u64) {
-        let is_latest_write = sequence == self.sent;
+        let is_latest_write = sequence == self.last_sent;
         if is_latest_write {
-            self.sent = self.confirmed;
+            self.last_sent = self.last_confirmed;
         }
     }
 
     /// Notes that the coordinator has confirmed all sequence numbers up to this one, and tells their waiters.
     pub(super) fn confirm_up_to(&mut self, sequence: u64) {
-        self.confirmed = self.confirmed.max(sequence);
-        // The failure of a later write may have set `sent` back below this number.
-        self.sent = self.sent.max(sequence);
+        self.last_confirmed = self.last_confirmed.max(sequence);
+        // The failure of a later write may have set `last_sent` back below this number.
+        self.last_sent = self.last_sent.max(sequence);
 
         for waiter in self.waiters.extract_if(.., |waiter| waiter.sequence <= sequence) {
             let _ = waiter.sender.send(());
@@ -98,14 +95,14 @@ impl WriteProgress {
     }
 
     pub(super) fn confirmation(&mut self) -> Confirmation {
-        if self.wanted <= self.confirmed {
+        if self.last_change_or_check <= self.last_confirmed {
             return Confirmation::Confirmed;
         }
 
         let (sender, receiver) = oneshot::channel();
         // Forget the callers that have stopped waiting.
         self.waiters.retain(|waiter| !waiter.sender.is_closed());
-        self.waiters.push(ConfirmationWaiter { sequence: self.wanted, sender });
+        self.waiters.push(ConfirmationWaiter { sequence: self.last_change_or_check, sender });
         Confirmation::Pending(receiver)
     }
 }

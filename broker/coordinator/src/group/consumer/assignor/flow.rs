@@ -54,18 +54,17 @@ fn reverse(edge: usize) -> usize {
 pub(super) struct Network {
     /// Edges come in pairs: see [`reverse`]. Flow through an edge gives its reverse as much room, so it can be undone.
     edges: Vec<Edge>,
-    /// The edges that leave each node.
-    outgoing: Vec<Vec<usize>>,
+    outgoing_edges_by_node: Vec<Vec<usize>>,
 }
 
 impl Network {
     pub(super) fn new() -> Self {
-        Self { edges: Vec::new(), outgoing: vec![Vec::new(); 2] }
+        Self { edges: Vec::new(), outgoing_edges_by_node: vec![Vec::new(); 2] }
     }
 
     pub(super) fn add_node(&mut self) -> usize {
-        self.outgoing.push(Vec::new());
-        self.outgoing.len() - 1
+        self.outgoing_edges_by_node.push(Vec::new());
+        self.outgoing_edges_by_node.len() - 1
     }
 
     /// Adds an edge and its reverse, and returns the number of the edge. `cost` is the cost of one unit of flow.
@@ -73,8 +72,8 @@ impl Network {
         let edge = self.edges.len();
         self.edges
             .extend([Edge { to, capacity_left: capacity, cost }, Edge { to: from, capacity_left: 0, cost: -cost }]);
-        self.outgoing[from].push(edge);
-        self.outgoing[to].push(reverse(edge));
+        self.outgoing_edges_by_node[from].push(edge);
+        self.outgoing_edges_by_node[to].push(reverse(edge));
         edge
     }
 
@@ -98,7 +97,7 @@ impl Network {
     /// Returns the edges of the cheapest path with room, from the sink back to the source. This is Bellman-Ford with a
     /// queue, because reverse edges have negative costs.
     fn cheapest_path(&self) -> Option<Vec<usize>> {
-        let node_count = self.outgoing.len();
+        let node_count = self.outgoing_edges_by_node.len();
         // For each node, the cost and the last edge of the cheapest path to it that was found so far.
         let mut costs = vec![None; node_count];
         let mut last_edges = vec![0; node_count];
@@ -109,7 +108,7 @@ impl Network {
         while let Some(node) = queue.pop_front() {
             is_queued[node] = false;
             let path_cost = costs[node].expect("queued nodes have been reached");
-            for &edge in &self.outgoing[node] {
+            for &edge in &self.outgoing_edges_by_node[node] {
                 let Edge { to, capacity_left, cost } = self.edges[edge];
                 if capacity_left > 0 && costs[to].is_none_or(|best_cost| path_cost + cost < best_cost) {
                     costs[to] = Some(path_cost + cost);

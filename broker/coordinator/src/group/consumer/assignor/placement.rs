@@ -111,11 +111,10 @@ enum Claim {
     Weak,
 }
 
-/// How the members of a class share its units. Three members share 8 units as 2 per member, and 2 extras.
+/// How the members of a class share its units. Three members share 8 units as 2 per member, and 2 of them get an extra one.
 struct Quota {
     per_member: usize,
-    /// How many members still get one unit more.
-    extras: usize,
+    members_with_extra: usize,
 }
 
 /// The two edges of a link in the flow network.
@@ -148,14 +147,14 @@ impl Distribution {
         let quota = &mut self.quotas[link.class];
         let kept_count = self.kept_counts[owner];
         let is_below_quota = kept_count < quota.per_member;
-        let takes_extra_unit = kept_count == quota.per_member && quota.extras > 0;
+        let takes_extra_unit = kept_count == quota.per_member && quota.members_with_extra > 0;
         let may_keep = is_below_quota || takes_extra_unit;
         if !may_keep {
             return;
         }
 
         if takes_extra_unit {
-            quota.extras -= 1;
+            quota.members_with_extra -= 1;
         }
         *amount_left -= 1;
         self.kept_counts[owner] += 1;
@@ -348,7 +347,10 @@ impl Placement<'_> {
         totals
             .iter()
             .zip(&self.classes.items)
-            .map(|(total, members)| Quota { per_member: total / members.len(), extras: total % members.len() })
+            .map(|(total, members)| Quota {
+                per_member: total / members.len(),
+                members_with_extra: total % members.len(),
+            })
             .collect()
     }
 
@@ -379,8 +381,8 @@ fn list_vacancies(members: &[usize], mut quota: Quota, kept_counts: &[usize]) ->
     for &member in members {
         let mut target_count = quota.per_member;
         let has_extra_unit = kept_counts[member] > quota.per_member;
-        if !has_extra_unit && quota.extras > 0 {
-            quota.extras -= 1;
+        if !has_extra_unit && quota.members_with_extra > 0 {
+            quota.members_with_extra -= 1;
             target_count += 1;
         }
         vacancies.extend(std::iter::repeat_n(member, target_count.saturating_sub(kept_counts[member])));

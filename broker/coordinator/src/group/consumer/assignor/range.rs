@@ -11,20 +11,18 @@ use crate::group::modern::Assignment;
 /// The partitions of a topic that are not assigned yet.
 struct UnassignedRange {
     partition_count: i32,
-    /// The number of partitions that each subscriber gets at least.
-    quota: i32,
-    /// Number of members that still get one more than the quota.
-    extra: i32,
+    min_per_member: i32,
+    members_with_extra: i32,
     first_unassigned: i32,
 }
 
 impl UnassignedRange {
     /// Removes and returns the partitions for the next subscriber.
     fn take(&mut self) -> std::ops::Range<i32> {
-        let mut quota = self.quota;
-        if self.extra > 0 {
+        let mut quota = self.min_per_member;
+        if self.members_with_extra > 0 {
             quota += 1;
-            self.extra -= 1;
+            self.members_with_extra -= 1;
         }
 
         let start = self.first_unassigned;
@@ -44,7 +42,10 @@ pub(super) fn assign(spec: &GroupSpec) -> BTreeMap<Arc<str>, Assignment> {
         let partition_count = spec.partitions(topic);
         let quota = partition_count / subscriber_count;
         let extra = partition_count % subscriber_count;
-        unassigned_ranges.insert(topic, UnassignedRange { partition_count, quota, extra, first_unassigned: 0 });
+        unassigned_ranges.insert(
+            topic,
+            UnassignedRange { partition_count, min_per_member: quota, members_with_extra: extra, first_unassigned: 0 },
+        );
     }
 
     let mut assignments = BTreeMap::new();

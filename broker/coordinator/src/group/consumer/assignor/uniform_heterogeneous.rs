@@ -126,16 +126,15 @@ impl<'a> UniformAssignmentBuilder<'a> {
         let mut topics = self.sorted_topics();
         topics.retain(|topic| self.subscribers[topic].len() >= 2);
 
-        // The number of topics in a row that are known to be balanced.
-        let mut balanced_topics = 0;
+        let mut balanced_topics_in_a_row = 0;
         for &topic in std::iter::repeat_n(&topics, MAX_ROUNDS).flatten() {
             let has_moved_partitions = self.balance_topic(topic);
             if has_moved_partitions {
                 // The loads have changed, so all other topics have to be checked again.
-                balanced_topics = 0;
+                balanced_topics_in_a_row = 0;
             }
-            balanced_topics += 1;
-            if balanced_topics == topics.len() {
+            balanced_topics_in_a_row += 1;
+            if balanced_topics_in_a_row == topics.len() {
                 return;
             }
         }

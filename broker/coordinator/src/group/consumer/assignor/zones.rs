@@ -33,14 +33,14 @@ pub(super) fn uniform(
 
     let mut partitions = Vec::new();
     let mut units = Vec::new();
-    for &(topic, audience) in &group.topics {
+    for &(topic, audience) in &group.topics_with_audiences {
         for index in 0..spec.partitions(topic) {
             partitions.push((topic, index));
             units.push(group.unit(audience, &[topic], index));
         }
     }
 
-    let member_of_unit = place(&members, &units, &group.audiences)?;
+    let member_of_unit = place(&members, &units, &group.subscriptions_by_audience)?;
     let mut assignments = vec![Assignment::default(); members.len()];
     for ((topic, index), member) in partitions.into_iter().zip(member_of_unit) {
         assignments[member].insert(topic, index);
@@ -62,7 +62,7 @@ struct TopicSetKey {
 pub(super) fn range(spec: &GroupSpec) -> Option<BTreeMap<Arc<str>, Assignment>> {
     let group = NumberedGroup::new(spec);
     let mut topic_sets: BTreeMap<TopicSetKey, Vec<Uuid>> = BTreeMap::new();
-    for &(topic, audience) in &group.topics {
+    for &(topic, audience) in &group.topics_with_audiences {
         let key = TopicSetKey { audience, partition_count: spec.partitions(topic) };
         topic_sets.entry(key).or_default().push(topic);
     }
@@ -98,10 +98,8 @@ struct NumberedGroup<'a> {
     spec: &'a GroupSpec,
     members: Vec<&'a MemberSpec>,
     subscriptions: Grouping,
-    /// The subscriptions in each audience.
-    audiences: Vec<Vec<usize>>,
-    /// The subscribed topics with their audiences.
-    topics: Vec<(Uuid, usize)>,
+    subscriptions_by_audience: Vec<Vec<usize>>,
+    topics_with_audiences: Vec<(Uuid, usize)>,
     /// The member that currently has each partition.
     owners: HashMap<(Uuid, i32), usize>,
 }
@@ -134,13 +132,20 @@ impl<'a> NumberedGroup<'a> {
         for (number, member) in members.iter().enumerate() {
             owners.extend(member.owned.partitions().map(|partition| (partition, number)));
         }
-        Self { spec, members, subscriptions, audiences, topics, owners }
+        Self {
+            spec,
+            members,
+            subscriptions,
+            subscriptions_by_audience: audiences,
+            topics_with_audiences: topics,
+            owners,
+        }
     }
 
     /// Returns the numbers of an audience's members, in ascending order.
     fn subscribers(&self, audience: usize) -> Vec<usize> {
         let mut subscribers = Vec::new();
-        for subscription in &self.audiences[audience] {
+        for subscription in &self.subscriptions_by_audience[audience] {
             subscribers.extend_from_slice(&self.subscriptions.items[*subscription]);
         }
         subscribers.sort_unstable();

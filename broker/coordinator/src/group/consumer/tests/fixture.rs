@@ -59,7 +59,7 @@ pub(super) fn stored_state(group: &ConsumerGroup) -> StoredState {
         members: group.members.clone(),
         target_assignments: group.target_assignments.clone(),
         regexes: group.protocol.regexes.clone(),
-        static_members: group.static_members.clone().into_iter().collect(),
+        static_members: group.member_ids_by_instance.clone().into_iter().collect(),
         partition_owners: group.owners.iter().map(|(partition, owner)| (*partition, owner.clone())).collect(),
         memory_bytes: group.memory_bytes(),
     }
