@@ -92,14 +92,14 @@ impl TransactionCoordinator {
     fn is_due_for_abort(&self, entry: &TransactionEntry) -> bool {
         // A locked transaction is in use by a request. It is left to the next check.
         let Ok(latest) = entry.latest.try_lock() else { return false };
-        latest.has_timed_out() || self.has_lost_topic(&latest.transaction)
+        latest.has_timed_out() || self.has_lost_topic(&latest)
     }
 
     /// Checks again under the lock, because the producer may have ended the transaction in the meantime. If the abort fails,
     /// a later check tries again.
     async fn abort_if_still_due(self: &Arc<Self>, entry: &Arc<TransactionEntry>) {
         let latest = entry.latest.lock().await;
-        if self.has_lost_topic(&latest.transaction) {
+        if self.has_lost_topic(&latest) {
             let _ = self.abort_for_lost_topic(entry, latest).await;
             return;
         }

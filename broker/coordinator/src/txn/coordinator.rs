@@ -277,7 +277,7 @@ impl TransactionCoordinator {
         };
 
         // A transaction cannot commit if one of its topics was deleted while it was open.
-        if commit && self.has_lost_topic(transaction) {
+        if commit && self.has_lost_topic(&latest) {
             self.abort_for_lost_topic(entry, latest).await?;
             return Err(ResponseError::ProducerFenced);
         }
@@ -377,6 +377,7 @@ impl TransactionCoordinator {
         if !was_open {
             latest.times_out_at = Instant::now() + next.full_timeout();
         }
+        self.note_future_dated_deletions(latest, &next);
         latest.memory.set(next.partition_bytes());
         latest.transaction = next;
         Ok(latest.durable.clone())

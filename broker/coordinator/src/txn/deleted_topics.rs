@@ -23,7 +23,8 @@ impl TransactionCoordinator {
     }
 
     /// Whether one of its topics was deleted while the transaction was open, so that it has to be aborted.
-    pub(super) fn has_lost_topic(&self, transaction: &Transaction) -> bool {
+    pub(super) fn has_lost_topic(&self, latest: &LatestTransaction) -> bool {
+        let transaction = &latest.transaction;
         if transaction.status != TransactionStatus::Ongoing {
             return false;
         }
@@ -34,7 +35,28 @@ impl TransactionCoordinator {
             .partitions
             .keys()
             .flat_map(|topic| self.markers.former_topics(topic))
+            .filter(|deletion| !latest.future_dated_deletions.contains(deletion))
             .any(|(_, deleted_ms)| transaction.started_ms < deleted_ms && deleted_ms <= self.now_ms())
+    }
+
+    /// Remembers the future-dated deletions of the topics that `next` adds, so that they are still ignored when the clock has caught up.
+    pub(super) fn note_future_dated_deletions(&self, latest: &mut LatestTransaction, next: &Transaction) {
+        if next.status != TransactionStatus::Ongoing {
+            latest.future_dated_deletions.clear();
+            return;
+        }
+
+        let was_open = latest.transaction.status == TransactionStatus::Ongoing;
+        for topic in next.partitions.keys() {
+            if was_open && latest.transaction.partitions.contains_key(topic) {
+                continue;
+            }
+            for (id, deleted_ms) in self.markers.former_topics(topic) {
+                if deleted_ms > next.updated_ms {
+                    latest.future_dated_deletions.push((id, deleted_ms));
+                }
+            }
+        }
     }
 
     /// Aborts the transaction and fences its producer, as a timeout does.

@@ -11,6 +11,7 @@ use lockgate_log::records::Record;
 use lockgate_log::{DecodedBatch, LogError};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::records::{decode_key, decode_value};
 use super::state::{Transaction, TransactionStatus};
@@ -46,6 +47,9 @@ pub(super) struct LatestTransaction {
     pub(super) needs_bucket: bool,
     /// Counts the partitions of `transaction` towards the limit on their memory.
     pub(super) memory: Holding,
+    /// The id and the deletion time (ms) of each former topic that was deleted before the open transaction added its name, although
+    /// that time was still in the future. This is not stored.
+    pub(super) future_dated_deletions: Vec<(Uuid, i64)>,
 }
 
 impl LatestTransaction {
@@ -72,6 +76,7 @@ impl TransactionHandle {
                 // A loaded open transaction is assumed to need the bucket, because its topics' configs may have changed.
                 needs_bucket: transaction.status == TransactionStatus::Ongoing,
                 memory: memory.take(holder.as_ref().and_then(EntryHolder::principal), transaction.partition_bytes()),
+                future_dated_deletions: Vec::new(),
                 transaction,
                 durable,
             }),

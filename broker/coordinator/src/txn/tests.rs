@@ -336,6 +336,21 @@ async fn deletion_of_a_topic_aborts_open_transactions_and_not_decided_ones() {
 }
 
 #[tokio::test]
+async fn transaction_of_new_topic_commits_after_clock_catches_up_with_deletion() {
+    const SET_BACK_MS: i64 = 500;
+    let fixture = CoordinatorFixture::new().await;
+    let producer = fixture.init().await.unwrap();
+    fixture.markers.deletions_of_topic_t.lock().push((uuid::Uuid::from_u128(1), fixture.coordinator.now_ms()));
+    fixture.clock.advance(-SET_BACK_MS);
+
+    fixture.add(producer, Partition(0), ClientVersion(1)).await.unwrap();
+    fixture.clock.advance(2 * SET_BACK_MS);
+
+    assert_eq!(fixture.end(producer, COMMIT, ClientVersion(1)).await, Ok(producer));
+    fixture.wait_for_status(TransactionStatus::CompleteCommit).await;
+}
+
+#[tokio::test]
 async fn next_transaction_waits_for_markers_of_previous_one() {
     let fixture = CoordinatorFixture::new().await;
     let producer = fixture.init().await.unwrap();
