@@ -3,12 +3,14 @@
 //! They apply to three kinds of groups: consumer groups with the protocol of KIP-848, in which the broker sets the members'
 //! timeouts, [share groups](super::share_config), and [streams groups](super::streams_config).
 
+mod assignor;
 mod table;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+pub use self::assignor::Assignor;
 pub use self::table::GROUP_CONFIGS;
 use super::CatalogImage;
 use super::share_config::{self, ShareGroupSettings};
@@ -157,35 +159,6 @@ pub fn validate_streams_defaults(
         times.validate("streams").map_err(|why| format!("in group '{group}', {why}"))?;
     }
     Ok(())
-}
-
-/// A server-side assignor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Assignor {
-    /// Balances the number of partitions, and moves as few as possible.
-    Uniform,
-    /// Assigns a range of each topic, so that topics with equal partition counts are co-partitioned.
-    Range,
-}
-
-impl Assignor {
-    pub const ALL: [Assignor; 2] = [Assignor::Uniform, Assignor::Range];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Assignor::Uniform => "uniform",
-            Assignor::Range => "range",
-        }
-    }
-
-    /// Accepts names and, as `group.consumer.assignors` does, Kafka's Java classes.
-    pub fn parse(name: &str) -> Option<Self> {
-        match name {
-            "uniform" | "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => Some(Self::Uniform),
-            "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => Some(Self::Range),
-            _ => None,
-        }
-    }
 }
 
 #[cfg(test)]

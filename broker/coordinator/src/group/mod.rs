@@ -23,6 +23,7 @@ mod member;
 mod memory;
 mod mirrored;
 mod modern;
+mod offset_requests;
 mod offsets;
 mod queries;
 mod rebalance;

@@ -12,8 +12,10 @@
 mod assignment;
 mod coordinator;
 mod deadlines;
+mod error;
 mod member;
 mod membership;
+mod offset_checks;
 mod reconcile;
 pub(super) mod records;
 
@@ -36,12 +38,12 @@ use super::limits::{
 use super::records::OffsetCommitValue;
 use super::state::{CurrentTime, GroupKind, GroupState};
 pub(super) use assignment::{Assignment, Partitions};
+pub use error::GroupError;
 use member::MemberDeadlines;
 pub(super) use member::{
     AssignmentEpochs, CurrentAssignment, JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, Member,
     MemberState, Metadata,
 };
-pub use membership::GroupError;
 pub(super) use membership::unknown_member;
 
 /// The part of a group that only its protocol has.
