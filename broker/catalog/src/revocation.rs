@@ -118,7 +118,11 @@ mod tests {
     use crate::CatalogRecord;
     use crate::ScramMechanism::{Sha256, Sha512};
 
-    fn credential(password: u8, salt: &[u8], iterations: u32) -> ScramCredential {
+    struct Password(u8);
+
+    struct Iterations(u32);
+
+    fn credential(Password(password): Password, salt: &[u8], Iterations(iterations): Iterations) -> ScramCredential {
         let salted = Sha512.salted_password(&[password], salt, iterations);
         ScramCredential::from_salted(Sha512, &salted, salt.to_vec(), iterations)
     }
@@ -140,13 +144,20 @@ mod tests {
 
     #[test]
     fn password_is_revoked_by_deletion_and_by_replacement() {
-        let first = credential(1, b"salt", 1);
+        let first = credential(Password(1), b"salt", Iterations(1));
         let delete = |mechanism| CatalogRecord::UserCredentialDeleted { user: "alice".to_owned(), mechanism };
 
         for (changes, is_revoked) in [
-            (vec![set(Sha256, credential(2, b"other", 1)), delete(Sha256), set(Sha512, first.clone())], false),
-            (vec![set(Sha512, credential(2, b"salt", 1))], true),
-            (vec![set(Sha512, credential(1, b"other", 1))], true),
+            (
+                vec![
+                    set(Sha256, credential(Password(2), b"other", Iterations(1))),
+                    delete(Sha256),
+                    set(Sha512, first.clone()),
+                ],
+                false,
+            ),
+            (vec![set(Sha512, credential(Password(2), b"salt", Iterations(1)))], true),
+            (vec![set(Sha512, credential(Password(1), b"other", Iterations(1)))], true),
             (vec![delete(Sha512), set(Sha512, first.clone())], true),
         ] {
             let catalog = Catalog::for_single_broker();
@@ -163,9 +174,9 @@ mod tests {
     #[test]
     fn password_that_is_replaced_during_the_login_is_revoked() {
         let catalog = Catalog::for_single_broker();
-        publish(&catalog, &set(Sha512, credential(1, b"salt", 1)));
+        publish(&catalog, &set(Sha512, credential(Password(1), b"salt", Iterations(1))));
         let password = current_password(&catalog);
-        publish(&catalog, &set(Sha512, credential(2, b"other", 1)));
+        publish(&catalog, &set(Sha512, credential(Password(2), b"other", Iterations(1))));
         assert!(catalog.watch_password("alice", &password).wait().now_or_never().is_some());
     }
 
@@ -173,13 +184,14 @@ mod tests {
     fn sessions_end_exactly_when_their_password_no_longer_logs_in() {
         let mut random = lockgate_seed::rng(11);
         let catalog = Catalog::for_single_broker();
-        publish(&catalog, &set(Sha512, credential(0, b"salt", 1)));
+        publish(&catalog, &set(Sha512, credential(Password(0), b"salt", Iterations(1))));
         let mut sessions = vec![(0, catalog.watch_password("alice", &current_password(&catalog)))];
 
         for _ in 0..300 {
             let old = catalog.image().users["alice"][&Sha512].clone();
             let age_in = |stored: &ScramCredential, password| {
-                stored.age_of_key(&credential(password, &stored.salt, stored.iterations).stored_key)
+                stored
+                    .age_of_key(&credential(Password(password), &stored.salt, Iterations(stored.iterations)).stored_key)
             };
             let password = random.random_range(0..3);
             let iterations = random.random_range(1..3);
@@ -191,7 +203,7 @@ mod tests {
             };
             let shares_salt = change.keep_previous && !change.changes_iterations;
             let salt = if shares_salt { old.salt.clone() } else { random.random::<[u8; 8]>().to_vec() };
-            let Ok(new) = old.changed_to(credential(password, &salt, iterations), change) else {
+            let Ok(new) = old.changed_to(credential(Password(password), &salt, Iterations(iterations)), change) else {
                 assert!(change.check().is_err());
                 continue;
             };

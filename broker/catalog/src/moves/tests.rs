@@ -5,6 +5,14 @@ use serde_json::json;
 use super::MoveCause::{Balancer, Cancellation, Reassignment, Rebalance};
 use super::*;
 
+struct SourceEpoch(i32);
+
+struct TargetEpoch(i32);
+
+struct ToShard(u32);
+
+struct NowMs(i64);
+
 const TOPIC: Uuid = Uuid::from_u128(1);
 const ID: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 const HOUR_MS: i64 = 3_600_000;
@@ -40,11 +48,21 @@ fn change<T>(image: &mut CatalogImage, now_ms: i64, step: impl FnOnce(&mut MoveP
     result
 }
 
-fn start(image: &mut CatalogImage, to: u32, cause: MoveCause, now_ms: i64) -> Result<(), MoveRefusal> {
+fn start(
+    image: &mut CatalogImage,
+    ToShard(to): ToShard,
+    cause: MoveCause,
+    NowMs(now_ms): NowMs,
+) -> Result<(), MoveRefusal> {
     change(image, now_ms, |plan| plan.start(&MoveRequest { partition: ID, to, cause, reason: "why".to_owned() }))
 }
 
-fn finish(image: &mut CatalogImage, source_epoch: i32, target_epoch: i32, now_ms: i64) -> Placement {
+fn finish(
+    image: &mut CatalogImage,
+    SourceEpoch(source_epoch): SourceEpoch,
+    TargetEpoch(target_epoch): TargetEpoch,
+    NowMs(now_ms): NowMs,
+) -> Placement {
     let number = image.moves.running[&ID].number;
     let outcome = MoveOutcome { source_epoch, target_epoch, from_broker: Some(4), to_broker: Some(5) };
     assert!(change(image, now_ms, |plan| plan.finish(ID, number, outcome)).is_some());
@@ -59,12 +77,12 @@ fn running(image: &CatalogImage) -> Option<(u32, u32, u32, MoveCause)> {
 #[test]
 fn partition_is_in_its_source_until_the_move_has_finished() {
     let mut image = image();
-    assert_eq!(start(&mut image, 1, Balancer, 0), Ok(()));
+    assert_eq!(start(&mut image, ToShard(1), Balancer, NowMs(0)), Ok(()));
     assert_eq!(image, self::image(), "a request that moves nothing changes nothing");
-    assert_eq!(start(&mut image, 3, Balancer, 10), Ok(()));
+    assert_eq!(start(&mut image, ToShard(3), Balancer, NowMs(10)), Ok(()));
     assert_eq!((running(&image), image.shard_of(ID)), (Some((1, 1, 3, Balancer)), Some(1)));
     assert!(image.moves.has_running(TOPIC));
-    let placement = finish(&mut image, 7, 2, 20);
+    let placement = finish(&mut image, SourceEpoch(7), TargetEpoch(2), NowMs(20));
     assert_eq!(
         placement,
         Placement { shard: 3, move_number: 1, epoch_offset: 1_005, moved_ms: 20, pinned_until_ms: 0 }
@@ -84,9 +102,10 @@ fn leader_epoch_rises_with_every_move_and_the_history_is_bounded() {
     for step in 1..=moves {
         let from = image.shard_of(ID).expect("a shard");
         let to = step % 3 + 1;
-        assert_eq!(start(&mut image, to, Balancer, 0), Ok(()));
-        let epoch =
-            epochs[to as usize] + finish(&mut image, epochs[from as usize], epochs[to as usize], 0).epoch_offset;
+        assert_eq!(start(&mut image, ToShard(to), Balancer, NowMs(0)), Ok(()));
+        let epoch = epochs[to as usize]
+            + finish(&mut image, SourceEpoch(epochs[from as usize]), TargetEpoch(epochs[to as usize]), NowMs(0))
+                .epoch_offset;
         assert!(epoch >= shown + limits::EPOCH_MARGIN, "{epoch} after {shown}");
         shown = epoch;
     }
@@ -96,30 +115,30 @@ fn leader_epoch_rises_with_every_move_and_the_history_is_bounded() {
 #[test]
 fn invalid_requests_are_refused() {
     let mut image = image();
-    assert_eq!(start(&mut image, 0, Reassignment, 0), Err(MoveRefusal::UnknownShard(0)));
-    assert_eq!(start(&mut image, 4, Reassignment, 0), Err(MoveRefusal::UnknownShard(4)));
+    assert_eq!(start(&mut image, ToShard(0), Reassignment, NowMs(0)), Err(MoveRefusal::UnknownShard(0)));
+    assert_eq!(start(&mut image, ToShard(4), Reassignment, NowMs(0)), Err(MoveRefusal::UnknownShard(4)));
     let cancel =
         |image: &mut _, index| change(image, 0, |plan| plan.cancel(PartitionId { index, ..ID }, String::new()));
     assert_eq!(cancel(&mut image, 0), Err(MoveRefusal::NotInProgress));
     assert_eq!(cancel(&mut image, 2), Err(MoveRefusal::UnknownPartition));
     assert_eq!(image, self::image());
-    assert_eq!(start(&mut image, 2, Balancer, 0), Ok(()));
-    assert_eq!(start(&mut image, 3, Rebalance, 0), Err(MoveRefusal::InProgress));
-    finish(&mut image, limits::EPOCH_OFFSET, 1, 0);
-    assert_eq!(start(&mut image, 3, Reassignment, 0), Err(MoveRefusal::TooManyMoves));
+    assert_eq!(start(&mut image, ToShard(2), Balancer, NowMs(0)), Ok(()));
+    assert_eq!(start(&mut image, ToShard(3), Rebalance, NowMs(0)), Err(MoveRefusal::InProgress));
+    finish(&mut image, SourceEpoch(limits::EPOCH_OFFSET), TargetEpoch(1), NowMs(0));
+    assert_eq!(start(&mut image, ToShard(3), Reassignment, NowMs(0)), Err(MoveRefusal::TooManyMoves));
 }
 
 #[test]
 fn partition_that_a_person_placed_is_pinned_for_an_hour() {
     let mut image = image();
-    assert_eq!((start(&mut image, 1, Reassignment, 0), running(&image)), (Ok(()), None));
-    assert_eq!(start(&mut image, 2, Balancer, HOUR_MS - 1), Err(MoveRefusal::Pinned));
-    assert_eq!(start(&mut image, 2, Reassignment, 5), Ok(()));
-    finish(&mut image, 1, 1, 100);
-    assert_eq!(start(&mut image, 3, Rebalance, HOUR_MS + 99), Err(MoveRefusal::Pinned));
-    assert_eq!(start(&mut image, 3, Balancer, HOUR_MS + 100), Ok(()));
-    assert_eq!(start(&mut image, 3, Reassignment, 2 * HOUR_MS), Ok(()));
-    finish(&mut image, 1, 1, 2 * HOUR_MS);
+    assert_eq!((start(&mut image, ToShard(1), Reassignment, NowMs(0)), running(&image)), (Ok(()), None));
+    assert_eq!(start(&mut image, ToShard(2), Balancer, NowMs(HOUR_MS - 1)), Err(MoveRefusal::Pinned));
+    assert_eq!(start(&mut image, ToShard(2), Reassignment, NowMs(5)), Ok(()));
+    finish(&mut image, SourceEpoch(1), TargetEpoch(1), NowMs(100));
+    assert_eq!(start(&mut image, ToShard(3), Rebalance, NowMs(HOUR_MS + 99)), Err(MoveRefusal::Pinned));
+    assert_eq!(start(&mut image, ToShard(3), Balancer, NowMs(HOUR_MS + 100)), Ok(()));
+    assert_eq!(start(&mut image, ToShard(3), Reassignment, NowMs(2 * HOUR_MS)), Ok(()));
+    finish(&mut image, SourceEpoch(1), TargetEpoch(1), NowMs(2 * HOUR_MS));
     assert!(running(&image).is_none() && image.is_pinned(ID, 3 * HOUR_MS - 1), "a person confirmed the target");
 }
 
@@ -127,23 +146,23 @@ fn partition_that_a_person_placed_is_pinned_for_an_hour() {
 fn cancellation_and_redirection_are_second_moves() {
     let mut image = image();
     let cancel = |image: &mut _| change(image, 0, |plan| plan.cancel(ID, String::new())).expect("cancelled");
-    assert_eq!(start(&mut image, 2, Reassignment, 0), Ok(()));
+    assert_eq!(start(&mut image, ToShard(2), Reassignment, NowMs(0)), Ok(()));
     cancel(&mut image);
     assert_eq!((running(&image), image.moves.running[&ID].destination()), (Some((1, 1, 2, Reassignment)), 1));
-    finish(&mut image, 1, 1, 0);
+    finish(&mut image, SourceEpoch(1), TargetEpoch(1), NowMs(0));
     cancel(&mut image);
     assert_eq!((running(&image), image.moves.running[&ID].destination()), (Some((2, 2, 1, Cancellation)), 1));
-    assert_eq!(start(&mut image, 3, Reassignment, 0), Ok(()));
-    finish(&mut image, 1, 1, 0);
+    assert_eq!(start(&mut image, ToShard(3), Reassignment, NowMs(0)), Ok(()));
+    finish(&mut image, SourceEpoch(1), TargetEpoch(1), NowMs(0));
     assert_eq!(running(&image), Some((3, 1, 3, Reassignment)));
 }
 
 #[test]
 fn moves_survive_snapshots_and_changes_of_their_topic_and_end_with_it() {
     let mut image = image();
-    assert_eq!(start(&mut image, 3, Reassignment, 0), Ok(()));
-    let placement = finish(&mut image, 1, 1, 0);
-    assert_eq!(start(&mut image, 2, Reassignment, 0), Ok(()));
+    assert_eq!(start(&mut image, ToShard(3), Reassignment, NowMs(0)), Ok(()));
+    let placement = finish(&mut image, SourceEpoch(1), TargetEpoch(1), NowMs(0));
+    assert_eq!(start(&mut image, ToShard(2), Reassignment, NowMs(0)), Ok(()));
     image.apply(&topic(&[1, 2, 1]));
     assert_eq!(image.topic("orders").expect("a topic").shards, [3, 2, 1]);
     assert_eq!((image.placement(ID), running(&image)), (Some(placement), Some((2, 3, 2, Reassignment))));

@@ -95,6 +95,13 @@ impl GroupChange {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DeadlineScope {
+    All,
+    /// This is enough for a group with a timer, which covers the older deadlines.
+    OnlyNew,
+}
+
 /// Changes are numbered from 1, and take effect in that order.
 struct InFlightChange {
     number: u64,
@@ -464,12 +471,12 @@ impl Group {
     /// Returns when [`Self::expire_deadlines`] has to be called next. If the group has a timer, deadlines after that timer may be
     /// left out, because they are found when it is due.
     pub(super) fn next_deadline(&mut self) -> Option<Instant> {
-        let has_timer = self.timer_at.is_some();
+        let scope = if self.timer_at.is_some() { DeadlineScope::OnlyNew } else { DeadlineScope::All };
         match &mut self.kind {
             GroupKind::Classic(classic) => classic.next_deadline(),
-            GroupKind::Consumer(consumer) => consumer.next_deadline(has_timer),
-            GroupKind::Streams(streams) => streams.next_deadline(has_timer),
-            GroupKind::Share(share) => share.next_deadline(has_timer),
+            GroupKind::Consumer(consumer) => consumer.next_deadline(scope),
+            GroupKind::Streams(streams) => streams.next_deadline(scope),
+            GroupKind::Share(share) => share.next_deadline(scope),
         }
     }
 }

@@ -334,11 +334,14 @@ mod tests {
     #[test]
     fn lengths_beyond_the_record_are_errors() {
         let reader = |bytes: &'static [u8], flexible| RecordReader::new(Bytes::from_static(bytes), flexible);
-        assert_eq!(reader(b"\x7f\xff\xff\xff", false).read_array(RecordReader::read_i8), Err(RecordError::TooShort));
-        assert_eq!(reader(b"\0\x02a", false).read_string(), Err(RecordError::TooShort));
-        assert_eq!(reader(b"\xff\xfe", false).read_string(), Err(RecordError::InvalidLength(-2)));
-        assert_eq!(reader(b"\xff\xff\xff\xff\xff", true).read_string(), Err(RecordError::InvalidLength(-1)));
-        assert_eq!(reader(b"\x02\xff", true).read_string(), Err(RecordError::InvalidString));
-        assert_eq!(reader(b"a", false).finish(), Err(RecordError::TrailingBytes(1)));
+        assert_eq!(
+            reader(b"\x7f\xff\xff\xff", NOT_FLEXIBLE).read_array(RecordReader::read_i8),
+            Err(RecordError::TooShort)
+        );
+        assert_eq!(reader(b"\0\x02a", NOT_FLEXIBLE).read_string(), Err(RecordError::TooShort));
+        assert_eq!(reader(b"\xff\xfe", NOT_FLEXIBLE).read_string(), Err(RecordError::InvalidLength(-2)));
+        assert_eq!(reader(b"\xff\xff\xff\xff\xff", FLEXIBLE).read_string(), Err(RecordError::InvalidLength(-1)));
+        assert_eq!(reader(b"\x02\xff", FLEXIBLE).read_string(), Err(RecordError::InvalidString));
+        assert_eq!(reader(b"a", NOT_FLEXIBLE).finish(), Err(RecordError::TrailingBytes(1)));
     }
 }

@@ -110,13 +110,17 @@ mod tests {
     use super::*;
     use crate::txn::tests::{ABORT, COMMIT};
 
+    struct Epoch(i16);
+
+    struct LastSeenMs(i64);
+
     fn ongoing(client_version: i16) -> Transaction {
         let partitions = [("t".into(), [0].into())].into();
         let initialized = Transaction { epoch: 3, ..Transaction::new(7, 60_000, 0) };
         initialized.add((7, 3), &partitions, client_version, 100).expect("accepted").expect("changed")
     }
 
-    fn open(producer_epoch: i16, last_seen: i64) -> ActiveProducer {
+    fn open(Epoch(producer_epoch): Epoch, LastSeenMs(last_seen): LastSeenMs) -> ActiveProducer {
         ActiveProducer {
             producer_id: 7,
             producer_epoch,
@@ -132,21 +136,22 @@ mod tests {
         for running in
             [ongoing(0), ongoing(0).prepared(COMMIT, 200), ongoing(2).prepared_with_bump(ABORT, 2, None, 200)]
         {
-            assert_eq!(running.action_for("t", 0, &open(3, 150)), Wait);
-            assert_eq!(running.action_for("t", 1, &open(3, 150)), Abort);
+            assert_eq!(running.action_for("t", 0, &open(Epoch(3), LastSeenMs(150))), Wait);
+            assert_eq!(running.action_for("t", 1, &open(Epoch(3), LastSeenMs(150))), Abort);
         }
     }
 
     #[test]
     fn only_the_last_transaction_is_committed() {
         let by_time = |commit| ongoing(0).prepared(commit, 200).completed(210);
-        let actions = [50, 150, 250].map(|last_seen| by_time(true).action_for("t", 0, &open(3, last_seen)));
+        let actions =
+            [50, 150, 250].map(|last_seen| by_time(COMMIT).action_for("t", 0, &open(Epoch(3), LastSeenMs(last_seen))));
         assert_eq!(actions, [Abort, Commit, Abort]);
-        assert_eq!(by_time(false).action_for("t", 0, &open(3, 150)), Abort);
+        assert_eq!(by_time(ABORT).action_for("t", 0, &open(Epoch(3), LastSeenMs(150))), Abort);
 
         let by_epoch = |commit| ongoing(2).prepared_with_bump(commit, 2, None, 200).completed(210);
-        let actions = [2, 3, 4].map(|epoch| by_epoch(true).action_for("t", 0, &open(epoch, 999)));
+        let actions = [2, 3, 4].map(|epoch| by_epoch(COMMIT).action_for("t", 0, &open(Epoch(epoch), LastSeenMs(999))));
         assert_eq!(actions, [Abort, Commit, Abort]);
-        assert_eq!(by_epoch(false).action_for("t", 0, &open(3, 150)), Abort);
+        assert_eq!(by_epoch(ABORT).action_for("t", 0, &open(Epoch(3), LastSeenMs(150))), Abort);
     }
 }

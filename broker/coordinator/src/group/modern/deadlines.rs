@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::member::{MemberDeadlines, RevocationDeadline};
 use super::{MemberState, Metadata, ModernGroup, Protocol};
 use crate::group::limits::FENCE_RETRY;
-use crate::group::state::CurrentTime;
+use crate::group::state::{CurrentTime, DeadlineScope};
 
 impl<P: Protocol> ModernGroup<P> {
     /// Returns a member's deadlines for changing them, and remembers the member for [`Self::next_deadline`].
@@ -67,11 +67,10 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    /// Returns the earliest deadline, and clears the list of changed deadlines. If the group has a timer, only the
-    /// deadlines in that list are considered, because the timer already covers the others.
-    pub(in crate::group) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
+    /// Returns the earliest deadline. After this call, no deadline counts as new.
+    pub(in crate::group) fn next_deadline(&mut self, scope: DeadlineScope) -> Option<Instant> {
         let members_with_new_deadlines = std::mem::take(&mut self.members_with_new_deadlines);
-        if has_timer {
+        if scope == DeadlineScope::OnlyNew {
             members_with_new_deadlines.iter().filter_map(|id| self.deadlines.get(id)?.next()).min()
         } else {
             self.deadlines.values().filter_map(|deadlines| deadlines.next()).min()

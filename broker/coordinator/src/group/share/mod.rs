@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use super::limits::{ASSIGNED_ITEM_BYTES, SHARE_STATE_BYTES, SUBSCRIBED_TOPIC_BYTES};
 use super::modern::{Assignment, GroupEpoch};
-use super::state::GroupState;
+use super::state::{DeadlineScope, GroupState};
 pub use heartbeat::ShareHeartbeatRequest;
 pub use lockgate_share_groups::leader::{LoadedShareState, ShareStateLoad, ShareStateWrite};
 pub use offsets::{ShareOffset, StartOffset};
@@ -194,12 +194,10 @@ impl ShareGroup {
         }
     }
 
-    /// Returns the earliest session deadline. If the group has a timer, only the deadlines that were set since the last
-    /// call are considered, because the timer already covers the older ones.
-    /// Each call clears `earliest_new_deadline`.
-    pub(super) fn next_deadline(&mut self, has_timer: bool) -> Option<Instant> {
+    /// Returns the earliest deadline. After this call, no deadline counts as new.
+    pub(super) fn next_deadline(&mut self, scope: DeadlineScope) -> Option<Instant> {
         let earliest_new_deadline = self.earliest_new_deadline.take();
-        if has_timer {
+        if scope == DeadlineScope::OnlyNew {
             earliest_new_deadline
         } else {
             self.members.values().filter_map(|member| member.session_deadline).min()

@@ -18,6 +18,12 @@ use crate::group::memory::GroupMemoryShare;
 use crate::group::{GroupCoordinator, GroupCoordinatorSettings, MirroredOffset, OffsetCommitValue};
 use crate::runtime::{Coordinator, PartitionOwnership, Requester};
 
+struct AtMs(i64);
+
+struct Partition(i32);
+
+struct Offset(i64);
+
 const TOPIC: Uuid = Uuid::from_u128(1);
 const CREATED_MS: i64 = 1_000_000;
 
@@ -65,12 +71,12 @@ impl Fixture {
         self.set_state(TopicMirrorState::Ended { outcome: MirrorOutcome::Promoted, ends: vec![9, 9], at_ms }).await;
     }
 
-    async fn copy(&self, partition: i32, offset: i64) -> Result<bool, ResponseError> {
+    async fn copy(&self, Partition(partition): Partition, Offset(offset): Offset) -> Result<bool, ResponseError> {
         let offsets = vec![MirroredOffset { topic: TOPIC, partition, offset, metadata: "m".to_owned() }];
         self.groups.store_mirrored_offsets(&"g".into(), CREATED_MS, offsets).await
     }
 
-    async fn commit(&self, offset: i64, commit_timestamp: i64) {
+    async fn commit(&self, Offset(offset): Offset, AtMs(commit_timestamp): AtMs) {
         let identity = tool_identity("g");
         let value =
             OffsetCommitValue { leader_epoch: 3, commit_timestamp, topic_id: Some(TOPIC), ..offset_value(offset) };
@@ -93,12 +99,21 @@ impl Fixture {
 #[tokio::test]
 async fn mirrored_offsets_are_copied_until_the_first_commit_also_after_restarts() {
     let fixture = Fixture::new().await;
-    assert_eq!((fixture.copy(0, 5).await, fixture.copy(0, 5).await, fixture.records()), (Ok(true), Ok(true), 1));
+    assert_eq!(
+        (fixture.copy(Partition(0), Offset(5)).await, fixture.copy(Partition(0), Offset(5)).await, fixture.records()),
+        (Ok(true), Ok(true), 1)
+    );
     let fixture = fixture.restart().await;
-    assert_eq!((fixture.copy(0, 3).await, fixture.offset_and_leader_epoch(0).await), (Ok(true), Some((3, -1))));
-    fixture.commit(4, CREATED_MS).await;
+    assert_eq!(
+        (fixture.copy(Partition(0), Offset(3)).await, fixture.offset_and_leader_epoch(0).await),
+        (Ok(true), Some((3, -1)))
+    );
+    fixture.commit(Offset(4), AtMs(CREATED_MS)).await;
     let fixture = fixture.restart().await;
-    assert_eq!((fixture.copy(0, 8).await, fixture.copy(1, 8).await), (Ok(false), Ok(false)));
+    assert_eq!(
+        (fixture.copy(Partition(0), Offset(8)).await, fixture.copy(Partition(1), Offset(8)).await),
+        (Ok(false), Ok(false))
+    );
     assert_eq!(
         (fixture.offset_and_leader_epoch(0).await, fixture.offset_and_leader_epoch(1).await),
         (Some((4, 3)), None)
@@ -108,8 +123,11 @@ async fn mirrored_offsets_are_copied_until_the_first_commit_also_after_restarts(
 #[tokio::test]
 async fn mirrored_offsets_replace_commits_from_before_the_mirror() {
     let fixture = Fixture::new().await;
-    fixture.commit(4, CREATED_MS - 1).await;
-    assert_eq!((fixture.copy(0, 4).await, fixture.offset_and_leader_epoch(0).await), (Ok(true), Some((4, -1))));
+    fixture.commit(Offset(4), AtMs(CREATED_MS - 1)).await;
+    assert_eq!(
+        (fixture.copy(Partition(0), Offset(4)).await, fixture.offset_and_leader_epoch(0).await),
+        (Ok(true), Some((4, -1)))
+    );
 }
 
 #[tokio::test]
@@ -120,11 +138,11 @@ async fn mirrored_offsets_do_not_overtake_a_commit_in_flight() {
         while fixture.records() == 0 {
             tokio::task::yield_now().await;
         }
-        let copied = tokio::time::timeout(Duration::from_secs(60), fixture.copy(0, 8)).await;
+        let copied = tokio::time::timeout(Duration::from_secs(60), fixture.copy(Partition(0), Offset(8))).await;
         fixture.log.delayed.send_replace(false);
         copied
     };
-    assert_eq!(tokio::join!(fixture.commit(4, CREATED_MS), copy).1, Ok(Ok(false)));
+    assert_eq!(tokio::join!(fixture.commit(Offset(4), AtMs(CREATED_MS)), copy).1, Ok(Ok(false)));
     assert_eq!(fixture.offset_and_leader_epoch(0).await, Some((4, 3)));
 }
 
@@ -137,8 +155,8 @@ async fn mirrored_offsets_expire_a_retention_time_after_the_promotion() {
         fixture.groups.remove_expired();
         (fixture.offset_and_leader_epoch(0).await.is_some(), fixture.offset_and_leader_epoch(1).await.is_some())
     };
-    fixture.copy(1, 5).await.expect("copied");
-    fixture.commit(4, CREATED_MS).await;
+    fixture.copy(Partition(1), Offset(5)).await.expect("copied");
+    fixture.commit(Offset(4), AtMs(CREATED_MS)).await;
     assert_eq!(expire_after(retention * 2).await, (true, true));
     fixture.promote().await;
     assert_eq!(expire_after(retention / 2).await, (true, true));
@@ -148,19 +166,19 @@ async fn mirrored_offsets_expire_a_retention_time_after_the_promotion() {
 #[tokio::test]
 async fn mirrored_offsets_that_arrive_after_the_promotion_are_dropped() {
     let fixture = Fixture::new().await;
-    fixture.copy(0, 5).await.expect("copied");
+    fixture.copy(Partition(0), Offset(5)).await.expect("copied");
     fixture.promote().await;
-    fixture.copy(0, 3).await.expect("dropped");
+    fixture.copy(Partition(0), Offset(3)).await.expect("dropped");
     assert_eq!(fixture.offset_and_leader_epoch(0).await, Some((5, -1)));
 }
 
 #[tokio::test]
 async fn mirrored_offsets_leave_room_for_local_groups() {
     let fixture = Fixture::new().await;
-    fixture.copy(1, 5).await.expect("copied");
+    fixture.copy(Partition(1), Offset(5)).await.expect("copied");
     let mut others = GroupMemoryShare::new(&fixture.groups.memory);
     others.set(MAX_BYTES_FOR_MIRRORS);
-    assert_eq!(fixture.copy(0, 5).await, Err(ResponseError::InvalidCommitOffsetSize));
-    assert_eq!(fixture.copy(1, 6).await, Ok(true), "an existing offset");
-    fixture.commit(4, CREATED_MS).await;
+    assert_eq!(fixture.copy(Partition(0), Offset(5)).await, Err(ResponseError::InvalidCommitOffsetSize));
+    assert_eq!(fixture.copy(Partition(1), Offset(6)).await, Ok(true), "an existing offset");
+    fixture.commit(Offset(4), AtMs(CREATED_MS)).await;
 }

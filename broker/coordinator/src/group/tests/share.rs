@@ -22,6 +22,10 @@ use crate::group::{
 };
 use crate::runtime::{Coordinator, PartitionOwnership, Requester};
 
+struct Sequence(u64);
+
+struct Offset(i64);
+
 const TOPIC: Uuid = Uuid::from_u128(1);
 const NOW_MS: i64 = 1_000_000;
 
@@ -80,7 +84,12 @@ impl Fixture {
         self.groups.load_share_states("g", &loads).await?.remove(0)
     }
 
-    async fn write(&self, state_epoch: u64, sequence: u64, offset: i64) -> Result<(), ResponseError> {
+    async fn write(
+        &self,
+        state_epoch: u64,
+        Sequence(sequence): Sequence,
+        Offset(offset): Offset,
+    ) -> Result<(), ResponseError> {
         let snapshot = Some(Snapshot::at(offset));
         let write = ShareStateWrite { topic: TOPIC, partition: 0, state_epoch, sequence, snapshot };
         self.groups.write_share_states("g", vec![write]).await?.remove(0)
@@ -142,15 +151,15 @@ async fn share_group_is_short_lived_until_its_use_spans_an_hour() {
     let fixture = Fixture::new().await;
     fixture.heartbeat("a", JOIN_GROUP_EPOCH).await.expect("joined");
     let epoch = fixture.load(1).await.expect("loaded").state_epoch;
-    fixture.write(epoch, 1, 10).await.expect("stored");
+    fixture.write(epoch, Sequence(1), Offset(10)).await.expect("stored");
 
     let fixture = fixture.restart().await;
     fixture.clock.advance(3_599_000);
-    fixture.write(epoch, 2, 20).await.expect("stored");
+    fixture.write(epoch, Sequence(2), Offset(20)).await.expect("stored");
     assert!(is_short_lived(&fixture));
 
     fixture.clock.advance(1_000);
-    fixture.write(epoch, 3, 30).await.expect("stored");
+    fixture.write(epoch, Sequence(3), Offset(30)).await.expect("stored");
     assert!(!is_short_lived(&fixture.restart().await));
 }
 
@@ -161,13 +170,13 @@ async fn late_writes_are_fenced_also_after_restart() {
     fixture.heartbeat("a", JOIN_GROUP_EPOCH).await.expect("joined");
     let first = fixture.load(1).await.expect("loaded");
     assert_eq!(first.snapshot, None);
-    fixture.write(first.state_epoch, 2, 20).await.expect("stored");
+    fixture.write(first.state_epoch, Sequence(2), Offset(20)).await.expect("stored");
     let fixture = fixture.restart().await;
-    fixture.write(first.state_epoch, 1, 10).await.expect("overtaken");
+    fixture.write(first.state_epoch, Sequence(1), Offset(10)).await.expect("overtaken");
     let second = fixture.load(2).await.expect("loaded");
     assert_eq!(second.snapshot, Some(Snapshot::at(20)));
     let fixture = fixture.restart().await;
-    assert_eq!(fixture.write(first.state_epoch, 3, 30).await, Err(ResponseError::FencedStateEpoch));
+    assert_eq!(fixture.write(first.state_epoch, Sequence(3), Offset(30)).await, Err(ResponseError::FencedStateEpoch));
     assert_eq!(fixture.load(1).await, Err(ResponseError::FencedLeaderEpoch));
 
     let reset = async || {
@@ -187,7 +196,7 @@ async fn late_writes_are_fenced_also_after_restart() {
     assert_eq!(reset().await, Err(ResponseError::NonEmptyGroup));
     fixture.heartbeat("a", LEAVE_GROUP_EPOCH).await.expect("left");
     assert_eq!(reset().await, Ok(()));
-    assert_eq!(fixture.write(second.state_epoch, 1, 40).await, Err(ResponseError::FencedStateEpoch));
+    assert_eq!(fixture.write(second.state_epoch, Sequence(1), Offset(40)).await, Err(ResponseError::FencedStateEpoch));
     assert_eq!(fixture.groups.series(&fixture.catalog.image(), 9).0[0].offsets[0].lag(&(0..12)), 7);
     assert_eq!(fixture.groups.delete_share_offsets(None, "g", &[TOPIC]).await, Ok([TOPIC].into()));
     assert_eq!(fixture.load(2).await, Err(ResponseError::InvalidRequest));
@@ -200,12 +209,15 @@ async fn write_is_confirmed_only_when_durable() {
     let epoch = fixture.load(1).await.expect("loaded").state_epoch;
     fixture.log.delayed.send_replace(true);
     for attempt in ["first", "repeated"] {
-        assert!(tokio::time::timeout(Duration::from_secs(1), fixture.write(epoch, 1, 7)).await.is_err(), "{attempt}");
+        assert!(
+            tokio::time::timeout(Duration::from_secs(1), fixture.write(epoch, Sequence(1), Offset(7))).await.is_err(),
+            "{attempt}"
+        );
     }
     fixture.log.delayed.send_replace(false);
-    assert_eq!(fixture.write(epoch, 1, 7).await, Ok(()));
+    assert_eq!(fixture.write(epoch, Sequence(1), Offset(7)).await, Ok(()));
     *fixture.log.outcome.lock() = AppendOutcome::FailedAfterWrite;
-    assert_eq!(fixture.write(epoch, 2, 8).await, Err(ResponseError::NotCoordinator));
+    assert_eq!(fixture.write(epoch, Sequence(2), Offset(8)).await, Err(ResponseError::NotCoordinator));
 }
 
 #[tokio::test]
@@ -256,6 +268,6 @@ async fn mirror_copies_start_offsets_until_the_group_is_used() {
         fixture.groups.store_mirrored_share_offsets(&"g".into(), NOW_MS, offsets).await
     };
     assert_eq!((copy(3).await, copy(4).await, fixture.start_offsets().await), (Ok(true), Ok(true), vec![Some(4)]));
-    fixture.write(fixture.load(1).await.expect("loaded").state_epoch, 1, 6).await.expect("stored");
+    fixture.write(fixture.load(1).await.expect("loaded").state_epoch, Sequence(1), Offset(6)).await.expect("stored");
     assert_eq!((copy(5).await, fixture.start_offsets().await), (Ok(false), vec![Some(6)]));
 }

@@ -14,6 +14,7 @@ use crate::group::consumer::{RequestContext, embedded};
 use crate::group::limits::{ASSIGNED_ITEM_BYTES, MAX_SUBSCRIPTIONS, SUBSCRIBED_TOPIC_BYTES};
 use crate::group::member::{GroupProtocol, JoinRequest, MemberIdentity, SyncRequest};
 use crate::group::modern::{LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState};
+use crate::group::state::DeadlineScope;
 use crate::group::tests::builders::{offset_value, tool_identity};
 use crate::group::{
     CONSUMER_PROTOCOL_TYPE, ConsumerGroupSettings, GroupCoordinatorSettings, GroupMigrationPolicy, GroupState,
@@ -313,12 +314,12 @@ fn next_deadline_with_timer_has_changes_only() {
     let mut fixture = ConsumerGroupFixture::new(&[("t", 4)]);
     let mut clients = [Client::new("a", &["t"]), Client::new("b", &["t"])];
     settle(&mut fixture, &mut clients);
-    let first = fixture.group.next_deadline(false).expect("sessions run");
-    assert_eq!(fixture.group.next_deadline(true), None, "nothing changed since");
+    let first = fixture.group.next_deadline(DeadlineScope::All).expect("sessions run");
+    assert_eq!(fixture.group.next_deadline(DeadlineScope::OnlyNew), None, "nothing changed since");
     fixture.advance(Duration::from_secs(5));
     clients[1].heartbeat(&mut fixture).expect("alive");
-    assert_eq!(fixture.group.next_deadline(true), Some(first + Duration::from_secs(5)));
-    assert_eq!(fixture.group.next_deadline(false), Some(first), "of the other member");
+    assert_eq!(fixture.group.next_deadline(DeadlineScope::OnlyNew), Some(first + Duration::from_secs(5)));
+    assert_eq!(fixture.group.next_deadline(DeadlineScope::All), Some(first), "of the other member");
 }
 
 #[test]
@@ -509,7 +510,7 @@ fn failed_appends_change_nothing() {
     fixture.fails_appends = false;
     fixture.advance(Duration::from_secs(1));
     assert_eq!(fixture.group.state(), GroupState::Empty);
-    assert_eq!(fixture.group.next_deadline(false), None);
+    assert_eq!(fixture.group.next_deadline(DeadlineScope::All), None);
 }
 
 #[test]

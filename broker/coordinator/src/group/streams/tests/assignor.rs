@@ -7,6 +7,10 @@ use crate::group::limits::MAX_RACK_COMPARISONS;
 use crate::group::streams::assignor::{MemberSpec, SubtopologySpec, assign};
 use crate::group::streams::member::{Role, TaskKey, Tasks};
 
+struct TaskCount(i32);
+
+struct StandbysPerTask(usize);
+
 const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 #[derive(Clone)]
@@ -59,7 +63,11 @@ fn active(tasks: &Tasks) -> Tasks {
     tasks.partitions().filter(|(key, _)| key.role == Role::Active).collect()
 }
 
-fn spec(id: &str, task_count: i32, standbys_per_task: usize) -> SubtopologySpec {
+fn spec(
+    id: &str,
+    TaskCount(task_count): TaskCount,
+    StandbysPerTask(standbys_per_task): StandbysPerTask,
+) -> SubtopologySpec {
     SubtopologySpec { id: id.into(), task_count, standbys_per_task }
 }
 
@@ -68,7 +76,8 @@ fn random_groups_are_complete_balanced_sticky_and_spread() {
     for seed in 0..200 {
         let mut random = lockgate_seed::rng(seed);
         let racks = if seed % 2 == 0 { Racks::ByZone } else { Racks::None };
-        let subtopologies = ["0", "1", "2"].map(|id| spec(id, random.random_range(1..12), random.random_range(0..3)));
+        let subtopologies = ["0", "1", "2"]
+            .map(|id| spec(id, TaskCount(random.random_range(1..12)), StandbysPerTask(random.random_range(0..3))));
         let mut members = Vec::new();
         for _ in 0..12 {
             let joins = members.len() < 2 || random.random_bool(0.6);
@@ -118,7 +127,7 @@ fn random_groups_are_complete_balanced_sticky_and_spread() {
 
 #[test]
 fn tasks_of_a_lost_member_go_to_their_standbys() {
-    let subtopologies = [spec("0", 12, 1)];
+    let subtopologies = [spec("0", TaskCount(12), StandbysPerTask(1))];
     let mut members = Vec::from_iter((0..3).map(Member::in_process));
     reassign(&mut members, &subtopologies, Racks::None);
     members.pop();
@@ -153,7 +162,7 @@ fn tasks_go_to_the_process_with_their_newest_state_and_standbys_to_older_state()
         previous: &none,
         offsets: if member % 2 == 0 { &reports[member / 2] } else { &[] },
     });
-    let assigned = assign(&Vec::from_iter(members), &[spec("0", 6, 1)]);
+    let assigned = assign(&Vec::from_iter(members), &[spec("0", TaskCount(6), StandbysPerTask(1))]);
     let of = |role, members: &[Tasks]| {
         let ids = members.iter().flat_map(|tasks| tasks.by_subtopology(role));
         Vec::from_iter(BTreeSet::from_iter(ids.flat_map(|(_, partitions)| partitions)))
@@ -164,7 +173,7 @@ fn tasks_go_to_the_process_with_their_newest_state_and_standbys_to_older_state()
 
 #[test]
 fn each_subtopology_is_spread_over_the_members() {
-    let subtopologies = [spec("0", 6, 0), spec("1", 6, 0)];
+    let subtopologies = [spec("0", TaskCount(6), StandbysPerTask(0)), spec("1", TaskCount(6), StandbysPerTask(0))];
     let mut members = Vec::new();
     for count in 1..=2 {
         members.push(Member::in_process(count));
@@ -180,7 +189,7 @@ fn racks_are_ignored_beyond_the_limit_of_comparisons() {
     const PROCESSES: usize = 2_000;
     let names: Vec<_> = (0..PROCESSES).map(|number| number.to_string()).collect();
     let no_tasks = Tasks::default();
-    let subtopologies = [spec("0", (MAX_RACK_COMPARISONS / PROCESSES + 1) as i32, 1)];
+    let subtopologies = [spec("0", TaskCount((MAX_RACK_COMPARISONS / PROCESSES + 1) as i32), StandbysPerTask(1))];
     let assign_with = |has_racks: bool| {
         // The second tag is one of two zones, so racks would change the result.
         let members = names.iter().enumerate().map(|(number, name)| MemberSpec {
