@@ -3,6 +3,7 @@
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
 use x509_parser::asn1_rs::Any;
+use x509_parser::oid_registry::{OID_X509_EXT_EXTENDED_KEY_USAGE, OID_X509_EXT_KEY_USAGE};
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Version};
 use x509_parser::x509::X509Name;
 
@@ -55,6 +56,8 @@ impl<'a> ParsedCertificate<'a> {
             ParsedExtension::ExtendedKeyUsage(usage) => usage.client_auth || usage.any,
             ParsedExtension::KeyUsage(usage) => usage.digital_signature(),
             ParsedExtension::BasicConstraints(_) | ParsedExtension::SubjectAlternativeName(_) => true,
+            // A key usage that cannot be read may be one that excludes clients.
+            _ if extension.oid == OID_X509_EXT_KEY_USAGE || extension.oid == OID_X509_EXT_EXTENDED_KEY_USAGE => false,
             _ => !extension.critical,
         })
     }
@@ -119,4 +122,35 @@ fn elements(der: &[u8]) -> Option<Vec<&[u8]>> {
         rest = after;
     }
     Some(elements)
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, CustomExtension, KeyPair};
+
+    use super::*;
+
+    const KEY_USAGE: &[u64] = &[2, 5, 29, 15];
+    const EXTENDED_KEY_USAGE: &[u64] = &[2, 5, 29, 37];
+    const CERTIFICATE_POLICIES: &[u64] = &[2, 5, 29, 32];
+    const DER_NULL: [u8; 2] = [0x05, 0x00];
+
+    /// The extension is not critical.
+    fn is_for_clients_with_malformed(extension_id: &[u64]) -> bool {
+        let mut params = CertificateParams::default();
+        params.custom_extensions.push(CustomExtension::from_oid_content(extension_id, DER_NULL.to_vec()));
+        let certificate = params.self_signed(&KeyPair::generate().expect("a key")).expect("signed");
+        parse_certificate(certificate.der()).expect("a certificate").is_for_clients()
+    }
+
+    #[test]
+    fn malformed_key_usage_does_not_allow_clients() {
+        assert!(!is_for_clients_with_malformed(KEY_USAGE));
+        assert!(!is_for_clients_with_malformed(EXTENDED_KEY_USAGE));
+    }
+
+    #[test]
+    fn other_malformed_extension_is_ignored() {
+        assert!(is_for_clients_with_malformed(CERTIFICATE_POLICIES));
+    }
 }
