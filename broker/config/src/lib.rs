@@ -2,6 +2,7 @@
 //!
 //! The comment of a setting's field is its description in `docs/configuration.md`, which `make docs` generates.
 
+mod address;
 mod cluster;
 mod console;
 mod difference;
@@ -29,6 +30,7 @@ use std::path::PathBuf;
 use lockgate_catalog::share_config::ShareGroupSettings;
 use serde::{Deserialize, Serialize};
 
+pub use address::host_and_port;
 pub use cluster::{Acknowledgement, ClusterSettings};
 pub use console::ConsoleSettings;
 pub use difference::{changed_settings, cluster_wide_settings};
@@ -43,7 +45,6 @@ pub use log::{LogFormat, LogSettings};
 pub use mirror_credential::{MirrorCredential, MirrorMechanism};
 pub use schema_registry::SchemaRegistrySettings;
 pub use unchecked::unchecked_setting;
-pub use validate::host_and_port;
 pub use zone_subnet::{Subnet, ZoneSubnet, ZoneSubnetError};
 
 /// Value of an address or a zone that the broker determines itself.

@@ -24,6 +24,7 @@ mod files;
 pub mod listeners;
 mod objects;
 mod opening;
+mod password_rotation;
 mod published;
 mod rotation;
 mod signed_authority;

@@ -1,8 +1,8 @@
-//! Checkpoints, trims and the clean close of a partition.
+//! Updates a partition's `state` file.
 //!
-//! The *checkpoint* is the position in the `state` file up to which the log is known to be durable. Recovery scans from
+//! Its [`checkpoint`](PartitionState::checkpoint) is the position up to which the log is known to be durable. Recovery scans from
 //! there. The same file has the log start offset, and the state entries that the layer above stores, such as its
-//! producers' state. A *trim* advances the log start offset, and deletes the segments below it.
+//! producers' state.
 //!
 //! Each update of that file moves the checkpoint to the [synced end](crate::partition).
 //!
@@ -18,20 +18,15 @@ use lockgate_log::store::{Offset, StateEntry, StoreError};
 use super::fs::FileSystem;
 use super::index::EncodedIndex;
 use super::missing::{gaps_after, read_cleaned, write_cleaned};
-use super::partition::{IndexedPart, LocalPartition, write_error};
+use super::partition::{LocalPartition, write_error};
 use super::preallocation::cut_zeros;
 use super::segment::{INDEX_EXTENSION, LOG_EXTENSION, TIME_INDEX_EXTENSION, file_path};
+use super::small_file::{read_checksummed, replace_file, write_checksummed};
 use super::space::{BLOCK_BYTES, WritePurpose};
-use super::state::{CleanedOffsets, LogPosition, PartitionState, read_checksummed, replace_file, write_checksummed};
+use super::state::{CleanedOffsets, LogPosition, PartitionState};
 use super::{rejected, unknown};
 
 pub(super) const STATE_FILE: &str = "state";
-/// The indexes of the active segment at the last clean stop, with its base offset and the bytes that they cover.
-pub(super) const ACTIVE_INDEX_FILE: &str = "active-index";
-/// At a clean stop, up to this many bytes at the end of a log may lie beyond the stored index and checkpoint. Scanning
-/// them at the next start takes no longer than writing those files now.
-const MAX_LEFT_FOR_START: u64 = 128 << 10;
-
 /// Reads the `state` file, which exists since the partition was created.
 pub(super) fn read_state(fs: &dyn FileSystem, folder: &Path) -> Result<PartitionState, StoreError> {
     let path = folder.join(STATE_FILE);
@@ -66,7 +61,7 @@ impl LocalPartition {
     }
 
     /// Like [`Self::update_state`], for a caller that holds the `structure` lock.
-    fn update_state_locked(
+    pub(super) fn update_state_locked(
         &self,
         purpose: WritePurpose,
         change: impl FnOnce(&mut PartitionState),
@@ -112,7 +107,7 @@ impl LocalPartition {
 
     /// Converts the error of an incomplete change of files, and fails the handle unless space or file descriptors ran
     /// out. After any other error, a later sync could report success although data was lost.
-    fn change_error(&self, operation: &str, error: &io::Error) -> StoreError {
+    pub(super) fn change_error(&self, operation: &str, error: &io::Error) -> StoreError {
         match write_error(operation, self.folder(), error) {
             StoreError::Full(text) => StoreError::Full(text),
             other => {
@@ -194,138 +189,5 @@ impl LocalPartition {
             state.entries = entries;
             state.state_end = end;
         })
-    }
-
-    /// Stores the new log start offset, and then deletes the segments that lie wholly below it.
-    pub(super) fn trim_blocking(&self, log_start: Offset) -> Result<(), StoreError> {
-        let _structure = self.entry.structure.lock();
-        self.check_usable()?;
-        if log_start <= self.view.read().log_start {
-            return Ok(());
-        }
-        debug_assert!(log_start <= self.synced_end.borrow().offset, "the log start does not pass the flushed end");
-
-        self.roll_if_fully_trimmed(log_start)?;
-
-        // This also syncs the folder, so that the name of the last segment is durable before others are removed.
-        self.update_state_locked(WritePurpose::Essential, |state| state.log_start = log_start)?;
-        self.remove_segments_below(log_start);
-        Ok(())
-    }
-
-    /// Shows readers the new log start, and then removes the files of the closed segments that lie wholly below it.
-    fn remove_segments_below(&self, log_start: Offset) {
-        let trimmed_segments: Vec<_> = {
-            let mut view = self.view.write();
-            debug_assert!(view.log_start < log_start, "the log start only grows");
-            view.log_start = log_start;
-            let trimmed_count = view.closed.partition_point(|segment| segment.end <= log_start);
-            view.closed.drain(..trimmed_count).collect()
-        };
-        for segment in trimmed_segments {
-            remove_segment(&*self.shared.fs, self.folder(), segment.base);
-            segment.close_files(&self.shared.segment_cache);
-        }
-    }
-
-    /// Closes the active segment if all of its records are below `log_start`, because only closed segments are deleted.
-    fn roll_if_fully_trimmed(&self, log_start: Offset) -> Result<(), StoreError> {
-        let mut writer = self.writer.lock();
-        if writer.end == log_start && writer.len > 0 {
-            self.shared
-                .space
-                .write(WritePurpose::Essential, 0, || self.roll_locked(&mut writer))
-                .map_err(|error| write_error("starting a new segment", self.folder(), &error))?;
-        }
-        Ok(())
-    }
-
-    /// Closes the partition, whose batches are all synced.
-    pub(super) fn close_blocking(&self) -> Result<(), StoreError> {
-        let _structure = self.entry.structure.lock();
-        self.check_usable()?;
-
-        match self.prepare_next_opening() {
-            Ok(()) => {}
-            Err(StoreError::Full(error)) => {
-                tracing::warn!(%error, "partition closed without a checkpoint: the next start reads more of it");
-                // After a clean stop, recovery takes the files that it finds for durable.
-                self.sync_folder().map_err(|error| self.change_error("syncing the folder", &error))?;
-            }
-            Err(error) => return Err(error),
-        }
-
-        self.finish_close();
-        Ok(())
-    }
-
-    /// Saves the next opening time. It stores the index and the checkpoint only if they are far behind the end of the log.
-    /// With very many partitions, reading a little of each at the next start takes much less time than writing files
-    /// for all of them now.
-    fn prepare_next_opening(&self) -> Result<(), StoreError> {
-        self.cut_active_zeros().map_err(|error| self.change_error("cutting the preallocated end", &error))?;
-
-        let synced_end = *self.synced_end.borrow();
-        let status = *self.checkpoint_status.lock();
-        let indexed_bytes = status.indexed(synced_end.base);
-        let unindexed_bytes = synced_end.position - indexed_bytes;
-        let index_is_old = unindexed_bytes > MAX_LEFT_FOR_START;
-        if index_is_old {
-            self.write_active_index().map_err(|error| self.change_error("writing the index", &error))?;
-        }
-
-        let checkpoint_is_old = status.checkpoint.base != synced_end.base
-            || synced_end.position - status.checkpoint.position > MAX_LEFT_FOR_START;
-        let last_write_failed = !status.durable;
-        // A new index needs a new checkpoint, because recovery ignores an index that reaches beyond the checkpoint.
-        if index_is_old || checkpoint_is_old || last_write_failed || self.has_unwritten_index() {
-            self.advance_checkpoint_locked()?;
-        }
-        Ok(())
-    }
-
-    fn cut_active_zeros(&self) -> io::Result<()> {
-        // The lock is held throughout, so that no append is cut off.
-        let writer = self.writer.lock();
-        if !writer.is_preallocated {
-            return Ok(());
-        }
-        cut_zeros(&*self.shared.fs, &file_path(self.folder(), writer.base, LOG_EXTENSION), writer.len)
-    }
-
-    fn has_unwritten_index(&self) -> bool {
-        self.view.read().closed.iter().any(|segment| segment.unwritten_index().is_some())
-    }
-
-    fn write_active_index(&self) -> io::Result<()> {
-        let view = self.view.read();
-        let EncodedIndex { offsets, times } = view.active.index.encode();
-        let indexed_part = IndexedPart { base: view.active.base, bytes: view.active.len };
-        let base = view.active.base.to_be_bytes();
-        let len = view.active.len.to_be_bytes();
-        let offsets_len = (offsets.len() as u64).to_be_bytes();
-        let body = [&base[..], &len, &offsets_len, &offsets, &times].concat();
-        drop(view);
-
-        let write = || write_checksummed(&*self.shared.fs, &self.folder().join(ACTIVE_INDEX_FILE), &body);
-        self.shared.space.write(WritePurpose::Internal, body.len() as u64, write)?;
-        self.checkpoint_status.lock().indexed = indexed_part;
-        Ok(())
-    }
-}
-
-pub(super) fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> io::Result<()> {
-    match fs.remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Removes the files of a segment below the log start. The next opening removes those that are left after an error.
-pub(super) fn remove_segment(fs: &dyn FileSystem, folder: &Path, base: Offset) {
-    for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
-        if let Err(error) = remove_if_exists(fs, &file_path(folder, base, extension)) {
-            tracing::warn!(folder = %folder.display(), base, extension, %error, "segment file not removed");
-        }
     }
 }

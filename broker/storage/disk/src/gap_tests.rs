@@ -10,7 +10,8 @@ use lockgate_log::store::{Offset, Store};
 use super::checkpoint::STATE_FILE;
 use super::folder_name;
 use super::fs::RealFs;
-use super::state::{PartitionState, write_checksummed};
+use super::small_file::write_checksummed;
+use super::state::PartitionState;
 use super::tests::{created, files, kill, open, settings, temp};
 
 fn base_of(segment: &Path) -> Offset {

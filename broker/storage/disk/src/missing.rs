@@ -20,7 +20,8 @@ use super::fs::{DataFile, FileSystem, ReadMode};
 use super::index::{OffsetEntry, last_offset_entry};
 use super::replace::{commit_swap, write_segments};
 use super::segment::{INDEX_EXTENSION, LOG_EXTENSION, LocalSegment, MAX_SEGMENT_BYTES, base_of, file_path};
-use super::state::{CleanedOffsets, SegmentSwap, read_checksummed, write_checksummed};
+use super::small_file::{read_checksummed, write_checksummed};
+use super::state::{CleanedOffsets, SegmentSwap};
 use super::{StoreContext, unknown};
 
 pub(super) const CLEANED_FILE: &str = "cleaned";

@@ -14,7 +14,8 @@ use parking_lot::RwLockReadGuard;
 use super::fs::{DataFile, ReadMode};
 use super::index::OffsetEntry;
 use super::partition::{LocalPartition, LogView};
-use super::segment::{LocalSegment, OpenSegment, SearchResult, SearchSpan, damage_error, locate};
+use super::search::{SearchResult, SearchSpan, locate};
+use super::segment::{LocalSegment, OpenSegment, damage_error};
 use super::{rejected, unknown};
 
 pub(super) fn read_error(error: io::Error) -> StoreError {

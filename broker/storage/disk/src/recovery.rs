@@ -26,15 +26,18 @@ use lockgate_log::store::{Offset, StoreError};
 use lockgate_log::was_compacted;
 
 use super::batch::{BatchScanner, HeaderScanner};
-use super::checkpoint::{ACTIVE_INDEX_FILE, read_state, remove_segment};
+use super::checkpoint::read_state;
+use super::closing::ACTIVE_INDEX_FILE;
 use super::fs::{DataFile, FileSystem, ReadMode, read_exact_at};
 use super::index::SegmentIndex;
 use super::missing::{gaps_after, read_cleaned, unexplained, write_cleaned};
 use super::partition::{ActiveSegment, CheckpointStatus, IndexedPart, RecoveredLog};
 use super::replace::{SWAP_FILE, finish_swap, remove_cleaned};
 use super::segment::{LOG_EXTENSION, LocalSegment, base_of, damage_error, extend_index, file_path};
+use super::small_file::read_checksummed;
 use super::space::{BLOCK_BYTES, VolumeSpace, WritePurpose};
-use super::state::{CleanedOffsets, LogPosition, PartitionState, SegmentSwap, read_checksummed};
+use super::state::{CleanedOffsets, LogPosition, PartitionState, SegmentSwap};
+use super::trim::remove_segment;
 use super::{StoreContext, unknown};
 
 /// After an unclean stop, only this much of the log before the checkpoint is checked (bytes). Damage by a crash is near

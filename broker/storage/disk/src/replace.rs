@@ -13,7 +13,6 @@ use lockgate_log::descriptors::retry_while_exhausted;
 use lockgate_log::store::{Offset, StoreError};
 
 use super::batch::{StoredBatchHeader, crc_matches};
-use super::checkpoint::remove_if_exists;
 use super::fs::{DataFile, FileSystem};
 use super::index::{EncodedIndex, SegmentIndex};
 use super::missing::{gaps_after, read_cleaned, write_cleaned};
@@ -21,8 +20,10 @@ use super::partition::{LocalPartition, write_error};
 use super::segment::{
     INDEX_EXTENSION, LOG_EXTENSION, LocalSegment, MAX_SEGMENT_BYTES, TIME_INDEX_EXTENSION, file_path,
 };
+use super::small_file::write_checksummed;
 use super::space::{BLOCK_BYTES, SpaceClaim, WritePurpose, segment_file_bytes};
-use super::state::{CleanedOffsets, SegmentSwap, write_checksummed};
+use super::state::{CleanedOffsets, SegmentSwap};
+use super::trim::remove_if_exists;
 use super::{StoreContext, rejected, unknown};
 
 pub(super) const SWAP_FILE: &str = "swap";

@@ -17,8 +17,9 @@ use uuid::Uuid;
 use super::batch::BatchScanner;
 use super::fs::{ReadFile, ReadMode};
 use super::segment::{LOG_EXTENSION, LocalSegment, file_path};
+use super::small_file::{read_checksummed, write_checksummed};
 use super::space::WritePurpose;
-use super::state::{DamagedSegment, ScrubRound, SegmentId, read_checksummed, write_checksummed};
+use super::state::{DamagedSegment, ScrubRound, SegmentId};
 use super::{PartitionTable, SCRUB_FILE, StoreContext};
 
 /// Minimum time between the starts of two rounds.

@@ -11,7 +11,8 @@ use lockgate_log::store::conformance::options;
 use lockgate_log::store::{PartitionId, PartitionStore, Store};
 use tempfile::TempDir;
 
-use super::state::{ScrubRound, read_checksummed};
+use super::small_file::read_checksummed;
+use super::state::ScrubRound;
 use super::tests::{created, files, fill, open, settings, temp};
 use super::{LocalStore, SCRUB_FILE, folder_name};
 

@@ -10,8 +10,8 @@ use lockgate_log::store::StoreError;
 
 use super::data_folder_error;
 use crate::fs::FileSystem;
+use crate::small_file::{overwrite_checksummed, read_checksummed, write_checksummed};
 use crate::space::{BLOCK_BYTES, VolumeSpace, WritePurpose, is_out_of_space};
-use crate::state::{overwrite_checksummed, read_checksummed, write_checksummed};
 use crate::{LEADER_EPOCH_FILE, StoreContext, unknown};
 
 /// 2026-01-01, in seconds since 1970. After a restart, the leader epoch is at least the number of seconds since then.

@@ -16,8 +16,9 @@ use super::checkpoint::{STATE_FILE, read_state};
 use super::fs::{FileSystem, Volume};
 use super::partition::write_error;
 use super::segment::{LOG_EXTENSION, base_of, file_path};
+use super::small_file::write_checksummed;
 use super::space::{BLOCK_BYTES, VolumeSpace, WritePurpose, is_out_of_space};
-use super::state::{PartitionState, write_checksummed};
+use super::state::PartitionState;
 use super::wal::{ReplayScope, release_segments, replay};
 use super::{
     CLEAN_SHUTDOWN_FILE, NEW_EXTENSION, PARTITIONS_FOLDER, PartitionEntry, StoreContext, is_temporary_folder, rejected,

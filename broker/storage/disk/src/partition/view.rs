@@ -8,7 +8,8 @@ use lockgate_log::store::{Offset, ReadRange};
 use crate::batch::StoredBatchHeader;
 use crate::fs::DataFile;
 use crate::index::SegmentIndex;
-use crate::segment::{LocalSegment, SearchResult};
+use crate::search::SearchResult;
+use crate::segment::LocalSegment;
 
 /// The number of newest batches whose positions are kept in memory. Consumers at the end of the log are then served
 /// without reading batch headers from the file.

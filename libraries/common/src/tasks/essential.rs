@@ -1,5 +1,4 @@
-//! Keeps one task from harming the others: slow work leaves the async workers, and the panic of a task that the broker cannot do
-//! without is reported, so that the process can exit.
+//! Reports the panic of a task that the broker cannot do without, so that the process can exit.
 
 use std::env;
 use std::future::poll_fn;
@@ -7,23 +6,9 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::PathBuf;
 use std::sync::{LazyLock, OnceLock};
 
-use tokio::runtime::{Handle, RuntimeFlavor};
-
 type Report = Box<dyn Fn(&'static str) + Send + Sync>;
 
 static REPORT: OnceLock<Report> = OnceLock::new();
-
-/// Runs `work` on this thread, after the worker's sockets and other tasks have moved to another one.
-pub fn off_worker<T>(work: impl FnOnce() -> T) -> T {
-    // `block_in_place` panics in a single-threaded runtime.
-    let has_workers = Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if has_workers { tokio::task::block_in_place(work) } else { work() }
-}
-
-/// Like [`off_worker`], but saves the hand-over between threads unless the work `is_slow`.
-pub fn off_worker_if<T>(is_slow: bool, work: impl FnOnce() -> T) -> T {
-    if is_slow { off_worker(work) } else { work() }
-}
 
 /// Sets the function that gets the name of each essential task that panics. Only the first call has an effect.
 pub fn on_essential_panic(report: impl Fn(&'static str) + Send + Sync + 'static) {

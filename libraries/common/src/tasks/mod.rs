@@ -1,0 +1,7 @@
+//! Keeps one task from harming the others.
+
+mod essential;
+mod off_worker;
+
+pub use essential::{essential, on_essential_panic, panic_in_test, run_essential};
+pub use off_worker::{off_worker, off_worker_if};
