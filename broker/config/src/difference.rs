@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use super::Config;
 
 /// Settings and sections that describe one broker or its machine. All others should be the same in a cluster.
-const PER_BROKER: [&str; 25] = [
+const PER_BROKER_SETTINGS: [&str; 25] = [
     "data",
     "journal_folder",
     "node_id",
@@ -40,7 +40,7 @@ const PER_BROKER: [&str; 25] = [
 /// Suffixes of the settings for addresses and file paths, which differ between brokers in any section.
 const PER_BROKER_ENDINGS: [&str; 3] = [".bind", ".advertised", "_file"];
 /// Text in these sections may contain a secret, also as part of a URL.
-const CONFIDENTIAL: [&str; 3] = ["mirror_credentials", "oauthbearer", "issuers"];
+const CONFIDENTIAL_SECTIONS: [&str; 3] = ["mirror_credentials", "oauthbearer", "issuers"];
 
 /// Names of the settings that differ (`limits.connections`). A list is one setting.
 pub fn changed_settings(one: &Config, other: &Config) -> Vec<String> {
@@ -72,7 +72,7 @@ pub fn cluster_wide_settings(config: &Config) -> BTreeMap<String, String> {
 }
 
 fn is_per_broker(name: &str) -> bool {
-    is_listed(name, &PER_BROKER) || PER_BROKER_ENDINGS.iter().any(|ending| name.ends_with(ending))
+    is_listed(name, &PER_BROKER_SETTINGS) || PER_BROKER_ENDINGS.iter().any(|ending| name.ends_with(ending))
 }
 
 /// Whether the list has this setting, or its top-level section.
@@ -86,7 +86,7 @@ fn reported_text(name: &str, value: Option<&Value>) -> String {
     match value {
         None => "(not set)".to_owned(),
         Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
-        Some(Value::String(text)) if !is_listed(name, &CONFIDENTIAL) => text.clone(),
+        Some(Value::String(text)) if !is_listed(name, &CONFIDENTIAL_SECTIONS) => text.clone(),
         Some(list_or_secret) => {
             let digest = Sha256::digest(list_or_secret.to_string());
             let first_8_bytes = digest.first_chunk().expect("a digest has 32 bytes");

@@ -44,7 +44,7 @@ pub(super) fn apply_environment(
         };
         match result {
             Ok(key) => {
-                origin.variables.insert(key, name);
+                origin.variable_by_key.insert(key, name);
             }
             Err(problem) => problems.push(format!("environment variable {name}: {problem}")),
         }

@@ -30,7 +30,7 @@ struct Definition {
     doc: &'static str,
 }
 
-/// Builds an entry of [`FIXED`] that shows one setting as it is: `setting!("kafka.name": Type = section.field, "doc")`.
+/// Builds an entry of [`FIXED_CONFIGS`] that shows one setting as it is: `setting!("kafka.name": Type = section.field, "doc")`.
 /// It appends the setting's name to the documentation.
 macro_rules! setting {
     ($name:literal: $kind:ident = $first:ident $(.$rest:ident)*, $doc:literal) => {
@@ -44,7 +44,7 @@ macro_rules! setting {
 }
 
 /// All fixed configs, sorted by name.
-const FIXED: &[Definition] = &[
+const FIXED_CONFIGS: &[Definition] = &[
     Definition {
         name: "advertised.listeners",
         kind: ConfigType::List,
@@ -219,7 +219,7 @@ const FIXED: &[Definition] = &[
 /// All fixed configs of a broker, sorted by name.
 pub fn fixed(config: &Config) -> impl Iterator<Item = FixedConfig> {
     let defaults = Config::default();
-    FIXED.iter().map(move |Definition { name, kind, read, doc }| FixedConfig {
+    FIXED_CONFIGS.iter().map(move |Definition { name, kind, read, doc }| FixedConfig {
         name,
         kind: *kind,
         value: read(config),
@@ -230,12 +230,12 @@ pub fn fixed(config: &Config) -> impl Iterator<Item = FixedConfig> {
 
 /// Whether there is a fixed config with this name.
 pub fn is_fixed(name: &str) -> bool {
-    FIXED.iter().any(|definition| definition.name == name)
+    FIXED_CONFIGS.iter().any(|definition| definition.name == name)
 }
 
 /// The setting of the config file that a fixed config reports, as its documentation names it.
 pub fn setting_of(name: &str) -> Option<&'static str> {
-    let definition = FIXED.iter().find(|definition| definition.name == name)?;
+    let definition = FIXED_CONFIGS.iter().find(|definition| definition.name == name)?;
     let (_, after_marker) = definition.doc.split_once("(setting `")?;
     after_marker.strip_suffix("`).")
 }
@@ -318,6 +318,6 @@ mod tests {
         assert_eq!(find("group.min.session.timeout.ms").value, "6000");
         assert_eq!(find("group.consumer.migration.policy").value, "bidirectional");
         assert!(is_fixed("super.users") && !is_fixed("log.retention.ms"));
-        assert!(FIXED.is_sorted_by_key(|definition| definition.name));
+        assert!(FIXED_CONFIGS.is_sorted_by_key(|definition| definition.name));
     }
 }

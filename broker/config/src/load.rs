@@ -57,15 +57,14 @@ impl From<String> for ConfigError {
 /// Where each setting comes from, for error messages.
 pub(super) struct SettingOrigins {
     file: Option<PathBuf>,
-    /// The name of the variable that has set each key.
-    pub(super) variables: BTreeMap<String, String>,
+    pub(super) variable_by_key: BTreeMap<String, String>,
 }
 
 impl SettingOrigins {
     /// Begins a sentence about a setting or section: where it was set, and its full key. That place is the variable that has
     /// set the key or anything inside it, and otherwise the file.
     pub(super) fn describe(&self, key: &str) -> String {
-        for (variable_key, variable) in &self.variables {
+        for (variable_key, variable) in &self.variable_by_key {
             let is_inside_key = variable_key.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'));
             if variable_key == key || is_inside_key {
                 return format!("environment variable {variable}: `{key}`");
@@ -87,7 +86,7 @@ pub fn load(path: Option<&Path>, env: impl IntoIterator<Item = (OsString, OsStri
     };
 
     let schema = all_settings();
-    let mut origins = SettingOrigins { file: path.map(Path::to_owned), variables: BTreeMap::new() };
+    let mut origins = SettingOrigins { file: path.map(Path::to_owned), variable_by_key: BTreeMap::new() };
     let mut problems = Vec::new();
     let mut key_checker = KeyChecker { origins: &origins, problems: &mut problems };
     key_checker.report_unknown_keys(TOP_LEVEL, &table, &schema);

@@ -10,8 +10,7 @@ use lockgate_catalog::share_config::ShareGroupSettings;
 use super::validate::ConfigProblems;
 
 const POSITIVE: RangeInclusive<u32> = 1..=i32::MAX as u32;
-/// The highest valid value of `share_groups.max_size`.
-const MAX_SIZE: usize = 1_000;
+const MAX_MEMBERS: usize = 1_000;
 
 /// The values that Kafka accepts for the settings `KEY`, `min_KEY` and `max_KEY`.
 struct ValidRanges {
@@ -54,8 +53,8 @@ pub(super) fn check(settings: &ShareGroupSettings, problems: &mut ConfigProblems
         "must be below share_groups.session_timeout_ms, or sessions time out between heartbeats",
     );
 
-    let is_size_valid = (1..=MAX_SIZE).contains(&settings.max_size);
-    problems.require(is_size_valid, "share_groups.max_size", format!("must be from 1 to {MAX_SIZE}"));
+    let is_size_valid = (1..=MAX_MEMBERS).contains(&settings.max_size);
+    problems.require(is_size_valid, "share_groups.max_size", format!("must be from 1 to {MAX_MEMBERS}"));
     let has_session_per_member = settings.max_sessions >= settings.max_size;
     problems.require(has_session_per_member, "share_groups.max_sessions", "must be at least share_groups.max_size");
 }

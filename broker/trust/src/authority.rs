@@ -29,10 +29,10 @@ const BACKDATE: Duration = Duration::days(1);
 /// Brokers' certificates are short-lived, because there is no revocation. Brokers renew them automatically.
 pub const CERTIFICATE_LIFE: Duration = Duration::days(7);
 /// Time from the creation of a certificate to its renewal: two thirds of its life.
-const RENEWAL_MS: i64 = CERTIFICATE_LIFE.whole_milliseconds() as i64 / 3 * 2;
+const RENEW_AFTER_MS: i64 = CERTIFICATE_LIFE.whole_milliseconds() as i64 / 3 * 2;
 
-/// Common name of an authority, followed by the cluster id.
-const NAME: &str = "Lockgate CA ";
+/// The cluster id follows it.
+const COMMON_NAME_PREFIX: &str = "Lockgate CA ";
 /// A cluster id is a UUID in URL-safe Base64, without padding.
 const CLUSTER_ID_LENGTH: usize = 22;
 
@@ -57,7 +57,7 @@ pub struct IssuedCertificate {
 
 /// Whether this is the common name of an authority that signs brokers' certificates, in any cluster.
 pub(super) fn is_authority_name(common_name: &str) -> bool {
-    let Some(id) = common_name.strip_prefix(NAME) else { return false };
+    let Some(id) = common_name.strip_prefix(COMMON_NAME_PREFIX) else { return false };
     id.len() == CLUSTER_ID_LENGTH && id.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_".contains(&letter))
 }
 
@@ -148,7 +148,7 @@ impl ClusterAuthority {
 
     pub(super) fn cluster_id(&self) -> Option<String> {
         let (_, parsed) = X509Certificate::from_der(self.certificate()).ok()?;
-        common_name(parsed.subject())?.strip_prefix(NAME).map(str::to_owned)
+        common_name(parsed.subject())?.strip_prefix(COMMON_NAME_PREFIX).map(str::to_owned)
     }
 
     /// Creates a server certificate for these host names and addresses, with a new key.
@@ -158,10 +158,10 @@ impl ClusterAuthority {
     /// command line does not check the authority's expiry, so it can still connect to replace the authority.
     pub(super) fn issue_server_certificate(
         &self,
-        names: &BTreeSet<String>,
+        host_names: &BTreeSet<String>,
         now_ms: i64,
     ) -> Result<IssuedCertificate, rcgen::Error> {
-        let params = CertificateParams::new(names.iter().cloned().collect::<Vec<_>>())?;
+        let params = CertificateParams::new(host_names.iter().cloned().collect::<Vec<_>>())?;
         let (_, authority_expiry_seconds) = self.validity();
         let authority_expiry_ms = authority_expiry_seconds.saturating_mul(1_000);
         let time_to_expiry = Duration::milliseconds(authority_expiry_ms.saturating_sub(now_ms));
@@ -197,7 +197,7 @@ impl ClusterAuthority {
 
         let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
         let start_ms = now_ms.saturating_sub(BACKDATE.whole_milliseconds() as i64);
-        let renew_after_ms = RENEWAL_MS.min(life.whole_milliseconds() as i64);
+        let renew_after_ms = RENEW_AFTER_MS.min(life.whole_milliseconds() as i64);
         let use_ms = start_ms..now_ms.saturating_add(renew_after_ms);
 
         // Clients have the root already, which is the last certificate of the path.
@@ -209,7 +209,7 @@ impl ClusterAuthority {
 /// The name, constraints and key usages of an authority, for both its self-signed certificate and its signing request.
 fn authority_params(cluster_id: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = distinguished_name(&format!("{NAME}{cluster_id}"));
+    params.distinguished_name = distinguished_name(&format!("{COMMON_NAME_PREFIX}{cluster_id}"));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params

@@ -12,42 +12,40 @@
 use super::TrustError;
 use super::authority::ClusterAuthority;
 
-const CHANGED: &str = "Changed-Ms: ";
-const NEXT: &str = "Next:\n";
+const CHANGED_MS_PREFIX: &str = "Changed-Ms: ";
+const NEXT_AUTHORITY_SEPARATOR: &str = "Next:\n";
 
 pub(super) struct AuthorityFile {
-    /// The PEM text of the authority that signs.
-    pub(super) signing: String,
-    /// The PEM text of the authority that will replace it.
-    pub(super) next: Option<String>,
+    pub(super) signing_pem: String,
+    pub(super) next_pem: Option<String>,
     /// When a rotation last began or switched (milliseconds since 1970). 0 if there has been no rotation.
     pub(super) changed_ms: i64,
 }
 
 impl AuthorityFile {
     pub(super) fn read(text: &str) -> Self {
-        let (signing, next) = match text.split_once(NEXT) {
+        let (signing, next) = match text.split_once(NEXT_AUTHORITY_SEPARATOR) {
             Some((signing, next)) => (signing, Some(next)),
             None => (text, None),
         };
 
-        let changed = signing.lines().find_map(|line| line.strip_prefix(CHANGED)?.trim().parse().ok());
+        let changed = signing.lines().find_map(|line| line.strip_prefix(CHANGED_MS_PREFIX)?.trim().parse().ok());
         let pem = signing.find("-----BEGIN").map_or(signing, |begin| &signing[begin..]);
-        Self { signing: pem.to_owned(), next: next.map(str::to_owned), changed_ms: changed.unwrap_or(0) }
+        Self { signing_pem: pem.to_owned(), next_pem: next.map(str::to_owned), changed_ms: changed.unwrap_or(0) }
     }
 
     pub(super) fn text(&self) -> String {
-        let next = self.next.as_ref().map(|next| format!("{NEXT}{next}")).unwrap_or_default();
-        format!("{CHANGED}{}\n{}{next}", self.changed_ms, self.signing)
+        let next = self.next_pem.as_ref().map(|next| format!("{NEXT_AUTHORITY_SEPARATOR}{next}")).unwrap_or_default();
+        format!("{CHANGED_MS_PREFIX}{}\n{}{next}", self.changed_ms, self.signing_pem)
     }
 
     /// The authority that signs. `place` is the file's path or URL, for errors.
     pub(super) fn signing(&self, place: &str) -> Result<ClusterAuthority, TrustError> {
-        parse(&self.signing, place)
+        parse(&self.signing_pem, place)
     }
 
     pub(super) fn next(&self, place: &str) -> Result<Option<ClusterAuthority>, TrustError> {
-        self.next.as_ref().map(|text| parse(text, place)).transpose()
+        self.next_pem.as_ref().map(|text| parse(text, place)).transpose()
     }
 }
 

@@ -4,7 +4,7 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
 use x509_parser::asn1_rs::Any;
 use x509_parser::oid_registry::{OID_X509_EXT_EXTENDED_KEY_USAGE, OID_X509_EXT_KEY_USAGE};
-use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Version};
+use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Error, X509Version};
 use x509_parser::x509::X509Name;
 
 use super::BROKER_SCHEME;
@@ -15,11 +15,19 @@ pub struct ParsedCertificate<'a> {
     pub x509: X509Certificate<'a>,
 }
 
-pub fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Result<ParsedCertificate<'a>, String> {
+/// The message continues one that names the file or text with the certificate.
+#[derive(Debug, thiserror::Error)]
+#[error("a certificate in it cannot be read")]
+pub enum InvalidCertificate {
+    Malformed(#[source] X509Error),
+    TrailingBytes,
+}
+
+pub fn parse_certificate<'a>(certificate: &'a CertificateDer<'_>) -> Result<ParsedCertificate<'a>, InvalidCertificate> {
     match X509Certificate::from_der(certificate) {
-        // No bytes may follow the certificate.
         Ok(([], parsed)) => Ok(ParsedCertificate { x509: parsed }),
-        _ => Err("a certificate in it cannot be read".to_owned()),
+        Ok(_) => Err(InvalidCertificate::TrailingBytes),
+        Err(error) => Err(InvalidCertificate::Malformed(error.into())),
     }
 }
 

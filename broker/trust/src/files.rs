@@ -1,7 +1,7 @@
 //! The trust files in a folder. Each file is either complete or missing, even after a crash.
 //!
 //! A file is written and synced under a temporary name, and then linked or renamed to its real name. The calls of
-//! `step` mark the points at which tests simulate a crash; outside of tests they do nothing.
+//! `crash_point` mark the points at which tests simulate a crash; outside of tests they do nothing.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -12,7 +12,7 @@ use lockgate_common::text;
 
 use super::TrustError;
 
-const TEMPORARY: &str = ".tmp";
+const TEMPORARY_SUFFIX: &str = ".tmp";
 /// The permission bits for users who are neither the owner nor in the group.
 const OTHERS_BITS: u32 = 0o007;
 
@@ -41,9 +41,9 @@ impl FileAccess {
 #[derive(Debug)]
 pub(super) struct TrustFolder {
     root: PathBuf,
-    /// How many calls of `step` succeed before the simulated crash. `None` if there is no crash.
+    /// How many calls of `crash_point` succeed before the simulated crash. `None` if there is no crash.
     #[cfg(test)]
-    pub(super) steps_left: Option<std::sync::atomic::AtomicUsize>,
+    pub(super) crash_points_left: Option<std::sync::atomic::AtomicUsize>,
 }
 
 impl TrustFolder {
@@ -51,7 +51,7 @@ impl TrustFolder {
         Self {
             root: root.to_owned(),
             #[cfg(test)]
-            steps_left: None,
+            crash_points_left: None,
         }
     }
 
@@ -68,16 +68,16 @@ impl TrustFolder {
     }
 
     fn create_and_clean_folder(&self, path: &Path, access: FileAccess) -> io::Result<()> {
-        self.step()?;
+        self.crash_point()?;
         DirBuilder::new().recursive(true).mode(access.folder_mode()).create(path)?;
-        self.step()?;
+        self.crash_point()?;
         sync_parent_folder(path)?;
 
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             let name = entry.file_name();
             let name = name.to_string_lossy();
-            if name.starts_with('.') && name.ends_with(TEMPORARY) {
+            if name.starts_with('.') && name.ends_with(TEMPORARY_SUFFIX) {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -126,7 +126,7 @@ impl TrustFolder {
     fn write_if_missing(&self, path: &Path, access: FileAccess, content: &str) -> io::Result<()> {
         let temporary = self.write_temporary(path, access, content)?;
 
-        self.step()?;
+        self.crash_point()?;
         // Unlike a rename, a link never replaces a file that another process has created.
         let link_result = match fs::hard_link(&temporary, path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -134,7 +134,7 @@ impl TrustFolder {
         };
 
         // The temporary file is removed even if the link has failed.
-        self.step()?;
+        self.crash_point()?;
         fs::remove_file(&temporary)?;
         link_result?;
         self.sync_parent(path)
@@ -154,27 +154,27 @@ impl TrustFolder {
 
     fn write_and_rename(&self, path: &Path, access: FileAccess, content: &str) -> io::Result<()> {
         let temporary = self.write_temporary(path, access, content)?;
-        self.step()?;
+        self.crash_point()?;
         fs::rename(&temporary, path)?;
         self.sync_parent(path)
     }
 
     fn write_temporary(&self, path: &Path, access: FileAccess, content: &str) -> io::Result<PathBuf> {
-        self.step()?;
+        self.crash_point()?;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let temporary = path.with_file_name(format!(".{name}.{:016x}{TEMPORARY}", rand::random::<u64>()));
+        let temporary = path.with_file_name(format!(".{name}.{:016x}{TEMPORARY_SUFFIX}", rand::random::<u64>()));
         let mut file = OpenOptions::new().write(true).create_new(true).mode(access.file_mode()).open(&temporary)?;
         // The umask must not keep other users from reading public files.
         file.set_permissions(Permissions::from_mode(access.file_mode()))?;
 
-        self.step()?;
+        self.crash_point()?;
         file.write_all(content.as_bytes())?;
         file.sync_all()?;
         Ok(temporary)
     }
 
     fn sync_parent(&self, path: &Path) -> io::Result<()> {
-        self.step()?;
+        self.crash_point()?;
         sync_parent_folder(path)
     }
 
@@ -188,9 +188,9 @@ impl TrustFolder {
     }
 
     /// A point at which a test can simulate a crash. Outside of tests it always succeeds.
-    fn step(&self) -> io::Result<()> {
+    fn crash_point(&self) -> io::Result<()> {
         #[cfg(test)]
-        if let Some(left) = &self.steps_left {
+        if let Some(left) = &self.crash_points_left {
             use std::sync::atomic::Ordering;
             if left.load(Ordering::Relaxed) == 0 {
                 return Err(io::Error::other("interrupted"));

@@ -60,9 +60,9 @@ pub use opening::{open_in_bucket, open_in_folder};
 use storage::TrustStorage;
 use users::new_password;
 
-const CLUSTER: &str = "public/cluster.json";
+const CLUSTER_FILE: &str = "public/cluster.json";
 const CA_BUNDLE: &str = "public/ca.pem";
-const AUTHORITY: &str = "private/ca.pem";
+const AUTHORITY_FILE: &str = "private/ca.pem";
 const CLIENT_PROPERTIES: &str = "admin/client.properties";
 const CLIENT_CA: &str = "admin/client-ca.pem";
 const METRICS_TOKEN: &str = "admin/metrics.token";
@@ -105,12 +105,12 @@ pub struct ClusterTrust {
     last_read_bundle: ArcSwap<String>,
     own_listeners: watch::Sender<Vec<PublishedListener>>,
     /// The host names and addresses in this broker's server certificate.
-    names: BTreeSet<String>,
+    host_names: BTreeSet<String>,
     is_first_start: AtomicBool,
     /// First users whose credential was [pending](users) at the start.
-    pending: Vec<&'static str>,
+    pending_users: Vec<&'static str>,
     /// This lock is held while an authority or a password is replaced.
-    rotating: tokio::sync::Mutex<()>,
+    rotation_lock: tokio::sync::Mutex<()>,
 }
 
 impl ClusterTrust {
@@ -141,7 +141,7 @@ impl ClusterTrust {
     }
 
     pub fn issue_server_certificate(&self) -> Result<IssuedCertificate, TrustError> {
-        Ok(self.authority.load().issue_server_certificate(&self.names, self.clock.now_ms())?)
+        Ok(self.authority.load().issue_server_certificate(&self.host_names, self.clock.now_ms())?)
     }
 
     /// Creates the certificate with which a broker connects to the others. `incarnation` identifies its process.

@@ -9,14 +9,13 @@ use object_store::{Error, ObjectStoreExt, PutMode, PutPayload, UpdateVersion};
 use super::TrustError;
 
 /// Largest object (bytes), far above the size of any trust file.
-const MAX_OBJECT: u64 = 1 << 20;
+const MAX_OBJECT_BYTES: u64 = 1 << 20;
 /// Attempts to replace an object that other processes replace at the same time, which is rare.
 const MAX_ATTEMPTS: usize = 5;
 
 pub(super) struct TrustBucket {
     bucket: Bucket,
-    /// Whether this process has created any object.
-    created: AtomicBool,
+    has_created_object: AtomicBool,
 }
 
 /// An object's text, with the version that a conditional write has to name.
@@ -27,11 +26,11 @@ struct VersionedText {
 
 impl TrustBucket {
     pub(super) fn new(bucket: Bucket) -> Self {
-        Self { bucket, created: AtomicBool::new(false) }
+        Self { bucket, has_created_object: AtomicBool::new(false) }
     }
 
-    pub(super) fn created(&self) -> bool {
-        self.created.load(Ordering::Relaxed)
+    pub(super) fn has_created_object(&self) -> bool {
+        self.has_created_object.load(Ordering::Relaxed)
     }
 
     /// The object's URL.
@@ -50,7 +49,7 @@ impl TrustBucket {
             Err(Error::NotFound { .. }) => return Ok(None),
             Err(error) => return Err(self.store_error("read", name, error)),
         };
-        if response.meta.size > MAX_OBJECT {
+        if response.meta.size > MAX_OBJECT_BYTES {
             return Err(self.damage_error(name, "it is too large"));
         }
 
@@ -74,7 +73,7 @@ impl TrustBucket {
         };
 
         if stored_text == content {
-            self.created.store(true, Ordering::Relaxed);
+            self.has_created_object.store(true, Ordering::Relaxed);
         }
         Ok(stored_text)
     }

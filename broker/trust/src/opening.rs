@@ -25,34 +25,35 @@ use super::files::FileAccess;
 use super::storage::TrustStorage;
 use super::users::read_or_create_user;
 use super::{
-    AUTHORITY, CA_BUNDLE, CLIENT_PROPERTIES, CLUSTER, ClusterTrust, FIRST_USERS, TrustError, parse_json, to_json,
+    AUTHORITY_FILE, CA_BUNDLE, CLIENT_PROPERTIES, CLUSTER_FILE, ClusterTrust, FIRST_USERS, TrustError, parse_json,
+    to_json,
 };
 
 /// The longest name in DNS.
 const MAX_HOST_NAME: usize = 253;
 
-/// Reads the trust files in the data folder, and creates missing ones. `names` are the host names and addresses of this
+/// Reads the trust files in the data folder, and creates missing ones. `host_names` are the host names and addresses of this
 /// broker for its certificate, in addition to the local ones.
 pub fn open_in_folder<'a>(
     data: &'a Path,
-    names: &'a [String],
+    host_names: &'a [String],
     clock: Arc<dyn Clock>,
 ) -> BoxFuture<'a, Result<ClusterTrust, TrustError>> {
-    Box::pin(async move { open_storage(TrustStorage::folder(data), names, clock).await })
+    Box::pin(async move { open_storage(TrustStorage::folder(data), host_names, clock).await })
 }
 
 /// Reads the trust files in the cluster's bucket, and creates missing ones, as [`open_in_folder`] does in a folder.
 pub async fn open_in_bucket(
     bucket: &Bucket,
-    names: &[String],
+    host_names: &[String],
     clock: Arc<dyn Clock>,
 ) -> Result<ClusterTrust, TrustError> {
-    open_storage(TrustStorage::bucket(bucket), names, clock).await
+    open_storage(TrustStorage::bucket(bucket), host_names, clock).await
 }
 
 pub(super) async fn open_storage(
     storage: TrustStorage,
-    names: &[String],
+    host_names: &[String],
     clock: Arc<dyn Clock>,
 ) -> Result<ClusterTrust, TrustError> {
     storage.prepare().await?;
@@ -75,7 +76,7 @@ pub(super) async fn open_storage(
     let is_first_start = match &storage {
         TrustStorage::Folder(_) => lacks_client_config,
         // A bucket has no client config, so what counts is whether this process has just created any file.
-        TrustStorage::Bucket(objects) => objects.created(),
+        TrustStorage::Bucket(objects) => objects.has_created_object(),
     };
     Ok(ClusterTrust {
         storage,
@@ -84,27 +85,27 @@ pub(super) async fn open_storage(
         authority: ArcSwap::from_pointee(authority),
         last_read_bundle: ArcSwap::from_pointee(bundle),
         own_listeners: watch::Sender::new(Vec::new()),
-        names: certificate_names(names),
+        host_names: certificate_names(host_names),
         is_first_start: AtomicBool::new(is_first_start),
-        pending,
-        rotating: tokio::sync::Mutex::default(),
+        pending_users: pending,
+        rotation_lock: tokio::sync::Mutex::default(),
     })
 }
 
 async fn read_or_create_description(storage: &TrustStorage) -> Result<ClusterDescription, TrustError> {
-    if let Some(text) = storage.read(CLUSTER, FileAccess::Public).await? {
-        return parse_json(storage, CLUSTER, &text);
+    if let Some(text) = storage.read(CLUSTER_FILE, FileAccess::Public).await? {
+        return parse_json(storage, CLUSTER_FILE, &text);
     }
 
     // The authority is created after the description. So if the authority exists, the description was lost, and the
     // cluster id is recovered from the authority's name.
-    let existing_id = match storage.read(AUTHORITY, FileAccess::Secret).await? {
+    let existing_id = match storage.read(AUTHORITY_FILE, FileAccess::Secret).await? {
         Some(text) => parse_signing_authority(storage, &text)?.cluster_id(),
         None => None,
     };
     let cluster = ClusterDescription::new(existing_id.unwrap_or_else(new_cluster_id), Vec::new());
-    let stored_text = storage.create(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
-    parse_json(storage, CLUSTER, &stored_text)
+    let stored_text = storage.create(CLUSTER_FILE, FileAccess::Public, to_json(&cluster)).await?;
+    parse_json(storage, CLUSTER_FILE, &stored_text)
 }
 
 /// A random UUID as 22 characters, like Kafka's cluster ids. As in Kafka it never begins with a dash, which a command
@@ -123,7 +124,7 @@ async fn read_or_create_authority(
     cluster_id: &str,
     now_ms: i64,
 ) -> Result<ClusterAuthority, TrustError> {
-    let pem = match storage.read(AUTHORITY, FileAccess::Secret).await? {
+    let pem = match storage.read(AUTHORITY_FILE, FileAccess::Secret).await? {
         Some(text) => text,
         None => create_authority(storage, cluster_id, now_ms).await?,
     };
@@ -131,7 +132,7 @@ async fn read_or_create_authority(
 }
 
 pub(super) fn parse_signing_authority(storage: &TrustStorage, text: &str) -> Result<ClusterAuthority, TrustError> {
-    AuthorityFile::read(text).signing(&storage.place(AUTHORITY))
+    AuthorityFile::read(text).signing(&storage.place(AUTHORITY_FILE))
 }
 
 /// Makes sure that the bundle exists, and has the authority's whole path. Returns its text.
@@ -174,23 +175,23 @@ fn corrected_bundle(bundle: &str, path: &[CertificateDer<'static>]) -> Option<St
 async fn create_authority(storage: &TrustStorage, cluster_id: &str, now_ms: i64) -> Result<String, TrustError> {
     if storage.read(CA_BUNDLE, FileAccess::Public).await?.is_some() {
         // Another broker may have created both files in the meantime.
-        return storage.read(AUTHORITY, FileAccess::Secret).await?.ok_or_else(|| {
+        return storage.read(AUTHORITY_FILE, FileAccess::Secret).await?.ok_or_else(|| {
             TrustError::Refused(format!(
                 "{} is missing, and clients trust no other CA: restore it, or also delete {} to create a new CA",
-                storage.place(AUTHORITY),
+                storage.place(AUTHORITY_FILE),
                 storage.place(CA_BUNDLE),
             ))
         });
     }
-    storage.create(AUTHORITY, FileAccess::Secret, ClusterAuthority::generate(cluster_id, now_ms)?).await
+    storage.create(AUTHORITY_FILE, FileAccess::Secret, ClusterAuthority::generate(cluster_id, now_ms)?).await
 }
 
 /// The local names, this machine's host name, and `extra_names`, without names that a certificate cannot contain.
 pub(super) fn certificate_names(extra_names: &[String]) -> BTreeSet<String> {
     let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let names = local.into_iter().chain([hostname]).chain(extra_names.iter().cloned());
-    names
+    let host_names = local.into_iter().chain([hostname]).chain(extra_names.iter().cloned());
+    host_names
         .map(|name| name.trim().trim_start_matches('[').trim_end_matches(']').to_owned())
         .filter(|name| fits_certificate(name))
         .collect()

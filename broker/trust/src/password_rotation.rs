@@ -18,7 +18,7 @@ impl ClusterTrust {
             return Err(TrustError::Refused(reason));
         }
 
-        let _guard = self.rotating.lock().await;
+        let _guard = self.rotation_lock.lock().await;
         let name = credential_file(user);
 
         self.add_next_password(&name).await?;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::files::FileAccess;
 use super::users::{AdminCredential, read_or_create_user};
 use super::{
-    CA_BUNDLE, CLIENT_CA, CLIENT_PROPERTIES, CLUSTER, ClusterTrust, FIRST_USERS, TrustError, parse_json, to_json,
+    CA_BUNDLE, CLIENT_CA, CLIENT_PROPERTIES, CLUSTER_FILE, ClusterTrust, FIRST_USERS, TrustError, parse_json, to_json,
 };
 
 impl ClusterTrust {
@@ -29,8 +29,8 @@ impl ClusterTrust {
 
     /// Reads `public/cluster.json`. If the file is missing, the result has no addresses.
     pub async fn published_description(&self) -> Result<ClusterDescription, TrustError> {
-        match self.storage.read(CLUSTER, FileAccess::Public).await? {
-            Some(text) => parse_json(&self.storage, CLUSTER, &text),
+        match self.storage.read(CLUSTER_FILE, FileAccess::Public).await? {
+            Some(text) => parse_json(&self.storage, CLUSTER_FILE, &text),
             None => Ok(ClusterDescription::new(self.cluster_id.clone(), Vec::new())),
         }
     }
@@ -48,7 +48,7 @@ impl ClusterTrust {
     ) -> BoxFuture<'a, Result<(), TrustError>> {
         Box::pin(async move {
             let cluster = ClusterDescription::new(self.cluster_id.clone(), listeners.to_vec());
-            self.storage.replace(CLUSTER, FileAccess::Public, to_json(&cluster)).await?;
+            self.storage.replace(CLUSTER_FILE, FileAccess::Public, to_json(&cluster)).await?;
             self.write_client_config(&cluster).await
         })
     }

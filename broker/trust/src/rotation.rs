@@ -1,5 +1,4 @@
-//! Replaces the certificate authority while clients stay connected. Every step can be repeated after
-//! an interruption.
+//! Replaces the certificate authority while clients stay connected. Every step can be repeated after an interruption.
 //!
 //! The rotation of the authority has three steps. The stage is not stored: it follows from comparing the bundle, which clients
 //! and brokers trust, with `private/ca.pem`.
@@ -13,14 +12,18 @@
 //! Brokers learn of a step by polling the files, so the next step has to wait for them. In a cluster that takes 90 s:
 //! a switch 20 s after the begin changes nothing, and returns `Begun` with a wait of 70 s.
 
+use std::time::Duration;
+
 use lockgate_common::pem;
-use lockgate_extensions::AuthorityStage;
+use lockgate_extensions::{AuthorityProgress, AuthorityStage, AuthorityStep};
 use rustls::pki_types::CertificateDer;
 
 use super::authority::{ClusterAuthority, is_cluster_authority};
 use super::authority_file::AuthorityFile;
 use super::files::FileAccess;
-use super::{AUTHORITY, CA_BUNDLE, TrustError};
+use super::opening::parse_signing_authority;
+use super::storage::TrustStorage;
+use super::{AUTHORITY_FILE, CA_BUNDLE, ClusterTrust, TrustError, signed_authority};
 
 /// Time after which a single broker uses a changed authority. It reads the file every 3 s.
 const SINGLE_BROKER_DELAY_MS: i64 = 10_000;
@@ -110,7 +113,7 @@ impl ClusterTrust {
     /// Reads the authority again, since another broker may have replaced it. If the file is missing, the broker keeps
     /// the one in use.
     pub async fn refresh_authority(&self) -> Result<(), TrustError> {
-        let Some(text) = self.storage.read(AUTHORITY, FileAccess::Secret).await? else { return Ok(()) };
+        let Some(text) = self.storage.read(AUTHORITY_FILE, FileAccess::Secret).await? else { return Ok(()) };
         let authority = parse_signing_authority(&self.storage, &text)?;
         if *authority.certificate() != self.authority_certificate() {
             tracing::info!("certificate authority changed: renewing this broker's certificates");
@@ -122,7 +125,7 @@ impl ClusterTrust {
     /// Does a step of the rotation, unless it is done already: create the next authority and trust both, sign with the
     /// next one, stop trusting the old one. Each step has to wait until all brokers use the result of the previous one.
     pub async fn rotate_authority(&self, step: AuthorityStep) -> Result<AuthorityProgress, TrustError> {
-        let _guard = self.rotating.lock().await;
+        let _guard = self.rotation_lock.lock().await;
 
         // After an interrupted switch, this broker itself may still use the old authority.
         let certificate_in_use = self.authority_certificate();
@@ -177,17 +180,17 @@ impl ClusterTrust {
     /// A certificate signing request for the next authority, as PEM text. Creates the authority if there is none yet;
     /// clients and brokers trust it only when the rotation begins.
     pub async fn request_authority_certificate(&self) -> Result<String, TrustError> {
-        let _guard = self.rotating.lock().await;
+        let _guard = self.rotation_lock.lock().await;
         if self.read_rotation().await?.stage == AuthorityStage::Switched {
             return Err(refusal(UNFINISHED));
         }
 
         let generated_pem = ClusterAuthority::generate(&self.cluster_id, self.clock.now_ms())?;
         self.change_authority_file(move |file| {
-            if file.next.is_some() {
+            if file.next_pem.is_some() {
                 return Ok(None);
             }
-            Ok(Some(AuthorityFile { next: Some(generated_pem.clone()), ..file }))
+            Ok(Some(AuthorityFile { next_pem: Some(generated_pem.clone()), ..file }))
         })
         .await?;
 
@@ -199,7 +202,7 @@ impl ClusterTrust {
     /// Begins the rotation with the certificate that another PKI has made for the request. `text` has the certificate
     /// as PEM, followed by its issuers up to the root. Nothing changes unless brokers and clients can use it.
     pub async fn begin_with_certificate(&self, text: &str) -> Result<AuthorityProgress, TrustError> {
-        let _guard = self.rotating.lock().await;
+        let _guard = self.rotation_lock.lock().await;
         let mut certificates = pem::certificates(text).map_err(|error| refusal(&error.to_string()))?;
         // Some PKIs send the issuer with the certificate. If the operator appends it too, it appears twice.
         certificates.dedup();
@@ -234,11 +237,11 @@ impl ClusterTrust {
     }
 
     async fn read_rotation(&self) -> Result<AuthorityRotation, TrustError> {
-        let Some(text) = self.storage.read(AUTHORITY, FileAccess::Secret).await? else {
+        let Some(text) = self.storage.read(AUTHORITY_FILE, FileAccess::Secret).await? else {
             return Err(refusal("private/ca.pem is missing: restore it"));
         };
         let file = AuthorityFile::read(&text);
-        let place = self.storage.place(AUTHORITY);
+        let place = self.storage.place(AUTHORITY_FILE);
         let signing = file.signing(&place)?;
         let next = file.next(&place)?;
 
@@ -259,11 +262,11 @@ impl ClusterTrust {
     async fn store_next_authority(&self, certificate: NextCertificate) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
         let generated_pem = ClusterAuthority::generate(&self.cluster_id, now_ms)?;
-        let place = self.storage.place(AUTHORITY);
-        let host_names = self.names.clone();
+        let place = self.storage.place(AUTHORITY_FILE);
+        let host_names = self.host_names.clone();
         self.change_authority_file(move |file| {
             let next_pem = match &certificate {
-                NextCertificate::Own => file.next.unwrap_or_else(|| generated_pem.clone()),
+                NextCertificate::Own => file.next_pem.unwrap_or_else(|| generated_pem.clone()),
                 NextCertificate::FromPki(path) => {
                     let requested = file.next(&place)?.ok_or_else(|| refusal(NO_REQUEST))?;
                     // If clients and brokers would accept the PKI's path, it is stored with the key of the request.
@@ -271,7 +274,7 @@ impl ClusterTrust {
                     requested.text_with(path)
                 }
             };
-            Ok(Some(AuthorityFile { next: Some(next_pem), changed_ms: now_ms, ..file }))
+            Ok(Some(AuthorityFile { next_pem: Some(next_pem), changed_ms: now_ms, ..file }))
         })
         .await
     }
@@ -295,7 +298,7 @@ impl ClusterTrust {
     async fn restart_wait_for_switch(&self) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
         self.change_authority_file(move |file| {
-            let needs_later_time = file.next.is_some() && file.changed_ms < now_ms;
+            let needs_later_time = file.next_pem.is_some() && file.changed_ms < now_ms;
             Ok(if needs_later_time { Some(AuthorityFile { changed_ms: now_ms, ..file }) } else { None })
         })
         .await
@@ -305,7 +308,7 @@ impl ClusterTrust {
     async fn sign_with_next(&self) -> Result<(), TrustError> {
         let now_ms = self.clock.now_ms();
         self.change_authority_file(move |file| {
-            Ok(file.next.map(|next| AuthorityFile { signing: next, next: None, changed_ms: now_ms }))
+            Ok(file.next_pem.map(|next| AuthorityFile { signing_pem: next, next_pem: None, changed_ms: now_ms }))
         })
         .await?;
         self.refresh_authority().await
@@ -323,7 +326,7 @@ impl ClusterTrust {
         change: impl Fn(AuthorityFile) -> Result<Option<AuthorityFile>, TrustError> + Send + 'static,
     ) -> Result<(), TrustError> {
         self.storage
-            .update(AUTHORITY, FileAccess::Secret, move |text| {
+            .update(AUTHORITY_FILE, FileAccess::Secret, move |text| {
                 let changed_file = change(AuthorityFile::read(text.unwrap_or_default()))?;
                 Ok(changed_file.map(|file| file.text()))
             })

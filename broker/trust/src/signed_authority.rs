@@ -1,7 +1,7 @@
 //! Checks the certificate that another PKI has made for the next authority, before anything depends on it: with a wrong
 //! one, clients could no longer connect, or brokers no longer reach each other.
 //!
-//! The *request* is the certificate signing request of the next authority. The PKI answers with the authority's
+//! The PKI answers the next authority's certificate signing request with the authority's
 //! [path](crate::authority).
 
 use std::collections::BTreeSet;
@@ -24,23 +24,25 @@ const HOW_TO_SIGN: &str = "sign the request as a subordinate authority with path
      max_path_length=0";
 
 /// Checks the path in `certificates` for the `requested` authority. The error is a message for the operator.
-/// `names` are this broker's host names and addresses, for which a certificate is created as a test.
+/// `host_names` are this broker's host names and addresses, for which a certificate is created as a test.
 pub(super) fn check(
     requested: &ClusterAuthority,
     certificates: &[CertificateDer<'static>],
-    names: &BTreeSet<String>,
+    host_names: &BTreeSet<String>,
     now_ms: i64,
 ) -> Result<(), String> {
-    let path = certificates.iter().map(parse_certificate).collect::<Result<Vec<_>, _>>()?;
+    let path: Result<Vec<_>, _> = certificates.iter().map(parse_certificate).collect();
+    let path = path.map_err(|error| error.to_string())?;
     let now = UnixTime::since_unix_epoch(Duration::from_millis(u64::try_from(now_ms).unwrap_or(0)));
-    check_authority(&parse_certificate(requested.certificate())?, &path)?;
+    let requested_certificate = parse_certificate(requested.certificate()).map_err(|error| error.to_string())?;
+    check_authority(&requested_certificate, &path)?;
     let algorithms = crypto::provider().signature_verification_algorithms;
     check_issuers(&path, &algorithms)?;
     check_validity(&path, now)?;
 
     let key_and_path_pem = requested.text_with(certificates);
     let authority = ClusterAuthority::read(&key_and_path_pem)?;
-    try_certificates(&authority, names, now_ms, now, &algorithms)
+    try_certificates(&authority, host_names, now_ms, now, &algorithms)
 }
 
 fn check_validity(path: &[ParsedCertificate<'_>], now: UnixTime) -> Result<(), String> {
@@ -48,7 +50,7 @@ fn check_validity(path: &[ParsedCertificate<'_>], now: UnixTime) -> Result<(), S
         let validity = invalid.x509.validity();
         return Err(format!(
             "{} is valid from {} to {}, and the broker's clock shows another time; renew the certificate, or set the clock",
-            name(invalid),
+            quoted_subject(invalid),
             validity.not_before,
             validity.not_after
         ));
@@ -72,12 +74,12 @@ fn check_key(requested: &ParsedCertificate<'_>, path: &[ParsedCertificate<'_>]) 
         Some(0) => Ok(()),
         Some(_) => Err(format!(
             "the chain begins with {}, which is not the certificate for the request: {HOW_TO_ORDER}",
-            name(first)
+            quoted_subject(first)
         )),
         None => Err(format!(
             "{} does not match the key of the request: have the output of `lockgate cluster rotate-ca request` \
                  signed, and {HOW_TO_ORDER}",
-            name(first)
+            quoted_subject(first)
         )),
     }
 }
@@ -88,7 +90,7 @@ fn check_name(requested: &ParsedCertificate<'_>, certificate: &ParsedCertificate
         return Err(format!(
             "the certificate is for {}, and the request for CN={wanted}: keep the name of the request (Vault: \
              use_csr_values=true)",
-            name(certificate)
+            quoted_subject(certificate)
         ));
     }
     Ok(())
@@ -111,7 +113,7 @@ fn check_extensions(certificate: &ParsedCertificate<'_>) -> Result<(), String> {
     } else {
         return Ok(());
     };
-    Err(format!("the certificate {} {fault}: {HOW_TO_SIGN}", name(certificate)))
+    Err(format!("the certificate {} {fault}: {HOW_TO_SIGN}", quoted_subject(certificate)))
 }
 
 /// Each certificate has to be signed by the next one, and the last one by itself.
@@ -148,7 +150,10 @@ fn check_link(
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<(), String> {
     if is_self_signed(certificate, algorithms) {
-        return Err(format!("{} is a root, but more certificates follow it: {HOW_TO_ORDER}", name(certificate)));
+        return Err(format!(
+            "{} is a root, but more certificates follow it: {HOW_TO_ORDER}",
+            quoted_subject(certificate)
+        ));
     }
     if is_issued_by(certificate, next, algorithms) {
         return Ok(());
@@ -158,15 +163,15 @@ fn check_link(
         return Err(format!(
             "{} was not signed by the key of {}, which follows it: replace that by another certificate \
              of the same name",
-            name(certificate),
-            name(next)
+            quoted_subject(certificate),
+            quoted_subject(next)
         ));
     }
     let issuer = certificate.x509.issuer().to_string();
     Err(format!(
         "{} was issued by {issuer:?}, and not by {}, which follows it: {HOW_TO_ORDER}",
-        name(certificate),
-        name(next)
+        quoted_subject(certificate),
+        quoted_subject(next)
     ))
 }
 
@@ -180,13 +185,13 @@ fn check_root(
     }
 
     if path.iter().any(|other| is_issued_by(last, other, algorithms)) {
-        return Err(format!("{} is not followed by its issuer: {HOW_TO_ORDER}", name(last)));
+        return Err(format!("{} is not followed by its issuer: {HOW_TO_ORDER}", quoted_subject(last)));
     }
     let issuer = last.x509.issuer().to_string();
     Err(format!(
         "the chain ends with {}, and the certificate of its issuer {issuer:?} is missing: append it, and further issuers up to \
          the root, which is self-signed",
-        name(last)
+        quoted_subject(last)
     ))
 }
 
@@ -198,7 +203,7 @@ fn check_depth(issuer: &ParsedCertificate<'_>, depth: usize) -> Result<(), Strin
         return Err(format!(
             "{} may not sign an authority, or not at this depth: have the request signed by an authority with a larger \
              path length",
-            name(issuer)
+            quoted_subject(issuer)
         ));
     }
     Ok(())
@@ -207,18 +212,18 @@ fn check_depth(issuer: &ParsedCertificate<'_>, depth: usize) -> Result<(), Strin
 /// Creates a server certificate and verifies it as a client would, then a broker certificate as another broker would.
 fn try_certificates(
     authority: &ClusterAuthority,
-    names: &BTreeSet<String>,
+    host_names: &BTreeSet<String>,
     now_ms: i64,
     now: UnixTime,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<(), String> {
-    let for_clients = authority.issue_server_certificate(names, now_ms).map_err(|error| error.to_string())?;
+    let for_clients = authority.issue_server_certificate(host_names, now_ms).map_err(|error| error.to_string())?;
     let root = authority.path().last();
     verify_chain(&for_clients.certificate, root, &for_clients.intermediates, now, algorithms).map_err(|error| {
-        let names = names.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let host_names = host_names.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         format!(
             "clients would refuse this broker's certificate ({error}): have the request signed without limits for purposes and \
-             names, or allow serverAuth and the names {names}"
+             names, or allow serverAuth and the names {host_names}"
         )
     })?;
 
@@ -244,7 +249,6 @@ fn verify_chain(
     verify_server_cert_signed_by_trust_anchor(&certificate, &roots, intermediates, now, algorithms.all)
 }
 
-/// The certificate's subject in quotes, for messages.
-fn name(certificate: &ParsedCertificate<'_>) -> String {
+fn quoted_subject(certificate: &ParsedCertificate<'_>) -> String {
     format!("{:?}", certificate.x509.subject().to_string())
 }

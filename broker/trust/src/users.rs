@@ -108,7 +108,7 @@ impl ClusterTrust {
         let mut credentials = Vec::new();
         for user in FIRST_USERS {
             let is_missing = !image.users.contains_key(user);
-            if is_missing || self.pending.contains(&user) {
+            if is_missing || self.pending_users.contains(&user) {
                 // The file is read again, because another broker may have installed the password since the start.
                 let credential = read_or_create_user(&self.storage, user).await?;
                 if is_missing || credential.pending {

@@ -35,19 +35,18 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let mut mapping: Vec<(SignatureScheme, &'static [Algorithm])> = ring_algorithms.mapping.to_vec();
     for (scheme, algorithms) in &mut mapping {
         match *scheme {
-            SignatureScheme::ECDSA_NISTP256_SHA256 => *algorithms = with(algorithms, &SHA256),
-            SignatureScheme::ECDSA_NISTP384_SHA384 => *algorithms = with(algorithms, &SHA384),
+            SignatureScheme::ECDSA_NISTP256_SHA256 => *algorithms = leak_with_appended(algorithms, &SHA256),
+            SignatureScheme::ECDSA_NISTP384_SHA384 => *algorithms = leak_with_appended(algorithms, &SHA384),
             _ => {}
         }
     }
-    mapping.push((SignatureScheme::ECDSA_NISTP521_SHA512, with(&[], &SHA512)));
+    mapping.push((SignatureScheme::ECDSA_NISTP521_SHA512, leak_with_appended(&[], &SHA512)));
 
     let p521: [Algorithm; 3] = [&SHA256, &SHA384, &SHA512];
     WebPkiSupportedAlgorithms { all: [ring_algorithms.all, &p521].concat().leak(), mapping: mapping.leak() }
 });
 
-/// Returns a leaked copy of `algorithms` with `last` appended.
-fn with(algorithms: &[Algorithm], last: Algorithm) -> &'static [Algorithm] {
+fn leak_with_appended(algorithms: &[Algorithm], last: Algorithm) -> &'static [Algorithm] {
     [algorithms, &[last]].concat().leak()
 }
 

@@ -18,9 +18,9 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 /// The reserve is a tenth of the limit.
 const RESERVE_DIVISOR: u64 = 10;
 /// A principal may use the reserve while it holds at most a hundredth of the limit.
-const LITTLE_DIVISOR: u64 = 100;
+const SMALL_HOLDER_DIVISOR: u64 = 100;
 /// The minimum of [`SharedLimit::little`]. It is above 1 because a single client has several connections or sessions.
-const LEAST_LITTLE: u64 = 4;
+const MIN_SMALL_HOLDER_AMOUNT: u64 = 4;
 /// Unused accounts are removed when the number of accounts has doubled and grown by this many, so that scans are rare.
 const PRUNE_SLACK: usize = 64;
 /// A report names at most this many holders for each limit.
@@ -50,7 +50,7 @@ impl SharedLimit {
 
     /// The most that a principal may hold to get a part of the reserve.
     pub fn little(self) -> u64 {
-        (self.0 / LITTLE_DIVISOR).max(LEAST_LITTLE)
+        (self.0 / SMALL_HOLDER_DIVISOR).max(MIN_SMALL_HOLDER_AMOUNT)
     }
 
     fn is_small(self, amount: u64) -> bool {
@@ -107,14 +107,14 @@ pub struct Holdings {
 struct Accounts {
     by_holder: HashMap<Arc<str>, Arc<Account>>,
     /// Number of accounts at which unused ones are removed.
-    prune_at: usize,
+    prune_at_count: usize,
 }
 
 impl Accounts {
     /// Removes the accounts to which no [`Holding`] refers, so that the map has their only `Arc`.
     fn remove_unused(&mut self) {
         self.by_holder.retain(|_, account| Arc::strong_count(account) > 1);
-        self.prune_at = self.by_holder.len() * 2 + PRUNE_SLACK;
+        self.prune_at_count = self.by_holder.len() * 2 + PRUNE_SLACK;
     }
 }
 
@@ -136,7 +136,7 @@ impl Holdings {
     pub fn take(self: &Arc<Self>, holder: Option<&str>, amount: u64) -> Holding {
         let account = holder.map(|name| self.account(name));
         // The holding starts empty, so that `set` adds the whole amount to the counters.
-        let mut holding = Holding { all: self.clone(), account, amount: 0 };
+        let mut holding = Holding { holdings: self.clone(), account, amount: 0 };
         holding.set(amount);
         holding
     }
@@ -188,7 +188,7 @@ impl Holdings {
             return account.clone();
         }
 
-        if accounts.by_holder.len() >= accounts.prune_at {
+        if accounts.by_holder.len() >= accounts.prune_at_count {
             accounts.remove_unused();
         }
 
@@ -201,8 +201,7 @@ impl Holdings {
 /// The amount that one object, such as a connection, adds to [`Holdings`]. Dropping it gives the amount back.
 #[derive(Debug)]
 pub struct Holding {
-    /// The counters of the limit to which this holding belongs.
-    all: Arc<Holdings>,
+    holdings: Arc<Holdings>,
     /// `None` without a holder. The amount then counts only in the total.
     account: Option<Arc<Account>>,
     amount: u64,
@@ -219,7 +218,7 @@ fn adjust(counter: &AtomicU64, old: u64, new: u64) {
 
 impl Holding {
     pub fn set(&mut self, amount: u64) {
-        adjust(&self.all.total, self.amount, amount);
+        adjust(&self.holdings.total, self.amount, amount);
         if let Some(account) = &self.account {
             adjust(&account.amount, self.amount, amount);
         }
@@ -239,13 +238,13 @@ impl Holding {
     pub fn assign(&mut self, holder: &str) {
         if self.holder() != Some(holder) {
             // The assignment drops the old holding, which takes the amount off the old holder's account.
-            *self = self.all.take(Some(holder), self.amount);
+            *self = self.holdings.take(Some(holder), self.amount);
         }
     }
 
     /// An empty holding of the same holder, which needs no lookup of its account.
     pub fn sibling(&self) -> Self {
-        Self { all: self.all.clone(), account: self.account.clone(), amount: 0 }
+        Self { holdings: self.holdings.clone(), account: self.account.clone(), amount: 0 }
     }
 }
 

@@ -13,9 +13,8 @@ use std::path::Path;
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 /// The size limit of a file, which is far above any password, key, CA bundle or config file (bytes).
-const MAX_BYTES: u64 = 16 << 20;
-/// The length of the longest byte order mark.
-const MARK_BYTES: u64 = 3;
+const MAX_FILE_BYTES: u64 = 16 << 20;
+const MAX_BYTE_ORDER_MARK_LEN: u64 = 3;
 
 /// The text that the bytes of a file stand for.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
@@ -55,16 +54,16 @@ pub fn read_secret(path: &Path) -> io::Result<String> {
 /// The first line of `input`, without its line break.
 pub fn first_line(input: impl Read) -> io::Result<String> {
     let mut line = Vec::new();
-    utf8_stream(BufReader::new(input))?.take(MAX_BYTES + 1).read_until(b'\n', &mut line)?;
-    if line.len() as u64 > MAX_BYTES {
-        return Err(too_large(MAX_BYTES));
+    utf8_stream(BufReader::new(input))?.take(MAX_FILE_BYTES + 1).read_until(b'\n', &mut line)?;
+    if line.len() as u64 > MAX_FILE_BYTES {
+        return Err(too_large(MAX_FILE_BYTES));
     }
     Ok(decode(&line)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// The bytes of a small file.
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
-    read_up_to(path, MAX_BYTES)
+    read_up_to(path, MAX_FILE_BYTES)
 }
 
 /// The bytes of a file. A longer one, or a device without an end, fails with [`io::ErrorKind::FileTooLarge`].
@@ -106,7 +105,7 @@ pub fn without_mark(text: &str) -> &str {
 pub fn utf8_stream<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
     // A terminal's first line may be shorter than a mark, and a read beyond it, or beyond the end, would block.
     let mut start = Vec::new();
-    if input.by_ref().take(MARK_BYTES).read_until(b'\n', &mut start)? == 0 {
+    if input.by_ref().take(MAX_BYTE_ORDER_MARK_LEN).read_until(b'\n', &mut start)? == 0 {
         return Ok(Box::new(io::empty()));
     }
 
@@ -117,22 +116,21 @@ pub fn utf8_stream<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRe
     }
 
     let decoder = encoding.new_decoder_without_bom_handling();
-    Ok(Box::new(BufReader::new(Utf16Reader { input, decoder, converted: VecDeque::new(), has_ended: false })))
+    Ok(Box::new(BufReader::new(Utf16Reader { input, decoder, unread_utf8: VecDeque::new(), has_ended: false })))
 }
 
 /// Reads UTF-16 as UTF-8.
 struct Utf16Reader<R> {
     input: R,
     decoder: Decoder,
-    /// UTF-8 that the caller has not read yet.
-    converted: VecDeque<u8>,
+    unread_utf8: VecDeque<u8>,
     has_ended: bool,
 }
 
 impl<R: BufRead> Read for Utf16Reader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         // One round converts nothing if only a part of a character has arrived.
-        while self.converted.is_empty() && !self.has_ended {
+        while self.unread_utf8.is_empty() && !self.has_ended {
             let bytes = self.input.fill_buf()?;
             self.has_ended = bytes.is_empty();
 
@@ -145,9 +143,9 @@ impl<R: BufRead> Read for Utf16Reader<R> {
             }
 
             self.input.consume(used_bytes);
-            self.converted = text.into_bytes().into();
+            self.unread_utf8 = text.into_bytes().into();
         }
-        self.converted.read(into)
+        self.unread_utf8.read(into)
     }
 }
 
@@ -232,8 +230,8 @@ mod tests {
     #[test]
     fn large_and_endless_files_are_refused() {
         let large = file(b"");
-        large.as_file().set_len(MAX_BYTES).expect("a sparse file");
-        assert_eq!(read_bytes(large.path()).expect("it fits").len() as u64, MAX_BYTES);
+        large.as_file().set_len(MAX_FILE_BYTES).expect("a sparse file");
+        assert_eq!(read_bytes(large.path()).expect("it fits").len() as u64, MAX_FILE_BYTES);
 
         large.as_file().set_len(1 << 40).expect("a sparse file");
         for path in [large.path(), Path::new("/dev/zero")] {

@@ -1,4 +1,4 @@
-//! The query for a consumer's *backlog*: the records of a partition that it has not read yet.
+//! The query for a consumer's [`Backlog`].
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BACKLOG_TAG, Command, Guard};
 
-/// The width of the *gap* that a partition leaves after its journal was given up, so that no new record gets the offset
+/// The width of the gap that a partition leaves after its journal was given up, so that no new record gets the offset
 /// of a lost one.
 pub const SKIPPED_OFFSETS: i64 = 1_000_000_000;
 

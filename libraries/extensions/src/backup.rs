@@ -1,7 +1,4 @@
 //! Requests about restore points, and the reports of copies and restores.
-//!
-//! A *restore point* preserves the state of a cluster at one time.
-//! A *backup* is another location to which points are copied.
 
 use serde::{Deserialize, Serialize};
 

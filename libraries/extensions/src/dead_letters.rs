@@ -1,4 +1,4 @@
-//! Queries about *dead letters*: the records that a share group has given up, and writes to its dead letter topic.
+//! Queries about the dead letters of share groups.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
 //! Requests about mirrors, and their responses.
-//!
-//! A mirror's *spec* holds its settings. A *promotion* waits until the copied topics are complete, and then makes them
-//! writable. A *failover* makes them writable without waiting.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
 //! Changes of a password without an outage, and comparisons of passwords.
 //!
-//! A user has a *credential* for each SCRAM mechanism. It has the *current* password, and on request also the *previous* one. SCRAM
+//! A user has a credential for each SCRAM mechanism. It has the current password, and on request also the previous one. SCRAM
 //! tells the salt and the iterations before the client proves its password, so the two share both.
 //!
-//! A client that knows the salt derives a password's *stored key* (RFC 5802), by which a broker recognizes the password. Nobody can
+//! A client that knows the salt derives a password's stored key (RFC 5802), by which a broker recognizes the password. Nobody can
 //! log in with that key. Mechanisms have the numbers of Kafka's protocol.
 
 use serde::{Deserialize, Serialize};

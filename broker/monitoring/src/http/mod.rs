@@ -149,12 +149,12 @@ async fn serve_connection(
     operations: Arc<OperationsSources>,
     stop: CancellationToken,
 ) {
-    let Ok(host) = stream.peer_addr().map(|address| address.ip().to_canonical()) else { return };
-    let Some(tls) = tls else { return serve_http(stream, host, operations, stop).await };
+    let Ok(peer_address) = stream.peer_addr().map(|address| address.ip().to_canonical()) else { return };
+    let Some(tls) = tls else { return serve_http(stream, peer_address, operations, stop).await };
 
     let time_limit = Duration::from_secs(limits::HTTP_HEADER_SECONDS);
     match timeout(time_limit, accept_tls(stream, &tls)).await {
-        Ok(Ok(stream)) => serve_http(stream, host, operations, stop).await,
+        Ok(Ok(stream)) => serve_http(stream, peer_address, operations, stop).await,
         Ok(Err(error)) => tracing::debug!(%error, "operations connection failed in TLS handshake"),
         Err(_) => tracing::debug!("operations connection timed out in TLS handshake"),
     }
@@ -169,7 +169,7 @@ async fn accept_tls(mut stream: TcpStream, tls: &TlsConfigSource) -> io::Result<
 
 async fn serve_http<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
-    host: IpAddr,
+    peer_address: IpAddr,
     operations: Arc<OperationsSources>,
     stop: CancellationToken,
 ) {
@@ -178,7 +178,7 @@ async fn serve_http<S: AsyncRead + AsyncWrite + Unpin>(
         stream,
         move |request| {
             let operations = Arc::clone(&operations);
-            async move { respond(&operations, request, host).await }
+            async move { respond(&operations, request, peer_address).await }
         },
         idle_timeout,
         limits::HTTP_HEADER_BYTES,

@@ -56,12 +56,12 @@ impl ConsoleRoute {
 pub(super) async fn respond(
     operations: &Arc<OperationsSources>,
     request: Request<Incoming>,
-    host: IpAddr,
+    peer_address: IpAddr,
 ) -> HttpResponse {
     if let Some(console) = &operations.console
         && console.takes(&request)
     {
-        return (console.respond)(request, host).await;
+        return (console.respond)(request, peer_address).await;
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return text_response(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET or HEAD\n");

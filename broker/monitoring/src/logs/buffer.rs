@@ -1,7 +1,7 @@
 //! Holds log entries until their upload to the bucket, within a limit of bytes per minute and a limit of memory.
 //!
-//! Entries are collected in *batches*, each of which becomes one object. The uploader *takes* the batches, and
-//! *releases* each one after its upload. Only then does its memory count as free again.
+//! Entries are collected in *batches*, each of which becomes one object. The uploader takes the batches, and
+//! releases each one after its upload. Only then does its memory count as free again.
 //!
 //! Each kind of entry may use a quarter of both limits, so a flood of one kind drops no entry of another. Only audit
 //! entries of changes may exceed their quarter, as long as the total stays within the limit.
@@ -26,28 +26,28 @@ pub(crate) enum EntryKind {
     Info,
     /// Warnings and errors.
     Problem,
-    /// Audit entries that any client can cause: those of refused requests, and also those of successful logins.
-    Refusal,
+    /// The audit entries that any client can cause.
+    RefusalOrLogin,
     /// All other audit entries.
     Change,
 }
 
 impl EntryKind {
-    const ALL: [Self; 4] = [Self::Info, Self::Problem, Self::Refusal, Self::Change];
+    const ALL: [Self; 4] = [Self::Info, Self::Problem, Self::RefusalOrLogin, Self::Change];
 
     pub(crate) fn of(entry: &LogEntry) -> Self {
         let is_problem = entry.level >= LogLevel::Warn;
         if entry.target != AUDIT_TARGET {
             return if is_problem { Self::Problem } else { Self::Info };
         }
-        if is_problem || entry.message == "logged in" { Self::Refusal } else { Self::Change }
+        if is_problem || entry.message == "logged in" { Self::RefusalOrLogin } else { Self::Change }
     }
 
     fn name(self) -> &'static str {
         match self {
             Self::Info => "info",
             Self::Problem => "problem",
-            Self::Refusal => "refusal",
+            Self::RefusalOrLogin => "refusal",
             Self::Change => "change",
         }
     }
@@ -55,7 +55,7 @@ impl EntryKind {
     fn stream(self) -> LogStream {
         match self {
             Self::Info | Self::Problem => LogStream::Broker,
-            Self::Refusal | Self::Change => LogStream::Audit,
+            Self::RefusalOrLogin | Self::Change => LogStream::Audit,
         }
     }
 }
@@ -93,7 +93,7 @@ pub(crate) struct Batch {
     pub(crate) name: ObjectName,
     pub(crate) lines: Vec<u8>,
     /// The bytes that these entries count towards the memory limit until they are uploaded.
-    reserved: BytesByKind,
+    reserved_bytes: BytesByKind,
 }
 
 impl Batch {
@@ -116,13 +116,11 @@ struct DroppedEntries {
 #[derive(Default)]
 struct BufferState {
     batches: Vec<Batch>,
-    /// The number in the name of the next batch's object.
-    next_number: u64,
+    next_object_number: u64,
     minute: i64,
-    /// The bytes that were accepted in the current minute.
-    in_minute: BytesByKind,
+    bytes_in_minute: BytesByKind,
     /// The bytes that wait for their upload, including the batches that the uploader has taken.
-    pending: BytesByKind,
+    pending_bytes: BytesByKind,
     dropped: [DroppedEntries; KINDS],
     uploads: u64,
     uploaded_bytes: u64,
@@ -130,7 +128,7 @@ struct BufferState {
 }
 
 impl BufferState {
-    /// Resets `in_minute` if an entry with this time begins another minute.
+    /// Resets `bytes_in_minute` if an entry with this time begins another minute.
     fn update_minute(&mut self, time_ms: i64) {
         // The time was read before the lock was taken, so another thread may have begun the next minute already. The
         // entry then counts towards that minute: going back would reset the count.
@@ -138,7 +136,7 @@ impl BufferState {
         let is_current_or_previous_minute = minute == self.minute || minute == self.minute - 1;
         if !is_current_or_previous_minute {
             self.minute = minute;
-            self.in_minute = BytesByKind::default();
+            self.bytes_in_minute = BytesByKind::default();
         }
     }
 
@@ -172,17 +170,17 @@ impl LogBuffer {
 
         let mut state = self.state.lock();
         state.update_minute(time_ms);
-        let is_within_limits = state.in_minute.has_room(kind, line.len(), self.bytes_per_minute)
-            && state.pending.has_room(kind, line.len(), LOG_BUFFER_BYTES);
+        let is_within_limits = state.bytes_in_minute.has_room(kind, line.len(), self.bytes_per_minute)
+            && state.pending_bytes.has_room(kind, line.len(), LOG_BUFFER_BYTES);
         if !is_within_limits {
             state.count_dropped(kind, time_ms);
             return;
         }
 
-        state.in_minute.add(kind, line.len());
-        state.pending.add(kind, line.len());
+        state.bytes_in_minute.add(kind, line.len());
+        state.pending_bytes.add(kind, line.len());
         let batch = self.append(&mut state, kind.stream(), time_ms, &line);
-        batch.reserved.add(kind, line.len());
+        batch.reserved_bytes.add(kind, line.len());
     }
 
     /// Adds a line to the stream's last batch, or to a new one if that is full or belongs to another hour.
@@ -207,10 +205,11 @@ impl LogBuffer {
 
     /// Adds an empty batch, and returns its index.
     fn start_batch(&self, state: &mut BufferState, stream: LogStream, time_ms: i64) -> usize {
-        let name = ObjectName { first_ms: time_ms, last_ms: time_ms, process: self.process, number: state.next_number };
-        state.next_number += 1;
+        let name =
+            ObjectName { first_ms: time_ms, last_ms: time_ms, process: self.process, number: state.next_object_number };
+        state.next_object_number += 1;
 
-        state.batches.push(Batch { stream, name, lines: Vec::new(), reserved: BytesByKind::default() });
+        state.batches.push(Batch { stream, name, lines: Vec::new(), reserved_bytes: BytesByKind::default() });
         state.batches.len() - 1
     }
 
@@ -234,7 +233,7 @@ impl LogBuffer {
     /// Counts a batch as uploaded, and its memory as free.
     pub(crate) fn release(&self, batch: &Batch) {
         let mut state = self.state.lock();
-        state.pending.subtract(batch.reserved);
+        state.pending_bytes.subtract(batch.reserved_bytes);
         state.uploads += 1;
         state.uploaded_bytes += batch.lines.len() as u64;
     }
@@ -249,7 +248,7 @@ impl LogBuffer {
             uploads: state.uploads,
             failed_uploads: state.failed_uploads,
             uploaded_bytes: state.uploaded_bytes,
-            pending_bytes: state.pending.total(),
+            pending_bytes: state.pending_bytes.total(),
             dropped: EntryKind::ALL.map(|kind| (kind.name(), state.dropped[kind as usize].total)).into(),
         }
     }

@@ -58,18 +58,18 @@ pub(crate) struct EntryFields {
     /// Names and values. Each connection has a span, and a short list takes less memory than a map.
     values: Vec<(&'static str, LogValue)>,
     /// The total length of the text values that were set so far.
-    bytes: usize,
+    text_bytes: usize,
 }
 
 impl EntryFields {
     /// Sets a text field, truncated to the limit of one value and to the room that is left in the entry.
     pub(crate) fn set_text(&mut self, name: &'static str, text: impl fmt::Display) {
-        let room = LOG_VALUE_BYTES.min(LOG_ENTRY_BYTES.saturating_sub(self.bytes));
-        let mut writer = CutText { text: String::new(), room, is_cut: false };
+        let max_bytes = LOG_VALUE_BYTES.min(LOG_ENTRY_BYTES.saturating_sub(self.text_bytes));
+        let mut writer = CutText { text: String::new(), max_bytes, is_cut: false };
         // If formatting fails, the field gets the text that was written up to the failure.
         let _ = write!(writer, "{text}");
 
-        self.bytes += writer.text.len();
+        self.text_bytes += writer.text.len();
         self.set(name, LogValue::Text(writer.text));
     }
 
@@ -129,7 +129,7 @@ impl Visit for EntryFields {
 struct CutText {
     text: String,
     /// The maximum length of `text`, without the ellipsis (bytes).
-    room: usize,
+    max_bytes: usize,
     is_cut: bool,
 }
 
@@ -139,7 +139,7 @@ impl Write for CutText {
             return Ok(());
         }
 
-        let fitting_bytes = part.floor_char_boundary(self.room - self.text.len());
+        let fitting_bytes = part.floor_char_boundary(self.max_bytes - self.text.len());
         self.text.push_str(&part[..fitting_bytes]);
         if fitting_bytes < part.len() {
             self.is_cut = true;

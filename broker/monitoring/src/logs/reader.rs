@@ -41,16 +41,13 @@ pub enum LogReadError {
 /// Reads the logs that brokers have uploaded, including brokers that no longer exist.
 pub struct LogReader {
     bucket: Bucket,
-    /// Whether this broker uploads its own log. Each page reports that to the client.
-    is_enabled: bool,
-    /// Limits the number of queries that run at once.
-    queries: Semaphore,
+    uploads_own_log: bool,
+    query_permits: Semaphore,
 }
 
 impl LogReader {
-    /// `is_enabled` says whether this broker uploads its own log.
-    pub fn new(bucket: Bucket, is_enabled: bool) -> Self {
-        Self { bucket, is_enabled, queries: Semaphore::new(LOG_QUERIES) }
+    pub fn new(bucket: Bucket, uploads_own_log: bool) -> Self {
+        Self { bucket, uploads_own_log, query_permits: Semaphore::new(LOG_QUERIES) }
     }
 
     /// Reads one page. The time limit includes the wait for other queries to finish.
@@ -65,7 +62,7 @@ impl LogReader {
     }
 
     async fn read_page(&self, query: &LogQuery) -> object_store::Result<LogPage> {
-        let _permit = self.queries.acquire().await;
+        let _permit = self.query_permits.acquire().await;
 
         let PageObjects { names, page_end } = self.list(query).await?;
         let filter = EntryFilter { query, lowercase_text: query.text.as_deref().map(str::to_lowercase) };
@@ -92,7 +89,7 @@ impl LogReader {
 
         let entries = page.entries.into_values().map(|sized_entry| sized_entry.entry).collect();
         let damaged_url = page.first_damaged_object.map(|name| self.bucket.object_url(&name.path(query.stream)));
-        Ok(LogPage { entries, next: page.end, damaged: damaged_url, is_enabled: self.is_enabled })
+        Ok(LogPage { entries, next: page.end, damaged: damaged_url, is_enabled: self.uploads_own_log })
     }
 
     /// Chooses the objects to read for a page, by their names alone.

@@ -15,15 +15,15 @@ use crate::logs::object::{HOUR_MS, ObjectName, stream_folder};
 
 const RETENTION_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// Deletes expired objects at once, and after that every hour. `days` returns the current retention. Never returns.
+/// Deletes expired objects at once, and after that every hour. Never returns.
 pub fn run_retention(
     bucket: Bucket,
-    days: Box<dyn Fn() -> u32 + Send>,
+    retention_days: Box<dyn Fn() -> u32 + Send>,
     clock: Arc<dyn Clock>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
-            let before_ms = clock.expiry_now_ms() - i64::from(days()) * 24 * HOUR_MS;
+            let before_ms = clock.expiry_now_ms() - i64::from(retention_days()) * 24 * HOUR_MS;
             for stream in [LogStream::Broker, LogStream::Audit] {
                 if let Err(error) = delete_before(&bucket, stream, before_ms).await {
                     let folder = stream_folder(stream);

@@ -36,7 +36,7 @@ pub(crate) struct UploadContext {
     host: String,
     broker_id: OnceLock<BrokerIdSource>,
     /// The last id that the broker had. It names the entries that the broker logs after it has left its cluster.
-    last_id: Mutex<Option<i32>>,
+    last_broker_id: Mutex<Option<i32>>,
     /// Wakes the uploader after a panic.
     upload_early: Notify,
     /// Wakes the uploader after `is_stopping` was set.
@@ -51,7 +51,7 @@ impl UploadContext {
             buffer,
             host,
             broker_id: OnceLock::new(),
-            last_id: Mutex::default(),
+            last_broker_id: Mutex::default(),
             upload_early: Notify::new(),
             stop: Notify::new(),
             is_stopping: AtomicBool::new(false),
@@ -60,16 +60,16 @@ impl UploadContext {
 
     pub(crate) fn follow_broker_id(&self, id_source: BrokerIdSource) {
         let read_id = self.broker_id.get_or_init(|| id_source);
-        *self.last_id.lock() = read_id();
+        *self.last_broker_id.lock() = read_id();
     }
 
-    /// Refreshes `last_id`, and returns the host and the broker id for the first line of an object.
+    /// Refreshes `last_broker_id`, and returns the host and the broker id for the first line of an object.
     fn source(&self) -> LogSource {
-        let mut last_id = self.last_id.lock();
+        let mut last_broker_id = self.last_broker_id.lock();
         if let Some(id) = self.broker_id.get().and_then(|read_id| read_id()) {
-            *last_id = Some(id);
+            *last_broker_id = Some(id);
         }
-        LogSource { host: self.host.clone(), broker: *last_id }
+        LogSource { host: self.host.clone(), broker: *last_broker_id }
     }
 
     /// Waits until the next upload is due.
@@ -98,7 +98,7 @@ enum Trigger {
 pub struct LogUploader {
     context: Arc<UploadContext>,
     /// Disconnects when the thread ends. Unlike a `JoinHandle`, it allows a wait with a timeout.
-    ended: mpsc::Receiver<()>,
+    thread_ended: mpsc::Receiver<()>,
 }
 
 impl LogUploader {
@@ -111,7 +111,7 @@ impl LogUploader {
         let context = UploadContext::new(buffer, host);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
 
-        let (ended_sender, ended) = mpsc::channel();
+        let (ended_sender, thread_ended) = mpsc::channel();
         let thread_context = context.clone();
         thread::Builder::new().name("log-upload".to_owned()).spawn(move || {
             let task = UploadTask::new(thread_context, open);
@@ -119,7 +119,7 @@ impl LogUploader {
             runtime.block_on(essential("log upload", task.run()));
             drop(ended_sender);
         })?;
-        Ok(Self { context, ended })
+        Ok(Self { context, thread_ended })
     }
 
     /// Names the broker in the objects that are uploaded from now on.
@@ -156,7 +156,7 @@ impl LogUploader {
         self.context.stop.notify_one();
 
         // No message ever arrives: the thread drops the sender when it ends.
-        let _ = self.ended.recv_timeout(LOG_STOP_TIMEOUT);
+        let _ = self.thread_ended.recv_timeout(LOG_STOP_TIMEOUT);
         let bytes = self.context.buffer.observe().pending_bytes;
         if bytes > 0 {
             tracing::warn!(bytes, "end of the log not uploaded");

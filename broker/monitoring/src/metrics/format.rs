@@ -27,22 +27,30 @@ enum Exactness {
 
 /// How well a format matches an `Accept` header.
 struct MatchQuality {
-    quality: u16,
+    quality_thousandths: u16,
     exactness: Exactness,
 }
 
 impl MatchQuality {
     /// The match of a format that no range includes. It is the same as for `*/*;q=0`.
-    const NONE: Self = Self { quality: 0, exactness: Exactness::AnyType };
+    const NONE: Self = Self { quality_thousandths: 0, exactness: Exactness::AnyType };
 
     /// Compares two formats: the higher quality wins, and of equal qualities the more exact range.
     fn is_preferred_to(&self, other: &Self) -> bool {
-        if self.quality == other.quality { self.exactness > other.exactness } else { self.quality > other.quality }
+        if self.quality_thousandths == other.quality_thousandths {
+            self.exactness > other.exactness
+        } else {
+            self.quality_thousandths > other.quality_thousandths
+        }
     }
 
     /// Compares two ranges for one format: the more exact one counts, and of equally exact ones the higher quality.
     fn overrides(&self, other: &Self) -> bool {
-        if self.exactness == other.exactness { self.quality > other.quality } else { self.exactness > other.exactness }
+        if self.exactness == other.exactness {
+            self.quality_thousandths > other.quality_thousandths
+        } else {
+            self.exactness > other.exactness
+        }
     }
 }
 
@@ -75,7 +83,7 @@ impl MetricsFormat {
         let mut deciding_match = MatchQuality::NONE;
         for range in ranges {
             let Some(exactness) = range.exactness(self) else { continue };
-            let candidate = MatchQuality { quality: range.quality, exactness };
+            let candidate = MatchQuality { quality_thousandths: range.quality_thousandths, exactness };
             if candidate.overrides(&deciding_match) {
                 deciding_match = candidate;
             }
@@ -87,8 +95,7 @@ impl MetricsFormat {
 struct MediaRange<'a> {
     media: &'a str,
     version: Option<&'a str>,
-    /// The range's quality, in thousandths.
-    quality: u16,
+    quality_thousandths: u16,
 }
 
 impl<'a> MediaRange<'a> {
@@ -96,7 +103,7 @@ impl<'a> MediaRange<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.split(';').map(str::trim);
         let media = parts.next().filter(|media| media.contains('/'))?;
-        let mut range = Self { media, version: None, quality: FULL_QUALITY };
+        let mut range = Self { media, version: None, quality_thousandths: FULL_QUALITY };
 
         for (name, value) in parts.filter_map(|part| part.split_once('=')) {
             let name = name.trim();
@@ -105,7 +112,7 @@ impl<'a> MediaRange<'a> {
                 range.version = Some(value.trim_matches('"'));
             } else if name.eq_ignore_ascii_case("q") {
                 let quality = value.parse::<f32>().ok().filter(|quality| (0.0..=1.0).contains(quality))?;
-                range.quality = (quality * f32::from(FULL_QUALITY)).round() as u16;
+                range.quality_thousandths = (quality * f32::from(FULL_QUALITY)).round() as u16;
             }
         }
         Some(range)

@@ -139,20 +139,15 @@ pub struct Metrics {
     request_seconds: Family<ApiLabels, Histogram, fn() -> Histogram>,
     connections: Family<ListenerLabels, Gauge>,
     refused_connections: Family<ListenerLabels, Counter>,
-    /// Bytes that were forwarded between clients and other brokers.
-    forwarded: Family<ListenerLabels, Counter>,
+    forwarded_bytes: Family<ListenerLabels, Counter>,
     /// Why this broker cannot forward to others, by listener.
     forwarding_problems: Mutex<BTreeMap<String, Vec<String>>>,
     /// Connections to the brokers' shared address whose TLS server name did not identify the intended broker.
     pub wrong_server_names: Counter,
-    /// Bytes received from clients.
-    received: Family<ListenerLabels, Counter>,
-    /// Bytes sent to clients.
-    sent: Family<ListenerLabels, Counter>,
-    /// Bytes of record batches that clients have appended.
-    produced: Family<TopicLabels, Counter>,
-    /// Bytes of record batches that clients have read.
-    fetched: Family<TopicLabels, Counter>,
+    received_bytes: Family<ListenerLabels, Counter>,
+    sent_bytes: Family<ListenerLabels, Counter>,
+    produced_bytes: Family<TopicLabels, Counter>,
+    fetched_bytes: Family<TopicLabels, Counter>,
     refused_batches: Family<TopicLabels, Counter>,
     expired_records: Family<TopicLabels, Counter>,
     zone_bytes: zones::ZoneBytes,
@@ -218,7 +213,7 @@ impl Metrics {
                 "lockgate_connections_refused",
                 "Connections refused because a limit was reached, by listener",
             ),
-            forwarded: register_bytes(
+            forwarded_bytes: register_bytes(
                 &mut registry,
                 "lockgate_forwarded",
                 "Bytes that were forwarded between clients and other brokers, by listener",
@@ -228,18 +223,22 @@ impl Metrics {
                 "lockgate_wrong_server_name_connections",
                 "Connections at one address whose TLS server name lacked their broker",
             ),
-            received: register_bytes(
+            received_bytes: register_bytes(
                 &mut registry,
                 "lockgate_received",
                 "Bytes received from clients, by listener, without TLS",
             ),
-            sent: register_bytes(&mut registry, "lockgate_sent", "Bytes sent to clients, by listener, without TLS"),
-            produced: register_bytes(
+            sent_bytes: register_bytes(
+                &mut registry,
+                "lockgate_sent",
+                "Bytes sent to clients, by listener, without TLS",
+            ),
+            produced_bytes: register_bytes(
                 &mut registry,
                 "lockgate_topic_produced",
                 "Bytes of record batches appended by clients, by topic",
             ),
-            fetched: register_bytes(
+            fetched_bytes: register_bytes(
                 &mut registry,
                 "lockgate_topic_fetched",
                 "Bytes of record batches read by clients, by topic",
@@ -333,8 +332,8 @@ impl Metrics {
         self.refused_connections.get_or_create(&labels).inc_by(0);
 
         ListenerTraffic {
-            received: self.received.get_or_create(&labels).clone(),
-            sent: self.sent.get_or_create(&labels).clone(),
+            received: self.received_bytes.get_or_create(&labels).clone(),
+            sent: self.sent_bytes.get_or_create(&labels).clone(),
             connections: self.connections.get_or_create(&labels).clone(),
         }
     }
@@ -344,7 +343,7 @@ impl Metrics {
     }
 
     pub fn forwarded_bytes(&self, listener: &str) -> Counter {
-        self.forwarded.get_or_create(&ListenerLabels { listener: listener.to_owned() }).clone()
+        self.forwarded_bytes.get_or_create(&ListenerLabels { listener: listener.to_owned() }).clone()
     }
 
     /// Replaces the listener's problems. `problems` has one message for each broker to which it cannot forward.
@@ -362,12 +361,12 @@ impl Metrics {
 
     /// Counts bytes that a client appended to an existing topic.
     pub fn count_produced(&self, topic: &str, bytes: u64) {
-        self.add_to_topic(&self.produced, topic, bytes);
+        self.add_to_topic(&self.produced_bytes, topic, bytes);
     }
 
     /// Counts bytes that a client read from an existing topic.
     pub fn count_fetched(&self, topic: &str, bytes: u64) {
-        self.add_to_topic(&self.fetched, topic, bytes);
+        self.add_to_topic(&self.fetched_bytes, topic, bytes);
     }
 
     /// Counts a batch that is invalid or too large.
@@ -421,8 +420,8 @@ impl Metrics {
         let mut counted_topics = self.topics.lock();
         for topic in counted_topics.extract_if(|topic| !existing_topics.contains(topic.as_str())) {
             let labels = TopicLabels { topic };
-            self.produced.remove(&labels);
-            self.fetched.remove(&labels);
+            self.produced_bytes.remove(&labels);
+            self.fetched_bytes.remove(&labels);
             self.refused_batches.remove(&labels);
             self.expired_records.remove(&labels);
         }

@@ -41,17 +41,16 @@ pub struct ObservedState {
     /// Number of groups by state.
     pub groups: Vec<(String, usize)>,
     pub group_members: usize,
-    /// The groups that get series of their own.
     pub single_groups: Vec<ObservedGroup>,
     /// The groups that have had neither members nor offsets for longer than their `alert.max.lag.ms`.
     pub overdue_groups: Vec<String>,
     /// Series of groups that are omitted because there are too many.
     pub group_series_omitted: usize,
-    /// The memory of the members and offsets of all groups (bytes).
+    /// The memory of the members and offsets of all groups.
     pub group_memory: usize,
     /// Free and total bytes of the data volume.
     pub volume: (u64, u64),
-    /// Records from clients are refused when less space is free (bytes).
+    /// Records from clients are refused when less space is free.
     pub volume_reserve: u64,
     /// Expiry of each listener's certificate, seconds since 1970.
     pub certificates: Vec<(String, i64)>,
@@ -66,7 +65,6 @@ pub struct ObservedState {
     pub problems: Vec<BrokerProblem>,
     /// While the bucket cannot be used: its error, and for how many seconds that has been so.
     pub bucket_outage: Option<(String, u64)>,
-    /// Time of the last read of the token issuer's keys, seconds since 1970.
     pub token_keys: Option<i64>,
     /// Issuers whose keys cannot be read, with the time for which the cached ones stay valid (seconds).
     pub expiring_token_keys: Vec<(String, i64)>,

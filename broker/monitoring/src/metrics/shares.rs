@@ -1,6 +1,6 @@
 //! Metrics of share groups by group and topic, for the partitions that this broker leads.
 //!
-//! A *pair* is a share group and a topic that it reads. A pair is *in use* while the callback that was given to
+//! A pair of group and topic is *in use* while the callback that was given to
 //! [`Metrics::observe_shares`] reports one of its partitions. Only a limited number of pairs have series. A pair that
 //! is no longer in use keeps its series for a while, unless new pairs need the room.
 
@@ -55,27 +55,27 @@ pub struct ObservedShare {
 type SharesSource = Box<dyn Fn(&mut dyn FnMut(&str, &str, OpenRecords)) + Send + Sync>;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Pair {
+struct GroupAndTopic {
     group: String,
     topic: String,
 }
 
-impl Pair {
+impl GroupAndTopic {
     fn new(group: &str, topic: &str) -> Self {
         Self { group: group.to_owned(), topic: topic.to_owned() }
     }
 }
 
 /// The state of a pair that has series.
-struct Entry {
+struct PairSeries {
     totals: ShareCounts,
     /// When the pair last had records counted, or was seen in use.
-    used: Instant,
+    used_at: Instant,
     /// When a record was last discarded.
     discarded_at: Option<Instant>,
 }
 
-impl Entry {
+impl PairSeries {
     fn count(&mut self, counts: ShareCounts, now: Instant) {
         if counts.discarded > 0 {
             self.discarded_at = Some(now);
@@ -95,7 +95,7 @@ impl Entry {
 #[derive(Default)]
 pub(super) struct Shares {
     source: OnceLock<SharesSource>,
-    pairs: Mutex<BTreeMap<Pair, Entry>>,
+    pairs: Mutex<BTreeMap<GroupAndTopic, PairSeries>>,
 }
 
 struct Observation {
@@ -113,7 +113,7 @@ impl Metrics {
 
     pub fn count_share(&self, group: &str, topic: &str, counts: ShareCounts) {
         if counts != ShareCounts::default() {
-            self.shares.add(Pair::new(group, topic), counts, Instant::now());
+            self.shares.add(GroupAndTopic::new(group, topic), counts, Instant::now());
         }
     }
 
@@ -130,7 +130,7 @@ impl Metrics {
 
 impl Shares {
     /// Adds to the totals of a pair. The counts are ignored if the pair is new and the limit of pairs is reached.
-    fn add(&self, pair: Pair, counts: ShareCounts, now: Instant) {
+    fn add(&self, pair: GroupAndTopic, counts: ShareCounts, now: Instant) {
         let mut pairs = self.pairs.lock();
         if has_room_for(&pairs, &pair) {
             let entry = mark_used(&mut pairs, pair, now);
@@ -139,11 +139,11 @@ impl Shares {
     }
 
     /// Sums the open records of the partitions in use, by group and topic.
-    fn open_records(&self) -> BTreeMap<Pair, OpenRecords> {
-        let mut sums = BTreeMap::<Pair, OpenRecords>::new();
+    fn open_records(&self) -> BTreeMap<GroupAndTopic, OpenRecords> {
+        let mut sums = BTreeMap::<GroupAndTopic, OpenRecords>::new();
         if let Some(source) = self.source.get() {
             source(&mut |group, topic, open| {
-                let sum = sums.entry(Pair::new(group, topic)).or_default();
+                let sum = sums.entry(GroupAndTopic::new(group, topic)).or_default();
                 sum.in_flight += open.in_flight;
                 sum.delayed += open.delayed;
                 sum.awaiting_dead_letter += open.awaiting_dead_letter;
@@ -154,7 +154,7 @@ impl Shares {
     }
 
     /// Removes the unused pairs that have expired. If the new pairs in use would not fit, removes all unused pairs.
-    fn remove_unused_pairs(&self, pairs_in_use: &BTreeMap<Pair, OpenRecords>, now: Instant) {
+    fn remove_unused_pairs(&self, pairs_in_use: &BTreeMap<GroupAndTopic, OpenRecords>, now: Instant) {
         let mut pairs = self.pairs.lock();
         let new_pair_count = pairs_in_use.keys().filter(|pair| !pairs.contains_key(*pair)).count();
 
@@ -162,14 +162,14 @@ impl Shares {
             pairs.retain(|pair, _| pairs_in_use.contains_key(pair));
         } else {
             pairs.retain(|pair, entry| {
-                let is_recent = now < entry.used + SHARE_SERIES_RETENTION;
+                let is_recent = now < entry.used_at + SHARE_SERIES_RETENTION;
                 pairs_in_use.contains_key(pair) || is_recent
             });
         }
     }
 
     /// Marks the pairs as used now. New ones get series as long as there is room.
-    fn admit_pairs(&self, pairs_in_use: &BTreeMap<Pair, OpenRecords>, now: Instant) {
+    fn admit_pairs(&self, pairs_in_use: &BTreeMap<GroupAndTopic, OpenRecords>, now: Instant) {
         for pair in pairs_in_use.keys().cloned() {
             let mut pairs = self.pairs.lock();
             if has_room_for(&pairs, &pair) {
@@ -186,7 +186,7 @@ impl Shares {
         self.current_values(&pairs_in_use, now)
     }
 
-    fn current_values(&self, pairs_in_use: &BTreeMap<Pair, OpenRecords>, now: Instant) -> Observation {
+    fn current_values(&self, pairs_in_use: &BTreeMap<GroupAndTopic, OpenRecords>, now: Instant) -> Observation {
         let pairs = self.pairs.lock();
         let mut shares = Vec::with_capacity(pairs.len());
         for (pair, entry) in pairs.iter() {
@@ -244,14 +244,15 @@ impl Shares {
     }
 }
 
-fn has_room_for(pairs: &BTreeMap<Pair, Entry>, pair: &Pair) -> bool {
+fn has_room_for(pairs: &BTreeMap<GroupAndTopic, PairSeries>, pair: &GroupAndTopic) -> bool {
     pairs.len() < MAX_SHARE_PAIRS || pairs.contains_key(pair)
 }
 
 /// Marks a pair as used now, and returns its entry, which is created if necessary.
-fn mark_used(pairs: &mut BTreeMap<Pair, Entry>, pair: Pair, now: Instant) -> &mut Entry {
-    let entry = pairs.entry(pair).or_insert(Entry { totals: ShareCounts::default(), used: now, discarded_at: None });
-    entry.used = now;
+fn mark_used(pairs: &mut BTreeMap<GroupAndTopic, PairSeries>, pair: GroupAndTopic, now: Instant) -> &mut PairSeries {
+    let entry =
+        pairs.entry(pair).or_insert(PairSeries { totals: ShareCounts::default(), used_at: now, discarded_at: None });
+    entry.used_at = now;
     entry
 }
 

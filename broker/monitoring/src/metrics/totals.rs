@@ -41,8 +41,8 @@ impl Metrics {
         let connection_gauges = listeners.iter().filter_map(|listener| self.connections.get(listener));
 
         TrafficTotals {
-            received: sum_counters(&self.received, &listeners),
-            sent: sum_counters(&self.sent, &listeners),
+            received: sum_counters(&self.received_bytes, &listeners),
+            sent: sum_counters(&self.sent_bytes, &listeners),
             connections: connection_gauges.map(|gauge| gauge.get()).sum(),
             refused_connections: sum_counters(&self.refused_connections, &listeners),
             produce_requests: self.counters.produce_requests.get(),
@@ -59,8 +59,8 @@ impl Metrics {
         let mut totals = HashMap::new();
         for topic in topics {
             let labels = TopicLabels { topic };
-            let produced = self.produced.get(&labels).map_or(0, |bytes| bytes.get());
-            let fetched = self.fetched.get(&labels).map_or(0, |bytes| bytes.get());
+            let produced = self.produced_bytes.get(&labels).map_or(0, |bytes| bytes.get());
+            let fetched = self.fetched_bytes.get(&labels).map_or(0, |bytes| bytes.get());
             totals.insert(labels.topic, [produced, fetched]);
         }
         totals

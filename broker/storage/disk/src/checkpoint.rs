@@ -6,7 +6,7 @@
 //!
 //! Each update of that file moves the checkpoint to the [synced end](crate::partition).
 //!
-//! Everything here blocks, and holds the lock [`PartitionEntry::structure`](crate::PartitionEntry::structure).
+//! Everything here blocks, and holds the lock [`crate::PartitionEntry::structure_lock`].
 
 use std::io;
 use std::path::Path;
@@ -49,18 +49,18 @@ impl LocalPartition {
         self.update_state(|_| {})
     }
 
-    /// Like [`Self::advance_checkpoint`], for a caller that holds the `structure` lock.
+    /// Like [`Self::advance_checkpoint`], for a caller that holds `structure_lock`.
     pub(super) fn advance_checkpoint_locked(&self) -> Result<(), StoreError> {
         self.update_state_locked(WritePurpose::Internal, |_| {})
     }
 
     /// Writes the `state` file with the latest checkpoint and the changes by `change`.
     pub(super) fn update_state(&self, change: impl FnOnce(&mut PartitionState)) -> Result<(), StoreError> {
-        let _structure = self.entry.structure.lock();
+        let _structure = self.entry.structure_lock.lock();
         self.update_state_locked(WritePurpose::Internal, change)
     }
 
-    /// Like [`Self::update_state`], for a caller that holds the `structure` lock.
+    /// Like [`Self::update_state`], for a caller that holds `structure_lock`.
     pub(super) fn update_state_locked(
         &self,
         purpose: WritePurpose,
@@ -87,9 +87,9 @@ impl LocalPartition {
         let new_bytes = state.encode();
         let was_durable = {
             let mut status = self.checkpoint_status.lock();
-            let was_durable = status.durable;
+            let was_durable = status.is_state_file_durable;
             // The file counts as not durable until the write has succeeded, so that a failed one is repeated.
-            status.durable = false;
+            status.is_state_file_durable = false;
             was_durable
         };
         if new_bytes != old_bytes || !was_durable {
@@ -101,7 +101,7 @@ impl LocalPartition {
         let mut status = self.checkpoint_status.lock();
         status.checkpoint = state.checkpoint;
         status.state_end = state.state_end;
-        status.durable = true;
+        status.is_state_file_durable = true;
         Ok(())
     }
 
@@ -125,36 +125,37 @@ impl LocalPartition {
     /// of segment 0" becomes "offset 100, at byte 0 of segment 100". Segment 0 can then be deleted or replaced.
     fn checkpoint_position(&self) -> io::Result<LogPosition> {
         let synced_end = *self.synced_end.borrow();
-        let is_at_segment_start = synced_end.offset == synced_end.base;
+        let is_at_segment_start = synced_end.offset == synced_end.base_offset;
         let moves_to_next_segment = self.has_segment_at(synced_end.offset) && !is_at_segment_start;
         if !moves_to_next_segment {
             return Ok(synced_end);
         }
 
         self.sync_folder()?;
-        Ok(LogPosition { offset: synced_end.offset, base: synced_end.offset, position: 0 })
+        Ok(LogPosition { offset: synced_end.offset, base_offset: synced_end.offset, position: 0 })
     }
 
-    fn has_segment_at(&self, base: Offset) -> bool {
+    fn has_segment_at(&self, base_offset: Offset) -> bool {
         let view = self.view.read();
-        view.active.base == base || view.closed.iter().any(|segment| segment.base == base)
+        view.active.base_offset == base_offset
+            || view.closed_segments.iter().any(|segment| segment.base_offset == base_offset)
     }
 
     /// Writes missing index files of closed segments before `checkpoint`, and cuts their preallocated zeros. Both have
     /// to be durable before the checkpoint is stored, because recovery trusts the indexes and the files' sizes.
     fn complete_segments(&self, purpose: WritePurpose, checkpoint: Offset) -> io::Result<()> {
-        let closed_segments = self.view.read().closed.clone();
+        let closed_segments = self.view.read().closed_segments.clone();
         let mut indexed_segments = Vec::new();
         for segment in closed_segments.iter().filter(|segment| segment.end <= checkpoint) {
             if let Some(index) = segment.unwritten_index() {
                 let fs = &*self.shared.fs;
                 if segment.is_preallocated {
-                    cut_zeros(fs, &file_path(segment.folder(), segment.base, LOG_EXTENSION), segment.len)?;
+                    cut_zeros(fs, &file_path(segment.folder(), segment.base_offset, LOG_EXTENSION), segment.len)?;
                 }
 
                 let EncodedIndex { offsets, times } = index.encode();
                 for (extension, bytes) in [(INDEX_EXTENSION, offsets), (TIME_INDEX_EXTENSION, times)] {
-                    let path = file_path(segment.folder(), segment.base, extension);
+                    let path = file_path(segment.folder(), segment.base_offset, extension);
                     self.shared.space.write(purpose, bytes.len() as u64, || replace_file(fs, &path, &bytes))?;
                 }
                 indexed_segments.push(segment);

@@ -122,13 +122,13 @@ impl PartitionModel {
         };
         for segment in handle.segments() {
             let mut with_records = batches.iter().filter(|(.., bytes)| bytes.len() > HEADER_LEN);
-            let inside = with_records.rfind(|(base, ..)| segment.offsets.contains(base));
-            if inside.is_some_and(|(base, ..)| *base != segment.max_timestamp) {
+            let inside = with_records.rfind(|(base_offset, ..)| segment.offsets.contains(base_offset));
+            if inside.is_some_and(|(base_offset, ..)| *base_offset != segment.max_timestamp) {
                 return wrong("a segment does not know its largest timestamp");
             }
 
             let is_whole = segment.offsets.start >= loaded.log_start;
-            let of_segment = batches.iter().filter(|(base, ..)| segment.offsets.contains(base));
+            let of_segment = batches.iter().filter(|(base_offset, ..)| segment.offsets.contains(base_offset));
             if is_whole && of_segment.map(|(.., bytes)| bytes.len() as u64).sum::<u64>() != segment.bytes {
                 return wrong("a segment has more than its batches");
             }
@@ -163,13 +163,13 @@ impl PartitionModel {
                 let flush = if random.random_bool(0.5) { FlushTiming::Now } else { FlushTiming::Soon };
                 // The batch is added to the model before the append, because a failed append may still have stored it.
                 let last = self.end + width - 1;
-                let base = self.end;
-                self.batches.push((base, last, bytes.clone()));
+                let base_offset = self.end;
+                self.batches.push((base_offset, last, bytes.clone()));
                 self.end = last + 1;
                 if let Err(error) = append(&*handle, &bytes, flush) {
                     if matches!(error, StoreError::Rejected(_) | StoreError::Full(_)) {
                         self.batches.pop();
-                        self.end = base;
+                        self.end = base_offset;
                     }
                     return Err(error);
                 }
@@ -214,9 +214,9 @@ impl PartitionModel {
         let last = random.random_range(0..closed.len());
         let first = if random.random_bool(0.7) { 0 } else { random.random_range(0..=last) };
         let range = closed[first].offsets.start..closed[last].offsets.end;
-        let mut dropped = |base: &Offset| range.contains(base) && random.random_bool(0.4);
-        let after: Vec<_> = self.batches.iter().filter(|(base, ..)| !dropped(base)).cloned().collect();
-        let inside = after.iter().filter(|(base, ..)| range.contains(base));
+        let mut dropped = |base_offset: &Offset| range.contains(base_offset) && random.random_bool(0.4);
+        let after: Vec<_> = self.batches.iter().filter(|(base_offset, ..)| !dropped(base_offset)).cloned().collect();
+        let inside = after.iter().filter(|(base_offset, ..)| range.contains(base_offset));
         let new: Vec<_> = inside.map(|(_, _, bytes)| Ok(bytes.clone())).collect();
         self.replaced = Some(after);
         handle.replace(range, Box::new(new.into_iter())).await?;

@@ -62,12 +62,21 @@ pub(super) enum FlushUrgency {
     Files,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestChange {
+    /// No request was pending.
+    Queued,
+    /// A less urgent request was pending.
+    Raised,
+    Unchanged,
+}
+
 /// The files of one partition that a round has to flush, and the range of the log that becomes durable.
 pub(super) struct FlushWork {
     /// The segment files that were written since the previous flush.
     pub(super) written_files: Vec<Arc<dyn DataFile>>,
     /// The segment file that earlier rounds left unsynced, because they copied its new bytes to the write-ahead log.
-    pub(super) logged: Option<LoggedFile>,
+    pub(super) logged_file: Option<LoggedFile>,
     pub(super) active: Arc<dyn DataFile>,
     pub(super) previous_end: LogPosition,
     /// If so, the folder needs a sync.
@@ -99,9 +108,8 @@ struct FlushQueue {
     /// The partitions that the next round flushes.
     partitions: Vec<Arc<LocalPartition>>,
     /// Partitions with closed segments that need index files and a new checkpoint.
-    checkpoints: Vec<Arc<LocalPartition>>,
-    /// When the next round should start. `None` if none is scheduled.
-    due: Option<Instant>,
+    partitions_to_checkpoint: Vec<Arc<LocalPartition>>,
+    next_round_due: Option<Instant>,
     /// Decides whether a due round waits a little for more producers.
     batching: FlushBatching,
     is_round_running: bool,
@@ -121,7 +129,7 @@ impl FlushQueue {
         if self.is_round_running {
             return RoundStart::Unknown;
         }
-        let Some(due) = self.due else { return RoundStart::Unknown };
+        let Some(due) = self.next_round_due else { return RoundStart::Unknown };
 
         let now = Instant::now();
         if now < due {
@@ -135,7 +143,7 @@ impl FlushQueue {
     }
 
     fn begin_round(&mut self) {
-        self.due = None;
+        self.next_round_due = None;
         self.is_round_running = true;
         self.batching.begin_round();
     }
@@ -152,14 +160,11 @@ pub(super) struct Flusher {
     pub(super) times: FlushTimes,
     /// Whether a sync of the whole volume has ever failed. Later ones succeed although a file may still lack its bytes.
     has_volume_sync_failed: AtomicBool,
-    /// Called with the duration of each round.
-    observer: OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
+    round_duration_observer: OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
 
 impl Flusher {
-    /// Requests a flush of a partition. `newly_queued` is false if the partition is already queued, and only the
-    /// urgency is new.
-    pub(super) fn request(&self, partition: &Arc<LocalPartition>, newly_queued: bool, urgency: FlushUrgency) {
+    pub(super) fn request(&self, partition: &Arc<LocalPartition>, change: RequestChange, urgency: FlushUrgency) {
         let now = Instant::now();
         let due = match urgency {
             FlushUrgency::Files | FlushUrgency::None => Some(now),
@@ -175,7 +180,7 @@ impl Flusher {
             return;
         }
 
-        if newly_queued {
+        if change == RequestChange::Queued {
             queue.partitions.push(partition.clone());
         }
         if let Some(due) = due {
@@ -185,8 +190,8 @@ impl Flusher {
 
     /// Schedules the next round for `due`, unless it is already scheduled for an earlier time.
     fn set_due(&self, queue: &mut FlushQueue, due: Instant) {
-        if queue.due.is_none_or(|scheduled| due < scheduled) {
-            queue.due = Some(due);
+        if queue.next_round_due.is_none_or(|scheduled| due < scheduled) {
+            queue.next_round_due = Some(due);
             if !queue.is_round_running {
                 self.wake_flusher.notify_one();
             }
@@ -196,7 +201,7 @@ impl Flusher {
     /// Makes the next round due now. [`FlushBatching`] may still delay it briefly, so that more producers share it.
     fn set_due_now(&self, queue: &mut FlushQueue) {
         let now = Instant::now();
-        let is_already_due = queue.due.is_some_and(|due| due <= now);
+        let is_already_due = queue.next_round_due.is_some_and(|due| due <= now);
         if !is_already_due {
             self.set_due(queue, now);
             return;
@@ -256,7 +261,7 @@ impl Flusher {
 
         let duration = started_at.elapsed();
         self.times.record(duration);
-        if let Some(observer) = self.observer.get() {
+        if let Some(observer) = self.round_duration_observer.get() {
             observer(duration);
         }
     }
@@ -269,7 +274,7 @@ impl Flusher {
         let mut queue = self.queue.lock();
         queue.is_round_running = false;
         queue.batching.end_round(Instant::now(), average_unless_fast);
-        if queue.due.is_some() || queue.stopped {
+        if queue.next_round_due.is_some() || queue.stopped {
             self.wake_flusher.notify_one();
         }
     }
@@ -279,7 +284,7 @@ impl Flusher {
         let mut queue = self.queue.lock();
         queue.stopped = true;
         let unflushed_partitions = std::mem::take(&mut queue.partitions);
-        queue.checkpoints.clear();
+        queue.partitions_to_checkpoint.clear();
         self.wake_flusher.notify_all();
         self.wake_checkpoints.notify_all();
         drop(queue);
@@ -292,7 +297,7 @@ impl Flusher {
 
     /// Sets the observer of rounds. Only the first call counts.
     pub(super) fn observe(&self, observer: Box<dyn Fn(Duration) + Send + Sync>) {
-        _ = self.observer.set(observer);
+        _ = self.round_duration_observer.set(observer);
     }
 
     pub(super) fn run(&self, shared: &StoreContext) {
@@ -369,7 +374,7 @@ impl Flusher {
     /// Flushes the files of one partition. It also runs on the threads of [`FlushWorkers`].
     pub(super) fn flush_one(&self, flush: PartitionFlush) {
         // The write-ahead log's thread syncs these files too. Of two concurrent syncs, only one would see an error.
-        let _syncing = flush.partition.syncing.lock();
+        let _syncing = flush.partition.sync_lock.lock();
         match sync_files(&flush.partition, &flush.work) {
             Ok(()) => self.finish_flush(&flush),
             Err(error) => {
@@ -381,7 +386,7 @@ impl Flusher {
     /// Advances a partition's durable end after its files were synced.
     fn finish_flush(&self, PartitionFlush { partition, work }: &PartitionFlush) {
         partition.finish_flush(work.end);
-        if let Some(logged_file) = &work.logged {
+        if let Some(logged_file) = &work.logged_file {
             // This file was synced too, so the write-ahead log no longer has to keep a copy of its bytes.
             partition.release_logged(logged_file);
         }
@@ -396,9 +401,9 @@ impl Flusher {
             return;
         }
 
-        let is_queued = queue.checkpoints.iter().any(|other| Arc::ptr_eq(other, partition));
+        let is_queued = queue.partitions_to_checkpoint.iter().any(|other| Arc::ptr_eq(other, partition));
         if !is_queued {
-            queue.checkpoints.push(partition.clone());
+            queue.partitions_to_checkpoint.push(partition.clone());
             self.wake_checkpoints.notify_one();
         }
     }
@@ -421,7 +426,7 @@ impl Flusher {
     fn next_checkpoint(&self) -> Option<Arc<LocalPartition>> {
         let mut queue = self.queue.lock();
         while !queue.stopped {
-            if let Some(partition) = queue.checkpoints.pop() {
+            if let Some(partition) = queue.partitions_to_checkpoint.pop() {
                 return Some(partition);
             }
             self.wake_checkpoints.wait(&mut queue);
@@ -435,7 +440,7 @@ fn sync_files(partition: &LocalPartition, work: &FlushWork) -> io::Result<()> {
         file.sync_data()?;
     }
 
-    if let Some(logged_file) = &work.logged {
+    if let Some(logged_file) = &work.logged_file {
         let is_synced_already = work.written_files.iter().any(|file| Arc::ptr_eq(file, &logged_file.file));
         if !is_synced_already {
             logged_file.file.sync_data()?;

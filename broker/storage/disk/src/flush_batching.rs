@@ -16,44 +16,41 @@ const ROUNDS_WITHOUT_WAIT: u32 = 16;
 /// Counts flush requests per round.
 #[derive(Default)]
 pub(super) struct FlushBatching {
-    /// Requests for the next round so far.
-    requested: usize,
-    /// Requests that the current or last round serves.
-    served: usize,
-    /// The next round does not wait for more requests than this.
-    expected: usize,
+    waiting_requests: usize,
+    served_requests: usize,
+    expected_requests: usize,
     /// The latest time at which the next round starts, if it may wait.
-    until: Option<Instant>,
-    /// The number of rounds that still start without a wait.
-    paused: u32,
+    deadline: Option<Instant>,
+    rounds_without_wait: u32,
 }
 
 impl FlushBatching {
     pub(super) fn add_request(&mut self) {
-        self.requested += 1;
+        self.waiting_requests += 1;
     }
 
     /// The time until which the next round waits, or `None` if it starts at once.
     pub(super) fn wait_deadline(&self, now: Instant) -> Option<Instant> {
-        let deadline = self.until?;
-        let expects_more_requests = self.requested < self.expected;
+        let deadline = self.deadline?;
+        let expects_more_requests = self.waiting_requests < self.expected_requests;
         if expects_more_requests && now < deadline { Some(deadline) } else { None }
     }
 
     pub(super) fn begin_round(&mut self) {
-        let wait_timed_out = self.until.is_some() && self.requested < self.expected;
-        self.paused = if wait_timed_out { ROUNDS_WITHOUT_WAIT } else { self.paused.saturating_sub(1) };
-        self.until = None;
-        self.served = std::mem::take(&mut self.requested);
+        let wait_timed_out = self.deadline.is_some() && self.waiting_requests < self.expected_requests;
+        self.rounds_without_wait =
+            if wait_timed_out { ROUNDS_WITHOUT_WAIT } else { self.rounds_without_wait.saturating_sub(1) };
+        self.deadline = None;
+        self.served_requests = std::mem::take(&mut self.waiting_requests);
     }
 
     /// Decides how long the next round may wait. `average` is the duration of a round, or `None` if rounds are so short
     /// that waiting does not help.
     pub(super) fn end_round(&mut self, now: Instant, average: Option<Duration>) {
         // The producers that were just served are expected back, beside those that wait already.
-        self.expected = self.served + self.requested;
-        self.until = match average {
-            Some(average) if self.paused == 0 => Some(now + average / WAIT_DIVISOR),
+        self.expected_requests = self.served_requests + self.waiting_requests;
+        self.deadline = match average {
+            Some(average) if self.rounds_without_wait == 0 => Some(now + average / WAIT_DIVISOR),
             _ => None,
         };
     }

@@ -9,26 +9,22 @@ use parking_lot::{Condvar, Mutex};
 pub(super) const FLUSH_WORKERS: usize = 7;
 
 struct WorkQueue<T> {
-    /// The tasks that no thread has taken yet.
-    waiting: Vec<T>,
-    /// The number of tasks that are running.
-    working: usize,
+    waiting_tasks: Vec<T>,
+    running_tasks: usize,
     stopped: bool,
 }
 
 /// The tasks of the current round, and the threads that run them.
 pub(super) struct FlushWorkers<T> {
     queue: Mutex<WorkQueue<T>>,
-    /// Wakes worker threads when there are new tasks.
-    wake: Condvar,
-    /// Wakes the caller of `run_all` when the last task has ended.
-    ended: Condvar,
+    tasks_added: Condvar,
+    last_task_ended: Condvar,
 }
 
 impl<T> Default for FlushWorkers<T> {
     fn default() -> Self {
-        let queue = WorkQueue { waiting: Vec::new(), working: 0, stopped: false };
-        Self { queue: Mutex::new(queue), wake: Condvar::new(), ended: Condvar::new() }
+        let queue = WorkQueue { waiting_tasks: Vec::new(), running_tasks: 0, stopped: false };
+        Self { queue: Mutex::new(queue), tasks_added: Condvar::new(), last_task_ended: Condvar::new() }
     }
 }
 
@@ -37,9 +33,9 @@ impl<T> FlushWorkers<T> {
     pub(super) fn run_all(&self, tasks: Vec<T>, work: impl Fn(T)) {
         // This thread takes one of the tasks itself.
         let needed_workers = tasks.len().saturating_sub(1).min(FLUSH_WORKERS);
-        self.queue.lock().waiting = tasks;
+        self.queue.lock().waiting_tasks = tasks;
         for _ in 0..needed_workers {
-            self.wake.notify_one();
+            self.tasks_added.notify_one();
         }
 
         while let Some(task) = self.take() {
@@ -48,8 +44,8 @@ impl<T> FlushWorkers<T> {
         }
 
         let mut queue = self.queue.lock();
-        while queue.working > 0 {
-            self.ended.wait(&mut queue);
+        while queue.running_tasks > 0 {
+            self.last_task_ended.wait(&mut queue);
         }
     }
 
@@ -63,18 +59,18 @@ impl<T> FlushWorkers<T> {
     /// Ends the worker threads. The caller of a running `run_all` does the remaining tasks alone.
     pub(super) fn stop(&self) {
         self.queue.lock().stopped = true;
-        self.wake.notify_all();
+        self.tasks_added.notify_all();
     }
 
     /// Like [`Self::take`], but waits until there is a task. Returns `None` after `stop`.
     fn wait_and_take(&self) -> Option<T> {
         let mut queue = self.queue.lock();
         while !queue.stopped {
-            if let Some(task) = queue.waiting.pop() {
-                queue.working += 1;
+            if let Some(task) = queue.waiting_tasks.pop() {
+                queue.running_tasks += 1;
                 return Some(task);
             }
-            self.wake.wait(&mut queue);
+            self.tasks_added.wait(&mut queue);
         }
         None
     }
@@ -82,16 +78,16 @@ impl<T> FlushWorkers<T> {
     /// Takes a waiting task, and counts it as running until `finish_task`.
     fn take(&self) -> Option<T> {
         let mut queue = self.queue.lock();
-        let task = queue.waiting.pop()?;
-        queue.working += 1;
+        let task = queue.waiting_tasks.pop()?;
+        queue.running_tasks += 1;
         Some(task)
     }
 
     fn finish_task(&self) {
         let mut queue = self.queue.lock();
-        queue.working -= 1;
-        if queue.working == 0 && queue.waiting.is_empty() {
-            self.ended.notify_one();
+        queue.running_tasks -= 1;
+        if queue.running_tasks == 0 && queue.waiting_tasks.is_empty() {
+            self.last_task_ended.notify_one();
         }
     }
 }

@@ -25,7 +25,7 @@ async fn assert_log_ends_at_damage(damage: impl Fn(&Path) -> bool) {
         let folder = temp();
         let store = open(settings(&folder));
         let (id, (handle, _)) = created(&store, 1 << 20).await;
-        let (made, _) = fill_with_gaps(&*handle).await;
+        let (appended_batches, _) = fill_with_gaps(&*handle).await;
         let place = folder.path().join("data/partitions").join(folder_name(id));
         handle.close().await.expect("flushed");
         kill(store, handle).await;
@@ -40,8 +40,8 @@ async fn assert_log_ends_at_damage(damage: impl Fn(&Path) -> bool) {
         let store = open(settings(&folder));
         let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("opened");
         assert_eq!(loaded.end, base_of(&segment));
-        let before = made.partition_point(|(first, _)| *first < loaded.end);
-        assert!(read_all(&*handle, 0, Offset::MAX, 1 << 20).await == joined(&made[..before]));
+        let before = appended_batches.partition_point(|(first, _)| *first < loaded.end);
+        assert!(read_all(&*handle, 0, Offset::MAX, 1 << 20).await == joined(&appended_batches[..before]));
         store.close().await.expect("closed");
     }
     assert!(damaged >= 3, "only {damaged} segments were damaged");

@@ -23,24 +23,23 @@ const NO_TIMESTAMP: i64 = -1;
 /// Position of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OffsetEntry {
-    /// Offset of the batch's first record, relative to the segment's base offset.
-    pub(super) relative: u32,
+    pub(super) relative_offset: u32,
     pub(super) position: u32,
 }
 
-/// An entry of the time index: no record up to the batch at `relative` (inclusive) has a later timestamp.
+/// An entry of the time index: no record up to the batch at `relative_offset` (inclusive) has a later timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TimeEntry {
     pub(super) timestamp: i64,
-    pub(super) relative: u32,
+    pub(super) relative_offset: u32,
 }
 
 impl TimeEntry {
-    const NO_RECORDS: Self = Self { timestamp: NO_TIMESTAMP, relative: 0 };
+    const NO_RECORDS: Self = Self { timestamp: NO_TIMESTAMP, relative_offset: 0 };
 
     fn encode(&self, output: &mut Vec<u8>) {
         output.extend_from_slice(&self.timestamp.to_be_bytes());
-        output.extend_from_slice(&self.relative.to_be_bytes());
+        output.extend_from_slice(&self.relative_offset.to_be_bytes());
     }
 }
 
@@ -53,49 +52,47 @@ pub(super) struct EncodedIndex {
 
 #[derive(Clone, Debug)]
 pub(super) struct SegmentIndex {
-    /// The segment's base offset.
-    base: Offset,
+    base_offset: Offset,
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
-    /// Largest timestamp so far, and its batch.
-    max: TimeEntry,
+    max_time_entry: TimeEntry,
 }
 
 impl SegmentIndex {
-    pub(super) fn new(base: Offset) -> Self {
-        Self { base, offsets: Vec::new(), times: Vec::new(), max: TimeEntry::NO_RECORDS }
+    pub(super) fn new(base_offset: Offset) -> Self {
+        Self { base_offset, offsets: Vec::new(), times: Vec::new(), max_time_entry: TimeEntry::NO_RECORDS }
     }
 
-    pub(super) fn base(&self) -> Offset {
-        self.base
+    pub(super) fn base_offset(&self) -> Offset {
+        self.base_offset
     }
 
     pub(super) fn max_timestamp(&self) -> i64 {
-        self.max.timestamp
+        self.max_time_entry.timestamp
     }
 
     /// Adds the batch at `position`. Batches are added in their order.
     pub(super) fn add(&mut self, header: &StoredBatchHeader, position: u64) {
-        let relative = (header.base_offset - self.base) as u32;
-        if header.max_timestamp > self.max.timestamp {
-            self.max = TimeEntry { timestamp: header.max_timestamp, relative };
+        let relative_offset = (header.base_offset - self.base_offset) as u32;
+        if header.max_timestamp > self.max_time_entry.timestamp {
+            self.max_time_entry = TimeEntry { timestamp: header.max_timestamp, relative_offset };
         }
 
         let needs_entry = self.offsets.last().is_none_or(|last| position - u64::from(last.position) >= INTERVAL_BYTES);
         if needs_entry {
-            self.offsets.push(OffsetEntry { relative, position: position as u32 });
+            self.offsets.push(OffsetEntry { relative_offset, position: position as u32 });
             self.add_time_entry();
         }
     }
 
     /// Whether the largest timestamp is later than the last entry of the time index.
     fn lacks_time_entry(&self) -> bool {
-        self.max.timestamp > self.times.last().map_or(NO_TIMESTAMP, |last| last.timestamp)
+        self.max_time_entry.timestamp > self.times.last().map_or(NO_TIMESTAMP, |last| last.timestamp)
     }
 
     fn add_time_entry(&mut self) {
         if self.lacks_time_entry() {
-            self.times.push(self.max);
+            self.times.push(self.max_time_entry);
         }
     }
 
@@ -114,14 +111,14 @@ impl SegmentIndex {
     /// Offset at which a search for the first batch at or after `timestamp` starts.
     pub(super) fn time_floor(&self, timestamp: i64) -> Offset {
         let earlier_count = self.times.partition_point(|entry| entry.timestamp < timestamp);
-        let relative_offset = self.times[..earlier_count].last().map_or(0, |entry| entry.relative);
-        self.base + i64::from(relative_offset)
+        let relative_offset = self.times[..earlier_count].last().map_or(0, |entry| entry.relative_offset);
+        self.base_offset + i64::from(relative_offset)
     }
 
     pub(super) fn encode(&self) -> EncodedIndex {
         let mut offsets = Vec::with_capacity(self.offsets.len() * OFFSET_ENTRY_LEN);
         for entry in &self.offsets {
-            offsets.extend_from_slice(&entry.relative.to_be_bytes());
+            offsets.extend_from_slice(&entry.relative_offset.to_be_bytes());
             offsets.extend_from_slice(&entry.position.to_be_bytes());
         }
 
@@ -131,23 +128,24 @@ impl SegmentIndex {
         }
         // `newest_timestamp` takes the segment's largest timestamp from the last entry, so it must not be missing.
         if self.lacks_time_entry() {
-            self.max.encode(&mut times);
+            self.max_time_entry.encode(&mut times);
         }
         EncodedIndex { offsets, times }
     }
 
     /// Reads the result of [`SegmentIndex::encode`]. `None` if entries are out of order or beyond `len` bytes.
-    pub(super) fn decode(base: Offset, offsets: &[u8], times: &[u8], len: u64) -> Option<Self> {
+    pub(super) fn decode(base_offset: Offset, offsets: &[u8], times: &[u8], len: u64) -> Option<Self> {
         let (offsets, []) = offsets.as_chunks::<OFFSET_ENTRY_LEN>() else { return None };
         let (times, []) = times.as_chunks::<TIME_ENTRY_LEN>() else { return None };
 
         let offsets: Vec<_> = offsets.iter().map(|entry| offset_entry(entry)).collect();
         let times: Vec<_> = times.iter().map(|entry| time_entry(entry)).collect();
 
-        let offsets_ascend =
-            offsets.is_sorted_by(|entry, next| entry.relative < next.relative && entry.position < next.position);
-        let times_ascend =
-            times.is_sorted_by(|entry, next| entry.timestamp < next.timestamp && entry.relative < next.relative);
+        let offsets_ascend = offsets
+            .is_sorted_by(|entry, next| entry.relative_offset < next.relative_offset && entry.position < next.position);
+        let times_ascend = times.is_sorted_by(|entry, next| {
+            entry.timestamp < next.timestamp && entry.relative_offset < next.relative_offset
+        });
         // The entries have to start at the first batch, and stay within the segment. Only an empty segment has none.
         let matches_segment = match offsets.first() {
             Some(first) => first.position == 0 && u64::from(offsets[offsets.len() - 1].position) < len,
@@ -159,26 +157,26 @@ impl SegmentIndex {
         }
 
         let max = times.last().copied().unwrap_or(TimeEntry::NO_RECORDS);
-        Some(Self { base, offsets, times, max })
+        Some(Self { base_offset, offsets, times, max_time_entry: max })
     }
 }
 
 fn offset_entry(bytes: &[u8]) -> OffsetEntry {
     // An entry has two numbers of four bytes each.
     let word = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes of an entry"));
-    OffsetEntry { relative: word(0), position: word(4) }
+    OffsetEntry { relative_offset: word(0), position: word(4) }
 }
 
 fn time_entry(bytes: &[u8]) -> TimeEntry {
     TimeEntry {
         timestamp: i64::from_be_bytes(bytes[..8].try_into().expect("eight bytes of an entry")),
-        relative: u32::from_be_bytes(bytes[8..12].try_into().expect("four bytes of an entry")),
+        relative_offset: u32::from_be_bytes(bytes[8..12].try_into().expect("four bytes of an entry")),
     }
 }
 
 /// The index files of a closed segment, which were checked when they were opened.
 pub(super) struct IndexFiles {
-    base: Offset,
+    base_offset: Offset,
     offsets: Arc<dyn DataFile>,
     offset_entries: usize,
     times: Arc<dyn DataFile>,
@@ -189,15 +187,21 @@ impl IndexFiles {
     /// Opens and checks the index files. Returns `None` if they do not match a segment of `len` bytes; then they are
     /// rebuilt.
     pub(super) fn open(
-        base: Offset,
+        base_offset: Offset,
         offsets: Arc<dyn DataFile>,
         times: Arc<dyn DataFile>,
         len: u64,
     ) -> io::Result<Option<Self>> {
         let offset_bytes = read_whole(&*offsets, MAX_FILE_BYTES)?;
         let time_bytes = read_whole(&*times, MAX_FILE_BYTES)?;
-        let Some(index) = SegmentIndex::decode(base, &offset_bytes, &time_bytes, len) else { return Ok(None) };
-        Ok(Some(Self { base, offsets, offset_entries: index.offsets.len(), times, time_entries: index.times.len() }))
+        let Some(index) = SegmentIndex::decode(base_offset, &offset_bytes, &time_bytes, len) else { return Ok(None) };
+        Ok(Some(Self {
+            base_offset,
+            offsets,
+            offset_entries: index.offsets.len(),
+            times,
+            time_entries: index.times.len(),
+        }))
     }
 
     fn offset_entry(&self, number: usize, mode: ReadMode) -> io::Result<OffsetEntry> {
@@ -246,8 +250,8 @@ impl IndexFiles {
             let entry = self.time_entry(number)?;
             Ok(entry.timestamp < timestamp)
         })?;
-        let relative_offset = if earlier_count == 0 { 0 } else { self.time_entry(earlier_count - 1)?.relative };
-        Ok(self.base + i64::from(relative_offset))
+        let relative_offset = if earlier_count == 0 { 0 } else { self.time_entry(earlier_count - 1)?.relative_offset };
+        Ok(self.base_offset + i64::from(relative_offset))
     }
 }
 

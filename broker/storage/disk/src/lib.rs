@@ -165,7 +165,7 @@ struct StoreContext {
 #[derive(Default)]
 struct PartitionEntry {
     /// This lock is held while the partition's files are changed, except by appends. Old and new handles share it.
-    structure: Mutex<()>,
+    structure_lock: Mutex<()>,
     last_opening: AppendLock<LastOpening>,
 }
 
@@ -176,7 +176,7 @@ struct LastOpening {
     /// The leader epoch of the last opening by this process. Epochs start at 1, so 0 means that there was no opening.
     leader_epoch: i32,
     /// The offsets whose missing segments have made the opening fail.
-    missing: Vec<Range<Offset>>,
+    missing_offsets: Vec<Range<Offset>>,
 }
 
 impl LastOpening {
@@ -311,13 +311,12 @@ impl LocalStore {
         self.shared.wal.stop();
     }
 
-    /// The folder that contains the folders of all partitions.
-    fn partitions(&self) -> PathBuf {
+    fn partitions_folder(&self) -> PathBuf {
         self.shared.data.join(PARTITIONS_FOLDER)
     }
 
     fn folder(&self, id: PartitionId) -> PathBuf {
-        self.partitions().join(folder_name(id))
+        self.partitions_folder().join(folder_name(id))
     }
 
     /// Forgets a partition whose folder is gone.
@@ -371,7 +370,7 @@ impl Store for LocalStore {
             }
 
             let purpose = if options.internal { WritePurpose::Internal } else { WritePurpose::Maintenance };
-            let _structure = entry.structure.lock();
+            let _structure = entry.structure_lock.lock();
             create_partition_folder(&shared, purpose, &folder)
         })
         .boxed()
@@ -386,7 +385,7 @@ impl Store for LocalStore {
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<PartitionId>, StoreError>> {
         let shared = self.shared.clone();
-        let folder = self.partitions();
+        let folder = self.partitions_folder();
         run_blocking(move || {
             let names = shared.fs.read_dir(&folder).map_err(|error| unknown(format_args!("listing: {error}")))?;
 
@@ -407,7 +406,7 @@ impl Store for LocalStore {
         let entry = self.entry(id);
         let folder = self.folder(id);
         async move {
-            let partitions = self.partitions();
+            let partitions = self.partitions_folder();
             let result = run_blocking(move || delete_partition_folder(&shared, &entry, &folder, &partitions)).await;
             if matches!(result, Ok(()) | Err(StoreError::NotFound)) {
                 self.forget(id);
@@ -461,7 +460,7 @@ impl Store for LocalStore {
         let entries = Vec::from_iter(self.table.lock().iter().map(|(id, entry)| (*id, entry.clone())));
         let mut all_missing = Vec::new();
         for (id, entry) in entries {
-            let missing = entry.last_opening.lock().missing.clone();
+            let missing = entry.last_opening.lock().missing_offsets.clone();
             all_missing.extend(missing.into_iter().map(|offsets| MissingOffsets { id, offsets }));
         }
         all_missing.sort_unstable_by_key(|missing| (missing.id, missing.offsets.start));

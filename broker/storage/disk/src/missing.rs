@@ -58,23 +58,23 @@ pub(super) fn gaps_after<'a>(
 
 /// The offset after a segment's last batch. `None` if its end is damaged, which reads and the scrubber report.
 fn end_of_batches(fs: &dyn FileSystem, segment: &LocalSegment) -> io::Result<Option<Offset>> {
-    let file = fs.open(&file_path(segment.folder(), segment.base, LOG_EXTENSION))?;
+    let file = fs.open(&file_path(segment.folder(), segment.base_offset, LOG_EXTENSION))?;
 
     // The index only saves time: it may be missing, damaged, or made for a longer file.
-    let index = fs.open(&file_path(segment.folder(), segment.base, INDEX_EXTENSION));
+    let index = fs.open(&file_path(segment.folder(), segment.base_offset, INDEX_EXTENSION));
     if let Ok(Some(entry)) = index.and_then(|index| last_offset_entry(&*index))
         && u64::from(entry.position) < segment.len
         && let Some(end) = scan_to_end(&*file, segment, entry)?
     {
         return Ok(Some(end));
     }
-    scan_to_end(&*file, segment, OffsetEntry { relative: 0, position: 0 })
+    scan_to_end(&*file, segment, OffsetEntry { relative_offset: 0, position: 0 })
 }
 
 fn scan_to_end(file: &dyn DataFile, segment: &LocalSegment, start: OffsetEntry) -> io::Result<Option<Offset>> {
     let mut scanner = HeaderScanner::new(file, segment.len, ReadMode::Blocking);
     let mut position = u64::from(start.position);
-    let mut end = segment.base + i64::from(start.relative);
+    let mut end = segment.base_offset + i64::from(start.relative_offset);
     while position < segment.len {
         let Some(header) = scanner.header(position)?.filter(|header| header.base_offset >= end) else {
             return Ok(None);
@@ -114,15 +114,15 @@ pub(super) fn fill(shared: &StoreContext, folder: &Path, missing: &[Range<Offset
     for gap in missing {
         let batches = lost_batches(gap.clone(), &aborted, now_ms).into_iter().map(|(_, batch)| Ok(batch));
         let segments = write_segments(fs, &mut claim, folder, gap, Box::new(batches), MAX_SEGMENT_BYTES)?;
-        swap.put.extend(segments.iter().map(|segment| segment.base));
+        swap.new_base_offsets.extend(segments.iter().map(|segment| segment.base_offset));
     }
 
     // The missing segments may have left their index files.
     for name in fs.read_dir(folder).map_err(failed)? {
-        if let Some(base) = base_of(&name, INDEX_EXTENSION)
-            && missing.iter().any(|gap| gap.contains(&base))
+        if let Some(base_offset) = base_of(&name, INDEX_EXTENSION)
+            && missing.iter().any(|gap| gap.contains(&base_offset))
         {
-            swap.remove.push(base);
+            swap.old_base_offsets.push(base_offset);
         }
     }
     commit_swap(shared, folder, &swap).map_err(failed)

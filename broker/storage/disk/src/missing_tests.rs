@@ -35,8 +35,8 @@ impl StoppedStore {
         let store = open(settings(&folder));
         let (id, (handle, _)) = created(&store, 1 << 20).await;
         let mut batches = Vec::new();
-        for base in (0..50).step_by(10) {
-            batches.extend(fill(&*handle, base, base + 10).await);
+        for base_offset in (0..50).step_by(10) {
+            batches.extend(fill(&*handle, base_offset, base_offset + 10).await);
             handle.roll().expect("rolled");
         }
         if compacts {
@@ -51,8 +51,8 @@ impl StoppedStore {
         self.folder.path().join("data/partitions").join(folder_name(self.id))
     }
 
-    fn segment(&self, base: Offset) -> PathBuf {
-        file_path(&self.partition_folder(), base, LOG_EXTENSION)
+    fn segment(&self, base_offset: Offset) -> PathBuf {
+        file_path(&self.partition_folder(), base_offset, LOG_EXTENSION)
     }
 
     async fn start(&self, expected: &[(Offset, Offset)]) -> Arc<LocalStore> {
@@ -82,8 +82,8 @@ fn bounds(offsets: &Range<Offset>) -> (Offset, Offset) {
 async fn missing_and_incomplete_segments_keep_the_partition_closed_until_they_are_filled() {
     let stopped = StoppedStore::new().await;
     let batch_len = fs::metadata(stopped.segment(40)).expect("metadata").len() / 10;
-    for base in [0, 20, 30] {
-        fs::remove_file(stopped.segment(base)).expect("removed");
+    for base_offset in [0, 20, 30] {
+        fs::remove_file(stopped.segment(base_offset)).expect("removed");
     }
     fs::File::options()
         .write(true)

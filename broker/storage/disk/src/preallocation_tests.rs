@@ -83,11 +83,11 @@ async fn readers_get_no_zeros() {
     let partition = BusyPartition::new().await;
     assert!(read_all(&*partition.handle, 0, partition.end, 1 << 20).await == partition.batches, "active segment");
 
-    partition.disk.hold_syncs(true);
+    partition.disk.hold_syncs();
     partition.handle.roll().expect("rolled");
     assert!(read_all(&*partition.handle, 0, partition.end, 1 << 20).await == partition.batches, "closed segment");
     assert_eq!(partition.handle.segments()[0].bytes, partition.batches.len() as u64);
-    partition.disk.hold_syncs(false);
+    partition.disk.release_syncs();
 }
 
 #[tokio::test]

@@ -37,10 +37,10 @@ struct SegmentSearch {
 }
 
 /// Whether the batches between the byte `start` and this index entry fit into the read's size and range of offsets.
-/// The last such entry is the hint. `base` is the base offset of the segment.
-fn is_within_limits(entry: OffsetEntry, read: &ReadRange, base: Offset, start: u64) -> bool {
+/// The last such entry is the hint.
+fn is_within_limits(entry: OffsetEntry, read: &ReadRange, base_offset: Offset, start: u64) -> bool {
     let max_position = start.saturating_add(read.max_bytes as u64);
-    u64::from(entry.position) <= max_position && base + i64::from(entry.relative) <= read.until
+    u64::from(entry.position) <= max_position && base_offset + i64::from(entry.relative_offset) <= read.until
 }
 
 /// The byte to which an index entry points. Without an entry, it is the start of the segment.
@@ -62,10 +62,10 @@ fn search_active(
         return Ok(SegmentSearch { file, found, end });
     }
 
-    let base = active.base;
+    let base_offset = active.base_offset;
     let len = active.len;
-    let start = position_of(active.index.floor(|entry| base + i64::from(entry.relative) <= from));
-    let hint = position_of(active.index.floor(|entry| is_within_limits(entry, read, base, start)));
+    let start = position_of(active.index.floor(|entry| base_offset + i64::from(entry.relative_offset) <= from));
+    let hint = position_of(active.index.floor(|entry| is_within_limits(entry, read, base_offset, start)));
 
     // Appends must not wait while the file is read.
     drop(view);
@@ -78,7 +78,7 @@ impl LocalPartition {
     /// Finds the batches for a read. It may wait for the disk, and for a compaction that is replacing segment files.
     pub(super) fn read_blocking(&self, read: &ReadRange) -> io::Result<BatchSlice> {
         // Compaction must not replace the files that this read opens.
-        let _files = self.segment_files.read();
+        let _files = self.segment_files_lock.read();
         self.try_read(read, ReadMode::Blocking)
     }
 
@@ -97,11 +97,12 @@ impl LocalPartition {
                 SearchResult::Batches { position, len, next_offset } => {
                     return Ok(BatchSlice { pieces: vec![file.byte_source(position, len)?], next_offset });
                 }
-                // The next batch exceeds the read's size or range.
-                SearchResult::Nothing => return Ok(BatchSlice { pieces: Vec::new(), next_offset: read.from }),
+                SearchResult::NextBatchOutsideLimits => {
+                    return Ok(BatchSlice { pieces: Vec::new(), next_offset: read.from });
+                }
                 // This segment has no batch from `from` on, so the search continues in the next one. It advances by at
                 // least one offset, so that the loop always ends.
-                SearchResult::Past => from = end.max(from + 1),
+                SearchResult::AllBeforeOffset => from = end.max(from + 1),
             }
         }
     }
@@ -114,12 +115,12 @@ impl LocalPartition {
         from: Offset,
         mode: ReadMode,
     ) -> io::Result<SegmentSearch> {
-        if from >= view.active.base {
+        if from >= view.active.base_offset {
             return search_active(view, read, from, mode);
         }
 
-        let segment_index = view.closed.partition_point(|segment| segment.end <= from);
-        let Some(segment) = view.closed.get(segment_index).cloned() else {
+        let segment_index = view.closed_segments.partition_point(|segment| segment.end <= from);
+        let Some(segment) = view.closed_segments.get(segment_index).cloned() else {
             return Err(damage_error(format_args!("no segment holds offset {from}")));
         };
         drop(view);
@@ -133,7 +134,7 @@ impl LocalPartition {
         // A trim moves the log start before it deletes files.
         let is_not_found = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         if is_not_found && segment.end > self.view.read().log_start {
-            self.fail(&format!("segment {} is missing", segment.base));
+            self.fail(&format!("segment {} is missing", segment.base_offset));
         }
         result
     }
@@ -146,9 +147,9 @@ impl LocalPartition {
         mode: ReadMode,
     ) -> io::Result<SegmentSearch> {
         let open_segment = self.open_segment(segment, mode)?;
-        let LocalSegment { base, len, end, .. } = *segment;
-        let start = open_segment.floor(|entry| base + i64::from(entry.relative) <= from, mode)?;
-        let hint = open_segment.floor(|entry| is_within_limits(entry, read, base, start), mode)?;
+        let LocalSegment { base_offset, len, end, .. } = *segment;
+        let start = open_segment.floor(|entry| base_offset + i64::from(entry.relative_offset) <= from, mode)?;
+        let hint = open_segment.floor(|entry| is_within_limits(entry, read, base_offset, start), mode)?;
 
         let span = SearchSpan { file: &*open_segment.file, len, end, start, hint };
         let found = locate(&span, read, from, mode)?;
@@ -157,13 +158,13 @@ impl LocalPartition {
 
     /// The offset at which a search for the first record at or after `timestamp` starts, if there is such a record.
     pub(super) fn seek_blocking(&self, timestamp: i64) -> io::Result<Option<Offset>> {
-        let _files = self.segment_files.read();
+        let _files = self.segment_files_lock.read();
         let view = self.view.read();
         let index = &view.active.index;
         let offset_in_active =
             if index.max_timestamp() >= timestamp { Some(index.time_floor(timestamp)) } else { None };
         let log_start = view.log_start;
-        let closed_segments = view.closed.clone();
+        let closed_segments = view.closed_segments.clone();
         drop(view);
 
         // The oldest match counts, so the active segment is used only if no closed one has such a record.

@@ -44,10 +44,8 @@ use super::{StoreContext, unknown};
 /// the end, and reading everything would delay the start by minutes.
 const VERIFIED_BYTES_BELOW_CHECKPOINT: u64 = 1 << 20;
 const MAX_CUT_FILES: usize = 8;
-/// Largest valid `active-index` file (bytes), in which a clean stop stores the index of the last segment.
-const MAX_ACTIVE_INDEX: usize = 128 << 20;
-/// Bytes are copied to a `.cut` file in pieces of this size.
-const COPY_BYTES: u64 = 1 << 20;
+const MAX_ACTIVE_INDEX_BYTES: usize = 128 << 20;
+const COPY_PIECE_BYTES: u64 = 1 << 20;
 
 /// How far the files of a partition can be trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,8 +73,7 @@ struct PartitionRecovery<'a> {
     folder: &'a Path,
     trust: FileTrust,
     state: PartitionState,
-    /// Whether files were created, cut, removed or renamed, so that the folder needs a sync.
-    changed: bool,
+    has_changed_folder: bool,
 }
 
 /// The complete batches of one segment.
@@ -91,16 +88,16 @@ struct ScannedSegment {
 
 /// The segments that recovery has accepted so far.
 struct ScannedLog {
-    closed: Vec<Arc<LocalSegment>>,
+    closed_segments: Vec<Arc<LocalSegment>>,
     last: ScannedSegment,
 }
 
 impl ScannedLog {
     /// Closes the last segment at the base of `next`, which becomes the last one.
     fn push(&mut self, folder: &Path, next: ScannedSegment) {
-        let end = next.index.base();
+        let end = next.index.base_offset();
         let previous = std::mem::replace(&mut self.last, next);
-        self.closed.push(Arc::new(LocalSegment::closed(folder, end, previous.len, Arc::new(previous.index))));
+        self.closed_segments.push(Arc::new(LocalSegment::closed(folder, end, previous.len, Arc::new(previous.index))));
     }
 }
 
@@ -114,7 +111,7 @@ pub(super) struct Recovery {
     pub(super) log: RecoveredLog,
     pub(super) state: PartitionState,
     /// The offsets whose segments are missing. If there are any, the log must not be used.
-    pub(super) missing: Vec<Range<Offset>>,
+    pub(super) missing_offsets: Vec<Range<Offset>>,
 }
 
 /// Recovers the partition in `folder`. `is_compacted` says whether its topic is compacted now.
@@ -134,10 +131,10 @@ pub(super) fn recover(
         _ => unknown(format_args!("opening {}: {error}", folder.display())),
     };
 
-    let mut recovery = PartitionRecovery { fs, space: &shared.space, folder, trust, state, changed: false };
+    let mut recovery = PartitionRecovery { fs, space: &shared.space, folder, trust, state, has_changed_folder: false };
     let log = recovery.run().map_err(failed)?;
     let missing = recovery.find_missing(&log, is_compacted).map_err(failed)?;
-    Ok(Recovery { log, state: recovery.state, missing })
+    Ok(Recovery { log, state: recovery.state, missing_offsets: missing })
 }
 
 /// Compaction writes new segments beside the old ones, and commits them with a `swap` file. This puts them in place if
@@ -172,23 +169,24 @@ impl PartitionRecovery<'_> {
         self.remove_old_cuts(names);
 
         let checkpoint = self.state.checkpoint;
-        let Some(checkpoint_segment) = bases.iter().position(|base| *base == checkpoint.base) else {
+        let Some(checkpoint_segment) = bases.iter().position(|base_offset| *base_offset == checkpoint.base_offset)
+        else {
             return Err(damage_error(format_args!(
                 "segment {}, which has the checkpoint, is missing",
-                checkpoint.base
+                checkpoint.base_offset
             )));
         };
 
         // The segments before the one with the checkpoint need no scan. Each ends where the next begins.
         let mut closed_segments = Vec::new();
         for pair in bases[..=checkpoint_segment].windows(2) {
-            let base = pair[0];
+            let base_offset = pair[0];
             let end = pair[1];
-            closed_segments.push(Arc::new(LocalSegment::load(self.fs, self.folder, base, end)?));
+            closed_segments.push(Arc::new(LocalSegment::load(self.fs, self.folder, base_offset, end)?));
         }
 
         let (last, indexed) = self.scan_from_checkpoint()?;
-        let mut log = ScannedLog { closed: closed_segments, last };
+        let mut log = ScannedLog { closed_segments, last };
         self.scan_later_segments(&mut log, &bases[checkpoint_segment + 1..])?;
         if log.last.end < self.state.log_start {
             self.continue_at_log_start(&mut log)?;
@@ -199,15 +197,15 @@ impl PartitionRecovery<'_> {
     /// Returns the offsets whose segments are [missing](super::missing).
     fn find_missing(&self, log: &RecoveredLog, is_compacted: bool) -> io::Result<Vec<Range<Offset>>> {
         let mut missing = Vec::new();
-        let first_base = log.closed.first().map_or(log.active.base, |segment| segment.base);
+        let first_base = log.closed_segments.first().map_or(log.active.base_offset, |segment| segment.base_offset);
         if log.log_start < first_base {
             missing.push(log.log_start..first_base);
         }
-        if log.closed.is_empty() {
+        if log.closed_segments.is_empty() {
             return Ok(missing);
         }
 
-        let gaps = gaps_after(self.fs, log.closed.iter().map(Arc::as_ref))?;
+        let gaps = gaps_after(self.fs, log.closed_segments.iter().map(Arc::as_ref))?;
         let cleaned = match read_cleaned(self.fs, self.folder)? {
             Some(cleaned) => cleaned,
             None => self.begin_cleaned_list(&gaps, is_compacted),
@@ -232,15 +230,15 @@ impl PartitionRecovery<'_> {
     /// the last one, and segment 200 is set aside.
     fn scan_later_segments(&mut self, log: &mut ScannedLog, later_bases: &[Offset]) -> io::Result<()> {
         let mut later_bases = later_bases.iter().peekable();
-        while let Some(&base) = later_bases.next_if(|base| **base == log.last.end) {
-            let start = LogPosition { offset: base, base, position: 0 };
-            let next_segment = self.scan(start, SegmentIndex::new(base))?;
+        while let Some(&base_offset) = later_bases.next_if(|base_offset| **base_offset == log.last.end) {
+            let start = LogPosition { offset: base_offset, base_offset, position: 0 };
+            let next_segment = self.scan(start, SegmentIndex::new(base_offset))?;
             log.push(self.folder, next_segment);
         }
 
         // The remaining segments do not continue the log.
-        for base in later_bases {
-            self.set_segment_aside(*base)?;
+        for base_offset in later_bases {
+            self.set_segment_aside(*base_offset)?;
         }
         Ok(())
     }
@@ -259,10 +257,12 @@ impl PartitionRecovery<'_> {
         let trimmed_count = bases
             .iter()
             .zip(ends)
-            .take_while(|&(&base, &end)| end <= self.state.log_start && base != self.state.checkpoint.base)
+            .take_while(|&(&base_offset, &end)| {
+                end <= self.state.log_start && base_offset != self.state.checkpoint.base_offset
+            })
             .count();
-        for base in bases.drain(..trimmed_count) {
-            remove_segment(self.fs, self.folder, base);
+        for base_offset in bases.drain(..trimmed_count) {
+            remove_segment(self.fs, self.folder, base_offset);
         }
     }
 
@@ -285,8 +285,8 @@ impl PartitionRecovery<'_> {
 
     /// Opens a segment's file. Unless the stop was clean, it drops the cached pages from `position` on, so that the
     /// scan sees what the disk really has.
-    fn open(&self, base: Offset, position: u64) -> io::Result<Arc<dyn DataFile>> {
-        let file = self.fs.open(&file_path(self.folder, base, LOG_EXTENSION))?;
+    fn open(&self, base_offset: Offset, position: u64) -> io::Result<Arc<dyn DataFile>> {
+        let file = self.fs.open(&file_path(self.folder, base_offset, LOG_EXTENSION))?;
         if self.trust.needs_sync() {
             file.sync_data()?;
         }
@@ -300,19 +300,19 @@ impl PartitionRecovery<'_> {
     /// are cut. It also returns the part of that segment which the `active-index` file covers.
     fn scan_from_checkpoint(&mut self) -> io::Result<(ScannedSegment, IndexedPart)> {
         let checkpoint = self.state.checkpoint;
-        let file = self.open(checkpoint.base, checkpoint.position)?;
+        let file = self.open(checkpoint.base_offset, checkpoint.position)?;
         let len = file.size()?;
         if len < checkpoint.position {
             return Err(damage_error(format_args!(
                 "segment {} has {len} bytes, though {} were durable",
-                checkpoint.base, checkpoint.position
+                checkpoint.base_offset, checkpoint.position
             )));
         }
 
         // Start with the stored index, if there is one, and index the rest up to the checkpoint.
         let PartialIndex { mut index, indexed_bytes } = self
-            .active_index(checkpoint.base, checkpoint.position)
-            .unwrap_or_else(|| PartialIndex { index: SegmentIndex::new(checkpoint.base), indexed_bytes: 0 });
+            .active_index(checkpoint.base_offset, checkpoint.position)
+            .unwrap_or_else(|| PartialIndex { index: SegmentIndex::new(checkpoint.base_offset), indexed_bytes: 0 });
         extend_index(&mut index, &*file, indexed_bytes, checkpoint.position)?;
 
         let is_clean = self.trust == FileTrust::Clean;
@@ -325,7 +325,7 @@ impl PartitionRecovery<'_> {
         } else {
             self.scan(checkpoint, index)?
         };
-        Ok((segment, IndexedPart { base: checkpoint.base, bytes: indexed_bytes }))
+        Ok((segment, IndexedPart { base_offset: checkpoint.base_offset, bytes: indexed_bytes }))
     }
 
     /// Verifies the last batches before the checkpoint, starting at an index entry.
@@ -339,7 +339,7 @@ impl PartitionRecovery<'_> {
             let Some((header, _)) = scanner.batch(position)? else {
                 return Err(damage_error(format_args!(
                     "segment {} is damaged at byte {position}, below the checkpoint at {}",
-                    checkpoint.base, checkpoint.position
+                    checkpoint.base_offset, checkpoint.position
                 )));
             };
             position += header.size;
@@ -350,8 +350,8 @@ impl PartitionRecovery<'_> {
     /// Keeps consecutive complete batches from `start` on, and cuts the rest of the segment. `index` covers the part
     /// before `start`.
     fn scan(&mut self, start: LogPosition, mut index: SegmentIndex) -> io::Result<ScannedSegment> {
-        let base = start.base;
-        let file = self.open(base, start.position)?;
+        let base_offset = start.base_offset;
+        let file = self.open(base_offset, start.position)?;
         let file_len = file.size()?;
 
         let mut position = start.position;
@@ -373,15 +373,15 @@ impl PartitionRecovery<'_> {
         }
 
         if position < file_len {
-            self.cut_tail(&*file, base, end_offset, position..file_len)?;
+            self.cut_tail(&*file, base_offset, end_offset, position..file_len)?;
         } else if self.trust.needs_sync() {
             file.sync_data()?;
         }
         Ok(ScannedSegment { index, end: end_offset, len: position, file })
     }
 
-    /// Durably cuts the invalid bytes `tail` off the segment at `base`, which then ends at the offset `end`.
-    fn cut_tail(&mut self, file: &dyn DataFile, base: Offset, end: Offset, tail: Range<u64>) -> io::Result<()> {
+    /// Durably cuts the invalid bytes `tail` off the segment at `base_offset`, which then ends at the offset `end`.
+    fn cut_tail(&mut self, file: &dyn DataFile, base_offset: Offset, end: Offset, tail: Range<u64>) -> io::Result<()> {
         let position = tail.start;
 
         // Preallocated zeros are no damage even after a clean stop: the partition may be restored from a snapshot.
@@ -389,23 +389,23 @@ impl PartitionRecovery<'_> {
         if !is_preallocated {
             if self.trust == FileTrust::Clean {
                 return Err(damage_error(format_args!(
-                    "segment {base} is damaged at byte {position}, though it was intact at the last clean stop"
+                    "segment {base_offset} is damaged at byte {position}, though it was intact at the last clean stop"
                 )));
             }
-            self.save_cut_tail(file, base, end, tail);
+            self.save_cut_tail(file, base_offset, end, tail);
         }
 
         file.set_len(position)?;
-        self.changed = true;
+        self.has_changed_folder = true;
         file.sync_data()
     }
 
-    /// Copies the bytes `tail` of a segment to a `.cut` file, whose name has the segment's `base` and new `end` offset.
+    /// Copies the bytes `tail` of a segment to a `.cut` file, whose name has the segment's `base_offset` and new `end` offset.
     /// A failure is only logged, because recovery does not need the copy.
-    fn save_cut_tail(&self, file: &dyn DataFile, base: Offset, end: Offset, tail: Range<u64>) {
-        let path = file_path(self.folder, base, &format!("{end:020}.cut"));
+    fn save_cut_tail(&self, file: &dyn DataFile, base_offset: Offset, end: Offset, tail: Range<u64>) {
+        let path = file_path(self.folder, base_offset, &format!("{end:020}.cut"));
         tracing::warn!(
-            segment = %file_path(self.folder, base, LOG_EXTENSION).display(),
+            segment = %file_path(self.folder, base_offset, LOG_EXTENSION).display(),
             end,
             bytes = tail.end - tail.start,
             kept = %path.display(),
@@ -422,11 +422,11 @@ impl PartitionRecovery<'_> {
 
     fn copy_tail(&self, file: &dyn DataFile, tail: Range<u64>, to: &Path) -> io::Result<()> {
         let cut_file = self.fs.create(to)?;
-        let mut buffer = vec![0; (tail.end - tail.start).min(COPY_BYTES) as usize];
+        let mut buffer = vec![0; (tail.end - tail.start).min(COPY_PIECE_BYTES) as usize];
 
         let mut position = tail.start;
         while position < tail.end {
-            let piece_len = (tail.end - position).min(COPY_BYTES);
+            let piece_len = (tail.end - position).min(COPY_PIECE_BYTES);
             let piece = &mut buffer[..piece_len as usize];
             read_exact_at(file, position, piece)?;
             cut_file.write_bytes_at(position - tail.start, piece)?;
@@ -436,31 +436,32 @@ impl PartitionRecovery<'_> {
     }
 
     /// Takes a segment out of the log: renames it to a `.cut` file, or deletes it if it is empty.
-    fn set_segment_aside(&mut self, base: Offset) -> io::Result<()> {
-        let path = file_path(self.folder, base, LOG_EXTENSION);
+    fn set_segment_aside(&mut self, base_offset: Offset) -> io::Result<()> {
+        let path = file_path(self.folder, base_offset, LOG_EXTENSION);
         let empty = self.fs.open(&path)?.size()? == 0;
         tracing::warn!(segment = %path.display(), empty, "segment after the end of the log cut");
-        self.changed = true;
+        self.has_changed_folder = true;
         if empty {
             return self.fs.remove_file(&path);
         }
-        self.space.write(WritePurpose::Essential, 0, || self.fs.rename(&path, &file_path(self.folder, base, "cut")))
+        self.space
+            .write(WritePurpose::Essential, 0, || self.fs.rename(&path, &file_path(self.folder, base_offset, "cut")))
     }
 
     /// Reads the index of the active segment that the last clean stop has stored. Returns `None` if it is missing or
     /// damaged, belongs to another segment, or reaches beyond the checkpoint.
-    fn active_index(&self, base: Offset, checkpoint_position: u64) -> Option<PartialIndex> {
+    fn active_index(&self, base_offset: Offset, checkpoint_position: u64) -> Option<PartialIndex> {
         let Ok(Some(bytes)) = read_checksummed(self.fs, &self.folder.join(ACTIVE_INDEX_FILE)) else { return None };
         let mut rest = &bytes[..];
         let stored_base = rest.try_get_i64().ok()?;
         let indexed_bytes = rest.try_get_u64().ok()?;
         let offsets_len = rest.try_get_u64().ok()? as usize;
-        if stored_base != base || indexed_bytes > checkpoint_position || bytes.len() > MAX_ACTIVE_INDEX {
+        if stored_base != base_offset || indexed_bytes > checkpoint_position || bytes.len() > MAX_ACTIVE_INDEX_BYTES {
             return None;
         }
 
         let (offsets, times) = rest.split_at_checked(offsets_len)?;
-        let index = SegmentIndex::decode(base, offsets, times, indexed_bytes)?;
+        let index = SegmentIndex::decode(base_offset, offsets, times, indexed_bytes)?;
         Some(PartialIndex { index, indexed_bytes })
     }
 
@@ -470,21 +471,21 @@ impl PartitionRecovery<'_> {
         let path = file_path(self.folder, log_start, LOG_EXTENSION);
         let file = self.space.write(WritePurpose::Essential, 0, || self.fs.create(&path))?;
         log.push(self.folder, ScannedSegment { index: SegmentIndex::new(log_start), end: log_start, len: 0, file });
-        self.changed = true;
+        self.has_changed_folder = true;
         Ok(())
     }
 
     /// Syncs the folder if necessary, and makes the last segment the active one.
     fn finish(&self, log: ScannedLog, indexed: IndexedPart) -> io::Result<RecoveredLog> {
-        if self.changed || self.trust.needs_sync() {
+        if self.has_changed_folder || self.trust.needs_sync() {
             self.fs.sync_dir(self.folder)?;
         }
 
         let ScannedSegment { index, end, len, file } = log.last;
         let active = ActiveSegment::new(file, len, index);
         let PartitionState { log_start, checkpoint, state_end, .. } = self.state;
-        let stored = CheckpointStatus { checkpoint, state_end, durable: true, indexed };
-        Ok(RecoveredLog { log_start, end, closed: log.closed, active, stored })
+        let checkpoint_status = CheckpointStatus { checkpoint, state_end, is_state_file_durable: true, indexed };
+        Ok(RecoveredLog { log_start, end, closed_segments: log.closed_segments, active, checkpoint_status })
     }
 }
 

@@ -41,7 +41,7 @@ impl LocalPartition {
         bytes: u64,
         batches: Batches,
     ) -> Result<(), StoreError> {
-        let _structure = self.entry.structure.lock();
+        let _structure = self.entry.structure_lock.lock();
         self.check_usable()?;
         let old_segments = self.segments_spanning(&offsets)?;
 
@@ -56,11 +56,11 @@ impl LocalPartition {
         };
 
         let swap = SegmentSwap {
-            remove: old_segments.iter().map(|segment| segment.base).collect(),
-            put: new_segments.iter().map(|segment| segment.base).collect(),
+            old_base_offsets: old_segments.iter().map(|segment| segment.base_offset).collect(),
+            new_base_offsets: new_segments.iter().map(|segment| segment.base_offset).collect(),
         };
         // Reads must not open segment files until the view matches the files again.
-        let files = self.segment_files.write();
+        let files = self.segment_files_lock.write();
         if let Err(error) = commit_swap(&self.shared, self.folder(), &swap) {
             // The `swap` file may or may not be durable. So the partition refuses changes until it is reopened and recovered.
             let text = format!("replacing segments in {}: {error}", self.folder().display());
@@ -69,9 +69,9 @@ impl LocalPartition {
         }
 
         let mut view = self.view.write();
-        let first_index = view.closed.partition_point(|segment| segment.base < offsets.start);
+        let first_index = view.closed_segments.partition_point(|segment| segment.base_offset < offsets.start);
         let old_indexes = first_index..first_index + old_segments.len();
-        view.closed.splice(old_indexes, new_segments.into_iter().map(Arc::new));
+        view.closed_segments.splice(old_indexes, new_segments.into_iter().map(Arc::new));
         drop(view);
         drop(files);
 
@@ -85,13 +85,13 @@ impl LocalPartition {
     fn segments_spanning(&self, offsets: &Range<Offset>) -> Result<Vec<Arc<LocalSegment>>, StoreError> {
         let old_segments: Vec<_> = {
             let view = self.view.read();
-            view.closed
+            view.closed_segments
                 .iter()
-                .filter(|segment| segment.base >= offsets.start && segment.end <= offsets.end)
+                .filter(|segment| segment.base_offset >= offsets.start && segment.end <= offsets.end)
                 .cloned()
                 .collect()
         };
-        let matches_bounds = old_segments.first().is_some_and(|first| first.base == offsets.start)
+        let matches_bounds = old_segments.first().is_some_and(|first| first.base_offset == offsets.start)
             && old_segments.last().is_some_and(|last| last.end == offsets.end);
         if !matches_bounds {
             return Err(rejected(format_args!("{offsets:?} does not match the bounds of closed segments")));
@@ -115,7 +115,7 @@ impl LocalPartition {
         let mut emptied = Vec::new();
         for (number, replacement) in written.iter().enumerate() {
             // Each segment ends at the base of the next, and the last one at the end of the replaced range.
-            let end = written.get(number + 1).map_or(offsets.end, |next| next.base);
+            let end = written.get(number + 1).map_or(offsets.end, |next| next.base_offset);
             if replacement.batches_end < end {
                 emptied.push(replacement.batches_end..end);
             }
@@ -137,7 +137,7 @@ impl LocalPartition {
     /// Adds offsets to the `cleaned` file. It keeps those of the present segments, because the replacement may still fail.
     fn list_cleaned(&self, emptied: Vec<Range<Offset>>) -> io::Result<()> {
         let fs = &*self.shared.fs;
-        let segments = self.view.read().closed.clone();
+        let segments = self.view.read().closed_segments.clone();
         let mut ranges = match read_cleaned(fs, self.folder())? {
             Some(cleaned) => cleaned.0,
             None => gaps_after(fs, segments.iter().map(Arc::as_ref))?,
@@ -209,7 +209,7 @@ fn valid_header(batch: &[u8], allowed_offsets: Range<Offset>) -> Option<StoredBa
 }
 
 pub(super) struct ReplacementSegment {
-    pub(super) base: Offset,
+    pub(super) base_offset: Offset,
     /// The offset after the last batch.
     batches_end: Offset,
     file: Arc<dyn DataFile>,
@@ -218,17 +218,17 @@ pub(super) struct ReplacementSegment {
 }
 
 impl ReplacementSegment {
-    fn start(fs: &dyn FileSystem, claim: &mut SpaceClaim<'_>, folder: &Path, base: Offset) -> io::Result<Self> {
-        let path = file_path(folder, base, LOG_EXTENSION).with_added_extension(CLEANED_EXTENSION);
+    fn start(fs: &dyn FileSystem, claim: &mut SpaceClaim<'_>, folder: &Path, base_offset: Offset) -> io::Result<Self> {
+        let path = file_path(folder, base_offset, LOG_EXTENSION).with_added_extension(CLEANED_EXTENSION);
         let file = claim.write(0, || fs.create(&path))?;
-        Ok(Self { base, batches_end: base, file, len: 0, index: SegmentIndex::new(base) })
+        Ok(Self { base_offset, batches_end: base_offset, file, len: 0, index: SegmentIndex::new(base_offset) })
     }
 
     /// Whether the batch still fits into this segment. An empty segment takes any batch.
     fn has_room_for(&self, header: &StoredBatchHeader, max_bytes: u64) -> bool {
         let fits_file = self.len + header.size <= max_bytes;
         // The index stores offsets relative to the segment's base, in 32 bits.
-        let fits_index = header.last_offset - self.base <= i64::from(i32::MAX);
+        let fits_index = header.last_offset - self.base_offset <= i64::from(i32::MAX);
         self.len == 0 || (fits_file && fits_index)
     }
 
@@ -245,7 +245,7 @@ impl ReplacementSegment {
         self.file.sync_data()?;
         let EncodedIndex { offsets, times } = self.index.encode();
         for (extension, bytes) in [(INDEX_EXTENSION, offsets), (TIME_INDEX_EXTENSION, times)] {
-            let path = file_path(folder, self.base, extension).with_added_extension(CLEANED_EXTENSION);
+            let path = file_path(folder, self.base_offset, extension).with_added_extension(CLEANED_EXTENSION);
             claim.write(bytes.len() as u64, || {
                 let file = fs.create(&path)?;
                 file.write_bytes_at(0, &bytes)?;
@@ -259,20 +259,20 @@ impl ReplacementSegment {
 /// Completes a committed replacement. Steps that were done before a crash are skipped.
 pub(super) fn finish_swap(shared: &StoreContext, folder: &Path, swap: &SegmentSwap) -> io::Result<()> {
     let fs = &*shared.fs;
-    for base in &swap.remove {
+    for base_offset in &swap.old_base_offsets {
         for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
             // A new segment with the same base takes over this file name by the rename below. After a crash, that
             // rename may be done already, and removing the file would delete the new segment.
-            let is_replaced_by_rename = extension == LOG_EXTENSION && swap.put.contains(base);
+            let is_replaced_by_rename = extension == LOG_EXTENSION && swap.new_base_offsets.contains(base_offset);
             if !is_replaced_by_rename {
-                remove_if_exists(fs, &file_path(folder, *base, extension))?;
+                remove_if_exists(fs, &file_path(folder, *base_offset, extension))?;
             }
         }
     }
 
-    for base in &swap.put {
+    for base_offset in &swap.new_base_offsets {
         for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
-            let path = file_path(folder, *base, extension);
+            let path = file_path(folder, *base_offset, extension);
             let rename = || fs.rename(&path.with_added_extension(CLEANED_EXTENSION), &path);
             match shared.space.write(WritePurpose::Essential, 0, rename) {
                 Ok(()) => {}

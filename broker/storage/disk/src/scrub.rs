@@ -32,7 +32,7 @@ const MAX_DAMAGED_SEGMENTS: usize = 10_000;
 /// Smaller reads count as this size (bytes), because many small files cost a disk as much as a few large ones.
 const MIN_COUNTED_BYTES: u64 = 64 << 10;
 /// Where a new round starts: no segment has a smaller id.
-const FIRST_SEGMENT: SegmentId = (PartitionId { topic: Uuid::nil(), index: 0 }, 0);
+const FIRST_SEGMENT: SegmentId = SegmentId { partition: PartitionId { topic: Uuid::nil(), index: 0 }, base_offset: 0 };
 
 /// The store is being closed.
 struct ScrubStopped;
@@ -46,20 +46,19 @@ enum ScrubResult {
 
 /// The first batch of a segment that cannot be read.
 struct BadBatch {
-    /// The first unreadable offset.
-    from: Offset,
+    first_unreadable_offset: Offset,
     /// The byte at which the batch starts.
     position: u64,
     reason: String,
 }
 
 impl ScrubResult {
-    /// Classifies an error at the batch with the offset `from` and the byte `position`.
-    fn from_error(error: &io::Error, from: Offset, position: u64) -> Self {
+    /// Classifies an error at the batch with this offset and position.
+    fn from_error(error: &io::Error, first_unreadable_offset: Offset, position: u64) -> Self {
         if are_exhausted(error) {
             Self::Unread
         } else {
-            Self::Damaged(BadBatch { from, position, reason: error.to_string() })
+            Self::Damaged(BadBatch { first_unreadable_offset, position, reason: error.to_string() })
         }
     }
 }
@@ -69,10 +68,8 @@ pub(super) struct Scrubber {
     stopped: Mutex<bool>,
     wake: Condvar,
     round: Mutex<ScrubRound>,
-    /// When the progress was last stored.
-    stored_at: Mutex<Instant>,
-    /// The bytes that were read since the start of the process.
-    read: AtomicU64,
+    progress_stored_at: Mutex<Instant>,
+    read_bytes: AtomicU64,
 }
 
 impl Scrubber {
@@ -87,8 +84,8 @@ impl Scrubber {
             stopped: Mutex::new(false),
             wake: Condvar::new(),
             round: Mutex::new(round),
-            stored_at: Mutex::new(Instant::now()),
-            read: AtomicU64::new(0),
+            progress_stored_at: Mutex::new(Instant::now()),
+            read_bytes: AtomicU64::new(0),
         }
     }
 
@@ -101,7 +98,7 @@ impl Scrubber {
     pub(super) fn status(&self, table: &PartitionTable) -> ScrubStatus {
         let damaged = self.round.lock().damaged.clone();
         let damaged_segments = damaged.iter().filter(|damage| is_stored(table, damage)).count();
-        ScrubStatus { bytes: self.read.load(Ordering::Relaxed), damaged_segments }
+        ScrubStatus { bytes: self.read_bytes.load(Ordering::Relaxed), damaged_segments }
     }
 
     /// Runs the thread. It starts after `pause`, because other reads are more urgent at the start of the broker.
@@ -128,7 +125,9 @@ impl Scrubber {
     fn recheck_damaged_segments(&self, shared: &StoreContext, table: &PartitionTable) -> Result<(), ScrubStopped> {
         let damaged = self.round.lock().damaged.clone();
         for damage in damaged {
-            for segment in closed_segments(table, damage.id).iter().filter(|segment| segment.base == damage.base) {
+            for segment in
+                closed_segments(table, damage.id).iter().filter(|segment| segment.base_offset == damage.base_offset)
+            {
                 self.scrub_segment(shared, table, damage.id, segment)?;
             }
         }
@@ -137,7 +136,7 @@ impl Scrubber {
 
     /// Checks the remaining segments of the current round, or waits for the next round and checks all.
     fn run_round(&self, shared: &StoreContext, table: &PartitionTable) -> Result<(), ScrubStopped> {
-        let (resume_partition, resume_offset) = self.next_segment(shared, table)?;
+        let SegmentId { partition: resume_partition, base_offset: resume_offset } = self.next_segment(shared, table)?;
         let mut ids: Vec<_> = table.lock().keys().copied().filter(|id| *id >= resume_partition).collect();
         ids.sort_unstable();
 
@@ -147,7 +146,7 @@ impl Scrubber {
         }
 
         // A round without a next segment is complete.
-        self.round.lock().next = None;
+        self.round.lock().next_segment = None;
         self.store_progress(shared);
         Ok(())
     }
@@ -160,10 +159,10 @@ impl Scrubber {
         id: PartitionId,
         min_base: Offset,
     ) -> Result<(), ScrubStopped> {
-        for segment in closed_segments(table, id).iter().filter(|segment| segment.base >= min_base) {
+        for segment in closed_segments(table, id).iter().filter(|segment| segment.base_offset >= min_base) {
             self.scrub_segment(shared, table, id, segment)?;
-            self.round.lock().next = Some((id, segment.end));
-            if self.stored_at.lock().elapsed() >= PROGRESS_INTERVAL {
+            self.round.lock().next_segment = Some(SegmentId { partition: id, base_offset: segment.end });
+            if self.progress_stored_at.lock().elapsed() >= PROGRESS_INTERVAL {
                 self.store_progress(shared);
             }
         }
@@ -176,7 +175,7 @@ impl Scrubber {
         loop {
             let now = shared.clock.now_ms();
             let mut round = self.round.lock();
-            if let Some(next_segment) = round.next {
+            if let Some(next_segment) = round.next_segment {
                 return Ok(next_segment);
             }
 
@@ -210,9 +209,11 @@ impl Scrubber {
     fn forget_damage(&self, id: PartitionId, segment: &LocalSegment) {
         let mut round = self.round.lock();
         let previous_count = round.damaged.len();
-        round.damaged.retain(|damage| damage.segment_id() != (id, segment.base));
+        round
+            .damaged
+            .retain(|damage| damage.segment_id() != SegmentId { partition: id, base_offset: segment.base_offset });
         if round.damaged.len() < previous_count {
-            let path = file_path(segment.folder(), segment.base, LOG_EXTENSION);
+            let path = file_path(segment.folder(), segment.base_offset, LOG_EXTENSION);
             tracing::info!(segment = %path.display(), "damaged segment repaired");
         }
     }
@@ -227,13 +228,13 @@ impl Scrubber {
         segment: &LocalSegment,
         bad_batch: BadBatch,
     ) {
-        let damage = DamagedSegment { id, base: segment.base, end: segment.end, len: segment.len };
+        let damage = DamagedSegment { id, base_offset: segment.base_offset, end: segment.end, len: segment.len };
         // Retention or compaction may have removed the segment during the read.
         if !is_stored_now(table, &damage) {
             return;
         }
 
-        let BadBatch { from, position, reason } = bad_batch;
+        let BadBatch { first_unreadable_offset: from, position, reason } = bad_batch;
         let until = self.next_readable_offset(shared, segment, position);
         let mut round = self.round.lock();
         let is_listed = round.damaged.iter().any(|other| other.segment_id() == damage.segment_id());
@@ -243,7 +244,7 @@ impl Scrubber {
         round.damaged.push(damage);
         drop(round);
 
-        let path = file_path(segment.folder(), segment.base, LOG_EXTENSION);
+        let path = file_path(segment.folder(), segment.base_offset, LOG_EXTENSION);
         tracing::error!(
             topic = %id.topic, partition = id.index, segment = %path.display(), byte = position, from, until, reason,
             "segment damaged: consumers cannot read the offsets from `from` to before `until`"
@@ -253,10 +254,10 @@ impl Scrubber {
 
     fn read_segment(&self, shared: &StoreContext, segment: &LocalSegment) -> Result<ScrubResult, ScrubStopped> {
         let mut position = 0;
-        let mut next_offset = segment.base;
+        let mut next_offset = segment.base_offset;
 
         // The page cache is bypassed, because it would hide damage on the disk.
-        let file = match shared.fs.open_uncached(&file_path(segment.folder(), segment.base, LOG_EXTENSION)) {
+        let file = match shared.fs.open_uncached(&file_path(segment.folder(), segment.base_offset, LOG_EXTENSION)) {
             Ok(file) => ThrottledFile { file, scrubber: self },
             Err(error) => return Ok(ScrubResult::from_error(&error, next_offset, position)),
         };
@@ -271,7 +272,11 @@ impl Scrubber {
                 // The batch is incomplete or damaged, or its offsets are out of order.
                 Ok(_) => {
                     let reason = "no valid record batch".to_owned();
-                    return Ok(ScrubResult::Damaged(BadBatch { from: next_offset, position, reason }));
+                    return Ok(ScrubResult::Damaged(BadBatch {
+                        first_unreadable_offset: next_offset,
+                        position,
+                        reason,
+                    }));
                 }
                 // `ThrottledFile` fails its reads when the store is closed. That is no damage.
                 Err(_) if *self.stopped.lock() => return Err(ScrubStopped),
@@ -287,7 +292,7 @@ impl Scrubber {
             return segment.end;
         };
         match open_segment.next_after(position) {
-            Ok(Some(entry)) => segment.base + i64::from(entry.relative),
+            Ok(Some(entry)) => segment.base_offset + i64::from(entry.relative_offset),
             Ok(None) | Err(_) => segment.end,
         }
     }
@@ -307,7 +312,7 @@ impl Scrubber {
 
     fn store_progress(&self, shared: &StoreContext) {
         let round = self.round.lock().encode();
-        *self.stored_at.lock() = Instant::now();
+        *self.progress_stored_at.lock() = Instant::now();
 
         let write = || write_checksummed(&*shared.fs, &shared.data.join(SCRUB_FILE), &round);
         if let Err(error) = shared.space.write(WritePurpose::Maintenance, round.len() as u64, write) {
@@ -320,7 +325,7 @@ impl Scrubber {
 fn begin_round(round: &mut ScrubRound, table: &PartitionTable, now_ms: i64) {
     round.damaged.retain(|damage| is_stored(table, damage));
     round.began_ms = now_ms;
-    round.next = Some(FIRST_SEGMENT);
+    round.next_segment = Some(FIRST_SEGMENT);
 }
 
 fn is_next_round_due(last_round: &ScrubRound, now_ms: i64) -> bool {
@@ -333,7 +338,7 @@ fn is_next_round_due(last_round: &ScrubRound, now_ms: i64) -> bool {
 fn closed_segments(table: &PartitionTable, id: PartitionId) -> Vec<Arc<LocalSegment>> {
     let entry = table.lock().get(&id).cloned();
     let handle = entry.and_then(|entry| entry.last_opening.lock().handle.clone());
-    handle.map(|handle| handle.view.read().closed.clone()).unwrap_or_default()
+    handle.map(|handle| handle.view.read().closed_segments.clone()).unwrap_or_default()
 }
 
 /// Whether a damaged segment is still part of its partition. A partition that is not open cannot lose segments, so the
@@ -342,15 +347,15 @@ fn is_stored(table: &PartitionTable, damage: &DamagedSegment) -> bool {
     let Some(entry) = table.lock().get(&damage.id).cloned() else { return false };
     let Some(handle) = entry.last_opening.lock().handle.clone() else { return true };
     let view = handle.view.read();
-    view.closed
-        .iter()
-        .any(|segment| segment.base == damage.base && segment.end == damage.end && segment.len == damage.len)
+    view.closed_segments.iter().any(|segment| {
+        segment.base_offset == damage.base_offset && segment.end == damage.end && segment.len == damage.len
+    })
 }
 
 /// Checks like [`is_stored`], but first waits for a running change of the partition's files.
 fn is_stored_now(table: &PartitionTable, damage: &DamagedSegment) -> bool {
     let Some(entry) = table.lock().get(&damage.id).cloned() else { return false };
-    let _structure = entry.structure.lock();
+    let _structure = entry.structure_lock.lock();
     is_stored(table, damage)
 }
 
@@ -367,7 +372,7 @@ impl ReadFile for ThrottledFile<'_> {
 
     fn read_at(&self, position: u64, buffer: &mut [u8], mode: ReadMode) -> io::Result<usize> {
         let read_len = self.file.read_at(position, buffer, mode)?;
-        self.scrubber.read.fetch_add(read_len as u64, Ordering::Relaxed);
+        self.scrubber.read_bytes.fetch_add(read_len as u64, Ordering::Relaxed);
 
         let counted_bytes = (read_len as u64).max(MIN_COUNTED_BYTES);
         let pause = Duration::from_secs_f64(counted_bytes as f64 / self.scrubber.bytes_per_second.get() as f64);

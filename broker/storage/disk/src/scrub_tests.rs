@@ -62,7 +62,7 @@ async fn damage_is_reported_until_it_is_repaired_or_deleted() {
     flip(&logs(&folder, id)[2]);
     flip(&logs(&folder, id)[4]);
     store.start_scrubber(FAST, Duration::ZERO).expect("started");
-    until("the round is complete", || stored(&folder).is_some_and(|round| round.next.is_none())).await;
+    until("the round is complete", || stored(&folder).is_some_and(|round| round.next_segment.is_none())).await;
     assert_eq!(damaged(&store), 2);
     store.close().await.expect("closed");
 
@@ -97,7 +97,7 @@ async fn round_continues_after_a_restart() {
     let store = open(settings(&folder));
     store.open(id, options(1)).await.expect("opened");
     store.start_scrubber(FAST, Duration::ZERO).expect("started");
-    until("the round is complete", || stored(&folder).is_some_and(|round| round.next.is_none())).await;
+    until("the round is complete", || stored(&folder).is_some_and(|round| round.next_segment.is_none())).await;
     let read = store.scrub_status().bytes;
     assert!((1..=size * (SEGMENTS as u64 - 2)).contains(&read), "{read} bytes were read after the restart");
     store.close().await.expect("closed");
@@ -113,7 +113,7 @@ async fn gap_of_a_mirror_is_damage_only_if_its_batch_is() {
     // The first segment has only a wide gap.
     flip(&logs(&folder, id)[0]);
     store.start_scrubber(FAST, Duration::ZERO).expect("started");
-    until("the round is complete", || stored(&folder).is_some_and(|round| round.next.is_none())).await;
+    until("the round is complete", || stored(&folder).is_some_and(|round| round.next_segment.is_none())).await;
     assert_eq!(damaged(&store), 1);
     store.close().await.expect("closed");
 }

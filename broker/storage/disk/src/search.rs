@@ -24,11 +24,14 @@ pub(super) struct SearchSpan<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SearchResult {
     /// The read gets `len` bytes from `position` on, and the next read starts at `next_offset`.
-    Batches { position: u64, len: usize, next_offset: Offset },
+    Batches {
+        position: u64,
+        len: usize,
+        next_offset: Offset,
+    },
     /// The next batch is too large, or not before the end of the requested range.
-    Nothing,
-    /// All batches are before the requested offset.
-    Past,
+    NextBatchOutsideLimits,
+    AllBeforeOffset,
 }
 
 impl SearchResult {
@@ -109,14 +112,14 @@ pub(super) fn locate(
 ) -> io::Result<SearchResult> {
     let mut scanner = HeaderScanner::new(span.file, span.len, mode);
     let Some((start_position, first_batch)) = find_first_batch(&mut scanner, span, from)? else {
-        return Ok(SearchResult::Past);
+        return Ok(SearchResult::AllBeforeOffset);
     };
 
     let first_batch_end = start_position + first_batch.size;
     let max_end_position = start_position.saturating_add(read.max_bytes as u64);
     let is_too_large = first_batch_end > max_end_position && !read.at_least_one;
     if first_batch.last_offset >= read.until || is_too_large {
-        return Ok(SearchResult::Nothing);
+        return Ok(SearchResult::NextBatchOutsideLimits);
     }
 
     // If the whole rest of the segment fits, no more headers have to be read.

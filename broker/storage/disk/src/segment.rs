@@ -1,7 +1,7 @@
 //! Closed segments, which take no more appends.
 //!
 //! A segment's files are opened at the first read, and the [`OpenSegmentCache`] keeps them
-//! open for further reads. A *position* is a byte in a segment's file.
+//! open for further reads.
 
 use std::collections::VecDeque;
 use std::io;
@@ -30,8 +30,8 @@ pub(super) const INDEX_EXTENSION: &str = "index";
 pub(super) const TIME_INDEX_EXTENSION: &str = "timeindex";
 
 /// The path of a segment's file: `<folder>/<base offset, 20 digits>.<extension>`.
-pub(super) fn file_path(folder: &Path, base: Offset, extension: &str) -> PathBuf {
-    folder.join(format!("{base:020}.{extension}"))
+pub(super) fn file_path(folder: &Path, base_offset: Offset, extension: &str) -> PathBuf {
+    folder.join(format!("{base_offset:020}.{extension}"))
 }
 
 /// Base offset in a file name of [`file_path`]; `None` for another extension.
@@ -40,8 +40,8 @@ pub(super) fn base_of(name: &str, extension: &str) -> Option<Offset> {
     if digits.len() != 20 {
         return None;
     }
-    let base: Offset = digits.parse().ok()?;
-    if base >= 0 { Some(base) } else { None }
+    let base_offset: Offset = digits.parse().ok()?;
+    if base_offset >= 0 { Some(base_offset) } else { None }
 }
 
 pub(super) fn damage_error(what: impl std::fmt::Display) -> io::Error {
@@ -50,7 +50,7 @@ pub(super) fn damage_error(what: impl std::fmt::Display) -> io::Error {
 
 /// A closed segment.
 pub(super) struct LocalSegment {
-    pub(super) base: Offset,
+    pub(super) base_offset: Offset,
     /// Base offset of the next segment.
     pub(super) end: Offset,
     pub(super) len: u64,
@@ -59,9 +59,9 @@ pub(super) struct LocalSegment {
     pub(super) is_preallocated: bool,
     folder: PathBuf,
     /// The index, until its files are durable.
-    memory: Mutex<Option<Arc<SegmentIndex>>>,
+    unwritten_index: Mutex<Option<Arc<SegmentIndex>>>,
     /// The open files, for as long as a reader or the [`OpenSegmentCache`] holds them.
-    opened: Mutex<Weak<OpenSegment>>,
+    open_files: Mutex<Weak<OpenSegment>>,
 }
 
 /// The open file of a closed segment, and its index.
@@ -79,36 +79,45 @@ impl LocalSegment {
     /// A segment that was just closed, with its index in memory.
     pub(super) fn closed(folder: &Path, end: Offset, len: u64, index: Arc<SegmentIndex>) -> Self {
         Self {
-            base: index.base(),
+            base_offset: index.base_offset(),
             end,
             len,
             max_timestamp: index.max_timestamp(),
             is_preallocated: false,
             folder: folder.to_owned(),
-            memory: Mutex::new(Some(index)),
-            opened: Mutex::new(Weak::new()),
+            unwritten_index: Mutex::new(Some(index)),
+            open_files: Mutex::new(Weak::new()),
         }
     }
 
     /// A segment on the disk. Its index is built again if the index files are missing or damaged.
-    pub(super) fn load(fs: &dyn FileSystem, folder: &Path, base: Offset, end: Offset) -> io::Result<Self> {
-        let file = fs.open(&file_path(folder, base, LOG_EXTENSION))?;
+    pub(super) fn load(fs: &dyn FileSystem, folder: &Path, base_offset: Offset, end: Offset) -> io::Result<Self> {
+        let file = fs.open(&file_path(folder, base_offset, LOG_EXTENSION))?;
         let len = file.size()?;
 
         // Only the largest timestamp is read now. The files are checked at the first read of the segment.
         let stored_timestamp =
-            fs.open(&file_path(folder, base, TIME_INDEX_EXTENSION)).and_then(|times| newest_timestamp(&*times));
+            fs.open(&file_path(folder, base_offset, TIME_INDEX_EXTENSION)).and_then(|times| newest_timestamp(&*times));
         let (rebuilt_index, max_timestamp) = match stored_timestamp {
             Ok(timestamp) => (None, timestamp),
             Err(_) => {
-                let index = Arc::new(index_of(&*file, base, len)?);
+                let index = Arc::new(index_of(&*file, base_offset, len)?);
                 (Some(index.clone()), index.max_timestamp())
             }
         };
 
-        let memory = Mutex::new(rebuilt_index);
-        let opened = Mutex::new(Weak::new());
-        Ok(Self { base, end, len, max_timestamp, is_preallocated: false, folder: folder.to_owned(), memory, opened })
+        let unwritten_index = Mutex::new(rebuilt_index);
+        let open_files = Mutex::new(Weak::new());
+        Ok(Self {
+            base_offset,
+            end,
+            len,
+            max_timestamp,
+            is_preallocated: false,
+            folder: folder.to_owned(),
+            unwritten_index,
+            open_files,
+        })
     }
 
     /// Opens the files for reads. With [`ReadMode::CacheOnly`], returns `WouldBlock` unless they are open already.
@@ -119,9 +128,9 @@ impl LocalSegment {
         mode: ReadMode,
     ) -> io::Result<Arc<OpenSegment>> {
         let mut weak_segment = match mode {
-            ReadMode::Blocking => self.opened.lock(),
+            ReadMode::Blocking => self.open_files.lock(),
             // Another reader may hold the lock while it waits for the disk.
-            ReadMode::CacheOnly => self.opened.try_lock().ok_or(io::ErrorKind::WouldBlock)?,
+            ReadMode::CacheOnly => self.open_files.try_lock().ok_or(io::ErrorKind::WouldBlock)?,
         };
         if let Some(open_segment) = weak_segment.upgrade() {
             return Ok(open_segment);
@@ -130,7 +139,7 @@ impl LocalSegment {
             return Err(io::ErrorKind::WouldBlock.into());
         }
 
-        let file = fs.open(&file_path(&self.folder, self.base, LOG_EXTENSION))?;
+        let file = fs.open(&file_path(&self.folder, self.base_offset, LOG_EXTENSION))?;
         let index = self.load_index(fs, &*file)?;
         let open_segment = Arc::new(OpenSegment { file, index });
         *weak_segment = Arc::downgrade(&open_segment);
@@ -141,9 +150,9 @@ impl LocalSegment {
     /// Takes the files out of the cache, so that they are closed when the running reads end. A deleted file keeps its disk
     /// space until then.
     pub(super) fn close_files(&self, cache: &OpenSegmentCache) {
-        let open_segment = self.opened.lock().upgrade();
+        let open_segment = self.open_files.lock().upgrade();
         if let Some(open_segment) = open_segment {
-            cache.cache.lock().retain(|cached| !Arc::ptr_eq(cached, &open_segment));
+            cache.segments.lock().retain(|cached| !Arc::ptr_eq(cached, &open_segment));
         }
     }
 
@@ -153,23 +162,23 @@ impl LocalSegment {
         if let Some(index) = self.unwritten_index() {
             return Ok(IndexSource::Memory(index));
         }
-        if let Some(files) = open_index(fs, &self.folder, self.base, self.len) {
+        if let Some(files) = open_index(fs, &self.folder, self.base_offset, self.len) {
             return Ok(IndexSource::Files(files));
         }
 
-        let index = Arc::new(index_of(log_file, self.base, self.len)?);
-        *self.memory.lock() = Some(index.clone());
+        let index = Arc::new(index_of(log_file, self.base_offset, self.len)?);
+        *self.unwritten_index.lock() = Some(index.clone());
         Ok(IndexSource::Memory(index))
     }
 
     /// The index, if its files are not written yet.
     pub(super) fn unwritten_index(&self) -> Option<Arc<SegmentIndex>> {
-        self.memory.lock().clone()
+        self.unwritten_index.lock().clone()
     }
 
     /// The index files have to be durable.
     pub(super) fn drop_index_from_memory(&self) {
-        self.memory.lock().take();
+        self.unwritten_index.lock().take();
     }
 
     pub(super) fn folder(&self) -> &Path {
@@ -205,15 +214,15 @@ impl OpenSegment {
 }
 
 /// Opens a segment's index files. Returns `None` if they are missing, unreadable or damaged.
-fn open_index(fs: &dyn FileSystem, folder: &Path, base: Offset, len: u64) -> Option<IndexFiles> {
-    let offsets = fs.open(&file_path(folder, base, INDEX_EXTENSION)).ok()?;
-    let times = fs.open(&file_path(folder, base, TIME_INDEX_EXTENSION)).ok()?;
-    IndexFiles::open(base, offsets, times, len).ok()?
+fn open_index(fs: &dyn FileSystem, folder: &Path, base_offset: Offset, len: u64) -> Option<IndexFiles> {
+    let offsets = fs.open(&file_path(folder, base_offset, INDEX_EXTENSION)).ok()?;
+    let times = fs.open(&file_path(folder, base_offset, TIME_INDEX_EXTENSION)).ok()?;
+    IndexFiles::open(base_offset, offsets, times, len).ok()?
 }
 
 /// Builds an index from batch headers.
-pub(super) fn index_of(file: &dyn DataFile, base: Offset, len: u64) -> io::Result<SegmentIndex> {
-    let mut index = SegmentIndex::new(base);
+pub(super) fn index_of(file: &dyn DataFile, base_offset: Offset, len: u64) -> io::Result<SegmentIndex> {
+    let mut index = SegmentIndex::new(base_offset);
     extend_index(&mut index, file, 0, len)?;
     Ok(index)
 }
@@ -228,7 +237,7 @@ pub(super) fn extend_index(
     let mut scanner = HeaderScanner::new(file, len, ReadMode::Blocking);
     while position < len {
         let Some(header) = scanner.header(position)? else {
-            return Err(damage_error(format_args!("no batch at byte {position} of segment {}", index.base())));
+            return Err(damage_error(format_args!("no batch at byte {position} of segment {}", index.base_offset())));
         };
         index.add(&header, position);
         position += header.size;
@@ -238,21 +247,21 @@ pub(super) fn extend_index(
 
 /// Keeps the files of recently read segments open.
 pub(super) struct OpenSegmentCache {
-    cache: Mutex<VecDeque<Arc<OpenSegment>>>,
+    segments: Mutex<VecDeque<Arc<OpenSegment>>>,
     limit: usize,
 }
 
 impl Default for OpenSegmentCache {
     fn default() -> Self {
         let affordable_segments = Descriptors::now().limit / DESCRIPTOR_LIMIT_PER_OPEN_SEGMENT;
-        Self { cache: Mutex::default(), limit: MAX_OPEN_SEGMENTS.min(affordable_segments) as usize }
+        Self { segments: Mutex::default(), limit: MAX_OPEN_SEGMENTS.min(affordable_segments) as usize }
     }
 }
 
 impl OpenSegmentCache {
     /// Adds a segment, and evicts the oldest one if the cache is full.
     fn keep(&self, segment: Arc<OpenSegment>) {
-        let mut cache = self.cache.lock();
+        let mut cache = self.segments.lock();
         if cache.len() >= self.limit {
             cache.pop_front();
         }

@@ -30,7 +30,7 @@ pub(super) fn wait_until_idle(threads: Vec<thread::JoinHandle<()>>, entries: &[A
     }
     // Taking each lock once waits for running changes of files.
     for entry in entries {
-        drop(entry.structure.lock());
+        drop(entry.structure_lock.lock());
     }
 }
 

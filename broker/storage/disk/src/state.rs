@@ -14,8 +14,7 @@ use uuid::Uuid;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogPosition {
     pub(super) offset: Offset,
-    /// Base offset of the segment.
-    pub(super) base: Offset,
+    pub(super) base_offset: Offset,
     /// Byte in the segment at which the batch with `offset` starts or will start.
     pub(super) position: u64,
 }
@@ -35,24 +34,25 @@ pub(super) struct PartitionState {
 /// Content of the `swap` file, which commits a replacement of segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SegmentSwap {
-    /// Base offsets of the replaced segments.
-    pub(super) remove: Vec<Offset>,
-    /// Base offsets of the new segments, which were written beside them.
-    pub(super) put: Vec<Offset>,
+    pub(super) old_base_offsets: Vec<Offset>,
+    pub(super) new_base_offsets: Vec<Offset>,
 }
 
 /// Content of the `cleaned` file, which [`super::missing`] explains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct CleanedOffsets(pub(super) Vec<Range<Offset>>);
 
-/// A segment, by its partition and base offset.
-pub(super) type SegmentId = (PartitionId, Offset);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SegmentId {
+    pub(super) partition: PartitionId,
+    pub(super) base_offset: Offset,
+}
 
 /// A closed segment that does not have its original bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DamagedSegment {
     pub(super) id: PartitionId,
-    pub(super) base: Offset,
+    pub(super) base_offset: Offset,
     /// Base offset of the next segment.
     pub(super) end: Offset,
     pub(super) len: u64,
@@ -60,7 +60,7 @@ pub(super) struct DamagedSegment {
 
 impl DamagedSegment {
     pub(super) fn segment_id(&self) -> SegmentId {
-        (self.id, self.base)
+        SegmentId { partition: self.id, base_offset: self.base_offset }
     }
 }
 
@@ -70,7 +70,7 @@ pub(super) struct ScrubRound {
     /// Start of the round (milliseconds since 1970).
     pub(super) began_ms: i64,
     /// Where the round continues; `None` if it is complete.
-    pub(super) next: Option<SegmentId>,
+    pub(super) next_segment: Option<SegmentId>,
     pub(super) damaged: Vec<DamagedSegment>,
 }
 
@@ -105,7 +105,7 @@ impl<'a> FieldReader<'a> {
     fn segment_id(&mut self) -> Option<SegmentId> {
         let topic = Uuid::from_slice(self.take(16)?).ok()?;
         let index = i32::from_be_bytes(self.take(4)?.try_into().ok()?);
-        Some((PartitionId { topic, index }, self.i64()?))
+        Some(SegmentId { partition: PartitionId { topic, index }, base_offset: self.i64()? })
     }
 
     fn offsets(&mut self) -> Option<Vec<Offset>> {
@@ -119,10 +119,10 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-fn put_segment_id(out: &mut Vec<u8>, (id, base): &SegmentId) {
+fn put_segment_id(out: &mut Vec<u8>, SegmentId { partition: id, base_offset }: &SegmentId) {
     out.extend_from_slice(id.topic.as_bytes());
     out.extend_from_slice(&id.index.to_be_bytes());
-    out.extend_from_slice(&base.to_be_bytes());
+    out.extend_from_slice(&base_offset.to_be_bytes());
 }
 
 impl ScrubRound {
@@ -134,7 +134,7 @@ impl ScrubRound {
             out.extend_from_slice(&damage.end.to_be_bytes());
             out.extend_from_slice(&damage.len.to_be_bytes());
         }
-        if let Some(next) = &self.next {
+        if let Some(next) = &self.next_segment {
             put_segment_id(&mut out, next);
         }
         out
@@ -147,12 +147,12 @@ impl ScrubRound {
         let mut damaged = Vec::new();
         let damaged_count = fields.len()?;
         for _ in 0..damaged_count {
-            let (id, base) = fields.segment_id()?;
-            damaged.push(DamagedSegment { id, base, end: fields.i64()?, len: fields.i64()? as u64 });
+            let SegmentId { partition: id, base_offset } = fields.segment_id()?;
+            damaged.push(DamagedSegment { id, base_offset, end: fields.i64()?, len: fields.i64()? as u64 });
         }
 
         let next = if fields.is_at_end() { None } else { Some(fields.segment_id()?) };
-        fields.is_at_end().then_some(Self { began_ms, next, damaged })
+        fields.is_at_end().then_some(Self { began_ms, next_segment: next, damaged })
     }
 }
 
@@ -162,7 +162,7 @@ impl PartitionState {
         let numbers = [
             self.log_start,
             self.checkpoint.offset,
-            self.checkpoint.base,
+            self.checkpoint.base_offset,
             self.checkpoint.position as i64,
             self.state_end,
             self.entries.len() as i64,
@@ -182,7 +182,7 @@ impl PartitionState {
         let mut fields = FieldReader(bytes);
         let log_start = fields.i64()?;
         let offset = fields.i64()?;
-        let base = fields.i64()?;
+        let base_offset = fields.i64()?;
         let position = u64::try_from(fields.i64()?).ok()?;
         let state_end = fields.i64()?;
 
@@ -192,8 +192,8 @@ impl PartitionState {
             entries.push(StateEntry { key: fields.bytes()?, value: fields.bytes()? });
         }
 
-        let checkpoint = LogPosition { offset, base, position };
-        let is_valid = fields.is_at_end() && (0..=offset).contains(&base);
+        let checkpoint = LogPosition { offset, base_offset, position };
+        let is_valid = fields.is_at_end() && (0..=offset).contains(&base_offset);
         is_valid.then_some(PartitionState { log_start, checkpoint, state_end, entries })
     }
 }
@@ -201,10 +201,10 @@ impl PartitionState {
 impl SegmentSwap {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        for list in [&self.remove, &self.put] {
+        for list in [&self.old_base_offsets, &self.new_base_offsets] {
             out.extend_from_slice(&(list.len() as u32).to_be_bytes());
-            for base in list {
-                out.extend_from_slice(&base.to_be_bytes());
+            for base_offset in list {
+                out.extend_from_slice(&base_offset.to_be_bytes());
             }
         }
         out
@@ -212,7 +212,7 @@ impl SegmentSwap {
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader(bytes);
-        let swap = SegmentSwap { remove: fields.offsets()?, put: fields.offsets()? };
+        let swap = SegmentSwap { old_base_offsets: fields.offsets()?, new_base_offsets: fields.offsets()? };
         fields.is_at_end().then_some(swap)
     }
 }
@@ -264,32 +264,42 @@ mod tests {
 
     use super::*;
 
+    fn random_segment(random: &mut impl RngExt) -> SegmentId {
+        let partition = PartitionId { topic: Uuid::from_u128(random.random()), index: random.random() };
+        SegmentId { partition, base_offset: random.random() }
+    }
+
     #[test]
     fn scrub_round_round_trips_and_truncated_input_is_refused() {
         let mut random = lockgate_seed::rng(3);
         for _ in 0..200 {
-            let mut place = || -> SegmentId {
-                let id = PartitionId { topic: Uuid::from_u128(random.random()), index: random.random() };
-                (id, random.random())
-            };
-            let damage = |(id, base)| DamagedSegment { id, base, end: base ^ 5, len: 7 };
-            let damaged: Vec<_> = (0..place().1 as u64 % 4).map(|_| damage(place())).collect();
-            let next = Some(place()).filter(|(id, _)| id.index % 2 == 0);
-            let round = ScrubRound { began_ms: place().1, next, damaged };
+            let mut damaged = Vec::new();
+            for _ in 0..random.random_range(0..4) {
+                let SegmentId { partition: id, base_offset } = random_segment(&mut random);
+                damaged.push(DamagedSegment { id, base_offset, end: random.random(), len: random.random() });
+            }
+            let next_segment = if random.random_bool(0.5) { Some(random_segment(&mut random)) } else { None };
+            let round = ScrubRound { began_ms: random.random(), next_segment, damaged };
+
             let bytes = round.encode();
             assert_eq!(ScrubRound::decode(&bytes), Some(round.clone()));
             for cut in 0..bytes.len() {
                 // Without the last field, the bytes are those of a complete round.
                 let found = ScrubRound::decode(&bytes[..cut]);
-                assert!(found.is_none_or(|found| found == ScrubRound { next: None, ..round.clone() }), "cut at {cut}");
+                assert!(
+                    found.is_none_or(|found| found == ScrubRound { next_segment: None, ..round.clone() }),
+                    "cut at {cut}"
+                );
             }
         }
     }
 
     #[test]
     fn checkpoint_outside_its_segment_is_refused() {
-        for (offset, base, is_valid) in [(5, 5, true), (4, 5, false), (i64::MIN, 1, false), (i64::MAX, -1, false)] {
-            let checkpoint = LogPosition { offset, base, position: 0 };
+        for (offset, base_offset, is_valid) in
+            [(5, 5, true), (4, 5, false), (i64::MIN, 1, false), (i64::MAX, -1, false)]
+        {
+            let checkpoint = LogPosition { offset, base_offset, position: 0 };
             let state = PartitionState { checkpoint, ..PartitionState::default() };
             assert_eq!(PartitionState::decode(&state.encode()).is_some(), is_valid, "{checkpoint:?}");
         }

@@ -21,6 +21,10 @@ use super::fault::FaultFs;
 use super::fs::RealFs;
 use super::{Durability, LocalSettings, LocalStore, folder_name};
 
+const LARGE_SEGMENT_BYTES: u64 = 1 << 20;
+const NO_RESERVE: u64 = 0;
+const LARGE_DISK_BYTES: u64 = 1 << 30;
+
 pub(super) fn settings(folder: &TempDir) -> LocalSettings {
     LocalSettings { path: folder.path().join("data"), durability: Durability::Fsync, reserve_bytes: 0 }
 }
@@ -46,7 +50,7 @@ struct OnFaultDisk(FaultFs);
 
 impl StoreFixture for OnFaultDisk {
     fn open(&self) -> BoxFuture<'_, Arc<dyn Store>> {
-        async move { on_disk(&self.0, 0) as Arc<dyn Store> }.boxed()
+        async move { on_disk(&self.0, NO_RESERVE) as Arc<dyn Store> }.boxed()
     }
 }
 
@@ -63,13 +67,13 @@ pub(super) async fn created(store: &LocalStore, segment_bytes: u64) -> (Partitio
 
 /// Appends one-record batches until the log ends at `to`, and waits until they are durable.
 pub(super) async fn fill(handle: &dyn PartitionStore, from: i64, to: i64) -> Vec<Bytes> {
-    let made: Vec<_> = (from..to).map(|offset| batch(offset, 1, offset, 50)).collect();
-    for batch in &made {
+    let appended_batches: Vec<_> = (from..to).map(|offset| batch(offset, 1, offset, 50)).collect();
+    for batch in &appended_batches {
         append(handle, batch, FlushTiming::Soon).expect("appended");
     }
     handle.flush();
     wait_durable(handle, to).await;
-    made
+    appended_batches
 }
 
 pub(super) fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
@@ -91,7 +95,7 @@ async fn conforms_in_page_cache_mode() {
 
 #[tokio::test]
 async fn conforms_on_the_simulated_disk() {
-    conformance::run(|| OnFaultDisk(FaultFs::new(1 << 30))).await;
+    conformance::run(|| OnFaultDisk(FaultFs::new(LARGE_DISK_BYTES))).await;
 }
 
 #[tokio::test]
@@ -101,7 +105,7 @@ async fn page_cache_mode_does_not_flush_for_waiting_producers() {
     let rounds = Arc::new(AtomicUsize::new(0));
     let counted = rounds.clone();
     store.observe_flushes(move |_| _ = counted.fetch_add(1, Ordering::Relaxed));
-    let (_, (handle, _)) = created(&store, 1 << 20).await;
+    let (_, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
     for offset in 0..200 {
         append(&*handle, &batch(offset, 1, offset, 50), FlushTiming::Now).expect("appended");
         handle.flush();
@@ -140,29 +144,38 @@ pub(super) async fn kill(store: Arc<LocalStore>, handle: Arc<dyn PartitionStore>
 
 #[tokio::test]
 async fn recovery_of_a_cut_log_keeps_all_complete_batches() {
+    const BATCHES: i64 = 60;
     let folder = temp();
     let mut random = lockgate_seed::rng(7);
     for round in 0..30 {
         let store = open(settings(&folder));
-        let (id, (handle, _)) = created(&store, 1 << 20).await;
-        let made = fill(&*handle, 0, 60).await;
+        let (id, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
+        let batches = fill(&*handle, 0, BATCHES).await;
+        let batch_len = batches[0].len() as u64;
         kill(store, handle).await;
-        let place = folder.path().join("data/partitions").join(folder_name(id));
+
         // Without a new segment, a checkpoint or a close, all records are after the checkpoint.
-        let log = files(&place, "log").pop().expect("a segment");
-        let len = fs::metadata(&log).expect("metadata").len();
-        let to = random.random_range(0..len);
-        let file = fs::OpenOptions::new().write(true).open(&log).expect("opened");
-        file.set_len(to).expect("cut");
+        let partition_folder = folder.path().join("data/partitions").join(folder_name(id));
+        let segment = files(&partition_folder, "log").pop().expect("a segment");
+        let cut_len = random.random_range(0..fs::metadata(&segment).expect("metadata").len());
+        let file = fs::OpenOptions::new().write(true).open(&segment).expect("opened");
+        file.set_len(cut_len).expect("cut");
+
         let store = open(settings(&folder));
-        let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("a torn tail is not damage");
-        let size = made[0].len() as u64;
-        let base: i64 = log.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).expect("a base offset");
-        assert_eq!(loaded.end, base + (to / size) as i64, "round {round}: all complete batches are kept");
-        let kept = made[..loaded.end as usize].concat();
-        assert!(read_all(&*handle, 0, loaded.end, 1 << 20).await == kept, "round {round}: the batches are unchanged");
-        let torn: u64 = files(&place, "cut").iter().map(|cut| fs::metadata(cut).expect("metadata").len()).sum();
-        assert_eq!(torn, to % size, "round {round}: the cut bytes are kept in a separate file");
+        let (handle, loaded) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("a torn tail is not damage");
+
+        let base_offset: i64 = segment.file_stem().and_then(|stem| stem.to_str()?.parse().ok()).expect("a number");
+        let complete_batches = (cut_len / batch_len) as i64;
+        assert_eq!(loaded.end, base_offset + complete_batches, "round {round}: all complete batches are kept");
+
+        let kept_bytes = read_all(&*handle, 0, loaded.end, LARGE_SEGMENT_BYTES as usize).await;
+        assert!(kept_bytes == batches[..loaded.end as usize].concat(), "round {round}: the batches are unchanged");
+
+        let cut_files = files(&partition_folder, "cut");
+        let torn_len: u64 = cut_files.iter().map(|cut| fs::metadata(cut).expect("metadata").len()).sum();
+        assert_eq!(torn_len, cut_len % batch_len, "round {round}: the cut bytes are kept in a separate file");
+
+        // The log accepts appends again.
         fill(&*handle, loaded.end, loaded.end + 5).await;
         store.delete(id).await.expect("deleted");
         store.close().await.expect("closed");
@@ -173,68 +186,71 @@ async fn recovery_of_a_cut_log_keeps_all_complete_batches() {
 async fn recovery_cuts_batches_with_wrong_offsets() {
     let folder = temp();
     let store = open(settings(&folder));
-    let (id, (handle, _)) = created(&store, 1 << 20).await;
-    let made = fill(&*handle, 0, 3).await;
+    let (id, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
+    let appended_batches = fill(&*handle, 0, 3).await;
     kill(store, handle).await;
     let log = folder.path().join("data/partitions").join(folder_name(id)).join("00000000000000000000.log");
-    let stale = [made.concat(), batch(7, 1, 0, 0).to_vec()].concat();
+    let stale = [appended_batches.concat(), batch(7, 1, 0, 0).to_vec()].concat();
     fs::write(&log, stale).expect("written");
     let store = open(settings(&folder));
-    let (_, loaded) = store.open(id, options(1 << 20)).await.expect("opened");
+    let (_, loaded) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened");
     assert_eq!(loaded.end, 3, "a whole batch with the wrong offset does not belong to the log");
     store.close().await.expect("closed");
 }
 
 #[tokio::test]
 async fn damage_before_the_checkpoint_keeps_the_partition_offline() {
-    let disk = FaultFs::new(1 << 30);
-    let store = on_disk(&disk, 0);
-    let (bad, (handle, _)) = created(&store, 1 << 20).await;
-    let (good, (other, _)) = created(&store, 1 << 20).await;
-    let made = fill(&*handle, 0, 20).await;
+    let disk = FaultFs::new(LARGE_DISK_BYTES);
+    let store = on_disk(&disk, NO_RESERVE);
+    let (bad, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
+    let (good, (other, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
+    let appended_batches = fill(&*handle, 0, 20).await;
     fill(&*other, 0, 20).await;
     handle.checkpoint(20, vec![]).await.expect("checkpointed");
     disk.crash(1);
     let log = Path::new("/data/partitions").join(folder_name(bad)).join("00000000000000000000.log");
-    disk.flip_byte(&log, made[0].len() * 7 + 70).expect("flipped");
-    let store = on_disk(&disk, 0);
-    let Err(StoreError::Corrupt(text)) = store.open(bad, options(1 << 20)).await.map(|_| ()) else {
+    disk.flip_byte(&log, appended_batches[0].len() * 7 + 70).expect("flipped");
+    let store = on_disk(&disk, NO_RESERVE);
+    let Err(StoreError::Corrupt(text)) = store.open(bad, options(LARGE_SEGMENT_BYTES)).await.map(|_| ()) else {
         panic!("damaged records were accepted")
     };
     assert!(text.contains("below the checkpoint"), "{text}");
-    assert_eq!(store.open(good, options(1 << 20)).await.expect("other partitions are not affected").1.end, 20);
+    assert_eq!(
+        store.open(good, options(LARGE_SEGMENT_BYTES)).await.expect("other partitions are not affected").1.end,
+        20
+    );
     assert!(store.close().await.is_err(), "the stop does not count as clean");
 }
 
 #[tokio::test]
 async fn append_on_a_full_disk_is_refused_without_traces() {
-    let disk = FaultFs::new(1 << 30);
-    let store = on_disk(&disk, 0);
-    let (id, (handle, _)) = created(&store, 1 << 20).await;
-    let mut made = fill(&*handle, 0, 10).await;
-    let used = (1 << 30) - store.space().free;
+    let disk = FaultFs::new(LARGE_DISK_BYTES);
+    let store = on_disk(&disk, NO_RESERVE);
+    let (id, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
+    let mut appended_batches = fill(&*handle, 0, 10).await;
+    let used = LARGE_DISK_BYTES - store.space().free;
     disk.set_total(used + 70);
     for _ in 0..3 {
         // The batch is larger than the space that the segment may have preallocated.
         assert!(matches!(append(&*handle, &batch(10, 1, 10, 600), FlushTiming::Now), Err(StoreError::Full(_))));
     }
-    assert!(read_all(&*handle, 0, 99, 1 << 20).await == made.concat());
+    assert!(read_all(&*handle, 0, 99, 1 << 20).await == appended_batches.concat());
     disk.set_total(1 << 30);
-    made.extend(fill(&*handle, 10, 15).await);
+    appended_batches.extend(fill(&*handle, 10, 15).await);
     disk.crash(5);
-    let store = on_disk(&disk, 0);
-    let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("opened");
+    let store = on_disk(&disk, NO_RESERVE);
+    let (handle, loaded) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened");
     assert_eq!(loaded.end, 15);
-    assert!(read_all(&*handle, 0, 15, 1 << 20).await == made.concat());
+    assert!(read_all(&*handle, 0, 15, 1 << 20).await == appended_batches.concat());
 }
 
 #[tokio::test]
 async fn reserved_space_is_only_for_internal_topics() {
     let disk = FaultFs::new(100_000);
     let store = on_disk(&disk, 50_000);
-    let (_, (client, _)) = created(&store, 1 << 20).await;
+    let (_, (client, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
     let internal = new_id();
-    let own = lockgate_log::store::PartitionOptions { internal: true, ..options(1 << 20) };
+    let own = lockgate_log::store::PartitionOptions { internal: true, ..options(LARGE_SEGMENT_BYTES) };
     store.create(internal, own.clone()).await.expect("created");
     let (own, _) = store.open(internal, own).await.expect("opened");
     let mut offset = 0;
@@ -255,10 +271,10 @@ async fn reserved_space_is_only_for_internal_topics() {
 
 #[tokio::test]
 async fn failed_sync_ends_the_handle_even_if_a_retry_succeeds() {
-    let disk = FaultFs::new(1 << 30);
-    let store = on_disk(&disk, 0);
-    let (id, (handle, first)) = created(&store, 1 << 20).await;
-    let made = fill(&*handle, 0, 10).await;
+    let disk = FaultFs::new(LARGE_DISK_BYTES);
+    let store = on_disk(&disk, NO_RESERVE);
+    let (id, (handle, first)) = created(&store, LARGE_SEGMENT_BYTES).await;
+    let appended_batches = fill(&*handle, 0, 10).await;
     disk.fail_syncs(1);
     append(&*handle, &batch(10, 1, 10, 50), FlushTiming::Now).expect("written");
     let mut durable = handle.durable_end();
@@ -268,33 +284,33 @@ async fn failed_sync_ends_the_handle_even_if_a_retry_succeeds() {
     handle.flush();
     tokio::time::sleep(Duration::from_millis(30)).await;
     assert_eq!(handle.durable_end().borrow().end, 10, "a later successful sync does not make the records durable");
-    let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("recovered");
+    let (handle, loaded) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("recovered");
     assert!(loaded.leader_epoch > first.leader_epoch);
     assert_eq!(loaded.end, 10, "lost bytes are not returned");
     fill(&*handle, 10, 12).await;
     disk.crash(3);
-    let store = on_disk(&disk, 0);
-    let (handle, loaded) = store.open(id, options(1 << 20)).await.expect("opened");
+    let store = on_disk(&disk, NO_RESERVE);
+    let (handle, loaded) = store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened");
     assert_eq!(loaded.end, 12);
-    assert!(read_all(&*handle, 0, 10, 1 << 20).await == made.concat());
+    assert!(read_all(&*handle, 0, 10, 1 << 20).await == appended_batches.concat());
 }
 
 #[tokio::test]
 async fn failed_volume_sync_ends_all_handles_with_unflushed_batches() {
-    let disk = FaultFs::new(1 << 30);
-    let store = on_disk(&disk, 0);
+    let disk = FaultFs::new(LARGE_DISK_BYTES);
+    let store = on_disk(&disk, NO_RESERVE);
     let mut handles = vec![];
     for _ in 0..30 {
-        handles.push(created(&store, 1 << 20).await.1.0);
+        handles.push(created(&store, LARGE_SEGMENT_BYTES).await.1.0);
     }
-    disk.hold_syncs(true);
+    disk.hold_syncs();
     append(&*handles[0], &batch(0, 1, 0, 0), FlushTiming::Now).expect("appended");
     until(|| disk.waiting_syncs() == 1).await;
     for handle in &handles[1..] {
         append(&**handle, &batch(0, 1, 0, 0), FlushTiming::Now).expect("appended");
     }
     disk.fail_syncs(2);
-    disk.hold_syncs(false);
+    disk.release_syncs();
     for handle in &handles {
         let mut durable = handle.durable_end();
         let told =
@@ -307,11 +323,11 @@ async fn failed_volume_sync_ends_all_handles_with_unflushed_batches() {
 fn runtime_goes_on_while_a_flush_stalls_in_its_only_worker() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.expect("a runtime");
-    let disk = FaultFs::new(1 << 30);
-    let store = on_disk(&disk, 0);
-    let (_, (handle, _)) = runtime.block_on(created(&store, 1 << 20));
+    let disk = FaultFs::new(LARGE_DISK_BYTES);
+    let store = on_disk(&disk, NO_RESERVE);
+    let (_, (handle, _)) = runtime.block_on(created(&store, LARGE_SEGMENT_BYTES));
 
-    disk.hold_syncs(true);
+    disk.hold_syncs();
     let producer = runtime.spawn(async move {
         // After a timer, as after a request, the task runs on the worker that was watching sockets and timers.
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -331,7 +347,7 @@ fn runtime_goes_on_while_a_flush_stalls_in_its_only_worker() {
     });
     let outcome = has_fired.recv_timeout(Duration::from_secs(30));
 
-    disk.hold_syncs(false);
+    disk.release_syncs();
     runtime.block_on(producer).expect("durable");
     assert!(outcome.is_ok(), "no timer fires");
 }
@@ -348,55 +364,55 @@ async fn until(condition: impl Fn() -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn brief_flush_runs_on_the_requesting_thread() {
-    let disk = FaultFs::new(1 << 30);
-    let store = on_disk(&disk, 0);
+    let disk = FaultFs::new(LARGE_DISK_BYTES);
+    let store = on_disk(&disk, NO_RESERVE);
     // The append runs on a worker thread of the runtime, which the test's main thread is not.
     let appended = tokio::spawn(async move {
-        let (_, (handle, _)) = created(&store, 1 << 20).await;
+        let (_, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
         append(&*handle, &batch(0, 1, 0, 0), FlushTiming::Now).expect("appended");
         let durable = handle.durable_end().borrow().end;
         (handle, durable, store)
     });
     let (handle, durable, _store) = appended.await.expect("no panic");
     assert_eq!(durable, 1, "flushed on the same thread");
-    disk.hold_syncs(true);
+    disk.hold_syncs();
     let flushing = tokio::task::spawn_blocking({
         let handle = handle.clone();
         move || append(&*handle, &batch(1, 1, 0, 0), FlushTiming::Now)
     });
     until(|| disk.waiting_syncs() == 1).await;
     append(&*handle, &batch(2, 1, 0, 0), FlushTiming::Now).expect("appended without waiting for the running flush");
-    disk.hold_syncs(false);
+    disk.release_syncs();
     flushing.await.expect("no panic").expect("appended");
     wait_durable(&*handle, 3).await;
 }
 
 #[tokio::test]
 async fn append_during_a_flush_is_not_durable_after_it() {
-    let disk = FaultFs::new(1 << 30);
-    let store = on_disk(&disk, 0);
-    let (id, (handle, _)) = created(&store, 1 << 20).await;
-    disk.hold_syncs(true);
+    let disk = FaultFs::new(LARGE_DISK_BYTES);
+    let store = on_disk(&disk, NO_RESERVE);
+    let (id, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
+    disk.hold_syncs();
     append(&*handle, &batch(0, 1, 0, 0), FlushTiming::Now).expect("appended");
     until(|| disk.waiting_syncs() == 1).await;
     append(&*handle, &batch(1, 1, 0, 0), FlushTiming::Now).expect("appended");
     // After the running sync, all operations fail.
     disk.cut_power_after(1);
-    disk.hold_syncs(false);
+    disk.release_syncs();
     let mut durable = handle.durable_end();
     let last = durable.wait_for(|durable| durable.failed.is_some()).await.expect("published").clone();
     assert_eq!(last.end, 1, "the append during the flush is not durable");
     disk.crash(0);
-    let store = on_disk(&disk, 0);
-    assert!(store.open(id, options(1 << 20)).await.expect("opened").1.end >= 1);
+    let store = on_disk(&disk, NO_RESERVE);
+    assert!(store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened").1.end >= 1);
 }
 
 #[tokio::test]
 async fn append_during_close_is_refused() {
-    let disk = FaultFs::new(1 << 30);
-    let store = on_disk(&disk, 0);
-    let (id, (handle, _)) = created(&store, 1 << 20).await;
-    disk.hold_syncs(true);
+    let disk = FaultFs::new(LARGE_DISK_BYTES);
+    let store = on_disk(&disk, NO_RESERVE);
+    let (id, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
+    disk.hold_syncs();
     append(&*handle, &batch(0, 1, 0, 0), FlushTiming::Now).expect("appended");
     let closing = tokio::spawn({
         let handle = handle.clone();
@@ -405,11 +421,11 @@ async fn append_during_close_is_refused() {
     until(|| matches!(handle.roll(), Err(StoreError::Rejected(_)))).await;
     let late = append(&*handle, &batch(1, 1, 0, 0), FlushTiming::Now);
     assert!(matches!(late, Err(StoreError::Rejected(_))), "no flush would include it: {late:?}");
-    disk.hold_syncs(false);
+    disk.release_syncs();
     closing.await.expect("it ends").expect("closed");
     store.close().await.expect("a clean stop");
-    let store = on_disk(&disk, 0);
-    assert_eq!(store.open(id, options(1 << 20)).await.expect("opened").1.end, 1);
+    let store = on_disk(&disk, NO_RESERVE);
+    assert_eq!(store.open(id, options(LARGE_SEGMENT_BYTES)).await.expect("opened").1.end, 1);
 }
 
 #[tokio::test]
@@ -417,7 +433,7 @@ async fn missing_or_damaged_indexes_are_rebuilt() {
     let folder = temp();
     let store = open(settings(&folder));
     let (id, (handle, _)) = created(&store, 20_000).await;
-    let made = fill(&*handle, 0, 600).await;
+    let appended_batches = fill(&*handle, 0, 600).await;
     let segments = handle.segments();
     store.close().await.expect("closed");
     drop((store, handle));
@@ -435,7 +451,7 @@ async fn missing_or_damaged_indexes_are_rebuilt() {
     assert_eq!(handle.segments(), segments);
     for from in (0..600).step_by(37) {
         let slice = handle.read(ReadRange { from, until: 600, max_bytes: 1, at_least_one: true }).await.expect("read");
-        assert!(bytes_of(&slice) == made[from as usize]);
+        assert!(bytes_of(&slice) == appended_batches[from as usize]);
         let sought = handle.seek_time(from).await.expect("sought").expect("a batch");
         assert!(sought <= from && from - sought < 100, "{from} is near {sought}");
     }
@@ -448,7 +464,7 @@ async fn segment_is_closed_after_segment_ms() {
     let clock = Arc::new(ManualClock::at(1_000_000));
     let store = LocalStore::open(settings(&folder), Arc::new(RealFs), clock.clone()).expect("opened");
     let id = new_id();
-    let options = lockgate_log::store::PartitionOptions { segment_ms: 1000, ..options(1 << 20) };
+    let options = lockgate_log::store::PartitionOptions { segment_ms: 1000, ..options(LARGE_SEGMENT_BYTES) };
     store.create(id, options.clone()).await.expect("created");
     let (handle, _) = store.open(id, options).await.expect("opened");
     for (offset, segments) in [(0, 1), (1, 1), (2, 2)] {
@@ -473,12 +489,12 @@ async fn start_without_the_epoch_file_is_refused() {
 
 #[tokio::test]
 async fn handles_survive_a_lack_of_file_descriptors() {
-    let disk = FaultFs::new(1 << 30);
-    let store = on_disk(&disk, 0);
+    let disk = FaultFs::new(LARGE_DISK_BYTES);
+    let store = on_disk(&disk, NO_RESERVE);
     let (id, (handle, _)) = created(&store, 300).await;
-    let mut made = fill(&*handle, 0, 20).await;
+    let mut appended_batches = fill(&*handle, 0, 20).await;
     until(|| handle.segments().len() > 5).await;
-    disk.exhaust_descriptors(true);
+    disk.exhaust_descriptors();
     let refused = |result: Result<(), StoreError>| {
         assert!(matches!(result, Err(StoreError::Rejected(_) | StoreError::Full(_))), "{result:?}");
     };
@@ -488,15 +504,15 @@ async fn handles_survive_a_lack_of_file_descriptors() {
     refused(store.create(new_id(), options(300)).await);
     // New segments wait for file descriptors, but appends continue in the old one.
     let segments = handle.segments().len();
-    made.extend(fill(&*handle, 20, 40).await);
+    appended_batches.extend(fill(&*handle, 20, 40).await);
     assert_eq!(handle.segments().len(), segments);
-    disk.exhaust_descriptors(false);
+    disk.free_descriptors();
     handle.checkpoint(40, vec![]).await.expect("the handle still works");
     append(&*handle, &batch(40, 1, 40, 50), FlushTiming::Now).expect("appended");
     assert_eq!(handle.segments().len(), segments + 1, "segments are closed by size again");
-    assert!(read_all(&*handle, 0, 40, 1 << 20).await == made.concat());
+    assert!(read_all(&*handle, 0, 40, 1 << 20).await == appended_batches.concat());
     disk.crash(1);
-    let store = on_disk(&disk, 0);
+    let store = on_disk(&disk, NO_RESERVE);
     assert!(store.open(id, options(300)).await.expect("opened").1.end >= 40);
 }
 
@@ -506,7 +522,7 @@ async fn clean_stop_writes_no_files_for_partitions_with_few_changes() {
     let store = open(settings(&folder));
     let (little, (handle, _)) = created(&store, 1 << 30).await;
     let (much, (other, _)) = created(&store, 1 << 30).await;
-    let made = fill(&*handle, 0, 20).await;
+    let appended_batches = fill(&*handle, 0, 20).await;
     for offset in 0..10 {
         append(&*other, &batch(offset, 1, offset, 50_000), FlushTiming::Soon).expect("appended");
     }
@@ -521,14 +537,14 @@ async fn clean_stop_writes_no_files_for_partitions_with_few_changes() {
     let store = open(settings(&folder));
     let (handle, loaded) = store.open(little, options(1 << 30)).await.expect("opened");
     assert_eq!((loaded.end, loaded.state_end), (20, 0));
-    assert!(read_all(&*handle, 0, 20, 1 << 20).await == made.concat());
+    assert!(read_all(&*handle, 0, 20, 1 << 20).await == appended_batches.concat());
     assert_eq!(store.open(much, options(1 << 30)).await.expect("opened").1.end, 10);
     store.close().await.expect("closed");
 
     // After a clean stop, a damaged end of the log cannot be a torn write.
     let log = files(&place(little), "log").pop().expect("a segment");
     let mut bytes = fs::read(&log).expect("read");
-    bytes[made[0].len() * 15 + 70] ^= 1;
+    bytes[appended_batches[0].len() * 15 + 70] ^= 1;
     fs::write(&log, bytes).expect("written");
     let store = open(settings(&folder));
     let opened = store.open(little, options(1 << 30)).await;
@@ -539,12 +555,12 @@ async fn clean_stop_writes_no_files_for_partitions_with_few_changes() {
 async fn delete_unused_keeps_partitions_that_ever_had_a_record() {
     let folder = temp();
     let store = open(settings(&folder));
-    let (emptied, (handle, _)) = created(&store, 1 << 20).await;
+    let (emptied, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
     fill(&*handle, 0, 5).await;
     handle.trim(5).await.expect("trimmed");
-    let (used, (handle, _)) = created(&store, 1 << 20).await;
+    let (used, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
     fill(&*handle, 0, 1).await;
-    let (unused, _) = created(&store, 1 << 20).await;
+    let (unused, _) = created(&store, LARGE_SEGMENT_BYTES).await;
     store.close().await.expect("closed");
     let store = open(settings(&folder));
     for (id, deleted) in [(emptied, false), (used, false), (unused, true)] {
@@ -558,13 +574,13 @@ async fn delete_unused_keeps_partitions_that_ever_had_a_record() {
 async fn partition_that_was_set_aside_keeps_its_records() {
     let folder = temp();
     let store = open(settings(&folder));
-    let (id, (handle, _)) = created(&store, 1 << 20).await;
-    let made = fill(&*handle, 0, 5).await;
+    let (id, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
+    let appended_batches = fill(&*handle, 0, 5).await;
     fs::create_dir(folder.path().join("data/partitions/lost+found")).expect("made");
     assert_eq!(store.list().await.expect("listed"), [id], "other folders are ignored");
     let place = store.set_aside(id).await.expect("set aside");
     let log = Path::new(&place).join("00000000000000000000.log");
-    assert!(fs::read(log).expect("still there") == made.concat());
+    assert!(fs::read(log).expect("still there") == appended_batches.concat());
     store.close().await.expect("closed");
 }
 
@@ -585,8 +601,8 @@ async fn batch_that_ends_at_the_largest_offset_is_refused() {
 
     assert!(StoredBatchHeader::parse(&batch(i64::MAX - 1, 1, 0, 0)).is_some());
     assert_eq!(StoredBatchHeader::parse(&batch(i64::MAX, 1, 0, 0)), None);
-    let store = on_disk(&FaultFs::new(1 << 30), 0);
-    let (_, (handle, _)) = created(&store, 1 << 20).await;
+    let store = on_disk(&FaultFs::new(LARGE_DISK_BYTES), NO_RESERVE);
+    let (_, (handle, _)) = created(&store, LARGE_SEGMENT_BYTES).await;
     let bytes = batch(0, 1, 0, 0);
     let last =
         NewBatch { base_offset: 0, last_offset: i64::MAX, max_timestamp: 0, parts: [&bytes, &[]], delta: &Vec::new };

@@ -13,7 +13,7 @@ use super::space::WritePurpose;
 impl LocalPartition {
     /// Stores the new log start offset, and then deletes the segments that lie wholly below it.
     pub(super) fn trim_blocking(&self, log_start: Offset) -> Result<(), StoreError> {
-        let _structure = self.entry.structure.lock();
+        let _structure = self.entry.structure_lock.lock();
         self.check_usable()?;
         if log_start <= self.view.read().log_start {
             return Ok(());
@@ -34,11 +34,11 @@ impl LocalPartition {
             let mut view = self.view.write();
             debug_assert!(view.log_start < log_start, "the log start only grows");
             view.log_start = log_start;
-            let trimmed_count = view.closed.partition_point(|segment| segment.end <= log_start);
-            view.closed.drain(..trimmed_count).collect()
+            let trimmed_count = view.closed_segments.partition_point(|segment| segment.end <= log_start);
+            view.closed_segments.drain(..trimmed_count).collect()
         };
         for segment in trimmed_segments {
-            remove_segment(&*self.shared.fs, self.folder(), segment.base);
+            remove_segment(&*self.shared.fs, self.folder(), segment.base_offset);
             segment.close_files(&self.shared.segment_cache);
         }
     }
@@ -64,10 +64,10 @@ pub(super) fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> io::Result<(
 }
 
 /// Removes the files of a segment below the log start. The next opening removes those that are left after an error.
-pub(super) fn remove_segment(fs: &dyn FileSystem, folder: &Path, base: Offset) {
+pub(super) fn remove_segment(fs: &dyn FileSystem, folder: &Path, base_offset: Offset) {
     for extension in [LOG_EXTENSION, INDEX_EXTENSION, TIME_INDEX_EXTENSION] {
-        if let Err(error) = remove_if_exists(fs, &file_path(folder, base, extension)) {
-            tracing::warn!(folder = %folder.display(), base, extension, %error, "segment file not removed");
+        if let Err(error) = remove_if_exists(fs, &file_path(folder, base_offset, extension)) {
+            tracing::warn!(folder = %folder.display(), base = base_offset, extension, %error, "segment file not removed");
         }
     }
 }

@@ -24,10 +24,8 @@ const BLOCK_BYTES: usize = 4096;
 pub(super) struct UncachedFile {
     /// A `File` that is included in the broker's count of open file descriptors.
     file: StoredFile,
-    /// Whether reads still bypass the page cache (`O_DIRECT`).
-    direct: AtomicBool,
-    /// Buffer that all reads reuse.
-    blocks: Mutex<Vec<u8>>,
+    bypasses_cache: AtomicBool,
+    reused_buffer: Mutex<Vec<u8>>,
 }
 
 impl UncachedFile {
@@ -45,7 +43,7 @@ impl UncachedFile {
     }
 
     fn new(file: File) -> Self {
-        Self { file: file.into(), direct: AtomicBool::new(true), blocks: Mutex::default() }
+        Self { file: file.into(), bypasses_cache: AtomicBool::new(true), reused_buffer: Mutex::default() }
     }
 
     /// Switches to reads through the page cache.
@@ -53,7 +51,7 @@ impl UncachedFile {
         rustix::fs::fcntl_setfl(&self.file, OFlags::empty())?;
         // Read-ahead would fill the cache, too.
         linux::disable_read_ahead(&self.file)?;
-        self.direct.store(false, Ordering::Relaxed);
+        self.bypasses_cache.store(false, Ordering::Relaxed);
         Ok(())
     }
 
@@ -63,7 +61,7 @@ impl UncachedFile {
         let aligned_len = (offset_in_block + buffer.len()).next_multiple_of(BLOCK_BYTES);
 
         // Direct reads need an aligned address. The buffer has one block to spare, so that the read can start at one.
-        let mut blocks = self.blocks.lock();
+        let mut blocks = self.reused_buffer.lock();
         let needed_len = aligned_len + BLOCK_BYTES;
         if blocks.len() < needed_len {
             blocks.resize(needed_len, 0);
@@ -118,7 +116,7 @@ impl ReadFile for UncachedFile {
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8], _mode: ReadMode) -> io::Result<usize> {
-        if self.direct.load(Ordering::Relaxed) {
+        if self.bypasses_cache.load(Ordering::Relaxed) {
             match self.read_direct(position, buffer) {
                 // The disk has larger blocks, or the file system opens files for direct reads without supporting them.
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => self.use_cache()?,

@@ -296,7 +296,7 @@ impl Partition {
                 let original_append_time = if log_append_time.is_some() { timestamp } else { NO_TIMESTAMP };
                 Ok(duplicate_append_info(handle, base_offset, last_offset, original_append_time))
             }
-            SequenceCheck::OldDuplicate { below } => Err(refuse_old_duplicate(handle, below)),
+            SequenceCheck::OldDuplicate { original_ends_below: below } => Err(refuse_old_duplicate(handle, below)),
         }
     }
 

@@ -32,7 +32,7 @@ pub struct ListedBatch {
     /// Whether consumers get its records. That excludes markers, empty batches and, with `ReadCommitted`, aborted transactions.
     pub is_for_consumers: bool,
     /// The batch's byte positions, counted through all pieces of the list.
-    bytes: Range<usize>,
+    byte_range: Range<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -124,7 +124,7 @@ impl BatchList {
         let last_batch = &self.batches[end_index - 1];
 
         BatchSlice {
-            pieces: self.pieces_in(first_batch.bytes.start..last_batch.bytes.end),
+            pieces: self.pieces_in(first_batch.byte_range.start..last_batch.byte_range.end),
             next_offset: last_batch.last + 1,
         }
     }
@@ -215,7 +215,12 @@ fn describe(headers: &[BatchHeader], aborted_transactions: Vec<(i64, Offset)>) -
         let bytes = position..position + header.total_len();
         position = bytes.end;
         let is_for_consumers = header.count > 0 && !is_marker && !is_aborted;
-        batches.push(ListedBatch { first: header.base_offset, last: header.last_offset(), is_for_consumers, bytes });
+        batches.push(ListedBatch {
+            first: header.base_offset,
+            last: header.last_offset(),
+            is_for_consumers,
+            byte_range: bytes,
+        });
     }
     batches
 }

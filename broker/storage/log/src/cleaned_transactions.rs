@@ -17,18 +17,17 @@ pub(super) struct CleanedTransactionMetadata {
     /// The aborted transactions in order of their first offsets.
     aborted: Arc<[AbortedTxn]>,
     /// The index of the first transaction in `aborted` that the pass has not reached yet.
-    next: usize,
+    next_aborted_index: usize,
     /// The current aborted transactions, by producer id.
     aborting: HashMap<i64, Aborting>,
     /// Producers whose current transaction will be committed and has batches.
-    committing: HashSet<i64>,
+    committing_producers: HashSet<i64>,
 }
 
 /// An aborted transaction whose first offset the pass has reached, but not yet its marker.
 #[derive(Clone, Copy)]
 struct Aborting {
-    /// The offset of its abort marker.
-    marker: Offset,
+    marker_offset: Offset,
     /// Whether the pass has met a batch of it.
     has_batches: bool,
 }
@@ -48,7 +47,12 @@ pub(super) enum MarkerUse {
 impl CleanedTransactionMetadata {
     /// `aborted` has the transactions with a marker at or above the offset of the first batch, in order of their first offsets.
     pub(super) fn new(aborted: Vec<AbortedTxn>) -> Self {
-        Self { aborted: aborted.into(), next: 0, aborting: HashMap::new(), committing: HashSet::new() }
+        Self {
+            aborted: aborted.into(),
+            next_aborted_index: 0,
+            aborting: HashMap::new(),
+            committing_producers: HashSet::new(),
+        }
     }
 
     /// Notes that the transaction of a data batch has batches. Returns whether that transaction is aborted.
@@ -61,12 +65,12 @@ impl CleanedTransactionMetadata {
         match self.aborting.get_mut(&header.producer_id) {
             // The offsets are compared because the abort marker may be missing in a log that was compacted too
             // soon. The entry then outlives its transaction, and must not apply to the producer's later batches.
-            Some(aborting) if header.base_offset < aborting.marker => {
+            Some(aborting) if header.base_offset < aborting.marker_offset => {
                 aborting.has_batches = true;
                 true
             }
             _ => {
-                self.committing.insert(header.producer_id);
+                self.committing_producers.insert(header.producer_id);
                 false
             }
         }
@@ -79,7 +83,7 @@ impl CleanedTransactionMetadata {
         let Some(marker) = EndMarker::read(header, batch) else { return MarkerUse::Batches };
 
         if marker.commit {
-            let has_batches = self.committing.remove(&header.producer_id);
+            let has_batches = self.committing_producers.remove(&header.producer_id);
             return if has_batches { MarkerUse::Batches } else { MarkerUse::Unused };
         }
         match self.aborting.remove(&header.producer_id) {
@@ -91,11 +95,14 @@ impl CleanedTransactionMetadata {
 
     /// Adds to `aborting` the aborted transactions that begin at or before the last offset of this batch.
     fn start_aborted_transactions(&mut self, header: &BatchHeader) {
-        while let Some(transaction) = self.aborted.get(self.next)
-            && transaction.first <= header.last_offset()
+        while let Some(transaction) = self.aborted.get(self.next_aborted_index)
+            && transaction.first_offset <= header.last_offset()
         {
-            self.aborting.insert(transaction.producer_id, Aborting { marker: transaction.last, has_batches: false });
-            self.next += 1;
+            self.aborting.insert(
+                transaction.producer_id,
+                Aborting { marker_offset: transaction.marker_offset, has_batches: false },
+            );
+            self.next_aborted_index += 1;
         }
     }
 }

@@ -73,14 +73,14 @@ impl Hasher for IdentityHasher {
 /// The newest offset of each key in the dirty part of a log, as in Kafka's `OffsetMap`.
 #[derive(Default)]
 pub(super) struct OffsetMap {
-    newest: HashMap<KeyHash, Offset, BuildHasherDefault<IdentityHasher>>,
+    newest_offsets: HashMap<KeyHash, Offset, BuildHasherDefault<IdentityHasher>>,
     /// One past the last offset of the batches that were added.
     pub(super) end: Offset,
 }
 
 impl OffsetMap {
     pub(super) fn is_full(&self) -> bool {
-        self.newest.len() >= MAX_KEYS
+        self.newest_offsets.len() >= MAX_KEYS
     }
 
     /// Adds the keys of a batch. Batches must be added in log order.
@@ -89,10 +89,10 @@ impl OffsetMap {
         header: &BatchHeader,
         batch: &[u8],
         transaction_metadata: &mut CleanedTransactionMetadata,
-        buffer: &mut Vec<u8>,
+        decompression_buffer: &mut Vec<u8>,
     ) -> Result<(), RecordError> {
         if let BatchKind::Records = BatchKind::observe(header, batch, transaction_metadata) {
-            let decompressed = records::plain(header, batch, buffer)?;
+            let decompressed = records::plain(header, batch, decompression_buffer)?;
             for record in records::views(decompressed, header.count) {
                 let record = record?;
                 // Records that were mirrored from another cluster before the topic became compacted may never have been
@@ -101,7 +101,7 @@ impl OffsetMap {
                     return Err(RecordError::OffsetDelta(record.offset_delta));
                 }
                 if let Some(key) = record.key {
-                    self.newest.insert(KeyHash::of(key), header.offset(record.offset_delta));
+                    self.newest_offsets.insert(KeyHash::of(key), header.offset(record.offset_delta));
                 }
             }
         }
@@ -113,7 +113,7 @@ impl OffsetMap {
 
     /// Whether the dirty part has no record with this key after `offset`.
     fn is_newest(&self, key: &[u8], offset: Offset) -> bool {
-        self.newest.get(&KeyHash::of(key)).is_none_or(|newest| offset >= *newest)
+        self.newest_offsets.get(&KeyHash::of(key)).is_none_or(|newest| offset >= *newest)
     }
 }
 
@@ -155,13 +155,13 @@ impl BatchKind {
 }
 
 impl CompactionRules {
-    /// Decides on a batch, and notes it in `transaction_metadata`. `buffer` is reused memory for decompressed records.
+    /// Decides on a batch, and notes it in `transaction_metadata`.
     pub(super) fn apply(
         &self,
         header: &BatchHeader,
         batch: &[u8],
         transaction_metadata: &mut CleanedTransactionMetadata,
-        buffer: &mut Vec<u8>,
+        decompression_buffer: &mut Vec<u8>,
     ) -> Result<BatchRetention, RecordError> {
         // The transaction metadata has to see every batch, also those that this pass leaves alone.
         let kind = BatchKind::observe(header, batch, transaction_metadata);
@@ -178,7 +178,7 @@ impl CompactionRules {
             BatchKind::Marker(marker_use) => self.retain_marker(header, batch, marker_use),
             BatchKind::AbortedRecords => Ok(self.remove_records(header)),
             BatchKind::Records => {
-                let decompressed = records::plain(header, batch, buffer)?;
+                let decompressed = records::plain(header, batch, decompression_buffer)?;
                 self.filter_records(header, decompressed)
             }
         }
@@ -273,9 +273,9 @@ impl CompactionRules {
 
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         match self.last_records.get(&header.producer_id) {
-            Some(LastRecord::Batch(last_offset)) => *last_offset == header.last_offset(),
+            Some(LastRecord::Batch { last_offset }) => *last_offset == header.last_offset(),
             // The producer has written nothing in its current epoch, so its last batch is the marker with that epoch.
-            Some(LastRecord::Marker(epoch)) => header.attributes.control() && *epoch == header.producer_epoch,
+            Some(LastRecord::Marker { epoch }) => header.attributes.control() && *epoch == header.producer_epoch,
             None => false,
         }
     }

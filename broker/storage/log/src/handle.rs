@@ -1,10 +1,10 @@
-//! A *handle*: one opening of a partition in the store, with its producers, leader epochs and transactions.
+//! Adds producers, leader epochs and transactions to a [handle of the store](crate::store::PartitionStore).
 //!
 //! [`Partition`](super::Partition) owns one handle at a time and replaces it after a failure. The state always matches
 //! the batches that were appended through the handle.
 //!
-//! The store keeps that state as key-value *entries*, as of its last checkpoint. Opening a handle *restores* these entries, and
-//! then *replays* the batches that were appended after the checkpoint.
+//! The store keeps that state as key-value entries, as of its last checkpoint. Opening a handle restores these entries, and
+//! then replays the batches that were appended after the checkpoint.
 //! For example, with a checkpoint at offset 900 and a log that ends at 1000, the batches in 900..1000 are replayed.
 
 use std::sync::Arc;
@@ -34,7 +34,7 @@ use crate::store::{
 
 /// Bytes that are read at a time to replay batches when a partition is opened.
 const REPLAY_READ_BYTES: usize = 1 << 20;
-/// The key of the state entry that stores [`LogTail::cleaned`].
+/// The key of the state entry that stores [`LogTail::first_dirty_offset`].
 const CLEANED_KEY: &[u8] = b"c";
 static OPENINGS: AtomicU64 = AtomicU64::new(0);
 
@@ -55,8 +55,7 @@ pub(super) struct PartitionHandle {
     /// Whether the partition may have been open just before, here or at another broker. Clients may then still wait for
     /// responses to requests that went to the earlier handle.
     pub(super) is_takeover: bool,
-    /// Whether this process has created the partition.
-    pub(super) is_new: AtomicBool,
+    pub(super) was_created_by_this_process: AtomicBool,
 
     /// The offsets whose lz4 batches are known to need no recompression when they are fetched. `None` if no batch can need it.
     pub(super) checked_lz4: Option<CheckedLz4Ranges>,
@@ -84,8 +83,7 @@ pub(super) struct LogTail {
     pub(super) next_offset: Offset,
     pub(super) producers: ProducerStateManager,
     pub(super) epochs: LeaderEpochCache,
-    /// Compaction has cleaned all records below this offset.
-    pub(super) cleaned: Offset,
+    pub(super) first_dirty_offset: Offset,
 }
 
 impl LogTail {
@@ -93,7 +91,7 @@ impl LogTail {
     pub(super) fn state(&self) -> Vec<StateEntry> {
         let cleaned = StateEntry {
             key: Bytes::from_static(CLEANED_KEY),
-            value: Bytes::copy_from_slice(&self.cleaned.to_be_bytes()),
+            value: Bytes::copy_from_slice(&self.first_dirty_offset.to_be_bytes()),
         };
         self.epochs.entries().chain(self.producers.entries()).chain([cleaned]).collect()
     }
@@ -104,7 +102,7 @@ impl LogTail {
             next_offset: end,
             producers: ProducerStateManager::default(),
             epochs: LeaderEpochCache::default(),
-            cleaned: 0,
+            first_dirty_offset: 0,
         };
         let mut transactions = PartitionTransactions::default();
 
@@ -115,7 +113,7 @@ impl LogTail {
         // The stored state may cover batches that were lost in a crash.
         tail.producers.truncate(end);
         tail.epochs.truncate_from_end(end);
-        tail.cleaned = tail.cleaned.min(end);
+        tail.first_dirty_offset = tail.first_dirty_offset.min(end);
         transactions.finish_restore();
         transactions.truncate(end);
         Ok((tail, transactions))
@@ -125,7 +123,7 @@ impl LogTail {
     fn restore_entry(&mut self, entry: &StateEntry, transactions: &mut PartitionTransactions) -> Result<(), String> {
         if entry.key == CLEANED_KEY {
             let value = entry.value.as_ref().try_into().map_err(|_| "the cleaned offset has an invalid length")?;
-            self.cleaned = i64::from_be_bytes(value);
+            self.first_dirty_offset = i64::from_be_bytes(value);
             return Ok(());
         }
 
@@ -166,7 +164,7 @@ impl LogTail {
     /// Notes where the batch's leader epoch begins, if the batch is its first.
     fn replay_leader_epoch(&mut self, header: &BatchHeader) {
         // In a mirrored topic, an empty batch stands for offsets without records. If they are more than 2^31, it also covers
-        // *skipped* offsets before its base offset. All other batches skip none.
+        // skipped offsets before its base offset. All other batches skip none.
         let batch_start = header.base_offset.saturating_sub(header.skipped_offsets());
         self.epochs.assign(header.leader_epoch, batch_start);
     }
@@ -202,7 +200,7 @@ impl PartitionHandle {
             opened_at: Instant::now(),
             // A shared store is a cluster's bucket, where another broker may just have had the partition.
             is_takeover: store.is_shared(),
-            is_new: AtomicBool::new(false),
+            was_created_by_this_process: AtomicBool::new(false),
             checked_lz4: config.may_have_legacy_lz4.then(|| CheckedLz4Ranges::new(loaded_log.end)),
             empty_batches_end: AtomicI64::new(loaded_log.end),
             log_start: AtomicI64::new(loaded_log.log_start),
@@ -274,7 +272,7 @@ impl PartitionHandle {
     /// Whether a client may still resend batches that it had sent before this handle was opened: to the previous handle
     /// after a takeover, or to the previous process after a restart.
     fn expects_retries_from_before_opening(&self, is_unknown_producer: bool) -> bool {
-        let existed_before_restart = !self.is_new.load(Ordering::Relaxed);
+        let existed_before_restart = !self.was_created_by_this_process.load(Ordering::Relaxed);
         let may_predate_opening = self.is_takeover || (is_unknown_producer && existed_before_restart);
         may_predate_opening && self.opened_at.elapsed() < RETRY_WINDOW
     }

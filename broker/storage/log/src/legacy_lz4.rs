@@ -1,7 +1,7 @@
 //! Recompresses stored lz4 batches that Kafka's Java client cannot read, when they are fetched: frames whose blocks refer to earlier
 //! ones, or that lack the end mark.
 //!
-//! Such frames are called *legacy* here. Appends refuse them, so this module runs only for a partition whose config has
+//! Appends refuse such [legacy frames](lz4::is_legacy_frame), so this module runs only for a partition whose config has
 //! [`may_have_legacy_lz4`](crate::LogConfig::may_have_legacy_lz4). There, a fetch first scans the batch headers for them. If it
 //! finds none, the offsets are remembered in [`CheckedLz4Ranges`], so that later fetches skip the scan.
 
@@ -24,11 +24,11 @@ use super::slices::{read_slice_blocking, run_blocking};
 use crate::store::{BatchSlice, ByteSource, FileRange, Offset, ReadRange, StoreError};
 
 /// Bytes that are read at a time to find batch headers in a file: one page.
-const READ_BYTES: usize = 4096;
+const HEADER_READ_BYTES: usize = 4096;
 /// Maximum size of a fetch that is held in memory because some of its batches are recompressed.
 const MAX_RECOMPRESSED_BYTES: usize = 1 << 20;
 /// At this many checked ranges, all are forgotten. That is rare: consumers read in order, so their ranges merge.
-const MAX_RANGES: usize = 1_000;
+const MAX_CHECKED_RANGES: usize = 1_000;
 
 /// Offsets without legacy lz4 frames, so that stored batches are checked only once after a start.
 ///
@@ -63,7 +63,7 @@ impl CheckedLz4Ranges {
     /// Adds a checked range, and merges it with those that it touches.
     fn add(&self, offsets: Range<Offset>) {
         let mut ranges = self.checked_ranges.lock();
-        if ranges.len() >= MAX_RANGES {
+        if ranges.len() >= MAX_CHECKED_RANGES {
             ranges.clear();
         }
 
@@ -141,19 +141,19 @@ fn has_legacy_lz4(slice: &BatchSlice) -> io::Result<bool> {
 /// Positions count bytes from the start of the range.
 struct BatchPrefixReader<'a> {
     range: &'a FileRange,
-    buffer: [u8; READ_BYTES],
+    buffer: [u8; HEADER_READ_BYTES],
     /// The positions whose bytes are in `buffer`.
     buffered: Range<usize>,
 }
 
 impl<'a> BatchPrefixReader<'a> {
     fn new(range: &'a FileRange) -> Self {
-        Self { range, buffer: [0; READ_BYTES], buffered: 0..0 }
+        Self { range, buffer: [0; HEADER_READ_BYTES], buffered: 0..0 }
     }
 
     /// The bytes from `batch_start` on: at least a header and the start of an lz4 frame, unless the range ends first.
     fn prefix_at(&mut self, batch_start: usize) -> io::Result<&[u8]> {
-        let needed_end = (batch_start + HEADER_LEN + lz4::START_LEN).min(self.range.len);
+        let needed_end = (batch_start + HEADER_LEN + lz4::LEGACY_CHECK_PREFIX_LEN).min(self.range.len);
         if needed_end > self.buffered.end {
             self.refill_from(batch_start)?;
         }
@@ -163,7 +163,7 @@ impl<'a> BatchPrefixReader<'a> {
     }
 
     fn refill_from(&mut self, start: usize) -> io::Result<()> {
-        let len = READ_BYTES.min(self.range.len - start);
+        let len = HEADER_READ_BYTES.min(self.range.len - start);
         self.buffered = start..start + len;
         read_in_range(self.range, start, &mut self.buffer[..len])
     }
@@ -186,8 +186,8 @@ fn has_legacy_lz4_in_file(range: &FileRange) -> io::Result<bool> {
 
         if is_lz4(&header) && batch_end <= range.len {
             let frame_prefix = &batch_prefix[HEADER_LEN..];
-            let mut frame_suffix = [0; lz4::END_LEN];
-            read_in_range(range, batch_end - lz4::END_LEN, &mut frame_suffix)?;
+            let mut frame_suffix = [0; lz4::LEGACY_CHECK_SUFFIX_LEN];
+            read_in_range(range, batch_end - lz4::LEGACY_CHECK_SUFFIX_LEN, &mut frame_suffix)?;
             if lz4::is_legacy_frame(frame_prefix, &frame_suffix) {
                 return Ok(true);
             }

@@ -27,7 +27,7 @@ use crate::store::{PartitionId, StorageSpace, Store, StoreError};
 
 /// Partitions that are opened, deleted or closed at the same time: enough to keep a disk busy, and few enough to bound
 /// the memory of their read buffers.
-const MAX_CONCURRENT: usize = 16;
+const MAX_CONCURRENT_PARTITIONS: usize = 16;
 
 /// Partitions share their opening locks by hash. On a bucket, such a lock is held for a whole flush, so there are enough
 /// locks that two partitions of one flush rarely share one.
@@ -54,19 +54,19 @@ pub struct LogManager {
     /// Wakes the task that reopens partitions, when a handle has failed.
     pub(super) failure_signal: Arc<Notify>,
     /// The tasks of [`Self::run_to_completion`], which must be complete before the store closes.
-    changes: TaskTracker,
+    running_changes: TaskTracker,
 }
 
 impl LogManager {
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let lock_count = if store.is_shared() { OPENING_LOCKS_ON_BUCKET } else { MAX_CONCURRENT };
+        let lock_count = if store.is_shared() { OPENING_LOCKS_ON_BUCKET } else { MAX_CONCURRENT_PARTITIONS };
         Arc::new(Self {
             store,
             clock,
             partitions: RwLock::default(),
             opening_locks: (0..lock_count).map(|_| tokio::sync::Mutex::default()).collect(),
             failure_signal: Arc::default(),
-            changes: TaskTracker::new(),
+            running_changes: TaskTracker::new(),
         })
     }
 
@@ -87,7 +87,7 @@ impl LogManager {
         &self,
         change: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        self.changes.spawn(change).await.ok()
+        self.running_changes.spawn(change).await.ok()
     }
 
     /// Opens the catalog's partitions. Call it before any partition is created. A partition that cannot be opened does
@@ -105,7 +105,7 @@ impl LogManager {
             self.remove_strays(&wanted_ids).await?;
 
             stream::iter(catalog_partitions)
-                .for_each_concurrent(MAX_CONCURRENT, |(id, config)| self.load_one(id, config))
+                .for_each_concurrent(MAX_CONCURRENT_PARTITIONS, |(id, config)| self.load_one(id, config))
                 .await;
             Ok(())
         })
@@ -194,7 +194,7 @@ impl LogManager {
         // If the opening has failed, this returns its error, and the partition is not registered.
         let handle = partition.handle()?;
         // A new partition need not expect retries of batches from before a restart.
-        handle.is_new.store(create, Ordering::Relaxed);
+        handle.was_created_by_this_process.store(create, Ordering::Relaxed);
         self.partitions.write().insert(id, Arc::clone(&partition));
         Ok(partition)
     }
@@ -231,7 +231,8 @@ impl LogManager {
 
     /// Deletes partitions. Waiting fetches end with `UnknownPartition`.
     pub async fn delete(&self, ids: &[PartitionId]) -> Result<(), LogError> {
-        let mut deletions = stream::iter(ids.to_vec()).map(|id| self.delete_one(id)).buffer_unordered(MAX_CONCURRENT);
+        let mut deletions =
+            stream::iter(ids.to_vec()).map(|id| self.delete_one(id)).buffer_unordered(MAX_CONCURRENT_PARTITIONS);
         // All deletions run to their end, and the first error is returned.
         let mut outcome = Ok(());
         while let Some(result) = deletions.next().await {
@@ -297,11 +298,13 @@ impl LogManager {
     /// Stores checkpoints where they save time at the next start, closes all partitions, and marks a clean shutdown.
     pub fn close(&self) -> BoxFuture<'_, Result<(), LogError>> {
         Box::pin(async move {
-            self.changes.close();
-            self.changes.wait().await;
+            self.running_changes.close();
+            self.running_changes.wait().await;
 
             let partitions = self.all_partitions();
-            stream::iter(&partitions).for_each_concurrent(MAX_CONCURRENT, |partition| close_partition(partition)).await;
+            stream::iter(&partitions)
+                .for_each_concurrent(MAX_CONCURRENT_PARTITIONS, |partition| close_partition(partition))
+                .await;
             Ok(self.store.close().await?)
         })
     }

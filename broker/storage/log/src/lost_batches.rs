@@ -17,7 +17,11 @@ pub fn aborted_producers(state: impl Iterator<Item = StateEntry>) -> BTreeMap<Of
         // Damaged entries and those of other kinds are skipped.
         let _ = transactions.restore(&entry);
     }
-    transactions.aborted_transactions_from(0).iter().map(|aborted| (aborted.last, aborted.producer_id)).collect()
+    transactions
+        .aborted_transactions_from(0)
+        .iter()
+        .map(|aborted| (aborted.marker_offset, aborted.producer_id))
+        .collect()
 }
 
 /// Returns the batches that fill a gap of lost offsets, each with its last offset. `aborted` comes from [`aborted_producers`].

@@ -2,7 +2,7 @@
 //! compaction.
 //!
 //! [`LogManager::run_maintenance`] runs once per broker. It holds a partition's maintenance lock during each of these.
-//! It has three concurrent loops: one reopens, one compacts, and one runs *rounds* of expiry, retention and checkpoints.
+//! It has three concurrent loops: one reopens, one compacts, and one runs rounds of expiry, retention and checkpoints.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,7 @@ use crate::store::StoreError;
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// With many partitions, the interval grows to this time for each of them, so that an idle broker stays idle.
 const FAILURE_CHECK_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(500);
-/// Maximum time between checkpoints of a partition that is written to (ms).
-const CHECKPOINT_MS: u64 = 60_000;
+const MAX_CHECKPOINT_INTERVAL_MS: u64 = 60_000;
 /// Partitions on a bucket whose retention or checkpoints run at the same time.
 const PARTITIONS_MAINTAINED_AT_ONCE: usize = 256;
 /// `producer.id.expiration.ms`.
@@ -203,16 +202,14 @@ impl Partition {
     }
 
     fn is_checkpoint_due(&self, handle: &PartitionHandle, maintenance: &MaintenanceState) -> bool {
-        let log_end_at_checkpoint = maintenance.checkpoint_end;
-        let has_new_batches = handle.bounds().log_end > log_end_at_checkpoint;
+        let has_new_batches = handle.bounds().log_end > maintenance.log_end_at_checkpoint;
 
-        let active_segment_start_at_checkpoint = maintenance.segment_start;
         let segments = handle.store.segments();
         let has_new_segment =
-            segments.last().is_some_and(|active| active.offsets.start > active_segment_start_at_checkpoint);
+            segments.last().is_some_and(|active| active.offsets.start > maintenance.active_segment_start_at_checkpoint);
 
         // The difference is absolute, so that a clock that was set back does not stop checkpoints.
-        let is_overdue = self.clock.now_ms().abs_diff(maintenance.checkpoint_time_ms) >= CHECKPOINT_MS;
+        let is_overdue = self.clock.now_ms().abs_diff(maintenance.checkpoint_time_ms) >= MAX_CHECKPOINT_INTERVAL_MS;
         has_new_batches && (has_new_segment || is_overdue)
     }
 

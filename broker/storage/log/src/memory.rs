@@ -22,8 +22,8 @@ use crate::store::{
 
 #[derive(Clone)]
 struct StoredBatch {
-    base: Offset,
-    last: Offset,
+    base_offset: Offset,
+    last_offset: Offset,
     max_timestamp: i64,
     bytes: Bytes,
 }
@@ -35,7 +35,7 @@ impl StoredBatch {
         assert_eq!(whole.len(), bytes.len(), "one batch at a time");
         let base = header.base_offset;
         let last = header.last_offset();
-        Self { base, last, max_timestamp: header.max_timestamp, bytes }
+        Self { base_offset: base, last_offset: last, max_timestamp: header.max_timestamp, bytes }
     }
 }
 
@@ -71,8 +71,7 @@ pub(super) struct MemoryStore {
 struct StoreControls {
     holds_flushes: Mutex<bool>,
     next_append_error: Mutex<Option<StoreError>>,
-    /// How many of the next openings fail.
-    opens_failing: Mutex<u32>,
+    failing_opens_left: Mutex<u32>,
     deltas: Mutex<HashMap<Bytes, Bytes>>,
 }
 
@@ -94,7 +93,7 @@ impl MemoryStore {
     }
 
     pub(super) fn fail_opens(&self, count: u32) {
-        *self.controls.opens_failing.lock() = count;
+        *self.controls.failing_opens_left.lock() = count;
     }
 
     pub(super) fn fail_handle(&self, id: PartitionId) {
@@ -152,7 +151,7 @@ impl MemoryPartitionData {
     fn crash(&mut self) {
         let durable = self.durable;
         for segment in &mut self.segments {
-            segment.batches.retain(|batch| batch.last < durable);
+            segment.batches.retain(|batch| batch.last_offset < durable);
             segment.offsets.end = segment.offsets.end.min(durable);
         }
         self.segments.retain(|segment| segment.offsets.start <= durable);
@@ -193,7 +192,7 @@ impl Store for MemoryStore {
             if data.corrupt {
                 return Err(StoreError::Corrupt(Arc::from("injected corruption")));
             }
-            let mut failing = self.controls.opens_failing.lock();
+            let mut failing = self.controls.failing_opens_left.lock();
             if *failing > 0 {
                 *failing -= 1;
                 return Err(StoreError::Unknown(Arc::from("not now")));
@@ -299,8 +298,8 @@ impl PartitionStore for MemoryPartition {
             let active = data.segments.last_mut().expect("one segment is always active");
             active.offsets.end = batch.last_offset + 1;
             active.batches.push(StoredBatch {
-                base: batch.base_offset,
-                last: batch.last_offset,
+                base_offset: batch.base_offset,
+                last_offset: batch.last_offset,
                 max_timestamp: batch.max_timestamp,
                 bytes,
             });
@@ -327,12 +326,12 @@ impl PartitionStore for MemoryPartition {
             let from = read.from.max(data.log_start);
             let mut slice = BatchSlice { pieces: Vec::new(), next_offset: read.from };
             let batches = data.segments.iter().flat_map(|segment| &segment.batches);
-            for batch in batches.filter(|batch| batch.last >= from && batch.last < read.until) {
+            for batch in batches.filter(|batch| batch.last_offset >= from && batch.last_offset < read.until) {
                 if !read.fits(slice.len(), batch.bytes.len()) {
                     break;
                 }
                 slice.pieces.push(ByteSource::Memory(batch.bytes.clone()));
-                slice.next_offset = batch.last + 1;
+                slice.next_offset = batch.last_offset + 1;
             }
             Ok(slice)
         })
@@ -341,7 +340,7 @@ impl PartitionStore for MemoryPartition {
     fn seek_time(&self, timestamp: i64) -> BoxFuture<'_, Result<Option<Offset>, StoreError>> {
         self.respond(|data| {
             let mut batches = data.segments.iter().flat_map(|segment| &segment.batches);
-            Ok(batches.find(|batch| batch.max_timestamp >= timestamp).map(|batch| batch.base))
+            Ok(batches.find(|batch| batch.max_timestamp >= timestamp).map(|batch| batch.base_offset))
         })
     }
 
@@ -387,8 +386,9 @@ impl PartitionStore for MemoryPartition {
             let batches = batches?;
             let first = data.segments.iter().position(|segment| segment.offsets.start == offsets.start);
             let last = data.segments.iter().position(|segment| segment.offsets.end == offsets.end);
-            let inside = |batch: &StoredBatch| offsets.contains(&batch.base) && offsets.contains(&batch.last);
-            let ordered = batches.is_sorted_by_key(|batch| batch.base) && batches.iter().all(inside);
+            let inside =
+                |batch: &StoredBatch| offsets.contains(&batch.base_offset) && offsets.contains(&batch.last_offset);
+            let ordered = batches.is_sorted_by_key(|batch| batch.base_offset) && batches.iter().all(inside);
             let is_closed = |index: usize| index + 1 < data.segments.len();
             match (first, last) {
                 (Some(first), Some(last)) if is_closed(last) && ordered => {

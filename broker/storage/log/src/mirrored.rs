@@ -7,8 +7,6 @@
 //! For example, the mirror has written up to 120, but the reopened log ends at 100. The write that expects 120 fails,
 //! instead of turning 100..120 into a gap.
 //!
-//! A partition is *sealed* if neither the mirror nor producers may write it, so that its log end is final.
-//!
 //! The store flushes a write with [`FlushTiming::Soon`] by itself. With [`FlushTiming::Now`], the returned [`LogAppendInfo`]
 //! requests the flush.
 

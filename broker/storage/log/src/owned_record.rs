@@ -7,7 +7,7 @@ use super::header::{BatchHeader, HEADER_LEN};
 use super::records::{self, NewRecord, RecordError, RecordView};
 
 /// The most that is allocated for a record before its bytes have been read.
-const RESERVED_BYTES: usize = 1 << 20;
+const MAX_PREALLOCATED_BYTES: usize = 1 << 20;
 
 /// A valid record, encoded as in a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,7 +128,7 @@ fn read_record(input: &mut impl Read, max_bytes: usize) -> Result<NextRecord, Re
         return if is_complete { Ok(NextRecord::Skipped) } else { Err(RecordError::Malformed) };
     }
 
-    encoded.reserve_exact(length.min(RESERVED_BYTES));
+    encoded.reserve_exact(length.min(MAX_PREALLOCATED_BYTES));
     record_body.read_to_end(&mut encoded)?;
     OwnedRecord::parse(encoded).map(NextRecord::Read)
 }

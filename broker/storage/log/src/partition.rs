@@ -111,11 +111,9 @@ fn phase_after_open_error(id: PartitionId, error: &StoreError) -> PartitionPhase
 /// What maintenance remembers of a partition between its rounds.
 #[derive(Debug, Default)]
 pub(super) struct MaintenanceState {
-    /// The log end at the last checkpoint. The stored state covers all batches below this offset.
-    pub(super) checkpoint_end: Offset,
+    pub(super) log_end_at_checkpoint: Offset,
     pub(super) checkpoint_time_ms: i64,
-    /// The first offset of the segment that was active at the last checkpoint.
-    pub(super) segment_start: Offset,
+    pub(super) active_segment_start_at_checkpoint: Offset,
     pub(super) reopen: ReopenBackoff,
     /// The last pass of compaction, if it lacked space.
     pub(super) postponed_pass: Option<super::cleaner::PostponedPass>,
@@ -418,9 +416,10 @@ impl Partition {
         handle.wait_until_durable(end).await?;
         handle.store.checkpoint(end, state).await.map_err(|error| self.handle_write_error(&handle, error))?;
 
-        maintenance.checkpoint_end = end;
+        maintenance.log_end_at_checkpoint = end;
         maintenance.checkpoint_time_ms = self.clock.now_ms();
-        maintenance.segment_start = handle.store.segments().last().map_or(end, |segment| segment.offsets.start);
+        maintenance.active_segment_start_at_checkpoint =
+            handle.store.segments().last().map_or(end, |segment| segment.offsets.start);
         Ok(())
     }
 }

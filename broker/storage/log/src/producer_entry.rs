@@ -1,7 +1,6 @@
 //! The state of one producer in a partition: its last batches and its open transaction.
 //!
 //! Owned by [`ProducerStateManager`](super::producer_state::ProducerStateManager), which replaces it after each append.
-//! A coordinator may need several *attempts* to write a transaction's marker.
 //!
 //! A producer's sequence numbers begin at 0 in each of its epochs and wrap at 2^31. Its last five batches are *retained*: a
 //! retry of one of them is answered with the original's offsets. A retry of an earlier batch is an *old duplicate*, which is
@@ -44,14 +43,14 @@ pub(super) const NO_OFFSET: Offset = -1;
 pub(super) struct BatchMetadata {
     pub(super) first_sequence: i32,
     /// The last offset minus the base offset. The last and the first sequence number differ by the same amount.
-    delta: i32,
+    last_offset_delta: i32,
     base_offset: Offset,
     timestamp: i64,
 }
 
 impl BatchMetadata {
     pub(super) fn last_sequence(&self) -> i32 {
-        sequence_after(self.first_sequence, self.delta)
+        sequence_after(self.first_sequence, self.last_offset_delta)
     }
 
     /// The sequence number with which the following batch has to begin.
@@ -60,22 +59,22 @@ impl BatchMetadata {
     }
 
     fn has_same_sequences_as(&self, header: &BatchHeader) -> bool {
-        self.first_sequence == header.base_sequence && self.delta == header.last_offset_delta
+        self.first_sequence == header.base_sequence && self.last_offset_delta == header.last_offset_delta
     }
 
     pub(super) fn last_offset(&self) -> Offset {
-        self.base_offset.saturating_add(i64::from(self.delta))
+        self.base_offset.saturating_add(i64::from(self.last_offset_delta))
     }
 
     /// Takes one batch off the front of a producer's stored form.
     fn decode(value: &mut &[u8]) -> Result<Self, String> {
         let batch = Self {
             first_sequence: value.try_get_i32().map_err(truncation_error)?,
-            delta: value.try_get_i32().map_err(truncation_error)?,
+            last_offset_delta: value.try_get_i32().map_err(truncation_error)?,
             base_offset: value.try_get_i64().map_err(truncation_error)?,
             timestamp: value.try_get_i64().map_err(truncation_error)?,
         };
-        if batch.first_sequence < 0 || batch.delta < 0 || batch.base_offset < 0 {
+        if batch.first_sequence < 0 || batch.last_offset_delta < 0 || batch.base_offset < 0 {
             return Err("a producer's state has a negative sequence or offset".to_owned());
         }
         Ok(batch)
@@ -85,8 +84,8 @@ impl BatchMetadata {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ProducerStateEntry {
     pub(super) epoch: i16,
-    /// Time of its last append on the broker's clock (ms).
-    pub(super) last_seen: i64,
+    /// Time of its last append on the broker's clock.
+    pub(super) last_seen_ms: i64,
     /// How many sequence numbers, counting back from the newest, were appended without a gap. A batch within them is a
     /// duplicate. A batch before them may never have arrived.
     contiguous_sequences: u32,
@@ -99,7 +98,7 @@ pub(super) struct ProducerStateEntry {
     pub(super) coordinator_epoch: i32,
     /// The number of the coordinator's attempt that wrote the last marker, or 0 if attempts are not numbered.
     /// Delayed markers of earlier attempts are recognised by it. It is not stored.
-    pub(super) attempt: u64,
+    pub(super) last_marker_attempt: u64,
     /// Number of transactions that ended since the partition was opened.
     /// A change shows that a transaction has ended while its batch was being verified. It is not stored.
     pub(super) ended_transactions: u32,
@@ -107,16 +106,16 @@ pub(super) struct ProducerStateEntry {
 
 impl ProducerStateEntry {
     /// A producer without batches and transactions.
-    fn new(epoch: i16, last_seen: i64) -> Self {
+    fn new(epoch: i16, last_seen_ms: i64) -> Self {
         Self {
             epoch,
-            last_seen,
+            last_seen_ms,
             contiguous_sequences: 0,
             batches: Default::default(),
             batch_count: 0,
             open_transaction: None,
             coordinator_epoch: -1,
-            attempt: 0,
+            last_marker_attempt: 0,
             ended_transactions: 0,
         }
     }
@@ -175,7 +174,7 @@ impl ProducerStateEntry {
         let was_appended = first_record_age < self.contiguous_sequences;
         let ends_before_retained = last_record_age > oldest_retained_age;
         let is_duplicate = is_wholly_in_past && was_appended && ends_before_retained;
-        is_duplicate.then_some(SequenceCheck::OldDuplicate { below: oldest_batch.base_offset })
+        is_duplicate.then_some(SequenceCheck::OldDuplicate { original_ends_below: oldest_batch.base_offset })
     }
 
     pub(super) fn check_epoch(&self, producer_id: i64, epoch: i16) -> Result<(), LogError> {
@@ -214,7 +213,7 @@ impl ProducerStateEntry {
         producer.count_contiguous_sequences(header);
         producer.retain_batch(BatchMetadata {
             first_sequence: header.base_sequence,
-            delta: header.last_offset_delta,
+            last_offset_delta: header.last_offset_delta,
             base_offset,
             timestamp: header.max_timestamp,
         });
@@ -253,7 +252,7 @@ impl ProducerStateEntry {
             producer.batch_count = 0;
             producer.batches = Default::default();
         }
-        producer.last_seen = producer.last_seen.max(now_ms);
+        producer.last_seen_ms = producer.last_seen_ms.max(now_ms);
         producer
     }
 
@@ -266,7 +265,7 @@ impl ProducerStateEntry {
         let mut producer = ProducerStateEntry::in_epoch(previous_state, marker.producer_epoch, now_ms);
         producer.open_transaction = None;
         producer.coordinator_epoch = marker.coordinator_epoch;
-        producer.attempt = marker.attempt;
+        producer.last_marker_attempt = marker.attempt;
         producer.ended_transactions = producer.ended_transactions.wrapping_add(1);
         producer
     }
@@ -290,7 +289,7 @@ impl ProducerStateEntry {
     fn drop_newest_batch(&mut self) {
         let newest_batch = self.batches[self.batch_count - 1];
         self.batch_count -= 1;
-        let lost_sequences = newest_batch.delta as u32 + 1;
+        let lost_sequences = newest_batch.last_offset_delta as u32 + 1;
         self.contiguous_sequences = self.contiguous_sequences.saturating_sub(lost_sequences);
     }
 
@@ -299,13 +298,13 @@ impl ProducerStateEntry {
         let mut value = Vec::with_capacity(FIXED_VALUE_LEN + BATCH_VALUE_LEN * self.batch_count);
         value.put_u8(VALUE_VERSION);
         value.put_i16(self.epoch);
-        value.put_i64(self.last_seen);
+        value.put_i64(self.last_seen_ms);
         value.put_u32(self.contiguous_sequences);
         value.put_u8(self.batch_count as u8);
 
         for batch in self.batches() {
             value.put_i32(batch.first_sequence);
-            value.put_i32(batch.delta);
+            value.put_i32(batch.last_offset_delta);
             value.put_i64(batch.base_offset);
             value.put_i64(batch.timestamp);
         }
@@ -322,8 +321,8 @@ impl ProducerStateEntry {
         }
 
         let epoch = value.try_get_i16().map_err(truncation_error)?;
-        let last_seen = value.try_get_i64().map_err(truncation_error)?;
-        let mut producer = Self::new(epoch, last_seen);
+        let last_seen_ms = value.try_get_i64().map_err(truncation_error)?;
+        let mut producer = Self::new(epoch, last_seen_ms);
         producer.contiguous_sequences = value.try_get_u32().map_err(truncation_error)?;
         producer.batch_count = usize::from(value.try_get_u8().map_err(truncation_error)?);
 

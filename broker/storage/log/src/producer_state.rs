@@ -49,8 +49,8 @@ pub(super) enum SequenceCheck {
     New(Option<ProducerAppendInfo>),
     /// A retry of one of the retained batches. The fields are those of the original.
     Duplicate { base_offset: Offset, last_offset: Offset, timestamp: i64 },
-    /// A retry of a batch older than the retained ones. All that is known is that the original ends below this offset.
-    OldDuplicate { below: Offset },
+    /// A retry of a batch older than the retained ones.
+    OldDuplicate { original_ends_below: Offset },
 }
 
 /// Whether the result of [`ProducerStateManager::check_batch`] shows that batches are missing before the checked one.
@@ -86,7 +86,7 @@ pub(super) struct ProducerAppendInfo {
 pub(super) struct ProducerStateManager {
     by_id: HashMap<i64, ProducerStateEntry>,
     /// The number of producers at which the next eviction runs, if that is above [`MAX_PRODUCERS`].
-    evict_at: usize,
+    next_eviction_count: usize,
 }
 
 impl ProducerStateManager {
@@ -158,7 +158,7 @@ impl ProducerStateManager {
                 producer_id: *id,
                 producer_epoch: producer.epoch,
                 last_sequence: producer.last_batch().map_or(-1, BatchMetadata::last_sequence),
-                last_seen: producer.last_seen,
+                last_seen: producer.last_seen_ms,
                 coordinator_epoch: producer.coordinator_epoch,
                 transaction_start: producer.open_transaction.unwrap_or(NO_OFFSET),
             })
@@ -189,7 +189,7 @@ impl ProducerStateManager {
     /// Stores a producer's state, and makes room for it if needed. Replays call this instead of [`Self::update`], whose
     /// assertions would fail: the log has gaps in sequence numbers where a producer expired and came back.
     fn insert(&mut self, producer_id: i64, producer: ProducerStateEntry) {
-        if self.by_id.len() >= MAX_PRODUCERS.max(self.evict_at) && !self.by_id.contains_key(&producer_id) {
+        if self.by_id.len() >= MAX_PRODUCERS.max(self.next_eviction_count) && !self.by_id.contains_key(&producer_id) {
             self.evict_longest_idle();
         }
         self.by_id.insert(producer_id, producer);
@@ -226,12 +226,12 @@ impl ProducerStateManager {
     pub(super) fn remove_expired(&mut self, max_idle_ms: i64, now_ms: i64) {
         // If the clock was set back, times in the future would delay the expiry, so they are reset to now.
         for producer in self.by_id.values_mut() {
-            producer.last_seen = producer.last_seen.min(now_ms);
+            producer.last_seen_ms = producer.last_seen_ms.min(now_ms);
         }
 
         let cutoff_ms = now_ms.saturating_sub(max_idle_ms);
-        self.by_id.retain(|_, producer| producer.last_seen >= cutoff_ms || producer.open_transaction.is_some());
-        self.evict_at = self.evict_at.min(next_eviction(self.by_id.len()));
+        self.by_id.retain(|_, producer| producer.last_seen_ms >= cutoff_ms || producer.open_transaction.is_some());
+        self.next_eviction_count = self.next_eviction_count.min(next_eviction(self.by_id.len()));
     }
 
     /// Forgets the batches at or above `end`, which are not in the log, and the producers that lose all their batches by that.
@@ -245,8 +245,8 @@ impl ProducerStateManager {
         self.by_id
             .iter()
             .map(|(id, producer)| match producer.last_batch() {
-                Some(batch) => (*id, LastRecord::Batch(batch.last_offset())),
-                None => (*id, LastRecord::Marker(producer.epoch)),
+                Some(batch) => (*id, LastRecord::Batch { last_offset: batch.last_offset() }),
+                None => (*id, LastRecord::Marker { epoch: producer.epoch }),
             })
             .collect()
     }
@@ -275,7 +275,7 @@ impl ProducerStateManager {
     /// Removes the producers without an open transaction that have been idle longest, until [`KEPT_PRODUCERS`] of them are left.
     fn evict_longest_idle(&mut self) {
         let without_transaction = self.by_id.iter().filter(|(_, producer)| producer.open_transaction.is_none());
-        let mut candidates: Vec<_> = without_transaction.map(|(id, producer)| (producer.last_seen, *id)).collect();
+        let mut candidates: Vec<_> = without_transaction.map(|(id, producer)| (producer.last_seen_ms, *id)).collect();
 
         let excess = candidates.len().saturating_sub(KEPT_PRODUCERS);
         if excess > 0 {
@@ -284,7 +284,7 @@ impl ProducerStateManager {
                 self.by_id.remove(id);
             }
         }
-        self.evict_at = next_eviction(self.by_id.len());
+        self.next_eviction_count = next_eviction(self.by_id.len());
     }
 }
 
@@ -327,7 +327,8 @@ fn check_marker_is_current(state: &ProducerStateEntry, marker: &EndMarker) -> Re
 
     // Only a coordinator on another broker numbers its attempts. All other markers have attempt 0.
     let is_numbered = marker.attempt > 0;
-    let is_superseded = marker.coordinator_epoch == state.coordinator_epoch && marker.attempt <= state.attempt;
+    let is_superseded =
+        marker.coordinator_epoch == state.coordinator_epoch && marker.attempt <= state.last_marker_attempt;
     if is_numbered && is_superseded {
         return Err(refusal(
             ResponseError::InvalidTxnState,
@@ -340,10 +341,13 @@ fn check_marker_is_current(state: &ProducerStateEntry, marker: &EndMarker) -> Re
 /// The batch from which a producer's state can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LastRecord {
-    /// The data batch with this last offset.
-    Batch(Offset),
+    Batch {
+        last_offset: Offset,
+    },
     /// The marker with this epoch, in which the producer has written nothing yet.
-    Marker(i16),
+    Marker {
+        epoch: i16,
+    },
 }
 
 impl ProducerAppendInfo {
@@ -497,9 +501,12 @@ mod tests {
                 add_producer(&mut producers, id, id < open_count);
                 // An eviction visits all producers, so the next one has to be far away.
                 if producers.by_id.len() <= previous_count {
-                    assert!(producers.evict_at - producers.by_id.len() > producers.by_id.len() / 11);
+                    assert!(producers.next_eviction_count - producers.by_id.len() > producers.by_id.len() / 11);
                 }
-                assert!(producers.by_id.len() <= MAX_PRODUCERS.max(producers.evict_at), "each append would evict");
+                assert!(
+                    producers.by_id.len() <= MAX_PRODUCERS.max(producers.next_eviction_count),
+                    "each append would evict"
+                );
             }
 
             assert_eq!(producers.open_transactions().count(), open_count as usize);
@@ -509,7 +516,7 @@ mod tests {
 
             producers.by_id.clear();
             producers.remove_expired(0, end);
-            assert!(producers.evict_at <= MAX_PRODUCERS, "the limit is the usual one again");
+            assert!(producers.next_eviction_count <= MAX_PRODUCERS, "the limit is the usual one again");
         }
     }
 
@@ -541,7 +548,7 @@ mod tests {
                         );
                     } else {
                         let below = history[history.len() - BATCHES_TO_RETAIN].2;
-                        assert_eq!(check, Ok(SequenceCheck::OldDuplicate { below }));
+                        assert_eq!(check, Ok(SequenceCheck::OldDuplicate { original_ends_below: below }));
                     }
                 } else {
                     let gap = sequence_after(next, rng.random_range(1..100));

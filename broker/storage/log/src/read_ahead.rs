@@ -1,6 +1,6 @@
 //! Decides which partitions of a fetch are read ahead from the bucket, and how far.
 //!
-//! A fetch does not wait for the bucket. It starts *loads*, which bring batches into memory in the background for a later response.
+//! A fetch does not wait for the bucket. It starts loads, which bring batches into memory in the background for a later response.
 
 use std::time::Duration;
 

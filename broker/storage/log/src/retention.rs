@@ -103,8 +103,7 @@ impl Partition {
         }
 
         // Deleted batches cannot be replayed, so the producer state that was made from them is stored first.
-        let log_end_at_checkpoint = maintenance.checkpoint_end;
-        if new_start > log_end_at_checkpoint {
+        if new_start > maintenance.log_end_at_checkpoint {
             self.checkpoint_before_trim(maintenance, handle).await?;
         }
 

@@ -1,8 +1,5 @@
 //! Operations of the [`LogManager`] that name a shard. During a move, one broker may own both the old and the new shard of a
 //! partition, so the partition's id alone is ambiguous.
-//!
-//! A *placement* is what the catalog says about a partition in its shard. It has the number of the partition's `last_move`,
-//! which is 0 if the partition has never moved.
 
 use std::sync::{Arc, Weak};
 
@@ -20,14 +17,14 @@ use crate::store::{PartitionMove, PartitionPlacement, ShardStore};
 pub(super) struct ShardLocation {
     /// The reference is weak, so that a partition does not keep its shard open.
     shard: Weak<dyn ShardStore>,
-    number: u32,
+    shard_number: u32,
     placement: PartitionPlacement,
 }
 
 impl ShardLocation {
     pub(super) async fn open(&self, id: PartitionId, options: PartitionOptions) -> Result<OpenPartition, StoreError> {
         let Some(shard) = self.shard.upgrade() else {
-            return Err(StoreError::NotOwner(format!("shard {} is not open here", self.number).into()));
+            return Err(StoreError::NotOwner(format!("shard {} is not open here", self.shard_number).into()));
         };
         shard.open(id, options, self.placement).await
     }
@@ -41,7 +38,7 @@ impl ShardLocation {
             return Ok(());
         }
         let reason =
-            format!("leader epoch {epoch} in shard {} is below the partition's last, {last_epoch}", self.number);
+            format!("leader epoch {epoch} in shard {} is below the partition's last, {last_epoch}", self.shard_number);
         Err(StoreError::Rejected(reason.into()))
     }
 }
@@ -49,7 +46,7 @@ impl ShardLocation {
 impl Partition {
     /// The shard that [`LogManager::open_in`] has opened it in.
     pub fn shard(&self) -> Option<u32> {
-        self.location.as_ref().map(|location| location.number)
+        self.location.as_ref().map(|location| location.shard_number)
     }
 
     /// The partition's placement, if it was opened in this very instance of the shard. A reopened shard is another instance.
@@ -94,7 +91,7 @@ impl LogManager {
             }
         }
 
-        let location = ShardLocation { shard: Arc::downgrade(&shard), number: shard.number(), placement };
+        let location = ShardLocation { shard: Arc::downgrade(&shard), shard_number: shard.number(), placement };
         let partition = Arc::new(self.open_stored(id, config, Some(location)).await);
         // `open_stored` returns a partition even if the opening has failed. Asking for its handle then gives the error.
         let epoch = partition.handle()?.leader_epoch;

@@ -170,7 +170,7 @@ async fn interrupted_compactions_keep_what_a_producer_commits_after_an_abort() {
     for _ in 0..5 {
         compact().await;
         // A crash between the replacement of the segments and the checkpoint loses the pass's progress.
-        partition.handle().unwrap().tail.lock().cleaned = 0;
+        partition.handle().unwrap().tail.lock().first_dirty_offset = 0;
     }
     for _ in 0..3 {
         compact().await;

@@ -77,7 +77,7 @@ async fn directory_works_like_bucket() {
     assert_eq!(start_in(&bucket).await.cluster_id(), first.cluster_id());
     // A single broker has the same files there, and a client config.
     assert_eq!(start(&folder).await.cluster_id(), first.cluster_id());
-    assert!(contents(folder.path())[&folder.path().join(CLUSTER)].contains("b:1"));
+    assert!(contents(folder.path())[&folder.path().join(CLUSTER_FILE)].contains("b:1"));
 }
 
 #[tokio::test]
@@ -166,7 +166,7 @@ async fn publish_listeners_writes_changed_addresses_only() {
         .publish_listeners(&[PublishedListener::with_defaults(&addresses)])
         .await
         .expect("the existing bundle is kept");
-    assert!(text(&bucket, CLUSTER).await.contains("b:1"));
+    assert!(text(&bucket, CLUSTER_FILE).await.contains("b:1"));
 }
 
 #[tokio::test]

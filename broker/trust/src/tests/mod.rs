@@ -113,7 +113,7 @@ async fn first_start_continues_after_interruption_at_any_step() {
     loop {
         let folder = TempDir::new().expect("a folder");
         let mut files = TrustFolder::new(folder.path());
-        files.steps_left = Some(AtomicUsize::new(steps));
+        files.crash_points_left = Some(AtomicUsize::new(steps));
         let interrupted = async {
             let trust = open_storage(TrustStorage::Folder(Arc::new(files)), &[], clock()).await?;
             trust.publish_listeners(&[PublishedListener::with_defaults(&["localhost:1".to_owned()])]).await
@@ -152,8 +152,8 @@ fn create_returns_existing_file() {
     }
     let one = TrustFolder::new(folder.path());
     let two = TrustFolder::new(folder.path());
-    let first = one.create(AUTHORITY, FileAccess::Secret, "first").expect("created");
-    let second = two.create(AUTHORITY, FileAccess::Secret, "second").expect("created");
+    let first = one.create(AUTHORITY_FILE, FileAccess::Secret, "first").expect("created");
+    let second = two.create(AUTHORITY_FILE, FileAccess::Secret, "second").expect("created");
     assert_eq!((first.as_str(), second.as_str()), ("first", "first"));
     assert_eq!(contents(folder.path()).len(), 1);
 }
@@ -178,16 +178,16 @@ async fn damaged_file_stops_start_and_stays() {
 async fn lost_description_is_restored_and_lost_authority_is_an_error() {
     let folder = TempDir::new().expect("a folder");
     let before = start(&folder).await;
-    fs::remove_file(folder.path().join(CLUSTER)).expect("removed");
+    fs::remove_file(folder.path().join(CLUSTER_FILE)).expect("removed");
     assert_eq!(start(&folder).await.cluster_id(), before.cluster_id());
 
-    fs::remove_file(folder.path().join(AUTHORITY)).expect("removed");
+    fs::remove_file(folder.path().join(AUTHORITY_FILE)).expect("removed");
     let error = open_in_folder(folder.path(), &[], clock())
         .await
         .map(|_| ())
         .expect_err("a lost CA must be an error")
         .to_string();
-    assert!(error.contains(AUTHORITY) && error.contains(CA_BUNDLE), "{error}");
+    assert!(error.contains(AUTHORITY_FILE) && error.contains(CA_BUNDLE), "{error}");
     fs::remove_file(folder.path().join(CA_BUNDLE)).expect("removed");
     assert_ne!(start(&folder).await.authority_certificate(), before.authority_certificate());
 }
@@ -220,7 +220,7 @@ async fn publish_listeners_writes_description_and_client_config() {
         .await
         .expect("written");
     let cluster: serde_json::Value =
-        serde_json::from_str(&fs::read_to_string(folder.path().join(CLUSTER)).expect("text")).expect("JSON");
+        serde_json::from_str(&fs::read_to_string(folder.path().join(CLUSTER_FILE)).expect("text")).expect("JSON");
     assert_eq!(cluster["bootstrap_servers"], serde_json::json!(["broker:9093", "other:9094"]));
     assert_eq!(cluster["cluster_id"].as_str().map(str::len), Some(22));
     let admin: serde_json::Value =

@@ -93,7 +93,7 @@ async fn rotation_interrupted_at_any_step_can_be_repeated() {
         let folder = TempDir::new().expect("a folder");
         let clock = Arc::new(ManualClock::at(NOW_MS));
         let mut files = TrustFolder::new(folder.path());
-        files.steps_left = Some(AtomicUsize::new(usize::MAX));
+        files.crash_points_left = Some(AtomicUsize::new(usize::MAX));
         let files = Arc::new(files);
         let trust =
             open_storage(TrustStorage::Folder(files.clone()), &[], clock.clone()).await.expect("the trust files");
@@ -103,7 +103,7 @@ async fn rotation_interrupted_at_any_step_can_be_repeated() {
             .expect("written");
         let first = trust.authority_certificate();
         let catalog = catalog_of(&trust).await;
-        files.steps_left.as_ref().expect("set").store(steps, Ordering::Relaxed);
+        files.crash_points_left.as_ref().expect("set").store(steps, Ordering::Relaxed);
         let interrupted = rotate_everything(&trust, &clock, &catalog).await;
 
         let trust = open_in_folder(folder.path(), &[], clock.clone()).await.expect("the folder can be used");

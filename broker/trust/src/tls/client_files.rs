@@ -53,7 +53,7 @@ impl ClientFiles {
     /// Changes nothing if it fails.
     pub(super) fn reload_crl_file(&mut self, settings: &ListenerTlsSettings) -> Result<(), TlsError> {
         if settings.clients.is_some()
-            && let Some(path) = &settings.revoked
+            && let Some(path) = &settings.client_crl_file
         {
             self.lists_in_crl_file = Revocations::in_crl_file(path, &self.authorities)?;
         }

@@ -37,7 +37,7 @@ const OPENSSL_REQ: &str = "openssl req -x509 -new -key client.key -subj /CN=NAME
                     -addext extendedKeyUsage=clientAuth -out client.pem";
 
 /// Longest part of a certificate's name in a message (characters).
-const NAME_CHARACTERS: usize = 100;
+const MAX_NAME_CHARACTERS: usize = 100;
 
 tokio::task_local! {
     /// Why the client certificate of this task's handshake was refused. It is a task-local because all connections
@@ -65,7 +65,7 @@ fn record_refusal(explanation: String, error: Error) -> Error {
 
 /// Cuts a name for a message, since the client chooses its length.
 fn shortened(name: &str) -> String {
-    name.chars().take(NAME_CHARACTERS).collect()
+    name.chars().take(MAX_NAME_CHARACTERS).collect()
 }
 
 /// The message for a handshake signature that cannot be verified.
@@ -87,25 +87,23 @@ fn has_format_refused_by_rustls(client: &ParsedCertificate<'_>) -> bool {
 #[derive(Debug)]
 pub(super) struct ClientCertificateVerifier {
     /// The file with the listed certificates, for messages.
-    file: PathBuf,
+    ca_file: PathBuf,
     listed: Vec<CertificateDer<'static>>,
     /// Subjects of all listed certificates, so that clients know which certificate to send.
-    hints: Vec<DistinguishedName>,
+    subject_hints: Vec<DistinguishedName>,
     /// Verifies chains to listed authorities. `None` if there are none.
-    chains: Option<Arc<dyn ClientCertVerifier>>,
-    /// Whether a client without a certificate is refused.
-    required: bool,
+    chain_verifier: Option<Arc<dyn ClientCertVerifier>>,
+    is_required: bool,
     revocations: Arc<Revocations>,
     algorithms: WebPkiSupportedAlgorithms,
-    /// Whether the warning about clients with an authority's certificate was logged.
-    warned: AtomicBool,
+    has_warned_of_authority: AtomicBool,
 }
 
 impl ClientCertificateVerifier {
     pub(super) fn new(
         file: &Path,
         listed: Vec<CertificateDer<'static>>,
-        required: bool,
+        is_required: bool,
         revocations: Arc<Revocations>,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, String> {
@@ -113,7 +111,7 @@ impl ClientCertificateVerifier {
         let mut authorities = RootCertStore::empty();
         for certificate in &listed {
             all_certificates.add(certificate.clone()).map_err(|error| error.to_string())?;
-            if parse_certificate(certificate)?.may_sign() {
+            if parse_certificate(certificate).map_err(|error| error.to_string())?.may_sign() {
                 authorities.add(certificate.clone()).map_err(|error| error.to_string())?;
             }
         }
@@ -127,14 +125,14 @@ impl ClientCertificateVerifier {
         };
 
         Ok(Self {
-            file: file.to_owned(),
+            ca_file: file.to_owned(),
             listed,
-            hints: all_certificates.subjects(),
-            chains,
-            required,
+            subject_hints: all_certificates.subjects(),
+            chain_verifier: chains,
+            is_required,
             revocations,
             algorithms,
-            warned: AtomicBool::new(false),
+            has_warned_of_authority: AtomicBool::new(false),
         })
     }
 
@@ -173,7 +171,7 @@ impl ClientCertificateVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let Some(chains) = &self.chains else { return Err(CertificateError::UnknownIssuer.into()) };
+        let Some(chains) = &self.chain_verifier else { return Err(CertificateError::UnknownIssuer.into()) };
         chains.verify_client_cert(certificate, intermediates, now)?;
         Ok(())
     }
@@ -192,11 +190,11 @@ impl ClientCertificateVerifier {
             return;
         }
 
-        let has_warned_before = self.warned.swap(true, Ordering::Relaxed);
+        let has_warned_before = self.has_warned_of_authority.swap(true, Ordering::Relaxed);
         if !has_warned_before {
             tracing::warn!(
                 subject = subject::subject_rfc2253(certificate),
-                file = %self.file.display(),
+                file = %self.ca_file.display(),
                 "client certificate is an authority: its holder can create certificates for any user. List one that is created with \
                  `{OPENSSL_REQ}`"
             );
@@ -246,7 +244,7 @@ impl ClientCertificateVerifier {
     /// Names the first fault of a refused certificate, and what to do about it.
     fn reason_and_remedy(&self, client: &ParsedCertificate<'_>, now: UnixTime, error: &Error) -> String {
         let issuer = shortened(&client.x509.issuer().to_string());
-        let file = self.file.display();
+        let file = self.ca_file.display();
         let remedy = format!("make one with `{OPENSSL_REQ} -CA ca.pem -CAkey ca.key`");
 
         if client.belongs_to_brokers() {
@@ -294,11 +292,11 @@ impl ClientCertificateVerifier {
 
 impl ClientCertVerifier for ClientCertificateVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.required
+        self.is_required
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.hints
+        &self.subject_hints
     }
 
     fn verify_client_cert(

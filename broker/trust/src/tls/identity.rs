@@ -24,7 +24,7 @@ pub(super) fn from_files(
 ) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let key = provider.key_provider.load_private_key(key).map_err(|error| unusable(key_file, error.to_string()))?;
     let first = chain.first().ok_or_else(|| unusable(certificate_file, "it contains no certificate".to_owned()))?;
-    let certificate = parse_certificate(first).map_err(|reason| unusable(certificate_file, reason))?.x509;
+    let certificate = parse_certificate(first).map_err(|error| unusable(certificate_file, error.to_string()))?.x509;
 
     if key.public_key().is_some_and(|public| public.as_ref() != certificate.public_key().raw) {
         let reason = format!(

@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate as ServerCertificate;
 use rustls::{CertificateError, Error};
 
-use super::{ListenerTlsSettings, TlsError, read_certificates};
+use super::{CertificateFiles, ListenerTlsSettings, TlsError, read_certificates};
 use crate::certificate::{ParsedCertificate, parse_certificate};
 
 /// The most certificates in a `ca_file`. Each broker stores them in the catalog, and every command reads them.
@@ -22,14 +22,16 @@ impl ListenerTlsSettings {
     /// Reads the files, and returns the CAs that verify the listener.
     pub fn read_trust(&self) -> Result<ListenerTrust, TlsError> {
         match &self.files {
-            Some((certificate_file, _)) => self.trust_of(&read_certificates(certificate_file)?),
+            Some(CertificateFiles { certificate_file, .. }) => self.trust_of(&read_certificates(certificate_file)?),
             None => Ok(ListenerTrust::of_cluster()),
         }
     }
 
     /// The CAs that verify `chain`: those in `ca_file`, or else the chain's root, or else the system's.
     pub(super) fn trust_of(&self, chain: &[CertificateDer<'static>]) -> Result<ListenerTrust, TlsError> {
-        let Some((certificate_file, _)) = &self.files else { return Ok(ListenerTrust::of_cluster()) };
+        let Some(CertificateFiles { certificate_file, .. }) = &self.files else {
+            return Ok(ListenerTrust::of_cluster());
+        };
         let path = path_of(chain);
 
         let authorities = match (&self.ca_file, path.last()) {
@@ -44,7 +46,7 @@ impl ListenerTlsSettings {
     /// Verifies `certificate_file` as a command does that trusts `ca_pem`, and connects to each of `hosts` at the given
     /// time. The error is a message for the operator.
     pub fn verify_as_client(&self, ca_pem: &str, hosts: &[&str], since_1970: Duration) -> Result<(), String> {
-        let Some((certificate_file, _)) = &self.files else { return Ok(()) };
+        let Some(CertificateFiles { certificate_file, .. }) = &self.files else { return Ok(()) };
         let chain = read_certificates(certificate_file).map_err(|error| error.to_string())?;
         let Some((first, issuers)) = chain.split_first() else { return Ok(()) };
         let refusal = |error: Error| format!("the certificate in {} {}", certificate_file.display(), fault(&error));
@@ -120,7 +122,7 @@ fn read_authorities(
 
     let mut has_issuer = false;
     for authority in &authorities {
-        let authority = parse_certificate(authority).map_err(unusable)?;
+        let authority = parse_certificate(authority).map_err(|error| unusable(error.to_string()))?;
         has_issuer |= path.iter().any(|certificate| is_issued_by(certificate, &authority));
     }
     if !has_issuer {

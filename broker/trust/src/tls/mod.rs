@@ -91,18 +91,24 @@ fn messages(errors: &[TlsError]) -> Vec<String> {
 /// The certificates of a listener, and those that it accepts from clients.
 #[derive(Clone, Debug, Default)]
 pub struct ListenerTlsSettings {
-    /// PEM files with certificate chain and key. By default the broker creates its own certificate.
-    pub files: Option<(PathBuf, PathBuf)>,
+    /// By default the broker creates its own certificate.
+    pub files: Option<CertificateFiles>,
     /// PEM file with the CAs that verify the certificate in `files`.
     pub ca_file: Option<PathBuf>,
     /// `None` if the listener does not ask clients for certificates.
     pub clients: Option<ClientAuthentication>,
-    /// File with revocation lists for client certificates.
-    pub revoked: Option<PathBuf>,
+    pub client_crl_file: Option<PathBuf>,
     pub mapping: MappingRules,
     pub min_version: TlsVersion,
     /// The hosts to which clients connect. A reload does not give up a certificate for one that lacks any of them.
     pub hosts: Vec<String>,
+}
+
+/// Both files are PEM.
+#[derive(Clone, Debug)]
+pub struct CertificateFiles {
+    pub certificate_file: PathBuf,
+    pub key_file: PathBuf,
 }
 
 /// How a listener checks the certificates of its clients.
@@ -117,7 +123,9 @@ pub struct ClientAuthentication {
 impl ListenerTlsSettings {
     pub fn from_listener(listener: &ListenerSettings) -> Result<Self, TlsError> {
         let files = match (&listener.certificate_file, &listener.key_file) {
-            (Some(certificate), Some(key)) => Some((certificate.clone(), key.clone())),
+            (Some(certificate), Some(key)) => {
+                Some(CertificateFiles { certificate_file: certificate.clone(), key_file: key.clone() })
+            }
             (None, None) => None,
             _ => return Err(TlsError::HalfPair),
         };
@@ -132,12 +140,19 @@ impl ListenerTlsSettings {
 
         let mapping = MappingRules::parse(&listener.principal_mapping_rules)?;
         let ca_file = listener.ca_file.clone();
-        Ok(Self { files, ca_file, clients, revoked: listener.client_crl_file.clone(), mapping, ..Self::default() })
+        Ok(Self {
+            files,
+            ca_file,
+            clients,
+            client_crl_file: listener.client_crl_file.clone(),
+            mapping,
+            ..Self::default()
+        })
     }
 
     /// Loads the files as [`ListenerTls::new`] does, without the checks that need the cluster's authority.
     pub fn check_files(&self) -> Result<(), TlsError> {
-        if let Some((certificate_file, key_file)) = &self.files {
+        if let Some(CertificateFiles { certificate_file, key_file }) = &self.files {
             ServerIdentity::read(self, certificate_file, key_file)?;
         }
         ClientFiles::read(self, None)?;
@@ -147,8 +162,8 @@ impl ListenerTlsSettings {
     /// All files whose change causes a reload.
     fn paths(&self) -> Vec<&Path> {
         let mut paths = Vec::new();
-        if let Some((certificate, key)) = &self.files {
-            paths.extend([certificate.as_path(), key.as_path()]);
+        if let Some(files) = &self.files {
+            paths.extend([files.certificate_file.as_path(), files.key_file.as_path()]);
         }
         if let Some(ca_file) = &self.ca_file {
             paths.push(ca_file.as_path());
@@ -156,7 +171,7 @@ impl ListenerTlsSettings {
         if let Some(clients) = &self.clients {
             paths.push(clients.ca_file.as_path());
         }
-        if let Some(revoked) = &self.revoked {
+        if let Some(revoked) = &self.client_crl_file {
             paths.push(revoked.as_path());
         }
         paths
@@ -166,11 +181,11 @@ impl ListenerTlsSettings {
 /// The inputs of the current configuration. Comparing them with the present ones shows whether it is outdated.
 struct ReloadState {
     /// The version of each of the settings' files. `None` for a file whose metadata cannot be read.
-    files: Vec<Option<FileVersion>>,
+    file_versions: Vec<Option<FileVersion>>,
     identity: ServerIdentity,
     client_files: ClientFiles,
     /// When a refused certificate file becomes valid, if that is still to come (milliseconds since 1970).
-    pending_from_ms: Option<i64>,
+    refused_certificate_valid_from_ms: Option<i64>,
     /// The error messages of the last reload.
     failures: Vec<String>,
 }
@@ -213,8 +228,13 @@ impl ListenerTls {
         let revocations = Arc::new(client_files.revocations());
         let config = build(&settings, &identity, &client_files, revocations.clone())?;
         let listener_trust = identity.listener_trust.clone();
-        let reload_state =
-            Mutex::new(ReloadState { files, identity, client_files, pending_from_ms: None, failures: Vec::new() });
+        let reload_state = Mutex::new(ReloadState {
+            file_versions: files,
+            identity,
+            client_files,
+            refused_certificate_valid_from_ms: None,
+            failures: Vec::new(),
+        });
         Ok(Arc::new(Self {
             settings,
             trust,
@@ -251,7 +271,7 @@ impl ListenerTls {
     pub fn reload(&self) -> Result<(), ReloadError> {
         let mut reload_state = self.reload_state.lock();
         // The versions are read first, so that the next check finds files that change during the reload.
-        reload_state.files = file_versions(&self.settings);
+        reload_state.file_versions = file_versions(&self.settings);
 
         let cluster_authority = self.trust.authority_certificate();
         let results = [
@@ -269,7 +289,7 @@ impl ListenerTls {
     /// Replaces the certificate, unless the new file would lock out clients that accept the current one.
     fn reload_identity(&self, state: &mut ReloadState) -> Result<(), TlsError> {
         let now_ms = self.clock.now_ms();
-        state.pending_from_ms = None;
+        state.refused_certificate_valid_from_ms = None;
 
         let new = match ServerIdentity::load(&self.settings, &self.trust) {
             Ok(new) => new,
@@ -281,13 +301,13 @@ impl ListenerTls {
             }
         };
 
-        if let Some((path, _)) = &self.settings.files
+        if let Some(CertificateFiles { certificate_file: path, .. }) = &self.settings.files
             && let Some(reason) =
                 replacement::refusal(&state.identity.certificate, &new.certificate, &self.settings.hosts, now_ms)
         {
             let valid_from_ms = replacement::valid_from_ms(&new.certificate);
             if now_ms < valid_from_ms {
-                state.pending_from_ms = Some(valid_from_ms);
+                state.refused_certificate_valid_from_ms = Some(valid_from_ms);
             }
             return Err(TlsError::Unusable { path: path.clone(), reason });
         }
@@ -319,11 +339,11 @@ impl ListenerTls {
 
     fn is_stale(&self) -> bool {
         let reload_state = self.reload_state.lock();
-        if reload_state.files != file_versions(&self.settings) {
+        if reload_state.file_versions != file_versions(&self.settings) {
             return true;
         }
 
-        if reload_state.pending_from_ms.is_some_and(|from_ms| from_ms <= self.clock.now_ms()) {
+        if reload_state.refused_certificate_valid_from_ms.is_some_and(|from_ms| from_ms <= self.clock.now_ms()) {
             return true;
         }
 
@@ -415,7 +435,7 @@ struct ServerIdentity {
 impl ServerIdentity {
     fn load(settings: &ListenerTlsSettings, trust: &ClusterTrust) -> Result<Self, TlsError> {
         match &settings.files {
-            Some((certificate_file, key_file)) => Self::read(settings, certificate_file, key_file),
+            Some(CertificateFiles { certificate_file, key_file }) => Self::read(settings, certificate_file, key_file),
             None => Self::issue(trust),
         }
     }

@@ -25,10 +25,10 @@ pub(super) fn refusal(
         return Some("its certificate is not valid yet; it is loaded again when it becomes valid".to_owned());
     }
 
-    if hosts.iter().any(|host| !names(current, host) && names(new, host)) {
+    if hosts.iter().any(|host| !is_valid_for_host(current, host) && is_valid_for_host(new, host)) {
         return None;
     }
-    let host = hosts.iter().find(|host| names(current, host) && !names(new, host))?;
+    let host = hosts.iter().find(|host| is_valid_for_host(current, host) && !is_valid_for_host(new, host))?;
     Some(format!("its certificate lacks {host} in its subjectAltName; add it, or advertise another name and restart"))
 }
 
@@ -37,7 +37,7 @@ pub(super) fn valid_from_ms(certificate: &CertificateDer<'_>) -> i64 {
     parse_certificate(certificate).map_or(0, |parsed| parsed.x509.validity().not_before.timestamp() * 1000)
 }
 
-fn names(certificate: &CertificateDer<'_>, host: &str) -> bool {
+fn is_valid_for_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let Ok(certificate) = ParsedCertificate::try_from(certificate) else { return false };
     ServerName::try_from(host).is_ok_and(|name| verify_server_name(&certificate, &name).is_ok())
 }

@@ -22,18 +22,18 @@ use crate::certificate::{ParsedCertificate, parse_certificate};
 const MAX_CRL_FILE_BYTES: u64 = 64 << 20;
 
 /// The tag of a DER sequence, with which no PEM text begins.
-const DER_START: u8 = 0x30;
+const DER_SEQUENCE_TAG: u8 = 0x30;
 
 /// A distinguished name, normalized for comparison (RFC 5280, 7.1). Each part of the name is a set of `type=value`.
-type Name = Vec<BTreeSet<String>>;
+type NormalizedName = Vec<BTreeSet<String>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Revocations {
     /// Serial numbers as DER, by the name of their issuer.
-    serials: HashMap<Name, HashSet<Vec<u8>>>,
+    serials_by_issuer: HashMap<NormalizedName, HashSet<Vec<u8>>>,
     /// Names of the authorities in `client_ca_file` that are revoked or below a revoked one. They are kept by name,
     /// because a client's chain need not contain their certificates.
-    authorities: HashSet<Name>,
+    revoked_authorities: HashSet<NormalizedName>,
 }
 
 impl Revocations {
@@ -62,8 +62,8 @@ impl Revocations {
     pub(super) fn join(files: [&Self; 2], authorities: &[CertificateDer<'_>]) -> Self {
         let mut revocations = Self::default();
         for file in files {
-            for (issuer, serials) in &file.serials {
-                revocations.serials.entry(issuer.clone()).or_default().extend(serials.iter().cloned());
+            for (issuer, serials) in &file.serials_by_issuer {
+                revocations.serials_by_issuer.entry(issuer.clone()).or_default().extend(serials.iter().cloned());
             }
         }
 
@@ -76,12 +76,17 @@ impl Revocations {
     fn add_revoked_authorities(&mut self, mut candidates: Vec<ParsedCertificate<'_>>) {
         while let Some(index) = candidates.iter().position(|authority| self.contains(authority)) {
             let ParsedCertificate { x509: authority } = candidates.remove(index);
-            self.authorities.insert(comparable(authority.subject()));
+            self.revoked_authorities.insert(comparable(authority.subject()));
         }
     }
 
     /// Adds the revocation lists of all blocks. A block of DER may hold several. A block without any readable list is an error.
-    fn add_all(&mut self, path: &Path, blocks: &[Vec<u8>], expected_issuers: &HashSet<Name>) -> Result<(), String> {
+    fn add_all(
+        &mut self,
+        path: &Path,
+        blocks: &[Vec<u8>],
+        expected_issuers: &HashSet<NormalizedName>,
+    ) -> Result<(), String> {
         for block in blocks {
             let rest = self.add_leading_lists(path, block, expected_issuers);
             let was_nothing_read = rest.len() == block.len();
@@ -96,7 +101,12 @@ impl Revocations {
     }
 
     /// Adds the lists at the start of `block`, and returns the bytes after the last readable one.
-    fn add_leading_lists<'a>(&mut self, path: &Path, block: &'a [u8], expected_issuers: &HashSet<Name>) -> &'a [u8] {
+    fn add_leading_lists<'a>(
+        &mut self,
+        path: &Path,
+        block: &'a [u8],
+        expected_issuers: &HashSet<NormalizedName>,
+    ) -> &'a [u8] {
         let mut rest = block;
         while let Ok((after, list)) = CertificateRevocationList::from_der(rest) {
             self.add(path, &list, expected_issuers);
@@ -106,11 +116,11 @@ impl Revocations {
     }
 
     /// Adds the serial numbers that one list revokes. `path` and `expected_issuers` are only for warnings.
-    fn add(&mut self, path: &Path, list: &CertificateRevocationList<'_>, expected_issuers: &HashSet<Name>) {
+    fn add(&mut self, path: &Path, list: &CertificateRevocationList<'_>, expected_issuers: &HashSet<NormalizedName>) {
         let issuer = comparable(list.issuer());
         warn_of_limited_effect(path, list, expected_issuers.contains(&issuer));
 
-        let serials = self.serials.entry(issuer).or_default();
+        let serials = self.serials_by_issuer.entry(issuer).or_default();
         for entry in list.iter_revoked_certificates() {
             let lifts_revocation = entry.reason_code().is_some_and(|(_, code)| code == ReasonCode::RemoveFromCRL);
             if !lifts_revocation {
@@ -120,7 +130,7 @@ impl Revocations {
     }
 
     pub(super) fn contains_any(&self, chain: &[CertificateDer<'_>]) -> bool {
-        if self.serials.is_empty() {
+        if self.serials_by_issuer.is_empty() {
             return false;
         }
         chain.iter().filter_map(|der| parse_certificate(der).ok()).any(|certificate| self.contains(&certificate))
@@ -129,8 +139,11 @@ impl Revocations {
     /// Whether the certificate or its issuer is revoked.
     fn contains(&self, certificate: &ParsedCertificate<'_>) -> bool {
         let issuer = comparable(certificate.x509.issuer());
-        self.authorities.contains(&issuer)
-            || self.serials.get(&issuer).is_some_and(|serials| serials.contains(certificate.x509.raw_serial()))
+        self.revoked_authorities.contains(&issuer)
+            || self
+                .serials_by_issuer
+                .get(&issuer)
+                .is_some_and(|serials| serials.contains(certificate.x509.raw_serial()))
     }
 }
 
@@ -140,7 +153,7 @@ fn parse_all<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<ParsedCertificat
 
 /// The names whose revocation lists are expected: the authorities in `client_ca_file`, and their issuers.
 /// A root that is not in the file can revoke an authority that is in it.
-fn expected_list_issuers(authorities: &[ParsedCertificate<'_>]) -> HashSet<Name> {
+fn expected_list_issuers(authorities: &[ParsedCertificate<'_>]) -> HashSet<NormalizedName> {
     let mut expected_issuers = HashSet::new();
     for ParsedCertificate { x509: authority } in authorities {
         expected_issuers.insert(comparable(authority.subject()));
@@ -179,7 +192,7 @@ fn warn_of_ignored(path: &Path, reason: &str) {
 
 /// Removes the differences of string type, case, Unicode form and spaces.
 /// For example, `CN=Team  ca` and `CN=TEAM CA` become equal.
-fn comparable(name: &X509Name<'_>) -> Name {
+fn comparable(name: &X509Name<'_>) -> NormalizedName {
     name.iter().map(|part| part.iter().map(comparable_attribute).collect()).collect()
 }
 
@@ -195,7 +208,7 @@ fn comparable_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 /// Reads a file of revocation lists in DER or PEM, and returns its blocks of DER.
 fn read_lists(path: &Path) -> Result<Vec<Vec<u8>>, String> {
     let bytes = text::read_up_to(path, MAX_CRL_FILE_BYTES).map_err(|error| error.to_string())?;
-    if bytes.first() == Some(&DER_START) {
+    if bytes.first() == Some(&DER_SEQUENCE_TAG) {
         return Ok(vec![bytes]);
     }
 

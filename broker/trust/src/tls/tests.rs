@@ -238,7 +238,8 @@ async fn trust_is_the_ca_file_or_the_chains_root_or_the_systems() {
         ListenerTrust { certificates, ..ListenerTrust::default() }
     };
     write("server.key", key.serialize_pem());
-    let files = Some((fixture.path("server.pem"), fixture.path("server.key")));
+    let files =
+        Some(CertificateFiles { certificate_file: fixture.path("server.pem"), key_file: fixture.path("server.key") });
     let settings = ListenerTlsSettings { files, ..ListenerTlsSettings::default() };
 
     // The stranger has the name of the root, but another key.
@@ -277,7 +278,7 @@ async fn reload_uses_changed_files_and_ignores_invalid_ones() {
         fs::write(&key_file, key.serialize_pem()).expect("written");
     };
     write("one.example.com");
-    let files = Some((certificate_file.clone(), key_file.clone()));
+    let files = Some(CertificateFiles { certificate_file: certificate_file.clone(), key_file: key_file.clone() });
     let tls = fixture.tls(ListenerTlsSettings { files, ..ListenerTlsSettings::default() }).expect("TLS");
     let reaches = |name: &str| handshake(tls.config(), client(authority.certificate.der(), None), name).is_ok();
     assert!(reaches("one.example.com"));
@@ -305,7 +306,8 @@ async fn reload_waits_until_the_new_certificate_is_valid() {
     fs::write(fixture.path("server.key"), key.serialize_pem()).expect("written");
     let mut params = CertificateParams::default();
     fs::write(fixture.path("server.pem"), params.self_signed(&key).expect("signed").pem()).expect("written");
-    let files = Some((fixture.path("server.pem"), fixture.path("server.key")));
+    let files =
+        Some(CertificateFiles { certificate_file: fixture.path("server.pem"), key_file: fixture.path("server.key") });
     let settings = ListenerTlsSettings { files, ..ListenerTlsSettings::default() };
     let tls = ListenerTls::new(settings, fixture.trust.clone(), clock.clone()).expect("TLS");
     let first_expiry_ms = tls.expires_at_ms();
@@ -337,9 +339,12 @@ async fn reload_of_each_file_is_independent_of_the_others() {
     write("clients.pem", authority.certificate.pem());
     write("crl.pem", authority.revoke(&server));
     let settings = ListenerTlsSettings {
-        files: Some((fixture.path("server.pem"), fixture.path("server.key"))),
+        files: Some(CertificateFiles {
+            certificate_file: fixture.path("server.pem"),
+            key_file: fixture.path("server.key"),
+        }),
         clients: Some(ClientAuthentication { ca_file: fixture.path("clients.pem"), is_required: true }),
-        revoked: Some(fixture.path("crl.pem")),
+        client_crl_file: Some(fixture.path("crl.pem")),
         ..ListenerTlsSettings::default()
     };
     let tls = fixture.tls(settings).expect("TLS");
@@ -436,7 +441,8 @@ async fn incomplete_tls_settings_are_refused() {
         ListenerSettings { client_certificates: ClientCertificates::Required, ..ListenerSettings::default() };
     assert!(matches!(ListenerTlsSettings::from_listener(&listener), Err(TlsError::NoClientAuthority)));
     let fixture = new_fixture().await;
-    let files = Some((fixture.path("missing.pem"), fixture.path("missing.key")));
+    let files =
+        Some(CertificateFiles { certificate_file: fixture.path("missing.pem"), key_file: fixture.path("missing.key") });
     let missing = fixture.tls(ListenerTlsSettings { files, ..ListenerTlsSettings::default() });
     assert!(matches!(missing.err(), Some(TlsError::Read { path, .. }) if path.ends_with("missing.pem")));
 }
@@ -513,7 +519,10 @@ async fn own_certificate_of_version_1_is_served_if_the_key_belongs_to_it() {
     let key = fixture.path("broker.key");
     fs::write(&certificate, pem::certificate_text(&certificates[1..])).expect("written");
     fs::write(&key, text).expect("written");
-    let settings = ListenerTlsSettings { files: Some((certificate, key.clone())), ..ListenerTlsSettings::default() };
+    let settings = ListenerTlsSettings {
+        files: Some(CertificateFiles { certificate_file: certificate, key_file: key.clone() }),
+        ..ListenerTlsSettings::default()
+    };
     let tls = fixture.tls(settings.clone()).expect("TLS");
     assert_eq!(tls.expires_at_ms(), certificate_expiry_ms(&certificates[1]));
     // rustls's client gets as far as the certificate's version. Kafka's clients are in the end-to-end tests.

@@ -47,7 +47,7 @@ pub struct Block<'a> {
 }
 
 /// Decodes base64 with or without `=` at the end, since some programs leave it out.
-const LENIENT: GeneralPurpose = GeneralPurpose::new(
+const LENIENT_BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
         .with_decode_padding_mode(DecodePaddingMode::Indifferent)
@@ -178,7 +178,7 @@ impl<'a> Block<'a> {
 
     /// The content, decoded from base64.
     pub fn der(&self) -> Result<Vec<u8>, PemError> {
-        match LENIENT.decode(&self.base64) {
+        match LENIENT_BASE64.decode(&self.base64) {
             Ok(der) if !der.is_empty() => Ok(der),
             _ => Err(PemError::Damaged),
         }

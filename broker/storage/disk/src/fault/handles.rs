@@ -33,7 +33,7 @@ impl BootedFs {
     /// Locks the disk for an operation that needs a file descriptor. Fails while these are exhausted.
     fn lock_to_open(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.lock()?;
-        if state.exhausted { Err(Errno::MFILE.into()) } else { Ok(state) }
+        if state.are_descriptors_exhausted { Err(Errno::MFILE.into()) } else { Ok(state) }
     }
 
     fn open_node(&self, state: &mut DiskState, node: NodeId) -> io::Result<FaultFile> {
@@ -104,7 +104,9 @@ impl FileSystem for BootedFs {
         state.note_allocation();
         state.seen(old_entry.folder)?.remove(&old_entry.name);
         state.seen(new_entry.folder)?.insert(new_entry.name.clone(), node);
-        state.names.push(NameChange { remove: vec![old_entry], insert: Some(Insertion { entry: new_entry, node }) });
+        state
+            .pending_name_changes
+            .push(NameChange { remove: vec![old_entry], insert: Some(Insertion { entry: new_entry, node }) });
         Ok(())
     }
 
@@ -116,7 +118,7 @@ impl FileSystem for BootedFs {
         state.find(path)?;
         let entry = state.parent_and_name(path)?;
         state.seen(entry.folder)?.remove(&entry.name);
-        state.names.push(NameChange { remove: vec![entry], insert: None });
+        state.pending_name_changes.push(NameChange { remove: vec![entry], insert: None });
         Ok(())
     }
 
@@ -137,7 +139,7 @@ impl FileSystem for BootedFs {
     }
 
     fn allows_open(&self, _purpose: DescriptorPurpose) -> bool {
-        !self.disk.state.lock().exhausted
+        !self.disk.state.lock().are_descriptors_exhausted
     }
 
     fn preallocation(&self) -> Preallocation {
@@ -173,7 +175,7 @@ impl Volume for FaultVolume {
 
     fn space(&self) -> io::Result<StorageSpace> {
         let state = self.disk.state.lock();
-        Ok(StorageSpace { free: state.total.saturating_sub(state.used()), total: state.total })
+        Ok(StorageSpace { free: state.total_bytes.saturating_sub(state.used()), total: state.total_bytes })
     }
 
     fn unlock(&self) {
@@ -234,7 +236,7 @@ impl DataFile for FaultFile {
             // A full disk still writes the bytes that fit.
             let excess_bytes = state.claim_space(growth_bytes).min(bytes.len() as u64);
             bytes.truncate(bytes.len() - excess_bytes as usize);
-            state.file(node)?.change(FileChange::Write(position, bytes));
+            state.file(node)?.change(FileChange::Write { position, data: bytes });
             if excess_bytes > 0 {
                 return Err(io::ErrorKind::StorageFull.into());
             }

@@ -62,8 +62,7 @@ pub struct FaultFs(Arc<FaultDisk>);
 
 struct FaultDisk {
     state: Mutex<DiskState>,
-    /// Wakes the syncs that [`FaultFs::hold_syncs`] has delayed.
-    released: Condvar,
+    syncs_released: Condvar,
 }
 
 impl FaultFs {
@@ -72,28 +71,28 @@ impl FaultFs {
         let state = DiskState {
             nodes: HashMap::from([(ROOT, root)]),
             next_node: ROOT + 1,
-            names: Vec::new(),
+            pending_name_changes: Vec::new(),
             generation: 0,
             locked: false,
-            total,
-            used_at_most: 0,
+            total_bytes: total,
+            max_used_bytes: 0,
             skipped_syncs: SkippedSyncs::default(),
             failing_syncs: 0,
-            held: false,
+            are_syncs_held: false,
             waiting_syncs: 0,
-            operations_left: None,
-            exhausted: false,
+            operations_until_power_cut: None,
+            are_descriptors_exhausted: false,
             is_volume_sync_reliable: true,
             unadmitted_writes: 0,
             grown_bytes: 0,
             read_bytes: 0,
         };
-        Self(Arc::new(FaultDisk { state: Mutex::new(state), released: Condvar::new() }))
+        Self(Arc::new(FaultDisk { state: Mutex::new(state), syncs_released: Condvar::new() }))
     }
 
     /// Copies the whole disk with unsynced changes, to try different crashes.
     pub fn fork(&self) -> Self {
-        Self(Arc::new(FaultDisk { state: Mutex::new(self.0.state.lock().clone()), released: Condvar::new() }))
+        Self(Arc::new(FaultDisk { state: Mutex::new(self.0.state.lock().clone()), syncs_released: Condvar::new() }))
     }
 
     pub fn skip_syncs(&self, skipped_syncs: SkippedSyncs) {
@@ -102,14 +101,14 @@ impl FaultFs {
 
     /// Changes the size of the disk. With a size below the used space, no file can grow.
     pub fn set_total(&self, total: u64) {
-        self.0.state.lock().total = total;
+        self.0.state.lock().total_bytes = total;
     }
 
     /// Shrinks or grows the disk so that `free_bytes` are left, as another program's files would.
     pub fn leave_free(&self, free_bytes: u64) {
         let mut state = self.0.state.lock();
-        state.used_at_most = state.used();
-        state.total = state.used_at_most + free_bytes;
+        state.max_used_bytes = state.used();
+        state.total_bytes = state.max_used_bytes + free_bytes;
     }
 
     /// The number of new names and growing writes that a store has made without [`AdmittedWrites`].
@@ -136,24 +135,31 @@ impl FaultFs {
         self.0.state.lock().failing_syncs = count;
     }
 
-    /// Delays all syncs until this is called with `false`, or until the next crash.
-    pub fn hold_syncs(&self, held: bool) {
-        self.0.state.lock().held = held;
-        self.0.released.notify_all();
+    /// Delays all syncs until [`Self::release_syncs`], or until the next crash.
+    pub fn hold_syncs(&self) {
+        self.0.state.lock().are_syncs_held = true;
+    }
+
+    pub fn release_syncs(&self) {
+        self.0.state.lock().are_syncs_held = false;
+        self.0.syncs_released.notify_all();
     }
 
     pub fn waiting_syncs(&self) -> usize {
         self.0.state.lock().waiting_syncs
     }
 
-    /// Sets whether the process has too many open files to open another one.
-    pub fn exhaust_descriptors(&self, exhausted: bool) {
-        self.0.state.lock().exhausted = exhausted;
+    pub fn exhaust_descriptors(&self) {
+        self.0.state.lock().are_descriptors_exhausted = true;
+    }
+
+    pub fn free_descriptors(&self) {
+        self.0.state.lock().are_descriptors_exhausted = false;
     }
 
     /// Lets the power fail after this number of changes. All later operations fail until [`FaultFs::crash`].
     pub fn cut_power_after(&self, operations: u64) {
-        self.0.state.lock().operations_left = Some(operations);
+        self.0.state.lock().operations_until_power_cut = Some(operations);
     }
 
     /// Simulates a power failure: all handles fail, the lock is free, and a random part of the unsynced changes is
@@ -165,7 +171,7 @@ impl FaultFs {
         state.begin_generation();
 
         let survival_rate = NAME_SURVIVAL_RATES[random.random_range(0..NAME_SURVIVAL_RATES.len())];
-        for change in std::mem::take(&mut state.names) {
+        for change in std::mem::take(&mut state.pending_name_changes) {
             if random.random_bool(survival_rate) {
                 change.apply(&mut state.nodes);
             }
@@ -181,15 +187,15 @@ impl FaultFs {
                 None => {}
             }
         }
-        state.sweep();
-        self.0.released.notify_all();
+        state.remove_unnamed_nodes();
+        self.0.syncs_released.notify_all();
     }
 
     /// Kills the process: all handles fail and the lock is free, but the page cache is kept.
     pub fn kill(&self) {
         let mut state = self.0.state.lock();
         state.begin_generation();
-        self.0.released.notify_all();
+        self.0.syncs_released.notify_all();
     }
 
     /// Damages one byte of a file.
@@ -217,8 +223,8 @@ impl FaultDisk {
         let pending_counts = guard.pending_counts(scope);
 
         guard.waiting_syncs += 1;
-        while guard.held && guard.generation == generation {
-            self.released.wait(&mut guard);
+        while guard.are_syncs_held && guard.generation == generation {
+            self.syncs_released.wait(&mut guard);
         }
         guard.waiting_syncs -= 1;
 

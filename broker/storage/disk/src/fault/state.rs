@@ -23,24 +23,19 @@ const TORN_WRITE_RATE: f64 = 0.3;
 pub(super) struct DiskState {
     pub(super) nodes: HashMap<NodeId, NodeContent>,
     pub(super) next_node: NodeId,
-    /// Changes of names that are not durable yet, in order.
-    pub(super) names: Vec<NameChange>,
+    pub(super) pending_name_changes: Vec<NameChange>,
     /// The number of crashes and kills so far. Handles of earlier generations fail.
     pub(super) generation: u64,
     pub(super) locked: bool,
-    /// The size of the disk (bytes).
-    pub(super) total: u64,
+    pub(super) total_bytes: u64,
     /// Upper limit of the used space. The exact value is only determined when it matters.
-    pub(super) used_at_most: u64,
+    pub(super) max_used_bytes: u64,
     pub(super) skipped_syncs: SkippedSyncs,
     pub(super) failing_syncs: usize,
-    /// Whether syncs are delayed.
-    pub(super) held: bool,
+    pub(super) are_syncs_held: bool,
     pub(super) waiting_syncs: usize,
-    /// Number of operations until the power fails.
-    pub(super) operations_left: Option<u64>,
-    /// The process cannot open more files.
-    pub(super) exhausted: bool,
+    pub(super) operations_until_power_cut: Option<u64>,
+    pub(super) are_descriptors_exhausted: bool,
     /// Whether a sync of the volume reports its errors, which it does not on older kernels.
     pub(super) is_volume_sync_reliable: bool,
     /// The number of new names and growing writes on the locked volume that were not admitted.
@@ -67,8 +62,7 @@ pub(super) struct FileContent {
 
 #[derive(Clone)]
 pub(super) enum FileChange {
-    /// These bytes are written at this position.
-    Write(u64, Vec<u8>),
+    Write { position: u64, data: Vec<u8> },
     Len(u64),
 }
 
@@ -101,7 +95,7 @@ pub(super) enum SyncScope {
 impl FileChange {
     pub(super) fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
-            FileChange::Write(position, data) => {
+            FileChange::Write { position, data } => {
                 let end = *position as usize + data.len();
                 if bytes.len() < end {
                     bytes.resize(end, 0);
@@ -115,8 +109,8 @@ impl FileChange {
     /// A random part of a write, as a power failure may leave it.
     fn torn(&self, random: &mut StdRng) -> FileChange {
         match self {
-            FileChange::Write(position, data) => {
-                FileChange::Write(*position, data[..random.random_range(0..=data.len())].to_vec())
+            FileChange::Write { position, data } => {
+                FileChange::Write { position: *position, data: data[..random.random_range(0..=data.len())].to_vec() }
             }
             other => other.clone(),
         }
@@ -184,7 +178,7 @@ pub(super) fn not_found() -> io::Error {
 
 impl DiskState {
     pub(super) fn count_operation(&mut self) -> io::Result<()> {
-        match &mut self.operations_left {
+        match &mut self.operations_until_power_cut {
             Some(0) => Err(io::Error::other("the power is off")),
             Some(left) => {
                 *left -= 1;
@@ -244,7 +238,7 @@ impl DiskState {
         self.next_node += 1;
         self.nodes.insert(node, content);
         self.seen(entry.folder)?.insert(entry.name.clone(), node);
-        self.names.push(NameChange { remove: vec![], insert: Some(Insertion { entry, node }) });
+        self.pending_name_changes.push(NameChange { remove: vec![], insert: Some(Insertion { entry, node }) });
         Ok(node)
     }
 
@@ -270,12 +264,12 @@ impl DiskState {
         }
 
         // The estimate ignores freed space, so count exactly before refusing any bytes.
-        if self.used_at_most + growth_bytes > self.total {
-            self.used_at_most = self.used();
+        if self.max_used_bytes + growth_bytes > self.total_bytes {
+            self.max_used_bytes = self.used();
         }
 
-        let free_bytes = self.total.saturating_sub(self.used_at_most);
-        self.used_at_most += growth_bytes;
+        let free_bytes = self.total_bytes.saturating_sub(self.max_used_bytes);
+        self.max_used_bytes += growth_bytes;
         growth_bytes.saturating_sub(free_bytes)
     }
 
@@ -299,8 +293,8 @@ impl DiskState {
     pub(super) fn begin_generation(&mut self) {
         self.generation += 1;
         self.locked = false;
-        self.held = false;
-        self.operations_left = None;
+        self.are_syncs_held = false;
+        self.operations_until_power_cut = None;
         self.failing_syncs = 0;
     }
 
@@ -310,13 +304,13 @@ impl DiskState {
             return;
         }
 
-        let changes = std::mem::take(&mut self.names);
+        let changes = std::mem::take(&mut self.pending_name_changes);
         for change in changes {
             let is_in_scope = match scope {
                 SyncScope::Volume => true,
                 SyncScope::Node(folder) => change.touches(folder),
             };
-            if is_in_scope { change.apply(&mut self.nodes) } else { self.names.push(change) }
+            if is_in_scope { change.apply(&mut self.nodes) } else { self.pending_name_changes.push(change) }
         }
     }
 
@@ -348,8 +342,7 @@ impl DiskState {
         Ok(())
     }
 
-    /// Removes files and folders without a name.
-    pub(super) fn sweep(&mut self) {
+    pub(super) fn remove_unnamed_nodes(&mut self) {
         let mut reachable_nodes = HashSet::from([ROOT]);
         let mut unvisited_nodes = vec![ROOT];
         while let Some(node) = unvisited_nodes.pop() {

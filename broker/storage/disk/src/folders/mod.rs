@@ -206,7 +206,7 @@ pub(super) fn move_folder(
     old_parent: &Path,
 ) -> Result<(), StoreError> {
     let fs = &*shared.fs;
-    let _structure = entry.structure.lock();
+    let _structure = entry.structure_lock.lock();
     // Ends the handle first, so that its files are closed even if the move fails.
     let handle = entry.last_opening.lock().handle.take();
     if let Some(handle) = handle {

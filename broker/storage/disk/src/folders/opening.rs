@@ -21,7 +21,7 @@ pub(crate) fn open_partition(
     folder: PathBuf,
     options: PartitionOptions,
 ) -> Result<OpenPartition, StoreError> {
-    let _structure = entry.structure.lock();
+    let _structure = entry.structure_lock.lock();
     if !exists(&*shared.fs, &folder)? {
         return Err(StoreError::NotFound);
     }
@@ -43,13 +43,14 @@ pub(crate) fn open_partition(
     if let Some(replaced_folder) = ReplacedFolder::find(&shared, id)? {
         replaced_folder.skip_lost_offsets(&shared, &folder, &options)?;
     }
-    let Recovery { log: recovered_log, state, missing } = recover(&shared, &folder, trust, options.may_be_compacted)?;
+    let Recovery { log: recovered_log, state, missing_offsets } =
+        recover(&shared, &folder, trust, options.may_be_compacted)?;
     // The recovered files are durable, so the write-ahead log no longer has to keep this partition's entries.
     shared.wal.forget(id);
 
-    entry.last_opening.lock().missing.clone_from(&missing);
-    if !missing.is_empty() {
-        let offsets = missing::list(&missing);
+    entry.last_opening.lock().missing_offsets.clone_from(&missing_offsets);
+    if !missing_offsets.is_empty() {
+        let offsets = missing::list(&missing_offsets);
         let text = format!("{}: the segments with the offsets {offsets} are missing; restore them", folder.display());
         return Err(StoreError::Corrupt(text.into()));
     }
@@ -74,16 +75,16 @@ pub(crate) fn fill_missing_offsets(
     entry: &PartitionEntry,
     folder: &Path,
 ) -> Result<Vec<Range<Offset>>, StoreError> {
-    let _structure = entry.structure.lock();
-    if entry.last_opening.lock().missing.is_empty() {
+    let _structure = entry.structure_lock.lock();
+    if entry.last_opening.lock().missing_offsets.is_empty() {
         return Ok(Vec::new());
     }
 
     // Files may have been restored since, and must not be replaced. Only a partition without a list of cleaned offsets
     // would depend on whether it is compacted, and the opening has stored that list.
-    let Recovery { missing, .. } = recover(shared, folder, FileTrust::Unsynced, false)?;
-    missing::fill(shared, folder, &missing)?;
-    Ok(missing)
+    let Recovery { missing_offsets, .. } = recover(shared, folder, FileTrust::Unsynced, false)?;
+    missing::fill(shared, folder, &missing_offsets)?;
+    Ok(missing_offsets)
 }
 
 /// What a new opening has to know about the one before it.

@@ -15,8 +15,7 @@ use lockgate_log::store::{ByteSource, StorageSpace};
 pub use self::real::RealFs;
 pub use super::preallocation::Preallocation;
 
-/// Bytes per write of zeros.
-const ZEROS_BYTES: u64 = 512 << 10;
+const ZEROS_PER_WRITE: u64 = 512 << 10;
 
 /// Files and folders by name.
 pub trait FileSystem: Send + Sync + 'static {
@@ -100,10 +99,10 @@ pub trait DataFile: ReadFile + 'static {
 }
 
 fn extend_with_zeros(file: &(impl DataFile + ?Sized), len: u64) -> io::Result<()> {
-    let zeros = vec![0; ZEROS_BYTES as usize];
+    let zeros = vec![0; ZEROS_PER_WRITE as usize];
     let mut position = file.size()?;
     while position < len {
-        let part_len = (len - position).min(ZEROS_BYTES);
+        let part_len = (len - position).min(ZEROS_PER_WRITE);
         file.write_bytes_at(position, &zeros[..part_len as usize])?;
         position += part_len;
     }

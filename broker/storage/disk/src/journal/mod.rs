@@ -1,5 +1,5 @@
-//! The log in which a broker of a cluster flushes its copies of journals. A shard's *tail* is its newest writes, which
-//! the bucket may lack.
+//! The log in which a broker of a cluster flushes its copies of journals. It keeps the tail of each shard: the newest
+//! writes, which the bucket may lack.
 //!
 //! Each process has a log of its own, in a folder of its own. It only writes that log. Later processes only [`read_log`].
 //!
@@ -91,16 +91,14 @@ struct LogState {
     is_outdated: bool,
     /// A tail has begun since the marker was last created.
     needs_marker: bool,
-    /// Why the last write has failed. `None` if it has succeeded.
-    failure: Option<String>,
+    last_write_error: Option<String>,
     failures: u64,
     is_stopped: bool,
 }
 
 struct Tail {
     id: TailId,
-    /// The bucket has all writes up to this one.
-    durable: u64,
+    last_write_in_bucket: u64,
     queued: VecDeque<NumberedWrite>,
     /// The error if a write has failed. The tail then takes no more writes, and its flushed ones stay.
     listener: Result<FlushListener, String>,
@@ -116,7 +114,7 @@ impl Tail {
             bytes += write.len();
             writes.push((sequence, write));
         }
-        Record { tail: self.id, durable: self.durable, writes }
+        Record { tail: self.id, last_write_in_bucket: self.last_write_in_bucket, writes }
     }
 }
 
@@ -139,7 +137,10 @@ impl JournalLog {
             return Err("this membership has begun before".to_owned());
         }
 
-        state.tails.insert(id.shard, Tail { id, durable: id.joined, queued: VecDeque::new(), listener: Ok(listener) });
+        state.tails.insert(
+            id.shard,
+            Tail { id, last_write_in_bucket: id.joined, queued: VecDeque::new(), listener: Ok(listener) },
+        );
         state.needs_marker = true;
         state.is_flush_due = true;
         self.shared.wake.notify_one();
@@ -153,8 +154,8 @@ impl JournalLog {
             return Err("this membership has ended".to_owned());
         };
 
-        if durable > tail.durable {
-            tail.durable = durable;
+        if durable > tail.last_write_in_bucket {
+            tail.last_write_in_bucket = durable;
             state.is_outdated = true;
             // This lets a disk that is slower than the bucket catch up, and limits the queue.
             while tail.queued.pop_front_if(|(sequence, _)| *sequence <= durable).is_some() {}
@@ -193,7 +194,7 @@ impl JournalLog {
 
     /// Why the last write has failed. `None` if it has succeeded.
     pub fn failure(&self) -> Option<String> {
-        self.shared.state.lock().failure.clone()
+        self.shared.state.lock().last_write_error.clone()
     }
 
     pub fn failures(&self) -> u64 {
@@ -273,7 +274,7 @@ impl Shared {
     fn report_flush(&self, records: &[Record]) {
         let mut answers = Vec::new();
         let mut state = self.state.lock();
-        state.failure = None;
+        state.last_write_error = None;
         for record in records {
             if let Some(last_write) = record.last_write()
                 && let Some(tail) = state.tails.get(&record.tail.shard)
@@ -296,7 +297,7 @@ impl Shared {
         let mut listeners = Vec::new();
         let mut state = self.state.lock();
         state.failures += 1;
-        let is_new_failure = state.failure.replace(error.to_string()).is_none();
+        let is_new_failure = state.last_write_error.replace(error.to_string()).is_none();
         for tail in state.tails.values_mut() {
             tail.queued.clear();
             if let Ok(listener) = std::mem::replace(&mut tail.listener, Err(reason.clone())) {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::TailId;
 use super::record::{EntryHeader, Record, parse_records};
 use super::segments::{ORIGIN_FILE, SEGMENT_EXTENSION};
-use crate::block_entry::BLOCK;
+use crate::block_entry::DIRECT_BLOCK_LEN;
 use crate::fs::{FileSystem, read_whole};
 
 /// A file of the log is never larger (bytes).
@@ -83,11 +83,11 @@ impl StoredLog {
             let header = EntryHeader::parse(rest).filter(|header| header.log_id == log_id);
             let records = header.and_then(|header| parse_records(header.body(rest)?));
             let (Some(header), Some(records)) = (header, records) else {
-                position += BLOCK;
+                position += DIRECT_BLOCK_LEN;
                 continue;
             };
 
-            position += header.len.next_multiple_of(BLOCK);
+            position += header.len.next_multiple_of(DIRECT_BLOCK_LEN);
             if header.sequence > newest.sequence {
                 let shards = records.iter().map(|record| record.tail.shard).collect();
                 *newest = NewestEntry { sequence: header.sequence, shards };
@@ -99,7 +99,7 @@ impl StoredLog {
     }
 
     /// Adds a record. Their order makes no difference.
-    fn add_record(&mut self, Record { tail: id, durable, writes }: Record) {
+    fn add_record(&mut self, Record { tail: id, last_write_in_bucket: durable, writes }: Record) {
         let new_tail = || StoredTail { id, durable, writes: BTreeMap::new() };
         let tail = self.tails.entry(id.shard).or_insert_with(new_tail);
         if id < tail.id {

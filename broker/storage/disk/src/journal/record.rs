@@ -1,6 +1,6 @@
 //! The body of the journal's [entries](crate::block_entry), whose magic number is `LGJ1`.
 //!
-//! An entry has one *record* for each tail that the log keeps, even if the tail has no new writes. So the newest entry
+//! An entry has one [`Record`] for each tail that the log keeps, even if the tail has no new writes. So the newest entry
 //! alone says which writes are still needed.
 //!
 //! | bytes | content of a record |
@@ -20,9 +20,8 @@ use super::{NumberedWrite, TailId};
 use crate::block_entry::{self, padded_len};
 
 const MAGIC: u32 = u32::from_be_bytes(*b"LGJ1");
-/// The lengths of the fields before a record's writes, and before a write's bytes.
-const RECORD_HEADER: usize = 32;
-const WRITE_HEADER: usize = 12;
+const RECORD_HEADER_LEN: usize = 32;
+const WRITE_HEADER_LEN: usize = 12;
 
 pub(super) type EntryWriter = block_entry::EntryWriter<MAGIC>;
 pub(super) type EntryHeader = block_entry::EntryHeader<MAGIC>;
@@ -30,8 +29,7 @@ pub(super) type EntryHeader = block_entry::EntryHeader<MAGIC>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) tail: TailId,
-    /// The bucket has all writes up to this one.
-    pub(super) durable: u64,
+    pub(super) last_write_in_bucket: u64,
     pub(super) writes: Vec<NumberedWrite>,
 }
 
@@ -41,7 +39,7 @@ impl Record {
     }
 
     fn len(&self) -> usize {
-        RECORD_HEADER + self.writes.iter().map(|(_, write)| WRITE_HEADER + write.len()).sum::<usize>()
+        RECORD_HEADER_LEN + self.writes.iter().map(|(_, write)| WRITE_HEADER_LEN + write.len()).sum::<usize>()
     }
 }
 
@@ -49,11 +47,11 @@ impl EntryWriter {
     /// Begins an entry with these records.
     pub(super) fn begin_with(&mut self, records: &[Record]) {
         self.begin(padded_len(records.iter().map(Record::len).sum()));
-        for Record { tail, durable, writes } in records {
+        for Record { tail, last_write_in_bucket, writes } in records {
             self.put(&tail.shard.to_be_bytes());
             self.put(&tail.epoch.to_be_bytes());
             self.put(&tail.joined.to_be_bytes());
-            self.put(&durable.to_be_bytes());
+            self.put(&last_write_in_bucket.to_be_bytes());
             self.put(&(writes.len() as u32).to_be_bytes());
             for (sequence, write) in writes {
                 self.put(&sequence.to_be_bytes());
@@ -68,18 +66,18 @@ impl EntryWriter {
 pub(super) fn parse_records(mut body: &[u8]) -> Option<Vec<Record>> {
     let mut records = Vec::new();
     while !body.is_empty() {
-        let mut header = body.split_off(..RECORD_HEADER)?;
+        let mut header = body.split_off(..RECORD_HEADER_LEN)?;
         let tail = TailId { shard: header.get_u32(), epoch: header.get_u64(), joined: header.get_u64() };
-        let durable = header.get_u64();
+        let last_write_in_bucket = header.get_u64();
 
         let mut writes = Vec::new();
         for _ in 0..header.get_u32() {
-            let mut write_header = body.split_off(..WRITE_HEADER)?;
+            let mut write_header = body.split_off(..WRITE_HEADER_LEN)?;
             let sequence = write_header.get_u64();
             let write = body.split_off(..write_header.get_u32() as usize)?;
             writes.push((sequence, Bytes::copy_from_slice(write)));
         }
-        records.push(Record { tail, durable, writes });
+        records.push(Record { tail, last_write_in_bucket, writes });
     }
     Some(records)
 }
@@ -89,7 +87,7 @@ pub fn fuzz_records(body: &[u8]) {
     let Some(records) = parse_records(body) else { return };
     let mut writer = EntryWriter::default();
     writer.begin_with(&records);
-    assert_eq!(&writer.finish(1, 2)[block_entry::HEADER..][..body.len()], body);
+    assert_eq!(&writer.finish(1, 2)[block_entry::ENTRY_HEADER_LEN..][..body.len()], body);
 }
 
 #[cfg(test)]
@@ -107,7 +105,7 @@ mod tests {
     fn journal_entry_format_never_changes() {
         let tail = TailId { shard: 3, epoch: 4, joined: 5 };
         let mut writer = EntryWriter::default();
-        writer.begin_with(&[Record { tail, durable: 6, writes: vec![(7, Bytes::from_static(b"ab"))] }]);
+        writer.begin_with(&[Record { tail, last_write_in_bucket: 6, writes: vec![(7, Bytes::from_static(b"ab"))] }]);
         let entry = writer.finish(1, 2);
 
         let long = |number: u64| number.to_be_bytes().to_vec();
@@ -133,7 +131,7 @@ mod tests {
                     writes.push((random.random(), write));
                 }
                 let tail = TailId { shard: random.random(), epoch: random.random(), joined: random.random() };
-                records.push(Record { tail, durable: random.random(), writes });
+                records.push(Record { tail, last_write_in_bucket: random.random(), writes });
             }
             writer.begin_with(&records);
             let mut entry = writer.finish(random.random(), random.random()).to_vec();
@@ -144,7 +142,7 @@ mod tests {
             assert_eq!(decode(&entry[..position]), None);
             entry[position] ^= 1 << random.random_range(0..8);
             assert_eq!(decode(&entry), None);
-            fuzz_records(&entry[block_entry::HEADER..len]);
+            fuzz_records(&entry[block_entry::ENTRY_HEADER_LEN..len]);
         }
     }
 }

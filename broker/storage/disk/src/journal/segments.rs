@@ -14,14 +14,12 @@ use crate::fs::{DataFile, FileSystem, Volume};
 pub(super) const ORIGIN_FILE: &str = "origin";
 pub(super) const SEGMENT_EXTENSION: &str = ".log";
 
-/// A segment that has been free for this long is deleted.
-const SPARE_TIME: Duration = Duration::from_secs(60);
+const FREE_SEGMENT_LIFETIME: Duration = Duration::from_secs(60);
 /// While the bucket gets the writes of one segment, the other is written.
 const MIN_SEGMENTS: usize = 2;
 /// A quarter of the file system stays free, up to this much (bytes), because the operating system may share it.
 const MAX_RESERVE_BYTES: u64 = 64 << 20;
-/// Bytes per write while a segment is allocated.
-const FILL_BYTES: usize = 512 << 10;
+const FILL_WRITE_BYTES: usize = 512 << 10;
 
 pub(super) struct Segments {
     fs: Arc<dyn FileSystem>,
@@ -30,12 +28,12 @@ pub(super) struct Segments {
     segment_bytes: u64,
     max_bytes: u64,
     log_id: u64,
-    last_entry: u64,
-    last_file: u64,
+    last_entry_sequence: u64,
+    last_file_number: u64,
     /// The last one has the newest entry.
     segments: Vec<Segment>,
     /// Where the next entry starts in the last segment. `None` if it has to go to another one.
-    position: Option<u64>,
+    next_position: Option<u64>,
     writer: EntryWriter,
 }
 
@@ -71,20 +69,20 @@ impl Segments {
             segment_bytes: *segment_bytes,
             max_bytes: *max_bytes,
             log_id,
-            last_entry: 0,
-            last_file: 0,
+            last_entry_sequence: 0,
+            last_file_number: 0,
             segments: Vec::new(),
-            position: None,
+            next_position: None,
             writer,
         })
     }
 
     /// Flushes an entry with these records, which have to include all tails.
     pub(super) fn write(&mut self, records: &[Record]) -> io::Result<()> {
-        self.last_entry += 1;
+        self.last_entry_sequence += 1;
         let mut writer = std::mem::take(&mut self.writer);
         writer.begin_with(records);
-        let result = self.write_entry(writer.finish(self.log_id, self.last_entry), records);
+        let result = self.write_entry(writer.finish(self.log_id, self.last_entry_sequence), records);
         self.writer = writer;
         result
     }
@@ -92,7 +90,7 @@ impl Segments {
     fn write_entry(&mut self, entry: &[u8], records: &[Record]) -> io::Result<()> {
         let len = entry.len() as u64;
         // The position is taken, so that the entry after a failed one goes to another segment.
-        let position = match self.position.take() {
+        let position = match self.next_position.take() {
             Some(position) if position + len <= self.segment_bytes => position,
             // An entry that is larger than a segment extends its file.
             _ => {
@@ -109,7 +107,7 @@ impl Segments {
                 segment.needed_writes.insert(record.tail, last_write);
             }
         }
-        self.position = Some(position + len);
+        self.next_position = Some(position + len);
 
         // Without new writes, no further segment may begin for a long time.
         if records.iter().all(|record| record.writes.is_empty()) {
@@ -135,7 +133,8 @@ impl Segments {
 
     /// Forgets the writes that the bucket has, and those of tails that have been replaced or forgotten.
     fn release_writes(&mut self, records: &[Record]) {
-        let durable_writes: BTreeMap<_, _> = records.iter().map(|record| (record.tail, record.durable)).collect();
+        let durable_writes: BTreeMap<_, _> =
+            records.iter().map(|record| (record.tail, record.last_write_in_bucket)).collect();
         for segment in &mut self.segments {
             segment
                 .needed_writes
@@ -148,8 +147,8 @@ impl Segments {
         self.fs.open(&self.folder.join(ORIGIN_FILE)).map_err(|_| files_were_deleted())?;
         self.check_space()?;
 
-        self.last_file += 1;
-        let name = format!("{}{SEGMENT_EXTENSION}", self.last_file);
+        self.last_file_number += 1;
+        let name = format!("{}{SEGMENT_EXTENSION}", self.last_file_number);
         match self.create_segment_file(&name) {
             Ok(file) => Ok(Segment { name, file, needed_writes: BTreeMap::new(), last_written: Instant::now() }),
             Err(error) => {
@@ -163,7 +162,7 @@ impl Segments {
     fn create_segment_file(&self, name: &str) -> io::Result<Arc<dyn DataFile>> {
         let path = self.folder.join(name);
         let file = self.fs.create(&path)?;
-        let zeros = vec![0; FILL_BYTES.min(self.segment_bytes as usize)];
+        let zeros = vec![0; FILL_WRITE_BYTES.min(self.segment_bytes as usize)];
         for position in (0..self.segment_bytes).step_by(zeros.len()) {
             file.write_bytes_at(position, &zeros)?;
         }
@@ -200,7 +199,7 @@ impl Segments {
         let has_origin = names.iter().any(|name| name == ORIGIN_FILE);
         self.segments.retain(|segment| has_origin && names.contains(&segment.name));
         if !has_origin || self.segments.len() < count {
-            self.position = None;
+            self.next_position = None;
             return Err(files_were_deleted());
         }
 
@@ -216,7 +215,7 @@ impl Segments {
 
 impl Segment {
     fn is_spare(&self) -> bool {
-        self.needed_writes.is_empty() && self.last_written.elapsed() >= SPARE_TIME
+        self.needed_writes.is_empty() && self.last_written.elapsed() >= FREE_SEGMENT_LIFETIME
     }
 }
 

@@ -27,7 +27,7 @@ impl LocalPartition {
         let old_active = std::mem::replace(&mut view.active, new_active);
         let mut segment = LocalSegment::closed(&self.folder, writer.end, old_active.len, Arc::new(old_active.index));
         segment.is_preallocated = writer.is_preallocated;
-        view.closed.push(Arc::new(segment));
+        view.closed_segments.push(Arc::new(segment));
 
         writer.begin_segment(file);
         Ok(())
@@ -87,7 +87,7 @@ impl LocalPartition {
     fn preallocate(&self, writer: &mut LogWriter, size: u64) -> io::Result<()> {
         let synced_len = || {
             let synced_end = *self.synced_end.borrow();
-            if synced_end.base == writer.base { synced_end.position } else { 0 }
+            if synced_end.base_offset == writer.base_offset { synced_end.position } else { 0 }
         };
         let preallocation = self.shared.fs.preallocation();
         let Some(position) = preallocation.block_before(writer.len..writer.len + size, synced_len) else {

@@ -5,20 +5,12 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use lockgate_log::store::{Offset, StoreError};
 
 use super::LocalPartition;
-use crate::flush::{FlushUrgency, FlushWork};
+use crate::flush::{FlushUrgency, FlushWork, RequestChange};
 use crate::state::LogPosition;
 use crate::unknown;
 
 /// The urgency of a partition's pending flush request, as an atomic value.
 pub(super) struct PendingRequest(AtomicU8);
-
-enum RequestChange {
-    /// No request was pending.
-    Queued,
-    /// A less urgent request was pending.
-    Raised,
-    Unchanged,
-}
 
 impl PendingRequest {
     const NONE: u8 = FlushUrgency::None as u8;
@@ -51,12 +43,10 @@ impl PendingRequest {
 impl LocalPartition {
     /// Queues this partition for a flush, or raises the urgency of its pending request.
     pub(crate) fn request_flush(&self, urgency: FlushUrgency) {
-        let newly_queued = match self.pending_request.raise_to(urgency) {
-            RequestChange::Queued => true,
-            RequestChange::Raised => false,
-            RequestChange::Unchanged => return,
-        };
-        self.shared.flusher.request(&self.to_arc(), newly_queued, urgency);
+        let change = self.pending_request.raise_to(urgency);
+        if change != RequestChange::Unchanged {
+            self.shared.flusher.request(&self.to_arc(), change, urgency);
+        }
     }
 
     /// Hands the unflushed changes over to a flush, and clears the pending request. Later appends request another one.
@@ -64,13 +54,13 @@ impl LocalPartition {
         let is_sync_requested = self.pending_request.clear();
         let mut writer = self.writer.lock();
         let changes = std::mem::take(&mut writer.changes);
-        let log_end = LogPosition { offset: writer.end, base: writer.base, position: writer.len };
+        let log_end = LogPosition { offset: writer.end, base_offset: writer.base_offset, position: writer.len };
         let previous_end = writer.previous_flush_end;
         writer.previous_flush_end = log_end;
 
         FlushWork {
             written_files: changes.written_files,
-            logged: writer.logged.clone(),
+            logged_file: writer.logged_file.clone(),
             active: writer.file.clone(),
             previous_end,
             has_created_segment: changes.has_created_segment,
@@ -82,7 +72,7 @@ impl LocalPartition {
 
     fn advance_durable_end(&self, end: Offset) {
         debug_assert!(end <= self.view.read().end, "the durable end is not above the log end");
-        self.durable.send_if_modified(|durable| {
+        self.durable_end.send_if_modified(|durable| {
             let advances = durable.failed.is_none() && durable.end < end;
             if advances {
                 durable.end = end;
@@ -99,14 +89,14 @@ impl LocalPartition {
 
     /// Advances the synced end. It never moves back, although a sync in the background may finish after a newer one.
     pub(crate) fn advance_synced(&self, new_end: LogPosition) {
-        let has_failed = self.durable.borrow().failed.is_some();
+        let has_failed = self.durable_end.borrow().failed.is_some();
         if has_failed {
             return;
         }
 
         self.synced_end.send_if_modified(|synced_end| {
             // A roll moves the end to a new segment without changing its offset.
-            let has_only_rolled = new_end.offset == synced_end.offset && new_end.base > synced_end.base;
+            let has_only_rolled = new_end.offset == synced_end.offset && new_end.base_offset > synced_end.base_offset;
             let advances = new_end.offset > synced_end.offset || has_only_rolled;
             if advances {
                 *synced_end = new_end;

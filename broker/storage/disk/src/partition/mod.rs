@@ -1,6 +1,6 @@
 //! The handle of an open partition, through which the log appends and reads.
 //!
-//! The log is a list of segment files, each named by its *base*, the offset at which it starts. Batches are appended to
+//! The log is a list of segment files, each named by its base offset. Batches are appended to
 //! the last, *active* segment. To *roll* is to close the active segment and start a new one.
 //!
 //! An appended batch passes three ends, each of which is the offset after a last record:
@@ -55,17 +55,17 @@ pub(super) struct LocalPartition {
     pub(super) view: RwLock<LogView>,
     /// Held exclusively while compaction replaces files, until `view` matches them again. A read that may open the
     /// files of a closed segment holds it shared. It is taken before `view`.
-    pub(super) segment_files: RwLock<()>,
+    pub(super) segment_files_lock: RwLock<()>,
     pub(super) synced_end: watch::Sender<LogPosition>,
     /// The durable end, and the reason if the handle has failed.
-    pub(super) durable: watch::Sender<DurableEnd>,
-    /// It changes only under the lock [`PartitionEntry::structure`].
+    pub(super) durable_end: watch::Sender<DurableEnd>,
+    /// It changes only under the lock [`PartitionEntry::structure_lock`].
     pub(super) checkpoint_status: Mutex<CheckpointStatus>,
     /// Allows one sync of this partition's files at a time, until its result is recorded. Of two concurrent syncs, the
     /// kernel would report an error to only one, and the other would take lost bytes for durable.
-    pub(super) syncing: Mutex<()>,
+    pub(super) sync_lock: Mutex<()>,
     /// Whether [`close`](lockgate_log::store::PartitionStore::close) has succeeded.
-    closed: AtomicBool,
+    is_closed: AtomicBool,
     pending_request: PendingRequest,
 }
 
@@ -76,8 +76,7 @@ pub(super) struct CheckpointStatus {
     pub(super) checkpoint: LogPosition,
     /// The caller's stored state entries, such as its producers' state, reflect the records below this offset.
     pub(super) state_end: Offset,
-    /// Whether the last write of the `state` file is durable.
-    pub(super) durable: bool,
+    pub(super) is_state_file_durable: bool,
     /// The part of the log that the `active-index` file covers.
     pub(super) indexed: IndexedPart,
 }
@@ -85,24 +84,23 @@ pub(super) struct CheckpointStatus {
 /// The first bytes of a segment, for which an index is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct IndexedPart {
-    /// Base offset of the segment.
-    pub(super) base: Offset,
+    pub(super) base_offset: Offset,
     pub(super) bytes: u64,
 }
 
 impl CheckpointStatus {
-    /// Bytes of the segment at `base` that the stored index covers. Only the rest has to be indexed again.
-    pub(super) fn indexed(&self, base: Offset) -> u64 {
-        if self.indexed.base == base { self.indexed.bytes } else { 0 }
+    /// Bytes of the segment at `base_offset` that the stored index covers. Only the rest has to be indexed again.
+    pub(super) fn indexed_bytes_of(&self, base_offset: Offset) -> u64 {
+        if self.indexed.base_offset == base_offset { self.indexed.bytes } else { 0 }
     }
 }
 
 pub(super) struct RecoveredLog {
     pub(super) log_start: Offset,
     pub(super) end: Offset,
-    pub(super) closed: Vec<Arc<LocalSegment>>,
+    pub(super) closed_segments: Vec<Arc<LocalSegment>>,
     pub(super) active: ActiveSegment,
-    pub(super) stored: CheckpointStatus,
+    pub(super) checkpoint_status: CheckpointStatus,
 }
 
 impl LocalPartition {
@@ -115,21 +113,21 @@ impl LocalPartition {
         recovered: RecoveredLog,
         first_append_ms: Option<i64>,
     ) -> Arc<Self> {
-        let RecoveredLog { log_start, end, closed, active, stored } = recovered;
-        let synced_end = LogPosition { offset: end, base: active.base, position: active.len };
+        let RecoveredLog { log_start, end, closed_segments, active, checkpoint_status } = recovered;
+        let synced_end = LogPosition { offset: end, base_offset: active.base_offset, position: active.len };
         let writer = LogWriter {
             options,
             failure: None,
             is_closing: false,
             file: active.file.clone(),
-            base: active.base,
+            base_offset: active.base_offset,
             len: active.len,
             is_preallocated: false,
             end,
             first_append_ms,
             changes: UnflushedChanges::default(),
             previous_flush_end: synced_end,
-            logged: None,
+            logged_file: None,
         };
 
         Arc::new_cyclic(|weak_self| Self {
@@ -139,13 +137,13 @@ impl LocalPartition {
             entry,
             folder,
             writer: AppendLock::new(writer),
-            view: RwLock::new(LogView { log_start, end, closed, active }),
-            segment_files: RwLock::default(),
+            view: RwLock::new(LogView { log_start, end, closed_segments, active }),
+            segment_files_lock: RwLock::default(),
             synced_end: watch::Sender::new(synced_end),
-            durable: watch::Sender::new(DurableEnd { end, failed: None }),
-            checkpoint_status: Mutex::new(stored),
-            syncing: Mutex::default(),
-            closed: AtomicBool::new(false),
+            durable_end: watch::Sender::new(DurableEnd { end, failed: None }),
+            checkpoint_status: Mutex::new(checkpoint_status),
+            sync_lock: Mutex::default(),
+            is_closed: AtomicBool::new(false),
             pending_request: PendingRequest::none(),
         })
     }
@@ -167,7 +165,7 @@ impl LocalPartition {
     pub(super) fn fail(&self, reason: &str) {
         let reason: Arc<str> = reason.into();
         self.writer.lock().failure.get_or_insert_with(|| reason.clone());
-        self.durable.send_if_modified(|durable| {
+        self.durable_end.send_if_modified(|durable| {
             if durable.failed.is_some() {
                 return false;
             }
@@ -183,12 +181,12 @@ impl LocalPartition {
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::Acquire)
+        self.is_closed.load(Ordering::Acquire)
     }
 
     /// Closes the files of closed segments that were kept open for reads.
     pub(super) fn close_segment_files(&self) {
-        let segments = self.view.read().closed.clone();
+        let segments = self.view.read().closed_segments.clone();
         for segment in segments {
             segment.close_files(&self.shared.segment_cache);
         }
@@ -196,7 +194,7 @@ impl LocalPartition {
 
     /// Ends the handle after everything was flushed and stored.
     pub(super) fn finish_close(&self) {
-        self.closed.store(true, Ordering::Release);
+        self.is_closed.store(true, Ordering::Release);
         self.fail("the partition was closed");
     }
 

@@ -30,7 +30,7 @@ impl PartitionStore for LocalPartition {
         }
 
         if self.shared.durability == Durability::PageCache {
-            self.durable.send_modify(|durable| durable.end = durable.end.max(batch.last_offset + 1));
+            self.durable_end.send_modify(|durable| durable.end = durable.end.max(batch.last_offset + 1));
         }
 
         let urgency = match (self.shared.durability, flush) {
@@ -56,7 +56,7 @@ impl PartitionStore for LocalPartition {
     }
 
     fn durable_end(&self) -> watch::Receiver<DurableEnd> {
-        self.durable.subscribe()
+        self.durable_end.subscribe()
     }
 
     fn read(&self, read: ReadRange) -> BoxFuture<'_, Result<BatchSlice, StoreError>> {
@@ -84,21 +84,21 @@ impl PartitionStore for LocalPartition {
             return 0;
         }
 
-        let newer_segments = view.closed.iter().rev().take_while(|segment| segment.end > state_end);
+        let newer_segments = view.closed_segments.iter().rev().take_while(|segment| segment.end > state_end);
         let closed_bytes: u64 = newer_segments.map(|segment| segment.len).sum();
         closed_bytes + view.active.bytes_from(state_end)
     }
 
     fn segments(&self) -> Vec<LogSegment> {
         let view = self.view.read();
-        let closed = view.closed.iter().map(|segment| LogSegment {
-            offsets: segment.base..segment.end,
+        let closed = view.closed_segments.iter().map(|segment| LogSegment {
+            offsets: segment.base_offset..segment.end,
             bytes: segment.len,
             max_timestamp: segment.max_timestamp,
             closed: true,
         });
         let active = LogSegment {
-            offsets: view.active.base..view.end,
+            offsets: view.active.base_offset..view.end,
             bytes: view.active.len,
             max_timestamp: view.active.index.max_timestamp(),
             closed: false,

@@ -19,17 +19,17 @@ pub(crate) struct LogView {
     pub(crate) log_start: Offset,
     pub(crate) end: Offset,
     /// The closed segments, oldest first.
-    pub(crate) closed: Vec<Arc<LocalSegment>>,
+    pub(crate) closed_segments: Vec<Arc<LocalSegment>>,
     pub(crate) active: ActiveSegment,
 }
 
 pub(crate) struct ActiveSegment {
-    pub(crate) base: Offset,
+    pub(crate) base_offset: Offset,
     pub(crate) file: Arc<dyn DataFile>,
     pub(crate) len: u64,
     pub(crate) index: SegmentIndex,
     /// The newest batches, oldest first.
-    recent: VecDeque<RecentBatch>,
+    recent_batches: VecDeque<RecentBatch>,
 }
 
 struct RecentBatch {
@@ -40,31 +40,31 @@ struct RecentBatch {
 
 impl ActiveSegment {
     pub(crate) fn new(file: Arc<dyn DataFile>, len: u64, index: SegmentIndex) -> Self {
-        Self { base: index.base(), file, len, index, recent: VecDeque::new() }
+        Self { base_offset: index.base_offset(), file, len, index, recent_batches: VecDeque::new() }
     }
 
     pub(super) fn add(&mut self, header: StoredBatchHeader) {
         self.index.add(&header, self.len);
-        if self.recent.len() == MAX_RECENT_BATCHES {
-            self.recent.pop_front();
+        if self.recent_batches.len() == MAX_RECENT_BATCHES {
+            self.recent_batches.pop_front();
         }
-        self.recent.push_back(RecentBatch { header, position: self.len });
+        self.recent_batches.push_back(RecentBatch { header, position: self.len });
         self.len += header.size;
     }
 
     /// Finds the batches of a read from the offset `from` on, without reading the file.
     /// Returns `None` if `from` is not among the recent batches; the caller then has to search the file.
     pub(crate) fn read_recent(&self, read: &ReadRange, from: Offset) -> Option<SearchResult> {
-        let oldest_batch = self.recent.front()?;
+        let oldest_batch = self.recent_batches.front()?;
         if from < oldest_batch.header.base_offset {
             return None;
         }
-        let first_index = self.recent.partition_point(|batch| batch.header.last_offset < from);
-        let position = self.recent.get(first_index)?.position;
+        let first_index = self.recent_batches.partition_point(|batch| batch.header.last_offset < from);
+        let position = self.recent_batches.get(first_index)?.position;
 
         let mut len = 0;
         let mut next_offset = from;
-        for RecentBatch { header, .. } in self.recent.range(first_index..) {
+        for RecentBatch { header, .. } in self.recent_batches.range(first_index..) {
             let is_first_batch = len == 0;
             let may_exceed_limit = is_first_batch && read.at_least_one;
             let is_too_large = len + header.size > read.max_bytes as u64 && !may_exceed_limit;
@@ -76,18 +76,18 @@ impl ActiveSegment {
         }
 
         if len == 0 {
-            return Some(SearchResult::Nothing);
+            return Some(SearchResult::NextBatchOutsideLimits);
         }
         Some(SearchResult::Batches { position, len: len as usize, next_offset })
     }
 
     /// The size of the batches from `offset` on, counted from the last index entry at or before it.
     pub(super) fn bytes_from(&self, offset: Offset) -> u64 {
-        if offset <= self.base {
+        if offset <= self.base_offset {
             return self.len;
         }
 
-        let start_entry = self.index.floor(|entry| self.base + i64::from(entry.relative) <= offset);
+        let start_entry = self.index.floor(|entry| self.base_offset + i64::from(entry.relative_offset) <= offset);
         let start_position = start_entry.map_or(0, |entry| u64::from(entry.position));
         self.len - start_position
     }

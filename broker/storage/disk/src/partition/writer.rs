@@ -18,7 +18,7 @@ pub(crate) struct LogWriter {
     pub(super) is_closing: bool,
     pub(super) file: Arc<dyn DataFile>,
     /// The base offset of the active segment.
-    pub(crate) base: Offset,
+    pub(crate) base_offset: Offset,
     /// The size of the active segment (bytes).
     pub(crate) len: u64,
     /// Whether the active segment's file may have [preallocated](crate::preallocation) zeros after `len`.
@@ -31,7 +31,7 @@ pub(crate) struct LogWriter {
     /// The log end when the last flush began. The next flush covers the bytes from here on.
     pub(super) previous_flush_end: LogPosition,
     /// The file that still needs a sync, because flushes have only copied its new bytes to the write-ahead log.
-    pub(crate) logged: Option<LoggedFile>,
+    pub(crate) logged_file: Option<LoggedFile>,
 }
 
 /// What has changed since the last flush began.
@@ -101,7 +101,7 @@ impl LogWriter {
     /// Continues at the log end in the new, empty `file`.
     pub(super) fn begin_segment(&mut self, file: Arc<dyn DataFile>) {
         self.file = file;
-        self.base = self.end;
+        self.base_offset = self.end;
         self.len = 0;
         self.is_preallocated = false;
         self.first_append_ms = None;
@@ -117,7 +117,7 @@ impl LogWriter {
         }
 
         // The index stores offsets relative to the segment's base, in 32 bits.
-        let overflows_index = last_offset - self.base > i64::from(i32::MAX);
+        let overflows_index = last_offset - self.base_offset > i64::from(i32::MAX);
         self.len + size > MAX_SEGMENT_BYTES || overflows_index
     }
 

@@ -11,8 +11,6 @@
 //! | Internal                                                           |             |
 //! | Essential                                                                        |
 //! ```
-//!
-//! The *floor* of a write is the free space that it has to leave.
 
 mod ballast;
 #[cfg(test)]
@@ -33,10 +31,8 @@ use super::fs::{FileSystem, Volume};
 
 /// What a new folder or a small file takes: one block of common file systems.
 pub(super) const BLOCK_BYTES: u64 = 4096;
-/// The free space is read again after this time.
-const MAX_AGE: Duration = Duration::from_secs(1);
-/// The free space is read again after at most this many written bytes.
-const MAX_WRITTEN: u64 = 16 << 20;
+const MAX_READING_AGE: Duration = Duration::from_secs(1);
+const MAX_BYTES_PER_READING: u64 = 16 << 20;
 /// Minimum time between two log messages about a full volume.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The part of the reserve that only internal topics and checkpoints may use: a quarter, but at most this many bytes,
@@ -78,8 +74,7 @@ pub(super) struct VolumeSpace {
     reserve_bytes: u64,
     ballast: Ballast,
     usage: Mutex<SpaceUsage>,
-    /// When a full volume was last logged.
-    logged_at: Mutex<Option<Instant>>,
+    full_volume_logged_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -87,9 +82,8 @@ struct SpaceUsage {
     /// The last reading of the free space. It saves most appends a system call.
     reading: Option<SpaceReading>,
     /// The bytes that running compactions have claimed, and not written yet.
-    claimed: u64,
-    /// The size of the last batch of a client that was refused.
-    refused_bytes: u64,
+    claimed_bytes: u64,
+    last_refused_batch_bytes: u64,
 }
 
 struct SpaceReading {
@@ -97,38 +91,40 @@ struct SpaceReading {
     /// The free bytes at the time of the reading.
     free: u64,
     /// The bytes of the writes that were admitted since.
-    written: u64,
+    admitted_bytes: u64,
 }
 
 impl SpaceReading {
     /// Whether the reading is still good enough for a write of `bytes`.
-    fn is_fresh(&self, floor: u64, bytes: u64) -> bool {
-        // A reading serves for at most half of the usable space, so readings become more frequent near the floor.
-        let usable_bytes = self.free.saturating_sub(floor);
-        // If another program takes that space meanwhile, most of the floor still has to remain.
-        let max_written_bytes = MAX_WRITTEN.min(usable_bytes / 2).min(floor / 4);
-        self.written + bytes <= max_written_bytes && self.at.elapsed() < MAX_AGE
+    fn is_fresh(&self, min_free_bytes: u64, bytes: u64) -> bool {
+        // A reading serves for at most half of the usable space, so readings become more frequent near the minimum.
+        let usable_bytes = self.free.saturating_sub(min_free_bytes);
+        // If another program takes that space meanwhile, most of the minimum still has to remain.
+        let max_written_bytes = MAX_BYTES_PER_READING.min(usable_bytes / 2).min(min_free_bytes / 4);
+        self.admitted_bytes + bytes <= max_written_bytes && self.at.elapsed() < MAX_READING_AGE
     }
 }
 
 impl SpaceUsage {
-    /// Counts `bytes` as written, unless they would leave less free space than `floor`.
-    fn take(&mut self, volume: &dyn Volume, floor: u64, bytes: u64) -> io::Result<()> {
+    /// Counts `bytes` as written, unless they would leave less free space than `min_free_bytes`.
+    fn take(&mut self, volume: &dyn Volume, min_free_bytes: u64, bytes: u64) -> io::Result<()> {
         let reading = match &mut self.reading {
-            Some(reading) if reading.is_fresh(floor, bytes) => reading,
-            outdated => outdated.insert(SpaceReading { at: Instant::now(), free: free_bytes(volume)?, written: 0 }),
+            Some(reading) if reading.is_fresh(min_free_bytes, bytes) => reading,
+            outdated => {
+                outdated.insert(SpaceReading { at: Instant::now(), free: free_bytes(volume)?, admitted_bytes: 0 })
+            }
         };
 
-        if reading.free < floor.saturating_add(reading.written + bytes) {
-            return Err(no_space_error(reading.free, floor, bytes));
+        if reading.free < min_free_bytes.saturating_add(reading.admitted_bytes + bytes) {
+            return Err(no_space_error(reading.free, min_free_bytes, bytes));
         }
-        reading.written += bytes;
+        reading.admitted_bytes += bytes;
         Ok(())
     }
 
     fn count(&mut self, bytes: u64) {
         if let Some(reading) = &mut self.reading {
-            reading.written += bytes;
+            reading.admitted_bytes += bytes;
         }
     }
 }
@@ -140,8 +136,8 @@ fn free_bytes(volume: &dyn Volume) -> io::Result<u64> {
     Ok(if is_known { space.free } else { i64::MAX as u64 })
 }
 
-fn no_space_error(free: u64, floor: u64, bytes: u64) -> io::Error {
-    let text = format!("{bytes} bytes are needed, {free} are free, and {floor} are kept in reserve");
+fn no_space_error(free: u64, min_free_bytes: u64, bytes: u64) -> io::Error {
+    let text = format!("{bytes} bytes are needed, {free} are free, and {min_free_bytes} are kept in reserve");
     io::Error::new(io::ErrorKind::StorageFull, text)
 }
 
@@ -159,15 +155,15 @@ fn run_admitted<T>(write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
 impl VolumeSpace {
     pub(super) fn new(fs: Arc<dyn FileSystem>, volume: Arc<dyn Volume>, data: &Path, reserve_bytes: u64) -> Self {
         let ballast = Ballast::new(fs, data);
-        Self { volume, reserve_bytes, ballast, usage: Mutex::default(), logged_at: Mutex::default() }
+        Self { volume, reserve_bytes, ballast, usage: Mutex::default(), full_volume_logged_at: Mutex::default() }
     }
 
     fn internal_bytes(&self) -> u64 {
         MAX_INTERNAL_BYTES.min(self.reserve_bytes / 4)
     }
 
-    /// The floor of a purpose. `None` if its writes are always tried.
-    fn floor(&self, purpose: WritePurpose) -> Option<u64> {
+    /// The free space that writes with this purpose have to leave. `None` if its writes are always tried.
+    fn min_free_bytes(&self, purpose: WritePurpose) -> Option<u64> {
         match purpose {
             WritePurpose::Records | WritePurpose::Maintenance if self.reserve_bytes == 0 => None,
             WritePurpose::Records | WritePurpose::Optional => Some(self.reserve_bytes),
@@ -176,21 +172,21 @@ impl VolumeSpace {
         }
     }
 
-    /// Admits writes that take `bytes` in total. Fails with `StorageFull` if they would go below the purpose's floor.
+    /// Admits writes that take `bytes` in total. Fails with `StorageFull` if they would go below the purpose's minimum.
     pub(super) fn admit(&self, purpose: WritePurpose, bytes: u64) -> io::Result<Admission<'_>> {
         let mut usage = self.usage.lock();
-        let Some(floor) = self.floor(purpose) else {
+        let Some(min_free_bytes) = self.min_free_bytes(purpose) else {
             usage.count(bytes);
             return Ok(Admission { space: self, purpose, bytes });
         };
 
-        let floor = floor.saturating_add(usage.claimed);
-        let result = usage.take(&*self.volume, floor, bytes);
+        let min_free_bytes = min_free_bytes.saturating_add(usage.claimed_bytes);
+        let result = usage.take(&*self.volume, min_free_bytes, bytes);
         if let Err(error) = &result
             && purpose == WritePurpose::Records
             && is_out_of_space(error)
         {
-            usage.refused_bytes = bytes;
+            usage.last_refused_batch_bytes = bytes;
             drop(usage);
             self.log_full_volume(error);
         }
@@ -208,7 +204,7 @@ impl VolumeSpace {
     }
 
     fn log_full_volume(&self, error: &io::Error) {
-        let mut logged_at = self.logged_at.lock();
+        let mut logged_at = self.full_volume_logged_at.lock();
         if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             *logged_at = Some(Instant::now());
             tracing::warn!(
@@ -219,9 +215,9 @@ impl VolumeSpace {
         }
     }
 
-    /// The floor of a compaction that begins with `free` bytes. It may always use half of them, because it gives back
+    /// A compaction may always use half of the `free` bytes with which it begins, because it gives back
     /// more than it takes: a reserve that is nearly used up could otherwise never be freed.
-    fn compaction_floor(&self, free: u64) -> u64 {
+    fn min_free_bytes_for_compaction(&self, free: u64) -> u64 {
         self.internal_bytes().max(SMALL_FILES_BYTES).min(free / 2)
     }
 
@@ -232,24 +228,25 @@ impl VolumeSpace {
         };
 
         let usage = self.usage.lock();
-        let file_bytes = free.saturating_sub(self.compaction_floor(free) + usage.claimed + SEGMENT_ROUNDING_BYTES);
+        let file_bytes = free
+            .saturating_sub(self.min_free_bytes_for_compaction(free) + usage.claimed_bytes + SEGMENT_ROUNDING_BYTES);
         let usable_bytes = file_bytes - file_bytes.div_ceil(BATCH_BYTES_PER_INDEX_BYTE);
-        let is_full = free < self.reserve_bytes.saturating_add(usage.refused_bytes.max(USUAL_BATCH_BYTES));
+        let is_full = free < self.reserve_bytes.saturating_add(usage.last_refused_batch_bytes.max(USUAL_BATCH_BYTES));
         CompactionSpace { usable_bytes, is_full }
     }
 
     /// Sets `bytes` aside for new segments that replace others, so that producers cannot take the space halfway through.
     pub(super) fn claim(&self, bytes: u64) -> io::Result<SpaceClaim<'_>> {
         let free = free_bytes(&*self.volume)?;
-        let floor = self.compaction_floor(free);
+        let min_free_bytes = self.min_free_bytes_for_compaction(free);
 
         let mut usage = self.usage.lock();
-        if free < floor + usage.claimed + bytes {
-            return Err(no_space_error(free, floor + usage.claimed, bytes));
+        if free < min_free_bytes + usage.claimed_bytes + bytes {
+            return Err(no_space_error(free, min_free_bytes + usage.claimed_bytes, bytes));
         }
-        usage.claimed += bytes;
+        usage.claimed_bytes += bytes;
         usage.reading = None;
-        Ok(SpaceClaim { space: self, floor, unwritten_bytes: bytes })
+        Ok(SpaceClaim { space: self, min_free_bytes, unwritten_bytes: bytes })
     }
 
     /// No ballast is kept with a smaller reserve, because client records could take the space that it releases.
@@ -269,8 +266,8 @@ impl VolumeSpace {
             return Ok(());
         }
 
-        let floor = self.internal_bytes().max(BASE_BYTES) + self.usage.lock().claimed;
-        let usable_bytes = free_bytes(&*self.volume)?.saturating_sub(floor);
+        let min_free_bytes = self.internal_bytes().max(BASE_BYTES) + self.usage.lock().claimed_bytes;
+        let usable_bytes = free_bytes(&*self.volume)?.saturating_sub(min_free_bytes);
         let result = run_admitted(|| self.ballast.grow(usable_bytes));
         self.usage.lock().reading = None;
         result
@@ -333,20 +330,20 @@ impl Admission<'_> {
 /// Space that is set aside for new segments, until it is written or this is dropped.
 pub(super) struct SpaceClaim<'a> {
     space: &'a VolumeSpace,
-    floor: u64,
+    min_free_bytes: u64,
     unwritten_bytes: u64,
 }
 
 impl SpaceClaim<'_> {
-    /// Runs a write of `bytes`, unless it would go below the floor. That happens if the claim was too small, or if another
+    /// Runs a write of `bytes`, unless it would go below the minimum. That happens if the claim was too small, or if another
     /// program has taken the space.
     pub(super) fn write<T>(&mut self, bytes: u64, write: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let claimed_part = self.unwritten_bytes.min(bytes);
         self.unwritten_bytes -= claimed_part;
 
         let mut usage = self.space.usage.lock();
-        usage.claimed -= claimed_part;
-        usage.take(&*self.space.volume, self.floor, bytes)?;
+        usage.claimed_bytes -= claimed_part;
+        usage.take(&*self.space.volume, self.min_free_bytes, bytes)?;
         drop(usage);
 
         run_admitted(write)
@@ -355,6 +352,6 @@ impl SpaceClaim<'_> {
 
 impl Drop for SpaceClaim<'_> {
     fn drop(&mut self) {
-        self.space.usage.lock().claimed -= self.unwritten_bytes;
+        self.space.usage.lock().claimed_bytes -= self.unwritten_bytes;
     }
 }

@@ -177,7 +177,7 @@ async fn writes_that_find_the_volume_full_leave_no_files() {
     assert!(matches!(handle.checkpoint(2, vec![]).await, Err(StoreError::Full(_))));
     assert!(matches!(store.create(new_id(), options(MIB)).await, Err(StoreError::Full(_))));
     assert_eq!(store.space().free, 10, "{:?}", names_in(&disk, &store.folder(id)));
-    assert_eq!(names_in(&disk, &store.partitions()).len(), 1);
+    assert_eq!(names_in(&disk, &store.partitions_folder()).len(), 1);
 }
 
 #[tokio::test]

@@ -8,14 +8,14 @@ use std::{io, thread};
 use parking_lot::MutexGuard;
 
 use super::{
-    FILL_BYTES, FLUSH_BYTES, FREE_EXTENSION, MAX_SEGMENTS, WAL_FOLDER, WalSegment, WalState, WriteAheadLog, log_id_of,
-    segment_name,
+    BACKGROUND_FLUSH_BYTES, FILL_WRITE_BYTES, FREE_EXTENSION, MAX_SEGMENTS, WAL_FOLDER, WalSegment, WalState,
+    WriteAheadLog, log_id_of, segment_name,
 };
 use crate::StoreContext;
 use crate::fs::{DataFile, FileSystem};
 use crate::space::{Admission, VolumeSpace, WritePurpose};
 
-/// The pause after each write of [`FILL_BYTES`].
+/// The pause after each write of [`FILL_WRITE_BYTES`].
 const FILL_PAUSE: Duration = Duration::from_millis(10);
 
 /// Renames the segments of the previous process to free files, which discards their entries. No partition may still
@@ -95,7 +95,7 @@ impl WriteAheadLog {
             shared.mark_wal_needed()?;
         }
 
-        let segment_path = self.folder.join(segment_name(self.id, number));
+        let segment_path = self.folder.join(segment_name(self.log_id, number));
         admission.write(|| fs.rename(&free_path, &segment_path))?;
         fs.sync_dir(&self.folder)?;
         fs.sync_dir(&shared.data)?;
@@ -114,17 +114,17 @@ impl WriteAheadLog {
     fn fill_with_zeros(&self, shared: &StoreContext, path: &Path) -> io::Result<()> {
         let bytes = self.settings.segment_bytes;
         let file = shared.fs.create(path)?;
-        let zeros = vec![0; FILL_BYTES];
+        let zeros = vec![0; FILL_WRITE_BYTES];
 
         let mut position = 0;
         while position < bytes {
-            let part_len = (bytes - position).min(FILL_BYTES as u64);
+            let part_len = (bytes - position).min(FILL_WRITE_BYTES as u64);
             file.write_bytes_at(position, &zeros[..part_len as usize])?;
             position += part_len;
 
             // A fast disk syncs each part. A slow one syncs less often, or producers would fill segments faster than
             // they appear.
-            let must_sync = position == bytes || position.is_multiple_of(FLUSH_BYTES);
+            let must_sync = position == bytes || position.is_multiple_of(BACKGROUND_FLUSH_BYTES);
             if must_sync || !shared.flusher.times.is_disk_slow() {
                 file.sync_data()?;
                 if !self.settings.allocates_at_start() {

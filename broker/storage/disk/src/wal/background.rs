@@ -30,9 +30,9 @@ impl WriteAheadLog {
 /// Flushes the partitions that need an entry up to `sequence`. The lock is released meanwhile.
 fn flush_partitions_up_to(shared: &StoreContext, state: &mut MutexGuard<'_, WalState>, sequence: u64) {
     let partitions: Vec<_> = state
-        .logged
+        .logged_partitions
         .values()
-        .filter(|logged| logged.first <= sequence)
+        .filter(|logged| logged.first_sequence <= sequence)
         .filter_map(|logged| logged.handle.upgrade())
         .collect();
     MutexGuard::unlocked(state, || flush_partitions(&partitions, shared.flusher.times.is_disk_slow()));

@@ -13,8 +13,7 @@ use uuid::Uuid;
 use crate::block_entry::{self, padded_len};
 
 const MAGIC: u32 = u32::from_be_bytes(*b"LGW1");
-/// The length of an extent's fields before its bytes.
-const EXTENT_HEADER: usize = 40;
+const EXTENT_HEADER_LEN: usize = 40;
 
 pub(super) type EntryWriter = block_entry::EntryWriter<MAGIC>;
 pub(super) type EntryHeader = block_entry::EntryHeader<MAGIC>;
@@ -23,15 +22,14 @@ pub(super) type EntryHeader = block_entry::EntryHeader<MAGIC>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ExtentPlace {
     pub(super) id: PartitionId,
-    /// Base offset of the segment.
-    pub(super) base: Offset,
+    pub(super) base_offset: Offset,
     pub(super) position: u64,
     pub(super) len: usize,
 }
 
 /// The length of an entry whose extents have these numbers of bytes, padded to blocks.
 pub(super) fn entry_len(extent_lens: impl Iterator<Item = usize>) -> usize {
-    padded_len(extent_lens.map(|len| EXTENT_HEADER + len).sum())
+    padded_len(extent_lens.map(|len| EXTENT_HEADER_LEN + len).sum())
 }
 
 impl EntryWriter {
@@ -43,7 +41,7 @@ impl EntryWriter {
     ) -> io::Result<()> {
         self.put(place.id.topic.as_bytes());
         self.put(&place.id.index.to_be_bytes());
-        self.put(&place.base.to_be_bytes());
+        self.put(&place.base_offset.to_be_bytes());
         self.put(&place.position.to_be_bytes());
         self.put(&(place.len as u32).to_be_bytes());
         read(self.extend(place.len))
@@ -58,14 +56,14 @@ pub(super) fn extents(entry: &[u8]) -> Option<Vec<(ExtentPlace, &[u8])>> {
 fn parse_extents(mut rest: &[u8]) -> Option<Vec<(ExtentPlace, &[u8])>> {
     let mut extents = Vec::new();
     while !rest.is_empty() {
-        let mut header = rest.split_off(..EXTENT_HEADER)?;
+        let mut header = rest.split_off(..EXTENT_HEADER_LEN)?;
         let id = PartitionId { topic: Uuid::from_u128(header.get_u128()), index: header.get_i32() };
-        let base = header.get_i64();
+        let base_offset = header.get_i64();
         let position = header.get_u64();
         let len = header.get_u32() as usize;
 
         let bytes = rest.split_off(..len)?;
-        extents.push((ExtentPlace { id, base, position, len }, bytes));
+        extents.push((ExtentPlace { id, base_offset, position, len }, bytes));
     }
     Some(extents)
 }
@@ -84,7 +82,7 @@ pub(in super::super) fn fuzz(bytes: &[u8]) {
         };
         writer.add(&place, copy).expect("copying does not fail");
     }
-    assert_eq!(&writer.finish(1, 2)[block_entry::HEADER..][..bytes.len()], bytes);
+    assert_eq!(&writer.finish(1, 2)[block_entry::ENTRY_HEADER_LEN..][..bytes.len()], bytes);
 }
 
 #[cfg(test)]
@@ -92,7 +90,7 @@ mod tests {
     use rand::RngExt;
 
     use super::*;
-    use crate::block_entry::BLOCK;
+    use crate::block_entry::DIRECT_BLOCK_LEN;
 
     #[test]
     fn entries_round_trip_and_truncated_or_damaged_ones_are_refused() {
@@ -103,9 +101,9 @@ mod tests {
                 .map(|_| {
                     let bytes: Vec<u8> = (0..random.random_range(0..3000)).map(|_| random.random()).collect();
                     let id = PartitionId { topic: Uuid::from_u128(random.random()), index: random.random() };
-                    let base = random.random();
+                    let base_offset = random.random();
                     let position = random.random();
-                    (ExtentPlace { id, base, position, len: bytes.len() }, bytes)
+                    (ExtentPlace { id, base_offset, position, len: bytes.len() }, bytes)
                 })
                 .collect();
             let len = entry_len(extents_of.iter().map(|(_, bytes)| bytes.len()));
@@ -120,7 +118,7 @@ mod tests {
             let log_id = random.random();
             let sequence = random.random();
             let entry = writer.finish(log_id, sequence);
-            assert_eq!((entry.len(), entry.as_ptr().align_offset(BLOCK)), (len, 0));
+            assert_eq!((entry.len(), entry.as_ptr().align_offset(DIRECT_BLOCK_LEN)), (len, 0));
             let header = EntryHeader::parse(entry).expect("a header");
             assert_eq!((header.log_id, header.sequence), (log_id, sequence));
             let entry = &entry[..header.len];

@@ -12,8 +12,8 @@ impl LocalPartition {
     /// of `file`.
     pub(crate) fn finish_logged(&self, file: Arc<dyn DataFile>, end: LogPosition, sequence: u64) {
         debug_assert!(end.offset <= self.view.read().end, "the durable end is not above the log end");
-        self.writer.lock().logged = Some(LoggedFile { file, sequence, end });
-        self.durable.send_if_modified(|durable| {
+        self.writer.lock().logged_file = Some(LoggedFile { file, sequence, end });
+        self.durable_end.send_if_modified(|durable| {
             if durable.failed.is_none() {
                 durable.end = durable.end.max(end.offset);
             }
@@ -24,12 +24,12 @@ impl LocalPartition {
 
     /// Wakes the requests that wait for the durable end, which [`Self::finish_logged`] has advanced silently.
     pub(crate) fn announce_durable_end(&self) {
-        self.durable.send_modify(|_| {});
+        self.durable_end.send_modify(|_| {});
     }
 
     /// Flushes the file with bytes that only the write-ahead log has made durable.
     pub(crate) fn sync_logged(&self) {
-        let _syncing = self.syncing.lock();
+        let _syncing = self.sync_lock.lock();
         let Some(logged_file) = self.logged() else { return };
         match logged_file.file.sync_data() {
             Ok(()) => {
@@ -47,7 +47,7 @@ impl LocalPartition {
         if writer.failure.is_some() {
             return None;
         }
-        writer.logged.clone()
+        writer.logged_file.clone()
     }
 
     /// Records that a file was synced, so that the write-ahead log no longer has to keep its bytes.
@@ -59,9 +59,10 @@ impl LocalPartition {
             }
 
             // The file needs no further sync, unless more bytes were logged while this one was running.
-            let is_fully_synced = writer.logged.as_ref().is_some_and(|newest| newest.sequence <= synced_file.sequence);
+            let is_fully_synced =
+                writer.logged_file.as_ref().is_some_and(|newest| newest.sequence <= synced_file.sequence);
             if is_fully_synced {
-                writer.logged = None;
+                writer.logged_file = None;
             }
         }
         self.shared.wal.release(self.id, synced_file.sequence);

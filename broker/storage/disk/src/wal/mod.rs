@@ -69,15 +69,14 @@ const MAX_BYTES_PER_PARTITION: usize = 256 << 10;
 const MAX_ENTRY_BYTES: usize = 4 << 20;
 /// While one segment is written and one is flushed, a third one is free.
 const MAX_SEGMENTS: usize = 3;
-/// A segment has the size of the volume divided by this, within the bounds of [`SEGMENT_BYTES`].
-const VOLUME_PART: u64 = 512;
+const VOLUME_BYTES_PER_SEGMENT_BYTE: u64 = 512;
 const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 4 << 20..=16 << 20;
 /// Partitions are flushed in the background after this many logged bytes. Larger flushes would delay writes to the log.
-const FLUSH_BYTES: u64 = 4 << 20;
-/// Raises [`FLUSH_BYTES`] if there are very many partitions, because each of them costs a flush of its own.
+const BACKGROUND_FLUSH_BYTES: u64 = 4 << 20;
+/// Raises [`BACKGROUND_FLUSH_BYTES`] if there are very many partitions, because each of them costs a flush of its own.
 const MIN_FLUSH_BYTES_PER_PARTITION: u64 = 8 << 10;
 /// Bytes per write while a segment is allocated. Writes to the log would wait behind larger ones.
-const FILL_BYTES: usize = 512 << 10;
+const FILL_WRITE_BYTES: usize = 512 << 10;
 /// Every this many bytes count as one more flush towards [`WalSettings::flushes_before_creation`], because a slow disk handles the
 /// same load with fewer and larger flushes.
 const BYTES_PER_COUNTED_FLUSH: u64 = 8 << 10;
@@ -95,9 +94,10 @@ impl WalSettings {
     const DISABLED: Self = Self { segment_bytes: 0, flushes_before_creation: u64::MAX };
 
     pub(super) fn for_volume(total_bytes: u64) -> Self {
-        let wanted_bytes = (total_bytes / VOLUME_PART).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end());
-        // Round down to a multiple of `FILL_BYTES`.
-        let segment_bytes = wanted_bytes - wanted_bytes % FILL_BYTES as u64;
+        let wanted_bytes =
+            (total_bytes / VOLUME_BYTES_PER_SEGMENT_BYTE).clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end());
+        // Round down to a multiple of `FILL_WRITE_BYTES`.
+        let segment_bytes = wanted_bytes - wanted_bytes % FILL_WRITE_BYTES as u64;
         Self { segment_bytes, flushes_before_creation: FLUSHES_BEFORE_CREATION }
     }
 
@@ -108,23 +108,21 @@ impl WalSettings {
 
 /// A partition with bytes that are durable only in the write-ahead log.
 struct LoggedPartition {
-    /// The sequence numbers of the first and the last entry with such bytes.
-    first: u64,
-    last: u64,
+    first_sequence: u64,
+    last_sequence: u64,
     handle: Weak<LocalPartition>,
 }
 
 struct WalSegment {
     file: Arc<dyn DataFile>,
     /// `None` while the segment is empty.
-    entries: Option<Entries>,
+    entries: Option<SequenceRange>,
 }
 
-/// The sequence numbers of a segment's first and last entry.
 #[derive(Clone, Copy)]
-struct Entries {
-    first: u64,
-    last: u64,
+struct SequenceRange {
+    first_sequence: u64,
+    last_sequence: u64,
 }
 
 /// The state of the latest request to flush partitions in the background.
@@ -148,13 +146,12 @@ enum BackgroundJob {
 #[derive(Default)]
 struct WalState {
     segments: Vec<WalSegment>,
-    /// The index of the segment that is being written.
-    active: usize,
+    active_index: usize,
     /// Where the next entry starts in the active segment.
     position: u64,
     next_sequence: u64,
     /// Partitions that need the log after a crash.
-    logged: HashMap<PartitionId, LoggedPartition>,
+    logged_partitions: HashMap<PartitionId, LoggedPartition>,
 
     /// Bytes that were logged since the last background flush of partitions was requested.
     unflushed_bytes: u64,
@@ -186,20 +183,25 @@ impl WalState {
     }
 
     fn is_background_flush_due(&self) -> bool {
-        let threshold = FLUSH_BYTES.max(self.logged.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION);
+        let threshold = BACKGROUND_FLUSH_BYTES.max(self.logged_partitions.len() as u64 * MIN_FLUSH_BYTES_PER_PARTITION);
         self.unflushed_bytes >= threshold
     }
 
     /// Whether a partition still needs an entry of this segment.
     fn needs(&self, segment: &WalSegment) -> bool {
         let Some(entries) = segment.entries else { return false };
-        self.logged.values().any(|partition| partition.first <= entries.last && partition.last >= entries.first)
+        self.logged_partitions.values().any(|partition| {
+            partition.first_sequence <= entries.last_sequence && partition.last_sequence >= entries.first_sequence
+        })
     }
 
     /// Records that a partition needs the entry `sequence` until its own files are flushed.
     fn keep_entry_for(&mut self, partition: &Arc<LocalPartition>, sequence: u64) {
-        let first = self.logged.get(&partition.id).map_or(sequence, |logged| logged.first);
-        self.logged.insert(partition.id, LoggedPartition { first, last: sequence, handle: Arc::downgrade(partition) });
+        let first = self.logged_partitions.get(&partition.id).map_or(sequence, |logged| logged.first_sequence);
+        self.logged_partitions.insert(
+            partition.id,
+            LoggedPartition { first_sequence: first, last_sequence: sequence, handle: Arc::downgrade(partition) },
+        );
     }
 
     /// Gives the next `len` bytes of the active segment to the entry `sequence`.
@@ -208,9 +210,9 @@ impl WalState {
         self.position += len;
         self.unflushed_bytes += len;
 
-        let segment = &mut self.segments[self.active];
-        let first = segment.entries.map_or(sequence, |entries| entries.first);
-        segment.entries = Some(Entries { first, last: sequence });
+        let segment = &mut self.segments[self.active_index];
+        let first = segment.entries.map_or(sequence, |entries| entries.first_sequence);
+        segment.entries = Some(SequenceRange { first_sequence: first, last_sequence: sequence });
         Reservation { file: segment.file.clone(), position, sequence }
     }
 }
@@ -226,14 +228,14 @@ pub(super) struct WriteAheadLog {
     settings: WalSettings,
     folder: PathBuf,
     /// A random number that tells this process's entries from older ones in a reused file.
-    id: u64,
+    log_id: u64,
     state: Mutex<WalState>,
     /// Wakes the background thread.
     wake: Condvar,
     /// This lock is held from the reservation of an entry to the end of its write.
     writer: Mutex<EntryWriter>,
     /// The number of flushes so far, as they count towards [`WalSettings::flushes_before_creation`].
-    flushes: AtomicU64,
+    counted_flushes: AtomicU64,
 }
 
 fn segment_name(log_id: u64, number: usize) -> String {
@@ -252,11 +254,11 @@ impl WriteAheadLog {
         Self {
             settings: settings.unwrap_or(WalSettings::DISABLED),
             folder: data.join(WAL_FOLDER),
-            id: rand::random(),
+            log_id: rand::random(),
             state: Mutex::default(),
             wake: Condvar::new(),
             writer: Mutex::default(),
-            flushes: AtomicU64::new(0),
+            counted_flushes: AtomicU64::new(0),
         }
     }
 
@@ -292,7 +294,7 @@ impl WriteAheadLog {
     /// as one flush, and one of 80 KiB as eleven.
     fn count_round(&self, new_bytes: usize) -> u64 {
         let counted_flushes = 1 + new_bytes as u64 / BYTES_PER_COUNTED_FLUSH;
-        self.flushes.fetch_add(counted_flushes, Ordering::Relaxed)
+        self.counted_flushes.fetch_add(counted_flushes, Ordering::Relaxed)
     }
 
     /// Disables the log after a failed write, and fails the partitions whose appends were in that write.
@@ -367,7 +369,7 @@ impl WriteAheadLog {
             return false;
         };
 
-        state.active = free_index;
+        state.active_index = free_index;
         state.position = 0;
         state.segments[free_index].entries = None;
         true
@@ -384,8 +386,8 @@ impl WriteAheadLog {
     /// Asks the background thread to flush all partitions that need an entry up to the active segment's last one.
     fn request_flush(&self, state: &mut WalState) {
         let was_requested = matches!(state.background_flush, BackgroundFlush::Requested { .. });
-        state.background_flush = match state.segments[state.active].entries {
-            Some(entries) => BackgroundFlush::Requested { up_to: entries.last },
+        state.background_flush = match state.segments[state.active_index].entries {
+            Some(entries) => BackgroundFlush::Requested { up_to: entries.last_sequence },
             None => BackgroundFlush::Idle,
         };
         state.unflushed_bytes = 0;
@@ -409,24 +411,24 @@ impl WriteAheadLog {
             }
         }
 
-        let entry = writer.finish(self.id, reservation.sequence);
+        let entry = writer.finish(self.log_id, reservation.sequence);
         reservation.file.write_bytes_at(reservation.position, entry)
     }
 
     /// Notes that the files of a partition have all entries up to `sequence`.
     pub(super) fn release(&self, id: PartitionId, sequence: u64) {
         let mut state = self.state.lock();
-        let Some(partition) = state.logged.get_mut(&id) else { return };
-        if partition.last <= sequence {
-            state.logged.remove(&id);
+        let Some(partition) = state.logged_partitions.get_mut(&id) else { return };
+        if partition.last_sequence <= sequence {
+            state.logged_partitions.remove(&id);
         } else {
-            partition.first = partition.first.max(sequence + 1);
+            partition.first_sequence = partition.first_sequence.max(sequence + 1);
         }
     }
 
     /// Stops keeping entries for a partition that was deleted, moved out of the store, or recovered.
     pub(super) fn forget(&self, id: PartitionId) {
-        self.state.lock().logged.remove(&id);
+        self.state.lock().logged_partitions.remove(&id);
     }
 
     /// Waits until a running write has ended. No later write includes a partition that had failed before this call.

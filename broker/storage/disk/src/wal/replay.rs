@@ -20,7 +20,7 @@ use super::super::state::LogPosition;
 use super::super::{PARTITIONS_FOLDER, folder_name, unknown};
 use super::entry::{EntryHeader, ExtentPlace, extents};
 use super::{MAX_ENTRY_BYTES, WAL_FOLDER, log_id_of};
-use crate::block_entry::BLOCK;
+use crate::block_entry::DIRECT_BLOCK_LEN;
 
 #[derive(Clone, Copy)]
 pub(in super::super) enum ReplayScope {
@@ -121,15 +121,15 @@ fn find_entries(file: &Arc<dyn DataFile>, log_id: u64) -> io::Result<Vec<FoundEn
     let mut entries = Vec::new();
     let size = file.size()?;
     let mut position = 0;
-    let mut buffer = vec![0; BLOCK];
-    while position + BLOCK as u64 <= size {
+    let mut buffer = vec![0; DIRECT_BLOCK_LEN];
+    while position + DIRECT_BLOCK_LEN as u64 <= size {
         match read_intact_entry(&**file, size, position, log_id, &mut buffer)? {
             Some(EntryHeader { sequence, len, .. }) => {
                 entries.push(FoundEntry { sequence, file: Arc::clone(file), position, len });
-                position += len.next_multiple_of(BLOCK) as u64;
+                position += len.next_multiple_of(DIRECT_BLOCK_LEN) as u64;
             }
             // Entries start at block boundaries, so the search goes on at the next block.
-            None => position += BLOCK as u64,
+            None => position += DIRECT_BLOCK_LEN as u64,
         }
     }
     Ok(entries)
@@ -144,7 +144,7 @@ fn read_intact_entry(
     log_id: u64,
     buffer: &mut Vec<u8>,
 ) -> io::Result<Option<EntryHeader>> {
-    buffer.resize(BLOCK, 0);
+    buffer.resize(DIRECT_BLOCK_LEN, 0);
     read_exact_at(file, position, buffer)?;
     let Some(header) = EntryHeader::parse(buffer) else { return Ok(None) };
     if header.log_id != log_id || header.len > MAX_ENTRY_BYTES || position + header.len as u64 > file_size {
@@ -165,8 +165,8 @@ impl ReplayTarget {
         let checkpoint = read_state(fs, &folder).map(|state| state.checkpoint).unwrap_or_else(|_| {
             // Without a readable `state` file, only the last segment is replayed. Compaction may have rewritten earlier
             // ones, so that the positions of their extents no longer apply.
-            let base = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).max().unwrap_or(0);
-            LogPosition { offset: base, base, position: 0 }
+            let base_offset = names.iter().filter_map(|name| base_of(name, LOG_EXTENSION)).max().unwrap_or(0);
+            LogPosition { offset: base_offset, base_offset, position: 0 }
         });
         Some(Self { folder, checkpoint, segments: HashMap::new() })
     }
@@ -188,16 +188,16 @@ impl ReplayTarget {
         bytes: &[u8],
     ) -> io::Result<usize> {
         let end_position = place.position.saturating_add(place.len as u64);
-        let is_before_checkpoint = if place.base == self.checkpoint.base {
+        let is_before_checkpoint = if place.base_offset == self.checkpoint.base_offset {
             end_position <= self.checkpoint.position
         } else {
-            place.base < self.checkpoint.base
+            place.base_offset < self.checkpoint.base_offset
         };
         if is_before_checkpoint {
             return Ok(0);
         }
 
-        let Some(file) = self.open_segment(fs, place.base)? else { return Ok(0) };
+        let Some(file) = self.open_segment(fs, place.base_offset)? else { return Ok(0) };
         // A file that ends before the extent's position was restored from an older backup. Writing would leave a hole
         // in it.
         if file.size()? < place.position {
@@ -207,11 +207,11 @@ impl ReplayTarget {
         Ok(bytes.len())
     }
 
-    /// Returns the file of the segment at `base`, and keeps it open. Returns `None` if the segment was deleted.
-    fn open_segment(&mut self, fs: &dyn FileSystem, base: Offset) -> io::Result<Option<&dyn DataFile>> {
-        let file = match self.segments.entry(base) {
+    /// Returns the file of the segment at `base_offset`, and keeps it open. Returns `None` if the segment was deleted.
+    fn open_segment(&mut self, fs: &dyn FileSystem, base_offset: Offset) -> io::Result<Option<&dyn DataFile>> {
+        let file = match self.segments.entry(base_offset) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => match fs.open(&file_path(&self.folder, base, LOG_EXTENSION)) {
+            Entry::Vacant(entry) => match fs.open(&file_path(&self.folder, base_offset, LOG_EXTENSION)) {
                 Ok(file) => entry.insert(Some(file)),
                 // A crash cannot have lost the file, because its name is durable before the log gets its bytes.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => entry.insert(None),
@@ -238,7 +238,7 @@ mod tests {
             ReplayTarget { folder: folder.path().into(), checkpoint: LogPosition::default(), segments: HashMap::new() };
         let volume = RealFs.lock_volume(folder.path()).expect("locked");
         let space = VolumeSpace::new(Arc::new(RealFs), volume, folder.path(), 0);
-        let place = ExtentPlace { id: new_id(), base: 0, position: u64::MAX, len: 4 };
+        let place = ExtentPlace { id: new_id(), base_offset: 0, position: u64::MAX, len: 4 };
         assert_eq!(target.apply(&RealFs, &space, &place, b"data").expect("skipped"), 0);
     }
 }

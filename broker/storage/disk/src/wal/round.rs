@@ -56,7 +56,8 @@ impl PartitionFlush {
         let work = &self.work;
 
         // The log can only stand in for bytes that were appended to one existing file.
-        let has_new_file = work.has_created_segment || work.has_rolled || work.previous_end.base != work.end.base;
+        let has_new_file =
+            work.has_created_segment || work.has_rolled || work.previous_end.base_offset != work.end.base_offset;
         if has_new_file || work.is_sync_requested {
             return None;
         }
@@ -65,7 +66,12 @@ impl PartitionFlush {
         }
 
         let len = (work.end.position - work.previous_end.position) as usize;
-        Some(ExtentPlace { id: self.partition.id, base: work.end.base, position: work.previous_end.position, len })
+        Some(ExtentPlace {
+            id: self.partition.id,
+            base_offset: work.end.base_offset,
+            position: work.previous_end.position,
+            len,
+        })
     }
 
     fn fits_into_entry(&self) -> bool {

@@ -105,7 +105,7 @@ async fn log_is_created_after_some_flushes_unless_space_is_short() {
         fill(&*handle, 0..2).await;
         assert!(!wal.exists(), "too early");
         let mut end = 2;
-        while store.shared.wal.state.lock().logged.is_empty() && !store.shared.wal.state.lock().disabled {
+        while store.shared.wal.state.lock().logged_partitions.is_empty() && !store.shared.wal.state.lock().disabled {
             fill(&*handle, end..end + 1).await;
             end += 1;
         }
@@ -226,14 +226,15 @@ async fn slow_disk_flushes_logged_partitions_together() {
         handles.push(handle);
     }
     let state = &store.shared.wal.state;
-    let partitions: Vec<_> = state.lock().logged.values().filter_map(|logged| logged.handle.upgrade()).collect();
-    disk.hold_syncs(true);
+    let partitions: Vec<_> =
+        state.lock().logged_partitions.values().filter_map(|logged| logged.handle.upgrade()).collect();
+    disk.hold_syncs();
     let flushing = std::thread::spawn(move || flush_partitions(&partitions, true));
     wait_until("three flushes run", || disk.waiting_syncs() == 3).await;
-    assert_eq!(state.lock().logged.len(), 3, "the log is needed until the flushes end");
-    disk.hold_syncs(false);
+    assert_eq!(state.lock().logged_partitions.len(), 3, "the log is needed until the flushes end");
+    disk.release_syncs();
     flushing.join().expect("no panic");
-    assert!(state.lock().logged.is_empty());
+    assert!(state.lock().logged_partitions.is_empty());
 }
 
 #[test]

@@ -40,12 +40,10 @@ impl BatchDecision {
 /// The batches that compaction keeps. Reads one slice at a time.
 pub(super) struct CleanedBatches {
     pub(super) slices: std::vec::IntoIter<BatchSlice>,
-    /// The rest of the current slice.
-    pub(super) bytes: Bytes,
+    pub(super) unread_slice_bytes: Bytes,
     pub(super) rules: Arc<CompactionRules>,
     pub(super) transaction_metadata: CleanedTransactionMetadata,
-    /// Reused memory for decompressed records.
-    pub(super) buffer: Vec<u8>,
+    pub(super) decompression_buffer: Vec<u8>,
 }
 
 impl CleanedBatches {
@@ -54,7 +52,13 @@ impl CleanedBatches {
         rules: Arc<CompactionRules>,
         transaction_metadata: CleanedTransactionMetadata,
     ) -> Self {
-        Self { slices: slices.into_iter(), bytes: Bytes::new(), rules, transaction_metadata, buffer: Vec::new() }
+        Self {
+            slices: slices.into_iter(),
+            unread_slice_bytes: Bytes::new(),
+            rules,
+            transaction_metadata,
+            decompression_buffer: Vec::new(),
+        }
     }
 
     /// Decides on all batches without keeping the results. Blocks.
@@ -74,21 +78,21 @@ impl CleanedBatches {
 
     /// Reads the next batch and decides on it. Returns `None` after the last batch.
     fn next_batch(&mut self) -> Result<Option<BatchDecision>, StoreError> {
-        while self.bytes.is_empty() {
+        while self.unread_slice_bytes.is_empty() {
             match self.slices.next() {
-                Some(slice) => self.bytes = read_slice_blocking(&slice)?,
+                Some(slice) => self.unread_slice_bytes = read_slice_blocking(&slice)?,
                 None => return Ok(None),
             }
         }
 
-        let Some(parse_result) = RecordBatches::new(&self.bytes).next() else { return Ok(None) };
+        let Some(parse_result) = RecordBatches::new(&self.unread_slice_bytes).next() else { return Ok(None) };
         let (header, borrowed_batch) = parse_result.map_err(|error| cleaning_error(UNKNOWN_OFFSET, error))?;
-        let batch = self.bytes.slice_ref(borrowed_batch);
-        self.bytes = self.bytes.slice(batch.len()..);
+        let batch = self.unread_slice_bytes.slice_ref(borrowed_batch);
+        self.unread_slice_bytes = self.unread_slice_bytes.slice(batch.len()..);
 
         let retention = self
             .rules
-            .apply(&header, &batch, &mut self.transaction_metadata, &mut self.buffer)
+            .apply(&header, &batch, &mut self.transaction_metadata, &mut self.decompression_buffer)
             .map_err(|error| cleaning_error(header.base_offset, error))?;
         Ok(Some(BatchDecision { batch, retention }))
     }

@@ -122,7 +122,7 @@ impl Partition {
         }
 
         // The dirty part now begins here. The checkpoint below stores that.
-        handle.tail.lock().cleaned = pass_end;
+        handle.tail.lock().first_dirty_offset = pass_end;
         // Forget only the aborted transactions that the previous pass has removed. Running reads may still use the segments that
         // this pass has replaced, and need to know the aborted transactions in them.
         handle.transactions.lock().forget_aborted_below(log.first_dirty);
@@ -190,8 +190,8 @@ impl Partition {
             return Ok(CleanedGroup { metadata_at_end, skipped_bytes: has_changes.then_some(kept_bytes) });
         }
 
-        // Unchanged segments are rewritten too: to merge them, or if they are *foreign*. Foreign segments are still in
-        // the database that had the partition before it moved, and the rewrite frees their space there.
+        // Unchanged segments are rewritten too: to merge them, or if they are still in the database that had
+        // the partition before it moved, and the rewrite frees their space there.
         let should_merge = group.len() > 1 && !space.is_full;
         if has_changes || should_merge || handle.store.is_foreign(offsets.clone()) {
             // Compaction may leave empty batches. Fetches look for those only below this offset, so raise it first.

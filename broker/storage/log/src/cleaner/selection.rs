@@ -12,7 +12,7 @@ use crate::partition::Partition;
 use crate::store::{LogSegment, Offset, ReadRange};
 
 /// A search for a timestamp may have to skip many empty batches, so each of its reads is this many times larger.
-const READ_GROWTH: usize = 256;
+const READ_GROWTH_FACTOR: usize = 256;
 /// Maximum offset range of a segment: indexes have 32-bit relative offsets.
 const MAX_OFFSET_SPAN: i64 = i32::MAX as i64;
 /// On a full volume, an active segment is closed for compaction from this size on. A smaller one would free too little.
@@ -70,13 +70,13 @@ impl Partition {
         min_ratio: f64,
     ) -> Result<Option<LogToClean>, LogError> {
         let bounds = handle.bounds();
-        let first_dirty = handle.tail.lock().cleaned.max(bounds.log_start);
+        let first_dirty = handle.tail.lock().first_dirty_offset.max(bounds.log_start);
         let now = self.clock.expiry_now_ms();
         let Some(log) = LogToClean::find(handle.store.segments(), first_dirty, bounds.last_stable, config, now) else {
             return Ok(None);
         };
 
-        if log.ratio() > min_ratio {
+        if log.dirty_ratio() > min_ratio {
             return Ok(Some(log));
         }
 
@@ -85,17 +85,17 @@ impl Partition {
         Ok(is_due.then_some(log))
     }
 
-    /// Whether the first batch of any dirty segment is older than `cutoff` (ms).
+    /// Whether the first batch of any dirty segment is older than `cutoff_ms`.
     async fn begins_before(
         &self,
         handle: &Arc<PartitionHandle>,
         log: &LogToClean,
-        cutoff: i64,
+        cutoff_ms: i64,
     ) -> Result<bool, LogError> {
         for segment in log.dirty() {
             let from = segment.offsets.start.max(log.first_dirty);
             let first_timestamp = self.first_timestamp(handle, from..segment.offsets.end).await?;
-            if first_timestamp.is_some_and(|timestamp| timestamp < cutoff) {
+            if first_timestamp.is_some_and(|timestamp| timestamp < cutoff_ms) {
                 return Ok(true);
             }
         }
@@ -122,7 +122,7 @@ impl Partition {
                 FirstTimestamp::Missing => return Ok(None),
                 FirstTimestamp::OnlyGapFillers => {
                     from = next_offset;
-                    max_bytes = (max_bytes * READ_GROWTH).min(READ_BYTES);
+                    max_bytes = (max_bytes * READ_GROWTH_FACTOR).min(READ_BYTES);
                 }
             }
         }
@@ -183,13 +183,13 @@ impl LogToClean {
         config: &LogConfig,
         now_ms: i64,
     ) -> Option<Self> {
-        let cutoff = now_ms.saturating_sub(config.min_compaction_lag_ms);
+        let cutoff_ms = now_ms.saturating_sub(config.min_compaction_lag_ms);
         let is_dirty = |segment: &LogSegment| segment.offsets.end > first_dirty;
         let cleanable_count = segments
             .iter()
             .take_while(|segment| {
                 let is_too_recent =
-                    config.min_compaction_lag_ms > 0 && is_dirty(segment) && segment.max_timestamp > cutoff;
+                    config.min_compaction_lag_ms > 0 && is_dirty(segment) && segment.max_timestamp > cutoff_ms;
                 segment.closed && segment.offsets.end <= last_stable && !is_too_recent
             })
             .count();
@@ -210,8 +210,7 @@ impl LogToClean {
         self.segments.iter().filter(|segment| segment.offsets.end > self.first_dirty)
     }
 
-    /// The dirty share of the cleanable bytes, from 0 to 1.
-    fn ratio(&self) -> f64 {
+    fn dirty_ratio(&self) -> f64 {
         self.dirty_bytes as f64 / (self.clean_bytes + self.dirty_bytes) as f64
     }
 }

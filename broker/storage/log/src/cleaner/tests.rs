@@ -69,7 +69,7 @@ async fn compaction_keeps_newest_record_per_key_at_its_offset() {
         assert_eq!(header.attributes.codec(), Some(codec));
         // The cleaned offset survives a restart.
         let partition = fixture.restart().await;
-        assert_eq!(partition.handle().unwrap().tail.lock().cleaned, 5);
+        assert_eq!(partition.handle().unwrap().tail.lock().first_dirty_offset, 5);
     }
 }
 
@@ -258,7 +258,7 @@ async fn consumer_reaches_log_end_after_compaction_removed_last_records() {
     append(&[record("a", "1", NOW), record("b", "1", NOW)]);
     append(&[tombstone("a")]);
     clean(&partition).await;
-    partition.handle().unwrap().tail.lock().cleaned = 0;
+    partition.handle().unwrap().tail.lock().first_dirty_offset = 0;
     clean(&partition).await;
     assert_eq!(shown(&read_everything(&partition).await), [(1, "b".to_owned(), Some("1".to_owned()))]);
     assert_eq!((last_readable_offset(&partition).await, partition.bounds().log_end), (2, 3));

@@ -16,7 +16,7 @@ const FLAGS_AT: usize = 3;
 const FIXED_HEADER_LEN: usize = 10;
 const TRAILER_LEN: usize = 8;
 /// After a member, fewer bytes than this are ignored: they are too few for another one.
-const MIN_FOLLOWING: usize = 19;
+const MIN_MEMBER_LEN: usize = 19;
 
 // Flags for the optional fields of a member's header.
 const HEADER_CRC: u8 = 1 << 1;
@@ -27,7 +27,7 @@ const COMMENT: u8 = 1 << 4;
 /// Refuses ignored bytes that begin with a member's header. Java 17 skips them, but Java 25 fails to read that member.
 pub(super) fn check(bytes: &[u8]) -> io::Result<()> {
     // This spares nearly all batches a second decompression.
-    let last_bytes = &bytes[bytes.len().saturating_sub(MIN_FOLLOWING)..];
+    let last_bytes = &bytes[bytes.len().saturating_sub(MIN_MEMBER_LEN)..];
     if !last_bytes.windows(MAGIC_AND_METHOD.len()).any(|window| window == MAGIC_AND_METHOD) {
         return Ok(());
     }
@@ -71,7 +71,7 @@ impl Read for GzipMembers<'_> {
             // If no valid header follows this member, the stream ends without an error.
             let rest = member.end()?;
             self.after_member = rest;
-            self.current_member = if rest.len() < MIN_FOLLOWING { None } else { GzipMember::new(rest).ok() };
+            self.current_member = if rest.len() < MIN_MEMBER_LEN { None } else { GzipMember::new(rest).ok() };
         }
         Ok(0)
     }

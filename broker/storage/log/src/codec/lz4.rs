@@ -2,7 +2,6 @@
 //! content size and content checksum. Frames with linked blocks are refused, but are read if a log has them.
 //!
 //! A frame is a header, blocks that each follow their length, and an end mark. *Linked* blocks refer to the output of earlier ones.
-//! A *legacy* frame is a stored one that the Java client cannot read.
 
 use std::io::{self, Read, Write};
 
@@ -29,10 +28,8 @@ const CONTENT_CHECKSUM: u8 = 1 << 2;
 /// One reserved bit, and the one for a dictionary id.
 const RESERVED: u8 = 0b11;
 
-/// Bit of a block's length that marks uncompressed blocks.
-const STORED: u32 = 1 << 31;
-/// Maximum number of decompressed bytes per byte of a block.
-const MAX_RATIO: usize = 255;
+const UNCOMPRESSED_BLOCK_BIT: u32 = 1 << 31;
+const MAX_EXPANSION_RATIO: usize = 255;
 
 /// The four bytes before each block.
 struct BlockHeader {
@@ -44,7 +41,7 @@ struct BlockHeader {
 impl BlockHeader {
     fn parse(bytes: [u8; 4]) -> Self {
         let bits = u32::from_le_bytes(bytes);
-        Self { len: (bits & !STORED) as usize, is_compressed: bits & STORED == 0 }
+        Self { len: (bits & !UNCOMPRESSED_BLOCK_BIT) as usize, is_compressed: bits & UNCOMPRESSED_BLOCK_BIT == 0 }
     }
 }
 
@@ -52,8 +49,7 @@ impl BlockHeader {
 struct Lz4FrameDescriptor {
     /// The length of the header (bytes).
     len: usize,
-    /// The largest decompressed size of a block (bytes).
-    max_block: usize,
+    max_decompressed_block_len: usize,
     block_checksums: bool,
     content_checksum: bool,
 }
@@ -78,7 +74,7 @@ impl Lz4FrameDescriptor {
         }
 
         // The frame format defines these four block sizes.
-        let max_block = match block_size_code {
+        let max_decompressed_block_len = match block_size_code {
             0x40 => 64 << 10,
             0x50 => 256 << 10,
             0x60 => 1 << 20,
@@ -97,7 +93,7 @@ impl Lz4FrameDescriptor {
 
         Ok(Self {
             len: checksum_at + 1,
-            max_block,
+            max_decompressed_block_len,
             block_checksums: flags & BLOCK_CHECKSUMS != 0,
             content_checksum: flags & CONTENT_CHECKSUM != 0,
         })
@@ -108,10 +104,8 @@ fn truncated_frame() -> io::Error {
     invalid("the lz4 frame is truncated")
 }
 
-/// Bytes that [`is_legacy_frame`] needs from the beginning of a frame.
-pub(crate) const START_LEN: usize = MAGIC.len() + 1;
-/// Bytes that [`is_legacy_frame`] needs from the end of a frame.
-pub(crate) const END_LEN: usize = END_MARK.len() + CHECKSUM_LEN;
+pub(crate) const LEGACY_CHECK_PREFIX_LEN: usize = MAGIC.len() + 1;
+pub(crate) const LEGACY_CHECK_SUFFIX_LEN: usize = END_MARK.len() + CHECKSUM_LEN;
 
 /// Whether Kafka's Java client cannot read this stored frame: it has linked
 /// blocks, has no end mark, or is in lz4's older format without frames. `start` and `end` are its first and last bytes.
@@ -162,7 +156,12 @@ impl<'a> Lz4Frame<'a> {
         }
         let descriptor = Lz4FrameDescriptor::read(bytes)?;
         let rest = &bytes[descriptor.len..];
-        Ok(Self::Independent(Lz4Blocks { rest, descriptor, buffer: Vec::new(), block: 0..0 }))
+        Ok(Self::Independent(Lz4Blocks {
+            unread_input: rest,
+            descriptor,
+            decompressed_block: Vec::new(),
+            unread_range: 0..0,
+        }))
     }
 }
 
@@ -177,24 +176,21 @@ impl Read for Lz4Frame<'_> {
 
 /// Decompresses independent blocks one after the other.
 pub(super) struct Lz4Blocks<'a> {
-    /// The input that is not decompressed yet.
-    rest: &'a [u8],
+    unread_input: &'a [u8],
     descriptor: Lz4FrameDescriptor,
-    /// The current block, decompressed.
-    buffer: Vec<u8>,
-    /// The part of the buffer that is still to be read.
-    block: std::ops::Range<usize>,
+    decompressed_block: Vec<u8>,
+    unread_range: std::ops::Range<usize>,
 }
 
 impl Read for Lz4Blocks<'_> {
     /// An empty block ends the stream, as in Kafka's Java client.
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        if self.block.is_empty() {
+        if self.unread_range.is_empty() {
             self.next_block()?;
         }
-        let mut unread_bytes = &self.buffer[self.block.clone()];
+        let mut unread_bytes = &self.decompressed_block[self.unread_range.clone()];
         let read_len = unread_bytes.read(buf)?;
-        self.block.start += read_len;
+        self.unread_range.start += read_len;
         Ok(read_len)
     }
 }
@@ -203,15 +199,15 @@ impl Lz4Blocks<'_> {
     /// Decompresses the next block into the buffer. At the end of the frame, `self.block` stays empty.
     fn next_block(&mut self) -> io::Result<()> {
         // Legacy frames may have no end mark.
-        let Some((block_header, rest)) = self.rest.split_first_chunk() else { return Ok(()) };
+        let Some((block_header, rest)) = self.unread_input.split_first_chunk() else { return Ok(()) };
         let BlockHeader { len, is_compressed } = BlockHeader::parse(*block_header);
         let is_end_mark = len == 0;
         if is_end_mark {
-            self.rest = &[];
+            self.unread_input = &[];
             return Ok(());
         }
 
-        if len > self.descriptor.max_block {
+        if len > self.descriptor.max_decompressed_block_len {
             return Err(invalid("an lz4 block exceeds the block size of its frame"));
         }
         let (block, mut rest) = rest.split_at_checked(len).ok_or_else(|| invalid("an lz4 block is truncated"))?;
@@ -223,19 +219,20 @@ impl Lz4Blocks<'_> {
             }
             rest = after_checksum;
         }
-        self.rest = rest;
+        self.unread_input = rest;
 
         let decompressed_len = if is_compressed {
-            let max_decompressed_len = self.descriptor.max_block.min(len.saturating_mul(MAX_RATIO));
-            self.buffer.resize(max_decompressed_len, 0);
-            lz4_flex::block::decompress_into(block, &mut self.buffer)
+            let max_decompressed_len =
+                self.descriptor.max_decompressed_block_len.min(len.saturating_mul(MAX_EXPANSION_RATIO));
+            self.decompressed_block.resize(max_decompressed_len, 0);
+            lz4_flex::block::decompress_into(block, &mut self.decompressed_block)
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?
         } else {
-            self.buffer.clear();
-            self.buffer.extend_from_slice(block);
+            self.decompressed_block.clear();
+            self.decompressed_block.extend_from_slice(block);
             len
         };
-        self.block = 0..decompressed_len;
+        self.unread_range = 0..decompressed_len;
         Ok(())
     }
 }

@@ -58,8 +58,7 @@ pub fn decompressed_limit(len: usize) -> usize {
 /// Decompresses a stream, and fails beyond [`decompressed_limit`].
 pub struct Decoder<'a> {
     inner: CodecStream<'a>,
-    /// How many more decompressed bytes the limit allows.
-    left: usize,
+    remaining_limit_bytes: usize,
 }
 
 enum CodecStream<'a> {
@@ -79,11 +78,11 @@ impl<'a> Decoder<'a> {
             Codec::Lz4 => CodecStream::Lz4(lz4::Lz4Frame::new(bytes)?),
             Codec::Zstd => CodecStream::Zstd(zstd::ZstdFrames::new(bytes)?),
         };
-        Ok(Self { inner, left: decompressed_limit(bytes.len()) })
+        Ok(Self { inner, remaining_limit_bytes: decompressed_limit(bytes.len()) })
     }
 
     pub(crate) fn limited_to(self, max_bytes: usize) -> Self {
-        Self { left: self.left.min(max_bytes), ..self }
+        Self { remaining_limit_bytes: self.remaining_limit_bytes.min(max_bytes), ..self }
     }
 }
 
@@ -94,18 +93,20 @@ impl Read for Decoder<'_> {
         }
 
         // Reading one byte more than allowed tells a batch that is too large from one of exactly the limit.
-        let max_read_len = buf.len().min(self.left.saturating_add(1));
+        let max_read_len = buf.len().min(self.remaining_limit_bytes.saturating_add(1));
         let buf = &mut buf[..max_read_len];
         let read_len = match &mut self.inner {
             CodecStream::Plain(bytes) => bytes.read(buf)?,
             CodecStream::Gzip(members) => members.read(buf)?,
-            CodecStream::Snappy(blocks) => blocks.read(buf, self.left)?,
+            CodecStream::Snappy(blocks) => blocks.read(buf, self.remaining_limit_bytes)?,
             CodecStream::Lz4(frame) => frame.read(buf)?,
             CodecStream::Zstd(frames) => frames.read(buf)?,
         };
 
-        self.left =
-            self.left.checked_sub(read_len).ok_or_else(|| invalid("the decompressed records exceed the size limit"))?;
+        self.remaining_limit_bytes = self
+            .remaining_limit_bytes
+            .checked_sub(read_len)
+            .ok_or_else(|| invalid("the decompressed records exceed the size limit"))?;
         Ok(read_len)
     }
 }

@@ -114,7 +114,7 @@ trait ByteCursor {
 
     /// Skips a field of bytes with its length. Returns false if the field is null.
     #[inline]
-    fn nullable_bytes(&mut self) -> Result<bool, RecordError> {
+    fn skip_nullable_bytes(&mut self) -> Result<bool, RecordError> {
         match self.varint()? {
             -1 => Ok(false),
             len => {
@@ -131,8 +131,8 @@ trait ByteCursor {
         self.byte()?; // attributes, unused
         let timestamp_delta = varlong(|| self.byte())?;
         let offset_delta = self.varint()?;
-        let has_key = self.nullable_bytes()?;
-        self.nullable_bytes()?; // value
+        let has_key = self.skip_nullable_bytes()?;
+        self.skip_nullable_bytes()?; // value
         self.skip_headers()?;
         Ok(RecordHead { timestamp_delta, offset_delta, has_key })
     }
@@ -145,11 +145,11 @@ trait ByteCursor {
             return Err(RecordError::Malformed);
         }
         for _ in 0..header_count {
-            let has_name = self.nullable_bytes()?;
+            let has_name = self.skip_nullable_bytes()?;
             if !has_name {
                 return Err(RecordError::Malformed);
             }
-            self.nullable_bytes()?; // value
+            self.skip_nullable_bytes()?; // value
         }
         Ok(())
     }
@@ -256,9 +256,9 @@ impl<R: Read> RecordInput for StreamInput<'_, R> {
     fn record(&mut self) -> Result<RecordHead, RecordError> {
         let length = self.varint()?;
         let record_len = usize::try_from(length).map_err(|_| RecordError::Malformed)?;
-        let mut fields = RecordFields { input: self, left: record_len };
+        let mut fields = RecordFields { input: self, unread_len: record_len };
         let head = fields.body()?;
-        if fields.left == 0 { Ok(head) } else { Err(RecordError::Malformed) }
+        if fields.unread_len == 0 { Ok(head) } else { Err(RecordError::Malformed) }
     }
 
     fn at_end(&mut self) -> Result<bool, RecordError> {
@@ -270,20 +270,19 @@ impl<R: Read> RecordInput for StreamInput<'_, R> {
 /// An input limited to the rest of the current record.
 struct RecordFields<'i, I> {
     input: &'i mut I,
-    /// The number of unread bytes in the record.
-    left: usize,
+    unread_len: usize,
 }
 
 impl<I: RecordInput> ByteCursor for RecordFields<'_, I> {
     #[inline]
     fn byte(&mut self) -> Result<u8, RecordError> {
-        self.left = self.left.checked_sub(1).ok_or(RecordError::Malformed)?;
+        self.unread_len = self.unread_len.checked_sub(1).ok_or(RecordError::Malformed)?;
         self.input.byte()
     }
 
     #[inline]
     fn skip(&mut self, len: usize) -> Result<(), RecordError> {
-        self.left = self.left.checked_sub(len).ok_or(RecordError::Malformed)?;
+        self.unread_len = self.unread_len.checked_sub(len).ok_or(RecordError::Malformed)?;
         self.input.skip(len)
     }
 }

@@ -50,8 +50,8 @@ impl Uncommitted {
             ends.insert(TransactionStart { producer_id, first_offset }, TransactionEnd::OPEN);
         }
         for aborted in transactions.aborted_transactions_from(0) {
-            let start = TransactionStart { producer_id: aborted.producer_id, first_offset: aborted.first };
-            ends.insert(start, TransactionEnd { marker_offset: aborted.last });
+            let start = TransactionStart { producer_id: aborted.producer_id, first_offset: aborted.first_offset };
+            ends.insert(start, TransactionEnd { marker_offset: aborted.marker_offset });
         }
         Ok(Self { ends })
     }
