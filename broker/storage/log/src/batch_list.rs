@@ -302,6 +302,7 @@ mod tests {
     use super::super::tests::LogFixture;
     use super::super::{Acks, LogConfig};
     use super::*;
+    use crate::testing::flags::AT_LEAST_ONE_BATCH;
     use crate::testing::plain_batch;
     use crate::testing::{marker, write};
 
@@ -315,7 +316,10 @@ mod tests {
         partition.append(plain_batch(3), Acks::All).unwrap();
         partition.append(plain_batch(3), Acks::All).unwrap().wait_until_durable().await.unwrap();
         let list = async |offsets, max_bytes, isolation| {
-            let list = partition.list_batches(offsets, max_bytes, true, isolation, &Arc::default()).await.unwrap();
+            let list = partition
+                .list_batches(offsets, max_bytes, AT_LEAST_ONE_BATCH, isolation, &Arc::default())
+                .await
+                .unwrap();
             let wanted = list.batches.iter().filter(|batch| batch.is_for_consumers).map(|batch| batch.first);
             (wanted.collect::<Vec<_>>(), list.next_offset)
         };

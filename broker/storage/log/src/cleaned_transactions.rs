@@ -110,12 +110,13 @@ impl CleanedTransactionMetadata {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::flags::ABORT;
     use crate::testing::transactional;
     use crate::transactions::PartitionTransactions;
 
     #[test]
     fn aborted_transaction_ends_at_the_offset_of_a_marker_that_is_gone() {
-        let aborted = PartitionTransactions::default().end(1, 3, 5, false).expect("an entry");
+        let aborted = PartitionTransactions::default().end(1, 3, 5, ABORT).expect("an entry");
         let mut metadata = CleanedTransactionMetadata::new(vec![aborted]);
         let header = BatchHeader::parse(&transactional(1, 0, 0, &[("key", "value")])).expect("a header");
         assert!(metadata.on_batch_read(&BatchHeader { base_offset: 4, ..header }));

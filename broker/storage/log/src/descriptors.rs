@@ -145,30 +145,50 @@ impl AsFd for StoredFile {
 
 #[cfg(test)]
 mod tests {
+    use super::DescriptorPurpose::{Connection, Partition, Segment};
     use super::*;
 
-    const PURPOSES: [DescriptorPurpose; 3] =
-        [DescriptorPurpose::Connection, DescriptorPurpose::Partition, DescriptorPurpose::Segment];
-
-    fn allowed(limit: u64, files: u64, connections: u64) -> [bool; 3] {
-        PURPOSES.map(|purpose| Descriptors { limit, files, connections }.allow(purpose))
+    fn allowed(descriptors: Descriptors) -> Vec<DescriptorPurpose> {
+        [Connection, Partition, Segment].into_iter().filter(|purpose| descriptors.allow(*purpose)).collect()
     }
 
     #[test]
     fn connections_are_refused_before_new_partitions_and_segments() {
-        assert_eq!(allowed(20_000, 100, 10_000), [true, true, true]);
-        assert_eq!(allowed(20_000, 100, 18_900), [false, true, true], "the reserve is for storage");
-        assert_eq!(allowed(20_000, 600, 18_900), [false, false, true], "half of it is for existing partitions");
-        assert_eq!(allowed(20_000, 900, 18_900), [false, false, false], "the last ones are for necessary files");
-        assert_eq!(allowed(256, 60, 90), [true, true, true], "a small limit has a small reserve");
-        assert_eq!(allowed(256, 60, 100), [false, true, true]);
-        assert_eq!(allowed(u64::MAX, 1 << 40, 1 << 40), [true, true, true]);
+        assert_eq!(
+            allowed(Descriptors { limit: 20_000, files: 100, connections: 10_000 }),
+            [Connection, Partition, Segment]
+        );
+        assert_eq!(
+            allowed(Descriptors { limit: 20_000, files: 100, connections: 18_900 }),
+            [Partition, Segment],
+            "the reserve is for storage"
+        );
+        assert_eq!(
+            allowed(Descriptors { limit: 20_000, files: 600, connections: 18_900 }),
+            [Segment],
+            "half of it is for existing partitions"
+        );
+        assert_eq!(
+            allowed(Descriptors { limit: 20_000, files: 900, connections: 18_900 }),
+            [],
+            "the last ones are for necessary files"
+        );
+        assert_eq!(
+            allowed(Descriptors { limit: 256, files: 60, connections: 90 }),
+            [Connection, Partition, Segment],
+            "a small limit has a small reserve"
+        );
+        assert_eq!(allowed(Descriptors { limit: 256, files: 60, connections: 100 }), [Partition, Segment]);
+        assert_eq!(
+            allowed(Descriptors { limit: u64::MAX, files: 1 << 40, connections: 1 << 40 }),
+            [Connection, Partition, Segment]
+        );
     }
 
     #[test]
     fn some_connections_are_possible_with_any_number_of_partitions() {
-        assert_eq!(allowed(1_024, 2_000, 63), [true, false, false]);
-        assert_eq!(allowed(1_024, 2_000, 64), [false, false, false]);
+        assert_eq!(allowed(Descriptors { limit: 1_024, files: 2_000, connections: 63 }), [Connection]);
+        assert_eq!(allowed(Descriptors { limit: 1_024, files: 2_000, connections: 64 }), []);
     }
 
     #[test]

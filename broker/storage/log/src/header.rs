@@ -308,6 +308,7 @@ fn i64_at(head: &[u8; HEADER_LEN], position: usize) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::flags::LOG_APPEND_TIME;
 
     fn sample() -> BatchHeader {
         BatchHeader {
@@ -315,7 +316,7 @@ mod tests {
             batch_length: 0,
             leader_epoch: 7,
             crc: 0,
-            attributes: Attributes::new(Codec::Zstd, true),
+            attributes: Attributes::new(Codec::Zstd, LOG_APPEND_TIME),
             last_offset_delta: 2,
             base_timestamp: 1_000,
             max_timestamp: 2_000,

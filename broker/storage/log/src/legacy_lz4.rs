@@ -265,6 +265,7 @@ mod tests {
 
     use super::super::{IsolationLevel, LogConfig, read_slice};
     use super::*;
+    use crate::testing::flags::AT_LEAST_ONE_BATCH;
     use crate::testing::legacy_lz4::{check, legacy_config, linked, opened_with, values};
 
     #[tokio::test]
@@ -279,7 +280,11 @@ mod tests {
             let config = LogConfig { may_have_legacy_lz4, ..LogConfig::default() };
             let partition = opened_with(Arc::new(MemoryStore::default()), config, std::slice::from_ref(&batch)).await;
 
-            let slice = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap().slice;
+            let slice = partition
+                .fetch(0, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted)
+                .await
+                .unwrap()
+                .slice;
             let is_recompressed = read_slice(slice).await.unwrap()[HEADER_LEN..] != batch[HEADER_LEN..];
             assert_eq!(is_recompressed, may_have_legacy_lz4);
         }
@@ -290,7 +295,8 @@ mod tests {
         let mut batch = linked(&values(0)).to_vec();
         *batch.last_mut().unwrap() ^= 1;
         let partition = opened_with(Arc::new(MemoryStore::default()), legacy_config(), &[batch.clone().into()]).await;
-        let slice = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap().slice;
+        let slice =
+            partition.fetch(0, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap().slice;
         assert_eq!(read_slice(slice).await.unwrap()[12..], batch[12..]);
     }
 

@@ -380,14 +380,25 @@ mod tests {
     use super::super::header::{Attributes, sequence_after};
     use super::super::producer_entry::BATCHES_TO_RETAIN;
     use super::*;
+    use crate::testing::flags::CREATE_TIME;
 
-    fn header(producer_id: i64, producer_epoch: i16, base_sequence: i32, count: i32) -> BatchHeader {
+    struct Producer(i64);
+    struct Epoch(i16);
+    struct FirstSequence(i32);
+    struct Records(i32);
+
+    fn header(
+        Producer(producer_id): Producer,
+        Epoch(producer_epoch): Epoch,
+        FirstSequence(base_sequence): FirstSequence,
+        Records(count): Records,
+    ) -> BatchHeader {
         BatchHeader {
             base_offset: 0,
             batch_length: 49,
             leader_epoch: 0,
             crc: 0,
-            attributes: Attributes::new(Codec::None, false),
+            attributes: Attributes::new(Codec::None, CREATE_TIME),
             last_offset_delta: count - 1,
             base_timestamp: 0,
             max_timestamp: 0,
@@ -423,37 +434,65 @@ mod tests {
         let mut producers = ProducerStateManager::default();
         let mut offset = 0;
         assert!(
-            is_new(append(&mut producers, header(1, 3, 77, 2), &mut offset)),
+            is_new(append(&mut producers, header(Producer(1), Epoch(3), FirstSequence(77), Records(2)), &mut offset)),
             "without state, any sequence number is accepted"
         );
-        assert_eq!(append(&mut producers, header(1, 2, 79, 1), &mut offset), Err(ResponseError::InvalidProducerEpoch));
         assert_eq!(
-            append(&mut producers, header(1, 4, 79, 1), &mut offset),
+            append(&mut producers, header(Producer(1), Epoch(2), FirstSequence(79), Records(1)), &mut offset),
+            Err(ResponseError::InvalidProducerEpoch)
+        );
+        assert_eq!(
+            append(&mut producers, header(Producer(1), Epoch(4), FirstSequence(79), Records(1)), &mut offset),
             Err(ResponseError::OutOfOrderSequenceNumber)
         );
-        assert!(is_new(append(&mut producers, header(1, 4, 0, 1), &mut offset)));
-        assert_eq!(append(&mut producers, header(1, 3, 77, 2), &mut offset), Err(ResponseError::InvalidProducerEpoch));
+        assert!(is_new(append(
+            &mut producers,
+            header(Producer(1), Epoch(4), FirstSequence(0), Records(1)),
+            &mut offset
+        )));
+        assert_eq!(
+            append(&mut producers, header(Producer(1), Epoch(3), FirstSequence(77), Records(2)), &mut offset),
+            Err(ResponseError::InvalidProducerEpoch)
+        );
     }
 
     #[test]
     fn sequence_numbers_wrap() {
         let mut producers = ProducerStateManager::default();
         let mut offset = 0;
-        assert!(is_new(append(&mut producers, header(1, 0, i32::MAX - 1, 2), &mut offset)));
-        assert!(is_new(append(&mut producers, header(1, 0, 0, 3), &mut offset)));
-        let retry = append(&mut producers, header(1, 0, i32::MAX - 1, 2), &mut offset).unwrap();
+        assert!(is_new(append(
+            &mut producers,
+            header(Producer(1), Epoch(0), FirstSequence(i32::MAX - 1), Records(2)),
+            &mut offset
+        )));
+        assert!(is_new(append(
+            &mut producers,
+            header(Producer(1), Epoch(0), FirstSequence(0), Records(3)),
+            &mut offset
+        )));
+        let retry =
+            append(&mut producers, header(Producer(1), Epoch(0), FirstSequence(i32::MAX - 1), Records(2)), &mut offset)
+                .unwrap();
         assert_eq!(retry, SequenceCheck::Duplicate { base_offset: 0, last_offset: 1, timestamp: 0 });
-        assert!(is_new(append(&mut producers, header(1, 0, 3, 1), &mut offset)));
+        assert!(is_new(append(
+            &mut producers,
+            header(Producer(1), Epoch(0), FirstSequence(3), Records(1)),
+            &mut offset
+        )));
     }
 
     #[test]
     fn batch_that_never_arrived_is_out_of_order() {
         let mut producers = ProducerStateManager::default();
         let mut offset = 0;
-        assert!(is_new(append(&mut producers, header(1, 0, 60, 10), &mut offset)));
+        assert!(is_new(append(
+            &mut producers,
+            header(Producer(1), Epoch(0), FirstSequence(60), Records(10)),
+            &mut offset
+        )));
         for first in [50, 0, 65] {
             assert_eq!(
-                append(&mut producers, header(1, 0, first, 10), &mut offset),
+                append(&mut producers, header(Producer(1), Epoch(0), FirstSequence(first), Records(10)), &mut offset),
                 Err(ResponseError::OutOfOrderSequenceNumber)
             );
         }
@@ -463,7 +502,8 @@ mod tests {
     fn idle_producers_expire_and_their_number_is_bounded() {
         let mut producers = ProducerStateManager::default();
         for id in 0..=MAX_PRODUCERS as i64 {
-            let Ok(SequenceCheck::New(Some(update))) = producers.check_batch(&header(id, 0, 0, 1), id, false, id)
+            let Ok(SequenceCheck::New(Some(update))) =
+                producers.check_batch(&header(Producer(id), Epoch(0), FirstSequence(0), Records(1)), id, false, id)
             else {
                 panic!("new")
             };
@@ -484,7 +524,7 @@ mod tests {
 
     /// Adds a producer whose id is also the time of its append.
     fn add_producer(producers: &mut ProducerStateManager, id: i64, is_transactional: bool) {
-        let mut header = header(id, 0, 0, 1);
+        let mut header = header(Producer(id), Epoch(0), FirstSequence(0), Records(1));
         if is_transactional {
             header.attributes = header.attributes.with_transactional();
         }
@@ -533,13 +573,21 @@ mod tests {
                 if history.is_empty() || rng.random_bool(0.5) {
                     let count = rng.random_range(1..20);
                     let base = offset;
-                    assert!(is_new(append(&mut producers, header(1, 0, next, count), &mut offset)));
+                    assert!(is_new(append(
+                        &mut producers,
+                        header(Producer(1), Epoch(0), FirstSequence(next), Records(count)),
+                        &mut offset
+                    )));
                     history.push((next, count, base));
                     next = sequence_after(next, count);
                 } else if rng.random_bool(0.7) {
                     let index = rng.random_range(0..history.len());
                     let (sequence, count, base) = history[index];
-                    let check = append(&mut producers, header(1, 0, sequence, count), &mut offset);
+                    let check = append(
+                        &mut producers,
+                        header(Producer(1), Epoch(0), FirstSequence(sequence), Records(count)),
+                        &mut offset,
+                    );
                     if history.len() - index <= BATCHES_TO_RETAIN {
                         let last_offset = base + i64::from(count) - 1;
                         assert_eq!(
@@ -552,7 +600,11 @@ mod tests {
                     }
                 } else {
                     let gap = sequence_after(next, rng.random_range(1..100));
-                    let check = append(&mut producers, header(1, 0, gap, 1), &mut offset);
+                    let check = append(
+                        &mut producers,
+                        header(Producer(1), Epoch(0), FirstSequence(gap), Records(1)),
+                        &mut offset,
+                    );
                     assert_eq!(check, Err(ResponseError::OutOfOrderSequenceNumber));
                 }
                 let mut restored = ProducerStateManager::default();

@@ -197,6 +197,7 @@ mod tests {
     use super::super::tests::LogFixture;
     use super::super::{Acks, CleanupPolicy, IsolationLevel};
     use super::*;
+    use crate::testing::flags::AT_LEAST_ONE_BATCH;
     use crate::testing::{NOW, batch_of, plain_batch, record};
 
     fn segment(offsets: std::ops::Range<Offset>, bytes: u64, max_timestamp: i64) -> LogSegment {
@@ -260,9 +261,9 @@ mod tests {
         handle.pending_log_start.store(4, Ordering::Release);
         handle.store.trim(4).await.unwrap();
         assert_eq!(partition.bounds().log_start, 0, "the log start has not moved yet");
-        let error = partition.fetch(0, 1, true, IsolationLevel::ReadUncommitted).await.unwrap_err();
+        let error = partition.fetch(0, 1, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap_err();
         assert!(matches!(error, LogError::OffsetOutOfRange { wanted: 0, start: 4, end: 6 }), "{error}");
-        partition.fetch(4, 1, true, IsolationLevel::ReadUncommitted).await.unwrap();
+        partition.fetch(4, 1, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap();
     }
 
     #[tokio::test]

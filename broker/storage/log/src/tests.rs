@@ -14,6 +14,7 @@ use super::memory::MemoryStore;
 use super::records::read_records;
 use super::*;
 use crate::store::{PartitionId, Store};
+use crate::testing::flags::{AT_LEAST_ONE_BATCH, WITHIN_MAX_BYTES};
 use crate::testing::{NOW, batch_of, plain_batch, produced, record};
 
 pub(super) struct LogFixture {
@@ -48,7 +49,7 @@ fn code<T: std::fmt::Debug>(result: Result<T, LogError>) -> ResponseError {
 }
 
 async fn values(partition: &Partition, from: i64) -> Vec<String> {
-    let fetched = partition.fetch(from, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+    let fetched = partition.fetch(from, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap();
     let records = read_records(read_slice(fetched.slice).await.unwrap()).unwrap();
     records.iter().map(|record| String::from_utf8_lossy(record.value.as_ref().unwrap()).into_owned()).collect()
 }
@@ -63,7 +64,7 @@ async fn fetch_returns_appended_records_with_offsets() {
         assert!(!appended.duplicate);
         assert_eq!(appended.log_append_time, -1);
     }
-    let fetched = partition.fetch(3, usize::MAX, true, IsolationLevel::ReadCommitted).await.unwrap();
+    let fetched = partition.fetch(3, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadCommitted).await.unwrap();
     let records = read_records(read_slice(fetched.slice).await.unwrap()).unwrap();
     assert_eq!(records.iter().map(|record| record.offset).collect::<Vec<_>>(), (2..10).collect::<Vec<_>>());
     assert_eq!(fetched.bounds, LogBounds { log_start: 0, last_stable: 10, high_watermark: 10, log_end: 10 });
@@ -94,7 +95,7 @@ async fn fetch_returns_only_durable_records() {
     assert_eq!(partition.bounds().log_end, 5);
     assert_eq!(partition.read_to_log_end(0, usize::MAX).await.unwrap().next_offset, 5);
     assert_eq!(
-        code(partition.fetch(6, 1, true, IsolationLevel::ReadUncommitted).await),
+        code(partition.fetch(6, 1, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await),
         ResponseError::OffsetOutOfRange
     );
     let mut watch = partition.watch();
@@ -111,9 +112,9 @@ async fn fetch_respects_max_bytes_except_for_first_batch() {
         partition.append(plain_batch(1), Acks::All).unwrap();
     }
     let fetch = |max, one| partition.fetch(0, max, one, IsolationLevel::ReadUncommitted);
-    assert_eq!(fetch(len * 2 + 1, false).await.unwrap().slice.len(), len * 2);
-    assert_eq!(fetch(1, true).await.unwrap().slice.len(), len);
-    assert_eq!(fetch(1, false).await.unwrap().slice.len(), 0);
+    assert_eq!(fetch(len * 2 + 1, WITHIN_MAX_BYTES).await.unwrap().slice.len(), len * 2);
+    assert_eq!(fetch(1, AT_LEAST_ONE_BATCH).await.unwrap().slice.len(), len);
+    assert_eq!(fetch(1, WITHIN_MAX_BYTES).await.unwrap().slice.len(), 0);
 }
 
 #[tokio::test]
@@ -309,7 +310,7 @@ async fn delete_wakes_waiting_consumers() {
     fixture.logs.delete(&[fixture.id]).await.unwrap();
     _ = watch.changed().await;
     assert_eq!(
-        code(partition.fetch(0, 1, true, IsolationLevel::ReadUncommitted).await),
+        code(partition.fetch(0, 1, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await),
         ResponseError::UnknownTopicOrPartition
     );
     assert!(matches!(fixture.logs.get(fixture.id), Err(LogError::UnknownPartition)));
@@ -324,7 +325,7 @@ async fn delete_records_moves_log_start_up_to_high_watermark() {
     assert_eq!(partition.delete_records(1).await.unwrap(), 3);
     assert_eq!(code(partition.delete_records(5).await), ResponseError::OffsetOutOfRange);
     assert_eq!(
-        code(partition.fetch(2, 1, true, IsolationLevel::ReadUncommitted).await),
+        code(partition.fetch(2, 1, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await),
         ResponseError::OffsetOutOfRange
     );
     assert_eq!(partition.delete_records(-1).await.unwrap(), 4);

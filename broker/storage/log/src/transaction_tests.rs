@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::codec::Codec;
 use super::tests::LogFixture;
 use super::*;
+use crate::testing::flags::{ABORT, AT_LEAST_ONE_BATCH, COMMIT};
 use crate::testing::{NOW, batch_of, plain_batch, produced, record};
 use crate::testing::{committed, marker, transactional, write};
 
@@ -28,15 +29,16 @@ async fn last_stable_offset_waits_for_durable_marker() {
         partition = fixture.restart().await;
     }
     fixture.store.hold_flushes();
-    partition.append_marker(marker(1, 0, false)).unwrap();
+    partition.append_marker(marker(1, 0, ABORT)).unwrap();
     assert_eq!(partition.bounds().last_stable, 2, "the marker is not durable");
     fixture.store.release_flushes();
     for _ in 0..2 {
         assert_eq!(partition.bounds().last_stable, 5);
         assert_eq!(committed(&partition).await.len(), 3);
-        let fetched = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadCommitted).await.unwrap();
+        let fetched = partition.fetch(0, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadCommitted).await.unwrap();
         assert_eq!(fetched.aborted, [(1, 2)]);
-        let fetched = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+        let fetched =
+            partition.fetch(0, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap();
         assert!(fetched.aborted.is_empty());
         partition = fixture.restart().await;
     }
@@ -54,7 +56,7 @@ async fn only_verified_batch_begins_transaction() {
     assert!(partition.append(batch(), Acks::All).unwrap().duplicate);
     partition.append(transactional(1, 0, 1, &[("k", "v")]), Acks::All).unwrap();
     assert_eq!(code(partition.append(produced(1, 0, 2, 1), Acks::All)), ResponseError::InvalidTxnState);
-    partition.append_marker(marker(1, 0, true)).unwrap();
+    partition.append_marker(marker(1, 0, COMMIT)).unwrap();
     let next = transactional(1, 0, 2, &[("k", "v")]);
     let refused = code(partition.append_verified(next.clone(), Acks::All, late, super::EarlierBatches::Unknown));
     assert_eq!(refused, ResponseError::InvalidTxnState, "a transaction ended since it was verified");
@@ -66,9 +68,9 @@ async fn only_verified_batch_begins_transaction() {
 async fn markers_fence_old_producers_and_coordinators() {
     let (_, partition) = LogFixture::new(LogConfig::default()).await;
     write(&partition, 1, 3, 0).unwrap();
-    assert_eq!(code(partition.append_marker(marker(1, 2, true))), ResponseError::InvalidProducerEpoch);
-    partition.append_marker(EndMarker { coordinator_epoch: 5, ..marker(1, 4, true) }).unwrap();
-    let previous = EndMarker { coordinator_epoch: 4, ..marker(1, 4, true) };
+    assert_eq!(code(partition.append_marker(marker(1, 2, COMMIT))), ResponseError::InvalidProducerEpoch);
+    partition.append_marker(EndMarker { coordinator_epoch: 5, ..marker(1, 4, COMMIT) }).unwrap();
+    let previous = EndMarker { coordinator_epoch: 4, ..marker(1, 4, COMMIT) };
     assert_eq!(code(partition.append_marker(previous)), ResponseError::TransactionCoordinatorFenced);
     assert_eq!(code(write(&partition, 1, 3, 1)), ResponseError::InvalidProducerEpoch);
     assert_eq!(code(write(&partition, 1, 4, 1)), ResponseError::OutOfOrderSequenceNumber);
@@ -81,7 +83,7 @@ async fn markers_fence_old_producers_and_coordinators() {
 #[tokio::test]
 async fn late_copy_of_marker_is_refused() {
     let (_, partition) = LogFixture::new(LogConfig::default()).await;
-    let sent = |attempt| EndMarker { attempt, ..marker(1, 3, true) };
+    let sent = |attempt| EndMarker { attempt, ..marker(1, 3, COMMIT) };
     write(&partition, 1, 3, 0).unwrap();
     partition.append_marker(sent(7)).unwrap();
     let end = partition.append_marker(sent(9)).unwrap().last_offset;
@@ -119,11 +121,11 @@ async fn compaction_removes_aborted_records_and_keeps_older_committed_ones() {
             .unwrap();
     };
     append(1, 0, &[("a", "old"), ("b", "old")]);
-    partition.append_marker(marker(1, 0, true)).unwrap();
+    partition.append_marker(marker(1, 0, COMMIT)).unwrap();
     append(2, 0, &[("a", "aborted")]);
     append(1, 2, &[("b", "new")]);
-    partition.append_marker(marker(2, 0, false)).unwrap();
-    partition.append_marker(marker(1, 0, true)).unwrap();
+    partition.append_marker(marker(2, 0, ABORT)).unwrap();
+    partition.append_marker(marker(1, 0, COMMIT)).unwrap();
     append(3, 0, &[("a", "open")]);
     partition.append(batch_of(&[record("c", "plain", NOW)], Codec::None, |_| {}), Acks::All).unwrap();
     assert_eq!(committed(&partition).await, ["old", "old", "new"]);
@@ -137,7 +139,7 @@ async fn compaction_removes_aborted_records_and_keeps_older_committed_ones() {
     }
     let partition = fixture.restart().await;
     assert_eq!(committed(&partition).await, ["old", "new"]);
-    partition.append_marker(marker(3, 0, false)).unwrap();
+    partition.append_marker(marker(3, 0, ABORT)).unwrap();
     assert_eq!(committed(&partition).await[..2], ["old", "new"]);
     let kept = read_slice(partition.read_to_log_end(0, usize::MAX).await.unwrap()).await.unwrap();
     let batches: Vec<_> = header::RecordBatches::new(&kept).map(|batch| batch.unwrap().0).collect();
@@ -245,7 +247,7 @@ async fn random_histories_with_restarts_agree_with_a_model() {
         expected.sort_unstable();
         assert_eq!(all, expected, "seed {seed}");
         for (id, producer) in &model {
-            partition.append_marker(marker(*id, producer.epoch + 1, false)).unwrap();
+            partition.append_marker(marker(*id, producer.epoch + 1, ABORT)).unwrap();
         }
         let mut found = committed(&partition).await;
         let mut expected: Vec<_> = committed_values.into_iter().map(|(_, value)| value).collect();

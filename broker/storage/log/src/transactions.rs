@@ -220,6 +220,7 @@ mod tests {
     use rand::RngExt;
 
     use super::*;
+    use crate::testing::flags::{ABORT, COMMIT};
 
     #[test]
     fn transaction_is_unstable_until_its_marker_is_durable() {
@@ -228,10 +229,10 @@ mod tests {
         transactions.begin(1, 10);
         transactions.begin(2, 20);
         assert_eq!(transactions.first_unstable(25), Some(10));
-        assert_eq!(transactions.end(1, 10, 30, true), None);
+        assert_eq!(transactions.end(1, 10, 30, COMMIT), None);
         assert_eq!(transactions.first_unstable(30), Some(10), "the marker at 30 is not durable");
         assert_eq!(transactions.first_unstable(31), Some(20));
-        assert!(transactions.end(2, 20, 31, false).is_some());
+        assert!(transactions.end(2, 20, 31, ABORT).is_some());
         assert_eq!(transactions.first_unstable(32), None);
         assert_eq!(transactions.aborted_transactions_in(0, 32), [(2, 20)]);
     }
@@ -240,7 +241,7 @@ mod tests {
     fn undo_reverts_begin_and_end() {
         let mut transactions = PartitionTransactions::default();
         transactions.begin(1, 10);
-        transactions.end(1, 10, 12, false);
+        transactions.end(1, 10, 12, ABORT);
         transactions.undo_end(1, 10, 12);
         assert_eq!(transactions.first_unstable(100), Some(10));
         assert!(transactions.aborted_transactions_in(0, 100).is_empty());
@@ -297,6 +298,6 @@ mod tests {
     fn marker_at_the_largest_offset_does_not_overflow() {
         let mut transactions = PartitionTransactions::default();
         transactions.begin(7, 10);
-        assert_eq!(transactions.end(7, 10, i64::MAX, false).map(|aborted| aborted.last_stable), Some(i64::MAX));
+        assert_eq!(transactions.end(7, 10, i64::MAX, ABORT).map(|aborted| aborted.last_stable), Some(i64::MAX));
     }
 }

@@ -82,7 +82,8 @@ pub(crate) fn fill_missing_offsets(
 
     // Files may have been restored since, and must not be replaced. Only a partition without a list of cleaned offsets
     // would depend on whether it is compacted, and the opening has stored that list.
-    let Recovery { missing_offsets, .. } = recover(shared, folder, FileTrust::Unsynced, false)?;
+    let is_compacted = false;
+    let Recovery { missing_offsets, .. } = recover(shared, folder, FileTrust::Unsynced, is_compacted)?;
     missing::fill(shared, folder, &missing_offsets)?;
     Ok(missing_offsets)
 }

@@ -7,6 +7,7 @@ use crate::codec::Codec;
 use crate::config::LogConfig;
 use crate::header::{BatchHeader, NO_TIMESTAMP};
 use crate::records::{NewRecord, Record, read_records};
+use crate::testing::flags::AT_LEAST_ONE_BATCH;
 use crate::testing::{NOW, batch_of, produced, record};
 use crate::tests::LogFixture;
 use crate::{Acks, CleanupPolicy, IsolationLevel, read_slice};
@@ -22,7 +23,7 @@ fn compacted() -> LogConfig {
 
 async fn read_everything(partition: &Partition) -> Vec<Record> {
     let from = partition.bounds().log_start;
-    let fetched = partition.fetch(from, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+    let fetched = partition.fetch(from, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap();
     read_records(read_slice(fetched.slice).await.unwrap()).unwrap()
 }
 
@@ -63,7 +64,7 @@ async fn compaction_keeps_newest_record_per_key_at_its_offset() {
         let expected = [(2, "a", "2"), (3, "b", "2"), (4, "c", "1"), (5, "c", "2")];
         let expected = expected.map(|(offset, key, value)| (offset, key.to_owned(), Some(value.to_owned())));
         assert_eq!(shown(&read_everything(&partition).await), expected, "{codec:?}");
-        let first = partition.fetch(0, 1, true, IsolationLevel::ReadUncommitted).await.unwrap();
+        let first = partition.fetch(0, 1, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap();
         let header = BatchHeader::parse(&read_slice(first.slice).await.unwrap()).unwrap();
         assert_eq!((header.base_offset, header.last_offset(), header.max_timestamp), (0, 2, NOW));
         assert_eq!(header.attributes.codec(), Some(codec));
@@ -103,7 +104,7 @@ async fn compaction_keeps_last_sequence_number_of_producer() {
     partition.append(batch_of(&[record("key", "last", NOW)], Codec::None, |_| {}), Acks::All).unwrap();
     roll(&partition);
     clean(&partition).await;
-    let fetched = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+    let fetched = partition.fetch(0, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap();
     let bytes = read_slice(fetched.slice).await.unwrap();
     let headers: Vec<_> = RecordBatches::new(&bytes).map(|batch| batch.unwrap().0).collect();
     assert_eq!(headers.len(), 2);
@@ -243,7 +244,7 @@ fn min_lag_applies_only_to_dirty_segments() {
 }
 
 async fn last_readable_offset(partition: &Partition) -> Offset {
-    let fetched = partition.fetch(0, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+    let fetched = partition.fetch(0, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap();
     let bytes = read_slice(fetched.slice).await.unwrap();
     RecordBatches::new(&bytes).last().unwrap().unwrap().0.last_offset()
 }
@@ -264,7 +265,7 @@ async fn consumer_reaches_log_end_after_compaction_removed_last_records() {
     assert_eq!((last_readable_offset(&partition).await, partition.bounds().log_end), (2, 3));
     append(&[record("c", "1", NOW)]);
     clean(&partition).await;
-    let fetched = partition.fetch(2, usize::MAX, true, IsolationLevel::ReadUncommitted).await.unwrap();
+    let fetched = partition.fetch(2, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await.unwrap();
     let bytes = read_slice(fetched.slice).await.unwrap();
     let header = BatchHeader::parse(&bytes).unwrap();
     assert_eq!((header.base_offset, header.count), (3, 1), "the empty batch is removed when there are later ones");

@@ -5,6 +5,7 @@ use rand::RngExt;
 use super::super::header::{HEADER_LEN, LENGTH_OVERHEAD, crc_of};
 use super::super::mirrored_batch::{MirroredBatch, gap_batch, prepare};
 use super::*;
+use crate::testing::flags::{COMPACTED, CREATE_TIME, NOT_COMPACTED};
 
 fn stored_bytes(prepared: &MirroredBatch<'_>) -> Vec<u8> {
     prepared.stored.as_ref().map_or(Vec::new(), |(header, records)| [&header.encode()[..], records].concat())
@@ -20,7 +21,7 @@ fn cut_keeps_exactly_the_wanted_records() {
             header.last_offset_delta = 7;
         });
         for (from, until) in [(0, 99), (12, 99), (0, 15), (12, 13), (13, 15), (16, 99), (0, 5), (18, 99)] {
-            let prepared = prepare(&batch, from..until, false).unwrap();
+            let prepared = prepare(&batch, from..until, NOT_COMPACTED).unwrap();
             let mut expected = records_of(&batch);
             expected.retain(|record| (from..until).contains(&record.offset));
             assert_eq!(records_of(&stored_bytes(&prepared)), expected, "{codec:?} in {from}..{until}");
@@ -28,7 +29,7 @@ fn cut_keeps_exactly_the_wanted_records() {
             if let Some((header, _)) = prepared.stored {
                 assert_eq!((header.base_offset, header.last_offset() + 1), (from.max(10), prepared.end));
                 assert_eq!(Some(header.max_timestamp), expected.iter().map(|record| record.timestamp).max());
-                assert_eq!(header.attributes, kind(Attributes::new(codec, false)));
+                assert_eq!(header.attributes, kind(Attributes::new(codec, CREATE_TIME)));
             }
         }
     }
@@ -39,7 +40,7 @@ fn markers_and_empty_batches_only_move_the_end() {
     let control = source_batch(7, &[0], Codec::None, |header| header.attributes = Attributes::control_batch());
     let empty = source_batch(3, &[], Codec::None, |header| header.last_offset_delta = 4);
     for batch in [control, empty] {
-        assert!(matches!(prepare(&batch, 0..99, true), Ok(MirroredBatch { end: 8, stored: None })));
+        assert!(matches!(prepare(&batch, 0..99, COMPACTED), Ok(MirroredBatch { end: 8, stored: None })));
     }
 }
 
@@ -115,7 +116,7 @@ fn changed_bytes_are_refused_or_give_readable_records_within_the_wanted_offsets(
         let crc = crc_of(&batch);
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
         let wanted = random.random_range(0..14)..[16, Offset::MAX][random.random_range(0..2)];
-        let Ok(prepared) = prepare(&batch, wanted.clone(), true) else { continue };
+        let Ok(prepared) = prepare(&batch, wanted.clone(), COMPACTED) else { continue };
         let found = records_of(&stored_bytes(&prepared));
         assert!(
             found.is_sorted_by(|one, two| one.offset < two.offset)

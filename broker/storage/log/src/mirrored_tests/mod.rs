@@ -14,6 +14,7 @@ use super::testing::mirroring::*;
 use super::tests::LogFixture;
 use super::*;
 use crate::limits::MAX_MIRRORED_OFFSET;
+use crate::testing::flags::{ABORT, AT_LEAST_ONE_BATCH};
 use crate::testing::{NOW, plain_batch, produced, record};
 use crate::testing::{marker, write};
 
@@ -93,10 +94,10 @@ async fn markers_never_take_an_offset_of_a_mirrored_partition() {
     let (_, partition) = LogFixture::new(LogConfig::default()).await;
     write(&partition, 1, 0, 0).unwrap();
     partition.configure(sealed());
-    assert!(matches!(partition.append_marker(marker(1, 0, false)), Err(LogError::NotLeader)));
+    assert!(matches!(partition.append_marker(marker(1, 0, ABORT)), Err(LogError::NotLeader)));
     partition.configure(Arc::new(mirrored()));
-    assert!(matches!(partition.append_marker(marker(1, 0, false)), Err(LogError::NotLeader)));
-    partition.append_marker(marker(2, 0, false)).unwrap().wait_until_durable().await.unwrap();
+    assert!(matches!(partition.append_marker(marker(1, 0, ABORT)), Err(LogError::NotLeader)));
+    partition.append_marker(marker(2, 0, ABORT)).unwrap().wait_until_durable().await.unwrap();
     assert_eq!(partition.bounds().log_end, 1);
 }
 
@@ -200,8 +201,10 @@ async fn consumer_that_ignores_empty_batches_gets_all_records() {
             while from < 7 {
                 let loaded = Arc::default();
                 let isolation = IsolationLevel::ReadCommitted;
-                let read =
-                    partition.fetch_without_empty_batches(from, max_bytes, true, isolation, &loaded).await.unwrap();
+                let read = partition
+                    .fetch_without_empty_batches(from, max_bytes, AT_LEAST_ONE_BATCH, isolation, &loaded)
+                    .await
+                    .unwrap();
                 let bytes = read_slice(read.fetched.slice).await.unwrap();
                 let headers: Vec<_> = RecordBatches::new(&bytes).map(|batch| batch.unwrap().0).collect();
                 assert!(headers.iter().rev().skip(1).all(|header| header.count > 0), "{pattern:b}");

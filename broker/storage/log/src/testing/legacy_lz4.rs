@@ -6,6 +6,7 @@ use crate::codec::lz4;
 use crate::header::{HEADER_LEN, RecordBatches, crc_of};
 use crate::partition::partition_options;
 use crate::store::{ByteSource, FlushTiming, NewBatch};
+use crate::testing::flags::AT_LEAST_ONE_BATCH;
 
 pub fn values(from: usize) -> Vec<NewRecord> {
     let value = |index: usize| (0..9_000).map(|word| (word * index / 7).to_string()).collect::<String>();
@@ -70,7 +71,7 @@ pub async fn check(store: Arc<dyn Store>) {
     let batches = [plain(0), linked(&all[3..6]), without_end(&all[6..9]), plain(9)];
     let partition = opened_with(store, legacy_config(), &batches).await;
     let fetch = |from, max_bytes, one| partition.fetch(from, max_bytes, one, IsolationLevel::ReadUncommitted);
-    let bytes = read_slice(fetch(0, usize::MAX, true).await.unwrap().slice).await.unwrap();
+    let bytes = read_slice(fetch(0, usize::MAX, AT_LEAST_ONE_BATCH).await.unwrap().slice).await.unwrap();
     for (index, batch) in RecordBatches::new(&bytes).enumerate() {
         let (header, batch) = batch.unwrap();
         codec::check(Codec::Lz4, &batch[HEADER_LEN..]).unwrap();
@@ -85,14 +86,16 @@ pub async fn check(store: Arc<dyn Store>) {
     assert_eq!(read.iter().map(|record| record.offset).collect::<Vec<_>>(), (0..12).collect::<Vec<_>>());
     assert!(read.iter().zip(&all).all(|(read, sent)| read.value == sent.value && read.timestamp == sent.timestamp));
     // A fetch returns no more bytes than it asks for, except for one batch.
-    let second = fetch(3, 1, true).await.unwrap().slice;
+    let second = fetch(3, 1, AT_LEAST_ONE_BATCH).await.unwrap().slice;
     assert_eq!(second.next_offset, 6);
     let len = second.len();
     assert_ne!(len, batches[1].len());
-    assert_eq!(fetch(3, len + 1, true).await.unwrap().slice.next_offset, 6);
+    assert_eq!(fetch(3, len + 1, AT_LEAST_ONE_BATCH).await.unwrap().slice.next_offset, 6);
     let none = fetch(3, len.min(batches[1].len()) - 1, false).await.unwrap().slice;
     assert!(none.is_empty() && none.next_offset == 3);
     // Other batches are not copied.
-    let [ByteSource::File(_)] = fetch(9, usize::MAX, true).await.unwrap().slice.pieces[..] else { return };
+    let [ByteSource::File(_)] = fetch(9, usize::MAX, AT_LEAST_ONE_BATCH).await.unwrap().slice.pieces[..] else {
+        return;
+    };
     assert!(partition.handle().unwrap().checked_lz4.as_ref().unwrap().covers(&(9..12)));
 }

@@ -11,6 +11,7 @@ use crate::header::RecordBatches;
 use crate::records::RecordView;
 use crate::store::conformance::gaps::GAP_WIDTHS;
 use crate::store::conformance::new_id;
+use crate::testing::flags::{AT_LEAST_ONE_BATCH, CREATE_TIME};
 
 pub const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 /// One header, `h: v`.
@@ -46,7 +47,7 @@ pub fn source_batch(base_offset: Offset, deltas: &[i32], codec: Codec, change: i
     let mut header = BatchHeader {
         base_offset,
         leader_epoch: 77,
-        attributes: Attributes::new(codec, false).with_transactional(),
+        attributes: Attributes::new(codec, CREATE_TIME).with_transactional(),
         last_offset_delta,
         base_timestamp: NOW,
         max_timestamp: NOW + i64::from(last_offset_delta),
@@ -88,7 +89,7 @@ pub async fn consume(partition: &Partition) -> Vec<u8> {
     let mut from = partition.bounds().log_start;
     let mut all = Vec::new();
     while from < partition.bounds().high_watermark {
-        let fetched = partition.fetch(from, 500, true, IsolationLevel::ReadCommitted).await.unwrap();
+        let fetched = partition.fetch(from, 500, AT_LEAST_ONE_BATCH, IsolationLevel::ReadCommitted).await.unwrap();
         let bytes = read_slice(fetched.slice).await.unwrap();
         from =
             RecordBatches::new(&bytes).last().expect("a batch below the high watermark").unwrap().0.last_offset() + 1;

@@ -1,5 +1,6 @@
 //! Batches for tests, and scenarios that the stores' crates run with the log on top of their store.
 
+pub mod flags;
 pub mod legacy_lz4;
 pub mod mirroring;
 
@@ -13,6 +14,7 @@ use crate::codec::{Codec, compress};
 use crate::header::{Attributes, BatchHeader};
 use crate::records::{NewRecord, build_batch, read_records};
 use crate::store::{PartitionId, Store};
+use crate::testing::flags::{AT_LEAST_ONE_BATCH, CREATE_TIME};
 use crate::*;
 
 pub const NOW: i64 = 1_700_000_000_000;
@@ -26,7 +28,7 @@ pub fn record(key: &str, value: &str, timestamp: i64) -> NewRecord {
 pub fn batch_of(records: &[NewRecord], codec: Codec, change: impl FnOnce(&mut BatchHeader)) -> Bytes {
     let (mut header, body) = build_batch(records);
     let body = compress(codec, &body).unwrap();
-    header.attributes = Attributes::new(codec, false);
+    header.attributes = Attributes::new(codec, CREATE_TIME);
     change(&mut header);
     header.seal(&body);
     Bytes::from([&header.encode()[..], &body].concat())
@@ -73,7 +75,7 @@ pub fn write(partition: &Partition, producer: i64, epoch: i16, sequence: i32) ->
 /// The values that a consumer with `read_committed` delivers.
 pub async fn committed(partition: &Partition) -> Vec<String> {
     let from = partition.bounds().log_start;
-    let fetched = partition.fetch(from, usize::MAX, true, IsolationLevel::ReadCommitted).await.unwrap();
+    let fetched = partition.fetch(from, usize::MAX, AT_LEAST_ONE_BATCH, IsolationLevel::ReadCommitted).await.unwrap();
     let mut aborted = fetched.aborted;
     let bytes = read_slice(fetched.slice).await.unwrap();
     let mut aborting = std::collections::HashSet::new();

@@ -16,6 +16,7 @@ use super::{
     PartitionStore, ReadRange, StateEntry, Store, StoreError,
 };
 use crate::header::BatchHeader;
+use crate::testing::flags::{AT_LEAST_ONE_BATCH, WITHIN_MAX_BYTES};
 
 /// Creates stores for the tests. A store that is opened again after a close has the same partitions.
 pub trait StoreFixture: Send + Sync {
@@ -226,25 +227,29 @@ async fn reading_within_bounds(fixture: &dyn StoreFixture) {
     let read = |from, until, max_bytes, at_least_one| handle.read(ReadRange { from, until, max_bytes, at_least_one });
     for from in [0, 3, 200, 390] {
         for count in [1, 2, 5] {
-            let slice = read(from, 400, size * count + 7, false).await.expect("read");
+            let slice = read(from, 400, size * count + 7, WITHIN_MAX_BYTES).await.expect("read");
             let first = (from / 2) as usize;
             assert!(bytes_of(&slice) == made[first..first + count].concat(), "{count} batches from {from}");
             assert_eq!(slice.next_offset, ((first + count) * 2) as Offset);
         }
-        let none = read(from, 400, size - 1, false).await.expect("read");
+        let none = read(from, 400, size - 1, WITHIN_MAX_BYTES).await.expect("read");
         assert!(none.is_empty() && none.next_offset == from, "only whole batches are returned");
-        assert_eq!(read(from, 400, 1, true).await.expect("read").len(), size, "one batch may be larger than the limit");
+        assert_eq!(
+            read(from, 400, 1, AT_LEAST_ONE_BATCH).await.expect("read").len(),
+            size,
+            "one batch may be larger than the limit"
+        );
     }
     // A batch that ends at or after `until` is never returned, not even as the only one.
     for until in [0, 1] {
-        assert!(read(0, until, 1 << 20, true).await.expect("read").is_empty());
+        assert!(read(0, until, 1 << 20, AT_LEAST_ONE_BATCH).await.expect("read").is_empty());
     }
-    assert_eq!(read(0, 2, 1 << 20, true).await.expect("read").next_offset, 2);
+    assert_eq!(read(0, 2, 1 << 20, AT_LEAST_ONE_BATCH).await.expect("read").next_offset, 2);
     for until in [101, 301, 399] {
-        let slice = read(20, until, 1 << 20, true).await.expect("read");
+        let slice = read(20, until, 1 << 20, AT_LEAST_ONE_BATCH).await.expect("read");
         assert_eq!((slice.next_offset, slice.len()), (until - 1, size * ((until - 21) / 2) as usize));
     }
-    let end = read(400, 500, 1 << 20, true).await.expect("read");
+    let end = read(400, 500, 1 << 20, AT_LEAST_ONE_BATCH).await.expect("read");
     assert!(end.is_empty() && end.next_offset == 400, "no batches after the end");
     store.close().await.expect("closed");
 }
