@@ -283,6 +283,19 @@ async fn lock_names_other_holder_and_ends_with_it() {
 }
 
 #[tokio::test]
+async fn upload_that_was_killed_before_its_chmod_becomes_executable() {
+    let system = SimulatedSystem::new("sh");
+    let payload = program("1.0.0");
+    let staged_path = "usr/bin/.lockgate-new";
+    system.write(staged_path, str::from_utf8(payload.content()).expect("a script"));
+
+    system.host().upload(&payload, &|_, _| panic!("it is not sent again")).await.expect("an upload");
+
+    let metadata = std::fs::metadata(system.folder.path().join(staged_path)).expect("the staged program");
+    assert_eq!(metadata.permissions().mode() & 0o777, 0o755);
+}
+
+#[tokio::test]
 async fn upload_that_arrives_damaged_is_refused() {
     let system = SimulatedSystem::new("sh");
     let mut payload = program("1.0.0");

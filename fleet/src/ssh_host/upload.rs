@@ -24,16 +24,16 @@ pub(super) fn upload_target(payload: &Payload) -> String {
 impl SshHost {
     pub(super) async fn upload_unless_present(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
         let target = upload_target(payload);
-        let checksum_script = Script::new(include_str!("../scripts/uploaded.sh")).set("target", &target);
+        let mode = if payload.is_package() { "644" } else { "755" };
+        let checksum_script =
+            Script::new(include_str!("../scripts/uploaded.sh")).set("target", &target).set("mode", mode);
         let checksum_on_host = self.run(checksum_script, empty(), SHORT_TIMEOUT).await?;
         if checksum_on_host.starts_with(&payload.sha256) {
             // An earlier run has uploaded the same file.
             return Ok(());
         }
 
-        // A program is sent compressed, and must be executable.
         let packed = if payload.is_package() { "no" } else { "yes" };
-        let mode = if payload.is_package() { "644" } else { "755" };
         let script = Script::new(include_str!("../scripts/upload.sh")).set("target", &target).set("packed", packed);
         let input = CountedBytes { content: payload.upload().await, position: 0, sent };
         self.execute(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG_TIMEOUT).await
