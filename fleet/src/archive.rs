@@ -23,7 +23,7 @@ impl Run<'_> {
             return Err(member.refusal("is not a single broker; a cluster has [backup] and `lockgate backup restore`"));
         }
 
-        let _lock = member.host.lock(self.holder).await.map_err(|error| member.refusal(error))?;
+        let _lock = member.host.lock(self.lock_holder).await.map_err(|error| member.refusal(error))?;
         let inspection = member.host.inspect().await.map_err(|error| member.refusal(error))?;
         let data_url = BrokerHome::of(&member.files.config).url;
         let has_broker =
@@ -32,7 +32,7 @@ impl Run<'_> {
             return Err(member.refusal(format!("has no broker on {data_url}; run `lockgate fleet apply` first")));
         }
 
-        let result = member.host.archive(action, path, self.ready_limit).await;
+        let result = member.host.archive(action, path, self.ready_timeout).await;
         result.map_err(|error| FleetError::Failed(vec![member.problem(error)]))
     }
 }

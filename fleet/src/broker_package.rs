@@ -8,10 +8,10 @@ use crate::glibc::GlibcVersion;
 use crate::package::PackageFormat;
 use crate::payload::{self, Payload, PayloadKind};
 
-/// The oldest glibc of the machine images that the Terraform modules start: Ubuntu 24.04.
-const IMAGE_GLIBC: GlibcVersion = GlibcVersion::new(2, 39);
-/// Oldest glibc of the hosts that Lockgate supports: EL 9.
-const HOST_GLIBC: GlibcVersion = GlibcVersion::new(2, 34);
+/// That of Ubuntu 24.04, which the Terraform modules start.
+const OLDEST_IMAGE_GLIBC: GlibcVersion = GlibcVersion::new(2, 39);
+/// That of EL 9.
+const OLDEST_HOST_GLIBC: GlibcVersion = GlibcVersion::new(2, 34);
 /// Paths of the dynamic loader in the stock images, for x86-64 and ARM.
 const IMAGE_LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];
 
@@ -46,10 +46,10 @@ impl BrokerPackage {
         let PayloadKind::Program { glibc } = program.kind else { unreachable!("it was read as a program") };
 
         if let Some(needed) = glibc
-            && needed > IMAGE_GLIBC
+            && needed > OLDEST_IMAGE_GLIBC
         {
             return Err(format!(
-                "{} needs glibc {needed}, but the cloud's stock image has {IMAGE_GLIBC}. Use a \
+                "{} needs glibc {needed}, but the cloud's stock image has {OLDEST_IMAGE_GLIBC}. Use a \
                  Lockgate package that was built for that image",
                 path.display()
             ));
@@ -67,7 +67,7 @@ impl BrokerPackage {
 
     /// A warning if some of the supported hosts cannot run the packed program.
     pub fn glibc_warning(&self) -> Option<String> {
-        let needed = self.glibc.filter(|needed| *needed > HOST_GLIBC)?;
+        let needed = self.glibc.filter(|needed| *needed > OLDEST_HOST_GLIBC)?;
         Some(format!(
             "this program needs glibc {needed}, while Ubuntu 22.04 has 2.35 and Debian 12 has 2.36. For hosts with an \
              older one, build a package with `make portable`, and pass it with --package."

@@ -7,6 +7,7 @@ use flate2::write::GzEncoder;
 use toml::{Table, Value};
 
 use crate::error::FleetError;
+use crate::host::{HostResult, ReportFile};
 use crate::run::{Member, Run};
 
 const TOP_FOLDER: &str = "lockgate-support";
@@ -23,27 +24,26 @@ const QUOTING_MESSAGES: [&str; 4] = [
     "invalid UTF-8 value",
 ];
 
-/// The name and content of each file.
-type Files = Vec<(String, Vec<u8>)>;
-
 pub(crate) async fn collect(run: &Run<'_>) -> Result<Vec<u8>, FleetError> {
     let status = serde_json::to_vec_pretty(&run.status().await).unwrap_or_default();
     let host_reports = run.call_each(run.members.values(), host_files).await;
 
-    let mut files = vec![("status.json".to_owned(), status)];
+    let mut files = vec![ReportFile { name: "status.json".to_owned(), content: status }];
     for (host, reports) in host_reports.results {
-        files.extend(reports.into_iter().map(|(name, content)| (format!("{host}/{name}"), content)));
+        for ReportFile { name, content } in reports {
+            files.push(ReportFile { name: format!("{host}/{name}"), content });
+        }
     }
     for problem in host_reports.problems {
-        files.push((format!("{}/problem.txt", problem.host), problem.message.into()));
+        files.push(ReportFile { name: format!("{}/problem.txt", problem.host), content: problem.message.into() });
     }
 
     archive(&files).map_err(|error| FleetError::Definition(vec![format!("the archive cannot be written: {error}")]))
 }
 
-async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
+async fn host_files(member: &Member) -> HostResult<Vec<ReportFile>> {
     let mut files = member.host.report().await?;
-    for (name, content) in &mut files {
+    for ReportFile { name, content } in &mut files {
         match name.as_str() {
             "unit.txt" => *content = without_environment(&String::from_utf8_lossy(content)).into_bytes(),
             "log.txt" => *content = without_ignored_assignments(&String::from_utf8_lossy(content)).into_bytes(),
@@ -52,7 +52,7 @@ async fn host_files(member: &Member) -> crate::host::HostResult<Files> {
     }
 
     if let Some(config) = member.host.inspect().await?.config {
-        files.push(("lockgate.toml".to_owned(), without_secrets(&config).into_bytes()));
+        files.push(ReportFile { name: "lockgate.toml".to_owned(), content: without_secrets(&config).into_bytes() });
     }
     Ok(files)
 }
@@ -166,9 +166,9 @@ fn without_login(text: &str) -> String {
     }
 }
 
-fn archive(files: &[(String, Vec<u8>)]) -> io::Result<Vec<u8>> {
+fn archive(files: &[ReportFile]) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
-    for (name, content) in files {
+    for ReportFile { name, content } in files {
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);
         header.set_mode(0o600);

@@ -16,9 +16,9 @@ pub(crate) const CREATED_TEXT: &str = "LOCKGATE_CLUSTER__CREATE=false\n";
 pub(crate) const DROP_IN: &str = "/etc/systemd/system/lockgate.service.d/create-once.conf";
 const DROP_IN_TEXT: &str = include_str!("../../ansible/roles/broker/files/create-once.conf");
 
-/// A part of the message with which a broker refuses to start empty.
-const REFUSAL: &str = "`cluster.create` is false";
-const ADVICE: &str = "To start empty on purpose, set `cluster.create = true` in `config` for one apply";
+/// A part of the broker's message.
+const EMPTY_START_REFUSAL: &str = "`cluster.create` is false";
+const EMPTY_START_ADVICE: &str = "To start empty on purpose, set `cluster.create = true` in `config` for one apply";
 
 /// When the brokers of a fleet may create a cluster, or a single broker its data.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -77,8 +77,8 @@ pub(crate) fn has_run(inspection: &Inspection) -> bool {
 
 /// Adds what to do if the broker's log shows that it has refused to start empty.
 pub(crate) fn with_advice(mut problem: HostProblem) -> HostProblem {
-    if problem.log.iter().any(|line| line.contains(REFUSAL)) {
-        problem.message = format!("{}. {ADVICE}", problem.message);
+    if problem.log.iter().any(|line| line.contains(EMPTY_START_REFUSAL)) {
+        problem.message = format!("{}. {EMPTY_START_ADVICE}", problem.message);
     }
     problem
 }

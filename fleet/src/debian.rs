@@ -7,34 +7,32 @@ use std::path::Path;
 use flate2::Compression;
 use tar::{Builder, EntryType, Header};
 
-use crate::files::{NEEDRESTART, SERVICE_FILES};
+use crate::files::{EmbeddedFile, NEEDRESTART, SERVICE_FILES};
 use crate::glibc::GlibcVersion;
 use crate::gzip;
 use crate::payload::{Payload, PayloadKind};
 
-/// The path and content of the config that the package installs.
-const DEFAULT_CONFIG: (&str, &str) = ("/etc/lockgate/lockgate.toml", include_str!("../../packaging/lockgate.toml"));
+const DEFAULT_CONFIG: EmbeddedFile =
+    EmbeddedFile { path: "/etc/lockgate/lockgate.toml", text: include_str!("../../packaging/lockgate.toml") };
 const PROGRAM: &str = "/usr/bin/lockgate";
-/// The name and content of each maintainer script.
-const SCRIPTS: [(&str, &str); 4] = [
-    ("preinst", include_str!("../../packaging/preinst")),
-    ("postinst", include_str!("../../packaging/deb/postinst")),
-    ("prerm", include_str!("../../packaging/deb/prerm")),
-    ("postrm", include_str!("../../packaging/postrm")),
+const MAINTAINER_SCRIPTS: [EmbeddedFile; 4] = [
+    EmbeddedFile { path: "preinst", text: include_str!("../../packaging/preinst") },
+    EmbeddedFile { path: "postinst", text: include_str!("../../packaging/deb/postinst") },
+    EmbeddedFile { path: "prerm", text: include_str!("../../packaging/deb/prerm") },
+    EmbeddedFile { path: "postrm", text: include_str!("../../packaging/postrm") },
 ];
 
-/// Expands file names to pairs of the installed path and the content.
 macro_rules! monitoring_files {
     ($($name:literal),* $(,)?) => {
-        &[$((
-            concat!("/usr/share/lockgate/monitoring/", $name),
-            include_str!(concat!("../../ansible/roles/monitoring/files/", $name)),
-        )),*]
+        &[$(EmbeddedFile {
+            path: concat!("/usr/share/lockgate/monitoring/", $name),
+            text: include_str!(concat!("../../ansible/roles/monitoring/files/", $name)),
+        }),*]
     };
 }
 
 /// Alerts and dashboards, which the Terraform modules' monitoring machine takes from the package.
-const MONITORING: &[(&str, &str)] = monitoring_files![
+const MONITORING: &[EmbeddedFile] = monitoring_files![
     "dashboards/lockgate-clients.json",
     "dashboards/lockgate-cluster.json",
     "dashboards/lockgate-groups.json",
@@ -52,7 +50,7 @@ const MONITORING: &[(&str, &str)] = monitoring_files![
 pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
     let mut data = Archive::default();
     let text_files = SERVICE_FILES.into_iter().chain([NEEDRESTART, DEFAULT_CONFIG]).chain(MONITORING.iter().copied());
-    for (path, text) in text_files {
+    for EmbeddedFile { path, text } in text_files {
         data.add(path, 0o644, text.as_bytes())?;
     }
     data.add(PROGRAM, 0o755, program.content())?;
@@ -60,8 +58,8 @@ pub(crate) fn package(program: &Payload) -> io::Result<Vec<u8>> {
     let mut control = Archive::default();
     control.add("/control", 0o644, control_file(program).as_bytes())?;
     control.add("/conffiles", 0o644, include_bytes!("../../packaging/deb/conffiles"))?;
-    for (name, text) in SCRIPTS {
-        control.add(&format!("/{name}"), 0o755, text.as_bytes())?;
+    for EmbeddedFile { path, text } in MAINTAINER_SCRIPTS {
+        control.add(&format!("/{path}"), 0o755, text.as_bytes())?;
     }
 
     // A `.deb` is an `ar` archive with these three members.
@@ -93,7 +91,7 @@ fn control_file(program: &Payload) -> String {
     // A program that needs no glibc gets a minimum version that every system satisfies.
     let needed_glibc = glibc.unwrap_or(GlibcVersion::new(2, 0));
     let architecture = if program.architecture == Some("aarch64") { "arm64" } else { "amd64" };
-    let size_kib = program.size.div_ceil(1024);
+    let size_kib = program.size_bytes.div_ceil(1024);
 
     include_str!("../../packaging/deb/control")
         .replace("@VERSION@", &program.version)

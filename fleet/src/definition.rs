@@ -176,7 +176,7 @@ impl FleetDefinition {
         self.data.as_deref().unwrap_or(Path::new(DEFAULT_DATA))
     }
 
-    pub(crate) fn ready_limit(&self) -> Duration {
+    pub(crate) fn ready_timeout(&self) -> Duration {
         Duration::from_secs(self.ready_seconds.unwrap_or(DEFAULT_READY_SECONDS))
     }
 

@@ -31,8 +31,17 @@ pub(crate) type HostResult<T = ()> = Result<T, HostError>;
 /// Keeps other runs away from a host until it is dropped, or until the connection is lost.
 pub(crate) type HostLock = Box<dyn Any + Send + Sync>;
 
-/// Receives the number of bytes that were sent, and the total.
-pub(crate) type SentBytes<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
+pub(crate) struct UploadProgress {
+    pub sent_bytes: u64,
+    pub total_bytes: u64,
+}
+
+pub(crate) struct ReportFile {
+    pub name: String,
+    pub content: Vec<u8>,
+}
+
+pub(crate) type ProgressCallback<'a> = &'a (dyn Fn(UploadProgress) + Send + Sync);
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Readiness {
@@ -71,8 +80,7 @@ pub(crate) struct ProbeTarget {
     pub name: String,
     pub host: String,
     pub port: u16,
-    /// Whether the listener sends a greeting line, which the probe has to read.
-    pub greets: bool,
+    pub sends_greeting: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -87,8 +95,7 @@ pub(crate) enum ProbeResult {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LogLine {
-    /// Microseconds since 1970, by the host's clock.
-    pub time: u64,
+    pub host_unix_micros: u64,
     pub text: String,
     /// The line's position in systemd's journal, from which a later read can continue.
     pub cursor: String,
@@ -110,7 +117,7 @@ pub(crate) trait Host: Send + Sync {
     async fn resolve(&self, names: &[&str]) -> HostResult<BTreeMap<String, Vec<IpAddr>>>;
 
     /// Starts a temporary listener that sends the greeting. `false` if the host cannot do that.
-    async fn listen(&self, bind: &str, greeting: &str) -> HostResult<bool>;
+    async fn try_listen(&self, bind: &str, greeting: &str) -> HostResult<bool>;
 
     async fn stop_listening(&self) -> HostResult;
 
@@ -118,7 +125,7 @@ pub(crate) trait Host: Send + Sync {
     async fn probe(&self, targets: &[ProbeTarget]) -> HostResult<BTreeMap<String, ProbeResult>>;
 
     /// Copies the program or package to the host, without installing it.
-    async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult;
+    async fn upload(&self, payload: &Payload, on_progress: ProgressCallback<'_>) -> HostResult;
 
     /// Runs `lockgate` on the host to check the new configuration and the access to the bucket.
     async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport>;
@@ -141,7 +148,7 @@ pub(crate) trait Host: Send + Sync {
     async fn remove_secrets(&self) -> HostResult;
 
     /// Backs up or restores a single broker with the archive at `path`. Returns messages for the user.
-    async fn archive(&self, action: ArchiveAction, path: &str, ready_limit: Duration) -> HostResult<String>;
+    async fn archive(&self, action: ArchiveAction, path: &str, ready_timeout: Duration) -> HostResult<String>;
 
     /// Returns at once if the broker is ready or has failed, otherwise after `at_most`.
     async fn readiness(&self, at_most: Duration) -> HostResult<Readiness>;
@@ -162,8 +169,8 @@ pub(crate) trait Host: Send + Sync {
     /// The last lines of the broker's log, or those after a cursor.
     async fn log(&self, lines: u32, after: Option<&str>) -> HostResult<Vec<LogLine>>;
 
-    /// Facts about the machine for a support bundle, by file name.
-    async fn report(&self) -> HostResult<Vec<(String, Vec<u8>)>>;
+    /// Facts about the machine for a support bundle.
+    async fn report(&self) -> HostResult<Vec<ReportFile>>;
 
     /// The host's public key, if there was a connection.
     fn host_key(&self) -> Option<String>;

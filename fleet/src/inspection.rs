@@ -7,15 +7,13 @@ use lockgate_common::version::ProgramVersion;
 use crate::glibc::GlibcVersion;
 use crate::package::PackageFormat;
 
-/// State of a socket that listens, in the kernel's tables.
-const LISTENING: &str = " 0A";
+const LISTENING_STATE_SUFFIX: &str = " 0A";
 /// The length of a timestamp with microseconds: `2026-12-24 07:49:46.123456`.
 const TIME_LENGTH: usize = 26;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Inspection {
-    /// Seconds since 1970, by the host's clock.
-    pub time: i64,
+    pub host_unix_seconds: i64,
     /// It is not part of the report: the caller sets it.
     pub clock_ahead_seconds: i64,
     pub architecture: String,
@@ -23,12 +21,10 @@ pub(crate) struct Inspection {
     pub glibc: Option<GlibcVersion>,
     pub has_systemd: bool,
     pub package_format: Option<PackageFormat>,
-    /// Version of the installed package `lockgate`.
-    pub package: Option<String>,
+    pub package_version: Option<String>,
     /// Version that the installed program prints.
     pub version: Option<String>,
-    /// By folder.
-    pub free_bytes: BTreeMap<String, u64>,
+    pub free_bytes_by_folder: BTreeMap<String, u64>,
     /// By path.
     pub files: BTreeMap<String, FileState>,
     pub marks: BTreeSet<Mark>,
@@ -37,10 +33,10 @@ pub(crate) struct Inspection {
     pub has_needed_journal: bool,
     /// The timer of the scheduled copy is installed, but stopped or disabled.
     pub has_stopped_timer: bool,
-    /// Without `probe_port`.
+    /// Without `temporary_listener_port`.
     pub listening_ports: BTreeSet<u16>,
-    /// Port of the temporary listener with which a run tests connections. A killed run leaves it for a while.
-    pub probe_port: Option<u16>,
+    /// A killed run leaves its listener for a while.
+    pub temporary_listener_port: Option<u16>,
     pub sandbox: SandboxState,
     /// Text of `/etc/lockgate/lockgate.toml`.
     pub config: Option<String>,
@@ -79,8 +75,7 @@ pub(crate) struct SandboxState {
     /// Names of the settings in drop-ins of the unit.
     pub overrides: BTreeSet<String>,
     pub first_unprivileged_port: u16,
-    /// The wanted data folder without symbolic links.
-    pub real_data: Option<String>,
+    pub resolved_data_folder: Option<String>,
     /// A parent of the data folder that other users, such as the broker's, may not enter.
     pub closed_folder: Option<String>,
 }
@@ -134,7 +129,7 @@ impl Inspection {
             rest = after_line;
         }
 
-        if let Some(port) = inspection.probe_port {
+        if let Some(port) = inspection.temporary_listener_port {
             inspection.listening_ports.remove(&port);
         }
         inspection
@@ -147,19 +142,19 @@ impl Inspection {
 
     fn set(&mut self, name: &str, value: &str) {
         if let Some(folder) = name.strip_prefix("free.") {
-            self.free_bytes.insert(folder.to_owned(), value.parse().unwrap_or_default());
+            self.free_bytes_by_folder.insert(folder.to_owned(), value.parse().unwrap_or_default());
             return;
         }
 
         match name {
-            "time" => self.time = value.parse().unwrap_or_default(),
+            "time" => self.host_unix_seconds = value.parse().unwrap_or_default(),
             "architecture" => self.architecture = value.to_owned(),
             "glibc" => self.glibc = value.strip_prefix("glibc ").and_then(GlibcVersion::parse),
             "systemd" => self.has_systemd = true,
             "packages" => {
                 self.package_format = Some(if value == "deb" { PackageFormat::Deb } else { PackageFormat::Rpm });
             }
-            "package" => self.package = Some(value.to_owned()),
+            "package" => self.package_version = Some(value.to_owned()),
             "version" => self.version = Some(version_number(value).to_owned()),
             "file" => self.add_file(value),
             "mark" => {
@@ -168,13 +163,13 @@ impl Inspection {
                 }
             }
             "sockets" => self.listening_ports.extend(value.split(',').filter_map(listening_port)),
-            "probe" => self.probe_port = value.strip_prefix("port=").and_then(|port| port.parse().ok()),
+            "probe" => self.temporary_listener_port = value.strip_prefix("port=").and_then(|port| port.parse().ok()),
             "needed_journal" => self.has_needed_journal = true,
             "stopped_timer" => self.has_stopped_timer = true,
             "own_unit" => self.sandbox.has_own_unit = true,
             "overrides" => self.sandbox.overrides = value.split_whitespace().map(str::to_owned).collect(),
             "first_port" => self.sandbox.first_unprivileged_port = value.parse().unwrap_or_default(),
-            "data" => self.sandbox.real_data = Some(value.to_owned()),
+            "data" => self.sandbox.resolved_data_folder = Some(value.to_owned()),
             "closed" => self.sandbox.closed_folder = Some(value.to_owned()),
             // The value is the path of the executable that the broker's process runs.
             "running" => self.service.runs_replaced_program = value != "/usr/bin/lockgate",
@@ -245,7 +240,7 @@ fn version_number(output: &str) -> &str {
 
 /// Parses a socket's port and state, both hexadecimal, such as `2385 0A`. Returns the port if the socket listens.
 fn listening_port(socket: &str) -> Option<u16> {
-    u16::from_str_radix(socket.strip_suffix(LISTENING)?, 16).ok()
+    u16::from_str_radix(socket.strip_suffix(LISTENING_STATE_SUFFIX)?, 16).ok()
 }
 
 #[cfg(test)]
@@ -285,7 +280,7 @@ data = \"/a\"
         assert_eq!(found.files["/etc/lockgate/lockgate.toml"].permissions, "644 root root");
         assert_eq!(found.marks, BTreeSet::from([Mark::Drain]));
         assert_eq!(found.listening_ports, BTreeSet::from([9093, 9644]));
-        assert_eq!(found.probe_port, Some(9095));
+        assert_eq!(found.temporary_listener_port, Some(9095));
         assert_eq!(found.config.as_deref(), Some("# first\ndata = \"/a\"\n"));
         let service = &found.service;
         assert!(service.is_active && service.is_enabled && service.has_process && service.runs_replaced_program);

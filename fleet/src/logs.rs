@@ -13,8 +13,8 @@ use crate::host::LogLine;
 use crate::run::{Member, Run};
 
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of lines per host and interval while following. Further lines are left out.
-const FOLLOWED_LINES: u32 = 10_000;
+/// While following, further lines are left out.
+const MAX_LINES_PER_HOST_AND_INTERVAL: u32 = 10_000;
 
 type Output<'a> = &'a mut (dyn AsyncWrite + Send + Unpin);
 
@@ -34,7 +34,7 @@ pub(crate) async fn write<'a>(
         // A host that cannot be read is reported only when it begins to fail.
         let failing_hosts: Vec<_> = problems.iter().map(|problem| problem.host.clone()).collect();
         sleep(FOLLOW_INTERVAL).await;
-        problems = read(run, &members, FOLLOWED_LINES, &mut cursors, output).await?;
+        problems = read(run, &members, MAX_LINES_PER_HOST_AND_INTERVAL, &mut cursors, output).await?;
         for problem in problems.iter().filter(|problem| !failing_hosts.contains(&problem.host)) {
             write_line(output, &problem.host, &format!("(no log: {})", problem.message)).await?;
         }
@@ -65,7 +65,7 @@ async fn read<'a>(
         }
         merged.extend(lines.into_iter().map(|line| (name, line)));
     }
-    merged.sort_by_key(|(_, line)| line.time);
+    merged.sort_by_key(|(_, line)| line.host_unix_micros);
 
     for (name, line) in merged {
         write_line(output, name, &line.text).await?;

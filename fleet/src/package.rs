@@ -6,16 +6,17 @@
 use std::io::{self, Read};
 use std::ops::Range;
 
-use crate::payload::{MAX_BYTES, sha256};
+use crate::payload::{MAX_PAYLOAD_BYTES, sha256};
 
 const DEB_MAGIC: &[u8] = b"!<arch>\n";
 const RPM_MAGIC: &[u8] = &[0xED, 0xAB, 0xEE, 0xDB];
 const RPM_HEADER_MAGIC: &[u8] = &[0x8E, 0xAD, 0xE8, 0x01];
 const RPM_INDEX_ENTRY_BYTES: usize = 16;
 const SHA256_HEX_DIGITS: usize = 64;
+const ALLOW_MULTIPLE_XZ_STREAMS: bool = true;
 /// The size limit of a package's description (bytes), far above any real one.
 const MAX_CONTROL_BYTES: u64 = 16 << 20;
-const DAMAGED: &str = "the package is damaged or incomplete";
+const DAMAGED_MESSAGE: &str = "the package is damaged or incomplete";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PackageFormat {
@@ -35,7 +36,7 @@ pub(crate) struct PackageDescription {
 pub(crate) fn read(content: &[u8]) -> Result<PackageDescription, String> {
     if let Some(members) = content.strip_prefix(DEB_MAGIC) {
         let control = deb_control(members).map_err(|error| format!("the package cannot be read: {error}"))?;
-        let control = control.ok_or(DAMAGED)?;
+        let control = control.ok_or(DAMAGED_MESSAGE)?;
         deb_description(&String::from_utf8_lossy(&control))
     } else if content.starts_with(RPM_MAGIC) {
         rpm_description(content)
@@ -54,7 +55,7 @@ pub(crate) fn program_sha256(content: &[u8]) -> Option<String> {
 
 fn deb_program_sha256(members: &[u8]) -> Option<String> {
     let Ok(Some(archive)) = deb_archive(members, "data.tar") else { return None };
-    let Ok(Some(program)) = read_file(archive.take(MAX_BYTES), "usr/bin/lockgate") else { return None };
+    let Ok(Some(program)) = read_file(archive.take(MAX_PAYLOAD_BYTES), "usr/bin/lockgate") else { return None };
     Some(sha256(&program))
 }
 
@@ -83,8 +84,7 @@ fn deb_archive<'a>(mut members: &'a [u8], wanted: &str) -> io::Result<Option<Box
         match compression_suffix {
             Some("") => return Ok(Some(Box::new(content))),
             Some(".gz") => return Ok(Some(Box::new(flate2::read::GzDecoder::new(content)))),
-            // `true` allows several concatenated XZ streams.
-            Some(".xz") => return Ok(Some(Box::new(lzma_rust2::XzReader::new(content, true)))),
+            Some(".xz") => return Ok(Some(Box::new(lzma_rust2::XzReader::new(content, ALLOW_MULTIPLE_XZ_STREAMS)))),
             Some(".zst") => return Ok(Some(Box::new(zstd::Decoder::new(content)?))),
             _ => members = following_members,
         }
@@ -103,20 +103,19 @@ struct ArMember<'a> {
 impl<'a> ArMember<'a> {
     /// Reads the first of `members`. Returns `None` at the end of the archive, and if the member is damaged.
     fn read(members: &'a [u8]) -> Option<Self> {
-        // The length of a member's header, and two of its fields.
-        const HEADER: usize = 60;
-        const NAME: Range<usize> = 0..16;
-        const SIZE: Range<usize> = 48..58;
+        const HEADER_BYTES: usize = 60;
+        const NAME_FIELD: Range<usize> = 0..16;
+        const SIZE_FIELD: Range<usize> = 48..58;
 
-        let (header, after_header) = members.split_at_checked(HEADER)?;
-        let size_text = std::str::from_utf8(&header[SIZE]).ok()?;
+        let (header, after_header) = members.split_at_checked(HEADER_BYTES)?;
+        let size_text = std::str::from_utf8(&header[SIZE_FIELD]).ok()?;
         let size: usize = size_text.trim().parse().ok()?;
         let (content, after_content) = after_header.split_at_checked(size)?;
 
         // Each member is padded to an even length.
         let padding_bytes = content.len() % 2;
         let following_members = after_content.get(padding_bytes..).unwrap_or_default();
-        Some(Self { name: &header[NAME], content, following_members })
+        Some(Self { name: &header[NAME_FIELD], content, following_members })
     }
 }
 
@@ -148,9 +147,9 @@ fn deb_description(control: &str) -> Result<PackageDescription, String> {
 /// Finds the main header, which describes the package. Before it come a preamble of fixed size, called the lead, and a
 /// header of signatures that is padded to a multiple of 8 bytes.
 fn rpm_header(content: &[u8]) -> Option<RpmHeader<'_>> {
-    const LEAD: usize = 96;
-    let signatures = RpmHeader::read(content.get(LEAD..)?)?;
-    let main_header_start = LEAD + signatures.size.next_multiple_of(8);
+    const LEAD_BYTES: usize = 96;
+    let signatures = RpmHeader::read(content.get(LEAD_BYTES..)?)?;
+    let main_header_start = LEAD_BYTES + signatures.size.next_multiple_of(8);
     RpmHeader::read(content.get(main_header_start..)?)
 }
 
@@ -185,10 +184,10 @@ fn rpm_description(content: &[u8]) -> Result<PackageDescription, String> {
     const VERSION: u32 = 1001;
     const ARCHITECTURE: u32 = 1022;
 
-    let header = rpm_header(content).ok_or(DAMAGED)?;
-    let name = header.text(NAME).ok_or(DAMAGED)?;
-    let version = header.text(VERSION).ok_or(DAMAGED)?;
-    let machine = header.text(ARCHITECTURE).ok_or(DAMAGED)?;
+    let header = rpm_header(content).ok_or(DAMAGED_MESSAGE)?;
+    let name = header.text(NAME).ok_or(DAMAGED_MESSAGE)?;
+    let version = header.text(VERSION).ok_or(DAMAGED_MESSAGE)?;
+    let machine = header.text(ARCHITECTURE).ok_or(DAMAGED_MESSAGE)?;
     Ok(PackageDescription { format: PackageFormat::Rpm, name, version, architecture: architecture(&machine)? })
 }
 
@@ -217,7 +216,7 @@ impl TagValues<'_> {
 impl<'a> RpmHeader<'a> {
     fn read(content: &'a [u8]) -> Option<Self> {
         // The fixed part has four numbers: the magic, a reserved one, the count of entries and the size of the values.
-        const FIXED: usize = 16;
+        const FIXED_PART_BYTES: usize = 16;
         const ENTRY_COUNT_AT: usize = 8;
         const VALUES_SIZE_AT: usize = 12;
 
@@ -228,8 +227,8 @@ impl<'a> RpmHeader<'a> {
         let values_size = usize::try_from(big_endian_u32(content, VALUES_SIZE_AT)?).ok()?;
 
         let index_size = entry_count.checked_mul(RPM_INDEX_ENTRY_BYTES)?;
-        let size = index_size.checked_add(values_size)?.checked_add(FIXED)?;
-        let (index, values) = content.get(FIXED..size)?.split_at(index_size);
+        let size = index_size.checked_add(values_size)?.checked_add(FIXED_PART_BYTES)?;
+        let (index, values) = content.get(FIXED_PART_BYTES..size)?.split_at(index_size);
         Some(Self { index, values, size })
     }
 

@@ -12,8 +12,8 @@ use crate::glibc::GlibcVersion;
 use crate::gzip;
 use crate::package::{self, PackageFormat};
 
-/// The size limit of a payload (bytes), far above that of the program and of its packages.
-pub(crate) const MAX_BYTES: u64 = 1 << 30;
+/// Far above the size of the program and of its packages.
+pub(crate) const MAX_PAYLOAD_BYTES: u64 = 1 << 30;
 
 /// A program or package to install, with its requirements for the host.
 #[derive(Debug)]
@@ -24,11 +24,10 @@ pub(crate) struct Payload {
     pub architecture: Option<&'static str>,
     /// SHA-256 of the installed or uploaded file, in hexadecimal digits.
     pub sha256: String,
-    /// Size of the file on the host (bytes).
-    pub size: u64,
+    pub size_bytes: u64,
     content: Arc<[u8]>,
-    /// The content compressed with gzip, cached by the first upload of a program.
-    packed: Arc<OnceLock<Arc<[u8]>>>,
+    /// The first upload fills it.
+    gzipped_program: Arc<OnceLock<Arc<[u8]>>>,
     /// For a package, the cached result of [`Self::program_sha256`].
     packaged_program_sha256: OnceLock<Option<String>>,
 }
@@ -59,9 +58,9 @@ impl Payload {
             version: version.to_owned(),
             architecture: Some("x86_64"),
             sha256: sha256(version.as_bytes()),
-            size: 1 << 20,
+            size_bytes: 1 << 20,
             content: version.as_bytes().into(),
-            packed: Arc::default(),
+            gzipped_program: Arc::default(),
             packaged_program_sha256: OnceLock::new(),
         }
     }
@@ -87,14 +86,14 @@ impl Payload {
 
     /// Returns the bytes to upload: a package as it is, or a program compressed with gzip. Compressing takes about a
     /// second, so its result is cached.
-    pub(crate) async fn upload(&self) -> Arc<[u8]> {
+    pub(crate) async fn bytes_to_upload(&self) -> Arc<[u8]> {
         if self.is_package() {
             return self.content.clone();
         }
 
         let content = self.content.clone();
-        let packed = self.packed.clone();
-        tokio::task::spawn_blocking(move || packed.get_or_init(|| pack(&content)).clone())
+        let gzipped_program = self.gzipped_program.clone();
+        tokio::task::spawn_blocking(move || gzipped_program.get_or_init(|| pack(&content)).clone())
             .await
             .expect("packing does not panic")
     }
@@ -114,9 +113,9 @@ impl Payload {
             version: description.version,
             architecture: description.architecture,
             sha256: sha256(&content),
-            size: content.len() as u64,
+            size_bytes: content.len() as u64,
             content: content.into(),
-            packed: Arc::default(),
+            gzipped_program: Arc::default(),
             packaged_program_sha256: OnceLock::new(),
         })
     }
@@ -137,16 +136,16 @@ impl Payload {
             version: version_of(path)?,
             architecture: Some(architecture),
             sha256: sha256(&content),
-            size: content.len() as u64,
+            size_bytes: content.len() as u64,
             content: content.into(),
-            packed: Arc::default(),
+            gzipped_program: Arc::default(),
             packaged_program_sha256: OnceLock::new(),
         })
     }
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
-    text::read_up_to(path, MAX_BYTES).map_err(|error| format!("{}: {error}", path.display()))
+    text::read_up_to(path, MAX_PAYLOAD_BYTES).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 fn version_of(program: &Path) -> Result<String, String> {

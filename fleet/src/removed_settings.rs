@@ -8,27 +8,26 @@ use toml::Table;
 struct RemovedSetting {
     section: &'static str,
     name: &'static str,
-    /// What happens instead.
-    reason: &'static str,
+    replacement: &'static str,
 }
 
-const JOURNAL_REASON: &str =
+const JOURNAL_REPLACEMENT: &str =
     "A shard now waits for its journal members until you accept a loss with `lockgate broker forget`";
 const REMOVED: [RemovedSetting; 3] = [
-    RemovedSetting { section: "cluster", name: "journal_wait_ms", reason: JOURNAL_REASON },
-    RemovedSetting { section: "cluster", name: "accept_journal_loss", reason: JOURNAL_REASON },
+    RemovedSetting { section: "cluster", name: "journal_wait_ms", replacement: JOURNAL_REPLACEMENT },
+    RemovedSetting { section: "cluster", name: "accept_journal_loss", replacement: JOURNAL_REPLACEMENT },
     RemovedSetting {
         section: "groups",
         name: "alert_without_members",
-        reason: "A group's own `alert.max.lag.ms` now decides about its alerts",
+        replacement: "A group's own `alert.max.lag.ms` now decides about its alerts",
     },
 ];
 
 /// One sentence for each removed setting in the brokers' config or environment.
 pub(crate) fn problems(config: &Table, environment: &BTreeMap<String, Secret>) -> Vec<String> {
     let mut problems = Vec::new();
-    for RemovedSetting { section, name, reason } in REMOVED {
-        let advice = format!("no longer exists; remove it. {reason}");
+    for RemovedSetting { section, name, replacement } in REMOVED {
+        let advice = format!("no longer exists; remove it. {replacement}");
         if config.get(section).is_some_and(|settings| settings.get(name).is_some()) {
             problems.push(format!("config.{section}.{name}: {advice}"));
         }

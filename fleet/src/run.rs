@@ -27,8 +27,7 @@ const PARALLEL_HOSTS: usize = 64;
 pub(crate) const PARALLEL_INSTALLATIONS: usize = 16;
 /// How many hosts are asked for the cluster's status before it counts as unknown.
 const STATUS_ATTEMPTS: usize = 3;
-/// How many lines of the broker's log an error shows.
-const LOG_LINES: u32 = 20;
+const LOG_LINES_IN_ERROR: u32 = 20;
 
 /// A host of the fleet, with the files that it should have.
 #[derive(Clone)]
@@ -42,9 +41,9 @@ pub(crate) struct Run<'a> {
     pub members: &'a BTreeMap<String, Member>,
     pub progress: &'a dyn Progress,
     /// How long a broker may take to become ready, and the shards to become balanced.
-    pub ready_limit: Duration,
+    pub ready_timeout: Duration,
     pub is_cluster: bool,
-    pub holder: &'a str,
+    pub lock_holder: &'a str,
 }
 
 /// A step on one host that has not started yet.
@@ -104,7 +103,7 @@ impl Member {
 
     /// A problem of the broker itself, with the end of its log.
     pub(crate) async fn problem_with_log(&self, message: String) -> HostProblem {
-        let lines = self.host.log(LOG_LINES, None).await.unwrap_or_default();
+        let lines = self.host.log(LOG_LINES_IN_ERROR, None).await.unwrap_or_default();
         HostProblem { log: lines.into_iter().map(|line| line.text).collect(), ..self.problem(message) }
     }
 
@@ -132,11 +131,11 @@ impl<'a> Run<'a> {
         self.progress.report(Event { host: Some(member.name.clone()), step });
     }
 
-    /// Runs a step on many hosts, on at most `at_once` of them at a time.
+    /// Runs a step on many hosts, on at most `max_parallel_hosts` of them at a time.
     pub(crate) async fn on_each<T, F>(
         &self,
         members: impl IntoIterator<Item = &'a Member>,
-        at_once: usize,
+        max_parallel_hosts: usize,
         step: impl Fn(&'a Member) -> F,
     ) -> HostResults<'a, T>
     where
@@ -146,7 +145,7 @@ impl<'a> Run<'a> {
         for member in members {
             steps.push(BoxedStep { member, work: Box::pin(step(member)) });
         }
-        self.run_steps(steps, at_once).await
+        self.run_steps(steps, max_parallel_hosts).await
     }
 
     /// Makes a call to many hosts in parallel. An error becomes a problem of its host.
@@ -166,8 +165,8 @@ impl<'a> Run<'a> {
     }
 
     /// Runs the steps, and reports those that fail. They are boxed so that `join_all` is not compiled for each kind of step.
-    async fn run_steps<T>(&self, steps: Vec<BoxedStep<'a, '_, T>>, at_once: usize) -> HostResults<'a, T> {
-        let permits = &Semaphore::new(at_once);
+    async fn run_steps<T>(&self, steps: Vec<BoxedStep<'a, '_, T>>, max_parallel_hosts: usize) -> HostResults<'a, T> {
+        let permits = &Semaphore::new(max_parallel_hosts);
         let steps = steps.into_iter().map(|BoxedStep { member, work }| async move {
             let _permit = permits.acquire().await;
             (member, work.await)
@@ -199,7 +198,7 @@ impl<'a> Run<'a> {
             .await;
         let reachable_members: Vec<_> = logins.results.keys().map(|name| &self.members[*name]).collect();
 
-        let lock = |member: &'a Member| member.host.lock(self.holder);
+        let lock = |member: &'a Member| member.host.lock(self.lock_holder);
         let mut locks = self.call_each(reachable_members.iter().copied().take(1), lock).await;
         let other_locks = self.call_each(reachable_members.into_iter().skip(1), lock).await;
 

@@ -47,7 +47,7 @@ impl Run<'_> {
         let broker = if self.is_cluster { status.find(&member.peer_addresses(Some(inspection))) } else { None };
         HostStatus {
             state: planning::state(inspection),
-            version: inspection.package.clone().or_else(|| inspection.version.clone()),
+            version: inspection.package_version.clone().or_else(|| inspection.version.clone()),
             ready: match readiness {
                 Some(Readiness::Ready) => Ok(()),
                 Some(Readiness::Waiting(reason) | Readiness::Failed(reason)) => Err(reason),

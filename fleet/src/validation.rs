@@ -8,13 +8,18 @@ use toml::Value;
 use crate::definition::{DEFAULT_DATA, FleetDefinition, HostDefinition};
 use crate::files;
 
-/// Broker settings that `config` must not contain, each with the key of the definition to use instead.
-const DEDICATED_SETTINGS: &[(&str, &str)] = &[
-    ("data", "`data` of the fleet"),
-    ("cluster.url", "`cluster` of the fleet"),
-    ("cluster.bind", "`peer_port` of the fleet"),
-    ("cluster.advertised", "`advertised` of the hosts"),
-    ("cluster.zone", "`zone` of the hosts"),
+/// A broker setting that `config` must not contain, because the definition has a key for it.
+struct DedicatedSetting {
+    setting: &'static str,
+    replacement: &'static str,
+}
+
+const DEDICATED_SETTINGS: &[DedicatedSetting] = &[
+    DedicatedSetting { setting: "data", replacement: "`data` of the fleet" },
+    DedicatedSetting { setting: "cluster.url", replacement: "`cluster` of the fleet" },
+    DedicatedSetting { setting: "cluster.bind", replacement: "`peer_port` of the fleet" },
+    DedicatedSetting { setting: "cluster.advertised", replacement: "`advertised` of the hosts" },
+    DedicatedSetting { setting: "cluster.zone", replacement: "`zone` of the hosts" },
 ];
 
 /// Returns one sentence for each problem of the definition.
@@ -83,7 +88,7 @@ fn check_ports(definition: &FleetDefinition, problems: &mut Vec<String>) {
 
 fn check_config(definition: &FleetDefinition, problems: &mut Vec<String>) {
     let settings = files::flatten(&definition.config);
-    for (setting, replacement) in DEDICATED_SETTINGS {
+    for DedicatedSetting { setting, replacement } in DEDICATED_SETTINGS {
         if settings.contains_key(*setting) {
             problems.push(format!("config.{setting}: set {replacement} instead"));
         }

@@ -130,8 +130,8 @@ fn targets_by_source<'a>(peers: &Peers<'a>, pairs: &BTreeSet<Pair<'a>>) -> BTree
     let mut targets: BTreeMap<&'a str, Vec<ProbeTarget>> = BTreeMap::new();
     for Pair { from, to } in pairs {
         let Peer { host, port, listener, .. } = &peers[to];
-        let greets = *listener == Listener::Temporary;
-        let target = ProbeTarget { name: (*to).to_owned(), host: host.clone(), port: *port, greets };
+        let sends_greeting = *listener == Listener::Temporary;
+        let target = ProbeTarget { name: (*to).to_owned(), host: host.clone(), port: *port, sends_greeting };
         targets.entry(*from).or_default().push(target);
     }
     targets
@@ -187,7 +187,7 @@ impl<'a> Run<'a> {
             }
         }
 
-        let retry_limit = self.ready_limit.min(CONNECTION_TIMEOUT);
+        let retry_limit = self.ready_timeout.min(CONNECTION_TIMEOUT);
         let outcome = self.test_peers(&peers, retry_limit).await;
 
         let hosts_that_tried_to_listen = started_by_host.into_keys().collect();
@@ -213,7 +213,7 @@ impl<'a> Run<'a> {
         self.call_each(hosts_with_free_port, |member| {
             let peer = &peers[member.name.as_str()];
             let greeting = &member.name;
-            member.host.listen(&peer.bind, greeting)
+            member.host.try_listen(&peer.bind, greeting)
         })
         .await
     }
@@ -238,8 +238,8 @@ impl<'a> Run<'a> {
         &self,
         inspections: &BTreeMap<&'a str, Inspection>,
     ) -> Result<(), FleetError> {
-        // `probe_port` is the port of a temporary listener that the inspection has found.
-        let hosts_with_listener = inspections.iter().filter(|(_, inspection)| inspection.probe_port.is_some());
+        let hosts_with_listener =
+            inspections.iter().filter(|(_, inspection)| inspection.temporary_listener_port.is_some());
         self.stop_listeners(hosts_with_listener.map(|(name, _)| *name).collect()).await
     }
 
@@ -249,9 +249,9 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Probes from each host to each other one, and retries the pairs that fail for up to `limit`.
-    async fn test_peers(&self, peers: &Peers<'a>, limit: Duration) -> Connections {
-        let deadline = Instant::now() + limit;
+    /// Probes from each host to each other one, and retries the pairs that fail for up to `retry_limit`.
+    async fn test_peers(&self, peers: &Peers<'a>, retry_limit: Duration) -> Connections {
+        let deadline = Instant::now() + retry_limit;
         let mut pending_pairs = all_pairs(peers);
         let mut outcome = Connections::default();
         loop {

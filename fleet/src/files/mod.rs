@@ -25,32 +25,40 @@ pub(crate) const METRICS_TOKEN: &str = "/etc/lockgate/secrets/metrics.token";
 pub(crate) const KEYTAB: &str = "/etc/lockgate/secrets/broker.keytab";
 /// The folder for the `files` of the definition, such as certificates and passwords. Changes in it need no restart,
 /// because the broker reloads such files.
-pub(crate) const FILES: &str = "/etc/lockgate/files/";
+pub(crate) const FILES_FOLDER: &str = "/etc/lockgate/files/";
 pub(crate) const DATA_DROP_IN: &str = "/etc/systemd/system/lockgate.service.d/data.conf";
 /// A marker that is written when a file that the broker had read is removed. Its modification time stands in for that
 /// of the removed file, and shows that the broker needs a restart.
-pub(crate) const REMOVED: &str = "/run/lockgate-removed";
-/// Files that a broker reads when it starts.
-pub(crate) const READ_AT_START: [&str; 4] = [CONFIG, ENVIRONMENT, DATA_DROP_IN, REMOVED];
+pub(crate) const REMOVAL_MARKER: &str = "/run/lockgate-removed";
+pub(crate) const READ_AT_START: [&str; 4] = [CONFIG, ENVIRONMENT, DATA_DROP_IN, REMOVAL_MARKER];
 
 const HEADER: &str = "# Written by `lockgate fleet` or Ansible. The next run replaces changes that are made here.
 # docs/configuration.md in the sources describes all settings.
 ";
-/// The name of the listener that every broker has.
-const CLIENTS: &str = "clients";
+const CLIENTS_LISTENER: &str = "clients";
 /// Mechanisms that stay enabled beside GSSAPI and OAUTHBEARER, since administrators log in with passwords.
 const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
 
-/// The path and content of the files that set up the service. Packages contain them; with an uploaded program they are
-/// written separately.
-pub(crate) const SERVICE_FILES: [(&str, &str); 3] = [
-    ("/usr/lib/systemd/system/lockgate.service", include_str!("../../../packaging/lockgate.service")),
-    ("/usr/lib/sysusers.d/lockgate.conf", include_str!("../../../packaging/sysusers.conf")),
-    ("/usr/lib/tmpfiles.d/lockgate.conf", include_str!("../../../packaging/tmpfiles.conf")),
+#[derive(Clone, Copy)]
+pub(crate) struct EmbeddedFile {
+    pub path: &'static str,
+    pub text: &'static str,
+}
+
+/// Packages contain them; with an uploaded program they are written separately.
+pub(crate) const SERVICE_FILES: [EmbeddedFile; 3] = [
+    EmbeddedFile {
+        path: "/usr/lib/systemd/system/lockgate.service",
+        text: include_str!("../../../packaging/lockgate.service"),
+    },
+    EmbeddedFile { path: "/usr/lib/sysusers.d/lockgate.conf", text: include_str!("../../../packaging/sysusers.conf") },
+    EmbeddedFile { path: "/usr/lib/tmpfiles.d/lockgate.conf", text: include_str!("../../../packaging/tmpfiles.conf") },
 ];
 /// The config of `needrestart`, which only hosts with Debian or Ubuntu get.
-pub(crate) const NEEDRESTART: (&str, &str) =
-    ("/etc/needrestart/conf.d/lockgate.conf", include_str!("../../../packaging/deb/needrestart.conf"));
+pub(crate) const NEEDRESTART: EmbeddedFile = EmbeddedFile {
+    path: "/etc/needrestart/conf.d/lockgate.conf",
+    text: include_str!("../../../packaging/deb/needrestart.conf"),
+};
 
 /// The desired state of a file on a host. Its content may be secret.
 #[derive(Clone, Debug, PartialEq)]
@@ -58,7 +66,7 @@ pub(crate) struct HostFile {
     pub path: Cow<'static, str>,
     /// Mode, owner and group as `stat` prints them: `644 root root`.
     pub permissions: &'static str,
-    /// The content, or `None` if the file must not exist. It is in base64 for [`KEYTAB`] and in [`FILES`], which need not
+    /// The content, or `None` if the file must not exist. It is in base64 for [`KEYTAB`] and in [`FILES_FOLDER`], which need not
     /// be text.
     pub content: Option<Secret>,
 }
@@ -83,7 +91,7 @@ impl HostFile {
     /// The decoded content.
     fn bytes(&self) -> Option<Vec<u8>> {
         let content = self.content.as_ref()?.expose();
-        let is_base64 = self.path == KEYTAB || self.path.starts_with(FILES);
+        let is_base64 = self.path == KEYTAB || self.path.starts_with(FILES_FOLDER);
         if is_base64 {
             Some(STANDARD.decode(content).expect("checked when the fleet is opened"))
         } else {
@@ -112,7 +120,7 @@ impl HostFile {
     /// Like [`Self::line`], but writes a copy to `folder` that only root may read. `None` if the file must not exist.
     pub(crate) fn line_in(&self, folder: &str) -> Option<String> {
         let name = self.path.rsplit('/').next().unwrap_or_default();
-        let subfolder = if self.path.starts_with(FILES) { "files/" } else { "" };
+        let subfolder = if self.path.starts_with(FILES_FOLDER) { "files/" } else { "" };
         Some(file_line(&format!("{folder}/{subfolder}{name}"), "600", "root", &self.bytes()?))
     }
 }
@@ -178,7 +186,7 @@ impl HostFiles {
             files.push(HostFile::secret(KEYTAB, keytab));
         }
         for (file_name, content) in &common.files {
-            files.push(HostFile::secret(format!("{FILES}{file_name}"), Some(content.clone())));
+            files.push(HostFile::secret(format!("{FILES_FOLDER}{file_name}"), Some(content.clone())));
         }
 
         let host = &definition.hosts[name];
@@ -309,7 +317,7 @@ fn clients_listener(definition: &FleetDefinition, host_name: &str, has_keytab: b
     let advertised = definition.hosts[host_name].advertised_host(host_name);
     let all_addresses = all_addresses(&advertised);
     let mut clients = vec![
-        ("name".to_owned(), CLIENTS.into()),
+        ("name".to_owned(), CLIENTS_LISTENER.into()),
         ("bind".to_owned(), with_port(all_addresses, definition.port()).into()),
         ("advertised".to_owned(), with_port(&advertised, definition.port()).into()),
         ("protocol".to_owned(), "SASL_SSL".into()),
@@ -352,7 +360,7 @@ pub(crate) fn conflict(definition: &FleetDefinition) -> Option<String> {
 }
 
 pub(crate) fn is_clients(listener: &Table) -> bool {
-    listener.get("name").and_then(Value::as_str) == Some(CLIENTS)
+    listener.get("name").and_then(Value::as_str) == Some(CLIENTS_LISTENER)
 }
 
 /// The host that the listener `clients` advertises.

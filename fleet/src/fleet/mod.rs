@@ -38,11 +38,11 @@ pub struct Fleet {
     payload: OnceCell<Arc<Payload>>,
     /// What a stored definition may have but brokers refuse, such as settings that no longer exist. Only operations that install refuse it, so that such
     /// a fleet can still be stopped, and its Terraform state read and destroyed.
-    outdated: Vec<String>,
+    outdated_problems: Vec<String>,
     /// By name.
     members: BTreeMap<String, Member>,
     /// The local user and machine. Other runs see this text when they find a host locked.
-    holder: String,
+    lock_holder: String,
 }
 
 /// Secrets, and settings of the user's session, that no definition contains.
@@ -114,20 +114,27 @@ impl Fleet {
             let jump_host_settings = secrets.jump_host.as_ref().and_then(|jump_host| jump_host.apply_to(&settings));
 
             let mut ssh_host = SshHost::new(address, settings, definition.cluster_url(), data_folder);
-            ssh_host.preferred_settings = jump_host_settings;
+            ssh_host.default_jump_host_settings = jump_host_settings;
             let host = Arc::new(ssh_host);
 
             let member = Member { name: name.clone(), host, files: HostFiles::new(&definition, name, &common) };
             members.insert(name.clone(), member);
         }
 
-        let mut outdated = removed_settings::problems(&definition.config, &common.environment);
+        let mut outdated_problems = removed_settings::problems(&definition.config, &common.environment);
         if let Some(cluster) = &definition.cluster
             && let Some(backup) = &definition.backup
         {
-            outdated.extend(schedule::own_bucket_problem(cluster, &backup.url));
+            outdated_problems.extend(schedule::own_bucket_problem(cluster, &backup.url));
         }
-        Ok(Self { definition, program, payload: OnceCell::new(), outdated, members, holder: holder() })
+        Ok(Self {
+            definition,
+            program,
+            payload: OnceCell::new(),
+            outdated_problems,
+            members,
+            lock_holder: lock_holder(),
+        })
     }
 
     /// Whether hosts get the program itself, because the definition names no package.
@@ -241,9 +248,9 @@ impl Fleet {
         Run {
             members: &self.members,
             progress,
-            ready_limit: self.definition.ready_limit(),
+            ready_timeout: self.definition.ready_timeout(),
             is_cluster: self.definition.cluster.is_some(),
-            holder: &self.holder,
+            lock_holder: &self.lock_holder,
         }
     }
 
@@ -257,8 +264,8 @@ impl Fleet {
     /// Returns the program or package. It is read only when needed, so that operations that install nothing also work on
     /// systems where brokers do not run.
     async fn payload(&self) -> Result<Arc<Payload>, FleetError> {
-        if !self.outdated.is_empty() {
-            return Err(FleetError::Definition(self.outdated.clone()));
+        if !self.outdated_problems.is_empty() {
+            return Err(FleetError::Definition(self.outdated_problems.clone()));
         }
         self.payload.get_or_try_init(|| self.load_payload()).await.cloned().map_err(FleetError::Definition)
     }
@@ -326,7 +333,7 @@ fn ssh_settings(
     })
 }
 
-fn holder() -> String {
+fn lock_holder() -> String {
     let user_name = ["USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok());
     let user = user_name.unwrap_or_else(|| format!("user {}", rustix::process::getuid().as_raw()));
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();

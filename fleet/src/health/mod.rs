@@ -77,7 +77,7 @@ impl<'a> Run<'a> {
         running_members: &[&'a Member],
         inspections: &Inspections<'a>,
     ) -> Result<(), FleetError> {
-        let deadline = Instant::now() + self.ready_limit;
+        let deadline = Instant::now() + self.ready_timeout;
         let mut reported_as_waiting = BTreeMap::new();
         loop {
             let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
@@ -115,7 +115,7 @@ impl<'a> Run<'a> {
         let mut problems_with_logs = Vec::new();
         for HostProblem { host, message, .. } in problems {
             let member = &self.members[&host];
-            let message = format!("timed out after {} s: {message}", self.ready_limit.as_secs());
+            let message = format!("timed out after {} s: {message}", self.ready_timeout.as_secs());
             self.report(member, Step::Failed { message: message.clone() });
             problems_with_logs.push(member.problem_with_log(message).await);
         }

@@ -27,8 +27,8 @@ async fn apply_with_new_broker_ends_when_the_shards_have_moved() {
     let world = World::default();
     let definition = cluster_of(&["a", "b"]);
     world.apply(&definition).await.expect("a new cluster");
-    assert_eq!(world.state.lock().unbalanced_for, 0);
-    world.state.lock().unbalanced_for = 5;
+    assert_eq!(world.state.lock().polls_until_balanced, 0);
+    world.state.lock().polls_until_balanced = 5;
     assert_eq!(world.check(&definition).await, ["a: the shards are not balanced: shards are still to be moved."]);
 }
 

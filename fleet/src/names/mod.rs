@@ -14,10 +14,8 @@ const RESOLVING_HOSTS: usize = 3;
 /// A host whose advertised name has to be checked.
 struct NameToCheck<'a> {
     member: &'a Member,
-    /// The host's present config does not advertise this name.
-    is_new: bool,
-    /// On this machine, only the SSH config knows the name.
-    is_alias: bool,
+    is_newly_advertised: bool,
+    is_ssh_alias_only: bool,
 }
 
 #[derive(Default)]
@@ -41,12 +39,12 @@ impl<'a> Run<'a> {
 
         let mut problems = lookups.problems;
         let mut warnings = Vec::new();
-        for NameToCheck { member, is_new, is_alias } in names_to_check {
+        for NameToCheck { member, is_newly_advertised, is_ssh_alias_only } in names_to_check {
             let name = &member.files.advertised;
             let answers = lookups.results.values().filter_map(|addresses| addresses.get(name)).flatten();
             let addresses: Vec<IpAddr> = answers.copied().filter(|address| !address.is_loopback()).collect();
-            match name_problem(name, is_alias, &addresses) {
-                Some(problem) if is_new => problems.push(member.problem(problem)),
+            match name_problem(name, is_ssh_alias_only, &addresses) {
+                Some(problem) if is_newly_advertised => problems.push(member.problem(problem)),
                 Some(problem) => warnings.push(format!("{}: {problem}", member.name)),
                 None => {}
             }
@@ -64,12 +62,12 @@ impl<'a> Run<'a> {
                 continue;
             }
 
-            let is_new = inspection
+            let is_newly_advertised = inspection
                 .parsed_config()
                 .is_none_or(|config| files::advertised_host(&config) != Some(advertised.as_str()));
-            let is_alias = member.files.advertises_ssh_host && member.host.is_ssh_alias().await;
-            if is_new || is_alias {
-                to_check.push(NameToCheck { member, is_new, is_alias });
+            let is_ssh_alias_only = member.files.advertises_ssh_host && member.host.is_ssh_alias().await;
+            if is_newly_advertised || is_ssh_alias_only {
+                to_check.push(NameToCheck { member, is_newly_advertised, is_ssh_alias_only });
             }
         }
         to_check
@@ -78,9 +76,9 @@ impl<'a> Run<'a> {
 
 /// Explains why clients cannot use a name that resolves to `addresses`. A name without addresses is a problem only if it
 /// is an SSH alias.
-fn name_problem(name: &str, is_alias: bool, addresses: &[IpAddr]) -> Option<String> {
+fn name_problem(name: &str, is_ssh_alias_only: bool, addresses: &[IpAddr]) -> Option<String> {
     match addresses.first() {
-        None if is_alias => Some(format!(
+        None if is_ssh_alias_only => Some(format!(
             "only the SSH config knows the name {name}, so clients cannot find the broker; set `advertised` to a name or \
              address at which they reach the host"
         )),

@@ -8,16 +8,15 @@ use crate::plan::Change;
 
 const MIB: u64 = 1 << 20;
 const BUILD_CHECKSUM_DIGITS: usize = 8;
-/// Free space that must remain (bytes): the system needs some for its own logs.
-const SPACE_MARGIN: u64 = 16 * MIB;
-/// How many times larger a package is when it is installed.
-const UNPACKED_FACTOR: u64 = 4;
+/// The system needs some space for its own logs.
+const SPACE_MARGIN_BYTES: u64 = 16 * MIB;
+const INSTALLED_BYTES_PER_PACKAGE_BYTE: u64 = 4;
 
 /// Returns the change if the payload has to be installed, `None` if the host is up to date, and an error if the payload
 /// must not replace the installed version.
 pub(super) fn version_change(payload: &Payload, inspection: &Inspection) -> Result<Option<Change>, String> {
     let wanted = &payload.version;
-    let installed = inspection.package.as_ref().or(inspection.version.as_ref());
+    let installed = inspection.package_version.as_ref().or(inspection.version.as_ref());
     if let Some(installed) = installed
         && is_older(wanted, installed)
     {
@@ -38,7 +37,7 @@ pub(super) fn version_change(payload: &Payload, inspection: &Inspection) -> Resu
 /// Returns the package's version as the plan shows it, or `None` if the host already has this package.
 fn package_to_install(payload: &Payload, inspection: &Inspection) -> Option<String> {
     let version = &payload.version;
-    match &inspection.package {
+    match &inspection.package_version {
         None => Some(format!("{version} (package)")),
         Some(installed_version) if installed_version != version => Some(version.clone()),
         Some(_) if is_other_build(payload, inspection) => Some(version_with_build(payload)),
@@ -50,7 +49,7 @@ fn package_to_install(payload: &Payload, inspection: &Inspection) -> Option<Stri
 /// replaces a package.
 fn program_to_install(payload: &Payload, inspection: &Inspection) -> Result<Option<String>, String> {
     let wanted = &payload.version;
-    if let Some(package) = &inspection.package {
+    if let Some(package) = &inspection.package_version {
         if package == wanted {
             return Ok(None);
         }
@@ -80,7 +79,7 @@ fn is_other_build(payload: &Payload, inspection: &Inspection) -> bool {
 
 /// Whether the host keeps another program than the payload, because only a package can replace a package.
 pub(crate) fn keeps_other_build(payload: &Payload, inspection: &Inspection) -> bool {
-    !payload.is_package() && inspection.package.is_some() && is_other_build(payload, inspection)
+    !payload.is_package() && inspection.package_version.is_some() && is_other_build(payload, inspection)
 }
 
 /// Whether `wanted` is an older version. Forms other than Semantic Versioning are left to the package manager.
@@ -111,23 +110,23 @@ pub(super) fn payload_problems(payload: &Payload, inspection: &Inspection) -> Ve
                 let host_glibc = inspection.glibc.map_or("none".to_owned(), |version| version.to_string());
                 problems.push(format!("the program needs glibc {needed}, but the machine has {host_glibc}"));
             }
-            check_space(inspection, "/usr/bin", payload.size, &mut problems);
+            check_space(inspection, "/usr/bin", payload.size_bytes, &mut problems);
         }
         PayloadKind::Package { format, name } => {
             if inspection.package_format != Some(*format) {
                 let wanted = if inspection.package_format == Some(PackageFormat::Deb) { "a .deb" } else { "an .rpm" };
                 problems.push(format!("{name} does not match the machine's distribution, which needs {wanted}"));
             }
-            check_space(inspection, "/var/cache", payload.size, &mut problems);
-            check_space(inspection, "/usr/bin", payload.size * UNPACKED_FACTOR, &mut problems);
+            check_space(inspection, "/var/cache", payload.size_bytes, &mut problems);
+            check_space(inspection, "/usr/bin", payload.size_bytes * INSTALLED_BYTES_PER_PACKAGE_BYTE, &mut problems);
         }
     }
     problems
 }
 
 fn check_space(inspection: &Inspection, folder: &str, added_bytes: u64, problems: &mut Vec<String>) {
-    let free_bytes = inspection.free_bytes.get(folder).copied().unwrap_or_default();
-    let needed_bytes = added_bytes + SPACE_MARGIN;
+    let free_bytes = inspection.free_bytes_by_folder.get(folder).copied().unwrap_or_default();
+    let needed_bytes = added_bytes + SPACE_MARGIN_BYTES;
     if free_bytes < needed_bytes {
         problems.push(format!(
             "{folder} has {} MiB of free space, but {} MiB are needed",

@@ -16,11 +16,11 @@ pub use self::installation::is_older;
 pub(crate) use self::installation::keeps_other_build;
 use self::installation::{payload_problems, version_change};
 use self::ports::port_problems;
-pub(crate) use self::ports::ports;
+pub(crate) use self::ports::{ListeningPort, ports};
 use self::settings::setting_changes;
-pub(crate) use self::settings::single_settings;
+pub(crate) use self::settings::settings_by_dotted_name;
 use crate::creation::{self, Creation};
-use crate::files::{self, CONFIG, FILES, HostFile, HostFiles, KEYTAB, METRICS_TOKEN, READ_AT_START};
+use crate::files::{self, CONFIG, FILES_FOLDER, HostFile, HostFiles, KEYTAB, METRICS_TOKEN, READ_AT_START};
 use crate::inspection::{Inspection, Mark};
 use crate::package::PackageFormat;
 use crate::payload::Payload;
@@ -28,8 +28,8 @@ use crate::plan::{Change, HostPlan, HostState};
 use crate::{sandbox, schedule};
 
 pub(crate) const PROGRAM: &str = "/usr/bin/lockgate";
-/// The largest accepted difference between clocks (seconds). With a larger one, brokers give up their shards.
-const MAX_CLOCK_DIFFERENCE: u64 = 60;
+/// With a larger difference, brokers give up their shards.
+const MAX_CLOCK_DIFFERENCE_SECONDS: u64 = 60;
 
 /// What an operation is allowed to change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,8 +48,7 @@ pub(crate) struct HostWork {
     pub service_files: Vec<HostFile>,
     /// Files to write or to remove.
     pub files: Vec<HostFile>,
-    /// Whether a service has to be started that has no process.
-    pub start: bool,
+    pub needs_start: bool,
 }
 
 impl HostWork {
@@ -59,7 +58,7 @@ impl HostWork {
         if inspection.service.has_process {
             work.plan.restart = true;
         } else {
-            work.start = true;
+            work.needs_start = true;
             work.plan.changes.push(Change::Start);
         }
         work
@@ -75,7 +74,7 @@ impl HostWork {
 
     fn without_changes(state: HostState) -> Self {
         let plan = HostPlan { state, changes: Vec::new(), restart: false };
-        Self { plan, install: false, service_files: Vec::new(), files: Vec::new(), start: false }
+        Self { plan, install: false, service_files: Vec::new(), files: Vec::new(), needs_start: false }
     }
 }
 
@@ -113,7 +112,7 @@ pub(crate) fn plan_host(
         add_changed_files(&mut work, &wanted.creation.files(inspection, data_has_existed), wanted, inspection);
         add_files(&mut work, wanted, inspection);
         // An installation writes the service files itself, and a package owns them.
-        let are_service_files_provided = work.install || payload.is_package() || inspection.package.is_some();
+        let are_service_files_provided = work.install || payload.is_package() || inspection.package_version.is_some();
         if !are_service_files_provided {
             add_service_file_repairs(&mut work, inspection);
         }
@@ -132,10 +131,10 @@ pub(crate) fn plan_host(
 
 fn add_start(work: &mut HostWork, inspection: &Inspection) {
     if !inspection.service.has_process {
-        work.start = true;
+        work.needs_start = true;
         work.plan.changes.push(Change::Start);
     } else if !inspection.service.is_enabled {
-        // Starting also enables the service. The broker keeps its process, so `work.start` stays unset.
+        // Starting also enables the service. The broker keeps its process, so `work.needs_start` stays unset.
         work.plan.changes.push(Change::Start);
     }
 }
@@ -186,7 +185,7 @@ fn system_problems(inspection: &Inspection) -> Vec<String> {
     }
 
     let difference = inspection.clock_ahead_seconds.unsigned_abs();
-    if difference > MAX_CLOCK_DIFFERENCE {
+    if difference > MAX_CLOCK_DIFFERENCE_SECONDS {
         let direction = if inspection.clock_ahead_seconds > 0 { "ahead of" } else { "behind" };
         problems.push(format!(
             "the clock is {difference} s {direction} this machine's; enable time synchronisation: timedatectl set-ntp true"
@@ -208,7 +207,7 @@ fn add_files(work: &mut HostWork, wanted: &HostFiles, inspection: &Inspection) {
     add_changed_files(work, &wanted.files, wanted, inspection);
 
     // Files in the fleet's own folder that the definition no longer names are removed.
-    for path in inspection.files.keys().filter(|path| path.starts_with(FILES)) {
+    for path in inspection.files.keys().filter(|path| path.starts_with(FILES_FOLDER)) {
         if !wanted.files.iter().any(|file| file.path == *path) {
             work.add_file(HostFile::absent(path.clone()), vec![Change::File { path: path.clone() }]);
         }
@@ -267,12 +266,12 @@ fn service_files(inspection: &Inspection) -> Vec<HostFile> {
     if inspection.package_format == Some(PackageFormat::Deb) {
         wanted.push(files::NEEDRESTART);
     }
-    wanted.into_iter().map(|(path, content)| HostFile::public(path, content)).collect()
+    wanted.into_iter().map(|file| HostFile::public(file.path, file.text)).collect()
 }
 
 /// Paths whose state an inspection has to report.
 pub(crate) fn inspected_files() -> Vec<&'static str> {
-    let service = files::SERVICE_FILES.into_iter().chain([files::NEEDRESTART]).map(|(path, _)| path);
+    let service = files::SERVICE_FILES.into_iter().chain([files::NEEDRESTART]).map(|file| file.path);
     let others = [METRICS_TOKEN, KEYTAB, PROGRAM, creation::CREATED, creation::DROP_IN];
     service.chain(READ_AT_START).chain(schedule::PATHS).chain(others).collect()
 }

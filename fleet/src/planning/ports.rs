@@ -7,32 +7,43 @@ use toml::{Table, Value};
 use crate::definition::{DEFAULT_HTTP_PORT, DEFAULT_PEER_PORT, DEFAULT_PORT, split_port};
 use crate::inspection::Inspection;
 
-/// The ports that a broker with this configuration listens on, each with the name of its setting.
-pub(crate) fn ports(config: &Table) -> Vec<(String, u16)> {
+pub(crate) struct ListeningPort {
+    pub setting: String,
+    pub port: u16,
+}
+
+/// The ports that a broker with this configuration listens on.
+pub(crate) fn ports(config: &Table) -> Vec<ListeningPort> {
     let mut ports = Vec::new();
     let http = config.get("http");
     let is_http_disabled = http.and_then(|http| http.get("enabled")) == Some(&Value::Boolean(false));
     if !is_http_disabled {
-        ports.push(("http.bind".to_owned(), http.and_then(bound_port).unwrap_or(DEFAULT_HTTP_PORT)));
+        ports.push(ListeningPort {
+            setting: "http.bind".to_owned(),
+            port: http.and_then(bound_port).unwrap_or(DEFAULT_HTTP_PORT),
+        });
     }
     if let Some(cluster) = config.get("cluster")
         && cluster.get("url").is_some()
     {
-        ports.push(("cluster.bind".to_owned(), bound_port(cluster).unwrap_or(DEFAULT_PEER_PORT)));
+        ports.push(ListeningPort {
+            setting: "cluster.bind".to_owned(),
+            port: bound_port(cluster).unwrap_or(DEFAULT_PEER_PORT),
+        });
     }
     if let Some(registry) = config.get("schema_registry")
         && registry.get("enabled") == Some(&Value::Boolean(true))
         && let Some(port) = bound_port(registry)
     {
-        ports.push(("schema_registry.bind".to_owned(), port));
+        ports.push(ListeningPort { setting: "schema_registry.bind".to_owned(), port });
     }
 
     match config.get("listeners").and_then(Value::as_array) {
-        None => ports.push(("listeners.0.bind".to_owned(), DEFAULT_PORT)),
+        None => ports.push(ListeningPort { setting: "listeners.0.bind".to_owned(), port: DEFAULT_PORT }),
         Some(listeners) => {
             for (index, listener) in listeners.iter().enumerate() {
                 if let Some(port) = bound_port(listener) {
-                    ports.push((format!("listeners.{index}.bind"), port));
+                    ports.push(ListeningPort { setting: format!("listeners.{index}.bind"), port });
                 }
             }
         }
@@ -53,11 +64,11 @@ pub(super) fn port_problems(wanted: &Table, inspection: &Inspection) -> Vec<Stri
     if inspection.service.has_process
         && let Some(config) = inspection.parsed_config()
     {
-        broker_ports.extend(ports(&config).into_iter().map(|(_, port)| port));
+        broker_ports.extend(ports(&config).into_iter().map(|listening| listening.port));
     }
 
     let mut problems = Vec::new();
-    for (setting, port) in ports(wanted) {
+    for ListeningPort { setting, port } in ports(wanted) {
         if inspection.listening_ports.contains(&port) && !broker_ports.contains(&port) {
             problems.push(format!(
                 "port {port} ({setting}) is already in use; find the program with: ss -ltnp sport = :{port}"

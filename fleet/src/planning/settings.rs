@@ -8,8 +8,8 @@ use crate::files;
 use crate::plan::Change;
 
 pub(super) fn setting_changes(wanted_config: &Table, current_config: &Table) -> Vec<Change> {
-    let wanted_settings = single_settings(wanted_config);
-    let current_settings = single_settings(current_config);
+    let wanted_settings = settings_by_dotted_name(wanted_config);
+    let current_settings = settings_by_dotted_name(current_config);
     let names: BTreeSet<_> = wanted_settings.keys().chain(current_settings.keys()).collect();
 
     let mut changes = Vec::new();
@@ -28,7 +28,7 @@ pub(super) fn setting_changes(wanted_config: &Table, current_config: &Table) -> 
 }
 
 /// Flattens a config to dotted names. Lists of sections are flattened too, by index: `listeners.0.bind`.
-pub(crate) fn single_settings(config: &Table) -> BTreeMap<String, &Value> {
+pub(crate) fn settings_by_dotted_name(config: &Table) -> BTreeMap<String, &Value> {
     let mut settings = BTreeMap::new();
     for (name, value) in files::flatten(config) {
         let Some(sections) = list_of_sections(value) else {

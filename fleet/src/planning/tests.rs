@@ -22,7 +22,7 @@ fn running() -> Inspection {
         has_systemd: true,
         package_format: Some(PackageFormat::Deb),
         version: Some("1.0.0".to_owned()),
-        free_bytes: ["/usr/bin", "/var/cache"].map(|folder| (folder.to_owned(), 1 << 40)).into(),
+        free_bytes_by_folder: ["/usr/bin", "/var/cache"].map(|folder| (folder.to_owned(), 1 << 40)).into(),
         listening_ports: [9093, 9644].into(),
         service: ServiceState {
             is_enabled: true,

@@ -18,9 +18,17 @@ use crate::run::{Member, Run};
 
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-const KEEPS_COPIES: &str = "the broker is stopped, but its disk may have acknowledged records that the bucket lacks";
-const KEEPS_COPIES_ADVICE: &str = "A reboot is harmless, but keep the machine and its data folder. Correct the cause, \
+const NEEDED_JOURNAL: &str = "the broker is stopped, but its disk may have acknowledged records that the bucket lacks";
+const NEEDED_JOURNAL_ADVICE: &str = "A reboot is harmless, but keep the machine and its data folder. Correct the cause, \
     start the brokers with `apply`, and try again";
+
+/// The journal that a stopped broker leaves on its disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LeftJournal {
+    Unneeded,
+    /// It may have records that the bucket lacks.
+    MayBeNeeded,
+}
 
 impl<'a> Run<'a> {
     /// Drains the member's broker, stops and disables it, and removes its secrets.
@@ -41,8 +49,8 @@ impl<'a> Run<'a> {
         }
 
         let failed = |problem| FleetError::Failed(vec![problem]);
-        let keeps_copies = self.stop_broker(member, &inspection).await.map_err(failed)?;
-        if keeps_copies {
+        let journal = self.stop_broker(member, &inspection).await.map_err(failed)?;
+        if journal == LeftJournal::MayBeNeeded {
             self.wait_until_journal_is_unneeded(member, &inspection).await.map_err(failed)?;
         }
 
@@ -67,10 +75,10 @@ impl<'a> Run<'a> {
         inspection: &Inspection,
     ) -> Result<(), HostProblem> {
         let addresses = member.peer_addresses(Some(inspection));
-        let deadline = Instant::now() + self.ready_limit;
+        let deadline = Instant::now() + self.ready_timeout;
         while !self.status_of_any(member).await.is_ok_and(|status| status.serves_without(&addresses)) {
             if Instant::now() >= deadline {
-                return Err(member.problem_with_log(format!("{KEEPS_COPIES}. {KEEPS_COPIES_ADVICE}")).await);
+                return Err(member.problem_with_log(format!("{NEEDED_JOURNAL}. {NEEDED_JOURNAL_ADVICE}")).await);
             }
 
             let reason = "the other brokers do not serve all shards yet".to_owned();
@@ -85,7 +93,7 @@ impl<'a> Run<'a> {
     async fn lock_for_removal(&self, member_to_remove: &Member) -> Result<Vec<HostLock>, FleetError> {
         let locks = self
             .call_each(self.members.values(), |member| async move {
-                match member.host.lock(self.holder).await {
+                match member.host.lock(self.lock_holder).await {
                     Ok(lock) => Ok(Some(lock)),
                     Err(HostError::Unreachable { .. }) if member.name != member_to_remove.name => Ok(None),
                     Err(error) => Err(error),
@@ -140,7 +148,7 @@ impl<'a> Run<'a> {
         self.report(member, Step::Draining);
         member
             .host
-            .drain(broker.id, self.ready_limit)
+            .drain(broker.id, self.ready_timeout)
             .await
             .map_err(|error| FleetError::Failed(vec![member.problem(error)]))
     }
@@ -164,16 +172,16 @@ impl<'a> Run<'a> {
 
         let mut problems = stops.problems;
         let mut warnings = Vec::new();
-        for (name, keeps_copies) in stops.results {
+        for (name, journal) in stops.results {
             let member = &self.members[name];
-            if keeps_copies && !hosts_with_unneeded_journal.contains(&name) {
+            if journal == LeftJournal::MayBeNeeded && !hosts_with_unneeded_journal.contains(&name) {
                 if !leaves_cluster(member, &inspections[name]) {
-                    let message = format!("{KEEPS_COPIES}. {KEEPS_COPIES_ADVICE}");
+                    let message = format!("{NEEDED_JOURNAL}. {NEEDED_JOURNAL_ADVICE}");
                     self.report(member, Step::Failed { message: message.clone() });
                     problems.push(member.problem_with_log(message).await);
                     continue;
                 }
-                warnings.push(format!("{name}: {KEEPS_COPIES}. They belong to the cluster that it leaves"));
+                warnings.push(format!("{name}: {NEEDED_JOURNAL}. They belong to the cluster that it leaves"));
             }
             self.report(member, Step::Done);
         }
@@ -197,18 +205,22 @@ impl<'a> Run<'a> {
         hosts
     }
 
-    /// Stops and disables a broker. Returns whether its disk may have records that the bucket lacks.
-    async fn stop_broker(&self, member: &Member, before: &Inspection) -> Result<bool, HostProblem> {
+    /// Stops and disables a broker.
+    async fn stop_broker(&self, member: &Member, before: &Inspection) -> Result<LeftJournal, HostProblem> {
         self.report(member, Step::Stopping);
         member.host.stop().await.map_err(|error| member.problem(error))?;
         if !self.is_cluster {
-            return Ok(false);
+            return Ok(LeftJournal::Unneeded);
         }
 
         let after = member.host.inspect().await.map_err(|error| member.problem(error))?;
         // The exit status also covers a process that was started with another journal folder than the present settings name.
         let has_failed_to_stop = before.service.has_process && after.service.has_failed;
-        Ok(after.has_needed_journal || has_failed_to_stop)
+        if after.has_needed_journal || has_failed_to_stop {
+            Ok(LeftJournal::MayBeNeeded)
+        } else {
+            Ok(LeftJournal::Unneeded)
+        }
     }
 }
 

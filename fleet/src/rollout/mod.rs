@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use crate::creation::{self, Creation};
 use crate::error::{FleetError, HostProblem};
 use crate::home::{BrokerHome, ServiceUse};
-use crate::host::{CheckReport, ConfigCheck, HostResult, Readiness};
+use crate::host::{CheckReport, ConfigCheck, HostResult, Readiness, UploadProgress};
 use crate::inspection::{Inspection, Mark};
 use crate::payload::Payload;
 use crate::plan::{Change, FleetPlan};
@@ -30,8 +30,7 @@ use crate::run::{FleetState, HostResults, Member, PARALLEL_INSTALLATIONS, Run};
 /// How often a waiting run reports why it is still waiting.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// By the name of the host.
-type Work<'a> = BTreeMap<&'a str, HostWork>;
+type WorkByHost<'a> = BTreeMap<&'a str, HostWork>;
 type SelectedWork<'a, 'w> = BTreeMap<&'a str, &'w HostWork>;
 type MemberResult<T = ()> = Result<T, HostProblem>;
 
@@ -113,7 +112,7 @@ impl<'a> Run<'a> {
         mut problems: Vec<HostProblem>,
         payload: &Payload,
         scope: Scope,
-    ) -> Result<(Work<'a>, FleetState<'a>), FleetError> {
+    ) -> Result<(WorkByHost<'a>, FleetState<'a>), FleetError> {
         let plans = self.plan(&inspections, payload, scope);
         problems.extend(plans.problems);
 
@@ -155,7 +154,7 @@ impl<'a> Run<'a> {
     async fn upload_and_check_configs(
         &self,
         payload: &Payload,
-        work: &Work<'a>,
+        work: &WorkByHost<'a>,
         scope: Scope,
     ) -> Result<Vec<String>, FleetError> {
         let to_install = work.iter().filter(|(_, work)| work.install).map(|(name, _)| &self.members[*name]);
@@ -176,7 +175,7 @@ impl<'a> Run<'a> {
     }
 
     /// The hosts whose config has to be checked, because they get a new program or new files.
-    fn members_to_check(&self, work: &Work<'a>, uploads: &HostResults<'a, ()>) -> Vec<&'a Member> {
+    fn members_to_check(&self, work: &WorkByHost<'a>, uploads: &HostResults<'a, ()>) -> Vec<&'a Member> {
         let mut to_check = Vec::new();
         for (name, host_work) in work {
             // On a host that gets a new program, that program runs the check, so its upload must have succeeded.
@@ -190,7 +189,9 @@ impl<'a> Run<'a> {
     }
 
     async fn upload(&self, member: &Member, payload: &Payload) -> MemberResult {
-        let report_progress = |bytes, total| self.report(member, Step::Uploading { bytes, total });
+        let report_progress = |UploadProgress { sent_bytes, total_bytes }| {
+            self.report(member, Step::Uploading { bytes: sent_bytes, total: total_bytes })
+        };
         member.host.upload(payload, &report_progress).await.map_err(|error| member.problem(error))
     }
 
@@ -236,7 +237,7 @@ impl<'a> Run<'a> {
     async fn carry_out(
         &self,
         payload: Option<&Payload>,
-        work: &Work<'a>,
+        work: &WorkByHost<'a>,
         state: &FleetState<'a>,
     ) -> Result<(), FleetError> {
         let mut rolling_work = SelectedWork::new();
@@ -255,10 +256,10 @@ impl<'a> Run<'a> {
         self.wait_until_healthy(&running_members, &state.inspections).await
     }
 
-    fn members_running_after(&self, work: &Work<'a>, state: &FleetState<'a>) -> Vec<&'a Member> {
+    fn members_running_after(&self, work: &WorkByHost<'a>, state: &FleetState<'a>) -> Vec<&'a Member> {
         let mut running_members = Vec::new();
         for (name, inspection) in &state.inspections {
-            if inspection.service.has_process || work.get(name).is_some_and(|work| work.start) {
+            if inspection.service.has_process || work.get(name).is_some_and(|work| work.needs_start) {
                 running_members.push(&self.members[*name]);
             }
         }
@@ -360,7 +361,7 @@ impl<'a> Run<'a> {
     }
 
     async fn wait_until_ready(&self, member: &Member) -> MemberResult {
-        let deadline = Instant::now() + self.ready_limit;
+        let deadline = Instant::now() + self.ready_timeout;
         loop {
             let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
             let readiness = member.host.readiness(wait_time).await.map_err(|error| member.problem(error))?;
@@ -371,7 +372,7 @@ impl<'a> Run<'a> {
             };
 
             if Instant::now() >= deadline {
-                let waited = self.ready_limit.as_secs();
+                let waited = self.ready_timeout.as_secs();
                 let message = format!("the broker is not ready after {waited} s: {reason}");
                 return Err(creation::with_advice(member.problem_with_log(message).await));
             }
@@ -380,13 +381,13 @@ impl<'a> Run<'a> {
     }
 }
 
-fn all_restarts<'a>(state: &FleetState<'a>) -> Work<'a> {
+fn all_restarts<'a>(state: &FleetState<'a>) -> WorkByHost<'a> {
     state.inspections.iter().map(|(name, inspection)| (*name, HostWork::restart(inspection))).collect()
 }
 
 /// The restarts that an interrupted run has not done, and those of brokers whose files have changed since their start.
-fn remaining_restarts<'a>(state: &FleetState<'a>) -> Work<'a> {
-    let mut work = Work::new();
+fn remaining_restarts<'a>(state: &FleetState<'a>) -> WorkByHost<'a> {
+    let mut work = WorkByHost::new();
     for (name, inspection) in &state.inspections {
         if inspection.marks.contains(&Mark::Restart) || planning::has_unread_files(inspection) {
             work.insert(name, HostWork::restart(inspection));
@@ -396,7 +397,7 @@ fn remaining_restarts<'a>(state: &FleetState<'a>) -> Work<'a> {
 }
 
 fn gets_new_process(host: &str, work: &SelectedWork<'_, '_>) -> bool {
-    work.get(host).is_some_and(|host_work| host_work.start || host_work.plan.restart)
+    work.get(host).is_some_and(|host_work| host_work.needs_start || host_work.plan.restart)
 }
 
 /// Whether the run has to wait for this host's broker to become ready: the work starts it, or it was already starting.

@@ -25,9 +25,8 @@ struct Restart<'a, 'w> {
     broker: Option<BrokerStatus>,
 }
 
-/// The order of restarts, from first to last.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Turn {
+enum RestartOrder {
     /// Brokers that take no shards are first, so that they can take those of the others afterwards.
     Away,
     Serving,
@@ -36,14 +35,14 @@ enum Turn {
 }
 
 impl Restart<'_, '_> {
-    fn turn(&self, status: &ClusterStatus) -> Turn {
+    fn order(&self, status: &ClusterStatus) -> RestartOrder {
         let is_controller = self.broker.as_ref().is_some_and(|broker| status.controller == Some(broker.id));
         if is_controller {
-            Turn::Controller
+            RestartOrder::Controller
         } else if self.is_away() {
-            Turn::Away
+            RestartOrder::Away
         } else {
-            Turn::Serving
+            RestartOrder::Serving
         }
     }
 
@@ -62,13 +61,12 @@ fn failed(problem: HostProblem) -> FleetError {
 }
 
 impl<'a> Run<'a> {
-    /// `running_count` is the number of the fleet's running brokers.
     pub(super) async fn restart_one_by_one(
         &self,
         payload: Option<&Payload>,
         work: &SelectedWork<'a, '_>,
         state: &FleetState<'a>,
-        running_count: usize,
+        running_broker_count: usize,
     ) -> Result<(), FleetError> {
         if work.is_empty() {
             return Ok(());
@@ -82,9 +80,9 @@ impl<'a> Run<'a> {
             let broker = status.find(&member.peer_addresses(state.inspections.get(name))).cloned();
             restarts.push(Restart { member, work, broker });
         }
-        restarts.sort_by_key(|restart| restart.turn(&status));
+        restarts.sort_by_key(|restart| restart.order(&status));
 
-        let mut expected_brokers = self.brokers_taking_shards(&status, state, running_count, &restarts);
+        let mut expected_brokers = self.brokers_taking_shards(&status, state, running_broker_count, &restarts);
         // A broker gives up its shards only in a balanced cluster. Each restart ends with one, so only the first has to wait.
         let first_restart = &restarts[0];
         if !first_restart.is_away() {
@@ -115,7 +113,7 @@ impl<'a> Run<'a> {
         &self,
         status: &ClusterStatus,
         state: &FleetState<'a>,
-        running_count: usize,
+        running_broker_count: usize,
         restarts: &[Restart<'a, '_>],
     ) -> usize {
         let fleet_addresses = self.listed_addresses(state);
@@ -129,7 +127,7 @@ impl<'a> Run<'a> {
         let staying_drained = drained_brokers.filter(|broker| is_in_fleet(broker) && !will_restart(broker)).count();
         let away_until_restart = restarts.iter().filter(|restart| restart.is_away()).count();
 
-        let broker_count = running_count + serving_outside_fleet;
+        let broker_count = running_broker_count + serving_outside_fleet;
         let away_count = staying_drained + away_until_restart;
         broker_count.saturating_sub(away_count)
     }
@@ -150,7 +148,7 @@ impl<'a> Run<'a> {
         if can_drain && let Some(broker) = broker {
             self.report(member, Step::Draining);
             member.set_mark(Mark::Drain).await.map_err(to_problem)?;
-            member.host.drain(broker.id, self.ready_limit).await.map_err(to_problem)?;
+            member.host.drain(broker.id, self.ready_timeout).await.map_err(to_problem)?;
         }
 
         self.report(member, Step::Restarting);
@@ -167,7 +165,7 @@ impl<'a> Run<'a> {
     }
 
     async fn wait_until_balanced(&self, member: &Member, expected_brokers: usize) -> MemberResult {
-        let deadline = Instant::now() + self.ready_limit;
+        let deadline = Instant::now() + self.ready_timeout;
         loop {
             let wait_time = deadline.saturating_duration_since(Instant::now()).min(REPORT_INTERVAL);
             let balance = member
@@ -181,7 +179,7 @@ impl<'a> Run<'a> {
             };
 
             if Instant::now() >= deadline {
-                let waited = self.ready_limit.as_secs();
+                let waited = self.ready_timeout.as_secs();
                 return Err(member.problem(format!("the cluster's shards are not balanced after {waited} s: {reason}")));
             }
             self.report(member, Step::WaitingUntilBalanced { reason });

@@ -238,7 +238,7 @@ fn check_completion(world: &World, restarts: usize, seed: u64) {
     for (name, machine) in &state.machines {
         let process = machine.process.as_ref().expect("a running broker");
         assert!(
-            process.version == "1.1.0" && process.ready_in == 0 && !process.is_draining,
+            process.version == "1.1.0" && process.polls_until_ready == 0 && !process.is_draining,
             "seed {seed}: {name} {process:?}"
         );
         let config = &machine.files[CONFIG];

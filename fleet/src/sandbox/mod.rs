@@ -8,16 +8,21 @@ use toml::{Table, Value};
 use crate::definition::DEFAULT_DATA;
 use crate::files;
 use crate::inspection::Inspection;
-use crate::planning::{ports, single_settings};
+use crate::planning::{ListeningPort, ports, settings_by_dotted_name};
 
-/// Folders that the service does not see, with the setting of the unit that hides them.
-const HIDDEN: [(&str, &str); 6] = [
-    ("/home", "ProtectHome"),
-    ("/root", "ProtectHome"),
-    ("/run/user", "ProtectHome"),
-    ("/tmp", "PrivateTmp"),
-    ("/var/tmp", "PrivateTmp"),
-    ("/dev", "PrivateDevices"),
+/// A folder that the service does not see.
+struct HiddenFolder {
+    path: &'static str,
+    unit_setting: &'static str,
+}
+
+const HIDDEN_FOLDERS: [HiddenFolder; 6] = [
+    HiddenFolder { path: "/home", unit_setting: "ProtectHome" },
+    HiddenFolder { path: "/root", unit_setting: "ProtectHome" },
+    HiddenFolder { path: "/run/user", unit_setting: "ProtectHome" },
+    HiddenFolder { path: "/tmp", unit_setting: "PrivateTmp" },
+    HiddenFolder { path: "/var/tmp", unit_setting: "PrivateTmp" },
+    HiddenFolder { path: "/dev", unit_setting: "PrivateDevices" },
 ];
 
 /// Reports the settings that the service cannot use. A setting that the running broker already uses is no problem, nor
@@ -30,8 +35,8 @@ pub(crate) fn problems(wanted: &Table, inspection: &Inspection) -> Vec<String> {
 
     let running_config =
         if inspection.service.is_active { inspection.parsed_config().unwrap_or_default() } else { Table::new() };
-    let running_settings = single_settings(&running_config);
-    let mut changed_settings = single_settings(wanted);
+    let running_settings = settings_by_dotted_name(&running_config);
+    let mut changed_settings = settings_by_dotted_name(wanted);
     changed_settings.retain(|name, value| running_settings.get(name) != Some(&*value));
 
     let mut problems = Vec::new();
@@ -44,7 +49,7 @@ pub(crate) fn problems(wanted: &Table, inspection: &Inspection) -> Vec<String> {
     }
 
     let min_port = inspection.sandbox.first_unprivileged_port;
-    for (name, port) in ports(wanted) {
+    for ListeningPort { setting: name, port } in ports(wanted) {
         // With port 0, the system chooses an unprivileged port.
         let is_unprivileged = port == 0 || port >= min_port;
         let is_allowed = is_unprivileged || inspection.sandbox.overrides_any(&["AmbientCapabilities", "User"]);
@@ -72,7 +77,8 @@ fn path_problem(name: &str, text: &str, wanted: &Table, inspection: &Inspection)
 }
 
 fn hidden_problem(setting: &str, path: &str, inspection: &Inspection) -> Option<String> {
-    let (folder, cause) = HIDDEN.iter().find(|(folder, _)| Path::new(path).starts_with(folder))?;
+    let HiddenFolder { path: folder, unit_setting: cause } =
+        HIDDEN_FOLDERS.iter().find(|folder| Path::new(path).starts_with(folder.path))?;
     if inspection.sandbox.overrides_any(&[cause, "BindPaths", "BindReadOnlyPaths"]) {
         return None;
     }
@@ -81,9 +87,9 @@ fn hidden_problem(setting: &str, path: &str, inspection: &Inspection) -> Option<
 
 /// Returns a problem if the data folder, or the target of its symbolic link, is hidden from the broker or closed to it.
 fn data_problem(data: &str, inspection: &Inspection) -> Option<String> {
-    let real_data = inspection.sandbox.real_data.as_deref().unwrap_or(data);
+    let resolved_data_folder = inspection.sandbox.resolved_data_folder.as_deref().unwrap_or(data);
     if let Some(problem) =
-        hidden_problem("data", data, inspection).or_else(|| hidden_problem("data", real_data, inspection))
+        hidden_problem("data", data, inspection).or_else(|| hidden_problem("data", resolved_data_folder, inspection))
     {
         return Some(format!("{problem}; use a folder such as {DEFAULT_DATA} or /srv/lockgate"));
     }

@@ -57,7 +57,7 @@ fn problems_depend_on_the_machine() {
     assert_eq!(with("data = \"/homes/a\"\nport = 1024", |_| {}), "");
     assert_eq!(with("cluster = \"file:///var/lib/lockgate/a\"", |_| {}), "");
     assert_eq!(with("port = 443", |found| found.sandbox.first_unprivileged_port = 443), "");
-    let linked = with("data = \"/srv/a\"", |found| found.sandbox.real_data = Some("/home/a".to_owned()));
+    let linked = with("data = \"/srv/a\"", |found| found.sandbox.resolved_data_folder = Some("/home/a".to_owned()));
     assert!(linked.starts_with("data: /home/a is below /home"), "{linked}");
     let closed = with("data = \"/srv/a\"", |found| found.sandbox.closed_folder = Some("/srv".to_owned()));
     assert!(closed.ends_with("chmod o+x /srv"), "{closed}");

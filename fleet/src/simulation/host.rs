@@ -13,7 +13,7 @@ use crate::cluster::ClusterStatus;
 use crate::files::{ENVIRONMENT, HostFile};
 use crate::host::{
     Balance, CheckReport, ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget,
-    Readiness, SentBytes,
+    ProgressCallback, Readiness, ReportFile, UploadProgress,
 };
 use crate::inspection::{Inspection, Mark};
 use crate::payload::Payload;
@@ -55,11 +55,14 @@ impl SimulatedHost {
     }
 }
 
-struct SimulatedLock(World, String);
+struct SimulatedLock {
+    world: World,
+    host: String,
+}
 
 impl Drop for SimulatedLock {
     fn drop(&mut self) {
-        self.0.state.lock().locked.remove(&self.1);
+        self.world.state.lock().locked.remove(&self.host);
     }
 }
 
@@ -80,7 +83,7 @@ impl Host for SimulatedHost {
         if !is_new {
             return Err(HostError::Failed("is in use by another test".to_owned()));
         }
-        Ok(Box::new(SimulatedLock(self.world.clone(), self.name.clone())))
+        Ok(Box::new(SimulatedLock { world: self.world.clone(), host: self.name.clone() }))
     }
 
     async fn is_ssh_alias(&self) -> bool {
@@ -91,11 +94,11 @@ impl Host for SimulatedHost {
         self.act(|state, _| Ok(state.names.clone())).await
     }
 
-    async fn listen(&self, _: &str, greeting: &str) -> HostResult<bool> {
+    async fn try_listen(&self, _: &str, greeting: &str) -> HostResult<bool> {
         self.act(|state, name| {
             let machine = state.machine(name);
             let is_possible = machine.process.is_none() && machine.fault != Some(Fault::NoTools);
-            machine.greeting = is_possible.then(|| greeting.to_owned());
+            machine.listener_greeting = is_possible.then(|| greeting.to_owned());
             Ok(is_possible)
         })
         .await
@@ -103,7 +106,7 @@ impl Host for SimulatedHost {
 
     async fn stop_listening(&self) -> HostResult {
         self.act(|state, name| {
-            state.machine(name).greeting = None;
+            state.machine(name).listener_greeting = None;
             Ok(())
         })
         .await
@@ -117,8 +120,8 @@ impl Host for SimulatedHost {
         .await
     }
 
-    async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
-        sent(1, 1);
+    async fn upload(&self, payload: &Payload, on_progress: ProgressCallback<'_>) -> HostResult {
+        on_progress(UploadProgress { sent_bytes: 1, total_bytes: 1 });
         self.act(|state, name| {
             state.machine(name).staged = Some(payload.version.clone());
             Ok(())
@@ -226,7 +229,7 @@ impl Host for SimulatedHost {
             let Some(process) = &mut state.machine(name).process else {
                 return Ok(Readiness::Waiting("the broker is stopped".to_owned()));
             };
-            match process.ready_in {
+            match process.polls_until_ready {
                 _ if process.has_expired_keys => Ok(Readiness::Waiting(EXPIRED_KEYS.to_owned())),
                 _ if lacks_journals => Ok(Readiness::Waiting("shard 0 waits for the journal member".to_owned())),
                 0 if process.is_draining => Ok(Readiness::Waiting("the broker is draining".to_owned())),
@@ -235,14 +238,14 @@ impl Host for SimulatedHost {
                     _ => Ok(Readiness::Ready),
                 },
                 1 => {
-                    process.ready_in = 0;
+                    process.polls_until_ready = 0;
                     state.note_start(name);
                     state.served.insert(name.to_owned());
-                    state.unbalanced_for = POLLS_UNTIL_READY;
+                    state.polls_until_balanced = POLLS_UNTIL_READY;
                     Ok(Readiness::Waiting("consumer groups are still loading".to_owned()))
                 }
                 _ => {
-                    process.ready_in -= 1;
+                    process.polls_until_ready -= 1;
                     Ok(Readiness::Waiting("the broker is starting".to_owned()))
                 }
             }
@@ -264,10 +267,10 @@ impl Host for SimulatedHost {
     async fn drain(&self, broker: i32, _: Duration) -> HostResult {
         self.act(|state, _| {
             let name = state.machines.keys().nth(broker.unsigned_abs() as usize).cloned().expect("a broker");
-            let unbalanced_for = state.unbalanced_for;
+            let polls_until_balanced = state.polls_until_balanced;
             let process = state.machine(&name).process.as_mut().expect("a process");
             let is_new = !std::mem::replace(&mut process.is_draining, true);
-            if is_new && unbalanced_for > 0 {
+            if is_new && polls_until_balanced > 0 {
                 state.violations.push(format!("{name} is drained while other shards move"));
             }
             Ok(())
@@ -290,8 +293,8 @@ impl Host for SimulatedHost {
             if taking < brokers {
                 return Ok(Balance::Pending(format!("{taking} brokers take shards, and {brokers} are waited for.")));
             }
-            state.unbalanced_for = state.unbalanced_for.saturating_sub(1);
-            if state.unbalanced_for > 0 {
+            state.polls_until_balanced = state.polls_until_balanced.saturating_sub(1);
+            if state.polls_until_balanced > 0 {
                 return Ok(Balance::Pending("shards are still to be moved.".to_owned()));
             }
             Ok(Balance::Reached)
@@ -309,12 +312,14 @@ impl Host for SimulatedHost {
     }
 
     async fn log(&self, _: u32, _: Option<&str>) -> HostResult<Vec<LogLine>> {
-        self.act(|_, name| Ok(vec![LogLine { time: 1, text: format!("last words of {name}"), cursor: String::new() }]))
-            .await
+        self.act(|_, name| {
+            Ok(vec![LogLine { host_unix_micros: 1, text: format!("last words of {name}"), cursor: String::new() }])
+        })
+        .await
     }
 
-    async fn report(&self) -> HostResult<Vec<(String, Vec<u8>)>> {
-        self.act(|_, _| Ok(vec![("version.txt".to_owned(), b"lockgate".to_vec())])).await
+    async fn report(&self) -> HostResult<Vec<ReportFile>> {
+        self.act(|_, _| Ok(vec![ReportFile { name: "version.txt".to_owned(), content: b"lockgate".to_vec() }])).await
     }
 
     fn host_key(&self) -> Option<String> {

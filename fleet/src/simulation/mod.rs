@@ -61,8 +61,7 @@ pub(crate) struct Machine {
     /// The marker of a journal that a shard may need.
     pub has_needed_journal: bool,
     pub has_failed: bool,
-    /// The greeting of the temporary listener, if there is one.
-    pub greeting: Option<String>,
+    pub listener_greeting: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -77,7 +76,7 @@ pub(crate) struct Process {
     pub version: String,
     pub started: u64,
     pub address: Option<String>,
-    pub ready_in: u32,
+    pub polls_until_ready: u32,
     pub is_draining: bool,
     pub has_expired_keys: bool,
     pub may_create: bool,
@@ -93,7 +92,7 @@ pub(crate) struct State {
     pub restarted: Vec<String>,
     pub violations: Vec<String>,
     clock: u64,
-    pub unbalanced_for: u32,
+    pub polls_until_balanced: u32,
     /// The journal members that all shards wait for.
     pub awaited: Vec<JournalMember>,
     /// The age of each shard's oldest write that the bucket lacks.
@@ -196,9 +195,9 @@ pub(crate) fn run<'a>(members: &'a BTreeMap<String, Member>, definition: &FleetD
     Run {
         members,
         progress: &(),
-        ready_limit: definition.ready_limit(),
+        ready_timeout: definition.ready_timeout(),
         is_cluster: definition.cluster.is_some(),
-        holder: "a test",
+        lock_holder: "a test",
     }
 }
 
@@ -210,7 +209,8 @@ impl State {
 
     fn is_serving(&self, name: &str) -> bool {
         let process = self.machines[name].process.as_ref();
-        process.is_some_and(|process| process.ready_in == 0 && !process.is_draining && !process.has_expired_keys)
+        process
+            .is_some_and(|process| process.polls_until_ready == 0 && !process.is_draining && !process.has_expired_keys)
     }
 
     fn lacks_journals(&self) -> bool {
@@ -228,7 +228,7 @@ impl State {
 
     fn start(&mut self, name: &str) {
         let started = self.tick();
-        if self.machines[name].greeting.is_some() {
+        if self.machines[name].listener_greeting.is_some() {
             self.violations.push(format!("{name} starts while a listener has its port"));
         }
         let machine = self.machines.get_mut(name).expect("a machine");
@@ -238,7 +238,7 @@ impl State {
             version: machine.version.clone().expect("an installed program"),
             started,
             address: advertised,
-            ready_in: POLLS_UNTIL_READY,
+            polls_until_ready: POLLS_UNTIL_READY,
             is_draining: false,
             has_expired_keys: false,
             may_create: !(machine.files.contains_key(DROP_IN) && machine.files.contains_key(CREATED)),
@@ -262,7 +262,7 @@ impl State {
 
     fn status(&self) -> ClusterStatus {
         let serving = self.machines.iter().enumerate().filter_map(|(index, (_, machine))| {
-            let process = machine.process.as_ref().filter(|process| process.ready_in == 0)?;
+            let process = machine.process.as_ref().filter(|process| process.polls_until_ready == 0)?;
             if matches!(machine.fault, Some(Fault::CannotJoin(_) | Fault::Unregistered)) {
                 return None;
             }
@@ -278,7 +278,7 @@ impl State {
             oldest_write_ms: self.oldest_write_ms,
             waits_for: self.awaited.clone(),
         });
-        ClusterStatus { controller, balanced: self.unbalanced_for == 0, shards: shards.collect(), brokers }
+        ClusterStatus { controller, balanced: self.polls_until_balanced == 0, shards: shards.collect(), brokers }
     }
 
     /// Machines are reached at their names.
@@ -288,8 +288,8 @@ impl State {
         }
         match self.machines.get(to) {
             None => ProbeResult::Failed("no route to host".to_owned()),
-            Some(Machine { greeting: None, process: None, .. }) => ProbeResult::Refused,
-            Some(machine) => ProbeResult::Connected { greeting: machine.greeting.clone().unwrap_or_default() },
+            Some(Machine { listener_greeting: None, process: None, .. }) => ProbeResult::Refused,
+            Some(machine) => ProbeResult::Connected { greeting: machine.listener_greeting.clone().unwrap_or_default() },
         }
     }
 
@@ -319,7 +319,7 @@ impl State {
             has_systemd: true,
             package_format: Some(PackageFormat::Deb),
             version: machine.version.clone(),
-            free_bytes: ["/usr/bin", "/var/cache"].map(|folder| (folder.to_owned(), free)).into(),
+            free_bytes_by_folder: ["/usr/bin", "/var/cache"].map(|folder| (folder.to_owned(), free)).into(),
             files,
             marks: machine.marks.clone(),
             has_needed_journal: machine.has_needed_journal,
@@ -328,10 +328,10 @@ impl State {
                 .map(|_| PEER_PORT)
                 .into_iter()
                 .collect(),
-            probe_port: machine.greeting.as_ref().map(|_| PEER_PORT),
+            temporary_listener_port: machine.listener_greeting.as_ref().map(|_| PEER_PORT),
             service: ServiceState {
                 is_enabled: machine.is_enabled,
-                is_active: process.is_some_and(|process| process.ready_in == 0),
+                is_active: process.is_some_and(|process| process.polls_until_ready == 0),
                 has_process: process.is_some(),
                 has_failed: machine.has_failed,
                 started: process.map(|process| time(process.started)).unwrap_or_default(),

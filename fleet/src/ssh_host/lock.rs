@@ -14,12 +14,11 @@ use super::{SHORT_TIMEOUT, SshHost, unreachable};
 use crate::host::{HostError, HostLock, HostResult};
 use crate::shell::Script;
 
-/// The interval of a lock's heartbeats. The host waits for four intervals before it releases the lock.
-const LOCK_INTERVAL: Duration = Duration::from_secs(15);
+/// The host waits for four intervals before it releases the lock.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// The capacity of the pipe for heartbeats. With one byte, the writer notices when the script's session starts to read.
 const HEARTBEAT_PIPE_BYTES: usize = 1;
-/// The exit status of `lock.sh` if another run has the lock.
-const LOCKED_BY_OTHER: u32 = 75;
+const LOCKED_BY_OTHER_EXIT_STATUS: u32 = 75;
 
 impl SshHost {
     /// Starts `lock.sh`, which holds the lock as long as heartbeats arrive on its input. Since that script does not return
@@ -50,7 +49,7 @@ impl SshHost {
 
     /// Explains why `lock.sh` has ended instead of holding the lock.
     fn lock_failure(&self, output: &CommandOutput) -> HostError {
-        if output.status != Some(LOCKED_BY_OTHER) {
+        if output.status != Some(LOCKED_BY_OTHER_EXIT_STATUS) {
             return self.failure(output);
         }
 
@@ -77,7 +76,7 @@ async fn send_heartbeats(mut pipe: DuplexStream, started: oneshot::Sender<()>) {
     let _ = started.send(());
 
     while pipe.write_all(b".").await.is_ok() {
-        sleep(LOCK_INTERVAL).await;
+        sleep(HEARTBEAT_INTERVAL).await;
     }
 }
 

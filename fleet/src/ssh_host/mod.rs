@@ -30,7 +30,7 @@ use crate::definition::DEFAULT_DATA;
 use crate::files::HostFile;
 use crate::host::{
     Balance, CheckReport, ConfigCheck, Host, HostError, HostLock, HostResult, LogLine, ProbeResult, ProbeTarget,
-    Readiness, SentBytes,
+    ProgressCallback, Readiness, ReportFile,
 };
 use crate::inspection::{Inspection, Mark};
 use crate::payload::Payload;
@@ -49,16 +49,15 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(240);
 const READINESS_INTERVAL: Duration = Duration::from_millis(200);
 /// For one connection to another host, with its greeting.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which a temporary listener ends by itself.
-const LISTENER_LIFETIME: Duration = Duration::from_secs(120);
+const TEMPORARY_LISTENER_LIFETIME: Duration = Duration::from_secs(120);
 /// Folder for files that are checked before they are written.
 const CHECK_FOLDER: &str = "/run/lockgate-fleet";
 
 pub(crate) struct SshHost {
     pub address: SshAddress,
     pub settings: SshSettings,
-    /// The settings with the jump host of `LOCKGATE_SSH`, which are tried before `settings`.
-    pub preferred_settings: Option<SshSettings>,
+    /// These are tried before `settings`.
+    pub default_jump_host_settings: Option<SshSettings>,
     /// URL with which commands on the host reach its broker.
     pub cluster_url: String,
     pub data_folder: String,
@@ -116,7 +115,7 @@ impl SshHost {
         Self {
             address,
             settings,
-            preferred_settings: None,
+            default_jump_host_settings: None,
             cluster_url,
             data_folder,
             setup: String::new(),
@@ -150,11 +149,11 @@ impl SshHost {
     }
 
     async fn open_session(&self) -> HostResult<SshSession> {
-        let Some(preferred) = &self.preferred_settings else {
+        let Some(jump_settings) = &self.default_jump_host_settings else {
             return SshSession::connect(&self.address, &self.settings).await.map_err(unreachable);
         };
 
-        let jump_error = match SshSession::connect(&self.address, preferred).await {
+        let jump_error = match SshSession::connect(&self.address, jump_settings).await {
             Ok(session) => return Ok(session),
             Err(error) => error,
         };
@@ -283,7 +282,7 @@ impl Host for SshHost {
         let asked_at = now();
         let report = self.run(script, empty(), SHORT_TIMEOUT).await?;
         let inspection = Inspection::parse(&report);
-        Ok(Inspection { clock_ahead_seconds: clock_ahead(inspection.time, asked_at, now()), ..inspection })
+        Ok(Inspection { clock_ahead_seconds: clock_ahead(inspection.host_unix_seconds, asked_at, now()), ..inspection })
     }
 
     async fn lock(&self, holder: &str) -> HostResult<HostLock> {
@@ -308,9 +307,9 @@ impl Host for SshHost {
         Ok(text.lines().filter_map(parse_addresses).collect())
     }
 
-    async fn listen(&self, bind: &str, greeting: &str) -> HostResult<bool> {
+    async fn try_listen(&self, bind: &str, greeting: &str) -> HostResult<bool> {
         let script = Script::new(include_str!("../scripts/listen.sh")).set("bind", bind).set("greeting", greeting);
-        let script = script.set("seconds", &LISTENER_LIFETIME.as_secs().to_string());
+        let script = script.set("seconds", &TEMPORARY_LISTENER_LIFETIME.as_secs().to_string());
         Ok(self.run(script, empty(), SHORT_TIMEOUT).await?.trim() == "yes")
     }
 
@@ -324,17 +323,17 @@ impl Host for SshHost {
         let script =
             Script::new(include_str!("../scripts/probe.sh")).set("seconds", &PROBE_TIMEOUT.as_secs().to_string());
         let mut lines = String::new();
-        for ProbeTarget { name, host, port, greets } in targets {
-            let greets = if *greets { "yes" } else { "no" };
-            lines.push_str(&format!("{name} {host} {port} {greets}\n"));
+        for ProbeTarget { name, host, port, sends_greeting } in targets {
+            let sends_greeting = if *sends_greeting { "yes" } else { "no" };
+            lines.push_str(&format!("{name} {host} {port} {sends_greeting}\n"));
         }
 
         let text = self.run(script, lines.as_bytes(), SHORT_TIMEOUT).await?;
         Ok(text.lines().filter_map(parse_probe).collect())
     }
 
-    async fn upload(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
-        self.upload_unless_present(payload, sent).await
+    async fn upload(&self, payload: &Payload, on_progress: ProgressCallback<'_>) -> HostResult {
+        self.upload_unless_present(payload, on_progress).await
     }
 
     async fn check(&self, check: ConfigCheck<'_>) -> HostResult<CheckReport> {
@@ -420,7 +419,7 @@ impl Host for SshHost {
         self.execute(script, empty(), SHORT_TIMEOUT).await
     }
 
-    async fn archive(&self, action: ArchiveAction, path: &str, ready_limit: Duration) -> HostResult<String> {
+    async fn archive(&self, action: ArchiveAction, path: &str, ready_timeout: Duration) -> HostResult<String> {
         let action = match action {
             ArchiveAction::Backup => "backup",
             ArchiveAction::Restore => "restore",
@@ -428,7 +427,7 @@ impl Host for SshHost {
         let script = Script::new(include_str!("../../../ansible/roles/broker/files/archive.sh"));
         let script = script.set("action", action).set("archive", path).set("data", &self.data_folder);
         // There is no time limit, because the folder can have any size.
-        self.run(script.set("seconds", &ready_limit.as_secs().to_string()), empty(), Duration::MAX).await
+        self.run(script.set("seconds", &ready_timeout.as_secs().to_string()), empty(), Duration::MAX).await
     }
 
     async fn readiness(&self, at_most: Duration) -> HostResult<Readiness> {
@@ -476,7 +475,7 @@ impl Host for SshHost {
         Ok(text.lines().filter_map(parse_log_line).collect())
     }
 
-    async fn report(&self) -> HostResult<Vec<(String, Vec<u8>)>> {
+    async fn report(&self) -> HostResult<Vec<ReportFile>> {
         let text = self.run(Script::new(include_str!("../scripts/report.sh")), empty(), CHECK_TIMEOUT).await?;
         Ok(text.lines().filter_map(parse_report_file).collect())
     }

@@ -8,15 +8,12 @@ use lockgate_ssh::CommandOutput;
 use serde::Deserialize;
 
 use super::PROBE_TIMEOUT;
-use crate::host::{LogLine, ProbeResult, Readiness};
+use crate::host::{LogLine, ProbeResult, Readiness, ReportFile};
 use crate::shell::own_output;
 
-/// The number of automatic restarts after which a starting broker counts as failed.
-const MAX_STARTS: u32 = 5;
-/// The exit status of a broker with an invalid configuration.
-const INVALID_CONFIG: &str = "64";
-/// The exit status with which the tool `timeout` reports that the time is up.
-const TIMED_OUT: &str = "124";
+const RESTARTS_UNTIL_FAILED: u32 = 5;
+const INVALID_CONFIG_EXIT_STATUS: &str = "64";
+const TIMEOUT_TOOL_EXIT_STATUS: &str = "124";
 
 /// Removes what the user's shell has printed, and the warnings of sudo. If the script has started, sudo has succeeded, so
 /// all of its messages are warnings.
@@ -45,9 +42,9 @@ pub(super) fn parse_addresses(line: &str) -> Option<(String, Vec<IpAddr>)> {
 }
 
 /// Reads a line of `report.sh`: the name of a file, and its content in base64.
-pub(super) fn parse_report_file(line: &str) -> Option<(String, Vec<u8>)> {
+pub(super) fn parse_report_file(line: &str) -> Option<ReportFile> {
     let (name, content) = line.split_once(' ')?;
-    Some((name.to_owned(), STANDARD.decode(content).ok()?))
+    Some(ReportFile { name: name.to_owned(), content: STANDARD.decode(content).ok()? })
 }
 
 /// The error of `cluster status --wait-balanced` without its prefix.
@@ -68,7 +65,7 @@ pub(super) fn parse_probe(line: &str) -> Option<(String, ProbeResult)> {
     let reason = text.rsplit(": ").next()?;
     let result = match status {
         "0" => ProbeResult::Connected { greeting: text.to_owned() },
-        TIMED_OUT => ProbeResult::Failed(format!("timed out after {} s", PROBE_TIMEOUT.as_secs())),
+        TIMEOUT_TOOL_EXIT_STATUS => ProbeResult::Failed(format!("timed out after {} s", PROBE_TIMEOUT.as_secs())),
         _ if reason == "Connection refused" => ProbeResult::Refused,
         _ => ProbeResult::Failed(reason.to_lowercase()),
     };
@@ -84,11 +81,11 @@ pub(super) fn parse_readiness(text: &str) -> Readiness {
 
     match unit_state {
         "active" if status_text.is_empty() || status_text == "ready" => Readiness::Ready,
-        "failed" if exit_status == INVALID_CONFIG => {
+        "failed" if exit_status == INVALID_CONFIG_EXIT_STATUS => {
             Readiness::Failed("the broker refuses its configuration".to_owned())
         }
         "failed" => Readiness::Failed(format!("the broker exited with status {exit_status}")),
-        _ if restarts >= MAX_STARTS => {
+        _ if restarts >= RESTARTS_UNTIL_FAILED => {
             Readiness::Failed(format!("the broker keeps exiting, last with status {exit_status}"))
         }
         _ if !status_text.is_empty() => Readiness::Waiting(status_text.to_owned()),
@@ -123,5 +120,5 @@ pub(super) fn parse_log_line(line: &str) -> Option<LogLine> {
         JournalText::Text(text) => text,
         JournalText::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
     };
-    Some(LogLine { time: entry.time.parse().ok()?, text, cursor: entry.cursor })
+    Some(LogLine { host_unix_micros: entry.time.parse().ok()?, text, cursor: entry.cursor })
 }

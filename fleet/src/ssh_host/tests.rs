@@ -45,7 +45,7 @@ fn parse_readiness_returns_reason_of_broker_or_service() {
 #[test]
 fn parse_log_line_accepts_text_and_bytes() {
     let line = |message: &str| format!("{{\"__REALTIME_TIMESTAMP\":\"5\",\"__CURSOR\":\"s=1\",\"MESSAGE\":{message}}}");
-    let expected = LogLine { time: 5, text: "ab".to_owned(), cursor: "s=1".to_owned() };
+    let expected = LogLine { host_unix_micros: 5, text: "ab".to_owned(), cursor: "s=1".to_owned() };
     assert_eq!(parse_log_line(&line("\"ab\"")), Some(expected.clone()));
     assert_eq!(parse_log_line(&line("[97,98]")), Some(expected));
 }
@@ -289,7 +289,7 @@ async fn upload_that_was_killed_before_its_chmod_becomes_executable() {
     let staged_path = "usr/bin/.lockgate-new";
     system.write(staged_path, str::from_utf8(payload.content()).expect("a script"));
 
-    system.host().upload(&payload, &|_, _| panic!("it is not sent again")).await.expect("an upload");
+    system.host().upload(&payload, &|_| panic!("it is not sent again")).await.expect("an upload");
 
     let metadata = std::fs::metadata(system.folder.path().join(staged_path)).expect("the staged program");
     assert_eq!(metadata.permissions().mode() & 0o777, 0o755);
@@ -300,7 +300,7 @@ async fn upload_that_arrives_damaged_is_refused() {
     let system = SimulatedSystem::new("sh");
     let mut payload = program("1.0.0");
     payload.sha256 = "0".repeat(64);
-    let error = system.host().upload(&payload, &|_, _| ()).await.expect_err("a wrong checksum").to_string();
+    let error = system.host().upload(&payload, &|_| ()).await.expect_err("a wrong checksum").to_string();
     assert!(error.contains("is incomplete"), "{error}");
     assert_eq!(system.files(), Vec::<String>::new());
 }
@@ -331,7 +331,8 @@ async fn report_has_names_of_variables_and_no_line_of_their_values() {
     let system = SimulatedSystem::new("sh");
     let key = "-----BEGIN PRIVATE KEY-----\nMIIEhunter2\nhunter2=inside\nAhunter2==\n-----END PRIVATE KEY-----";
     system.write("etc/lockgate/environment", &format!("KEY=\"{key}\"\nBhunter2==\nOTHER=\"hunter2\"\n"));
-    let report: BTreeMap<_, _> = system.host().report().await.expect("a report").into_iter().collect();
+    let report: BTreeMap<_, _> =
+        system.host().report().await.expect("a report").into_iter().map(|file| (file.name, file.content)).collect();
     assert_eq!(String::from_utf8_lossy(&report["environment-names.txt"]), "KEY\nOTHER\n");
     assert!(report.values().all(|content| !String::from_utf8_lossy(content).contains("hunter2")));
 }
@@ -355,7 +356,7 @@ async fn inspect_reports_what_restricts_the_service() {
         has_own_unit: false,
         overrides: ["Environment", "ProtectHome"].map(str::to_owned).into(),
         first_unprivileged_port: 80,
-        real_data: Some("/home/a/data".to_owned()),
+        resolved_data_folder: Some("/home/a/data".to_owned()),
         closed_folder: Some("/home/a".to_owned()),
     };
     assert_eq!(host.inspect().await.expect("an inspection").sandbox, expected);
@@ -371,9 +372,9 @@ async fn probe_tells_listeners_and_closed_ports_apart() {
     closed.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let ports =
         [("a", greeter.local_addr(), true), ("b", silent.local_addr(), false), ("c", closed.local_addr(), true)];
-    let targets = ports.map(|(name, address, greets)| {
+    let targets = ports.map(|(name, address, sends_greeting)| {
         let port = address.expect("an address").port();
-        ProbeTarget { name: name.to_owned(), host: "127.0.0.1".to_owned(), port, greets }
+        ProbeTarget { name: name.to_owned(), host: "127.0.0.1".to_owned(), port, sends_greeting }
     });
     let greeting = tokio::spawn(async move {
         while let Ok((mut stream, _)) = greeter.accept().await {

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, ReadBuf, empty};
 
 use super::{LONG_TIMEOUT, SHORT_TIMEOUT, SshHost};
-use crate::host::{HostResult, SentBytes};
+use crate::host::{HostResult, ProgressCallback, UploadProgress};
 use crate::payload::{Payload, PayloadKind};
 use crate::shell::Script;
 
@@ -22,7 +22,11 @@ pub(super) fn upload_target(payload: &Payload) -> String {
 }
 
 impl SshHost {
-    pub(super) async fn upload_unless_present(&self, payload: &Payload, sent: SentBytes<'_>) -> HostResult {
+    pub(super) async fn upload_unless_present(
+        &self,
+        payload: &Payload,
+        on_progress: ProgressCallback<'_>,
+    ) -> HostResult {
         let target = upload_target(payload);
         let mode = if payload.is_package() { "644" } else { "755" };
         let checksum_script =
@@ -33,21 +37,20 @@ impl SshHost {
             return Ok(());
         }
 
-        let packed = if payload.is_package() { "no" } else { "yes" };
-        let script = Script::new(include_str!("../scripts/upload.sh")).set("target", &target).set("packed", packed);
-        let input = CountedBytes { content: payload.upload().await, position: 0, sent };
+        let is_gzipped = if payload.is_package() { "no" } else { "yes" };
+        let script = Script::new(include_str!("../scripts/upload.sh")).set("target", &target).set("packed", is_gzipped);
+        let input = ReaderWithProgress { content: payload.bytes_to_upload().await, position: 0, on_progress };
         self.execute(script.set("mode", mode).set("sha256", &payload.sha256), input, LONG_TIMEOUT).await
     }
 }
 
-/// A reader of an upload's content that reports its progress to the callback `sent`.
-struct CountedBytes<'a> {
+struct ReaderWithProgress<'a> {
     content: Arc<[u8]>,
     position: usize,
-    sent: SentBytes<'a>,
+    on_progress: ProgressCallback<'a>,
 }
 
-impl AsyncRead for CountedBytes<'_> {
+impl AsyncRead for ReaderWithProgress<'_> {
     fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
         let end = self.content.len().min(self.position + buffer.remaining());
         buffer.put_slice(&self.content[self.position..end]);
@@ -56,7 +59,7 @@ impl AsyncRead for CountedBytes<'_> {
         let total = self.content.len();
         let percent = |position: usize| position * 100 / total.max(1);
         if percent(end) > percent(self.position) {
-            (self.sent)(end as u64, total as u64);
+            (self.on_progress)(UploadProgress { sent_bytes: end as u64, total_bytes: total as u64 });
         }
         self.position = end;
         Poll::Ready(Ok(()))

@@ -10,13 +10,14 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use crate::stream::CloseOnDrop;
 
 /// The most output that is kept of one command, so that a mistake such as reading a device cannot use up all memory.
-const OUTPUT_BYTES: usize = 512 << 20;
+const MAX_OUTPUT_BYTES: usize = 512 << 20;
 
 /// Input is sent in pieces of this size: the largest that fits into one packet.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// The type of extended data that carries the standard error (`SSH_EXTENDED_DATA_STDERR`).
-const STDERR_DATA: u32 = 1;
+const SSH_EXTENDED_DATA_STDERR: u32 = 1;
+/// From the reply, [`receive`] learns whether the server refuses the command.
+const WANT_REPLY: bool = true;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandOutput {
@@ -42,8 +43,7 @@ pub(crate) async fn run(
 ) -> Result<CommandOutput, CommandProblem> {
     let (read_half, write_half) = channel.split();
     let writer = CloseOnDrop::new(write_half);
-    // `true` requests a reply, from which `receive` learns whether the server refuses the command.
-    writer.channel().exec(true, command).await.map_err(|_| CommandProblem::Disconnected)?;
+    writer.channel().exec(WANT_REPLY, command).await.map_err(|_| CommandProblem::Disconnected)?;
 
     let mut receive_output = pin!(receive(read_half));
     {
@@ -81,7 +81,7 @@ async fn receive(mut messages: ChannelReadHalf) -> Result<CommandOutput, Command
     while let Some(message) = messages.wait().await {
         match message {
             ChannelMsg::Data { data } => output.stdout.extend_from_slice(&data),
-            ChannelMsg::ExtendedData { data, ext: STDERR_DATA } => output.stderr.extend_from_slice(&data),
+            ChannelMsg::ExtendedData { data, ext: SSH_EXTENDED_DATA_STDERR } => output.stderr.extend_from_slice(&data),
             ChannelMsg::ExitStatus { exit_status } => {
                 output.status = Some(exit_status);
                 has_exited = true;
@@ -92,7 +92,7 @@ async fn receive(mut messages: ChannelReadHalf) -> Result<CommandOutput, Command
             _ => {}
         }
 
-        if output.stdout.len() + output.stderr.len() > OUTPUT_BYTES {
+        if output.stdout.len() + output.stderr.len() > MAX_OUTPUT_BYTES {
             return Err(CommandProblem::TooMuchOutput);
         }
     }

@@ -65,8 +65,8 @@ pub(crate) struct HostConfig {
     pub(crate) new_host_keys: NewHostKeys,
     pub(crate) hash_known_hosts: bool,
     pub(crate) connect_timeout: Option<Duration>,
-    pub(crate) keep_alive: Option<Duration>,
-    pub(crate) keep_alive_count: Option<usize>,
+    pub(crate) keep_alive_interval: Option<Duration>,
+    pub(crate) max_unanswered_keep_alives: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,8 +236,8 @@ impl<'a> Lines<'a> {
             },
             hash_known_hosts: self.is_enabled("hashknownhosts"),
             connect_timeout: self.seconds("connecttimeout"),
-            keep_alive: self.seconds("serveraliveinterval"),
-            keep_alive_count: self.first("serveralivecountmax").and_then(|count| count.parse().ok()),
+            keep_alive_interval: self.seconds("serveraliveinterval"),
+            max_unanswered_keep_alives: self.first("serveralivecountmax").and_then(|count| count.parse().ok()),
         })
     }
 
@@ -428,8 +428,8 @@ mod tests {
             new_host_keys: NewHostKeys::Add,
             hash_known_hosts: false,
             connect_timeout: Some(Duration::from_secs(9)),
-            keep_alive: Some(Duration::from_secs(7)),
-            keep_alive_count: None,
+            keep_alive_interval: Some(Duration::from_secs(7)),
+            max_unanswered_keep_alives: None,
         };
         assert_eq!(found, expected);
     }

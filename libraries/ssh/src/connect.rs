@@ -2,14 +2,13 @@
 //!
 //! 1. Read the host's config, its known keys and the user's keys.
 //! 2. Reach the host's SSH port through a jump host, through a proxy command, or by TCP.
-//! 3. Run the handshake, during which russh calls [`Events`] to check the host's key.
+//! 3. Run the handshake, during which russh calls [`EventHandler`] to check the host's key.
 //! 4. Log in.
 //!
 //! A jump host is connected by the same steps, recursively. `jump_chain` lists the jump hosts that this recursion has
 //! entered so far, so that a loop is detected. It is empty for the final host.
 //!
-//! A [`Connection`] is only the shared state of a link, which exists before the handshake. The *settings* come from the
-//! caller, the *config* from `~/.ssh/config`.
+//! The *settings* come from the caller, the *config* from `~/.ssh/config`.
 
 use std::borrow::Cow;
 use std::io::ErrorKind;
@@ -42,32 +41,30 @@ use crate::transport::{Transport, WRITE_TIMEOUT, WatchedTransport};
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Idle time after which a keep-alive message is sent. Firewalls drop idle connections after some minutes.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Unanswered keep-alive messages after which the connection counts as lost.
-const KEEP_ALIVE_COUNT: usize = 3;
+const MAX_UNANSWERED_KEEP_ALIVES: usize = 3;
 
 /// Time for the end of a connection to be noticed after the server has refused a login.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The state of a connection that its [`Link`] shares with its event handler, [`Events`].
-pub(crate) struct Connection {
+/// A [`Link`] shares this with its [`EventHandler`], which needs it before the link exists.
+pub(crate) struct ConnectionState {
     /// The address as it was given, for messages.
     pub(crate) host: String,
     check: HostKeyCheck,
     /// The host's key, or why it was refused. Set during the handshake.
     host_key: OnceLock<Result<PublicKey, SshError>>,
-    /// Why the connection has ended.
-    end: Mutex<Option<String>>,
+    end_reason: Mutex<Option<String>>,
     /// The messages and exit status of the `ProxyCommand`, if one is used.
     proxy: Option<ProxyReport>,
 }
 
-impl Connection {
+impl ConnectionState {
     /// The error to report after the connection was lost.
     pub(crate) fn lost(&self) -> SshError {
-        let reason = match &*self.end.lock() {
-            Some(end) => format!(": {end}"),
+        let reason = match &*self.end_reason.lock() {
+            Some(end_reason) => format!(": {end_reason}"),
             None => String::new(),
         };
         let messages = self.proxy.as_ref().map(ProxyReport::messages).unwrap_or_default();
@@ -103,9 +100,9 @@ impl Connection {
     }
 }
 
-pub(crate) struct Events(Arc<Connection>);
+pub(crate) struct EventHandler(Arc<ConnectionState>);
 
-impl client::Handler for Events {
+impl client::Handler for EventHandler {
     type Error = russh::Error;
 
     async fn check_server_key(&mut self, presented: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {
@@ -116,13 +113,13 @@ impl client::Handler for Events {
         Ok(is_accepted)
     }
 
-    async fn disconnected(&mut self, end: DisconnectReason<russh::Error>) -> Result<(), russh::Error> {
-        let (message, result) = match end {
+    async fn disconnected(&mut self, end_reason: DisconnectReason<russh::Error>) -> Result<(), russh::Error> {
+        let (message, result) = match end_reason {
             DisconnectReason::ReceivedDisconnect(info) => (info.message, Ok(())),
             DisconnectReason::Error(error) => (reason(&error), Err(error)),
         };
         let Self(connection) = self;
-        *connection.end.lock() = if message.is_empty() { None } else { Some(message) };
+        *connection.end_reason.lock() = if message.is_empty() { None } else { Some(message) };
         result
     }
 }
@@ -168,14 +165,15 @@ pub(crate) async fn link(
     // Step 2: reach the SSH port.
     let jump_host = jump_host(settings, &config, jump_chain).await?;
     let (stream, proxy) = open_transport(&host, &config, jump_host.as_deref(), step_timeout).await?;
-    let connection = Arc::new(Connection { host, check, host_key: OnceLock::new(), end: Mutex::new(None), proxy });
+    let connection =
+        Arc::new(ConnectionState { host, check, host_key: OnceLock::new(), end_reason: Mutex::new(None), proxy });
 
     // Step 3: the handshake. The watched stream fails unless `is_logged_in` is set in time. Otherwise russh would keep
     // reading from a silent host.
     let is_logged_in = Arc::new(AtomicBool::new(false));
     let handshake_and_login_time = step_timeout * 2 + DISCONNECT_TIMEOUT;
     let stream = WatchedTransport::new(stream, WRITE_TIMEOUT, handshake_and_login_time, is_logged_in.clone());
-    let handshake = client::connect_stream(russh_config, stream, Events(connection.clone()));
+    let handshake = client::connect_stream(russh_config, stream, EventHandler(connection.clone()));
     let handshake_result = tokio::time::timeout(step_timeout, handshake).await;
 
     // If the host key was refused, report that rather than the handshake error that it caused.
@@ -203,7 +201,7 @@ pub(crate) async fn link(
         host_name,
         host_key,
         step_timeout,
-        commands: AtomicUsize::new(0),
+        running_command_count: AtomicUsize::new(0),
         _jump_host: jump_host,
     })
 }
@@ -293,8 +291,8 @@ fn library_config(config: &HostConfig, check: &HostKeyCheck) -> client::Config {
         host_key_certificates: check.certificate_algorithms().into(),
         ..Preferred::DEFAULT
     };
-    library_config.keepalive_interval = Some(config.keep_alive.unwrap_or(KEEP_ALIVE));
-    library_config.keepalive_max = config.keep_alive_count.unwrap_or(KEEP_ALIVE_COUNT);
+    library_config.keepalive_interval = Some(config.keep_alive_interval.unwrap_or(KEEP_ALIVE_INTERVAL));
+    library_config.keepalive_max = config.max_unanswered_keep_alives.unwrap_or(MAX_UNANSWERED_KEEP_ALIVES);
     library_config
 }
 
@@ -339,7 +337,12 @@ fn handshake_problem(host: &str, error: &russh::Error) -> SshError {
     }
 }
 
-async fn log_in(handle: &mut Handle<Events>, user: &str, keys: &Keys, connection: &Connection) -> Result<(), SshError> {
+async fn log_in(
+    handle: &mut Handle<EventHandler>,
+    user: &str,
+    keys: &Keys,
+    connection: &ConnectionState,
+) -> Result<(), SshError> {
     let mut login = Login::new(handle, user);
     let attempt = login.run(keys).await;
     let explanation = login.explanation();
@@ -350,9 +353,9 @@ async fn log_in(handle: &mut Handle<Events>, user: &str, keys: &Keys, connection
         Attempt::Accepted => Ok(()),
         Attempt::Refused => Err(SshError::Login(format!("{host} refuses the login{of_user}. {explanation}"))),
         Attempt::Disconnected => {
-            // Wait for the connection's task to finish: it stores the reason in `connection.end`.
+            // Wait for the connection's task to finish: it stores the reason in `connection.end_reason`.
             let _ = tokio::time::timeout(DISCONNECT_TIMEOUT, handle).await;
-            let reason = connection.end.lock().clone().unwrap_or_else(|| "closed by the host".to_owned());
+            let reason = connection.end_reason.lock().clone().unwrap_or_else(|| "closed by the host".to_owned());
             Err(SshError::Login(format!(
                 "{host} closed the connection during the login{of_user}: {reason}. {explanation}"
             )))

@@ -25,7 +25,7 @@ pub(crate) struct JumpHost {
     address: SshAddress,
     settings: SshSettings,
     /// The other jump hosts that are reached through this one.
-    behind: Vec<SshAddress>,
+    jump_chain: Vec<SshAddress>,
     session: OnceCell<Result<SshSession, SshError>>,
 }
 
@@ -34,18 +34,18 @@ impl JumpHost {
     pub(crate) async fn connect(
         address: &SshAddress,
         settings: &SshSettings,
-        behind: &[SshAddress],
+        jump_chain: &[SshAddress],
     ) -> Result<Arc<Self>, SshError> {
-        if behind.contains(address) || behind.len() >= MAX_JUMP_HOSTS {
-            let way: Vec<_> = behind.iter().chain([address]).map(ToString::to_string).collect();
+        if jump_chain.contains(address) || jump_chain.len() >= MAX_JUMP_HOSTS {
+            let way: Vec<_> = jump_chain.iter().chain([address]).map(ToString::to_string).collect();
             return Err(SshError::Settings(format!(
                 "the jump hosts form a loop: {}. Set `ProxyJump none` for the one that is reached directly",
                 way.join(" through ")
             )));
         }
 
-        let jump_host = Self::shared(address, settings, behind);
-        let mut chain = behind.to_vec();
+        let jump_host = Self::shared(address, settings, jump_chain);
+        let mut chain = jump_chain.to_vec();
         chain.push(address.clone());
         // The future is boxed, because the way to a jump host may lead through others.
         match jump_host.session.get_or_init(|| Box::pin(connect::connect(address, settings, &chain))).await {
@@ -55,7 +55,7 @@ impl JumpHost {
     }
 
     /// Finds a usable jump host with the same settings, or registers a new one that is not connected yet.
-    fn shared(address: &SshAddress, settings: &SshSettings, behind: &[SshAddress]) -> Arc<Self> {
+    fn shared(address: &SshAddress, settings: &SshSettings, jump_chain: &[SshAddress]) -> Arc<Self> {
         let runtime = Handle::current().id();
         let mut all = JUMP_HOSTS.lock();
         all.retain(|jump_host| jump_host.strong_count() > 0);
@@ -65,7 +65,7 @@ impl JumpHost {
                 && jump_host.runtime == runtime
                 && jump_host.address == *address
                 && jump_host.settings == *settings
-                && jump_host.behind == behind
+                && jump_host.jump_chain == jump_chain
             {
                 return jump_host;
             }
@@ -73,8 +73,8 @@ impl JumpHost {
 
         let address = address.clone();
         let settings = settings.clone();
-        let behind = behind.to_vec();
-        let jump_host = Arc::new(Self { runtime, address, settings, behind, session: OnceCell::new() });
+        let jump_chain = jump_chain.to_vec();
+        let jump_host = Arc::new(Self { runtime, address, settings, jump_chain, session: OnceCell::new() });
         all.push(Arc::downgrade(&jump_host));
         jump_host
     }

@@ -24,9 +24,8 @@ pub(crate) enum KeyProblem {
     PublicKey,
     #[error("is truncated or damaged; copy the whole text, from -----BEGIN to the end of the -----END line")]
     Damaged,
-    /// Holds the public key, if the format stores it unencrypted.
     #[error("is encrypted: set its passphrase, or add the key to the SSH agent with `ssh-add`")]
-    Encrypted(Option<Box<PublicKey>>),
+    Encrypted { public_key: Option<Box<PublicKey>> },
     #[error("belongs to a security key: add it to the SSH agent with `ssh-add`")]
     SecurityKey(Box<PublicKey>),
     #[error("is encrypted, and the passphrase is wrong")]
@@ -41,7 +40,7 @@ impl KeyProblem {
     /// The public part of a key that cannot be used itself, but that an agent may have.
     pub(crate) fn public_key(&self) -> Option<&PublicKey> {
         match self {
-            Self::Encrypted(key) => key.as_deref(),
+            Self::Encrypted { public_key } => public_key.as_deref(),
             Self::SecurityKey(key) => Some(key),
             _ => None,
         }
@@ -78,7 +77,7 @@ pub(crate) fn read(text: &str, passphrase: Option<&Secret>) -> Result<PrivateKey
         if text.contains("\nEncryption: none") {
             return decode(text);
         }
-        let passphrase = passphrase.ok_or(KeyProblem::Encrypted(None))?;
+        let passphrase = passphrase.ok_or(KeyProblem::Encrypted { public_key: None })?;
         return decrypt(text, passphrase);
     }
 
@@ -89,7 +88,7 @@ pub(crate) fn read(text: &str, passphrase: Option<&Secret>) -> Result<PrivateKey
     match (protection(block)?, passphrase) {
         (Protection::Unencrypted, _) => decode(&standard_text),
         (Protection::Encrypted { .. }, Some(passphrase)) => decrypt(&standard_text, passphrase),
-        (Protection::Encrypted { public_key }, None) => Err(KeyProblem::Encrypted(public_key)),
+        (Protection::Encrypted { public_key }, None) => Err(KeyProblem::Encrypted { public_key }),
     }
 }
 
@@ -244,7 +243,7 @@ mod tests {
             let found = read(&text, Some(&passphrase)).unwrap_or_else(|problem| panic!("{problem}: {text}"));
             assert_eq!(found.public_key().key_data(), key.public_key().key_data());
             assert_eq!(read(&text, Some(&Secret::new("other"))), Err(KeyProblem::WrongPassphrase));
-            assert!(matches!(read(&text, None), Err(KeyProblem::Encrypted(_))));
+            assert!(matches!(read(&text, None), Err(KeyProblem::Encrypted { .. })));
         }
         assert!(read(&encrypted[1], Some(&Secret::new("hunter2\r\n"))).is_ok());
         let problem = read(&encrypted[0], Some(&Secret::new(""))).expect_err("encrypted");

@@ -41,7 +41,7 @@ const WATCHDOG: &str = r#"read -r line; kill -s HUP "$1"
 for n in 1 2 3 4 5 6 7 8 9 10; do sleep 0.1; kill -s 0 "$1" || exit; done; kill -s KILL "$1""#;
 
 /// Exit statuses of a shell that cannot run or find a program.
-const NOT_STARTED: [i32; 2] = [126, 127];
+const NOT_STARTED_EXIT_STATUSES: [i32; 2] = [126, 127];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProxyCommand {
@@ -80,8 +80,7 @@ impl ProgramStatus {
 /// The connection through the program, which ends when this is dropped.
 pub(crate) struct ProxyStream {
     inner: Box<dyn Transport>,
-    /// Dropping this sender stops the program.
-    _in_use: oneshot::Sender<()>,
+    _stop_on_drop: oneshot::Sender<()>,
 }
 
 struct ProxyProcess {
@@ -91,8 +90,12 @@ struct ProxyProcess {
 }
 
 impl ProxyCommand {
-    /// Starts the program. With `ProxyUseFdpass`, it has to return its socket within `limit`.
-    pub(crate) async fn start(&self, host: &str, limit: Duration) -> Result<(ProxyStream, ProxyReport), SshError> {
+    /// Starts the program. With `ProxyUseFdpass`, it has to return its socket within `socket_timeout`.
+    pub(crate) async fn start(
+        &self,
+        host: &str,
+        socket_timeout: Duration,
+    ) -> Result<(ProxyStream, ProxyReport), SshError> {
         let shell = std::env::var("SHELL").ok().filter(|shell| !shell.is_empty()).unwrap_or("/bin/sh".to_owned());
         let problem =
             |error| SshError::Settings(format!("the ProxyCommand for {host} cannot be started with {shell}: {error}"));
@@ -103,7 +106,7 @@ impl ProxyCommand {
 
         let inner: Box<dyn Transport> = match fdpass_socket {
             None => Box::new(tokio::io::join(output.expect("both are piped"), input.expect("both are piped"))),
-            Some(socket) => match timeout(limit, receive_socket(&socket)).await {
+            Some(socket) => match timeout(socket_timeout, receive_socket(&socket)).await {
                 Ok(Ok(stream)) => Box::new(stream),
                 Ok(Err(_)) | Err(_) => {
                     drop(stop_on_drop);
@@ -111,7 +114,7 @@ impl ProxyCommand {
                 }
             },
         };
-        Ok((ProxyStream { inner, _in_use: stop_on_drop }, report))
+        Ok((ProxyStream { inner, _stop_on_drop: stop_on_drop }, report))
     }
 
     /// Runs the command line in `shell`.
@@ -257,7 +260,7 @@ impl ProxyReport {
         let message =
             format!("cannot connect over SSH to {host}: its ProxyCommand {event}{status_text}{}", self.messages());
         match failure_code {
-            Some(code) if NOT_STARTED.contains(&code) => SshError::Settings(message),
+            Some(code) if NOT_STARTED_EXIT_STATUSES.contains(&code) => SshError::Settings(message),
             _ => SshError::Unreachable(message),
         }
     }

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::address::SshAddress;
 use crate::command::{self, CommandOutput, CommandProblem};
-use crate::connect::{self, Connection, Events};
+use crate::connect::{self, ConnectionState, EventHandler};
 use crate::error::SshError;
 use crate::jump_host::JumpHost;
 use crate::limits::CONNECTIONS_PER_HOST;
@@ -52,7 +52,7 @@ pub struct SshSession {
     /// Including the first one.
     links: Mutex<Vec<Arc<Link>>>,
     /// Locked while a link is added, so that only one is added at a time.
-    adding: tokio::sync::Mutex<AddingLinks>,
+    adding_links: tokio::sync::Mutex<AddingLinks>,
     address: SshAddress,
     settings: SshSettings,
     slots: Semaphore,
@@ -66,20 +66,19 @@ unsafe impl Send for SshSession {}
 unsafe impl Sync for SshSession {}
 
 fn _fields_are_send_and_sync(session: SshSession) -> impl Send + Sync {
-    let SshSession { first, links, adding, address, settings, slots, command_ended } = session;
-    (first, links, adding, address, settings, slots, command_ended)
+    let SshSession { first, links, adding_links, address, settings, slots, command_ended } = session;
+    (first, links, adding_links, address, settings, slots, command_ended)
 }
 
 /// One SSH connection that is logged in.
 pub(crate) struct Link {
-    pub(crate) handle: Arc<Handle<Events>>,
-    pub(crate) connection: Arc<Connection>,
+    pub(crate) handle: Arc<Handle<EventHandler>>,
+    pub(crate) connection: Arc<ConnectionState>,
     pub(crate) host_name: Option<String>,
     pub(crate) host_key: String,
     /// The time limit for opening a tunnel.
     pub(crate) step_timeout: Duration,
-    /// The number of commands that are running.
-    pub(crate) commands: AtomicUsize,
+    pub(crate) running_command_count: AtomicUsize,
     /// The jump host that carries this connection.
     pub(crate) _jump_host: Option<Arc<JumpHost>>,
 }
@@ -102,7 +101,7 @@ enum ChannelAnswer {
     Refused(ChannelOpenFailure),
 }
 
-/// A guard for a command that is counted in [`Link::commands`]. Dropping it lowers the count and wakes waiting commands.
+/// A guard for a command that is counted in [`Link::running_command_count`]. Dropping it lowers the count and wakes waiting commands.
 struct RunningCommand<'a> {
     link: Arc<Link>,
     ended: &'a Notify,
@@ -110,7 +109,7 @@ struct RunningCommand<'a> {
 
 impl Drop for RunningCommand<'_> {
     fn drop(&mut self) {
-        self.link.commands.fetch_sub(1, Ordering::AcqRel);
+        self.link.running_command_count.fetch_sub(1, Ordering::AcqRel);
         self.ended.notify_waiters();
     }
 }
@@ -138,7 +137,7 @@ impl SshSession {
         Self {
             links: Mutex::new(vec![first.clone()]),
             first,
-            adding: tokio::sync::Mutex::new(AddingLinks::Allowed),
+            adding_links: tokio::sync::Mutex::new(AddingLinks::Allowed),
             address: address.clone(),
             settings,
             slots: Semaphore::new(PARALLEL_COMMANDS),
@@ -201,7 +200,7 @@ impl SshSession {
             let time_waited = first_refused_at.get_or_insert_with(Instant::now).elapsed();
 
             // Another link only helps if running commands are the cause of the refusal.
-            let all_are_busy = links.iter().all(|link| link.commands.load(Ordering::Acquire) > 0);
+            let all_are_busy = links.iter().all(|link| link.running_command_count.load(Ordering::Acquire) > 0);
             if all_are_busy && time_waited >= RETRY_INTERVAL {
                 let has_new_link = self.add_link(links.len()).await;
                 if has_new_link {
@@ -224,18 +223,18 @@ impl SshSession {
             return Err(closed_link.connection.lost());
         }
 
-        links.sort_by_cached_key(|link| link.commands.load(Ordering::Acquire));
+        links.sort_by_cached_key(|link| link.running_command_count.load(Ordering::Acquire));
         Ok(links)
     }
 
     /// Counts a command as running on `link`, until the result is dropped.
     fn count_command_on(&self, link: &Arc<Link>) -> RunningCommand<'_> {
-        link.commands.fetch_add(1, Ordering::AcqRel);
+        link.running_command_count.fetch_add(1, Ordering::AcqRel);
         RunningCommand { link: link.clone(), ended: &self.command_ended }
     }
 
     async fn refusal_error(&self, reason: ChannelOpenFailure) -> SshError {
-        let link_failure = match &*self.adding.lock().await {
+        let link_failure = match &*self.adding_links.lock().await {
             AddingLinks::Allowed => String::new(),
             AddingLinks::Failed(error) => format!(". Another connection failed: {error}"),
         };
@@ -249,17 +248,17 @@ impl SshSession {
     /// Adds a link, unless another command has just done so. Returns whether there are now more links than the
     /// `known_count` that the caller has seen.
     async fn add_link(&self, known_count: usize) -> bool {
-        let mut adding = self.adding.lock().await;
+        let mut adding_links = self.adding_links.lock().await;
         let is_still_needed = self.links.lock().len() == known_count;
-        let is_allowed = known_count < CONNECTIONS_PER_HOST && matches!(*adding, AddingLinks::Allowed);
+        let is_allowed = known_count < CONNECTIONS_PER_HOST && matches!(*adding_links, AddingLinks::Allowed);
         if is_still_needed && is_allowed {
             match connect::link(&self.address, &self.settings, NO_JUMP_CHAIN).await {
                 Ok(link) if link.host_key == self.first.host_key => self.links.lock().push(Arc::new(link)),
                 Ok(_) => {
                     let error = SshError::HostKey("it reached a machine with another host key".to_owned());
-                    *adding = AddingLinks::Failed(error);
+                    *adding_links = AddingLinks::Failed(error);
                 }
-                Err(error) => *adding = AddingLinks::Failed(error),
+                Err(error) => *adding_links = AddingLinks::Failed(error),
             }
         }
         self.links.lock().len() > known_count
@@ -296,8 +295,10 @@ impl Link {
         let handle = self.handle.clone();
         let target_host = host.to_owned();
         let opening = self.open(async move {
-            // The last two arguments are the originator's address. The server only logs it, so any value will do.
-            handle.channel_open_direct_tcpip(target_host, u32::from(port), "127.0.0.1", 0).await
+            // The server only logs the originator, so any value will do.
+            let originator_address = "127.0.0.1";
+            let originator_port = 0;
+            handle.channel_open_direct_tcpip(target_host, u32::from(port), originator_address, originator_port).await
         });
 
         let via = &self.connection.host;

@@ -19,13 +19,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// How many bytes a stream holds for a slow reader. Beyond that, the library stalls all streams of the connection, so it
 /// has to be more than Kafka's clients request at once (`fetch.max.bytes` is 50 MiB).
-const BUFFERED_BYTES: usize = 64 << 20;
+const MAX_BUFFERED_BYTES: usize = 64 << 20;
 
 /// A TCP connection that the host makes for us. Closed when dropped.
 pub struct SshStream {
     incoming: UnboundedReceiver<Incoming>,
-    /// Data that was received, but not read yet.
-    rest: Option<Data>,
+    unread: Option<Data>,
     /// How the incoming data has ended, once the reader has reached that point.
     end: Option<End>,
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,
@@ -41,7 +40,7 @@ enum CloseSignal {
 
 struct Data {
     bytes: Bytes,
-    /// The share of [`BUFFERED_BYTES`] that the bytes take until they have been read.
+    /// The share of [`MAX_BUFFERED_BYTES`] that the bytes take until they have been read.
     _space: OwnedSemaphorePermit,
 }
 
@@ -70,7 +69,7 @@ impl SshStream {
             drop(closed_sender);
             let _ = write_half.close().await;
         });
-        Self { incoming, rest: None, end: None, writer, closed: CloseSignal::Pending(closed) }
+        Self { incoming, unread: None, end: None, writer, closed: CloseSignal::Pending(closed) }
     }
 
     /// Fails once the channel has ended. Until then, registers the task to be woken when it ends.
@@ -88,7 +87,7 @@ impl SshStream {
 
 /// Queues the channel's data for the stream, until the channel ends or the stream is dropped, which closes `queue`.
 async fn receive(mut channel: ChannelReadHalf, queue: &UnboundedSender<Incoming>) {
-    let space = Arc::new(Semaphore::new(BUFFERED_BYTES));
+    let space = Arc::new(Semaphore::new(MAX_BUFFERED_BYTES));
     let mut has_seen_eof = false;
     loop {
         let message = tokio::select! {
@@ -129,12 +128,12 @@ async fn receive(mut channel: ChannelReadHalf, queue: &UnboundedSender<Incoming>
 impl AsyncRead for SshStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         loop {
-            if let Some(rest) = &mut self.rest {
-                let size = rest.bytes.len().min(buf.remaining());
-                buf.put_slice(&rest.bytes[..size]);
-                rest.bytes.advance(size);
-                if rest.bytes.is_empty() {
-                    self.rest = None;
+            if let Some(unread) = &mut self.unread {
+                let size = unread.bytes.len().min(buf.remaining());
+                buf.put_slice(&unread.bytes[..size]);
+                unread.bytes.advance(size);
+                if unread.bytes.is_empty() {
+                    self.unread = None;
                 }
                 return Poll::Ready(Ok(()));
             }
@@ -151,7 +150,7 @@ impl AsyncRead for SshStream {
             match ready!(self.incoming.poll_recv(cx)) {
                 // Skip an empty packet, because a read of zero bytes would signal the end of the stream.
                 Some(Incoming::Data(data)) if data.bytes.is_empty() => {}
-                Some(Incoming::Data(data)) => self.rest = Some(data),
+                Some(Incoming::Data(data)) => self.unread = Some(data),
                 Some(Incoming::End(end)) => self.end = Some(end),
                 None => self.end = Some(End::Lost),
             }

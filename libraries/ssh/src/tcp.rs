@@ -10,22 +10,27 @@ use tokio::time::timeout;
 use crate::config::{AddressFamily, HostConfig};
 use crate::error::SshError;
 
-/// Resolves the host name and tries its addresses in turn, each with its own time `limit`. `host` is only for messages.
-pub(crate) async fn connect(host: &str, config: &HostConfig, limit: Duration) -> Result<TcpStream, SshError> {
+/// Resolves the host name and tries its addresses in turn, each with its own time limit.
+pub(crate) async fn connect(
+    host_for_messages: &str,
+    config: &HostConfig,
+    step_timeout: Duration,
+) -> Result<TcpStream, SshError> {
     let HostConfig { host_name, port, .. } = config;
-    let real_name = if host.contains(host_name) { String::new() } else { format!(" ({host_name})") };
-    let problem =
-        |reason: String| SshError::Unreachable(format!("cannot connect over SSH to {host}{real_name}: {reason}"));
+    let real_name = if host_for_messages.contains(host_name) { String::new() } else { format!(" ({host_name})") };
+    let problem = |reason: String| {
+        SshError::Unreachable(format!("cannot connect over SSH to {host_for_messages}{real_name}: {reason}"))
+    };
 
     let lookup = lookup_host((host_name.as_str(), *port));
-    let addresses = within(limit, "name lookup", lookup).await.map_err(|error| problem(error.to_string()))?;
+    let addresses = within(step_timeout, "name lookup", lookup).await.map_err(|error| problem(error.to_string()))?;
 
     let mut reason = "the name resolves to no address".to_owned();
     for address in addresses.filter(|address| is_of_family(address, config.address_family)) {
-        match within(limit, "TCP connection", connect_to(address, config)).await {
+        match within(step_timeout, "TCP connection", connect_to(address, config)).await {
             Ok(stream) => return Ok(stream),
             // Do not repeat an IP address that the message already shows.
-            Err(error) if host.contains(&address.ip().to_string()) => reason = error.to_string(),
+            Err(error) if host_for_messages.contains(&address.ip().to_string()) => reason = error.to_string(),
             Err(error) => reason = format!("{address}: {error}"),
         }
     }
@@ -33,10 +38,12 @@ pub(crate) async fn connect(host: &str, config: &HostConfig, limit: Duration) ->
 }
 
 /// Runs a step with a time limit, whose error names the step.
-async fn within<T>(limit: Duration, step: &str, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    match timeout(limit, work).await {
+async fn within<T>(step_timeout: Duration, step: &str, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    match timeout(step_timeout, work).await {
         Ok(result) => result,
-        Err(_) => Err(io::Error::new(ErrorKind::TimedOut, format!("{step} timed out after {} s", limit.as_secs()))),
+        Err(_) => {
+            Err(io::Error::new(ErrorKind::TimedOut, format!("{step} timed out after {} s", step_timeout.as_secs())))
+        }
     }
 }
 

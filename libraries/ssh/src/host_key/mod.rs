@@ -42,20 +42,18 @@ const ALGORITHMS: [Algorithm; 6] = [
 pub(crate) struct HostKeyCheck {
     /// The host's name in messages.
     host: String,
-    /// The host's name in `known_hosts`.
-    name: String,
-    /// The host's name without the port, if `name` has the form `[host]:port`.
+    listed_name: String,
+    /// The host's name without the port, if `listed_name` has the form `[host]:port`.
     name_without_port: Option<String>,
-    /// The name that the host's certificate has to list.
-    principal: String,
+    certificate_principal: String,
     rule: Rule,
-    /// Keys that are listed under `name`.
-    known: Vec<FileKey>,
+    /// Keys that are listed under `listed_name`.
+    known: Vec<KnownHostsEntry>,
     /// Keys that are listed without the port. They are accepted if no key is listed with the port. One that differs does not
     /// count as a changed key.
-    known_without_port: Vec<FileKey>,
+    entries_without_port: Vec<KnownHostsEntry>,
     /// Lines for this host that cannot be used, for the message.
-    unusable: Vec<String>,
+    unusable_lines: Vec<String>,
     /// The `known_hosts` files. New keys are added to the first one.
     files: Vec<PathBuf>,
     command: Option<KnownHostsCommand>,
@@ -90,14 +88,14 @@ impl Rule {
 
 /// An entry of `known_hosts`, with its source.
 #[derive(Clone)]
-struct FileKey {
-    file: Source,
+struct KnownHostsEntry {
+    source: Source,
     known: KnownKey,
 }
 
-impl FileKey {
+impl KnownHostsEntry {
     fn place(&self) -> String {
-        place(&self.file, self.known.line)
+        place(&self.source, self.known.line)
     }
 }
 
@@ -126,17 +124,17 @@ impl HostKeyCheck {
 
         let mut check = Self {
             host: host.to_owned(),
-            principal: config.host_key_alias.as_ref().unwrap_or(&config.host_name).to_lowercase(),
+            certificate_principal: config.host_key_alias.as_ref().unwrap_or(&config.host_name).to_lowercase(),
             rule: rule(host, policy)?,
             known: Vec::new(),
-            known_without_port: Vec::new(),
-            unusable: Vec::new(),
+            entries_without_port: Vec::new(),
+            unusable_lines: Vec::new(),
             files: config.known_hosts_files.clone(),
             command: config.known_hosts_command.clone(),
             revoked_keys_file: config.revoked_keys_file.clone(),
             new_keys: config.new_host_keys,
             hash_names: config.hash_known_hosts,
-            name,
+            listed_name: name,
             name_without_port,
         };
 
@@ -152,15 +150,15 @@ impl HostKeyCheck {
     }
 
     fn add(&mut self, text: &str, source: &Source) {
-        let entries = keys_of(text, &self.name);
-        self.unusable.extend(entries.unusable.iter().map(|line| place(source, *line)));
+        let entries = keys_of(text, &self.listed_name);
+        self.unusable_lines.extend(entries.unusable.iter().map(|line| place(source, *line)));
         for known_key in entries.keys {
-            self.known.push(FileKey { file: source.clone(), known: known_key });
+            self.known.push(KnownHostsEntry { source: source.clone(), known: known_key });
         }
 
         if let Some(name) = &self.name_without_port {
             for known_key in keys_of(text, name).keys {
-                self.known_without_port.push(FileKey { file: source.clone(), known: known_key });
+                self.entries_without_port.push(KnownHostsEntry { source: source.clone(), known: known_key });
             }
         }
     }
@@ -180,7 +178,7 @@ impl HostKeyCheck {
         }
 
         let problem = |reason| SshError::Settings(format!("the KnownHostsCommand for {} failed: {reason}", self.host));
-        let lines = command.lines(&self.name, key).await.map_err(problem)?;
+        let lines = command.lines(&self.listed_name, key).await.map_err(problem)?;
         check.add(&lines, &Source::KnownHostsCommand);
 
         // If nothing is known for `[host]:port`, ask again for the bare host.
@@ -286,13 +284,13 @@ impl HostKeyCheck {
         if let Some(old_entry) = self.known.iter().find(|entry| entry.known.role == KeyRole::Host) {
             return Err(self.changed(old_entry, &key));
         }
-        if lists_host_key(&self.known_without_port, &key) {
+        if lists_host_key(&self.entries_without_port, &key) {
             return Ok(key);
         }
 
         match (self.new_keys, self.files.first()) {
             (NewHostKeys::Add, Some(file)) => {
-                append(file, &line_for(&self.name, &key, self.hash_names)).map_err(|error| {
+                append(file, &line_for(&self.listed_name, &key, self.hash_names)).map_err(|error| {
                     let file = file.display();
                     SshError::HostKey(format!("the new host key of {} cannot be added to {file}: {error}", self.host))
                 })?;
@@ -308,8 +306,8 @@ impl HostKeyCheck {
         let authority = PublicKey::new(certificate.signature_key().clone(), "");
         let trusted_authorities = [authority.fingerprint(HashAlg::Sha256)];
         let principals = certificate.valid_principals();
-        let names_host =
-            principals.is_empty() || principals.iter().any(|name| known_hosts::matches(name, &self.principal));
+        let names_host = principals.is_empty()
+            || principals.iter().any(|name| known_hosts::matches(name, &self.certificate_principal));
         // OpenSSH refuses signatures with SHA-1, too.
         let uses_sha1 = certificate.signature().algorithm() == Algorithm::Rsa { hash: None };
         // Validating at the start of its validity tells a bad signature from an expired certificate.
@@ -322,7 +320,7 @@ impl HostKeyCheck {
         } else if certificate.validate(&trusted_authorities).is_err() {
             "it has expired or is not valid yet; check the clocks of both machines".to_owned()
         } else if !names_host {
-            format!("it is for {}, not for {}", principals.join(", "), self.principal)
+            format!("it is for {}, not for {}", principals.join(", "), self.certificate_principal)
         } else if !certificate.critical_options().is_empty() {
             "it has options that are not supported".to_owned()
         } else {
@@ -334,8 +332,8 @@ impl HostKeyCheck {
     }
 
     /// The host's entries that have this role, whether they are listed with or without the port.
-    fn listed(&self, role: KeyRole) -> impl Iterator<Item = &FileKey> {
-        self.known.iter().chain(&self.known_without_port).filter(move |entry| entry.known.role == role)
+    fn listed(&self, role: KeyRole) -> impl Iterator<Item = &KnownHostsEntry> {
+        self.known.iter().chain(&self.entries_without_port).filter(move |entry| entry.known.role == role)
     }
 
     /// The error for a key other than the one that the settings require.
@@ -350,14 +348,14 @@ impl HostKeyCheck {
     }
 
     /// The error for a key other than the one in `known_hosts`.
-    fn changed(&self, old_entry: &FileKey, key: &PublicKey) -> SshError {
+    fn changed(&self, old_entry: &KnownHostsEntry, key: &PublicKey) -> SshError {
         let host = &self.host;
         let place = old_entry.place();
         let actual = fingerprint(key);
-        let advice = match &old_entry.file {
+        let advice = match &old_entry.source {
             Source::File(file) => {
                 let file = shell_quoted(&file.to_string_lossy());
-                format!("remove the old key with `ssh-keygen -f {file} -R {}`", shell_quoted(&self.name))
+                format!("remove the old key with `ssh-keygen -f {file} -R {}`", shell_quoted(&self.listed_name))
             }
             Source::KnownHostsCommand => "replace the key at its source".to_owned(),
         };
@@ -379,7 +377,7 @@ impl HostKeyCheck {
     fn unknown(&self, key: &PublicKey) -> SshError {
         let host = &self.host;
         let actual = fingerprint(key);
-        let line = format!("{} {}", self.name, key_text(key));
+        let line = format!("{} {}", self.listed_name, key_text(key));
         let file = match self.files.first().filter(|file| *file != Path::new("/dev/null")) {
             Some(file) => file.display().to_string(),
             None => "a file, and name that as UserKnownHostsFile in the SSH config".to_owned(),
@@ -394,8 +392,8 @@ impl HostKeyCheck {
             "the host key of {host} is unknown: {actual}. Compare it with what `ssh-keygen -lf /etc/ssh/ssh_host_{kind}_key.pub` \
              shows on the host, then add this line to {file}:\n{line}"
         );
-        if !self.unusable.is_empty() {
-            message += &format!("\nLines for this host that cannot be used: {}", self.unusable.join(", "));
+        if !self.unusable_lines.is_empty() {
+            message += &format!("\nLines for this host that cannot be used: {}", self.unusable_lines.join(", "));
         }
         if self.new_keys == NewHostKeys::AcceptAll {
             message +=
@@ -405,7 +403,7 @@ impl HostKeyCheck {
     }
 }
 
-fn lists_host_key(keys: &[FileKey], key: &PublicKey) -> bool {
+fn lists_host_key(keys: &[KnownHostsEntry], key: &PublicKey) -> bool {
     keys.iter().any(|entry| entry.known.role == KeyRole::Host && entry.known.key == *key)
 }
 

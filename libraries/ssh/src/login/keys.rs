@@ -40,8 +40,7 @@ pub(crate) struct Keys {
     pub(super) unusable: Vec<String>,
     /// The agent's socket, if the agent is needed.
     pub(super) agent_socket: Option<PathBuf>,
-    /// Whether to try only those of the agent's keys that have a [`Self::rank`].
-    pub(super) only_listed: bool,
+    pub(super) tries_only_ranked_agent_keys: bool,
 }
 
 impl Keys {
@@ -80,8 +79,8 @@ impl Keys {
             unusable.push(format!("keys of PKCS11Provider, unless `ssh-add -s {library}` adds them to the SSH agent"));
         }
 
-        let only_listed = config.identities_only || !uses_own_keys;
-        Ok(Self { settings_key, own_keys, certificates, unusable, agent_socket, only_listed })
+        let tries_only_ranked_agent_keys = config.identities_only || !uses_own_keys;
+        Ok(Self { settings_key, own_keys, certificates, unusable, agent_socket, tries_only_ranked_agent_keys })
     }
 
     /// The rank of one of the agent's keys in the order of attempts: the position of the matching key file.

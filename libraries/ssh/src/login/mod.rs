@@ -25,16 +25,13 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Login<'a, H: Handler> {
     handle: &'a mut Handle<H>,
     user: &'a str,
-    /// The descriptions of the keys and certificates that were tried, for the message.
-    tried: Vec<String>,
-    /// The fingerprints of the keys that were tried. A key may be both in a file and in the agent, and must not be tried
+    tried_descriptions: Vec<String>,
+    /// A key may be both in a file and in the agent, and must not be tried
     /// twice, because servers allow few attempts.
-    tried_keys: Vec<String>,
+    tried_fingerprints: Vec<String>,
     tried_certificates: Vec<Certificate>,
-    /// Why other keys could not be tried, for the message.
-    unusable: Vec<String>,
-    /// The authentication methods that the server accepts.
-    methods: MethodSet,
+    unusable_reasons: Vec<String>,
+    accepted_methods: MethodSet,
     /// A key was accepted, but the server requires a second method.
     needs_second_method: bool,
     /// The hash for RSA signatures, chosen when the first RSA key is tried.
@@ -67,11 +64,11 @@ impl<'a, H: Handler> Login<'a, H> {
         Self {
             handle,
             user,
-            tried: Vec::new(),
-            tried_keys: Vec::new(),
+            tried_descriptions: Vec::new(),
+            tried_fingerprints: Vec::new(),
             tried_certificates: Vec::new(),
-            unusable: Vec::new(),
-            methods: MethodSet::empty(),
+            unusable_reasons: Vec::new(),
+            accepted_methods: MethodSet::empty(),
             needs_second_method: false,
             rsa_hash: None,
         }
@@ -82,7 +79,7 @@ impl<'a, H: Handler> Login<'a, H> {
         // Like OpenSSH, first try without a key: the answer lists the methods, and some servers know the user by other means.
         let answer = self.handle.authenticate_none(self.user).await;
         let keyless_attempt = self.outcome(answer);
-        let accepts_keys = self.methods.contains(&MethodKind::PublicKey);
+        let accepts_keys = self.accepted_methods.contains(&MethodKind::PublicKey);
         if keyless_attempt.ends_login() || !accepts_keys {
             return keyless_attempt;
         }
@@ -119,8 +116,8 @@ impl<'a, H: Handler> Login<'a, H> {
     fn note_untried(&mut self, keys: &Keys) {
         let unused = keys.certificates.iter().filter(|file| !self.tried_certificates.contains(&file.certificate));
         let advice = "has no usable private key in a file or in the SSH agent";
-        self.unusable.extend(unused.map(|file| format!("{} {advice}", file.description())));
-        self.unusable.extend_from_slice(&keys.unusable);
+        self.unusable_reasons.extend(unused.map(|file| format!("{} {advice}", file.description())));
+        self.unusable_reasons.extend_from_slice(&keys.unusable);
     }
 
     /// Interprets the server's answer to an attempt, and stores which methods it still accepts.
@@ -128,7 +125,7 @@ impl<'a, H: Handler> Login<'a, H> {
         match result {
             Ok(AuthResult::Success) => Attempt::Accepted,
             Ok(AuthResult::Failure { remaining_methods, partial_success }) if !self.handle.is_closed() => {
-                self.methods = remaining_methods;
+                self.accepted_methods = remaining_methods;
                 self.needs_second_method |= partial_success;
                 Attempt::Refused
             }
@@ -141,7 +138,7 @@ impl<'a, H: Handler> Login<'a, H> {
         let key = match &file.key {
             Ok(key) => key,
             Err(problem) => {
-                self.unusable.push(format!("{} {problem}", file.name));
+                self.unusable_reasons.push(format!("{} {problem}", file.name));
                 return Attempt::Refused;
             }
         };
@@ -160,8 +157,8 @@ impl<'a, H: Handler> Login<'a, H> {
         if !self.is_untried(&fingerprint) {
             return Attempt::Refused;
         }
-        self.tried_keys.push(fingerprint.clone());
-        self.tried.push(format!("{} ({fingerprint})", file.name));
+        self.tried_fingerprints.push(fingerprint.clone());
+        self.tried_descriptions.push(format!("{} ({fingerprint})", file.name));
         let result = self.handle.authenticate_publickey(self.user, PrivateKeyWithHashAlg::new(key.clone(), hash)).await;
         self.outcome(result)
     }
@@ -171,8 +168,8 @@ impl<'a, H: Handler> Login<'a, H> {
         let mut agent = AgentClient::connect_uds(socket).await?;
         // Binding the session unlocks keys that are restricted to certain hosts. Only OpenSSH's agent supports it.
         if let Some(binding) = &binding {
-            // `false` tells the agent that the session is for a login, not for agent forwarding.
-            let _ = agent.bind_session(binding, false).await;
+            let is_forwarding = false;
+            let _ = agent.bind_session(binding, is_forwarding).await;
         }
 
         let identities = agent.request_identities().await?;
@@ -188,7 +185,7 @@ impl<'a, H: Handler> Login<'a, H> {
         let ConnectedAgent { mut agent, identities } = match agent_result {
             Ok(connected_agent) => connected_agent,
             Err(reason) => {
-                self.unusable.push(format!("the SSH agent at {} does not work: {reason}", socket.display()));
+                self.unusable_reasons.push(format!("the SSH agent at {} does not work: {reason}", socket.display()));
                 return Attempt::Refused;
             }
         };
@@ -223,15 +220,15 @@ impl<'a, H: Handler> Login<'a, H> {
                 if !self.is_untried(&fingerprint) {
                     return Attempt::Refused;
                 }
-                self.tried_keys.push(fingerprint.clone());
-                self.tried.push(format!("key {comment:?} of the agent ({fingerprint})"));
+                self.tried_fingerprints.push(fingerprint.clone());
+                self.tried_descriptions.push(format!("key {comment:?} of the agent ({fingerprint})"));
                 self.handle.authenticate_publickey_with(self.user, key, hash, &mut signer).await
             }
             AgentIdentity::Certificate { certificate, .. } => {
                 if self.tried_certificates.contains(certificate) {
                     return Attempt::Refused;
                 }
-                self.tried.push(format!("certificate {comment:?} of the agent ({fingerprint})"));
+                self.tried_descriptions.push(format!("certificate {comment:?} of the agent ({fingerprint})"));
                 self.handle.authenticate_certificate_with(self.user, certificate.clone(), hash, &mut signer).await
             }
         };
@@ -243,7 +240,7 @@ impl<'a, H: Handler> Login<'a, H> {
         if let Err(error) = &result
             && !self.handle.is_closed()
         {
-            self.unusable.push(format!("the SSH agent failed to sign with its key {comment:?}: {error}"));
+            self.unusable_reasons.push(format!("the SSH agent failed to sign with its key {comment:?}: {error}"));
             return Attempt::Refused;
         }
         self.outcome(result)
@@ -255,13 +252,13 @@ impl<'a, H: Handler> Login<'a, H> {
             .certificates
             .iter()
             .find(|file| file.is_of(key) && !self.tried_certificates.contains(&file.certificate))?;
-        self.tried.push(file.description());
+        self.tried_descriptions.push(file.description());
         self.tried_certificates.push(file.certificate.clone());
         Some(file.certificate.clone())
     }
 
     fn is_untried(&self, fingerprint: &str) -> bool {
-        !self.tried_keys.iter().any(|tried| tried == fingerprint)
+        !self.tried_fingerprints.iter().any(|tried| tried == fingerprint)
     }
 
     /// The hash for RSA signatures. For the first RSA key, it chooses one that the server supports.
@@ -279,10 +276,10 @@ impl<'a, H: Handler> Login<'a, H> {
 
     /// Explains why no key was accepted, without the names of host and user.
     pub(crate) fn explanation(&self) -> String {
-        let accepts_keys = self.methods.is_empty() || self.methods.contains(&MethodKind::PublicKey);
+        let accepts_keys = self.accepted_methods.is_empty() || self.accepted_methods.contains(&MethodKind::PublicKey);
         let mut text = self.attempts_text(accepts_keys);
 
-        let methods: Vec<_> = self.methods.iter().map(|method| <&str>::from(method).to_owned()).collect();
+        let methods: Vec<_> = self.accepted_methods.iter().map(|method| <&str>::from(method).to_owned()).collect();
         if !methods.is_empty() {
             text += &format!(" The host accepts: {}.", methods.join(", "));
         }
@@ -291,11 +288,11 @@ impl<'a, H: Handler> Login<'a, H> {
             text += " It accepted a key, but requires a second authentication method, which is not supported.";
         } else if !accepts_keys {
             text += " Only keys are supported here: `PubkeyAuthentication` must be enabled in its sshd_config.";
-        } else if self.tried.len() > 2 {
+        } else if self.tried_descriptions.len() > 2 {
             // Most servers allow six attempts, so with several keys the right one may not get its turn.
             text +=
                 " If the right key is not among them, set it, or name it in the SSH config with `IdentitiesOnly yes`.";
-        } else if !self.tried.is_empty() {
+        } else if !self.tried_descriptions.is_empty() {
             text += " The public key must be in ~/.ssh/authorized_keys of that user.";
         }
         text
@@ -303,13 +300,13 @@ impl<'a, H: Handler> Login<'a, H> {
 
     /// Says which keys were tried, and which could not be used.
     fn attempts_text(&self, accepts_keys: bool) -> String {
-        let tried = self.tried.join(", ");
-        let unusable = self.unusable.join(", ");
-        if !self.tried.is_empty() && !self.unusable.is_empty() {
+        let tried = self.tried_descriptions.join(", ");
+        let unusable = self.unusable_reasons.join(", ");
+        if !self.tried_descriptions.is_empty() && !self.unusable_reasons.is_empty() {
             format!("Tried: {tried}. Not usable: {unusable}.")
-        } else if !self.tried.is_empty() {
+        } else if !self.tried_descriptions.is_empty() {
             format!("Tried: {tried}.")
-        } else if !self.unusable.is_empty() {
+        } else if !self.unusable_reasons.is_empty() {
             format!("No key can be used: {unusable}.")
         } else if accepts_keys {
             "There is no key to try: set one, add one to the SSH agent, or create one with `ssh-keygen -t ed25519`."
@@ -323,7 +320,7 @@ impl<'a, H: Handler> Login<'a, H> {
 /// Sorts the agent's keys so that those that the config names come first, since servers allow few attempts.
 fn sorted_by_rank(mut identities: Vec<AgentIdentity>, keys: &Keys) -> Vec<AgentIdentity> {
     let rank = |identity: &AgentIdentity| keys.rank(&identity.public_key());
-    if keys.only_listed {
+    if keys.tries_only_ranked_agent_keys {
         identities.retain(|identity| rank(identity).is_some());
     }
     identities.sort_by_key(|identity| rank(identity).unwrap_or(usize::MAX));
