@@ -20,7 +20,7 @@ use super::consume::POLL_TIMEOUT;
 use super::failure::{CliError, CliResult};
 use super::histogram::{Histogram, Latency};
 use super::interrupt::interrupted;
-use super::offsets::{ALL_PARTITIONS, offsets, partitions_for};
+use super::offsets::{ALL_PARTITIONS, offsets, partitions_for_operation};
 use super::output::{Output, Table};
 use super::produce::{MAX_IN_FLIGHT_RECORDS, ProducerArgs};
 use super::progress::Progress;
@@ -129,7 +129,7 @@ pub(super) async fn run(command: BenchCommand, connection: &ConnectionArgs, outp
 async fn produce(args: &ProduceBenchArgs, connection: &ConnectionArgs, output: Output) -> CliResult<BenchResult> {
     let admin = connection.admin().await?;
     let topics = std::slice::from_ref(&args.topic);
-    let partition_count = partitions_for(&admin, topics, ALL_PARTITIONS, Some("Write")).await?.len() as i32;
+    let partition_count = partitions_for_operation(&admin, topics, ALL_PARTITIONS, Some("Write")).await?.len() as i32;
     let producer =
         Producer::start(&admin, &args.topic, partition_count, args.producer.config(Partitioner::Murmur2)).await?;
 
@@ -268,7 +268,7 @@ async fn consume(args: &ConsumeBenchArgs, connection: &ConnectionArgs, output: O
     let isolation = settings.isolation_level.unwrap_or(IsolationLevel::ReadCommitted);
     let admin = Admin::open(settings).await?;
     let topics = [args.topic.clone()];
-    let partitions = partitions_for(&admin, &topics, ALL_PARTITIONS, Some("Read")).await?;
+    let partitions = partitions_for_operation(&admin, &topics, ALL_PARTITIONS, Some("Read")).await?;
     ReadCheck::start(&admin, partitions.clone()).await?;
 
     let start_offsets = offsets(&admin, &partitions, OffsetSpec::Earliest).await?;

@@ -15,8 +15,8 @@ use super::output::{Layout, Table, dash_if_empty};
 use super::{CliResult, Output};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Rows that `--watch` shows. More would push the first ones out of a terminal.
-const WATCHED_ROWS: usize = 20;
+/// More rows would push the first ones out of a terminal.
+const MAX_WATCHED_ROWS: usize = 20;
 /// A group is unsettled if brokers have recorded this many rebalances of it within [`UNSETTLED_SECONDS`].
 const UNSETTLED_REBALANCES: usize = 3;
 const UNSETTLED_SECONDS: u64 = 900;
@@ -219,7 +219,7 @@ fn print(clients: Vec<ClientStatus>, args: &ListArgs, counts: Counts, output: Ou
         let redraws_screen = stdout().is_terminal() && !output.is_json();
         if redraws_screen {
             title.insert_str(0, CLEAR_SCREEN);
-            clients.truncate(WATCHED_ROWS);
+            clients.truncate(MAX_WATCHED_ROWS);
         }
     }
 

@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::failure::{CliError, CliResult};
 
-/// How many existing files an error names.
-const LISTED_FILES: usize = 3;
+const MAX_FILES_IN_ERROR: usize = 3;
 
 pub(super) struct NewFile {
     /// A relative path.
@@ -40,22 +39,21 @@ impl NewFile {
 pub(super) struct OutputFolder {
     path: PathBuf,
     force: bool,
-    /// What the user can do instead of naming another folder, for error messages.
-    alternative: &'static str,
+    advice_if_files_exist: &'static str,
 }
 
 impl OutputFolder {
-    pub(super) fn new(path: PathBuf, force: bool, alternative: &'static str) -> Self {
-        Self { path, force, alternative }
+    pub(super) fn new(path: PathBuf, force: bool, advice_if_files_exist: &'static str) -> Self {
+        Self { path, force, advice_if_files_exist }
     }
 
-    pub(super) fn without_overwriting(path: &Path, alternative: &'static str) -> Self {
-        Self { path: path.to_owned(), force: false, alternative }
+    pub(super) fn without_overwriting(path: &Path, advice_if_files_exist: &'static str) -> Self {
+        Self { path: path.to_owned(), force: false, advice_if_files_exist }
     }
 
     /// No error has to suggest an alternative then.
     pub(super) fn overwriting(path: &Path) -> Self {
-        Self { path: path.to_owned(), force: true, alternative: "" }
+        Self { path: path.to_owned(), force: true, advice_if_files_exist: "" }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -69,10 +67,10 @@ impl OutputFolder {
             return Ok(());
         }
 
-        if existing_files.len() <= LISTED_FILES {
+        if existing_files.len() <= MAX_FILES_IN_ERROR {
             return Err(self.already_exists_error(&existing_files.join(", ")));
         }
-        let (listed_files, other_files) = existing_files.split_at(LISTED_FILES);
+        let (listed_files, other_files) = existing_files.split_at(MAX_FILES_IN_ERROR);
         Err(self.already_exists_error(&format!("{} and {} more files", listed_files.join(", "), other_files.len())))
     }
 
@@ -105,8 +103,8 @@ impl OutputFolder {
 
     fn already_exists_error(&self, files: &str) -> CliError {
         let folder = self.path.display();
-        let alternative = self.alternative;
-        CliError::Text(format!("{folder} already contains {files}. Choose another folder, or {alternative}."))
+        let advice_if_files_exist = self.advice_if_files_exist;
+        CliError::Text(format!("{folder} already contains {files}. Choose another folder, or {advice_if_files_exist}."))
     }
 }
 

@@ -13,16 +13,14 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-/// Buckets per power of two.
-const STEPS: u64 = 32;
-/// The bits after a value's highest set bit that select one of the `STEPS` buckets.
-const STEP_BITS: u32 = STEPS.trailing_zeros();
-/// Enough for every `u64`: `STEPS` buckets for each power of two from `STEPS` up, and as many for the values below.
-const BUCKETS: usize = (64 - STEP_BITS as usize + 1) * STEPS as usize;
+const BUCKETS_PER_DOUBLING: u64 = 32;
+/// The bits after a value's highest set bit that select one of the `BUCKETS_PER_DOUBLING` buckets.
+const BUCKET_SELECTOR_BITS: u32 = BUCKETS_PER_DOUBLING.trailing_zeros();
+/// Enough for every `u64`: `BUCKETS_PER_DOUBLING` buckets for each power of two from `BUCKETS_PER_DOUBLING` up, and as many for the values below.
+const BUCKETS: usize = (64 - BUCKET_SELECTOR_BITS as usize + 1) * BUCKETS_PER_DOUBLING as usize;
 
 pub(super) struct Histogram {
-    /// The number of values in each bucket.
-    buckets: Vec<u64>,
+    counts_by_bucket: Vec<u64>,
     count: u64,
     max_micros: u64,
 }
@@ -36,12 +34,12 @@ pub(super) struct Latency {
 
 impl Histogram {
     pub(super) fn new() -> Self {
-        Self { buckets: vec![0; BUCKETS], count: 0, max_micros: 0 }
+        Self { counts_by_bucket: vec![0; BUCKETS], count: 0, max_micros: 0 }
     }
 
     pub(super) fn record(&mut self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        self.buckets[bucket_index(micros)] += 1;
+        self.counts_by_bucket[bucket_index(micros)] += 1;
         self.count += 1;
         self.max_micros = self.max_micros.max(micros);
     }
@@ -60,7 +58,7 @@ impl Histogram {
         // The quantile's position among the sorted values, counted from 1.
         let rank = ((self.count as f64 * fraction).ceil() as u64).max(1);
         let mut values_so_far = 0;
-        for (index, count) in self.buckets.iter().enumerate() {
+        for (index, count) in self.counts_by_bucket.iter().enumerate() {
             values_so_far += count;
             if values_so_far >= rank {
                 return upper_bound(index).min(self.max_micros);
@@ -71,27 +69,27 @@ impl Histogram {
 }
 
 fn bucket_index(micros: u64) -> usize {
-    if micros < STEPS {
+    if micros < BUCKETS_PER_DOUBLING {
         return micros as usize;
     }
 
-    let dropped_bits = micros.ilog2() - STEP_BITS;
+    let dropped_bits = micros.ilog2() - BUCKET_SELECTOR_BITS;
     let leading_bits = micros >> dropped_bits;
-    // Each dropped bit moves on by one row of the table above, which has `STEPS` buckets.
-    (u64::from(dropped_bits) * STEPS + leading_bits) as usize
+    // Each dropped bit moves on by one row of the table above, which has `BUCKETS_PER_DOUBLING` buckets.
+    (u64::from(dropped_bits) * BUCKETS_PER_DOUBLING + leading_bits) as usize
 }
 
 /// The largest value that [`bucket_index`] puts into this bucket.
 fn upper_bound(index: usize) -> u64 {
     let index = index as u64;
     // In the table's first row no bits are dropped, so each value has a bucket of its own.
-    if index < 2 * STEPS {
+    if index < 2 * BUCKETS_PER_DOUBLING {
         return index;
     }
 
-    // The inverse of `bucket_index`, given that the leading bits are in `STEPS..2 * STEPS`.
-    let dropped_bits = index / STEPS - 1;
-    let leading_bits = index % STEPS + STEPS;
+    // The inverse of `bucket_index`, given that the leading bits are in `BUCKETS_PER_DOUBLING..2 * BUCKETS_PER_DOUBLING`.
+    let dropped_bits = index / BUCKETS_PER_DOUBLING - 1;
+    let leading_bits = index % BUCKETS_PER_DOUBLING + BUCKETS_PER_DOUBLING;
     let next_bucket_start = (leading_bits + 1) << dropped_bits;
     // For the last bucket the shift gives 0, and the subtraction wraps to `u64::MAX`.
     next_bucket_start.wrapping_sub(1)

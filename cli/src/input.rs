@@ -35,11 +35,17 @@ pub(super) fn confirm(question: &str, yes: bool) -> CliResult {
 /// Input lines without their line ends.
 pub(super) type Lines = mpsc::Receiver<io::Result<Bytes>>;
 
-/// Reads the lines of a file, or else of standard input. Also returns the size in bytes if the input is a regular file.
-pub(super) fn read_lines(path: Option<&Path>) -> CliResult<(Lines, Option<u64>)> {
+pub(super) struct Input {
+    pub(super) lines: Lines,
+    /// Known only for a regular file.
+    pub(super) total_bytes: Option<u64>,
+}
+
+/// Reads the lines of a file, or else of standard input.
+pub(super) fn read_lines(path: Option<&Path>) -> CliResult<Input> {
     let Some(path) = path else {
         let lines = spawn_reader(Box::new(io::stdin()))?;
-        return Ok((lines, None));
+        return Ok(Input { lines, total_bytes: None });
     };
 
     let read_error = |error| CliError::File(format!("The file {} cannot be read", path.display()), error);
@@ -51,7 +57,7 @@ pub(super) fn read_lines(path: Option<&Path>) -> CliResult<(Lines, Option<u64>)>
 
     let file_bytes = if metadata.is_file() { Some(metadata.len()) } else { None };
     let lines = spawn_reader(Box::new(file))?;
-    Ok((lines, file_bytes))
+    Ok(Input { lines, total_bytes: file_bytes })
 }
 
 /// Reads lines on a separate thread, since reading a terminal cannot be cancelled.

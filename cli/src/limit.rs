@@ -1,4 +1,4 @@
-//! `lockgate limit`: the limits that all principals share. A *holder* is a principal that uses up a part of one.
+//! `lockgate limit`: the limits that all principals share.
 
 use clap::{Args, Subcommand};
 use lockgate_client::Admin;
@@ -10,8 +10,8 @@ use super::failure::{CliError, CliResult};
 use super::input::confirm;
 use super::output::{Output, Table, or_dash, printable};
 
-/// How many holders a row of the table shows. The JSON output has more.
-const SHOWN_HOLDERS: usize = 3;
+/// The JSON output has more.
+const MAX_HOLDERS_PER_ROW: usize = 3;
 const MILLIS_PER_MINUTE: i64 = 60_000;
 
 #[derive(Debug, Subcommand)]
@@ -77,7 +77,7 @@ pub(super) fn require_all_brokers(errors: &[String]) -> CliResult {
 fn table(limits: &[LimitUsage]) -> Table {
     let mut table = Table::new(&["LIMIT", "BROKER", "USED", "MAX", "LARGEST HOLDERS"]);
     for limit in limits {
-        let largest_holders = limit.holders.iter().take(SHOWN_HOLDERS);
+        let largest_holders = limit.holders.iter().take(MAX_HOLDERS_PER_ROW);
         let holder_texts: Vec<_> = largest_holders.map(|(holder, amount)| format!("{holder}={amount}")).collect();
         table.add_row(vec![
             limit.name.clone(),

@@ -26,11 +26,11 @@ pub(super) async fn partitions(
     topics: &[String],
     chosen_indexes: &[i32],
 ) -> CliResult<Vec<TopicPartition>> {
-    partitions_for(admin, topics, chosen_indexes, None).await
+    partitions_for_operation(admin, topics, chosen_indexes, None).await
 }
 
 /// Like [`partitions`]. A user who may not see a topic is told the ACL for `operation`, which includes seeing it.
-pub(super) async fn partitions_for(
+pub(super) async fn partitions_for_operation(
     admin: &Admin,
     topics: &[String],
     chosen_indexes: &[i32],

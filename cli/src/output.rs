@@ -8,7 +8,7 @@ use serde::Serialize;
 use time::OffsetDateTime;
 
 use super::failure::{CliError, CliResult};
-pub(super) use super::table::{Layout, Table};
+pub(super) use super::to_text::{Layout, Table};
 
 #[derive(Clone, Copy)]
 pub struct Output {
@@ -45,9 +45,9 @@ impl Output {
         self.json
     }
 
-    /// Prints the value as JSON, or the result of `table`.
-    pub(super) fn print<T: Serialize, D: Printable>(self, value: &T, table: impl FnOnce() -> D) -> CliResult {
-        if self.json { self.print_json(value) } else { self.print_text(table()) }
+    /// Prints the value as JSON, or the result of `to_text`.
+    pub(super) fn print<T: Serialize, D: Printable>(self, value: &T, to_text: impl FnOnce() -> D) -> CliResult {
+        if self.json { self.print_json(value) } else { self.print_text(to_text()) }
     }
 
     pub(super) fn print_json(self, value: &impl Serialize) -> CliResult {

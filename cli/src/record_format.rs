@@ -81,9 +81,8 @@ fn piece(name: char) -> Result<FormatPiece, String> {
 }
 
 impl RecordFormat {
-    /// Writes a record in this format. Keys and values are written as raw bytes, and null ones as the text `null`
-    /// holds.
-    pub(super) fn write(&self, record: &ConsumerRecord, null: &str, out: &mut impl Write) -> io::Result<()> {
+    /// Writes a record in this format. Keys and values are written as raw bytes, and null ones as `null_marker`.
+    pub(super) fn write(&self, record: &ConsumerRecord, null_marker: &str, out: &mut impl Write) -> io::Result<()> {
         for piece in &self.0 {
             match piece {
                 FormatPiece::Text(text) => out.write_all(text.as_bytes())?,
@@ -92,13 +91,13 @@ impl RecordFormat {
                 FormatPiece::Offset => write!(out, "{}", record.offset)?,
                 FormatPiece::Timestamp => write!(out, "{}", record.timestamp)?,
                 FormatPiece::DeliveryCount => write!(out, "{}", record.delivery_count.unwrap_or(1))?,
-                FormatPiece::Key => out.write_all(record.key.as_deref().unwrap_or(null.as_bytes()))?,
-                FormatPiece::Value => out.write_all(record.value.as_deref().unwrap_or(null.as_bytes()))?,
+                FormatPiece::Key => out.write_all(record.key.as_deref().unwrap_or(null_marker.as_bytes()))?,
+                FormatPiece::Value => out.write_all(record.value.as_deref().unwrap_or(null_marker.as_bytes()))?,
                 FormatPiece::Headers => {
                     for (index, (key, value)) in record.headers.iter().enumerate() {
                         let comma = if index > 0 { "," } else { "" };
                         write!(out, "{comma}{key}=")?;
-                        out.write_all(value.as_deref().unwrap_or(null.as_bytes()))?;
+                        out.write_all(value.as_deref().unwrap_or(null_marker.as_bytes()))?;
                     }
                 }
             }

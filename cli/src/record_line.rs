@@ -30,8 +30,7 @@ pub(super) enum LineFormat {
     Text {
         /// The text between key and value. Without it, the whole line is the value.
         separator: Option<String>,
-        /// Treat a key or value with this text as null.
-        null: Option<String>,
+        null_marker: Option<String>,
     },
     /// The output of `lockgate consume --json`.
     Json,
@@ -54,11 +53,11 @@ impl LineFormat {
     pub(super) fn parse(&self, line: &Bytes) -> Result<RecordContent, String> {
         match self {
             Self::Json => parse_json(line),
-            Self::Text { separator, null } => {
+            Self::Text { separator, null_marker } => {
                 let (key, value) = split(line, separator.as_deref());
                 let lacks_separator = separator.is_some() && key.is_none();
-                let key = key.and_then(|key| unless_null_marker(key, null.as_deref()));
-                let value = unless_null_marker(value, null.as_deref());
+                let key = key.and_then(|key| unless_null_marker(key, null_marker.as_deref()));
+                let value = unless_null_marker(value, null_marker.as_deref());
                 Ok(RecordContent { key, value, lacks_separator, ..RecordContent::default() })
             }
         }
@@ -253,8 +252,8 @@ mod tests {
     use super::super::record_format::{RecordFormat, write_json};
     use super::*;
 
-    fn text(separator: Option<&str>, null: Option<&str>) -> LineFormat {
-        LineFormat::Text { separator: separator.map(str::to_owned), null: null.map(str::to_owned) }
+    fn text(separator: Option<&str>, null_marker: Option<&str>) -> LineFormat {
+        LineFormat::Text { separator: separator.map(str::to_owned), null_marker: null_marker.map(str::to_owned) }
     }
 
     #[test]
@@ -274,7 +273,9 @@ mod tests {
 
     #[test]
     fn null_marker_replaces_whole_key_or_value_only() {
-        let read = |line: &'static str, null| text(Some("\t"), Some(null)).parse(&line.into()).expect("a record");
+        let read = |line: &'static str, null_marker| {
+            text(Some("\t"), Some(null_marker)).parse(&line.into()).expect("a record")
+        };
         assert_eq!(read("k\tNULL", "NULL"), RecordContent { key: Some("k".into()), ..RecordContent::default() });
         assert_eq!(
             read("NULL\tNULLS", "NULL"),

@@ -198,17 +198,21 @@ impl Part {
 
 impl DecodingArgs {
     pub(super) fn decoder(&self, registry: Registry) -> RecordDecoder<'_> {
-        RecordDecoder { args: self, registry, schemas: HashMap::new(), checked: HashSet::new() }
+        RecordDecoder {
+            args: self,
+            registry,
+            schemas_by_id_and_subject: HashMap::new(),
+            checked_for_numbers: HashSet::new(),
+        }
     }
 }
 
 pub(super) struct RecordDecoder<'a> {
     args: &'a DecodingArgs,
     registry: Registry,
-    /// The schemas by id and subject. `None` if the registry does not know the id.
-    schemas: HashMap<(SchemaId, String), Option<Schema>>,
-    /// The ids and subjects that `warn_if_number` has checked. Each pair is checked only once.
-    checked: HashSet<(SchemaId, String)>,
+    /// `None` if the registry does not know the id.
+    schemas_by_id_and_subject: HashMap<(SchemaId, String), Option<Schema>>,
+    checked_for_numbers: HashSet<(SchemaId, String)>,
 }
 
 impl RecordDecoder<'_> {
@@ -273,7 +277,7 @@ impl RecordDecoder<'_> {
     /// does not belong to the part's subject, the number is more likely, and a warning says so.
     async fn warn_if_number(&mut self, record: &ConsumerRecord, part: Part, id: SchemaId, number: i64) {
         let subject = part.subject(&record.topic);
-        let is_first_time = self.checked.insert((id, subject.clone()));
+        let is_first_time = self.checked_for_numbers.insert((id, subject.clone()));
         if is_first_time && !self.belongs_to(id, &subject).await {
             let advice = format!("if it is the number {number}, use --{}-as integer", part.name());
             part.warn(record, &format!("names a schema that {subject} does not have; {advice}"));
@@ -288,11 +292,11 @@ impl RecordDecoder<'_> {
 
     /// `None` if the registry does not know the id.
     async fn schema(&mut self, id: SchemaId, subject: String) -> CliResult<Option<&Schema>> {
-        if self.schemas.len() > MAX_CACHED_IDS {
-            self.schemas.clear();
+        if self.schemas_by_id_and_subject.len() > MAX_CACHED_IDS {
+            self.schemas_by_id_and_subject.clear();
         }
 
-        let cached_schema = match self.schemas.entry((id, subject)) {
+        let cached_schema = match self.schemas_by_id_and_subject.entry((id, subject)) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let (_id, subject) = entry.key();

@@ -9,13 +9,19 @@ use super::failure::CliError;
 /// Maximum size of the batch header and the record's length fields.
 const OVERHEAD_BYTES: u64 = 128;
 
-/// Adds advice to a producer's error. `record` names the record for the user, such as `line 3`, and `bytes` is its
-/// size.
-pub(super) async fn explain_refusal(admin: &Admin, topic: &str, record: &str, bytes: u64, refusal: &Error) -> CliError {
+/// Adds advice to a producer's error. `record_label` is a text such as `line 3`.
+pub(super) async fn explain_refusal(
+    admin: &Admin,
+    topic: &str,
+    record_label: &str,
+    record_bytes: u64,
+    refusal: &Error,
+) -> CliError {
     match refusal.code() {
         Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) => {
-            let allowed = topic_config(admin, topic, "max.message.bytes").await.and_then(|value| value.parse().ok());
-            CliError::Text(too_large(topic, record, bytes, allowed))
+            let max_message_bytes =
+                topic_config(admin, topic, "max.message.bytes").await.and_then(|value| value.parse().ok());
+            CliError::Text(too_large(topic, record_label, record_bytes, max_message_bytes))
         }
         Some(ErrorCode::InvalidRecord) => match topic_config(admin, topic, "cleanup.policy").await {
             Some(policy) if policy.contains("compact") => CliError::Text(format!(
@@ -52,21 +58,21 @@ pub(super) fn name_missing_acl(admin: &Admin, error: Error, operation: &str, nam
     BrokerError { code, message: Some(message) }.into()
 }
 
-/// `allowed` is the topic's `max.message.bytes`, or `None` if that could not be read.
-fn too_large(topic: &str, record: &str, bytes: u64, allowed: Option<u64>) -> String {
-    let needed = bytes + OVERHEAD_BYTES;
+/// `max_message_bytes` is `None` if the topic's config could not be read.
+fn too_large(topic: &str, record_label: &str, record_bytes: u64, max_message_bytes: Option<u64>) -> String {
+    let needed = record_bytes + OVERHEAD_BYTES;
     let raise = format!("`lockgate config set --topic {topic} max.message.bytes={needed}`");
-    match allowed {
-        Some(allowed) if allowed >= needed => format!(
-            "MESSAGE_TOO_LARGE: {record} has {bytes} bytes. The topic {topic} allows that, but it exceeds the \
+    match max_message_bytes {
+        Some(max_message_bytes) if max_message_bytes >= needed => format!(
+            "MESSAGE_TOO_LARGE: {record_label} has {record_bytes} bytes. The topic {topic} allows that, but it exceeds the \
              broker's request size limit: raise its setting limits.request_bytes (Apache Kafka: socket.request.max.bytes)."
         ),
-        Some(allowed) => format!(
-            "MESSAGE_TOO_LARGE: {record} has {bytes} bytes, and the topic {topic} allows at most {allowed} (max.message.bytes). \
+        Some(max_message_bytes) => format!(
+            "MESSAGE_TOO_LARGE: {record_label} has {record_bytes} bytes, and the topic {topic} allows at most {max_message_bytes} (max.message.bytes). \
              Raise that with {raise}, or try --compression zstd."
         ),
         None => format!(
-            "MESSAGE_TOO_LARGE: {record} has {bytes} bytes, more than max.message.bytes of the topic {topic} allows. An \
+            "MESSAGE_TOO_LARGE: {record_label} has {record_bytes} bytes, more than max.message.bytes of the topic {topic} allows. An \
              administrator can raise that with {raise}; or try --compression zstd."
         ),
     }
@@ -86,12 +92,12 @@ mod tests {
 
     #[test]
     fn too_large_names_exceeded_limit() {
-        for (allowed, wanted) in [
+        for (max_message_bytes, wanted) in [
             (Some(1_048_588), "allows at most 1048588 (max.message.bytes). Raise that with `lockgate config set"),
             (Some(60_000_000), "limits.request_bytes"),
             (None, "more than max.message.bytes"),
         ] {
-            let sentence = too_large("orders", "line 3", 50_000_000, allowed);
+            let sentence = too_large("orders", "line 3", 50_000_000, max_message_bytes);
             assert!(sentence.contains(wanted) && sentence.contains("line 3 has 50000000 bytes"), "{sentence}");
         }
     }

@@ -204,7 +204,8 @@ pub(super) async fn run(command: SchemaCommand, connection: &ConnectionArgs, out
 
 /// Soft-deletes one version or all. It is no error if they are missing or deleted already.
 async fn soft_delete(registry: &Registry, subject: &str, version: Option<i32>) -> CliResult {
-    let result = registry.delete(subject, version, false).await;
+    let is_permanent = false;
+    let result = registry.delete(subject, version, is_permanent).await;
     optional(result)?;
     Ok(())
 }

@@ -63,10 +63,9 @@ fn fitting_bytes(characters: impl Iterator<Item = char>, width: usize) -> usize 
 pub(super) struct Table {
     /// The first row is the heading.
     rows: Vec<Vec<String>>,
-    /// Indexes of the columns that may be left out, the most useful one first.
-    optional: Vec<usize>,
-    /// Indexes of the columns whose cells may lose their middle.
-    shortened: Vec<usize>,
+    /// The most useful one first.
+    optional_columns: Vec<usize>,
+    shortened_columns: Vec<usize>,
 }
 
 struct Column {
@@ -97,18 +96,18 @@ impl Column {
 impl Table {
     pub(super) fn new(heading: &[&str]) -> Self {
         let heading = heading.iter().map(|&cell| cell.to_owned()).collect();
-        Self { rows: vec![heading], optional: Vec::new(), shortened: Vec::new() }
+        Self { rows: vec![heading], optional_columns: Vec::new(), shortened_columns: Vec::new() }
     }
 
     /// Names the columns that a narrow terminal can do without, the most useful one first.
     pub(super) fn optional(self, headings: &[&str]) -> Self {
-        Self { optional: self.indexes(headings), ..self }
+        Self { optional_columns: self.indexes(headings), ..self }
     }
 
     /// Names the columns whose cells may lose their middle. Names that people copy into the next command should stay
     /// whole.
     pub(super) fn shortened(self, headings: &[&str]) -> Self {
-        Self { shortened: self.indexes(headings), ..self }
+        Self { shortened_columns: self.indexes(headings), ..self }
     }
 
     fn indexes(&self, headings: &[&str]) -> Vec<usize> {
@@ -159,14 +158,14 @@ impl Table {
                     min_width = min_width.max(cell.len());
                 }
             }
-            columns.push(Column { index, width, min_width, is_shortened: self.shortened.contains(&index) });
+            columns.push(Column { index, width, min_width, is_shortened: self.shortened_columns.contains(&index) });
         }
         columns
     }
 
     /// Removes and narrows columns until a line fits into `width`, as far as that is possible.
     fn fit(&self, columns: &mut Vec<Column>, width: usize) {
-        for index in self.optional.iter().rev() {
+        for index in self.optional_columns.iter().rev() {
             if line_width(columns.iter().map(Column::wanted_width)) > width {
                 columns.retain(|column| column.index != *index);
             }

@@ -13,29 +13,28 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct DeliveryWatch<'a> {
     admin: &'a Admin,
-    delay: Duration,
-    /// The reason that was printed last. It is not printed twice in a row.
-    last_reason: Option<String>,
+    notice_delay: Duration,
+    last_printed_reason: Option<String>,
 }
 
 impl<'a> DeliveryWatch<'a> {
     /// `linger` is the time for which the producer holds records back on purpose.
     pub(super) fn new(admin: &'a Admin, linger: Duration) -> Self {
-        Self { admin, delay: linger + NOTICE_DELAY, last_reason: None }
+        Self { admin, notice_delay: linger + NOTICE_DELAY, last_printed_reason: None }
     }
 
     /// Awaits a record's delivery, and says why if that takes long.
     pub(super) async fn wait<T>(&mut self, delivery: impl Future<Output = T>) -> T {
         let mut delivery = pin!(delivery);
         loop {
-            if let Ok(result) = timeout(self.delay, &mut delivery).await {
+            if let Ok(result) = timeout(self.notice_delay, &mut delivery).await {
                 return result;
             }
 
             let reason = self.reason().await;
-            if self.last_reason.as_ref() != Some(&reason) {
+            if self.last_printed_reason.as_ref() != Some(&reason) {
                 eprintln!("lockgate: records are not acknowledged, and are retried for up to 120 s: {reason}");
-                self.last_reason = Some(reason);
+                self.last_printed_reason = Some(reason);
             }
         }
     }

@@ -16,12 +16,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct ReadCheck {
     partitions: Vec<TopicPartition>,
-    /// The value of [`Admin::password_rotations`] when the consumer started.
-    password_rotations: usize,
+    password_rotations_at_start: usize,
     next_check_at: Instant,
     was_refused: bool,
-    /// Partitions whose transient error was printed.
-    reported: BTreeSet<TopicPartition>,
+    partitions_with_printed_error: BTreeSet<TopicPartition>,
 }
 
 impl ReadCheck {
@@ -29,10 +27,10 @@ impl ReadCheck {
     pub(super) async fn start(admin: &Admin, partitions: Vec<TopicPartition>) -> CliResult<Self> {
         let mut check = Self {
             partitions,
-            password_rotations: admin.password_rotations(),
+            password_rotations_at_start: admin.password_rotations(),
             next_check_at: Instant::now(),
             was_refused: false,
-            reported: BTreeSet::new(),
+            partitions_with_printed_error: BTreeSet::new(),
         };
         check.ask_brokers(admin).await?;
         Ok(check)
@@ -62,13 +60,13 @@ impl ReadCheck {
             // The consumer itself waits for a broker that cannot be reached.
             Err(_) => return Ok(()),
         };
-        check_password(admin, self.password_rotations)?;
+        check_password(admin, self.password_rotations_at_start)?;
 
         let mut first_refusal = None;
         for (partition, result) in results {
             match result {
                 Ok(()) => {
-                    self.reported.remove(&partition);
+                    self.partitions_with_printed_error.remove(&partition);
                 }
                 Err(error) if error.is_transient() => self.report(partition, &error),
                 Err(error) => {
@@ -88,9 +86,9 @@ impl ReadCheck {
 
     /// Prints a transient error, unless one was printed since the partition was last readable.
     fn report(&mut self, partition: TopicPartition, error: &Error) {
-        if !self.reported.contains(&partition) {
+        if !self.partitions_with_printed_error.contains(&partition) {
             eprintln!("lockgate: waiting for {partition}: {error}");
-            self.reported.insert(partition);
+            self.partitions_with_printed_error.insert(partition);
         }
     }
 }

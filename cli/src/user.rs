@@ -101,8 +101,7 @@ enum Comparison {
 
 struct PasswordPreview {
     comparison: Comparison,
-    /// The passwords that are no longer valid afterwards.
-    ended: Vec<(ScramMechanism, PasswordAge)>,
+    ended_passwords: Vec<(ScramMechanism, PasswordAge)>,
 }
 
 pub(super) async fn run(command: UserCommand, connection: &ConnectionArgs, output: Output) -> CliResult {
@@ -175,12 +174,12 @@ async fn create(admin: &Admin, args: &CreateArgs, output: Output) -> CliResult {
         Err(error) => return Err(error.into()),
     };
     let upserts = upserts(args, &credentials, &password)?;
-    let PasswordPreview { comparison, ended } =
+    let PasswordPreview { comparison, ended_passwords } =
         preview(admin, &upserts, &credentials, args.keep_previous_password).await?;
 
-    if !ended.is_empty()
+    if !ended_passwords.is_empty()
         && let Some(warning) = admin.clients_for_warnings().await.ended_sessions_warning(user, |credential, age| {
-            ended.iter().any(|(mechanism, ended_age)| mechanism.name() == credential && *ended_age == age)
+            ended_passwords.iter().any(|(mechanism, ended_age)| mechanism.name() == credential && *ended_age == age)
         })
     {
         warn(vec![warning]);
@@ -239,19 +238,19 @@ async fn preview(
     keep_previous: bool,
 ) -> CliResult<PasswordPreview> {
     if credentials.is_empty() {
-        return Ok(PasswordPreview { comparison: Comparison::New, ended: Vec::new() });
+        return Ok(PasswordPreview { comparison: Comparison::New, ended_passwords: Vec::new() });
     }
     let ages = match admin.compare_passwords(upserts.to_vec()).await {
         Ok(ages) => ages,
         // Such a broker ends no sessions either.
         Err(Error::Unsupported { .. }) => {
-            return Ok(PasswordPreview { comparison: Comparison::Unknown, ended: Vec::new() });
+            return Ok(PasswordPreview { comparison: Comparison::Unknown, ended_passwords: Vec::new() });
         }
         Err(error) => return Err(error.into()),
     };
 
     let mut comparison = Comparison::Same;
-    let mut ended = Vec::new();
+    let mut ended_passwords = Vec::new();
     for (upsert, same_as) in upserts.iter().zip(ages) {
         let Some(credential) = credentials.iter().find(|credential| credential.mechanism == upsert.mechanism) else {
             comparison = comparison.max(Comparison::New);
@@ -263,9 +262,9 @@ async fn preview(
         if !change.is_same_password() {
             comparison = Comparison::Changed;
         }
-        ended.extend(change.ended_passwords().into_iter().map(|age| (upsert.mechanism, age)));
+        ended_passwords.extend(change.ended_passwords().into_iter().map(|age| (upsert.mechanism, age)));
     }
-    Ok(PasswordPreview { comparison, ended })
+    Ok(PasswordPreview { comparison, ended_passwords })
 }
 
 /// Returns one of `users` that a Lockgate cluster has created itself. The command line and the Terraform provider read

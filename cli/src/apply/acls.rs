@@ -1,8 +1,8 @@
 //! Creates and deletes ACLs so that the cluster matches a list.
 //!
 //! Each entry of the list says whether its ACL is to be present or absent. With `--remove-unlisted PREFIX`, unlisted ACLs
-//! on resources with that prefix are deleted too. Deny ACLs and the caller's own rights are *spared* from that: they stay,
-//! and the report says why.
+//! on resources with that prefix are deleted too. Deny ACLs and the caller's own rights stay, and the report
+//! says why.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -17,8 +17,8 @@ use super::{ApplyArgs, ListEntry, ObjectState, Report, State, TopicState, unlist
 use crate::failure::{CliError, CliResult, ItemErrors};
 use crate::output::warn;
 
-/// Topics per DescribeConfigs request. The response has some megabytes.
-const BATCH_SIZE: usize = 1_000;
+/// The response has some megabytes.
+const TOPICS_PER_CONFIG_REQUEST: usize = 1_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -161,7 +161,7 @@ pub(super) async fn describe(admin: &Admin, names: &[&str]) -> CliResult<BTreeMa
 
     let resources: Vec<_> = topics.keys().cloned().map(ConfigResource::Topic).collect();
     let mut all_configs = BTreeMap::new();
-    for batch in resources.chunks(BATCH_SIZE) {
+    for batch in resources.chunks(TOPICS_PER_CONFIG_REQUEST) {
         let results = admin.describe_config_values(batch).await?;
         for (resource, mut configs) in ItemErrors::all(results.into_iter().collect())? {
             configs.retain(|config| config.source == ConfigSource::Topic);

@@ -28,8 +28,7 @@ use crate::{BucketAccess, CliError, CliResult, ConnectionArgs, Output};
 
 /// How long the command waits for a new point, which is longer than a broker tries to create one.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(150);
-/// Interval between the progress lines of a long transfer.
-pub(super) const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const PROGRESS_NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_LISTED_ITEMS: usize = 50;
 /// For a topic with more partitions than this, the report shows only the sum of the end offsets.
 const MAX_LISTED_PARTITIONS: usize = 12;
@@ -337,7 +336,7 @@ fn is_listing(progress: &TransferProgress) -> bool {
 async fn print_notices(transfer: &Transfer) -> ! {
     let mut transfer_started_at = Instant::now();
     loop {
-        tokio::time::sleep(NOTICE_INTERVAL).await;
+        tokio::time::sleep(PROGRESS_NOTICE_INTERVAL).await;
         let progress = *transfer.progress.borrow();
         if is_listing(&progress) {
             // Restart the clock, so that the listing does not distort the estimate of the time left.

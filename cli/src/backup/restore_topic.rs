@@ -8,7 +8,7 @@ use lockgate_common::display;
 use lockgate_common::names::TopicName;
 use lockgate_extensions::TransferProgress;
 
-use super::{NOTICE_INTERVAL, PointArgs};
+use super::{PROGRESS_NOTICE_INTERVAL, PointArgs};
 use crate::output::{Table, format_time, or_dash, printable};
 use crate::{BucketAccess, CliError, CliResult, ConnectionArgs, Output};
 
@@ -45,7 +45,7 @@ pub(super) async fn run(
     // The timeout only interrupts the wait, to print the progress. The restore continues in the next round.
     let mut work = bucket.restore_topic(&restore);
     let report = loop {
-        match tokio::time::timeout(NOTICE_INTERVAL, &mut work).await {
+        match tokio::time::timeout(PROGRESS_NOTICE_INTERVAL, &mut work).await {
             Ok(report) => break report?,
             Err(_elapsed) => eprintln!("{}", notice(*restore.transfer.progress.borrow())),
         }

@@ -18,8 +18,8 @@ use crate::connection::ConnectionArgs;
 use crate::failure::{CliError, CliResult};
 use crate::output::{Layout, Output, Table, dash_if_empty, or_dash};
 
-/// How many moves the status shows as text. Its JSON has all that the controller remembers.
-const SHOWN_MOVES: usize = 10;
+/// The JSON has all moves that the controller remembers.
+const MAX_MOVES_IN_STATUS_TEXT: usize = 10;
 
 #[derive(Debug, Args)]
 pub struct RebalanceArgs {
@@ -155,7 +155,7 @@ pub(super) fn status_text(balancer: &BalancerStatus, layout: Layout) -> String {
 
     let mut table = Table::new(&["MOVED", "TOPIC", "PARTITION", "BROKER", "SHARD", "CAUSE", "REASON"])
         .optional(&["CAUSE", "REASON", "SHARD"]);
-    for moved in balancer.moves.iter().take(SHOWN_MOVES) {
+    for moved in balancer.moves.iter().take(MAX_MOVES_IN_STATUS_TEXT) {
         table.add_row(vec![
             moved
                 .finished_seconds_ago

@@ -14,10 +14,8 @@ use crate::failure::{CliError, CliResult};
 use crate::output::format_time;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after which a waiting command prints why the cluster cannot be reached.
-const NOTICE_DELAY: Duration = Duration::from_secs(3);
-/// Interval at which a waiting command reads the brokers' failed starts from the bucket.
-const FAILURE_INTERVAL: Duration = Duration::from_secs(10);
+const UNREACHABLE_NOTICE_DELAY: Duration = Duration::from_secs(3);
+const START_FAILURE_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// Failed starts stay in the bucket. While the cluster answers, only those younger than this are reported.
 const RECENT_FAILURE_MS: i64 = 600_000;
 
@@ -32,7 +30,7 @@ pub(crate) async fn wait_for_status(
     let mut has_printed_notice = false;
     let mut start_failures = StartFailureReporter {
         reader: StartFailureReader::new(&connection.resolved()?),
-        next_read_at: started_at + NOTICE_DELAY,
+        next_read_at: started_at + UNREACHABLE_NOTICE_DELAY,
         last_message: None,
     };
 
@@ -47,7 +45,7 @@ pub(crate) async fn wait_for_status(
             PollOutcome::Unreachable { reason } => reason,
         };
 
-        if !is_reachable && !has_printed_notice && started_at.elapsed() >= NOTICE_DELAY {
+        if !is_reachable && !has_printed_notice && started_at.elapsed() >= UNREACHABLE_NOTICE_DELAY {
             has_printed_notice = true;
             eprintln!("Waiting for the cluster, up to {}: {reason}", duration::format(timeout));
         }
@@ -83,7 +81,7 @@ impl StartFailureReporter {
         if Instant::now() < self.next_read_at {
             return;
         }
-        self.next_read_at = Instant::now() + FAILURE_INTERVAL;
+        self.next_read_at = Instant::now() + START_FAILURE_READ_INTERVAL;
 
         let newest_first = timeout_at(deadline, self.reader.read()).await.unwrap_or_default();
         let Some(newest) = newest_first.first() else { return };

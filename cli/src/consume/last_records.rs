@@ -85,31 +85,30 @@ enum WindowOutcome {
 struct Search {
     log_start: i64,
     window: Range<i64>,
-    /// How many records are still needed after the windows that were read so far.
-    missing: usize,
-    /// Offsets of the window's last records, at most `missing`.
-    found: VecDeque<i64>,
+    missing_count: usize,
+    /// Of the current window, and at most `missing_count`.
+    last_offsets: VecDeque<i64>,
 }
 
 impl Search {
     fn new(log: Range<i64>, count: i64) -> Self {
         let window_start = (log.end - count - SPARE_OFFSETS).max(log.start);
-        let missing = usize::try_from(count).unwrap_or(usize::MAX);
-        Self { log_start: log.start, window: window_start..log.end, missing, found: VecDeque::new() }
+        let missing_count = usize::try_from(count).unwrap_or(usize::MAX);
+        Self { log_start: log.start, window: window_start..log.end, missing_count, last_offsets: VecDeque::new() }
     }
 
     fn add(&mut self, offset: i64) {
-        if self.found.len() == self.missing {
-            self.found.pop_front();
+        if self.last_offsets.len() == self.missing_count {
+            self.last_offsets.pop_front();
         }
-        self.found.push_back(offset);
+        self.last_offsets.push_back(offset);
     }
 
     /// Deducts the records of the window, which has been read completely, from the missing ones.
     fn finish_window(&mut self) -> WindowOutcome {
-        self.missing -= self.found.len();
-        if self.missing == 0
-            && let Some(&oldest_wanted) = self.found.front()
+        self.missing_count -= self.last_offsets.len();
+        if self.missing_count == 0
+            && let Some(&oldest_wanted) = self.last_offsets.front()
         {
             return WindowOutcome::StartAt(oldest_wanted);
         }
@@ -126,7 +125,7 @@ impl Search {
         let new_end = self.window.start;
         let new_start = (new_end - length).max(self.log_start);
         self.window = new_start..new_end;
-        self.found.clear();
+        self.last_offsets.clear();
     }
 }
 

@@ -4,7 +4,7 @@
 //!
 //! | flag | field | known |
 //! | --- | --- | --- |
-//! | `--exit-at-end` | `first_ends` | from the start |
+//! | `--exit-at-end` | `ends_at_start` | from the start |
 //! | `--until` | `period_ends` | when a record after the period is read, or when the clock passes the period |
 //!
 //! The lower end counts. If a partition ended at 500 when the command started, and its first record after the period has
@@ -40,8 +40,8 @@ pub(super) struct LogReader {
     /// `None` for `read_uncommitted`.
     open_transactions: Option<OpenTransactions>,
     period: Period,
-    /// The end offsets when the command started. `None` without `--exit-at-end`.
-    first_ends: Option<Offsets>,
+    /// `None` without `--exit-at-end`.
+    ends_at_start: Option<Offsets>,
     /// The first offset after the period. A partition is added when that offset becomes known.
     period_ends: Offsets,
 }
@@ -59,7 +59,7 @@ impl LogReader {
             IsolationLevel::ReadCommitted => Some(OpenTransactions::new(chosen_isolation.is_some())),
             IsolationLevel::ReadUncommitted => None,
         };
-        let first_ends =
+        let ends_at_start =
             if args.exit_at_end { Some(offsets(&admin, &partitions, OffsetSpec::Latest).await?) } else { None };
         let member = match &args.group {
             Some(group) => Some(Member::join(&admin, group, args, isolation).await?),
@@ -72,14 +72,14 @@ impl LogReader {
             partitions,
             open_transactions,
             period,
-            first_ends,
+            ends_at_start,
             period_ends: Offsets::new(),
         };
 
         // Without a group, the reader chooses its partitions and start offsets itself. A member gets them from its group.
         if args.group.is_none() {
             let starts = log_reader.starts(args).await?;
-            log_reader.reader.read_all(&starts, log_reader.first_ends.as_ref().unwrap_or(&Offsets::new()));
+            log_reader.reader.read_all(&starts, log_reader.ends_at_start.as_ref().unwrap_or(&Offsets::new()));
         }
         Ok(log_reader)
     }
@@ -93,7 +93,7 @@ impl LogReader {
     }
 
     fn start_spec(&self, args: &ConsumeArgs) -> OffsetSpec {
-        if let Some(since) = self.period.since {
+        if let Some(since) = self.period.since_ms {
             OffsetSpec::AtTime(since)
         } else if args.from_beginning || args.until.is_some() {
             OffsetSpec::Earliest
@@ -139,7 +139,7 @@ impl LogReader {
 
     /// Completes `period_ends` once the period is over. Before that, more records of the period may arrive.
     async fn look_up_period_ends(&mut self) -> CliResult {
-        let Some(until) = self.period.until else { return Ok(()) };
+        let Some(until) = self.period.until_ms else { return Ok(()) };
 
         let has_unknown_ends = self.period_ends.len() < self.partitions.len();
         if has_unknown_ends && self.period.has_ended(SystemClock.now_ms()) {
@@ -193,7 +193,7 @@ impl LogReader {
             }
         }
 
-        if transactions.is_expected || lines.is_empty() {
+        if transactions.is_read_committed_chosen || lines.is_empty() {
             warn(lines);
             return Ok(());
         }
@@ -205,9 +205,9 @@ impl LogReader {
         Err(CliError::Items(lines))
     }
 
-    /// The lower of each partition's ends in `first_ends` and `period_ends`. `None` while a partition has neither.
+    /// The lower of each partition's ends in `ends_at_start` and `period_ends`. `None` while a partition has neither.
     fn lowest_ends(&self) -> Option<Offsets> {
-        let mut ends = self.first_ends.clone().unwrap_or_default();
+        let mut ends = self.ends_at_start.clone().unwrap_or_default();
         keep_lower(&mut ends, &self.period_ends);
         let are_all_ends_known = ends.len() == self.partitions.len();
         are_all_ends_known.then_some(ends)
@@ -223,7 +223,7 @@ impl LogReader {
 impl RecordSource for LogReader {
     async fn next_records(&mut self) -> CliResult<Option<Vec<ConsumerRecord>>> {
         let has_assignment = match &self.member {
-            Some(member) => member.update(&mut self.reader, self.first_ends.as_ref()).await?,
+            Some(member) => member.update(&mut self.reader, self.ends_at_start.as_ref()).await?,
             None => true,
         };
         self.look_up_period_ends().await?;

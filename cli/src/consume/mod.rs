@@ -31,7 +31,7 @@ use super::escapes::unescape;
 use super::failure::{CliError, CliResult};
 use super::group::group_kind;
 use super::interrupt::interrupted;
-use super::offsets::{partitions_for, time_ms};
+use super::offsets::{partitions_for_operation, time_ms};
 use super::output::Output;
 use super::record_format::{RecordFormat, write_json};
 use super::record_schema::{DecodingArgs, RecordDecoder};
@@ -161,7 +161,7 @@ async fn prepare(
     admin: Admin,
     output: Output,
 ) -> CliResult<(Reader, Printer<'_>)> {
-    let partitions = partitions_for(&admin, &args.topics, &args.partitions, Some("Read")).await?;
+    let partitions = partitions_for_operation(&admin, &args.topics, &args.partitions, Some("Read")).await?;
     let read_check = ReadCheck::start(&admin, partitions.clone()).await?;
 
     let mut printer = Printer::new(args, &admin, output);

@@ -12,18 +12,23 @@ use crate::records::Offsets;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct OpenTransactions {
-    /// Whether the user has chosen `read_committed`, and so expects reading to end at an open transaction.
-    pub(super) is_expected: bool,
+    /// A user who has chosen that level expects reading to end at an open transaction.
+    pub(super) is_read_committed_chosen: bool,
     next_check: Instant,
-    /// Where the transactions of the last check start.
-    open: Offsets,
-    /// Where the last stuck transaction of each partition starts.
-    stuck: Offsets,
+    /// As of the last check.
+    open_starts: Offsets,
+    /// Only the last stuck transaction of each partition.
+    stuck_starts: Offsets,
 }
 
 impl OpenTransactions {
-    pub(super) fn new(is_expected: bool) -> Self {
-        Self { is_expected, next_check: Instant::now(), open: Offsets::new(), stuck: Offsets::new() }
+    pub(super) fn new(is_read_committed_chosen: bool) -> Self {
+        Self {
+            is_read_committed_chosen,
+            next_check: Instant::now(),
+            open_starts: Offsets::new(),
+            stuck_starts: Offsets::new(),
+        }
     }
 
     /// Looks for stuck transactions if that is due. `ends` is `None` for a reader that has no end yet, which gets a note
@@ -37,28 +42,28 @@ impl OpenTransactions {
             Some(ends) => ends.clone(),
             None => available_offsets(admin, partitions, OffsetSpec::Latest).await,
         };
-        let mut open = available_offsets(admin, partitions, OffsetSpec::LastStable).await;
-        open.retain(|partition, start| present_ends.get(partition).is_some_and(|end| *start < *end));
+        let mut open_starts = available_offsets(admin, partitions, OffsetSpec::LastStable).await;
+        open_starts.retain(|partition, start| present_ends.get(partition).is_some_and(|end| *start < *end));
 
-        let ends_at_once = self.is_expected && ends.is_some();
-        for (partition, start) in &open {
-            if !ends_at_once && self.open.get(partition) != Some(start) {
+        let ends_at_once = self.is_read_committed_chosen && ends.is_some();
+        for (partition, start) in &open_starts {
+            if !ends_at_once && self.open_starts.get(partition) != Some(start) {
                 continue;
             }
-            let is_new = self.stuck.insert(partition.clone(), *start) != Some(*start);
+            let is_new = self.stuck_starts.insert(partition.clone(), *start) != Some(*start);
             if is_new && ends.is_none() {
                 eprintln!("lockgate: records of {partition} from offset {start} on wait for an open transaction");
             }
         }
 
-        self.open = open;
+        self.open_starts = open_starts;
         self.next_check = Instant::now() + CHECK_INTERVAL;
     }
 
     /// Where the stuck transactions start that were still open at the last check.
     pub(super) fn blocking(&self) -> Offsets {
-        let mut starts = self.stuck.clone();
-        starts.retain(|partition, start| self.open.get(partition) == Some(&*start));
+        let mut starts = self.stuck_starts.clone();
+        starts.retain(|partition, start| self.open_starts.get(partition) == Some(&*start));
         starts
     }
 }

@@ -18,7 +18,7 @@ use crate::offsets::offsets;
 use crate::records::Offsets;
 use crate::unreadable::ReadCheck;
 
-/// Records that one fetch acquires, as in Kafka's clients.
+/// As in Kafka's clients.
 const MAX_POLL_RECORDS: u16 = 500;
 /// Kafka stores a start offset only with the first acknowledgement. So a partition without a start offset counts as read
 /// to its end if no record has come for this long.
@@ -45,8 +45,8 @@ pub(super) struct ShareReader {
     read_check: ReadCheck,
     group: String,
     acknowledgement: Acknowledgement,
-    /// The end offsets when the command started. `None` without `--exit-at-end`.
-    ends: Option<Offsets>,
+    /// `None` without `--exit-at-end`.
+    ends_at_start: Option<Offsets>,
     next_end_check: Instant,
     /// Since when this member has had partitions and got no record.
     idle_since: Instant,
@@ -60,7 +60,8 @@ impl ShareReader {
         read_check: ReadCheck,
         partitions: &[TopicPartition],
     ) -> CliResult<Self> {
-        let ends = if args.exit_at_end { Some(offsets(&admin, partitions, OffsetSpec::Latest).await?) } else { None };
+        let ends_at_start =
+            if args.exit_at_end { Some(offsets(&admin, partitions, OffsetSpec::Latest).await?) } else { None };
         if args.from_beginning {
             start_at_beginning(&admin, group, partitions).await?;
         }
@@ -86,7 +87,7 @@ impl ShareReader {
             read_check,
             group: group.to_owned(),
             acknowledgement: args.acknowledge.unwrap_or(Acknowledgement::Accept),
-            ends,
+            ends_at_start,
             next_end_check: now,
             idle_since: now,
         })
@@ -141,13 +142,13 @@ impl ShareReader {
 
     /// Returns whether `--exit-at-end` ends the command now.
     async fn check_end_if_due(&mut self) -> CliResult<bool> {
-        let Some(ends) = &self.ends else { return Ok(false) };
+        let Some(ends_at_start) = &self.ends_at_start else { return Ok(false) };
         if Instant::now() < self.next_end_check {
             return Ok(false);
         }
 
         self.next_end_check = Instant::now() + END_CHECK_INTERVAL;
-        self.is_at_end(ends).await
+        self.is_at_end(ends_at_start).await
     }
 
     /// Polls in a task, and so with `--max-messages` on the one worker thread that also runs the consumer's own tasks.
@@ -159,15 +160,15 @@ impl ShareReader {
         poll_result.map_err(|error| self.admin.krafka_error("reading", &error).into())
     }
 
-    /// Asks the broker whether the whole group is done with the records before `ends`.
-    async fn is_at_end(&self, ends: &Offsets) -> CliResult<bool> {
+    /// Asks the broker whether the whole group is done with the records before `ends_at_start`.
+    async fn is_at_end(&self, ends_at_start: &Offsets) -> CliResult<bool> {
         let group_offsets = match self.admin.share_group_offsets(&self.group).await {
             Ok(group_offsets) => group_offsets,
             Err(error) if error.is_transient() => return Ok(false),
             Err(error) => return Err(error.into()),
         };
 
-        for (partition, &end_offset) in ends {
+        for (partition, &end_offset) in ends_at_start {
             let is_done = match group_offsets.get(partition) {
                 // A lag of 0 means that the group has no record left to process.
                 Some(Ok(offset)) => offset.start >= end_offset || offset.lag == Some(0),

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(super) use self::report::{QUICK_NOTE, points_text, status_text, text};
-use crate::backup::{MIB, NOTICE_INTERVAL, time_left};
+use crate::backup::{MIB, PROGRESS_NOTICE_INTERVAL, time_left};
 use crate::output::join_list;
 use crate::{BucketAccess, CliError, CliResult, ConnectionArgs, Output};
 
@@ -195,7 +195,7 @@ async fn print_notices(mut progress: watch::Receiver<TransferProgress>) -> ! {
         let total_bytes = current.total_bytes.max(current.done_bytes);
         let time_left = time_left(current, started_at.elapsed());
         eprintln!("Checked {} of {} MiB{time_left}", current.done_bytes / MIB, total_bytes / MIB);
-        tokio::time::sleep(NOTICE_INTERVAL).await;
+        tokio::time::sleep(PROGRESS_NOTICE_INTERVAL).await;
     }
 }
 

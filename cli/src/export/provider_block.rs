@@ -25,13 +25,13 @@ terraform {
 
 "#;
 
-// Comments that the file gets in place of secrets.
-const PASSWORD: &str = "# The password comes from the environment: LOCKGATE_SASL_PASSWORD.\n";
-const TOKEN_COMMAND: &str = "# The token command comes from the environment: LOCKGATE_SASL_TOKEN_COMMAND.\n";
-const PEM: &str = "# CA and client certificate come from the environment: LOCKGATE_TLS_CA_PEM, LOCKGATE_TLS_CLIENT_CERT_PEM and\n\
+const PASSWORD_COMMENT: &str = "# The password comes from the environment: LOCKGATE_SASL_PASSWORD.\n";
+const TOKEN_COMMAND_COMMENT: &str = "# The token command comes from the environment: LOCKGATE_SASL_TOKEN_COMMAND.\n";
+const PEM_COMMENT: &str = "# CA and client certificate come from the environment: LOCKGATE_TLS_CA_PEM, LOCKGATE_TLS_CLIENT_CERT_PEM and\n\
                    # LOCKGATE_TLS_CLIENT_KEY_PEM.\n";
-const SSH_KEY: &str = "# The SSH key comes from the environment: LOCKGATE_SSH_PRIVATE_KEY.\n";
-const SSH_PASSPHRASE: &str = "# The passphrase of the SSH key comes from the environment: LOCKGATE_SSH_PASSPHRASE.\n";
+const SSH_KEY_COMMENT: &str = "# The SSH key comes from the environment: LOCKGATE_SSH_PRIVATE_KEY.\n";
+const SSH_PASSPHRASE_COMMENT: &str =
+    "# The passphrase of the SSH key comes from the environment: LOCKGATE_SSH_PASSPHRASE.\n";
 
 pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<String> {
     let mut comments = String::new();
@@ -53,7 +53,7 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
         if has_pem_text(tls) {
             // A key is a secret, so PEM text is not written. The CA, certificate and key must share one source, so all of
             // them have to come from the environment.
-            comments.push_str(PEM);
+            comments.push_str(PEM_COMMENT);
         } else {
             attributes.push(("tls".to_owned(), tls_object(tls)?));
         }
@@ -61,10 +61,10 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
     if let Some(sasl) = &settings.sasl {
         attributes.push(("sasl".to_owned(), sasl_object(sasl)?));
         if sasl.needs_password() {
-            comments.push_str(PASSWORD);
+            comments.push_str(PASSWORD_COMMENT);
         }
         if sasl.token_command.is_some() {
-            comments.push_str(TOKEN_COMMAND);
+            comments.push_str(TOKEN_COMMAND_COMMENT);
         }
     }
 
@@ -74,10 +74,10 @@ pub(super) fn provider_file(settings: &Settings, source: &str) -> CliResult<Stri
     if let Some(ssh) = &settings.ssh {
         attributes.push(("ssh".to_owned(), ssh_object(ssh)?));
         if ssh.settings.private_key.is_some() {
-            comments.push_str(SSH_KEY);
+            comments.push_str(SSH_KEY_COMMENT);
         }
         if ssh.settings.passphrase.is_some() {
-            comments.push_str(SSH_PASSPHRASE);
+            comments.push_str(SSH_PASSPHRASE_COMMENT);
         }
     }
 

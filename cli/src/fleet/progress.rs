@@ -11,8 +11,7 @@ use serde::Serialize;
 
 use super::super::output::Output;
 
-/// The label of events that belong to no single host.
-const FLEET: &str = "fleet";
+const WHOLE_FLEET_LABEL: &str = "fleet";
 const MIB: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +71,7 @@ struct StepFilter {
 impl StepFilter {
     /// Returns the line to print for an event, and remembers it. `None` for routine steps and for a repeated line.
     fn next_line(&mut self, event: &Event) -> Option<String> {
-        let host = event.host.as_deref().unwrap_or(FLEET);
+        let host = event.host.as_deref().unwrap_or(WHOLE_FLEET_LABEL);
         let text = match &event.step {
             Step::Connecting | Step::Checking => return None,
             // A host without an earlier line had only routine steps, so its end is not worth a line either.
@@ -119,7 +118,7 @@ impl HostBars {
 
 impl Progress for HostBars {
     fn report(&self, event: Event) {
-        let name = event.host.unwrap_or_else(|| FLEET.to_owned());
+        let name = event.host.unwrap_or_else(|| WHOLE_FLEET_LABEL.to_owned());
         let mut hosts = lock(&self.hosts);
         let host = hosts.entry(name).or_insert_with_key(|name| self.add(name));
 

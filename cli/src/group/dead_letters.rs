@@ -172,21 +172,20 @@ async fn configured_topic(admin: &Admin, group: &str) -> CliResult<String> {
 /// get a new letter, which must not be resent in the same run.
 struct Letters {
     reader: Reader,
-    /// Letters with an earlier timestamp (ms) are left out.
-    since: Option<i64>,
+    since_ms: Option<i64>,
 }
 
 impl Letters {
-    async fn open(admin: &Admin, topic: &str, since: Option<i64>) -> CliResult<Self> {
+    async fn open(admin: &Admin, topic: &str, since_ms: Option<i64>) -> CliResult<Self> {
         let partitions = partitions(admin, &[topic.to_owned()], ALL_PARTITIONS).await?;
         // A user who may not read the letters learns it before being asked for confirmation.
         ReadCheck::start(admin, partitions.clone()).await?;
         let ends = offsets(admin, &partitions, OffsetSpec::Latest).await?;
-        let starts = offsets(admin, &partitions, since.map_or(OffsetSpec::Earliest, OffsetSpec::AtTime)).await?;
+        let starts = offsets(admin, &partitions, since_ms.map_or(OffsetSpec::Earliest, OffsetSpec::AtTime)).await?;
 
         let mut reader = Reader::new(admin, IsolationLevel::ReadUncommitted, OnDeleted::Fail);
         reader.read_all(&starts, &ends);
-        Ok(Self { reader, since })
+        Ok(Self { reader, since_ms })
     }
 
     /// Polls once, which may return no letters. Returns `None` when all partitions are read up to their end offsets.
@@ -196,7 +195,7 @@ impl Letters {
         }
 
         let mut letters = self.reader.poll(POLL_TIMEOUT).await?;
-        letters.retain(|letter| self.since.is_none_or(|since_ms| letter.timestamp >= since_ms));
+        letters.retain(|letter| self.since_ms.is_none_or(|since_ms| letter.timestamp >= since_ms));
         Ok(Some(letters))
     }
 }

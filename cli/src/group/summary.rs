@@ -18,19 +18,19 @@ pub(super) struct Summary {
     pub(super) members: Option<usize>,
     pub(super) lag: Option<i64>,
     /// The age of the oldest unread record.
-    pub(super) seconds: Option<u64>,
+    pub(super) lag_seconds: Option<u64>,
 }
 
 impl Summary {
     pub(super) fn new(member_count: usize, partitions: &[PartitionProgress]) -> Self {
         let lag = total_lag(partitions);
-        let seconds = if lag == Some(0) {
+        let lag_seconds = if lag == Some(0) {
             Some(0)
         } else {
             let lagging_rows = partitions.iter().filter(|row| row.lag != Some(0));
             lagging_rows.filter_map(|row| row.lag_seconds).max()
         };
-        Self { members: Some(member_count), lag, seconds }
+        Self { members: Some(member_count), lag, lag_seconds }
     }
 }
 

@@ -14,7 +14,7 @@ fn summary_cells(name: &str, summary: Summary) -> Vec<String> {
     vec![
         name.to_owned(),
         or_dash(summary.lag),
-        or_dash(summary.seconds.map(duration::approximate)),
+        or_dash(summary.lag_seconds.map(duration::approximate)),
         or_dash(summary.members),
     ]
 }

@@ -12,7 +12,7 @@ use crate::output::Output;
 
 pub(super) const WEBHOOK_URL_FILE: &str = "alerts.url";
 /// Slack refuses the body that Alertmanager sends to other webhooks.
-const SLACK: &str = "https://hooks.slack.com/";
+const SLACK_WEBHOOK_PREFIX: &str = "https://hooks.slack.com/";
 
 /// Asks for the address, if a person is creating a project with monitoring and has not given one.
 pub(super) fn ask_if_missing(args: &mut InitArgs, output: Output) -> CliResult {
@@ -101,7 +101,7 @@ pub(super) fn variables_file(email: &str) -> NewFile {
 pub(super) fn inventory_line(url: Option<&str>) -> String {
     let lookup = format!("\"{{{{ lookup('ansible.builtin.file', inventory_dir ~ '/{WEBHOOK_URL_FILE}') }}}}\"");
     match url {
-        Some(url) if url.starts_with(SLACK) => {
+        Some(url) if url.starts_with(SLACK_WEBHOOK_PREFIX) => {
             format!("monitoring_receiver: {{slack_configs: [{{api_url: {lookup}}}]}}")
         }
         Some(_) => format!("monitoring_receiver: {{webhook_configs: [{{url: {lookup}}}]}}"),

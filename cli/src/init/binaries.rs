@@ -21,7 +21,7 @@ use super::release::{PackageId, RELEASE_FILE, Release, VERSION, own_platform};
 use crate::failure::{CliError, CliResult};
 use crate::folder::NewFile;
 
-pub(super) const PACKAGE: &str = "lockgate.deb";
+pub(super) const PACKAGE_FILE: &str = "lockgate.deb";
 
 pub(super) struct Sources<'a> {
     /// This program, which is also the provider.
@@ -153,7 +153,7 @@ impl Sources<'_> {
 
         let mut advice = format!(
             "Pass a folder with that release's files with --release. If it was built from source, pass one with a copy of \
-             {PACKAGE} and terraform.d/ of the person who built it."
+             {PACKAGE_FILE} and terraform.d/ of the person who built it."
         );
         if !has_own_program {
             advice += &format!(
@@ -234,7 +234,7 @@ impl Sources<'_> {
     /// reproducible, so the checksum matches if the package was made that way.
     fn find_package(&self, id: &PackageId, may_pack: bool) -> Option<BrokerPackage> {
         let name_in_release = download::package_name(&id.version, &id.architecture);
-        let mut places = self.places(&name_in_release, PACKAGE);
+        let mut places = self.places(&name_in_release, PACKAGE_FILE);
         if let Some(chosen_package) = self.package {
             places.insert(0, chosen_package.to_owned());
         }
@@ -259,7 +259,7 @@ impl Binaries {
     pub(super) fn into_files(self, address: ProviderAddress) -> Vec<NewFile> {
         let mut files = Vec::new();
         if let Some(package) = self.package {
-            files.push(NewFile::new(PACKAGE, package.content.to_vec()));
+            files.push(NewFile::new(PACKAGE_FILE, package.content.to_vec()));
         }
         for (platform, content) in self.programs {
             files.push(NewFile::executable(address.file(&self.release.version, &platform), content));
@@ -270,7 +270,7 @@ impl Binaries {
 
 /// Removes the package and the provider of an earlier run.
 pub(super) fn remove(output: &Path, address: ProviderAddress) -> CliResult {
-    let package = output.join(PACKAGE);
+    let package = output.join(PACKAGE_FILE);
     let providers = output.join(address.folder());
     let failed = |path: &Path, error| CliError::File(format!("{} cannot be replaced", path.display()), error);
 

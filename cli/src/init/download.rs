@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use lockgate_common::text;
 use lockgate_fleet::{BrokerPackage, sha256};
 
-use super::release::{ARM, VERSION, X86, is_platform};
+use super::release::{AMD64, ARM64, VERSION, is_platform};
 use crate::failure::{CliError, CliResult};
 
 const STATIC_SUFFIX: &str = "_static";
@@ -29,37 +29,36 @@ pub(super) fn package_name(version: &str, architecture: &str) -> String {
 /// files were not downloaded.
 pub(super) struct Download {
     folder: PathBuf,
-    list: PathBuf,
-    /// The checksums, by file name.
-    checksums: BTreeMap<String, String>,
+    checksums_file: PathBuf,
+    checksums_by_file_name: BTreeMap<String, String>,
 }
 
 impl Download {
     pub(super) fn read(folder: &Path) -> CliResult<Self> {
-        let list = folder.join(format!("lockgate_{VERSION}_SHA256SUMS"));
-        let text = text::read(&list).map_err(|error| {
+        let checksums_file = folder.join(format!("lockgate_{VERSION}_SHA256SUMS"));
+        let text = text::read(&checksums_file).map_err(|error| {
             let hint = format!("--release must be a folder with the files of {VERSION}, the version of this program");
-            CliError::File(format!("{} cannot be read; {hint}", list.display()), error)
+            CliError::File(format!("{} cannot be read; {hint}", checksums_file.display()), error)
         })?;
 
-        let mut checksums = BTreeMap::new();
+        let mut checksums_by_file_name = BTreeMap::new();
         for line in text.lines().filter(|line| !line.is_empty()) {
             let Some((name, checksum)) = parse_checksum_line(line) else {
                 return Err(CliError::Text(format!(
                     "{} is not a list of checksums. Download it again.",
-                    list.display()
+                    checksums_file.display()
                 )));
             };
-            checksums.insert(name, checksum);
+            checksums_by_file_name.insert(name, checksum);
         }
-        Ok(Self { folder: folder.to_owned(), checksums, list })
+        Ok(Self { folder: folder.to_owned(), checksums_by_file_name, checksums_file })
     }
 
     /// The checksums of the programs, by platform. A platform has two if there is also a static build for it.
     pub(super) fn programs(&self) -> BTreeMap<String, BTreeSet<String>> {
         let prefix = format!("lockgate_{VERSION}_");
         let mut programs = BTreeMap::<_, BTreeSet<_>>::new();
-        for (name, checksum) in &self.checksums {
+        for (name, checksum) in &self.checksums_by_file_name {
             if let Some(platform) = name.trim_end_matches(STATIC_SUFFIX).strip_prefix(&prefix)
                 && is_platform(platform)
             {
@@ -71,20 +70,23 @@ impl Download {
 
     /// Reads the package for an architecture. The default is x86-64, unless the release has only one for ARM.
     pub(super) fn package(&self, architecture: Option<&str>) -> CliResult<BrokerPackage> {
-        let has_package = |architecture| self.checksums.contains_key(&package_name(VERSION, architecture));
-        let default_architecture = if !has_package(X86) && has_package(ARM) { ARM } else { X86 };
+        let has_package = |architecture| self.checksums_by_file_name.contains_key(&package_name(VERSION, architecture));
+        let default_architecture = if !has_package(AMD64) && has_package(ARM64) { ARM64 } else { AMD64 };
         let name = package_name(VERSION, architecture.unwrap_or(default_architecture));
 
         let path = self.folder.join(&name);
-        let list = self.list.display();
-        let Some(checksum) = self.checksums.get(&name) else {
-            return Err(CliError::Text(format!("{list} does not list {name}. Pass a package with --package.")));
+        let checksums_file = self.checksums_file.display();
+        let Some(checksum) = self.checksums_by_file_name.get(&name) else {
+            return Err(CliError::Text(format!(
+                "{checksums_file} does not list {name}. Pass a package with --package."
+            )));
         };
 
         let package = BrokerPackage::read(&path)
             .map_err(|reason| CliError::Text(format!("{reason}. Download it, or pass a package with --package.")))?;
         if sha256(&package.content) != *checksum {
-            let reason = format!("{} does not have the checksum in {list}. Download both again.", path.display());
+            let reason =
+                format!("{} does not have the checksum in {checksums_file}. Download both again.", path.display());
             return Err(CliError::Text(reason));
         }
         Ok(package)

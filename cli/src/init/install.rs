@@ -21,7 +21,7 @@ use serde_json::json;
 use super::binaries::Sources;
 use super::download::{Download, program_name, static_name};
 use super::lock_file::Lock;
-use super::provider::{FolderProvider, LOCK_FILE, MIRROR, ProviderAddress};
+use super::provider::{FolderProvider, LOCK_FILE, MIRROR_FOLDER, ProviderAddress};
 use super::release::{RELEASE_FILE, Release, VERSION, own_platform};
 use super::terraformrc;
 use crate::failure::{CliError, CliResult};
@@ -154,7 +154,7 @@ fn keep_hashes_of_same_version(lock: &mut Lock, old_lock: &Lock) {
 
 /// One of Terraform's filesystem mirrors: a folder of providers, by address, version and platform.
 enum Mirror {
-    /// [`MIRROR`] in the configuration's folder.
+    /// [`MIRROR_FOLDER`] in the configuration's folder.
     InFolder,
     InHome(PathBuf),
 }
@@ -168,7 +168,7 @@ impl Mirror {
     /// Writes the program for this platform to `<mirror>/<address>/<version>/<platform>/`, and returns its path.
     fn add_program(&self, sources: &Sources, version: &str, content: Vec<u8>) -> CliResult<PathBuf> {
         let mirror_folder = match self {
-            Self::InFolder => sources.output.join(MIRROR),
+            Self::InFolder => sources.output.join(MIRROR_FOLDER),
             Self::InHome(path) => path.clone(),
         };
         let provider_folder = mirror_folder.join(sources.address.as_str());
@@ -185,7 +185,7 @@ impl Mirror {
     fn warn_if_hidden(&self, sources: &Sources) {
         let configs = terraformrc::files(|name| std::env::var_os(name));
         let path = match self {
-            Self::InFolder => Path::new(MIRROR),
+            Self::InFolder => Path::new(MIRROR_FOLDER),
             Self::InHome(path) => path.as_path(),
         };
         if let Some(warning) = terraformrc::mirror_warning(&configs, sources.output, path, sources.address) {

@@ -19,10 +19,10 @@ pub(super) struct Lock {
 }
 
 impl Lock {
-    /// Parses the block of the provider with this address. `locks` is the text of the lock file.
-    pub(super) fn find(locks: &str, address: &str) -> Option<Self> {
+    /// Parses the block of the provider with this address.
+    pub(super) fn find(lock_file_text: &str, address: &str) -> Option<Self> {
         let head = head(address);
-        let lines: Vec<&str> = locks.lines().map(str::trim).collect();
+        let lines: Vec<&str> = lock_file_text.lines().map(str::trim).collect();
         let head_index = lines.iter().position(|line| line.starts_with(&head))?;
         let body = lines[head_index + 1..].iter().take_while(|line| **line != "}");
 
@@ -40,15 +40,15 @@ impl Lock {
     }
 
     /// Returns the lock file's text with the provider's block replaced or added. All other lines are kept.
-    pub(super) fn put(&self, locks: &str, address: &str) -> String {
+    pub(super) fn put(&self, lock_file_text: &str, address: &str) -> String {
         let head = head(address);
         let hashes: String = self.hashes.iter().map(|hash| format!("    \"{hash}\",\n")).collect();
         let block = format!("{head}\n  version = \"{}\"\n  hashes = [\n{hashes}  ]\n}}\n", self.version);
 
         // Keep the lines before the old block's head, and those after its closing brace.
         let is_before_block = |line: &&str| !line.trim().starts_with(&head);
-        let lines_before = locks.lines().take_while(is_before_block);
-        let lines_from_head = locks.lines().skip_while(is_before_block);
+        let lines_before = lock_file_text.lines().take_while(is_before_block);
+        let lines_from_head = lock_file_text.lines().skip_while(is_before_block);
         let lines_after = lines_from_head.skip_while(|line| line.trim() != "}").skip(1);
         let before: String = lines_before.map(|line| format!("{line}\n")).collect();
         let after: String = lines_after.map(|line| format!("{line}\n")).collect();
@@ -81,7 +81,7 @@ mod tests {
         let other = |name: &str| format!("provider \"{name}\" {{\n  version = \"1.0.0\"\n  hashes = [\n  ]\n}}\n");
         let others =
             [other("a.example/a/a"), other("registry.terraform.io/lockgate/lockgate"), "# A comment.\n".to_owned()];
-        let lock = |locks: &str, version| lock_of(version).put(locks, ADDRESS);
+        let lock = |lock_file_text: &str, version| lock_of(version).put(lock_file_text, ADDRESS);
         let old = lock("", "1.0.0");
         let new = lock("", "2.0.0");
         for seed in 0..100 {

@@ -32,7 +32,7 @@ use modules::MODULES_FOLDER;
 use projects::{Builder, Tool};
 pub(crate) use provider::FolderProvider;
 use provider::ProviderAddress;
-use release::{ARM, X86};
+use release::{AMD64, ARM64};
 use size::Size;
 
 // The build script embeds files as lists of (path, text): MODULES, TEMPLATES, COLLECTION and PACKER.
@@ -105,7 +105,7 @@ pub struct InitArgs {
     #[arg(long, value_name = "FOLDER")]
     release: Option<PathBuf>,
     /// Processor of the brokers' machines, which selects the package of --release; by default amd64 if the release has it
-    #[arg(long, value_parser = [X86, ARM], requires = "release", conflicts_with_all = ["package", "update", "restore"])]
+    #[arg(long, value_parser = [AMD64, ARM64], requires = "release", conflicts_with_all = ["package", "update", "restore"])]
     architecture: Option<String>,
     /// Folder with the Terraform modules, which are copied, instead of those of this program
     #[arg(long, value_name = "FOLDER", default_value = MODULES_FOLDER)]

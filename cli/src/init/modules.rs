@@ -9,12 +9,10 @@ use crate::folder::NewFile;
 
 /// Where the packages install the modules. This program embeds the same modules, so that folder is never read.
 pub(super) const MODULES_FOLDER: &str = "/usr/share/lockgate/terraform";
-/// The modules that all clouds' modules use for the machines' user data.
-const USER_DATA: &str = "user-data";
-/// Base URL for links in the modules' pages to files that are not copied.
-const SOURCES: &str = "https://github.com/lockgate/lockgate/blob/main";
-/// The module that makes the choices for a project.
-const PRESETS: &str = "presets";
+const USER_DATA_MODULE: &str = "user-data";
+/// For links in the modules' pages to files that are not copied.
+const SOURCES_BASE_URL: &str = "https://github.com/lockgate/lockgate/blob/main";
+const PRESETS_MODULE: &str = "presets";
 
 struct ModuleFile {
     /// Relative to the folder of all modules.
@@ -24,7 +22,7 @@ struct ModuleFile {
 
 /// The folders below `modules/` that a cloud needs.
 pub(super) fn module_names(cloud: Cloud) -> [&'static str; 3] {
-    [cloud.folder(), PRESETS, USER_DATA]
+    [cloud.folder(), PRESETS_MODULE, USER_DATA_MODULE]
 }
 
 /// Reads the modules that a cloud needs from `folder`. For [`MODULES_FOLDER`], it takes the embedded ones instead.
@@ -49,7 +47,8 @@ pub(super) fn read(folder: &Path, cloud: Cloud) -> CliResult<Vec<NewFile>> {
 
 /// Points the Markdown links that leave the modules' folder at the repository.
 fn with_absolute_links(text: &str) -> String {
-    text.replace("](../../../", &format!("]({SOURCES}/")).replace("](../../", &format!("]({SOURCES}/terraform/"))
+    text.replace("](../../../", &format!("]({SOURCES_BASE_URL}/"))
+        .replace("](../../", &format!("]({SOURCES_BASE_URL}/terraform/"))
 }
 
 pub(super) fn require_in(output: &Path, cloud: Cloud) -> CliResult {

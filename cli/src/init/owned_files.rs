@@ -17,11 +17,10 @@ use crate::folder::NewFile;
 
 /// It has the format of `sha256sum`, so `sha256sum --check` also shows the edits.
 pub(super) const CHECKSUMS_FILE: &str = "lockgate-files.sha256";
-/// The files of the last release, whose projects have no [`CHECKSUMS_FILE`].
-const PREVIOUS_RELEASE: &str = include_str!("previous_release.sha256");
+/// Projects of the last release have no [`CHECKSUMS_FILE`].
+const PREVIOUS_RELEASE_CHECKSUMS: &str = include_str!("previous_release.sha256");
 
-/// By relative path.
-type Checksums = BTreeMap<String, String>;
+type ChecksumsByPath = BTreeMap<String, String>;
 
 pub(super) fn checksums_file(files: &[NewFile]) -> NewFile {
     let mut text = String::new();
@@ -47,7 +46,8 @@ pub(super) fn remove(project: &Path, folders: &[String], new_files: &[NewFile]) 
         list_files(project, folder, &mut names)?;
     }
 
-    let old_checksums = recorded.unwrap_or_else(|| parse(PREVIOUS_RELEASE).expect("the embedded list is valid"));
+    let old_checksums =
+        recorded.unwrap_or_else(|| parse(PREVIOUS_RELEASE_CHECKSUMS).expect("the embedded list is valid"));
     let mut unchanged = Vec::new();
     let mut changes = String::new();
     for name in names {
@@ -93,11 +93,11 @@ pub(super) fn remove_checksums(project: &Path) -> CliResult {
     Ok(())
 }
 
-fn checksums_of(files: &[NewFile]) -> Checksums {
+fn checksums_of(files: &[NewFile]) -> ChecksumsByPath {
     files.iter().map(|file| (file.name.clone(), sha256(file.content()))).collect()
 }
 
-fn read_checksums(project: &Path) -> CliResult<Option<Checksums>> {
+fn read_checksums(project: &Path) -> CliResult<Option<ChecksumsByPath>> {
     let path = project.join(CHECKSUMS_FILE);
     let content = match text::read(&path) {
         Ok(content) => content,
@@ -111,8 +111,8 @@ fn read_checksums(project: &Path) -> CliResult<Option<Checksums>> {
     }
 }
 
-fn parse(text: &str) -> Option<Checksums> {
-    let mut checksums = Checksums::new();
+fn parse(text: &str) -> Option<ChecksumsByPath> {
+    let mut checksums = ChecksumsByPath::new();
     for line in text.lines() {
         let (name, checksum) = parse_checksum_line(line)?;
         // The files are deleted, so they have to be inside the project.

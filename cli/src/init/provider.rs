@@ -15,7 +15,7 @@ use crate::failure::{CliError, CliResult};
 use crate::folder::{NewFile, OutputFolder};
 
 /// Terraform's filesystem mirror: the folder in which it looks for providers before it asks a registry.
-pub(super) const MIRROR: &str = "terraform.d/plugins";
+pub(super) const MIRROR_FOLDER: &str = "terraform.d/plugins";
 pub(super) const LOCK_FILE: &str = ".terraform.lock.hcl";
 
 /// The provider's source in a configuration and its state.
@@ -43,15 +43,15 @@ impl ProviderAddress {
 
     /// The folder with all versions of the provider, relative to the configuration's folder.
     pub(super) fn folder(self) -> String {
-        format!("{MIRROR}/{}", self.as_str())
+        format!("{MIRROR_FOLDER}/{}", self.as_str())
     }
 
     /// The program's path, relative to the configuration's folder.
     pub(super) fn file(self, version: &str, platform: &str) -> String {
-        format!("{MIRROR}/{}", self.in_mirror(version, platform))
+        format!("{MIRROR_FOLDER}/{}", self.in_mirror(version, platform))
     }
 
-    /// The program's path, relative to a mirror such as [`MIRROR`].
+    /// The program's path, relative to a mirror such as [`MIRROR_FOLDER`].
     pub(super) fn in_mirror(self, version: &str, platform: &str) -> String {
         format!("{}/{version}/{platform}/{}", self.as_str(), file_name(version))
     }

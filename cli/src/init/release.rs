@@ -18,8 +18,8 @@ use crate::folder::NewFile;
 pub(super) const RELEASE_FILE: &str = "lockgate-release.json";
 /// The version of this program, and of its modules.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
-pub(super) const X86: &str = "amd64";
-pub(super) const ARM: &str = "arm64";
+pub(super) const AMD64: &str = "amd64";
+pub(super) const ARM64: &str = "arm64";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Release {
@@ -43,7 +43,7 @@ pub(super) struct PackageId {
 
 impl PackageId {
     pub(super) fn of(package: &BrokerPackage) -> Self {
-        let architecture = if package.is_arm { ARM } else { X86 }.to_owned();
+        let architecture = if package.is_arm { ARM64 } else { AMD64 }.to_owned();
         Self { version: package.version.clone(), architecture, sha256: sha256(&package.content) }
     }
 }
@@ -103,8 +103,8 @@ pub(super) fn is_platform(name: &str) -> bool {
 pub(super) fn own_platform() -> String {
     let system = if std::env::consts::OS == "macos" { "darwin" } else { std::env::consts::OS };
     let processor = match std::env::consts::ARCH {
-        "x86_64" => X86,
-        "aarch64" => ARM,
+        "x86_64" => AMD64,
+        "aarch64" => ARM64,
         other => other,
     };
     format!("{system}_{processor}")

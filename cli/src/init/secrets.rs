@@ -4,14 +4,14 @@ use lockgate_client::SshKeyPair;
 use rand::RngExt;
 use rand::distr::Alphanumeric;
 
-use super::binaries::PACKAGE;
+use super::binaries::PACKAGE_FILE;
 use crate::failure::{CliError, CliResult};
 use crate::folder::NewFile;
 
-const PRIVATE_KEY: &str = "ssh_key";
-const PUBLIC_KEY: &str = "ssh_key.pub";
-/// The file with secret variables. Terraform loads `*.auto.tfvars` automatically.
-const VARIABLES: &str = "secrets.auto.tfvars";
+const PRIVATE_KEY_FILE: &str = "ssh_key";
+const PUBLIC_KEY_FILE: &str = "ssh_key.pub";
+/// Terraform loads `*.auto.tfvars` automatically.
+const SECRET_VARIABLES_FILE: &str = "secrets.auto.tfvars";
 /// Long enough that a random password cannot be guessed, even if no key derivation slows the guessing down.
 const PASSWORD_LENGTH: usize = 32;
 
@@ -25,10 +25,10 @@ pub(super) fn files(cluster: &str) -> CliResult<Vec<NewFile>> {
     let variables = format!("# Not for version control.\norders_password = \"{password}\"\n");
     // Git ignores secrets, state and binaries. After a clone, `--restore` adds the binaries again.
     let ignored = [
-        PRIVATE_KEY,
-        VARIABLES,
+        PRIVATE_KEY_FILE,
+        SECRET_VARIABLES_FILE,
         "*.secrets.tfvars",
-        PACKAGE,
+        PACKAGE_FILE,
         "terraform.d/",
         ".terraform/",
         "*.tfstate",
@@ -36,9 +36,9 @@ pub(super) fn files(cluster: &str) -> CliResult<Vec<NewFile>> {
     ];
 
     Ok(vec![
-        NewFile::secret(PRIVATE_KEY, keys.private_key.expose()),
-        NewFile::new(PUBLIC_KEY, format!("{}\n", keys.public_key.trim_end())),
-        NewFile::secret(VARIABLES, &variables),
+        NewFile::secret(PRIVATE_KEY_FILE, keys.private_key.expose()),
+        NewFile::new(PUBLIC_KEY_FILE, format!("{}\n", keys.public_key.trim_end())),
+        NewFile::secret(SECRET_VARIABLES_FILE, &variables),
         NewFile::new(".gitignore", ignored.map(|name| format!("{name}\n")).concat()),
     ])
 }

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 use super::Cloud;
-use super::release::{ARM, X86};
+use super::release::{AMD64, ARM64};
 
 const MIB: u64 = 1 << 20;
 /// The machine types and settings of each size.
@@ -89,7 +89,7 @@ impl Size {
     fn machine_type(self, cloud: Cloud, is_arm: bool) -> String {
         let sizes: serde_json::Value = serde_json::from_str(SIZES).expect("the table of sizes is JSON");
         let size = self.to_possible_value().expect("each size has a name");
-        let architecture = if is_arm { ARM } else { X86 };
+        let architecture = if is_arm { ARM64 } else { AMD64 };
 
         let machine_type = &sizes[size.get_name()]["machine_types"][cloud.folder()][architecture];
         machine_type.as_str().expect("each size has a type for each cloud and architecture").to_owned()

@@ -14,7 +14,7 @@ use std::path::Path;
 
 use tera::{Context, Tera};
 
-use super::binaries::{PACKAGE, Sources};
+use super::binaries::{PACKAGE_FILE, Sources};
 use super::git_modules::ModuleOrigin;
 use super::modules::MODULES_FOLDER;
 use super::provider::ProviderAddress;
@@ -29,8 +29,7 @@ use crate::folder::{NewFile, OutputFolder};
 const GIT_ATTRIBUTES: &str = ".gitattributes";
 
 struct Changes {
-    /// They must not exist yet.
-    files: Vec<NewFile>,
+    new_files: Vec<NewFile>,
     /// They record the release: the lock file, and in an update the release file, the modules' checksums, or the files
     /// that name the modules' version.
     overwritten_files: Vec<NewFile>,
@@ -53,7 +52,10 @@ pub(super) fn write(
     write_changes(changes, &args.output)
 }
 
-fn write_changes(Changes { files, overwritten_files, summary }: Changes, output: &Path) -> CliResult<WriteReport> {
+fn write_changes(
+    Changes { new_files: files, overwritten_files, summary }: Changes,
+    output: &Path,
+) -> CliResult<WriteReport> {
     let folder = OutputFolder::without_overwriting(output, "update it with --update");
     let names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
     folder.check(&names)?;
@@ -103,14 +105,14 @@ fn create(
     files.extend(binaries.into_files(sources.address));
 
     let summary = "Wrote a Terraform configuration to FOLDER. See FOLDER/README.md for the next steps.";
-    Ok(Changes { files, overwritten_files, summary })
+    Ok(Changes { new_files: files, overwritten_files, summary })
 }
 
 /// The old files are removed only after all new ones have been read.
 fn restore(cloud: Cloud, args: &InitArgs, sources: &Sources) -> CliResult<Changes> {
     let Some(release) = Release::read(sources.output)? else {
         return Err(CliError::Text(format!(
-            "{} has no {RELEASE_FILE}, so it names no release to restore. Copy {PACKAGE} and terraform.d/ from the person \
+            "{} has no {RELEASE_FILE}, so it names no release to restore. Copy {PACKAGE_FILE} and terraform.d/ from the person \
              who applied it last.",
             sources.output.display()
         )));
@@ -120,7 +122,7 @@ fn restore(cloud: Cloud, args: &InitArgs, sources: &Sources) -> CliResult<Change
     let files = sources.restore(release)?.into_files(sources.address);
     binaries::remove(sources.output, sources.address)?;
     let summary = "Restored the package and the provider in FOLDER; continue with `terraform init`.";
-    Ok(Changes { files, overwritten_files: Vec::new(), summary })
+    Ok(Changes { new_files: files, overwritten_files: Vec::new(), summary })
 }
 
 /// The old files are removed only after all new ones have been read.
@@ -167,7 +169,7 @@ fn update(cloud: Cloud, args: &InitArgs, sources: &Sources, warnings: &mut Vec<S
 
     let summary = "Updated Lockgate's files in FOLDER; `terraform init` and `terraform plan` show what that changes. \
                    Commit the changes; others then need --restore.";
-    Ok(Changes { files, overwritten_files, summary })
+    Ok(Changes { new_files: files, overwritten_files, summary })
 }
 
 fn version_mismatch_warning(release: &Release) -> Option<String> {
@@ -221,8 +223,8 @@ fn render_templates(cloud: Cloud, args: &InitArgs, is_arm: bool) -> CliResult<Ve
     Ok(files)
 }
 
-/// Renders a template without HTML escaping. `file` is its name in an error.
 fn render(file: &str, template: &str, context: &Context) -> CliResult<String> {
-    Tera::one_off(template, context, false)
+    let escapes_html = false;
+    Tera::one_off(template, context, escapes_html)
         .map_err(|error| CliError::Text(format!("The template of {file} is invalid: {error:?}.")))
 }

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 
 use lockgate_common::text;
 
-use super::provider::{MIRROR, ProviderAddress};
+use super::provider::{MIRROR_FOLDER, ProviderAddress};
 
-/// `variable` looks up an environment variable.
-pub(super) fn files(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf> {
-    let path = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+pub(super) fn files(environment_variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf> {
+    let path = |name| environment_variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     if let Some(file) = path("TF_CLI_CONFIG_FILE").or_else(|| path("TERRAFORM_CONFIG")) {
         return vec![file];
     }
@@ -31,7 +30,7 @@ pub(super) fn files(variable: impl Fn(&str) -> Option<OsString>) -> Vec<PathBuf>
 /// Returns a warning with the remedy if one of the files hides the folder's mirror. The warning does not quote the
 /// files, since they may contain tokens.
 pub(super) fn warning(files: &[PathBuf], folder: &Path, address: ProviderAddress) -> Option<String> {
-    mirror_warning(files, folder, Path::new(MIRROR), address)
+    mirror_warning(files, folder, Path::new(MIRROR_FOLDER), address)
 }
 
 /// Like [`warning`], for the mirror at `path`, which may be relative to the folder.
@@ -89,9 +88,16 @@ mod tests {
         for name in ["a.tfrc", "checkpoint_cache"] {
             std::fs::write(home.join(".terraform.d").join(name), "").expect("written");
         }
-        let with = |variable: &str, value: &str| {
-            files(|name| if name == "HOME" { Some(home.into()) } else { (name == variable).then(|| value.into()) })
-        };
+        let with =
+            |environment_variable: &str, value: &str| {
+                files(|name| {
+                    if name == "HOME" {
+                        Some(home.into())
+                    } else {
+                        (name == environment_variable).then(|| value.into())
+                    }
+                })
+            };
         assert_eq!(with("TF_CLI_CONFIG_FILE", ""), [home.join(".terraformrc"), home.join(".terraform.d/a.tfrc")]);
         assert_eq!(with("TF_CLI_CONFIG_FILE", "a"), [Path::new("a")]);
         assert_eq!(with("TERRAFORM_CONFIG", "b"), [Path::new("b")]);
@@ -102,18 +108,19 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("rc");
         let folder = folder.path();
-        std::fs::create_dir_all(folder.join(MIRROR)).expect("made");
+        std::fs::create_dir_all(folder.join(MIRROR_FOLDER)).expect("made");
         let check = |text: &str| {
             std::fs::write(&file, text).expect("written");
             warning(&[folder.join("missing"), file.clone()], folder, ProviderAddress::Local)
         };
         let block = |path: &str| format!("provider_installation {{\n  filesystem_mirror {{ path = \"{path}\" }}\n}}\n");
         let token = "credentials \"a.example\" { token = \"secret\" }\n";
-        let given = check(&format!("{token}{}# \"{MIRROR}\"", block("/other/terraform.d/plugins"))).expect("hidden");
+        let given =
+            check(&format!("{token}{}# \"{MIRROR_FOLDER}\"", block("/other/terraform.d/plugins"))).expect("hidden");
         assert!(given.contains(&file.display().to_string()) && !given.contains("secret"), "{given}");
         assert!(check(r#"{"provider_installation": {"direct": {}}}"#).is_some());
-        let absolute = folder.join(MIRROR).display().to_string();
-        for harmless in [token, "# provider_installation {", &block(MIRROR), &block(&absolute)] {
+        let absolute = folder.join(MIRROR_FOLDER).display().to_string();
+        for harmless in [token, "# provider_installation {", &block(MIRROR_FOLDER), &block(&absolute)] {
             assert_eq!(check(harmless), None, "{harmless}");
         }
     }

@@ -4,9 +4,9 @@
 
 use lockgate_fleet::{BrokerPackage, is_older};
 
-use super::binaries::{Binaries, PACKAGE, Sources};
+use super::binaries::{Binaries, PACKAGE_FILE, Sources};
 use super::provider::ProviderAddress;
-use super::release::{PackageId, RELEASE_FILE, Release, VERSION, X86, own_platform};
+use super::release::{AMD64, PackageId, RELEASE_FILE, Release, VERSION, own_platform};
 use crate::failure::{CliError, CliResult};
 
 /// Chooses the binaries for a folder that has no release file.
@@ -30,8 +30,8 @@ pub(super) fn without_release_file(sources: &Sources, warnings: &mut Vec<String>
     match old_package {
         Some(old_package) => warnings.extend(package_change_warnings(&old_package.version, &old_package.architecture, new_package)),
         None => warnings.push(format!(
-            "the folder has no {PACKAGE} and names no release. The new package is version {} for {}: unless it is the very \
-             file that the brokers run, the next apply replaces all of them. To avoid that, copy {PACKAGE} and terraform.d/ \
+            "the folder has no {PACKAGE_FILE} and names no release. The new package is version {} for {}: unless it is the very \
+             file that the brokers run, the next apply replaces all of them. To avoid that, copy {PACKAGE_FILE} and terraform.d/ \
              from the person who applied last.",
             new_package.version, new_package.architecture
         )),
@@ -113,7 +113,7 @@ fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
         let package_warnings = match &old.package {
             Some(old_package) => package_change_warnings(&old_package.version, &old_package.architecture, new_package),
             // A folder without a package was written with machines for x86-64.
-            None => package_change_warnings(&old.version, X86, new_package),
+            None => package_change_warnings(&old.version, AMD64, new_package),
         };
         warnings.extend(package_warnings);
     }
@@ -132,7 +132,7 @@ fn warn_of_change(old: &Release, new: &Release, warnings: &mut Vec<String>) {
 }
 
 fn package_in_folder(sources: &Sources) -> Option<PackageId> {
-    BrokerPackage::read(&sources.output.join(PACKAGE)).ok().as_ref().map(PackageId::of)
+    BrokerPackage::read(&sources.output.join(PACKAGE_FILE)).ok().as_ref().map(PackageId::of)
 }
 
 /// Returns warnings about an older version and about another architecture. They are no errors, because both can be

@@ -6,8 +6,8 @@ use std::ops::Range;
 pub(super) struct MissingLines {
     refused: Vec<Range<u64>>,
     with_unknown_outcome: Vec<Range<u64>>,
-    /// The number of the last line that the producer got. Lines count from 1, so it is 0 before the first.
-    pub(super) last_sent: u64,
+    /// Lines count from 1, so it is 0 before the first.
+    pub(super) last_sent_line: u64,
     /// Whether sending has stopped before the end of the input.
     pub(super) has_stopped_early: bool,
 }
@@ -33,8 +33,8 @@ impl MissingLines {
                 list(&self.with_unknown_outcome)
             ));
         }
-        if self.has_stopped_early && self.last_sent > 0 {
-            sentences.push(format!("Nothing after line {} was sent.", self.last_sent));
+        if self.has_stopped_early && self.last_sent_line > 0 {
+            sentences.push(format!("Nothing after line {} was sent.", self.last_sent_line));
         }
         sentences
     }
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn sentences_join_neighbours_and_keep_unknown_outcomes_apart() {
-        let mut missing = MissingLines { last_sent: 9, has_stopped_early: true, ..MissingLines::default() };
+        let mut missing = MissingLines { last_sent_line: 9, has_stopped_early: true, ..MissingLines::default() };
         for line in [1, 3, 4, 5] {
             missing.add_refused(line);
         }

@@ -24,9 +24,9 @@ use super::config::key_value;
 use super::connection::ConnectionArgs;
 use super::escapes::{parse_separator, unescape};
 use super::failure::{CliError, CliResult};
-use super::input::{Lines, read_lines};
+use super::input::{Input, Lines, read_lines};
 use super::interrupt::interrupted;
-use super::offsets::{ALL_PARTITIONS, partitions_for};
+use super::offsets::{ALL_PARTITIONS, partitions_for_operation};
 use super::output::Output;
 use super::progress::Progress;
 use super::record_line::{LineFormat, RecordContent};
@@ -186,10 +186,10 @@ impl ProducerArgs {
 }
 
 pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: Output) -> CliResult {
-    let (lines, input_size) = read_lines(args.file.as_deref())?;
+    let Input { lines, total_bytes } = read_lines(args.file.as_deref())?;
     let admin = connection.admin().await?;
     let topics = std::slice::from_ref(&args.topic);
-    let partition_count = partitions_for(&admin, topics, ALL_PARTITIONS, Some("Write")).await?.len() as i32;
+    let partition_count = partitions_for_operation(&admin, topics, ALL_PARTITIONS, Some("Write")).await?.len() as i32;
     if let Some(missing) = args.partition.filter(|index| *index >= partition_count) {
         return Err(CliError::Text(format!(
             "The topic {} has no partition {missing}; it has {partition_count}.",
@@ -206,7 +206,7 @@ pub(super) async fn run(args: ProduceArgs, connection: &ConnectionArgs, output: 
 
     // No progress bar between lines that the user types.
     let is_interactive = args.file.is_none() && std::io::IsTerminal::is_terminal(&std::io::stdin());
-    let progress = Progress::bytes(input_size, is_interactive);
+    let progress = Progress::bytes(total_bytes, is_interactive);
     let sender = LineSender {
         args: &args,
         partition_count,
@@ -347,7 +347,7 @@ impl LineSender<'_> {
         let mut has_line_at_fault = false;
 
         while let Some(PendingRecord { delivery, sent }) = pending.recv().await {
-            produced.missing.last_sent = sent.line;
+            produced.missing.last_sent_line = sent.line;
             if let Err(error) = watch.wait(delivery.acknowledged()).await {
                 if error.may_be_written {
                     produced.missing.add_unknown(sent.line);
@@ -409,7 +409,7 @@ impl ProduceArgs {
         if self.json_lines {
             LineFormat::Json
         } else {
-            LineFormat::Text { separator: self.key_separator.clone(), null: self.null_marker.clone() }
+            LineFormat::Text { separator: self.key_separator.clone(), null_marker: self.null_marker.clone() }
         }
     }
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use lockgate_fleet::BrokerPackage;
 
-use super::binaries::{PACKAGE, Sources};
+use super::binaries::{PACKAGE_FILE, Sources};
 use super::download::package_name;
 use super::modules::MODULES_FOLDER;
 use super::release::{PackageId, RELEASE_FILE};
@@ -20,8 +20,8 @@ use crate::folder::{NewFile, OutputFolder};
 pub(super) use packer::Builder;
 
 const COLLECTION_FOLDER: &str = "collections/ansible_collections/lockgate/cluster";
-/// The variables with which Packer finds the package. For Ansible, [`PACKAGE`] is a link to it.
-const PACKAGE_VARIABLES: &str = "package.auto.pkrvars.hcl";
+/// The variables with which Packer finds the package. For Ansible, [`PACKAGE_FILE`] is a link to it.
+const PACKAGE_VARIABLES_FILE: &str = "package.auto.pkrvars.hcl";
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Tool {
@@ -38,14 +38,14 @@ impl Tool {
     }
 
     fn of(folder: &Path) -> Option<Self> {
-        if folder.join(PACKAGE_VARIABLES).exists() {
+        if folder.join(PACKAGE_VARIABLES_FILE).exists() {
             return Some(Self::Packer);
         }
 
         // The link to the package marks an Ansible project. So does the collection, because copying a folder may turn
         // the link into a plain file.
         let has_collection = folder.join(COLLECTION_FOLDER).is_dir() && folder.join("ansible.cfg").exists();
-        let has_ansible_files = folder.join(PACKAGE).is_symlink() || has_collection;
+        let has_ansible_files = folder.join(PACKAGE_FILE).is_symlink() || has_collection;
         // A folder with a release file belongs to Terraform, even if it has such files.
         if has_ansible_files && !folder.join(RELEASE_FILE).exists() { Some(Self::Ansible) } else { None }
     }
@@ -136,7 +136,7 @@ fn create_project(
 
     // If one of these names is taken, fail before anything is written.
     let mut needed_names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
-    needed_names.extend([PACKAGE, PACKAGE_VARIABLES]);
+    needed_names.extend([PACKAGE_FILE, PACKAGE_VARIABLES_FILE]);
     folder.check(&needed_names)?;
 
     let package = read_package(args, sources, warnings)?;
@@ -265,16 +265,16 @@ fn refer_to_package(tool: Tool, package_file: &PackageFile, output: &Path) -> Cl
     let PackageFile { name, sha256 } = package_file;
     match tool {
         Tool::Ansible => {
-            let link = output.join(PACKAGE);
+            let link = output.join(PACKAGE_FILE);
             ignore_not_found(std::fs::remove_file(&link)).map_err(|error| cannot_replace(&link, error))?;
             std::os::unix::fs::symlink(name, &link).map_err(|error| cannot_replace(&link, error))?;
-            Ok(PACKAGE)
+            Ok(PACKAGE_FILE)
         }
         Tool::Packer => {
             let text =
                 format!("# Written by `lockgate init`.\npackage        = \"{name}\"\npackage_sha256 = \"{sha256}\"\n");
-            OutputFolder::overwriting(output).write(PACKAGE_VARIABLES, &text)?;
-            Ok(PACKAGE_VARIABLES)
+            OutputFolder::overwriting(output).write(PACKAGE_VARIABLES_FILE, &text)?;
+            Ok(PACKAGE_VARIABLES_FILE)
         }
     }
 }

@@ -1,6 +1,6 @@
 use std::os::unix::fs::PermissionsExt;
 
-use super::binaries::PACKAGE;
+use super::binaries::PACKAGE_FILE;
 use super::release::{RELEASE_FILE, Release, VERSION};
 use super::*;
 
@@ -40,7 +40,7 @@ fn init(args: InitArgs) -> CliResult {
 /// Runs the command with a package.
 fn init_with_package(args: InitArgs) -> CliResult {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    init(InitArgs { package: Some(package_of(folder.path(), VERSION, X86)), ..args })
+    init(InitArgs { package: Some(package_of(folder.path(), VERSION, AMD64)), ..args })
 }
 
 fn package(folder: &Path) -> PathBuf {
@@ -174,7 +174,7 @@ fn init_needs_package() {
     let package = package(parent.path());
     init(InitArgs { package: Some(package.clone()), ..with_region }).expect("written");
     let read = |file: &str| std::fs::read(folder.join(file)).expect(file);
-    assert_eq!(read(PACKAGE), std::fs::read(package).expect("the package"));
+    assert_eq!(read(PACKAGE_FILE), std::fs::read(package).expect("the package"));
     assert!(String::from_utf8(read("variables.tf")).expect("a text").contains("\"eu-central-1\""));
 }
 
@@ -209,7 +209,7 @@ fn update_replaces_what_comes_from_lockgate() {
     };
     write("kafka.tf", "mine");
     write("main.tf", "without a journal");
-    write(PACKAGE, "old");
+    write(PACKAGE_FILE, "old");
     let old_provider = "terraform.d/plugins/lockgate.invalid/lockgate/lockgate/0.0.1/linux_amd64/provider";
     write(old_provider, "old");
     std::fs::remove_file(file("backend.tf")).expect("removed");
@@ -218,7 +218,7 @@ fn update_replaces_what_comes_from_lockgate() {
     let read = |name: &str| std::fs::read(file(name)).expect(name);
     assert_eq!(read("kafka.tf"), b"mine");
     assert_eq!(read("main.tf"), b"without a journal");
-    assert_ne!(read(PACKAGE), b"old");
+    assert_ne!(read(PACKAGE_FILE), b"old");
     assert!(!file(old_provider).exists());
     assert!(!file("backend.tf").exists(), "a removed file came back");
 }

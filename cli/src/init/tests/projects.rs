@@ -81,7 +81,7 @@ fn new_package_is_used_and_own_files_stay() {
         let uses = |version: &str| {
             let package = std::fs::read(folder.join(download::package_name(version, "amd64"))).expect("it stays");
             if kind == Kind::Ansible {
-                return std::fs::read(folder.join(PACKAGE)).expect("a link") == package;
+                return std::fs::read(folder.join(PACKAGE_FILE)).expect("a link") == package;
             }
             let variables = std::fs::read_to_string(folder.join("package.auto.pkrvars.hcl")).expect("variables");
             variables.contains(version) && variables.contains(&lockgate_fleet::sha256(&package))

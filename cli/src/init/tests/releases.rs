@@ -89,10 +89,10 @@ fn architecture_selects_package_and_machines_and_update_keeps_it() {
     let download = download();
     let folder = tempfile::tempdir().expect("a folder");
     let arm =
-        InitArgs { architecture: Some(ARM.to_owned()), size: Some(Size::Small), ..args(Cloud::Aws, folder.path()) };
+        InitArgs { architecture: Some(ARM64.to_owned()), size: Some(Size::Small), ..args(Cloud::Aws, folder.path()) };
     for args in [arm, updating(&folder)] {
         assert_eq!(run(&program(&download), with(&download, args)), Ok(String::new()));
-        assert_eq!(named(&folder).package.expect("a package").architecture, ARM);
+        assert_eq!(named(&folder).package.expect("a package").architecture, ARM64);
     }
     assert!(fs::read_to_string(folder.path().join("README.md")).expect("a page").contains("t4g.micro"));
 }
@@ -156,7 +156,7 @@ fn restore_needs_only_the_program_of_a_build_from_source() {
     let program = build.path().join("a.out");
     assert_eq!(run(&program, args(Cloud::Aws, folder.path())), Ok(String::new()));
     let before = contents(folder.path());
-    assert!(before.contains_key(&folder.path().join(PACKAGE)));
+    assert!(before.contains_key(&folder.path().join(PACKAGE_FILE)));
     remove_binaries(&folder);
     assert_eq!(run(&program, restoring(&folder)), Ok(String::new()));
     assert_eq!(contents(folder.path()), before);
@@ -215,7 +215,7 @@ fn update_takes_the_package_for_the_folders_machines() {
     let arm = InitArgs { package: Some(deb(&download, "arm64")), ..args(Cloud::Aws, folder.path()) };
     run(&program(&download), arm).expect("written");
     assert_eq!(run(&program(&next), with(&next, updating(&folder))), Ok(String::new()));
-    assert_eq!(fs::read(folder.path().join(PACKAGE)).expect("read"), fs::read(deb(&next, "arm64")).expect("read"));
+    assert_eq!(fs::read(folder.path().join(PACKAGE_FILE)).expect("read"), fs::read(deb(&next, "arm64")).expect("read"));
 }
 
 #[test]

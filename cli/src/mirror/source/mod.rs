@@ -25,8 +25,8 @@ use crate::{BucketAccess, ConnectionArgs};
 
 const PASSWORD_VARIABLE: &str = "LOCKGATE_MIRROR_PASSWORD";
 const OAUTH: &str = "OAUTHBEARER";
-/// A cluster's URL may bring several logins. This is the index of the one that a mirror uses.
-const FIRST_LOGIN: usize = 0;
+/// A cluster's URL may bring several logins.
+const MIRROR_LOGIN_INDEX: usize = 0;
 
 type Source = (MirrorSource, MirrorSecrets);
 
@@ -171,7 +171,7 @@ impl SourceArgs {
         } else {
             Profile::from_settings(settings).await?
         };
-        Ok(profile.as_mirror_source(FIRST_LOGIN))
+        Ok(profile.as_mirror_source(MIRROR_LOGIN_INDEX))
     }
 }
 

@@ -26,23 +26,21 @@ type Offsets = BTreeMap<TopicPartition, i64>;
 struct PendingGroup {
     name: String,
     kind: GroupKind,
-    /// The offsets that the copy has yet to reach.
-    wanted: Offsets,
+    unreached_offsets: Offsets,
 }
 
 impl PendingGroup {
     fn remove_reached(&mut self, local_offsets: &Offsets) {
-        self.wanted.retain(|partition, offset| is_behind(local_offsets, partition, *offset));
+        self.unreached_offsets.retain(|partition, offset| is_behind(local_offsets, partition, *offset));
     }
 }
 
 /// Reads a group's offsets at the source, and translates them into the offsets that the copy should have.
 struct SourceOffsets<'a> {
     source: &'a Admin,
-    /// The local names of the mirrored topics, by their names at the source.
-    names: BTreeMap<&'a String, &'a String>,
-    /// The end offsets of the local partitions. A group's copied offset is never beyond them.
-    ends: Offsets,
+    local_name_by_source_name: BTreeMap<&'a String, &'a String>,
+    /// A group's copied offset is never beyond them.
+    local_ends: Offsets,
 }
 
 impl SourceOffsets<'_> {
@@ -52,15 +50,15 @@ impl SourceOffsets<'_> {
         for listing in self.source.list_groups().await? {
             if patterns.iter().any(|pattern| matches_pattern(pattern, &listing.group)) {
                 let kind = if listing.protocol_type == "share" { GroupKind::Share } else { GroupKind::Consumer };
-                groups.push(PendingGroup { name: listing.group, kind, wanted: Offsets::new() });
+                groups.push(PendingGroup { name: listing.group, kind, unreached_offsets: Offsets::new() });
             }
         }
 
         let all_offsets = read(self.source, &groups).await?;
         for (group, offsets) in groups.iter_mut().zip(all_offsets) {
-            group.wanted = self.translate(offsets);
+            group.unreached_offsets = self.translate(offsets);
         }
-        groups.retain(|group| !group.wanted.is_empty());
+        groups.retain(|group| !group.unreached_offsets.is_empty());
         Ok(groups)
     }
 
@@ -69,9 +67,9 @@ impl SourceOffsets<'_> {
         let mut expected_offsets = Offsets::new();
         for (source_partition, offset) in offsets {
             // The group may also read topics that are not mirrored.
-            let Some(local_name) = self.names.get(&source_partition.topic) else { continue };
+            let Some(local_name) = self.local_name_by_source_name.get(&source_partition.topic) else { continue };
             let local_partition = TopicPartition::new(local_name, source_partition.partition);
-            if let Some(&end_offset) = self.ends.get(&local_partition) {
+            if let Some(&end_offset) = self.local_ends.get(&local_partition) {
                 expected_offsets.insert(local_partition, offset.min(end_offset));
             }
         }
@@ -95,7 +93,7 @@ pub(super) async fn compare(
     let local_names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
     let local_partitions = partitions(local_cluster, &local_names, ALL_PARTITIONS).await?;
     let ends = offsets(local_cluster, &local_partitions, OffsetSpec::Latest).await?;
-    let source_offsets = SourceOffsets { source, names, ends };
+    let source_offsets = SourceOffsets { source, local_name_by_source_name: names, local_ends: ends };
 
     let pending_groups = source_offsets.groups_to_compare(patterns).await?;
     let group_count = pending_groups.len();
@@ -120,7 +118,7 @@ async fn wait_for_copies(local_cluster: &Admin, mut groups: Vec<PendingGroup>) -
             group.remove_reached(&local_offsets);
         }
 
-        groups.retain(|group| !group.wanted.is_empty());
+        groups.retain(|group| !group.unreached_offsets.is_empty());
         if groups.is_empty() {
             break;
         }
@@ -135,7 +133,7 @@ fn is_behind(local_offsets: &Offsets, partition: &TopicPartition, wanted_offset:
 
 /// Describes the first pending partition that is also behind the group's current offset at the source.
 fn first_difference(group: &PendingGroup, local_offsets: &Offsets, latest_source_offsets: &Offsets) -> Option<String> {
-    for (partition, offset) in &group.wanted {
+    for (partition, offset) in &group.unreached_offsets {
         if let Some(&latest_offset) = latest_source_offsets.get(partition)
             && is_behind(local_offsets, partition, latest_offset)
         {

@@ -21,8 +21,8 @@ use crate::offsets::{ALL_PARTITIONS, partitions};
 use crate::output::{Layout, Output, Table, printable};
 
 const MAX_LISTED_DIFFERENCES: usize = 100;
-/// The partitions that are compared at a time. Each takes up to 24 MiB for records, and a compacted one 40 MB for keys.
-const JOBS: usize = 8;
+/// Each takes up to 24 MiB for records, and a compacted one 40 MB for keys.
+const PARALLEL_PARTITIONS: usize = 8;
 
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
@@ -75,8 +75,8 @@ pub(super) async fn run(args: VerifyArgs, connection: &ConnectionArgs, output: O
     topics.retain(|topic| args.selects(&topic.name) && topic.state != MirrorState::Skipped);
 
     let mut report = Report { differences: reported_differences(&args, &status), ..Report::default() };
-    let clusters = Clusters { copy: &copy, source: &source, jobs: Semaphore::new(JOBS) };
-    let compared = stream::iter(&topics).map(|topic| clusters.compare_topic(topic)).buffered(JOBS);
+    let clusters = Clusters { copy: &copy, source: &source, partition_permits: Semaphore::new(PARALLEL_PARTITIONS) };
+    let compared = stream::iter(&topics).map(|topic| clusters.compare_topic(topic)).buffered(PARALLEL_PARTITIONS);
     for (counts, differences) in compared.collect::<Vec<_>>().await {
         report.topics.push(counts);
         report.differences.extend(differences);
@@ -143,8 +143,7 @@ async fn connect_to_source(from: &str) -> CliResult<Option<Admin>> {
 struct Clusters<'a> {
     copy: &'a Admin,
     source: &'a Admin,
-    /// Limits the partitions in progress, over all topics.
-    jobs: Semaphore,
+    partition_permits: Semaphore,
 }
 
 struct PartitionReport {
@@ -183,8 +182,9 @@ impl Clusters<'_> {
             }
         }
 
-        let mut reports =
-            stream::iter(&indexes).map(|index| self.compare_partition(topic, *index, compaction)).buffered(JOBS);
+        let mut reports = stream::iter(&indexes)
+            .map(|index| self.compare_partition(topic, *index, compaction))
+            .buffered(PARALLEL_PARTITIONS);
         for index in &indexes {
             let PartitionReport { outcome, lag, before_start } = reports.next().await.expect("one for each index")?;
             counts.lag += lag;
@@ -205,7 +205,7 @@ impl Clusters<'_> {
         index: i32,
         compaction: Compaction,
     ) -> CliResult<PartitionReport> {
-        let _job = self.jobs.acquire().await.expect("the semaphore is never closed");
+        let _job = self.partition_permits.acquire().await.expect("the semaphore is never closed");
 
         // After a promotion or failover, producers write to the copy. So compare only up to where mirroring ended.
         let final_end = if topic.state.is_final() {

@@ -92,9 +92,9 @@ pub(super) trait Records {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     offset: i64,
-    key: u128,
-    /// A hash of timestamp, value and headers.
-    content: u64,
+    key_hash: u128,
+    /// Of timestamp, value and headers.
+    content_hash: u64,
     is_tombstone: bool,
 }
 
@@ -200,7 +200,7 @@ struct Tally {
 impl Tally {
     fn note(&mut self, record: Fingerprint, finding: Finding, compaction: Compaction) {
         let Self { outcome, suspects } = self;
-        let Fingerprint { offset, key, .. } = record;
+        let Fingerprint { offset, key_hash: key, .. } = record;
         let is_compacted = compaction != Compaction::Never;
 
         match finding {
@@ -286,7 +286,7 @@ impl<L: Log> Comparison<L> {
 
         let mut tally = Tally::default();
         while let Some((record, finding)) = compare_next(copy_record, source_record) {
-            if subset.contains(record.key) {
+            if subset.contains(record.key_hash) {
                 tally.note(record, finding, self.compaction);
             }
             if tally.suspects.len() > self.max_suspects {
@@ -328,8 +328,8 @@ impl<L: Log> Comparison<L> {
         let mut records = log.read_to_present_end(self.start(log)).await?;
         while let Some(record) = records.next().await? {
             if record.offset >= self.end {
-                suspects.remove(&record.key);
-            } else if let Some(last_records) = suspects.get_mut(&record.key) {
+                suspects.remove(&record.key_hash);
+            } else if let Some(last_records) = suspects.get_mut(&record.key_hash) {
                 last_records.set(role, Some(record));
             }
         }
@@ -375,22 +375,21 @@ impl Log for Side<'_> {
         // Records that retention deletes meanwhile are an error and not a difference.
         let mut reader = Reader::new(self.admin, IsolationLevel::ReadCommitted, OnDeleted::Fail);
         reader.read(self.partition.clone(), from..until);
-        Ok(SideRecords { reader, polled: VecDeque::new() })
+        Ok(SideRecords { reader, unreturned: VecDeque::new() })
     }
 }
 
 pub(super) struct SideRecords {
     reader: Reader,
-    /// The records that were polled, and that `next` has not returned yet.
-    polled: VecDeque<Fingerprint>,
+    unreturned: VecDeque<Fingerprint>,
 }
 
 impl Records for SideRecords {
     async fn next(&mut self) -> CliResult<Option<Fingerprint>> {
-        while self.polled.is_empty() && !self.reader.is_at_end() {
-            self.polled.extend(self.reader.poll(POLL_TIMEOUT).await?.iter().map(fingerprint));
+        while self.unreturned.is_empty() && !self.reader.is_at_end() {
+            self.unreturned.extend(self.reader.poll(POLL_TIMEOUT).await?.iter().map(fingerprint));
         }
-        Ok(self.polled.pop_front())
+        Ok(self.unreturned.pop_front())
     }
 }
 
@@ -400,8 +399,13 @@ fn fingerprint(record: &ConsumerRecord) -> Fingerprint {
     // The key's 128 bits are two hashes of 64 bits, which the prefixes 0 and 1 make independent.
     let high = u128::from(HASHER.hash_one((0, &record.key)));
     let low = u128::from(HASHER.hash_one((1, &record.key)));
-    let content = HASHER.hash_one((record.timestamp, &record.value, Vec::from_iter(record.headers.iter())));
-    Fingerprint { offset: record.offset, key: high << 64 | low, content, is_tombstone: record.value.is_none() }
+    let content_hash = HASHER.hash_one((record.timestamp, &record.value, Vec::from_iter(record.headers.iter())));
+    Fingerprint {
+        offset: record.offset,
+        key_hash: high << 64 | low,
+        content_hash,
+        is_tombstone: record.value.is_none(),
+    }
 }
 
 #[cfg(test)]
@@ -440,8 +444,8 @@ mod tests {
         for round in 0..200 {
             let all = Vec::from_iter((0..200).map(|offset| Fingerprint {
                 offset,
-                key: random.random_range(0..40),
-                content: random.random(),
+                key_hash: random.random_range(0..40),
+                content_hash: random.random(),
                 is_tombstone: random.random_bool(0.3),
             }));
             let logs = [(); 2].map(|()| Vec::from_iter(all.iter().copied().filter(|_| random.random_bool(0.9))));

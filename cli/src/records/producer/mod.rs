@@ -27,7 +27,7 @@ use crate::failure::{CliError, CliResult};
 use crate::interrupt::interrupted;
 
 /// Records without a key go to one partition until it has got this much (bytes), which makes batches large.
-const STICKY_BYTES: usize = 256 << 10;
+const STICKY_PARTITION_BYTES: usize = 256 << 10;
 /// How long errors are retried while nothing is acknowledged. It is the `delivery.timeout.ms` of Kafka's producer.
 const RETRY_TIME: Duration = Duration::from_secs(120);
 /// Time for sending the queued records after an interruption.
@@ -45,7 +45,7 @@ pub(crate) struct ProducerConfig {
 }
 
 impl ProducerConfig {
-    /// The unacknowledged records (bytes).
+    /// The limit for unacknowledged records.
     pub(crate) const BUFFER_BYTES: usize = 80 << 20;
     pub(crate) const DEFAULT: Self = Self {
         codec: Codec::None,
@@ -169,7 +169,7 @@ impl Producer {
             return self.partitioner.partition(record.key.as_deref(), self.partition_count);
         }
 
-        if self.sticky_bytes >= STICKY_BYTES {
+        if self.sticky_bytes >= STICKY_PARTITION_BYTES {
             self.sticky_partition = (self.sticky_partition + 1) % self.partition_count;
             self.sticky_bytes = 0;
         }

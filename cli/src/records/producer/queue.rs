@@ -26,7 +26,7 @@ use super::{DeliveryError, DeliveryResult, ProducerConfig, RETRY_PAUSE, RETRY_TI
 /// Kafka remembers this many batches of a producer, to recognize them when they are repeated.
 const MAX_UNACKNOWLEDGED_BATCHES: usize = 5;
 /// How long a broker surely knows the producer after an acknowledgement. By default it does for a day.
-const REMEMBERED_TIME: Duration = Duration::from_secs(30);
+const PRODUCER_REMEMBERED_TIME: Duration = Duration::from_secs(30);
 /// How long a topic may be unknown, because a leader learns of a new one a moment after the other brokers.
 const UNKNOWN_TOPIC_TIME: Duration = Duration::from_secs(5);
 
@@ -72,11 +72,9 @@ pub(super) struct Queue {
     /// Its `batch_bytes` shrinks if the topic refuses a batch as too large.
     config: ProducerConfig,
     batches: VecDeque<Batch>,
-    /// The records that are in no batch yet.
-    waiting: VecDeque<QueuedRecord>,
-    waiting_bytes: usize,
-    /// The sequence number of the first waiting record.
-    next_sequence: i64,
+    unbatched: VecDeque<QueuedRecord>,
+    unbatched_bytes: usize,
+    first_unbatched_sequence: i64,
     /// No record from this sequence number on can be written, except by a request that is in flight.
     unwritten_from: i64,
     /// `None` before the first acknowledgement, and after an error.
@@ -93,9 +91,9 @@ impl Queue {
             producer_id,
             config,
             batches: VecDeque::new(),
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
-            next_sequence: 0,
+            unbatched: VecDeque::new(),
+            unbatched_bytes: 0,
+            first_unbatched_sequence: 0,
             unwritten_from: 0,
             acknowledged_at: None,
             failing_since: None,
@@ -105,7 +103,7 @@ impl Queue {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.batches.is_empty() && self.waiting.is_empty()
+        self.batches.is_empty() && self.unbatched.is_empty()
     }
 
     pub(super) fn stop_lingering(&mut self) {
@@ -117,8 +115,8 @@ impl Queue {
             reply_to([record], &Err(error.clone()));
             return;
         }
-        self.waiting_bytes += record.encoded.as_bytes().len();
-        self.waiting.push_back(record);
+        self.unbatched_bytes += record.encoded.as_bytes().len();
+        self.unbatched.push_back(record);
     }
 
     /// When the next batch is to be sent. `None` if that needs a record or a response first.
@@ -131,20 +129,19 @@ impl Queue {
                 BatchState::Failed(_) => return None,
             }
         }
-        if sent_count >= self.window(now) {
+        if sent_count >= self.max_batches_in_flight(now) {
             return None;
         }
 
-        let oldest = self.waiting.front();
-        if sent_count < self.batches.len() || self.waiting_bytes >= self.config.batch_bytes {
+        let oldest = self.unbatched.front();
+        if sent_count < self.batches.len() || self.unbatched_bytes >= self.config.batch_bytes {
             return Some(self.retry_at);
         }
         oldest.map(|record| self.retry_at.max(record.queued_at + self.config.linger))
     }
 
-    /// How many batches may be in flight.
-    fn window(&self, now: Instant) -> usize {
-        let is_remembered = self.acknowledged_at.is_some_and(|time| now < time + REMEMBERED_TIME);
+    fn max_batches_in_flight(&self, now: Instant) -> usize {
+        let is_remembered = self.acknowledged_at.is_some_and(|time| now < time + PRODUCER_REMEMBERED_TIME);
         if is_remembered && self.config.acks != Acks::None { MAX_UNACKNOWLEDGED_BATCHES } else { 1 }
     }
 
@@ -171,17 +168,17 @@ impl Queue {
 
         let mut builder = BatchBuilder::default();
         let mut records = Vec::new();
-        while let Some(record) = self.waiting.front() {
+        while let Some(record) = self.unbatched.front() {
             let view = RecordView { timestamp_delta: record.timestamp, ..record.encoded.view() };
             if !builder.try_add(&source, &view, self.config.batch_bytes) {
                 break;
             }
-            self.waiting_bytes -= record.encoded.as_bytes().len();
-            records.extend(self.waiting.pop_front());
+            self.unbatched_bytes -= record.encoded.as_bytes().len();
+            records.extend(self.unbatched.pop_front());
         }
 
-        let sequence = self.next_sequence;
-        self.next_sequence += records.len() as i64;
+        let sequence = self.first_unbatched_sequence;
+        self.first_unbatched_sequence += records.len() as i64;
         let encoded = builder.finish(self.producer_id, sequence).expect("compressing in memory does not fail").into();
         let state = BatchState::Unsent;
         self.batches.push_back(Batch { sequence, records, encoded, state, was_behind_others: false });
@@ -236,10 +233,10 @@ impl Queue {
         self.config.batch_bytes = (oldest_bytes / 2).max(1);
 
         while let Some(batch) = self.batches.pop_back() {
-            self.next_sequence = batch.sequence;
+            self.first_unbatched_sequence = batch.sequence;
             for record in batch.records.into_iter().rev() {
-                self.waiting_bytes += record.encoded.as_bytes().len();
-                self.waiting.push_front(record);
+                self.unbatched_bytes += record.encoded.as_bytes().len();
+                self.unbatched.push_front(record);
             }
         }
     }
@@ -280,13 +277,13 @@ impl Queue {
             let may_be_written = batch.sequence < self.unwritten_from || matches!(batch.state, BatchState::InFlight);
             reply_to(batch.records, &Err(if may_be_written { unknown.clone() } else { not_written.clone() }));
         }
-        for (sequence, record) in (self.next_sequence..).zip(self.waiting.drain(..)) {
+        for (sequence, record) in (self.first_unbatched_sequence..).zip(self.unbatched.drain(..)) {
             reply_to(
                 [record],
                 &Err(if sequence < self.unwritten_from { unknown.clone() } else { not_written.clone() }),
             );
         }
-        self.waiting_bytes = 0;
+        self.unbatched_bytes = 0;
         self.final_error = Some(not_written);
     }
 }

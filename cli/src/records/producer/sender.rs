@@ -17,8 +17,8 @@ use super::{ProducerConfig, interruption};
 
 /// A request takes batches of further partitions until it has this size (bytes).
 const REQUEST_BYTES: usize = 1 << 20;
-/// Requests in flight to one broker. While it has so many, the batches grow.
-const MAX_REQUESTS: usize = 16;
+/// While a broker has so many in flight, the batches grow.
+const MAX_REQUESTS_PER_BROKER: usize = 16;
 /// The most records that are queued between two looks at the responses.
 const RECORDS_PER_TURN: usize = 4096;
 
@@ -48,15 +48,14 @@ struct Broker {
 #[derive(Default)]
 struct Request {
     batches: Vec<(i32, Bytes)>,
-    /// The sequence number of each partition's batch.
-    sequences: BTreeMap<i32, i64>,
+    sequence_by_partition: BTreeMap<i32, i64>,
     bytes: usize,
 }
 
 enum Event {
     Leaders(Vec<(TopicPartition, Result<Leader>)>),
     Connected { leader: Leader, result: Result<LeaderConnection> },
-    Produced { leader: Leader, sequences: BTreeMap<i32, i64>, offsets: BaseOffsets },
+    Produced { leader: Leader, sequence_by_partition: BTreeMap<i32, i64>, offsets: BaseOffsets },
 }
 
 impl Sender {
@@ -218,7 +217,7 @@ impl Sender {
             }
             request.bytes += encoded.len();
             request.batches.push((index as i32, encoded));
-            request.sequences.insert(index as i32, sequence);
+            request.sequence_by_partition.insert(index as i32, sequence);
             requests.insert(leader, request);
         }
 
@@ -228,12 +227,12 @@ impl Sender {
         has_sent
     }
 
-    fn send(&mut self, leader: Leader, Request { batches, sequences, .. }: Request) {
+    fn send(&mut self, leader: Leader, Request { batches, sequence_by_partition, .. }: Request) {
         let broker = self.brokers.get_mut(&leader).expect("batches are taken only for connected brokers");
         let connection = broker.connection.as_ref().expect("batches are taken only for connected brokers");
         broker.requests_in_flight += 1;
         let response = connection.produce(&self.topic, batches, self.acks);
-        self.events.push(response.map(|offsets| Event::Produced { leader, sequences, offsets }).boxed());
+        self.events.push(response.map(|offsets| Event::Produced { leader, sequence_by_partition, offsets }).boxed());
     }
 
     fn find_leaders(&mut self) {
@@ -275,14 +274,14 @@ impl Sender {
                     }
                 }
             }
-            Event::Produced { leader, sequences, offsets } => {
+            Event::Produced { leader, sequence_by_partition, offsets } => {
                 self.brokers.get_mut(&leader).expect("a broker with requests is kept").requests_in_flight -= 1;
                 for (index, offset) in offsets {
                     let partition = &mut self.partitions[index as usize];
                     if offset.is_err() {
                         partition.leader = None;
                     }
-                    partition.queue.answer(sequences[&index], offset.map(drop), now);
+                    partition.queue.answer(sequence_by_partition[&index], offset.map(drop), now);
                 }
             }
         }
@@ -300,7 +299,8 @@ impl Partition {
 
 impl Broker {
     fn has_room(&self) -> bool {
-        self.requests_in_flight < MAX_REQUESTS && self.connection.as_ref().is_some_and(LeaderConnection::is_usable)
+        self.requests_in_flight < MAX_REQUESTS_PER_BROKER
+            && self.connection.as_ref().is_some_and(LeaderConnection::is_usable)
     }
 }
 

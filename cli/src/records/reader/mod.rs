@@ -58,17 +58,16 @@ pub(crate) struct Reader {
     admin: Admin,
     isolation: IsolationLevel,
     on_deleted: OnDeleted,
-    password_rotations: usize,
+    password_rotations_at_start: usize,
     partitions: BTreeMap<TopicPartition, PartitionState>,
-    /// The partitions that have fetched batches, in the order of their arrival. An entry may be outdated.
-    ready: VecDeque<TopicPartition>,
+    /// In the order of their arrival. An entry may be outdated.
+    fetched_partitions: VecDeque<TopicPartition>,
     requests: JoinSet<Response>,
-    /// The leaders that have a fetch in flight.
-    fetching: BTreeSet<Leader>,
+    leaders_being_fetched: BTreeSet<Leader>,
     is_finding_leaders: bool,
     fetch_bytes: usize,
-    /// The errors that were printed since a partition has last recovered.
-    reported: BTreeSet<String>,
+    /// It is cleared when a partition recovers.
+    printed_errors: BTreeSet<String>,
 }
 
 struct PartitionState {
@@ -102,14 +101,14 @@ impl Reader {
             admin: admin.clone(),
             isolation,
             on_deleted,
-            password_rotations: admin.password_rotations(),
+            password_rotations_at_start: admin.password_rotations(),
             partitions: BTreeMap::new(),
-            ready: VecDeque::new(),
+            fetched_partitions: VecDeque::new(),
             requests: JoinSet::new(),
-            fetching: BTreeSet::new(),
+            leaders_being_fetched: BTreeSet::new(),
             is_finding_leaders: false,
             fetch_bytes: FIRST_FETCH_BYTES,
-            reported: BTreeSet::new(),
+            printed_errors: BTreeSet::new(),
         }
     }
 
@@ -168,7 +167,7 @@ impl Reader {
             self.handle(response.expect("a request does not panic")).await?;
         }
 
-        while self.ready.is_empty() && Instant::now() < deadline {
+        while self.fetched_partitions.is_empty() && Instant::now() < deadline {
             self.start_requests();
             // Paused partitions are looked at again when their time is over.
             let wake_at = deadline.min(Instant::now() + RETRY_PAUSE);
@@ -178,7 +177,7 @@ impl Reader {
                 Err(_elapsed) => {}
             }
         }
-        check_password(&self.admin, self.password_rotations)?;
+        check_password(&self.admin, self.password_rotations_at_start)?;
 
         let records = self.decode()?;
         self.start_requests();
@@ -189,14 +188,14 @@ impl Reader {
         let mut records = Vec::new();
         let mut decoded_bytes = 0;
         while decoded_bytes < POLL_BYTES
-            && let Some(partition) = self.ready.front()
+            && let Some(partition) = self.fetched_partitions.front()
         {
             let Some(state) = self.partitions.get_mut(partition) else {
-                self.ready.pop_front();
+                self.fetched_partitions.pop_front();
                 continue;
             };
             let Some(batches) = state.fetched.front_mut() else {
-                self.ready.pop_front();
+                self.fetched_partitions.pop_front();
                 continue;
             };
 
@@ -210,7 +209,7 @@ impl Reader {
             }
             if batches.is_empty() || batches.position >= state.end {
                 state.fetched.pop_front();
-                self.ready.pop_front();
+                self.fetched_partitions.pop_front();
             }
         }
         Ok(records)
@@ -228,7 +227,7 @@ impl Reader {
                 continue;
             }
             match &state.leader {
-                Some(leader) if self.fetching.contains(leader) => {}
+                Some(leader) if self.leaders_being_fetched.contains(leader) => {}
                 Some(leader) => by_leader.entry(leader).or_default().push((partition, state)),
                 None => without_leader.push(partition),
             }
@@ -243,7 +242,7 @@ impl Reader {
             return;
         }
 
-        let leader_count = by_leader.len() + self.fetching.len();
+        let leader_count = by_leader.len() + self.leaders_being_fetched.len();
         let max_bytes = (IN_FLIGHT_BYTES / leader_count).clamp(FIRST_FETCH_BYTES, self.fetch_bytes);
         for (leader, mut partitions) in by_leader {
             partitions.sort_by_key(|(_partition, state)| state.served_at);
@@ -257,7 +256,7 @@ impl Reader {
                 partition_max_bytes: PARTITION_FETCH_BYTES,
                 max_wait: FETCH_WAIT,
             };
-            self.fetching.insert(leader.clone());
+            self.leaders_being_fetched.insert(leader.clone());
             self.requests.spawn(fetch_from(self.admin.clone(), leader.clone(), fetch));
         }
     }
@@ -269,7 +268,7 @@ impl Reader {
                 self.set_leaders(leaders)
             }
             Response::Fetched { leader, fetch, result } => {
-                self.fetching.remove(&leader);
+                self.leaders_being_fetched.remove(&leader);
                 let out_of_range = self.store(fetch, result)?;
                 self.skip_deleted(&out_of_range).await
             }
@@ -315,7 +314,7 @@ impl Reader {
                 }
             };
             if state.failing_since.take().is_some() {
-                self.reported.clear();
+                self.printed_errors.clear();
             }
 
             match Batches::new(fetched, offset).map_err(|error| undecodable(&partition, offset, &error))? {
@@ -323,7 +322,7 @@ impl Reader {
                     state.fetch_offset = batches.end;
                     state.served_at = Some(Instant::now());
                     state.fetched.push_back(batches);
-                    self.ready.push_back(partition);
+                    self.fetched_partitions.push_back(partition);
                 }
                 None if must_be_whole => return Err(undecodable(&partition, offset, &"it is incomplete")),
                 None => {}
@@ -358,7 +357,7 @@ impl Reader {
         if !error.is_transient() && !matches!(error, Error::Credential { .. }) {
             return Err(CliError::Text(format!("topic {}: {error}", partition.topic)));
         }
-        if self.reported.insert(error.to_string()) {
+        if self.printed_errors.insert(error.to_string()) {
             eprintln!("lockgate: waiting for {partition}: {error}");
         }
         Ok(())
