@@ -22,10 +22,8 @@ pub(super) struct Renamed<'a> {
 
 #[derive(Default)]
 struct ReaderAliases<'a> {
-    /// For each alias of a type, the name of that type.
-    types: HashMap<&'a Name, &'a Name>,
-    /// For each record whose fields have aliases, a map from alias to field name.
-    fields: HashMap<&'a Name, HashMap<&'a str, &'a str>>,
+    type_name_by_alias: HashMap<&'a Name, &'a Name>,
+    field_aliases_by_record: HashMap<&'a Name, HashMap<&'a str, &'a str>>,
 }
 
 impl<'a> ReaderAliases<'a> {
@@ -34,8 +32,8 @@ impl<'a> ReaderAliases<'a> {
         for reader_type in &reader.types {
             let Some(name) = &reader_type.name else { continue };
             let alias_steps: usize = reader_type.aliases.iter().map(Name::steps).sum();
-            budget.spend(reader_type.steps + alias_steps)?;
-            aliases.types.extend(reader_type.aliases.iter().map(|alias| (alias, name)));
+            budget.spend(reader_type.lookup_steps + alias_steps)?;
+            aliases.type_name_by_alias.extend(reader_type.aliases.iter().map(|alias| (alias, name)));
 
             let mut field_aliases = HashMap::new();
             for (field_name, field) in reader_type.fields() {
@@ -45,14 +43,14 @@ impl<'a> ReaderAliases<'a> {
             }
             budget.reserve((reader_type.aliases.len() + field_aliases.len()) * ENTRY_BYTES)?;
             if !field_aliases.is_empty() {
-                aliases.fields.insert(name, field_aliases);
+                aliases.field_aliases_by_record.insert(name, field_aliases);
             }
         }
         Ok(aliases)
     }
 
     fn is_empty(&self) -> bool {
-        self.types.is_empty() && self.fields.is_empty()
+        self.type_name_by_alias.is_empty() && self.field_aliases_by_record.is_empty()
     }
 }
 
@@ -67,11 +65,11 @@ impl<'a> Renamed<'a> {
             return Ok(renamed);
         }
 
-        renamed.new_type_names = reader_aliases.types;
+        renamed.new_type_names = reader_aliases.type_name_by_alias;
         for (id, writer_type) in writer.types.iter().enumerate() {
-            budget.spend(writer_type.steps)?;
+            budget.spend(writer_type.lookup_steps)?;
             if let Some(new_name) = renamed.name(id)
-                && let Some(field_aliases) = reader_aliases.fields.get(new_name)
+                && let Some(field_aliases) = reader_aliases.field_aliases_by_record.get(new_name)
             {
                 renamed.rename_fields(id, field_aliases, budget)?;
             }

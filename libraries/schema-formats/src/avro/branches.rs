@@ -19,8 +19,7 @@ pub(super) struct Branches<'a> {
     pub(super) unnamed: Vec<TypeId>,
     /// The branches that are records, in the union's order.
     pub(super) records: Vec<TypeId>,
-    /// The position in the union of each named branch.
-    pub(super) positions: HashMap<&'a Name, usize>,
+    pub(super) position_by_name: HashMap<&'a Name, usize>,
     namesakes: HashMap<NamesakeKey<'a>, Vec<TypeId>>,
 }
 
@@ -60,9 +59,9 @@ impl<'a> Unions<'a> {
                 continue;
             };
 
-            // The name is hashed twice: for `positions` and for `namesakes`.
+            // The name is hashed twice: for `position_by_name` and for `namesakes`.
             budget.spend(2 * name.steps())?;
-            branches.positions.insert(name, position);
+            branches.position_by_name.insert(name, position);
             let key = NamesakeKey { short_name: &name.short, fixed_size: types[*id].fixed_size() };
             branches.namesakes.entry(key).or_default().push(*id);
             if matches!(types[*id].kind, Kind::Record(_)) {
@@ -71,8 +70,8 @@ impl<'a> Unions<'a> {
         }
 
         let branches = Rc::new(branches);
-        if branches.positions.len() > MAX_UNCACHED_NAMES {
-            let entries_per_table = branches.positions.len() + TABLE_OVERHEAD_ENTRIES;
+        if branches.position_by_name.len() > MAX_UNCACHED_NAMES {
+            let entries_per_table = branches.position_by_name.len() + TABLE_OVERHEAD_ENTRIES;
             budget.reserve(2 * entries_per_table * ENTRY_BYTES)?;
             self.0.insert(union, branches.clone());
         }

@@ -50,8 +50,7 @@ pub(crate) fn compare(
 
 /// How a reader resolves a writer's schema. The first id is always the reader's.
 pub(super) trait Rules<'a> {
-    /// The text that is appended to a finding under these rules.
-    const NOTE: &'static str;
+    const FINDING_SUFFIX: &'static str;
 
     /// Whether two types that are not unions match, apart from their parts.
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool;
@@ -81,7 +80,7 @@ fn walk<'a>(
         root_label: reader.types[reader.root].label(),
         segments: Vec::new(),
         pending: VecDeque::new(),
-        seen: HashSet::new(),
+        queued_named_pairs: HashSet::new(),
         problems: Vec::new(),
     };
 
@@ -125,8 +124,7 @@ struct Walk<'w, 'a, R> {
     root_label: String,
     segments: Vec<Segment<'a>>,
     pending: VecDeque<PendingPair>,
-    /// The pairs of named types that have been queued.
-    seen: HashSet<(TypeId, TypeId)>,
+    queued_named_pairs: HashSet<(TypeId, TypeId)>,
     problems: Vec<Incompatibility>,
 }
 
@@ -136,7 +134,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
         // Only named types can be recursive, so only their pairs are remembered.
         let are_named = self.reader_types[reader].name.is_some() && self.writer_types[writer].name.is_some();
         if are_named {
-            let is_new = self.seen.insert((reader, writer));
+            let is_new = self.queued_named_pairs.insert((reader, writer));
             if !is_new {
                 return Ok(());
             }
@@ -178,7 +176,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     fn compare(&mut self, reader: TypeId, writer: TypeId, path: Path) -> Result<(), SchemaError> {
         let reader_type = &self.reader_types[reader];
         let writer_type = &self.writer_types[writer];
-        self.budget.spend(writer_type.steps)?;
+        self.budget.spend(writer_type.lookup_steps)?;
 
         match (&reader_type.kind, &writer_type.kind) {
             (_, Kind::Union(_)) if self.rules.needs_no_resolution(reader, writer)? => {}
@@ -191,13 +189,19 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
                 Some(branch) => self.enqueue(branch, writer, path)?,
                 None => {
                     let kind = writer_type.describe();
-                    self.report(path, &format!("the reader's union lacks the writer's type {kind}{}", R::NOTE));
+                    self.report(
+                        path,
+                        &format!("the reader's union lacks the writer's type {kind}{}", R::FINDING_SUFFIX),
+                    );
                 }
             },
             _ if !self.rules.matches(reader, writer) => {
                 let actual = writer_type.describe();
                 let expected = reader_type.describe();
-                self.report(path, &format!("the writer's type {actual} cannot be read as {expected}{}", R::NOTE));
+                self.report(
+                    path,
+                    &format!("the writer's type {actual} cannot be read as {expected}{}", R::FINDING_SUFFIX),
+                );
             }
             (Kind::Array(reader_item), Kind::Array(writer_item)) => {
                 let path = self.extend(path, Step::ArrayItems)?;
@@ -225,7 +229,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
     }
 
     fn compare_fields(&mut self, record: &'a Type, writer: TypeId, path: Path) -> Result<(), SchemaError> {
-        self.budget.spend(record.steps)?;
+        self.budget.spend(record.lookup_steps)?;
         for (name, field) in record.fields() {
             if let Some(writer_field) = self.rules.writer_field(name, field, writer) {
                 let path = self.extend(path, Step::Field(name))?;
@@ -237,7 +241,7 @@ impl<'a, R: Rules<'a>> Walk<'_, 'a, R> {
             let reason = match field.default {
                 Some(_) if self.rules.can_use_default(field)? => continue,
                 Some(_) => unusable_default(&self.reader_types[field.type_id]),
-                None => format!("the reader has no default for it{}", R::NOTE),
+                None => format!("the reader has no default for it{}", R::FINDING_SUFFIX),
             };
 
             let path = self.extend(path, Step::Field(name))?;

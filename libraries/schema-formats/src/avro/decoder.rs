@@ -68,10 +68,10 @@ impl<'a> Input<'a> {
         self.take(N)?.try_into().map_err(SchemaError::new)
     }
 
-    /// Reads a zigzag varint. `what` names the number in an error.
-    fn number<T: TryFrom<i64>>(&mut self, what: &str) -> Result<T, SchemaError> {
-        let number = varint::read_i64(|| self.array().map(|[byte]| byte), || invalid(what))?;
-        T::try_from(number).map_err(|_| invalid(what))
+    /// Reads a zigzag varint.
+    fn number<T: TryFrom<i64>>(&mut self, name_in_error: &str) -> Result<T, SchemaError> {
+        let number = varint::read_i64(|| self.array().map(|[byte]| byte), || invalid(name_in_error))?;
+        T::try_from(number).map_err(|_| invalid(name_in_error))
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], SchemaError> {
@@ -97,14 +97,14 @@ impl<'a> Input<'a> {
         Ok(Some(count.unsigned_abs()))
     }
 
-    /// Reads an index, and returns the item of `choices` at that index. `what` names the item in an error.
-    fn choice<'c, T>(&mut self, choices: &'c [T], what: &str) -> Result<&'c T, SchemaError> {
-        choices.get(self.number::<usize>(what)?).ok_or_else(|| invalid(what))
+    /// Reads an index, and returns the item of `choices` at that index.
+    fn choice<'c, T>(&mut self, choices: &'c [T], name_in_error: &str) -> Result<&'c T, SchemaError> {
+        choices.get(self.number::<usize>(name_in_error)?).ok_or_else(|| invalid(name_in_error))
     }
 }
 
-fn invalid(what: &str) -> SchemaError {
-    SchemaError::new(format!("the record has an invalid {what}"))
+fn invalid(name_in_error: &str) -> SchemaError {
+    SchemaError::new(format!("the record has an invalid {name_in_error}"))
 }
 
 /// Each method that is named after a type reads one such value from `input`, and appends its JSON to `out`.
@@ -210,7 +210,7 @@ impl Decoder<'_> {
 
         match self.order {
             FieldOrder::Sorted => {
-                self.finish_object(start, fields.sorted.iter().map(|position| entries[*position].clone()))
+                self.finish_object(start, fields.positions_by_name.iter().map(|position| entries[*position].clone()))
             }
             FieldOrder::Declared => self.finish_object(start, entries.into_iter()),
         }

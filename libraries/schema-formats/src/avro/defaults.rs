@@ -109,7 +109,7 @@ impl<'a> Defaults<'a> {
     /// Whether each field of the record has an accepted value in `json`, or is left out and has a usable default.
     fn record(&mut self, id: TypeId, json: &Json<'_>, depth: usize) -> Result<bool, SchemaError> {
         let record = &self.types[id];
-        self.budget.spend(record.steps)?;
+        self.budget.spend(record.lookup_steps)?;
         for (name, field) in record.fields() {
             let is_usable = match json.get(name) {
                 Some(value) => self.value(field.type_id, value, depth + 1)?,

@@ -18,8 +18,8 @@ use super::types::{Field, Kind, NamedList, TypeId, Types};
 use crate::exact_json::Json;
 use crate::{EncodedRecord, Notation, SchemaError};
 
-/// How many reasons are reported when no branch of a union fits. More would not fit into a message.
-const REPORTED_BRANCHES: usize = 10;
+/// The reasons of more branches would not fit into a message.
+const MAX_REPORTED_BRANCHES: usize = 10;
 /// [`MAX_ENCODING_STEPS`] applies to each started block of this many bytes of a record's text.
 const TEXT_BYTES_PER_ALLOWANCE: usize = 1_000;
 /// An upper bound for the encoded bytes for one byte of text: a double takes eight bytes for the two characters `1,`.
@@ -60,7 +60,7 @@ pub(super) fn chosen_branch(
     *steps_left = encoder.steps_left;
 
     let (Trial::Written { choice, .. } | Trial::Closest(choice)) = trial.ok()? else { return None };
-    if choice.is_named || choice.rival.is_some() { None } else { Some(branches[choice.position]) }
+    if choice.is_named || choice.rival_position.is_some() { None } else { Some(branches[choice.position]) }
 }
 
 /// The location of a value in the record. Messages print it as a path, such as `$.items[0].price`.
@@ -119,8 +119,8 @@ struct Choice<'a> {
     value: &'a Json<'a>,
     /// Whether the JSON names the branch, as in `{"string": "a"}`. Then `value` is the inner value.
     is_named: bool,
-    /// The position of another branch that makes the value ambiguous.
-    rival: Option<usize>,
+    /// Another branch that makes the value ambiguous.
+    rival_position: Option<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -301,7 +301,7 @@ impl<'a> Encoder<'a> {
     ) -> Result<Trial<'a>, SchemaError> {
         let named_choice = self.named_choice(branches, json);
         let plain_choices =
-            (0..branches.len()).map(|position| Choice { position, value: json, is_named: false, rival: None });
+            (0..branches.len()).map(|position| Choice { position, value: json, is_named: false, rival_position: None });
         let may_be_ambiguous =
             !place.is_in_default && branches.iter().filter(|id| self.has_own_meaning(**id)).nth(1).is_some();
 
@@ -324,7 +324,7 @@ impl<'a> Encoder<'a> {
                     Some(earlier) if earlier.loss <= loss => {
                         let is_tie = earlier.loss == loss;
                         if is_tie && may_have_rival && self.has_own_meaning(branches[earlier.choice.position]) {
-                            earlier.choice.rival.get_or_insert(choice.position);
+                            earlier.choice.rival_position.get_or_insert(choice.position);
                         }
                     }
                     _ if loss == Loss::None && !may_have_rival => return Ok(Trial::Written { choice, loss }),
@@ -332,7 +332,7 @@ impl<'a> Encoder<'a> {
                 },
                 Err(error) if self.steps_left == 0 => return Err(error),
                 Err(error) => {
-                    if reasons.len() < REPORTED_BRANCHES {
+                    if reasons.len() < MAX_REPORTED_BRANCHES {
                         reasons.push(error.to_string());
                     }
                 }
@@ -372,15 +372,15 @@ impl<'a> Encoder<'a> {
     fn named_choice(&self, branches: &[TypeId], json: &'a Json<'a>) -> Option<Choice<'a>> {
         let [(name, value)] = json.entries() else { return None };
         let position = branches.iter().position(|branch| self.types[*branch].label() == *name)?;
-        Some(Choice { position, value, is_named: true, rival: None })
+        Some(Choice { position, value, is_named: true, rival_position: None })
     }
 
     fn branch(&mut self, branches: &[TypeId], choice: Choice<'a>, place: &Place<'_>) -> Result<Loss, SchemaError> {
-        if let Some(rival) = choice.rival
+        if let Some(rival_position) = choice.rival_position
             && self.ambiguity.is_none()
         {
             let first = self.types[branches[choice.position]].label();
-            let second = self.types[branches[rival]].label();
+            let second = self.types[branches[rival_position]].label();
             let reason = format!("fits both {first} and {second}; name one, as in {{\"{second}\": ...}}");
             self.ambiguity = Some(place.error(reason));
         }

@@ -21,7 +21,7 @@ use super::aliases::Renamed;
 use super::branches::{Branches, Unions};
 use super::compatibility::{ENTRY_BYTES, Rules, unusable_default};
 use super::defaults::{Defaults, Purpose};
-use super::layout::Layouts;
+use super::layout::{Layouts, TypePair};
 use super::limits::MAX_RESOLUTION_DEPTH;
 use super::types::{Field, Kind, Name, TypeId, Types};
 use crate::{Budget, Incompatibility, SchemaError};
@@ -36,10 +36,9 @@ pub(super) struct JavaRules<'a> {
     /// Whether the reader has a default that Java cannot use. If so, all of Java's attempts are repeated here, even those that do not
     /// affect the choice of a branch, because each may run into that default.
     has_unusable_default: bool,
-    /// The cached results of [`Self::attempt`], by the reader's and the writer's record.
-    attempts: HashMap<(TypeId, TypeId), Attempt>,
-    /// The number of nested calls of [`Self::resolves`].
-    depth: usize,
+    /// The cached results of [`Self::attempt`].
+    attempts: HashMap<TypePair, Attempt>,
+    resolution_depth: usize,
     /// The first reason for which Java throws an exception while it resolves the schemas, before it reads any record.
     pub(super) failure: Option<Incompatibility>,
 }
@@ -68,24 +67,24 @@ impl<'a> JavaRules<'a> {
             has_unusable_default: defaults.first_unusable()?.is_some(),
             defaults,
             attempts: HashMap::new(),
-            depth: 0,
+            resolution_depth: 0,
         })
     }
 
     /// Compares the fields of two records. Sets `failure` if that needs a default that Java cannot use.
     fn attempt(&mut self, reader: TypeId, writer: TypeId) -> Result<Attempt, SchemaError> {
         self.budget.spend(1)?;
-        if let Some(cached_attempt) = self.attempts.get(&(reader, writer)) {
+        if let Some(cached_attempt) = self.attempts.get(&TypePair { reader, writer }) {
             return Ok(*cached_attempt);
         }
 
         let record = &self.reader_types[reader];
-        self.budget.spend(record.steps)?;
+        self.budget.spend(record.lookup_steps)?;
         self.budget.reserve(ENTRY_BYTES / 2)?;
 
         // `Fits` is cached first, so that the recursion ends at a field that refers to this record.
         let mut attempt = Attempt::Fits;
-        self.attempts.insert((reader, writer), attempt);
+        self.attempts.insert(TypePair { reader, writer }, attempt);
         for (name, field) in record.fields() {
             match self.writer.field(writer, name) {
                 Some(writer_field) => {
@@ -101,7 +100,7 @@ impl<'a> JavaRules<'a> {
             }
         }
 
-        self.attempts.insert((reader, writer), attempt);
+        self.attempts.insert(TypePair { reader, writer }, attempt);
         Ok(attempt)
     }
 
@@ -128,8 +127,8 @@ impl<'a> JavaRules<'a> {
     /// Whether the types of two fields fit, for an attempt. The items of arrays and maps do not affect the result, and a writer's
     /// union always fits. Nested records are attempted too, which may set `failure`.
     fn resolves(&mut self, reader: TypeId, writer: TypeId) -> Result<bool, SchemaError> {
-        self.depth += 1;
-        check_depth(self.depth)?;
+        self.resolution_depth += 1;
+        check_depth(self.resolution_depth)?;
         let writer_type = &self.writer.types[writer];
         self.budget.spend(writer_type.name.as_ref().map_or(1, |name| name.steps()))?;
 
@@ -158,7 +157,7 @@ impl<'a> JavaRules<'a> {
             _ => self.has_kind_and_name(reader, writer),
         };
 
-        self.depth -= 1;
+        self.resolution_depth -= 1;
         Ok(resolves)
     }
 
@@ -245,13 +244,13 @@ impl<'a> JavaRules<'a> {
 }
 
 impl<'a> Rules<'a> for JavaRules<'a> {
-    const NOTE: &'static str =
+    const FINDING_SUFFIX: &'static str =
         " (as Java resolves unions and aliases; after a change of a namespace, add the old full name as an alias)";
 
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool {
         // Java would read a decimal with another scale as a different number, so that counts as a mismatch.
         let has_same_scale = match (self.reader_types[reader].decimal(), self.writer.types[writer].decimal()) {
-            (Some((_, reader_scale)), Some((_, writer_scale))) => reader_scale == writer_scale,
+            (Some(reader_decimal), Some(writer_decimal)) => reader_decimal.scale == writer_decimal.scale,
             _ => true,
         };
         self.has_kind_and_name(reader, writer) && has_same_scale
@@ -265,7 +264,7 @@ impl<'a> Rules<'a> for JavaRules<'a> {
             return Ok(self.unnamed_branch(&branches, writer_kind));
         };
 
-        let position_of_name = branches.positions.get(name);
+        let position_of_name = branches.position_by_name.get(name);
         let branch_with_name = position_of_name.map(|position| reader_types[union].branches()[*position]);
         let full_name_match = branch_with_name.filter(|branch| reader_types[*branch].kind.name() == writer_kind.name());
         if matches!(writer_kind, Kind::Record(_)) {
@@ -282,7 +281,7 @@ impl<'a> Rules<'a> for JavaRules<'a> {
 
     /// Whether the two types differ at most in namespaces, so that Java pairs their branches by position.
     fn needs_no_resolution(&mut self, reader: TypeId, union: TypeId) -> Result<bool, SchemaError> {
-        self.layouts.are_equal((reader, union), self.reader_types, &self.writer, self.budget)
+        self.layouts.are_equal(TypePair { reader, writer: union }, self.reader_types, &self.writer, self.budget)
     }
 
     fn can_use_default(&mut self, field: &'a Field) -> Result<bool, SchemaError> {
@@ -290,8 +289,8 @@ impl<'a> Rules<'a> for JavaRules<'a> {
     }
 }
 
-pub(super) fn check_depth(depth: usize) -> Result<(), SchemaError> {
-    if depth > MAX_RESOLUTION_DEPTH {
+pub(super) fn check_depth(resolution_depth: usize) -> Result<(), SchemaError> {
+    if resolution_depth > MAX_RESOLUTION_DEPTH {
         return Err(SchemaError::new(format!(
             "the schema is too complex: its types refer to each other through more than {MAX_RESOLUTION_DEPTH} levels"
         )));

@@ -2,7 +2,7 @@
 //! same layout, Java matches their branches by position.
 //!
 //! Types may be recursive, so a comparison has two steps:
-//! 1. Visit all pairs of *parts* (items, branches and fields). Cache each pair as equal for now, which ends the recursion, and
+//! 1. Visit all pairs of items, branches and fields. Cache each pair as equal for now, which ends the recursion, and
 //!    collect the pairs that differ.
 //! 2. Correct the cache: mark the differing pairs as unequal, and also all pairs that contain them.
 //!
@@ -17,8 +17,11 @@ use super::compatibility::ENTRY_BYTES;
 use super::types::{Kind, Type, TypeId, Types};
 use crate::{Budget, SchemaError};
 
-/// A type of the reader, and one of the writer.
-type Pair = (TypeId, TypeId);
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct TypePair {
+    pub(super) reader: TypeId,
+    pub(super) writer: TypeId,
+}
 
 const PAIR_STEPS: usize = 2;
 
@@ -26,13 +29,13 @@ const PAIR_STEPS: usize = 2;
 #[derive(Default)]
 pub(super) struct Layouts {
     /// During step 1, `true` only means that no difference is known yet.
-    is_equal: HashMap<Pair, bool>,
+    is_equal: HashMap<TypePair, bool>,
 }
 
 struct PendingPair {
-    pair: Pair,
+    pair: TypePair,
     /// The pair that contains this one. `None` for the pair at which the comparison starts.
-    parent: Option<Pair>,
+    parent: Option<TypePair>,
 }
 
 enum Visit {
@@ -48,7 +51,7 @@ impl Layouts {
     /// Whether the two types of `root` have the same layout.
     pub(super) fn are_equal(
         &mut self,
-        root: Pair,
+        root: TypePair,
         reader_types: &Types,
         writer: &Renamed<'_>,
         budget: &Budget,
@@ -56,7 +59,7 @@ impl Layouts {
         let mut pending = vec![PendingPair { pair: root, parent: None }];
         let mut unequal_pairs = Vec::new();
         // For each visited pair, the pairs that contain it. Step 2 follows these links upwards.
-        let mut parents = HashMap::<Pair, Vec<Pair>>::new();
+        let mut parents = HashMap::<TypePair, Vec<TypePair>>::new();
 
         while let Some(PendingPair { pair, parent }) = pending.pop() {
             let visit = self.visit(pair, reader_types, writer, budget)?;
@@ -83,13 +86,13 @@ impl Layouts {
 
     fn visit(
         &mut self,
-        pair: Pair,
+        pair: TypePair,
         reader_types: &Types,
         writer: &Renamed<'_>,
         budget: &Budget,
     ) -> Result<Visit, SchemaError> {
         budget.spend(PAIR_STEPS)?;
-        let (reader_id, writer_id) = pair;
+        let TypePair { reader: reader_id, writer: writer_id } = pair;
         let reader_type = &reader_types[reader_id];
         let writer_type = &writer.types[writer_id];
         if reader_type.kind.name() != writer_type.kind.name() {
@@ -105,12 +108,12 @@ impl Layouts {
         }
 
         self.is_equal.insert(pair, true);
-        budget.spend(writer_type.steps)?;
+        budget.spend(writer_type.lookup_steps)?;
         Ok(Visit::First(parts(pair, reader_types, writer)))
     }
 
     /// Caches these pairs as unequal, and also their parents at all levels.
-    fn mark_unequal(&mut self, mut pairs: Vec<Pair>, mut parents: HashMap<Pair, Vec<Pair>>) {
+    fn mark_unequal(&mut self, mut pairs: Vec<TypePair>, mut parents: HashMap<TypePair, Vec<TypePair>>) {
         while let Some(pair) = pairs.pop() {
             self.is_equal.insert(pair, false);
             pairs.extend(parents.remove(&pair).unwrap_or_default());
@@ -127,13 +130,13 @@ fn is_primitive(avro_type: &Type) -> bool {
 /// The result of comparing two types without descending into their parts.
 enum Parts {
     /// The types have the same layout if all these pairs have.
-    Paired(Vec<Pair>),
+    Paired(Vec<TypePair>),
     TypesDiffer,
 }
 
 /// Pairs up the items, branches or fields of two types of the same kind.
-fn parts(pair: Pair, reader_types: &Types, writer: &Renamed<'_>) -> Parts {
-    let (reader_id, writer_id) = pair;
+fn parts(pair: TypePair, reader_types: &Types, writer: &Renamed<'_>) -> Parts {
+    let TypePair { reader: reader_id, writer: writer_id } = pair;
     let reader_type = &reader_types[reader_id];
     let writer_type = &writer.types[writer_id];
     let writer_short_name = writer.name(writer_id).map(|name| name.short.as_str());
@@ -143,13 +146,14 @@ fn parts(pair: Pair, reader_types: &Types, writer: &Renamed<'_>) -> Parts {
 
     match (&reader_type.kind, &writer_type.kind) {
         (Kind::Array(reader_item), Kind::Array(writer_item)) | (Kind::Map(reader_item), Kind::Map(writer_item)) => {
-            Parts::Paired(vec![(*reader_item, *writer_item)])
+            Parts::Paired(vec![TypePair { reader: *reader_item, writer: *writer_item }])
         }
         (Kind::Union(reader_branches), Kind::Union(writer_branches)) => {
             if reader_branches.len() != writer_branches.len() {
                 return Parts::TypesDiffer;
             }
-            Parts::Paired(reader_branches.iter().copied().zip(writer_branches.iter().copied()).collect())
+            let branches = reader_branches.iter().zip(writer_branches);
+            Parts::Paired(branches.map(|(&reader, &writer)| TypePair { reader, writer }).collect())
         }
         (Kind::Enum { symbols: reader_symbols, .. }, Kind::Enum { symbols: writer_symbols, .. }) => {
             if reader_symbols.entries == writer_symbols.entries {
@@ -164,7 +168,11 @@ fn parts(pair: Pair, reader_types: &Types, writer: &Renamed<'_>) -> Parts {
 }
 
 /// Pairs up the types of the fields of two records. The fields have to agree in number, names and order.
-fn field_pairs((reader_id, writer_id): Pair, reader_types: &Types, writer: &Renamed<'_>) -> Parts {
+fn field_pairs(
+    TypePair { reader: reader_id, writer: writer_id }: TypePair,
+    reader_types: &Types,
+    writer: &Renamed<'_>,
+) -> Parts {
     let reader_fields = reader_types[reader_id].fields();
     let writer_fields = writer.types[writer_id].fields();
     if reader_fields.len() != writer_fields.len() {
@@ -178,7 +186,7 @@ fn field_pairs((reader_id, writer_id): Pair, reader_types: &Types, writer: &Rena
         if !has_same_position {
             return Parts::TypesDiffer;
         }
-        pairs.push((reader_field.type_id, writer_field.type_id));
+        pairs.push(TypePair { reader: reader_field.type_id, writer: writer_field.type_id });
     }
     Parts::Paired(pairs)
 }

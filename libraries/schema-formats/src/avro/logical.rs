@@ -29,13 +29,13 @@ pub(super) enum Logical {
     Duration,
 }
 
-/// A date or a time. The number says how many digits follow the seconds: 3 for milliseconds, 6 for microseconds, 9 for nanoseconds.
+/// A date or a time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Temporal {
     Date,
-    Time(u8),
-    Timestamp(u8),
-    LocalTimestamp(u8),
+    Time { fraction_digits: u8 },
+    Timestamp { fraction_digits: u8 },
+    LocalTimestamp { fraction_digits: u8 },
 }
 
 impl Logical {
@@ -57,14 +57,20 @@ impl Logical {
             ("uuid", Kind::Fixed(16)) => Self::Uuid,
             ("duration", Kind::Fixed(12)) => Self::Duration,
             ("date", Kind::Int) => Self::Temporal(Temporal::Date),
-            ("time-millis", Kind::Int) => Self::Temporal(Temporal::Time(MILLI_DIGITS)),
-            ("time-micros", Kind::Long) => Self::Temporal(Temporal::Time(MICRO_DIGITS)),
-            ("timestamp-millis", Kind::Long) => Self::Temporal(Temporal::Timestamp(MILLI_DIGITS)),
-            ("timestamp-micros", Kind::Long) => Self::Temporal(Temporal::Timestamp(MICRO_DIGITS)),
-            ("timestamp-nanos", Kind::Long) => Self::Temporal(Temporal::Timestamp(NANO_DIGITS)),
-            ("local-timestamp-millis", Kind::Long) => Self::Temporal(Temporal::LocalTimestamp(MILLI_DIGITS)),
-            ("local-timestamp-micros", Kind::Long) => Self::Temporal(Temporal::LocalTimestamp(MICRO_DIGITS)),
-            ("local-timestamp-nanos", Kind::Long) => Self::Temporal(Temporal::LocalTimestamp(NANO_DIGITS)),
+            ("time-millis", Kind::Int) => Self::Temporal(Temporal::Time { fraction_digits: MILLI_DIGITS }),
+            ("time-micros", Kind::Long) => Self::Temporal(Temporal::Time { fraction_digits: MICRO_DIGITS }),
+            ("timestamp-millis", Kind::Long) => Self::Temporal(Temporal::Timestamp { fraction_digits: MILLI_DIGITS }),
+            ("timestamp-micros", Kind::Long) => Self::Temporal(Temporal::Timestamp { fraction_digits: MICRO_DIGITS }),
+            ("timestamp-nanos", Kind::Long) => Self::Temporal(Temporal::Timestamp { fraction_digits: NANO_DIGITS }),
+            ("local-timestamp-millis", Kind::Long) => {
+                Self::Temporal(Temporal::LocalTimestamp { fraction_digits: MILLI_DIGITS })
+            }
+            ("local-timestamp-micros", Kind::Long) => {
+                Self::Temporal(Temporal::LocalTimestamp { fraction_digits: MICRO_DIGITS })
+            }
+            ("local-timestamp-nanos", Kind::Long) => {
+                Self::Temporal(Temporal::LocalTimestamp { fraction_digits: NANO_DIGITS })
+            }
             _ => return None,
         })
     }
@@ -73,13 +79,13 @@ impl Logical {
 impl Temporal {
     /// The name in a schema, such as `timestamp-millis`.
     pub(super) fn name(self) -> String {
-        let (kind, digits) = match self {
+        let (kind, fraction_digits) = match self {
             Self::Date => return "date".to_owned(),
-            Self::Time(digits) => ("time", digits),
-            Self::Timestamp(digits) => ("timestamp", digits),
-            Self::LocalTimestamp(digits) => ("local-timestamp", digits),
+            Self::Time { fraction_digits } => ("time", fraction_digits),
+            Self::Timestamp { fraction_digits } => ("timestamp", fraction_digits),
+            Self::LocalTimestamp { fraction_digits } => ("local-timestamp", fraction_digits),
         };
-        let unit = match digits {
+        let unit = match fraction_digits {
             MILLI_DIGITS => "millis",
             MICRO_DIGITS => "micros",
             _ => "nanos",
@@ -90,9 +96,9 @@ impl Temporal {
     fn unit_nanos(self) -> i128 {
         match self {
             Self::Date => DAY_NANOS,
-            Self::Time(digits) | Self::Timestamp(digits) | Self::LocalTimestamp(digits) => {
-                10i128.pow(u32::from(NANO_DIGITS - digits))
-            }
+            Self::Time { fraction_digits }
+            | Self::Timestamp { fraction_digits }
+            | Self::LocalTimestamp { fraction_digits } => 10i128.pow(u32::from(NANO_DIGITS - fraction_digits)),
         }
     }
 
@@ -102,9 +108,9 @@ impl Temporal {
         // Each text is completed to a timestamp of RFC 3339, so that one parser reads them all.
         let timestamp = match self {
             Self::Date => format!("{text}T00:00:00Z"),
-            Self::Time(_) => format!("1970-01-01T{text}Z"),
-            Self::Timestamp(_) => text.replacen(' ', "T", 1),
-            Self::LocalTimestamp(_) => text.replacen(' ', "T", 1) + "Z",
+            Self::Time { .. } => format!("1970-01-01T{text}Z"),
+            Self::Timestamp { .. } => text.replacen(' ', "T", 1),
+            Self::LocalTimestamp { .. } => text.replacen(' ', "T", 1) + "Z",
         };
 
         // The parser silently drops digits beyond nanoseconds, so they are checked here.
@@ -126,29 +132,31 @@ impl Temporal {
 
         match self {
             Self::Date => Some(date),
-            Self::Time(digits) => (0..DAY_NANOS).contains(&nanos).then(|| time_of_day(at, digits)),
-            Self::Timestamp(digits) => Some(format!("{date}T{}Z", time_of_day(at, digits))),
-            Self::LocalTimestamp(digits) => Some(format!("{date}T{}", time_of_day(at, digits))),
+            Self::Time { fraction_digits } => (0..DAY_NANOS).contains(&nanos).then(|| time_of_day(at, fraction_digits)),
+            Self::Timestamp { fraction_digits } => Some(format!("{date}T{}Z", time_of_day(at, fraction_digits))),
+            Self::LocalTimestamp { fraction_digits } => Some(format!("{date}T{}", time_of_day(at, fraction_digits))),
         }
     }
 
     /// The name of the type with an example, for messages.
     pub(super) fn example(self) -> String {
-        let time = |digits: u8| format!("12:30:00.{}", "0".repeat(digits.into()));
+        let time = |fraction_digits: u8| format!("12:30:00.{}", "0".repeat(fraction_digits.into()));
         match self {
             Self::Date => "date, such as \"2024-01-31\"".to_owned(),
-            Self::Time(digits) => format!("time, such as \"{}\"", time(digits)),
-            Self::Timestamp(digits) => format!("timestamp with a time zone, such as \"2024-01-31T{}Z\"", time(digits)),
-            Self::LocalTimestamp(digits) => {
-                format!("timestamp without a time zone, such as \"2024-01-31T{}\"", time(digits))
+            Self::Time { fraction_digits } => format!("time, such as \"{}\"", time(fraction_digits)),
+            Self::Timestamp { fraction_digits } => {
+                format!("timestamp with a time zone, such as \"2024-01-31T{}Z\"", time(fraction_digits))
+            }
+            Self::LocalTimestamp { fraction_digits } => {
+                format!("timestamp without a time zone, such as \"2024-01-31T{}\"", time(fraction_digits))
             }
         }
     }
 }
 
 /// Prints a time such as `12:30:00.000`, with this many digits after the seconds.
-fn time_of_day(at: OffsetDateTime, digits: u8) -> String {
-    let fraction = &format!("{:09}", at.nanosecond())[..usize::from(digits)];
+fn time_of_day(at: OffsetDateTime, fraction_digits: u8) -> String {
+    let fraction = &format!("{:09}", at.nanosecond())[..usize::from(fraction_digits)];
     format!("{:02}:{:02}:{:02}.{fraction}", at.hour(), at.minute(), at.second())
 }
 

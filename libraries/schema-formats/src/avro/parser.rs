@@ -14,8 +14,7 @@ use super::{steps_for, with_reason};
 use crate::exact_json::Json;
 use crate::{Budget, SchemaError};
 
-/// Memory for a name, apart from its text (bytes).
-const NAME_BYTES: usize = 112;
+const NAME_OVERHEAD_BYTES: usize = 112;
 
 pub(super) struct Parsed {
     pub(super) types: Types,
@@ -85,14 +84,14 @@ impl<'a> Parser<'a> {
 
     fn copy_name(&mut self, name: &str) -> Result<String, SchemaError> {
         self.budget.spend(4 * steps_for(name.len()))?;
-        self.reserve(NAME_BYTES + name.len())?;
+        self.reserve(NAME_OVERHEAD_BYTES + name.len())?;
         Ok(name.to_owned())
     }
 
     fn owned_name(&mut self, name: TypeName<'a>) -> Result<Name, SchemaError> {
         self.budget.spend(steps_for(name.len()))?;
         if !self.namespaces.contains_key(name.namespace) {
-            self.reserve(NAME_BYTES + name.namespace.len())?;
+            self.reserve(NAME_OVERHEAD_BYTES + name.namespace.len())?;
         }
         let namespace = self.namespaces.entry(name.namespace).or_insert_with(|| name.namespace.into()).clone();
         Ok(Name { namespace, short: self.copy_name(name.name)? })
@@ -242,7 +241,7 @@ impl<'a> Parser<'a> {
             .filter(|alias| alias.len() <= MAX_NAME_BYTES)
             .map(|alias| self.owned_name(alias))
             .collect::<Result<_, _>>()?;
-        Ok(Type { logical: Logical::of(object, &kind), kind, name: None, aliases, steps })
+        Ok(Type { logical: Logical::of(object, &kind), kind, name: None, aliases, lookup_steps: steps })
     }
 
     fn enumeration(&mut self, definition: Definition<'a>) -> Result<Kind, SchemaError> {

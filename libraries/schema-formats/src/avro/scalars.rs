@@ -4,7 +4,7 @@ use lockgate_common::varint::put_signed;
 
 use super::decoder::widened;
 use super::logical::{Logical, parse_duration, parse_uuid};
-use super::types::{Kind, Type};
+use super::types::{DecimalType, Kind, Type};
 use crate::Notation;
 use crate::decimal::{Decimal, MAX_DECIMAL_DIGITS, shortest, sign_byte};
 use crate::exact_json::Json;
@@ -181,7 +181,7 @@ fn raw_bytes(scalar: &Type, text: &str) -> Result<(Vec<u8>, Written), String> {
 /// Encodes the text of a number as a decimal or a big decimal.
 fn decimal_bytes(scalar: &Type, text: &str) -> Result<Vec<u8>, String> {
     let number = Decimal::parse(text).ok_or("is not a valid decimal, such as 12.34")?;
-    let Some((precision, scale)) = scalar.decimal() else { return big_decimal_bytes(&number) };
+    let Some(DecimalType { precision, scale }) = scalar.decimal() else { return big_decimal_bytes(&number) };
 
     number.rescaled(precision, scale).and_then(|number| number.to_bytes()).ok_or_else(|| {
         let whole = precision.min(MAX_DECIMAL_DIGITS).saturating_sub(scale);
@@ -216,7 +216,7 @@ fn fits_precision(bytes: &[u8], precision: usize) -> bool {
 /// Catches a common mistake: in Avro's JSON encoding, the string for a decimal has its bytes, but people write its digits.
 /// Fails if the bytes exceed the decimal's precision, and returns a warning if they fit but look like digits.
 fn check_decimal(scalar: &Type, text: &str, bytes: &[u8]) -> Result<Written, String> {
-    if let Some((precision, scale)) = scalar.decimal()
+    if let Some(DecimalType { precision, scale }) = scalar.decimal()
         && !fits_precision(bytes, precision)
     {
         return Err(format!(

@@ -13,19 +13,18 @@ pub(super) struct SpecificationRules<'a> {
     writer_types: &'a Types,
     budget: &'a Budget,
     unions: Unions<'a>,
-    /// For each alias, the reader's types that have it.
-    by_alias: HashMap<&'a Name, HashSet<TypeId>>,
+    reader_types_by_alias: HashMap<&'a Name, HashSet<TypeId>>,
 }
 
 impl<'a> SpecificationRules<'a> {
     pub(super) fn new(reader: &'a AvroSchema, writer: &'a AvroSchema, budget: &'a Budget) -> Result<Self, SchemaError> {
-        let mut by_alias = HashMap::<_, HashSet<_>>::new();
+        let mut reader_types_by_alias = HashMap::<_, HashSet<_>>::new();
         budget.spend(reader.types.len())?;
         for (id, reader_type) in reader.types.iter().enumerate() {
             for alias in &reader_type.aliases {
                 budget.spend(2 * alias.steps())?;
                 budget.reserve(2 * ENTRY_BYTES)?;
-                by_alias.entry(alias).or_default().insert(id);
+                reader_types_by_alias.entry(alias).or_default().insert(id);
             }
         }
         Ok(Self {
@@ -33,7 +32,7 @@ impl<'a> SpecificationRules<'a> {
             writer_types: &writer.types,
             budget,
             unions: Unions::default(),
-            by_alias,
+            reader_types_by_alias,
         })
     }
 
@@ -55,7 +54,7 @@ impl<'a> SpecificationRules<'a> {
 }
 
 impl<'a> Rules<'a> for SpecificationRules<'a> {
-    const NOTE: &'static str = "";
+    const FINDING_SUFFIX: &'static str = "";
 
     fn matches(&self, reader: TypeId, writer: TypeId) -> bool {
         let reader_type = &self.reader_types[reader];
@@ -82,7 +81,7 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
 
         // The names differ, so the reader's type needs the writer's name as an alias.
         let Some(name) = &writer_type.name else { return false };
-        self.by_alias.get(name).is_some_and(|types| types.contains(&reader))
+        self.reader_types_by_alias.get(name).is_some_and(|types| types.contains(&reader))
     }
 
     fn branch(&mut self, union: TypeId, writer: TypeId) -> Result<Option<TypeId>, SchemaError> {
@@ -94,19 +93,20 @@ impl<'a> Rules<'a> for SpecificationRules<'a> {
 
         // The full name comes first, because types in different namespaces may have the same short name.
         let branch_ids = self.reader_types[union].branches();
-        if let Some(branch) = branches.positions.get(name).map(|position| branch_ids[*position]).filter(matches) {
+        if let Some(branch) = branches.position_by_name.get(name).map(|position| branch_ids[*position]).filter(matches)
+        {
             return Ok(Some(branch));
         }
 
         // Otherwise the candidates are the first namesake and all types that have the name as an alias. Among those that are
         // matching branches of this union, the earliest wins.
         let namesake = self.first_namesake(&branches, writer, name)?;
-        let types_with_alias = self.by_alias.get(name).into_iter().flatten();
+        let types_with_alias = self.reader_types_by_alias.get(name).into_iter().flatten();
         let mut earliest_position: Option<usize> = None;
         for candidate in types_with_alias.chain(&namesake) {
             let Some(candidate_name) = &self.reader_types[*candidate].name else { continue };
             self.budget.spend(candidate_name.steps() + name.steps())?;
-            if let Some(&position) = branches.positions.get(candidate_name)
+            if let Some(&position) = branches.position_by_name.get(candidate_name)
                 && matches(candidate)
                 && earliest_position.is_none_or(|earliest| position < earliest)
             {

@@ -19,7 +19,7 @@ pub(super) struct Type {
     pub(super) name: Option<Name>,
     pub(super) aliases: Vec<Name>,
     /// The work of looking up the type's name and the names of its fields or symbols.
-    pub(super) steps: usize,
+    pub(super) lookup_steps: usize,
 }
 
 pub(super) enum Kind {
@@ -68,8 +68,8 @@ impl fmt::Display for Name {
 /// Fields or symbols, which are found by position and by name.
 pub(super) struct NamedList<T> {
     pub(super) entries: Vec<(String, T)>,
-    /// The positions of all `entries`, sorted by their names, for a binary search.
-    pub(super) sorted: Vec<usize>,
+    /// Sorted, for a binary search.
+    pub(super) positions_by_name: Vec<usize>,
 }
 
 pub(super) struct DuplicateName(pub(super) String);
@@ -80,21 +80,21 @@ impl<T> NamedList<T> {
             let (name, _) = &entries[position];
             name
         };
-        let mut sorted: Vec<_> = (0..entries.len()).collect();
-        sorted.sort_unstable_by_key(|position| name_at(*position));
+        let mut positions_by_name: Vec<_> = (0..entries.len()).collect();
+        positions_by_name.sort_unstable_by_key(|position| name_at(*position));
 
-        match sorted.windows(2).find(|neighbors| name_at(neighbors[0]) == name_at(neighbors[1])) {
+        match positions_by_name.windows(2).find(|neighbors| name_at(neighbors[0]) == name_at(neighbors[1])) {
             Some(neighbors) => Err(DuplicateName(name_at(neighbors[0]).clone())),
-            None => Ok(Self { entries, sorted }),
+            None => Ok(Self { entries, positions_by_name }),
         }
     }
 
     pub(super) fn position(&self, name: &str) -> Option<usize> {
-        let search = self.sorted.binary_search_by(|position| {
+        let search = self.positions_by_name.binary_search_by(|position| {
             let (entry_name, _) = &self.entries[*position];
             entry_name.as_str().cmp(name)
         });
-        search.ok().map(|index| self.sorted[index])
+        search.ok().map(|index| self.positions_by_name[index])
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&T> {
@@ -143,7 +143,7 @@ impl Kind {
 
 impl Type {
     pub(super) fn unnamed(kind: Kind) -> Self {
-        Self { kind, logical: None, name: None, aliases: Vec::new(), steps: 1 }
+        Self { kind, logical: None, name: None, aliases: Vec::new(), lookup_steps: 1 }
     }
 
     /// The full name, or the kind of an unnamed type. It names the type in messages, and a union's branch in Avro's JSON encoding.
@@ -171,9 +171,12 @@ impl Type {
         if let Kind::Fixed(size) = self.kind { Some(size) } else { None }
     }
 
-    /// The precision and the scale, if this is a decimal.
-    pub(super) fn decimal(&self) -> Option<(usize, usize)> {
-        if let Some(Logical::Decimal { precision, scale }) = self.logical { Some((precision, scale)) } else { None }
+    pub(super) fn decimal(&self) -> Option<DecimalType> {
+        if let Some(Logical::Decimal { precision, scale }) = self.logical {
+            Some(DecimalType { precision, scale })
+        } else {
+            None
+        }
     }
 
     pub(super) fn temporal(&self) -> Option<Temporal> {
@@ -189,12 +192,18 @@ impl Type {
             return temporal.name();
         }
         match (&self.kind, self.decimal()) {
-            (Kind::Fixed(size), Some((precision, scale))) => {
+            (Kind::Fixed(size), Some(DecimalType { precision, scale })) => {
                 format!("decimal({precision}, {scale}) in {} of {size} bytes", self.label())
             }
             (Kind::Fixed(size), None) => format!("{} of {size} bytes", self.label()),
-            (_, Some((precision, scale))) => format!("decimal({precision}, {scale})"),
+            (_, Some(DecimalType { precision, scale })) => format!("decimal({precision}, {scale})"),
             (_, None) => self.label(),
         }
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct DecimalType {
+    pub(super) precision: usize,
+    pub(super) scale: usize,
 }

@@ -48,7 +48,7 @@ impl<'a> Comparison<'a> {
         all_of(reader.entries("patternProperties").map(|(pattern, reader_schema)| {
             charge_pattern(self.budget, pattern)?;
             // This `Name` stands for all undeclared names that match the pattern.
-            let name = Name { matches: Some(pattern), ..Name::default() };
+            let name = Name { matched_pattern: Some(pattern), ..Name::default() };
             self.compare_member(
                 reader_schema,
                 writer,
@@ -61,7 +61,7 @@ impl<'a> Comparison<'a> {
     fn compare_additional_properties(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         let Some(reader_schema) = reader.child("additionalProperties") else { return Ok(Problems::new()) };
         // The keyword applies to the undeclared names that match none of the reader's patterns.
-        let name = Name { misses: &[reader], ..Name::default() };
+        let name = Name { schemas_with_missed_patterns: &[reader], ..Name::default() };
         self.compare_member(reader_schema, writer, Member::Property(name), &format!("{path}/additionalProperties"))
     }
 
@@ -94,11 +94,15 @@ impl<'a> Comparison<'a> {
     ) -> Checked {
         let certain_cases = reader_schemas.certain.iter().map(|schema| (*schema, name));
         // An entry of `patternProperties` applies if the name matches its pattern.
-        let pattern_cases =
-            reader_schemas.possible.iter().map(|(pattern, schema)| (*schema, Name { matches: Some(pattern), ..name }));
+        let pattern_cases = reader_schemas
+            .possible
+            .iter()
+            .map(|(pattern, schema)| (*schema, Name { matched_pattern: Some(pattern), ..name }));
         // `additionalProperties` applies if the name matches none of the reader's patterns.
-        let misses = [reader];
-        let additional_case = reader_schemas.additional.map(|schema| (schema, Name { misses: &misses, ..name }));
+        let schemas_with_missed_patterns = [reader];
+        let additional_case = reader_schemas
+            .additional
+            .map(|schema| (schema, Name { schemas_with_missed_patterns: &schemas_with_missed_patterns, ..name }));
 
         let cases = certain_cases.chain(pattern_cases).chain(additional_case);
         all_of(cases.map(|(schema, name)| self.compare_member(schema, writer, Member::Property(name), path)))
@@ -140,7 +144,7 @@ impl<'a> Comparison<'a> {
 
     fn compare_required(&mut self, reader: Node<'a>, writer: Node<'a>, path: &str) -> Checked {
         let mut missing_names = self.missing_names(reader.keyword("required"), writer.keyword("required"))?;
-        let accepts_defaults = !self.is_exact;
+        let accepts_defaults = !self.ignores_defaults;
         if accepts_defaults {
             // As in Confluent's registry, the writer need not require a property for which the reader has a default.
             missing_names.retain(|name| !has_default(reader, name));
@@ -207,7 +211,7 @@ impl<'a> Comparison<'a> {
     }
 
     pub(super) fn compare_arrays(&mut self, reader: Node<'a>, writer: Constraint<'a>, path: &str) -> Checked {
-        // The *prefix* is the first items, which have subschemas of their own. With prefixes of 1 and 2 items, the indexes 0 and 1
+        // With prefixes of 1 and 2 items, the indexes 0 and 1
         // are compared singly, and index 2 stands for all the rest.
         let writer_prefix_length = self.writer_prefix_length(writer)?;
         let rest_index = prefix_length(reader).max(writer_prefix_length);

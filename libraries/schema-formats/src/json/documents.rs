@@ -59,14 +59,13 @@ pub(super) struct Place {
 
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct AnchorKey {
-    /// The memory address of the resource in which the anchor can be used.
-    pub(super) resource: usize,
+    pub(super) resource_address: usize,
     pub(super) name: String,
 }
 
 impl AnchorKey {
     pub(super) fn new(resource: &Value, name: &str) -> Self {
-        Self { resource: address(resource), name: name.to_owned() }
+        Self { resource_address: address(resource), name: name.to_owned() }
     }
 }
 
@@ -78,8 +77,8 @@ pub(super) struct Documents {
     pub(super) names: Vec<String>,
     /// The places of schemas, by the name of a reference or by `$id`.
     pub(super) urls: HashMap<String, Place>,
-    /// The places in `urls` by the last segment of their URL, for relative URLs.
-    file_names: HashMap<String, Place>,
+    /// For relative URLs.
+    places_by_file_name: HashMap<String, Place>,
     pub(super) anchors: HashMap<AnchorKey, Place>,
     /// The places of each dynamic anchor in all documents, by its name.
     pub(super) dynamic_anchors: HashMap<String, Vec<Place>>,
@@ -157,7 +156,7 @@ impl Documents {
     }
 
     fn add_url(&mut self, url: &str, place: Place) {
-        self.file_names.insert(file_name(url).to_owned(), place.clone());
+        self.places_by_file_name.insert(file_name(url).to_owned(), place.clone());
         self.urls.insert(url.to_owned(), place);
     }
 
@@ -182,7 +181,7 @@ impl Documents {
             let Some((_, rest)) = suffix.split_once('/') else { break };
             suffix = rest;
         }
-        self.file_names.get(file_name(url))
+        self.places_by_file_name.get(file_name(url))
     }
 
     pub(super) fn resource(&self, url: &str) -> Option<&Value> {

@@ -28,19 +28,19 @@ pub(super) enum Member<'a, 'm> {
 pub(super) struct Name<'a, 'm> {
     /// The name itself. `None` stands for all names that no `properties` declares.
     pub(super) text: Option<&'a str>,
-    /// A pattern that the name is assumed to match.
-    pub(super) matches: Option<&'a str>,
-    /// Schemas whose patterns the name is assumed not to match.
-    pub(super) misses: &'m [Node<'a>],
+    pub(super) matched_pattern: Option<&'a str>,
+    pub(super) schemas_with_missed_patterns: &'m [Node<'a>],
 }
 
 impl Name<'_, '_> {
     fn is_assumed_to_match(self, pattern: &str) -> bool {
-        self.matches == Some(pattern)
+        self.matched_pattern == Some(pattern)
     }
 
     fn is_assumed_to_miss(self, pattern: &str) -> bool {
-        self.misses.iter().any(|schema| schema.keyword("patternProperties").get(pattern).is_some())
+        self.schemas_with_missed_patterns
+            .iter()
+            .any(|schema| schema.keyword("patternProperties").get(pattern).is_some())
     }
 
     /// The work of finding the subschemas for this name, apart from testing patterns.
@@ -49,9 +49,9 @@ impl Name<'_, '_> {
         PROPERTY_LOOKUP_STEPS + name_bytes / BYTES_PER_LOOKUP_STEP
     }
 
-    /// The work of comparing a pattern with `matches`, and of looking it up in each of `misses`.
+    /// The work of comparing a pattern with `matched_pattern`, and of looking it up in each of `schemas_with_missed_patterns`.
     fn assumption_steps(self, pattern: &str) -> usize {
-        let comparisons = 1 + self.misses.len();
+        let comparisons = 1 + self.schemas_with_missed_patterns.len();
         let steps_per_comparison = 1 + pattern.len() / BYTES_PER_HASH_STEP;
         comparisons * steps_per_comparison
     }
@@ -100,8 +100,8 @@ impl<'a> Subschemas<'a> {
         !self.certain.is_empty() || self.additional.is_some()
     }
 
-    /// Lists the cases. `otherwise` is the schema for a member to which no subschema applies. `None` leaves that case out.
-    pub(super) fn cases(self, otherwise: Option<Node<'a>>) -> Vec<Case<'a>> {
+    /// Lists the cases. `fallback_schema` is the schema for a member to which no subschema applies. `None` leaves that case out.
+    pub(super) fn cases(self, fallback_schema: Option<Node<'a>>) -> Vec<Case<'a>> {
         if !self.certain.is_empty() {
             return vec![Case::satisfying(self.certain)];
         }
@@ -111,7 +111,7 @@ impl<'a> Subschemas<'a> {
             cases.push(Case { pattern: Some(pattern), ..Case::satisfying(vec![schema]) });
         }
         // In the last case, no pattern matches.
-        if let Some(schema) = self.additional.or(otherwise) {
+        if let Some(schema) = self.additional.or(fallback_schema) {
             cases.push(Case::satisfying(vec![schema]));
         }
         cases
@@ -177,7 +177,7 @@ impl<'a> Comparison<'a> {
         }
 
         // The text is unknown. But a name that is assumed to match `^a`, for example, cannot also match `^b`.
-        let may_match = match name.matches {
+        let may_match = match name.matched_pattern {
             Some(assumed_pattern) => self.patterns.may_overlap(assumed_pattern, pattern)?,
             None => true,
         };
@@ -233,15 +233,23 @@ impl<'a> Comparison<'a> {
 
 /// The subschema that an array's schema has for the item at this index.
 pub(super) fn item_schema(array: Node<'_>, index: usize) -> Option<Node<'_>> {
-    let (prefix_keyword, rest_keyword) = item_keywords(array);
+    let ItemKeywords { prefix_keyword, rest_keyword } = item_keywords(array);
     match array.items_of(prefix_keyword).get(index) {
         Some(subschema) => Some(array.nested(subschema)),
         None => array.child(rest_keyword),
     }
 }
 
-/// Returns the keyword that lists the subschemas of the first items, and the keyword for all later items. Draft 2020-12 has
-/// renamed both, and an array under `items` shows that a schema uses the older names.
-pub(super) fn item_keywords(array: Node<'_>) -> (&'static str, &'static str) {
-    if array.keyword("items").is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") }
+pub(super) struct ItemKeywords {
+    pub(super) prefix_keyword: &'static str,
+    pub(super) rest_keyword: &'static str,
+}
+
+/// Draft 2020-12 has renamed both, and an array under `items` shows that a schema uses the older names.
+pub(super) fn item_keywords(array: Node<'_>) -> ItemKeywords {
+    if array.keyword("items").is_array() {
+        ItemKeywords { prefix_keyword: "items", rest_keyword: "additionalItems" }
+    } else {
+        ItemKeywords { prefix_keyword: "prefixItems", rest_keyword: "items" }
+    }
 }

@@ -25,7 +25,7 @@ static MISSING: Value = Value::Null;
 #[derive(Clone, Copy)]
 pub(super) struct Node<'a> {
     pub(super) value: &'a Value,
-    /// The *resource*: the nearest enclosing schema that has a URL, or else the document. `#` in a reference means that schema.
+    /// The nearest enclosing one. `#` in a reference means that schema.
     pub(super) resource: &'a Value,
     pub(super) document: usize,
     dialect: Dialect,

@@ -15,13 +15,13 @@ use crate::{Budget, SchemaError};
 
 /// A double keeps all digits of a number that is written with at most this many characters, and without an exponent.
 const SHORT_NUMBER_BYTES: usize = 15;
-/// The memory for an entry of `Numbers::rounded`, apart from its digits.
+/// The memory for an entry of `Numbers::exact_by_address`, apart from its digits.
 const ENTRY_BYTES: usize = 192;
 
 #[derive(Default)]
 pub(super) struct Numbers {
-    /// The exact values of the numbers that parsing has rounded, by the memory address of their [`Value`].
-    rounded: HashMap<usize, Decimal>,
+    /// Only the numbers that parsing has rounded.
+    exact_by_address: HashMap<usize, Decimal>,
     /// The most digits that one of those has.
     max_digits: usize,
 }
@@ -72,21 +72,21 @@ impl Numbers {
         };
 
         self.max_digits = self.max_digits.max(number.precision());
-        self.rounded.insert(address(value), number);
+        self.exact_by_address.insert(address(value), number);
         Ok(())
     }
 
     /// The value of a number of the documents, without trailing zeros. `None` if it is not a number.
     pub(super) fn number(&self, value: &Value) -> Option<Decimal> {
         let number = value.as_number()?;
-        match self.rounded.get(&address(value)) {
+        match self.exact_by_address.get(&address(value)) {
             Some(exact) => Some(exact.clone()),
             None => exact_number(&number.to_string()),
         }
     }
 
     pub(super) fn is_integer(&self, value: &Value) -> bool {
-        match self.rounded.get(&address(value)) {
+        match self.exact_by_address.get(&address(value)) {
             Some(exact) => exact.scale() <= 0,
             None => value.as_f64().is_some_and(|number| number.fract() == 0.0),
         }
@@ -119,7 +119,7 @@ impl Numbers {
                     .collect();
                 format!("{{{}}}", entries.join(","))
             }
-            _ => self.rounded.get(&address(value)).map_or_else(|| value.to_string(), Decimal::to_short_text),
+            _ => self.exact_by_address.get(&address(value)).map_or_else(|| value.to_string(), Decimal::to_short_text),
         }
     }
 

@@ -45,7 +45,7 @@ pub(crate) fn compare(
         )]);
     }
 
-    let name_bytes = reader.longest_name + writer.longest_name;
+    let name_bytes = reader.longest_name_bytes + writer.longest_name_bytes;
     let steps_per_member = MEMBER_STEPS + name_bytes / BYTES_PER_HASH_STEP;
     let mut problems = Vec::new();
     let mut compared_pairs = HashSet::new();

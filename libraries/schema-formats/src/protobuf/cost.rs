@@ -2,7 +2,7 @@
 //! interrupted, so the budget is charged beforehand.
 //!
 //! A *definition* is a named part of a file, such as a message, a field or an enum value. A *use* is a reference to a type by name.
-//! A definition's *path* is the list of numbers that locates it in the file's descriptor. Three habits of the pool are expensive:
+//! Three habits of the pool are expensive:
 //!
 //! - It copies a full name for each definition and each use.
 //! - It collects all errors, instead of stopping at the first.
@@ -62,9 +62,9 @@ const OPTION_NAME_COPIES: usize = 2;
 /// Totals and maxima over all files in the pool. A file can use the definitions of earlier files, so its cost depends on them.
 #[derive(Default)]
 pub(super) struct Sizes {
-    /// The length of the longest full name or file name (bytes).
-    pub(super) longest_name: usize,
-    longest_default: usize,
+    /// File names count too.
+    pub(super) longest_name_bytes: usize,
+    longest_default_bytes: usize,
     extensions: usize,
     /// The largest number of reserved and extension ranges in one message.
     max_ranges_per_message: usize,
@@ -87,12 +87,11 @@ struct Count<'a> {
     definitions: usize,
     /// The total size of the full names and paths of all definitions.
     name_bytes: usize,
-    /// How often a type is referred to by its name.
-    uses: usize,
+    type_uses: usize,
     /// The lookups for these uses: one in each enclosing scope.
     lookups: usize,
-    /// The number of fields with a named type and a default. The pool searches each such default among an enum's values.
-    defaults: usize,
+    /// The pool searches each of them among an enum's values.
+    named_type_defaults: usize,
     /// The number of extension fields. The pool searches each one's number among the ranges of the extended message.
     extensions: usize,
     /// The errors that the pool will collect: one for each reserved range that contains the number of a field or enum value.
@@ -105,7 +104,7 @@ impl Sizes {
     /// memory (bytes), which the caller releases when the file has been added.
     pub(super) fn charge(&mut self, source: &SourceFile, budget: &Budget) -> Result<usize, SchemaError> {
         let file = &source.descriptor;
-        self.longest_name = self.longest_name.max(file.name().len());
+        self.longest_name_bytes = self.longest_name_bytes.max(file.name().len());
         let scope = Scope { name_bytes: file.package().len(), depth: file.package().split('.').count() };
         let mut count = Count::of_package(scope, self, budget);
 
@@ -131,9 +130,9 @@ impl<'a> Count<'a> {
             // Each part of the package's name is a definition.
             definitions: scope.depth,
             name_bytes: scope.depth * scope.name_bytes,
-            uses: 0,
+            type_uses: 0,
             lookups: 0,
-            defaults: 0,
+            named_type_defaults: 0,
             extensions: 0,
             errors: 0,
             max_depth: scope.depth,
@@ -162,24 +161,24 @@ impl<'a> Count<'a> {
     /// The work of looking up the names of types and options.
     fn lookup_steps(&self, option_tokens: usize) -> usize {
         let option_lookups = option_tokens * self.max_depth / OPTION_TOKENS_PER_NAME;
-        let steps_per_lookup = 1 + self.sizes.longest_name / TEXT_BYTES_PER_UNIT;
+        let steps_per_lookup = 1 + self.sizes.longest_name_bytes / TEXT_BYTES_PER_UNIT;
         (self.lookups + option_lookups) * steps_per_lookup
     }
 
     /// The work of the linear searches. Each one is assumed to go through the longest list of its kind.
     fn search_steps(&self, option_tokens: usize) -> usize {
         let sizes = &self.sizes;
-        let default_searches = self.defaults * sizes.max_values_per_enum;
+        let default_searches = self.named_type_defaults * sizes.max_values_per_enum;
         let range_searches = self.extensions * sizes.max_ranges_per_message;
         let searches_per_token =
-            sizes.extensions + sizes.max_oneof_fields_per_message + sizes.longest_default / TEXT_BYTES_PER_UNIT;
+            sizes.extensions + sizes.max_oneof_fields_per_message + sizes.longest_default_bytes / TEXT_BYTES_PER_UNIT;
         let option_searches = option_tokens * searches_per_token;
         (default_searches + range_searches + option_searches) / SEARCHES_PER_STEP
     }
 
     /// An upper bound for the total length of the names of all used types.
     fn type_name_bytes(&self) -> usize {
-        self.uses * self.sizes.longest_name
+        self.type_uses * self.sizes.longest_name_bytes
     }
 
     /// The memory that stays in use after the file has been added.
@@ -203,7 +202,7 @@ impl<'a> Count<'a> {
         // The messages that extensions extend are not resolved yet, so each extension is assumed to collide with every range.
         let possible_errors = self.errors + self.extensions * self.sizes.max_ranges_per_message;
         let bytes_per_error = ERROR_BYTES + ERROR_LOCATION_COPIES * (file_name_bytes + path_bytes);
-        let bytes_per_token = OPTION_TOKEN_BYTES + OPTION_NAME_COPIES * self.sizes.longest_name + path_bytes;
+        let bytes_per_token = OPTION_TOKEN_BYTES + OPTION_NAME_COPIES * self.sizes.longest_name_bytes + path_bytes;
 
         definition_bytes + copy_bytes + possible_errors * bytes_per_error + source.option_tokens * bytes_per_token
     }
@@ -214,12 +213,12 @@ impl<'a> Count<'a> {
         self.definitions += 1;
         self.name_bytes += inner.name_bytes + PATH_BYTES_PER_LEVEL * inner.depth;
         self.max_depth = self.max_depth.max(inner.depth);
-        self.sizes.longest_name = self.sizes.longest_name.max(inner.name_bytes);
+        self.sizes.longest_name_bytes = self.sizes.longest_name_bytes.max(inner.name_bytes);
         inner
     }
 
     fn use_types(&mut self, scope: Scope, count: usize) {
-        self.uses += count;
+        self.type_uses += count;
         self.lookups += count * scope.depth;
     }
 
@@ -289,10 +288,10 @@ impl<'a> Count<'a> {
         if field.type_name.is_some() {
             self.use_types(field_scope, 1);
             if field.default_value.is_some() {
-                self.defaults += 1;
+                self.named_type_defaults += 1;
             }
         }
-        self.sizes.longest_default = self.sizes.longest_default.max(field.default_value().len());
+        self.sizes.longest_default_bytes = self.sizes.longest_default_bytes.max(field.default_value().len());
     }
 
     fn enumeration(&mut self, scope: Scope, enumeration: &EnumDescriptorProto) -> Result<(), SchemaError> {

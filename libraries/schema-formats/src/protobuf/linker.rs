@@ -46,7 +46,7 @@ pub(super) struct LinkedFile {
     /// Whether the text has the entries of maps as messages of their own, as Confluent's Java serializer writes them.
     pub(super) declares_map_entries: bool,
     pub(super) defect: Option<SchemaError>,
-    pub(super) longest_name: usize,
+    pub(super) longest_name_bytes: usize,
 }
 
 /// Links with `fidelity`, and then with each lower one, until the pool accepts the main file.
@@ -163,8 +163,16 @@ impl<'a> Linker<'a> {
         self.add(source, fidelity).map_err(|error| Failure { error, next_attempt })?;
 
         let file = self.pool.get_file_by_name(MAIN_FILE).expect("the file was added just now");
-        let longest_name = self.sizes.longest_name;
-        Ok(LinkedFile { file, header, is_complete, lacks_meta_import, declares_map_entries, defect, longest_name })
+        let longest_name_bytes = self.sizes.longest_name_bytes;
+        Ok(LinkedFile {
+            file,
+            header,
+            is_complete,
+            lacks_meta_import,
+            declares_map_entries,
+            defect,
+            longest_name_bytes,
+        })
     }
 
     fn all_extension_names(&self, own_extensions: Vec<FieldDescriptorProto>) -> HashSet<String> {

@@ -49,8 +49,8 @@ pub(crate) struct ProtobufSchema {
     header: Header,
     /// How the records of this schema most likely number its nested messages.
     numbering: Numbering,
-    /// The length of the longest full name or file name (bytes), from which the cost of a comparison is estimated.
-    longest_name: usize,
+    /// The cost of a comparison is estimated from it.
+    longest_name_bytes: usize,
 }
 
 struct PrintedDescriptor {
@@ -102,9 +102,18 @@ impl ProtobufSchema {
         let numbering =
             if linked.declares_map_entries || is_printer_output { Numbering::Descriptor } else { Numbering::Declared };
 
-        let LinkedFile { file, header, defect, longest_name, .. } = linked;
+        let LinkedFile { file, header, defect, longest_name_bytes, .. } = linked;
         let text = text.to_owned();
-        Ok(Self { text, normalized, normalized_without_meta: None, defect, file, header, numbering, longest_name })
+        Ok(Self {
+            text,
+            normalized,
+            normalized_without_meta: None,
+            defect,
+            file,
+            header,
+            numbering,
+            longest_name_bytes,
+        })
     }
 
     /// The schema as a `FileDescriptorProto` in base64, with the declared syntax and imports.

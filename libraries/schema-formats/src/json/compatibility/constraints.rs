@@ -15,15 +15,15 @@ pub(in crate::json) const NODE_STEPS: usize = 15;
 pub(super) enum ConstraintKind {
     /// The schema's own keywords, for values of these types.
     Keywords(Types),
-    /// The branches below this keyword. As in Confluent's registry, branches of `oneOf` are assumed not to overlap.
-    Choice(&'static str),
+    /// As in Confluent's registry, branches of `oneOf` are assumed not to overlap.
+    Choice { keyword: &'static str },
 }
 
 #[derive(Clone, Copy)]
 pub(in crate::json) struct Constraint<'a> {
     pub(in crate::json) node: Node<'a>,
     pub(super) kind: ConstraintKind,
-    /// The nearest *closing* schema for the same value: one with `unevaluatedProperties` or `unevaluatedItems`. It is `node` itself
+    /// The nearest [closing](crate::json::unevaluated) schema for the same value. It is `node` itself
     /// or includes it, for example by `allOf`, and may forbid properties and items that `node` alone would allow.
     pub(in crate::json) closing: Option<Node<'a>>,
 }
@@ -38,7 +38,7 @@ impl<'a> Constraint<'a> {
         ["anyOf", "oneOf"]
             .into_iter()
             .filter(move |keyword| node.keyword(keyword).is_array())
-            .map(move |keyword| Self { node, kind: ConstraintKind::Choice(keyword), closing })
+            .map(move |keyword| Self { node, kind: ConstraintKind::Choice { keyword }, closing })
     }
 }
 

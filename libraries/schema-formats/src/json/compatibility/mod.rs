@@ -109,27 +109,27 @@ fn compare_with_wider_patterns(
     Ok(problems)
 }
 
-/// A cache key: all that the comparison of two constraints depends on. A schema is identified by its address in memory.
+/// A cache key: all that the comparison of two constraints depends on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Pair {
-    reader: usize,
+    reader_address: usize,
     reader_kind: ConstraintKind,
-    writer: usize,
+    writer_address: usize,
     writer_kind: ConstraintKind,
-    writer_closing: Option<usize>,
-    is_exact: bool,
+    writer_closing_address: Option<usize>,
+    ignores_defaults: bool,
     accepts_wider_patterns: bool,
 }
 
 impl Pair {
     fn of(reader: Constraint<'_>, writer: Constraint<'_>, comparison: &Comparison<'_>) -> Self {
         Self {
-            reader: address(reader.node.value),
+            reader_address: address(reader.node.value),
             reader_kind: reader.kind,
-            writer: address(writer.node.value),
+            writer_address: address(writer.node.value),
             writer_kind: writer.kind,
-            writer_closing: writer.closing.map(|closing| address(closing.value)),
-            is_exact: comparison.is_exact,
+            writer_closing_address: writer.closing.map(|closing| address(closing.value)),
+            ignores_defaults: comparison.ignores_defaults,
             accepts_wider_patterns: comparison.accepts_wider_patterns,
         }
     }
@@ -138,15 +138,14 @@ impl Pair {
 pub(super) struct Comparison<'a> {
     /// Pairs that are compatible, or are still being compared. Assuming that the latter are compatible ends recursion.
     assumed: IndexSet<Pair>,
-    /// Pairs that are incompatible, with their problems.
-    failed: HashMap<Pair, Problems>,
+    problems_by_failed_pair: HashMap<Pair, Problems>,
     /// The cached evaluators of each closing schema, by its address.
     pub(super) evaluators: HashMap<usize, Evaluators<'a>>,
     pub(super) patterns: Patterns<'a>,
     pub(super) budget: &'a Budget,
-    /// Normally the reader may require a property that the writer does not, if it has a default. This flag turns off that
-    /// leniency, for example while conditions and negations are compared.
-    pub(super) is_exact: bool,
+    /// Normally the reader may require a property that the writer does not, if it has a default. That is wrong while conditions and
+    /// negations are compared.
+    pub(super) ignores_defaults: bool,
     /// Whether a `pattern` passes that matches all that the writer's does. Otherwise it has to have the same text.
     accepts_wider_patterns: bool,
     /// Whether two patterns with different texts have been compared.
@@ -162,11 +161,11 @@ impl<'a> Comparison<'a> {
     pub(super) fn new(budget: &'a Budget) -> Self {
         Self {
             assumed: IndexSet::new(),
-            failed: HashMap::new(),
+            problems_by_failed_pair: HashMap::new(),
             evaluators: HashMap::new(),
             patterns: Patterns::new(budget),
             budget,
-            is_exact: false,
+            ignores_defaults: false,
             accepts_wider_patterns: false,
             has_met_other_pattern: false,
             depth: 0,
@@ -205,9 +204,9 @@ impl<'a> Comparison<'a> {
 
     /// Whether all values that meet the `premises` satisfy `conclusion`. Here a default does not excuse a missing property.
     pub(super) fn follows(&mut self, conclusion: Node<'a>, premises: &[Constraint<'a>]) -> Result<bool, SchemaError> {
-        let was_exact = std::mem::replace(&mut self.is_exact, true);
+        let was_exact = std::mem::replace(&mut self.ignores_defaults, true);
         let problems = self.compare_with_constraints(conclusion, premises, ROOT_PATH);
-        self.is_exact = was_exact;
+        self.ignores_defaults = was_exact;
         Ok(problems?.is_empty())
     }
 
@@ -252,7 +251,7 @@ impl<'a> Comparison<'a> {
         }
 
         let pair = Pair::of(reader, writer, self);
-        if let Some(problems) = self.failed.get(&pair) {
+        if let Some(problems) = self.problems_by_failed_pair.get(&pair) {
             charge_problems_copy(self.budget, problems)?;
             return Ok(problems.clone());
         }
@@ -292,9 +291,9 @@ impl<'a> Comparison<'a> {
     fn remember_failure(&mut self, pair: Pair, problems: &Problems) -> Result<(), SchemaError> {
         let bytes = size_of_problems(problems);
         self.budget.spend(bytes / BUILT_BYTES_PER_STEP)?;
-        if self.failed.len() < MAX_REMEMBERED_FAILURES {
+        if self.problems_by_failed_pair.len() < MAX_REMEMBERED_FAILURES {
             self.budget.reserve(ENTRY_BYTES + bytes)?;
-            self.failed.insert(pair, problems.clone());
+            self.problems_by_failed_pair.insert(pair, problems.clone());
         }
         Ok(())
     }
@@ -302,7 +301,7 @@ impl<'a> Comparison<'a> {
     fn compare_new_pair(&mut self, reader: Constraint<'a>, writer: Constraint<'a>, path: &str) -> Checked {
         match (reader.kind, writer.kind) {
             // The reader has to accept each branch of the writer.
-            (_, ConstraintKind::Choice(keyword)) => {
+            (_, ConstraintKind::Choice { keyword }) => {
                 let branches = writer.node.children(keyword).enumerate();
                 all_of(branches.map(|(index, branch)| {
                     let branch_constraints = self.constraints(branch, writer.closing)?;
@@ -310,7 +309,7 @@ impl<'a> Comparison<'a> {
                 }))
             }
             // Each type that the writer allows may be accepted by another branch of the reader.
-            (ConstraintKind::Choice(keyword), ConstraintKind::Keywords(types)) => {
+            (ConstraintKind::Choice { keyword }, ConstraintKind::Keywords(types)) => {
                 all_of(types.single_types().map(|json_type| {
                     let writer_of_type = Constraint { kind: ConstraintKind::Keywords(json_type), ..writer };
                     self.compare_any_branch(reader.node, keyword, FIRST_BRANCH, &[writer_of_type], path)
@@ -334,7 +333,7 @@ impl<'a> Comparison<'a> {
         path: &str,
     ) -> Checked {
         // Usually the reader's matching branch has the same index.
-        if let ConstraintKind::Choice(keyword) = reader.kind
+        if let ConstraintKind::Choice { keyword } = reader.kind
             && self.compare_any_branch(reader.node, keyword, index, branch_constraints, path)?.is_empty()
         {
             return Ok(Problems::new());

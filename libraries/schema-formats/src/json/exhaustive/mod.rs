@@ -1,7 +1,7 @@
 //! Proves that two small schemas are compatible, by showing that no value can satisfy the writer and fail the reader.
 //!
 //! The usual `Comparison` takes one constraint of the writer at a time, so it misses that several together rule out a value.
-//! This search turns both schemas into one boolean formula, whose variables (*atoms*) say things like "the property `a` fails this
+//! This search turns both schemas into one boolean formula, whose atoms say things like "the property `a` fails this
 //! subschema". A solver proposes truth values for the atoms, and the search rejects those that no real value can have.
 //!
 //! For example, the writer requires the property `a` to be an integer, and the reader says it is a number. The formula is true
@@ -36,15 +36,13 @@ const STATEMENT_STEPS: usize = 10;
 const VALUE_CHECKS_PER_COMPARISON: usize = 4;
 /// The search descends through at most this many levels of properties and items.
 const MAX_LEVELS: usize = 16;
-/// The indexes of the two root schemas in `Search::schemas`.
-const WRITER_SCHEMA: usize = 0;
-const READER_SCHEMA: usize = 1;
+const WRITER_SCHEMA_INDEX: usize = 0;
+const READER_SCHEMA_INDEX: usize = 1;
 
 /// Says that a value satisfies a subschema, or that it fails it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Literal {
-    /// The index in `Search::schemas`.
-    schema: usize,
+    schema_index: usize,
     is_satisfied: bool,
 }
 
@@ -109,8 +107,8 @@ impl<'l, 'a> Statements<'l, 'a> {
         let mut groups = BTreeMap::<_, Vec<Statement<'_>>>::new();
         for &AtomValue { atom, is_true } in values {
             match &translation.atoms[atom] {
-                Atom::Keywords(index) => {
-                    let schema = translation.keyword_schema(*index);
+                Atom::Keywords { schema_index } => {
+                    let schema = translation.keyword_schema(*schema_index);
                     keywords.push(KeywordStatement { schema, is_satisfied: is_true });
                 }
                 Atom::Members { group, literals, count } => {
@@ -135,8 +133,8 @@ struct Query {
 impl Query {
     /// The query for a counterexample: a value that satisfies the writer and fails the reader.
     fn only_for_writer() -> Self {
-        let writer = Literal { schema: WRITER_SCHEMA, is_satisfied: true };
-        let reader = Literal { schema: READER_SCHEMA, is_satisfied: false };
+        let writer = Literal { schema_index: WRITER_SCHEMA_INDEX, is_satisfied: true };
+        let reader = Literal { schema_index: READER_SCHEMA_INDEX, is_satisfied: false };
         Self { holding: vec![writer, reader], excluded: Vec::new() }
     }
 
@@ -189,7 +187,8 @@ pub(super) fn is_compatible(reader: Node<'_>, writer: Node<'_>, budget: &Budget)
 
 /// Whether it is proven that no value satisfies both schemas.
 pub(super) fn are_disjoint(one: Node<'_>, other: Node<'_>, budget: &Budget) -> Result<bool, SchemaError> {
-    let in_both = [WRITER_SCHEMA, READER_SCHEMA].map(|schema| Literal { schema, is_satisfied: true });
+    let in_both =
+        [WRITER_SCHEMA_INDEX, READER_SCHEMA_INDEX].map(|schema_index| Literal { schema_index, is_satisfied: true });
     let query = Query { holding: in_both.to_vec(), excluded: Vec::new() };
     Ok(!budget.temporarily(|| Search::new(one, other, budget).is_possible(query))?)
 }
@@ -303,8 +302,10 @@ impl<'a> Search<'a> {
     fn has_implied_failure(&mut self, query: &Query) -> Result<bool, SchemaError> {
         for conclusion in query.holding.iter().filter(|literal| !literal.is_satisfied) {
             for premise in query.holding.iter().filter(|literal| literal.is_satisfied) {
-                if premise.schema == conclusion.schema
-                    || self.comparison.implies(self.schemas[premise.schema], self.schemas[conclusion.schema])?
+                if premise.schema_index == conclusion.schema_index
+                    || self
+                        .comparison
+                        .implies(self.schemas[premise.schema_index], self.schemas[conclusion.schema_index])?
                 {
                     return Ok(true);
                 }

@@ -72,13 +72,12 @@ struct Automaton {
     cache: Cache,
     /// False for a negative lookahead.
     must_match: bool,
-    /// The work of reading one byte.
-    steps: usize,
+    steps_per_byte: usize,
 }
 
 pub(super) struct Patterns<'a> {
-    /// The parts of each pattern. `None` if they cannot be compiled.
-    compiled: HashMap<&'a str, Option<Parts>>,
+    /// `None` if the parts cannot be compiled.
+    parts_by_pattern: HashMap<&'a str, Option<Parts>>,
     /// The pieces of the patterns without parts. `None` if those cannot be compiled either.
     pieces: HashMap<&'a str, Option<Vec<CompiledPiece>>>,
     automata: Vec<Automaton>,
@@ -89,7 +88,7 @@ pub(super) struct Patterns<'a> {
 impl<'a> Patterns<'a> {
     pub(super) fn new(budget: &'a Budget) -> Self {
         Self {
-            compiled: HashMap::new(),
+            parts_by_pattern: HashMap::new(),
             pieces: HashMap::new(),
             automata: Vec::new(),
             overlaps: HashMap::new(),
@@ -224,12 +223,12 @@ impl<'a> Patterns<'a> {
             return Ok(None);
         }
 
-        if !self.compiled.contains_key(pattern) {
+        if !self.parts_by_pattern.contains_key(pattern) {
             self.budget.spend(translation_steps(pattern))?;
             let parts = self.add_parts(pattern)?;
-            self.compiled.insert(pattern, parts);
+            self.parts_by_pattern.insert(pattern, parts);
         }
-        Ok(self.compiled[pattern].clone())
+        Ok(self.parts_by_pattern[pattern].clone())
     }
 
     fn add_parts(&mut self, pattern: &str) -> Result<Option<Parts>, SchemaError> {
@@ -281,7 +280,7 @@ impl<'a> Patterns<'a> {
         self.budget.reserve(automaton_bytes(&dfa))?;
         let cache = dfa.create_cache();
         let steps = transition_steps(&dfa);
-        self.automata.push(Automaton { dfa, cache, must_match, steps });
+        self.automata.push(Automaton { dfa, cache, must_match, steps_per_byte: steps });
         Ok(Some(self.automata.len() - 1))
     }
 }
@@ -289,7 +288,7 @@ impl<'a> Patterns<'a> {
 impl Patterns<'_> {
     /// The work of feeding one byte to all these automata.
     fn steps(&self, parts: &[AutomatonId]) -> usize {
-        parts.iter().map(|part| self.automata[*part].steps).sum()
+        parts.iter().map(|part| self.automata[*part].steps_per_byte).sum()
     }
 
     /// One transition for each byte and one for the end of the name, at a quarter of the full rate.

@@ -26,13 +26,12 @@ struct Position {
 #[derive(PartialEq, Eq, Hash)]
 struct SearchKey {
     states: Vec<LazyStateID>,
-    /// The length of the partial character.
-    length: usize,
+    partial_character_len: usize,
 }
 
 impl SearchKey {
     fn of_position(position: &Position) -> Self {
-        Self { states: position.states.clone(), length: position.partial_character.len() }
+        Self { states: position.states.clone(), partial_character_len: position.partial_character.len() }
     }
 }
 

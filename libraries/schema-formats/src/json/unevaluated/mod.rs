@@ -60,8 +60,8 @@ impl<'a> Guard<'a> {
 pub(super) struct Evaluator<'a> {
     node: Node<'a>,
     guards: Vec<Guard<'a>>,
-    /// Whether it has a reference whose target is not known, and which may evaluate any member.
-    is_open: bool,
+    /// Such a reference may evaluate any member.
+    has_unknown_reference: bool,
     /// False for the closing schema itself. A nested evaluator with an `unevaluated…` keyword of its own evaluates all members.
     is_nested: bool,
 }
@@ -90,7 +90,7 @@ impl<'a> Evaluator<'a> {
         {
             cases.push(case_of(unevaluated));
         }
-        if self.is_open {
+        if self.has_unknown_reference {
             cases.push(case_of(self.node.anything()));
         }
         cases
@@ -148,7 +148,7 @@ impl<'a> Comparison<'a> {
         all_of(items.map(|item| self.compare_unevaluated(reader_schema, &reader_evaluators, writer, item, &path)))
     }
 
-    /// The length of the writer's *prefix*: the leading items that each have a subschema of their own.
+    /// The longest [`prefix_length`] of the writer and of its closing schema's evaluators.
     pub(super) fn writer_prefix_length(&mut self, writer: Constraint<'a>) -> Result<usize, SchemaError> {
         let own_length = prefix_length(writer.node);
         let Some(closing) = writer.closing else { return Ok(own_length) };
@@ -184,7 +184,7 @@ impl<'a> Comparison<'a> {
         self.each_case(writer, member, |this, case| {
             // The case may assume that the property's name matches a pattern. The reader's evaluators can rely on that, too.
             let member = match member {
-                Member::Property(name) => Member::Property(Name { matches: case.pattern, ..name }),
+                Member::Property(name) => Member::Property(Name { matched_pattern: case.pattern, ..name }),
                 Member::Item(_) => member,
             };
 
@@ -253,7 +253,7 @@ impl<'a> Comparison<'a> {
     ) -> Result<bool, SchemaError> {
         let node = evaluator.node;
         // A reference with an unknown target has to be the same on both sides, so it evaluates the same members as the writer's.
-        if evaluator.is_open {
+        if evaluator.has_unknown_reference {
             return Ok(true);
         }
         // A nested `unevaluated…` keyword evaluates all members that are left.
@@ -383,7 +383,7 @@ fn are_exclusive(left: Guard<'_>, right: Guard<'_>) -> bool {
 
 /// The number of leading items that each have a subschema of their own.
 pub(super) fn prefix_length(array: Node<'_>) -> usize {
-    let (prefix_keyword, _) = item_keywords(array);
+    let prefix_keyword = item_keywords(array).prefix_keyword;
     array.items_of(prefix_keyword).len()
 }
 

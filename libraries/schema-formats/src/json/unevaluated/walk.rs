@@ -96,7 +96,7 @@ impl<'a> Comparison<'a> {
         walk.evaluators.push(Evaluator {
             node,
             guards: guards.to_vec(),
-            is_open: nested.has_unknown_reference,
+            has_unknown_reference: nested.has_unknown_reference,
             is_nested: !walk.ancestors.is_empty(),
         });
 

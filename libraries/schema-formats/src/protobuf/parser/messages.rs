@@ -19,7 +19,7 @@ use crate::protobuf::{MAX_FIELD_NUMBER, camel_case};
 const COPIED_BYTES_PER_TOKEN: usize = 32;
 
 /// A list in a descriptor, to which parsed definitions are appended.
-pub(super) struct Tagged<'l, T> {
+pub(super) struct TaggedList<'l, T> {
     /// The list's field number in `descriptor.proto`.
     pub(super) tag: i32,
     pub(super) list: &'l mut Vec<T>,
@@ -79,12 +79,12 @@ impl Parser<'_> {
     }
 
     fn member(&mut self, message: &mut DescriptorProto) -> Parsed<()> {
-        let nested_messages = Tagged { tag: tag::NESTED_MESSAGE, list: &mut message.nested_type };
+        let nested_messages = TaggedList { tag: tag::NESTED_MESSAGE, list: &mut message.nested_type };
         match self.lexer.spelling() {
             "message" => self.append(tag::NESTED_MESSAGE, &mut message.nested_type, Self::message)?,
             "enum" => self.append(tag::NESTED_ENUM, &mut message.enum_type, Self::enumeration)?,
             "extend" => {
-                self.extend(Tagged { tag: tag::NESTED_EXTENSION, list: &mut message.extension }, nested_messages)?
+                self.extend(TaggedList { tag: tag::NESTED_EXTENSION, list: &mut message.extension }, nested_messages)?
             }
             "oneof" => self.oneof(message)?,
             "option" => message.options.get_or_insert_default().uninterpreted_option.push(self.option_statement()?),
@@ -142,7 +142,7 @@ impl Parser<'_> {
                 return Ok(());
             }
             parser.append(tag::MEMBER, &mut message.field, |parser| {
-                let nested_messages = Tagged { tag: tag::NESTED_MESSAGE, list: &mut message.nested_type };
+                let nested_messages = TaggedList { tag: tag::NESTED_MESSAGE, list: &mut message.nested_type };
                 let field = parser.field(Place::Oneof, nested_messages)?;
                 // A repeated field is tolerated here. It is moved out of the oneof, where its records would be read incorrectly.
                 let oneof_index = if field.label() == Label::Repeated { None } else { oneof_index };
@@ -185,8 +185,8 @@ impl Parser<'_> {
     /// Parses `extend Message { … }`, and appends its fields to `extensions`.
     pub(super) fn extend(
         &mut self,
-        extensions: Tagged<'_, FieldDescriptorProto>,
-        messages: Tagged<'_, DescriptorProto>,
+        extensions: TaggedList<'_, FieldDescriptorProto>,
+        messages: TaggedList<'_, DescriptorProto>,
     ) -> Parsed<()> {
         self.expect("extend")?;
         let extendee = self.type_name()?;
@@ -194,14 +194,14 @@ impl Parser<'_> {
             // Each field gets a copy of the extended message's name, which takes memory but is no further token.
             parser.lexer.charge(0, extendee.len())?;
             parser.append(extensions.tag, extensions.list, |parser| {
-                let field = parser.field(Place::Extend, Tagged { tag: messages.tag, list: messages.list })?;
+                let field = parser.field(Place::Extend, TaggedList { tag: messages.tag, list: messages.list })?;
                 Ok(FieldDescriptorProto { extendee: Some(extendee.clone()), ..field })
             })
         })
     }
 
     /// Parses a plain field, a map or a group. For the last two, it also adds a message to `messages`.
-    fn field(&mut self, place: Place, messages: Tagged<'_, DescriptorProto>) -> Parsed<FieldDescriptorProto> {
+    fn field(&mut self, place: Place, messages: TaggedList<'_, DescriptorProto>) -> Parsed<FieldDescriptorProto> {
         let start = self.lexer.start;
         let written_label = self.label()?;
         let (mut field, kind) = self.field_type_and_kind()?;
@@ -272,7 +272,7 @@ impl Parser<'_> {
         &mut self,
         field: &mut FieldDescriptorProto,
         name: &str,
-        messages: Tagged<'_, DescriptorProto>,
+        messages: TaggedList<'_, DescriptorProto>,
     ) -> Parsed<()> {
         field.name = Some(name.to_ascii_lowercase());
         field.type_name = Some(name.to_owned());
@@ -293,7 +293,7 @@ impl Parser<'_> {
 
     /// Adds a map's entry to `messages`, as [`Self::append`] does for parsed definitions. The entry has no text of its own. So if the
     /// parser is locating an error in the entry, it reports `start`, where the map field begins.
-    fn append_map_entry(&mut self, entry: DescriptorProto, start: usize, messages: Tagged<'_, DescriptorProto>) {
+    fn append_map_entry(&mut self, entry: DescriptorProto, start: usize, messages: TaggedList<'_, DescriptorProto>) {
         let entry_step = [messages.tag, messages.list.len() as i32];
         let sought_in_scope = self.sought_path.strip_prefix(self.scope_path());
         let is_on_sought_path = sought_in_scope.is_some_and(|path| path.starts_with(&entry_step));

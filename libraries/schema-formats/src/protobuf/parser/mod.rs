@@ -18,14 +18,14 @@ use super::lexer::{Lexer, Token, integer_of};
 use super::source::SourceFile;
 use crate::limits::MAX_PROTOBUF_DEPTH;
 use crate::{Budget, SchemaError};
-use messages::Tagged;
+use messages::TaggedList;
 
 type Parsed<T> = Result<T, SchemaError>;
 
 pub(super) const NO_EDITIONS: &str =
     "Protobuf editions are not supported; write the schema with syntax = \"proto3\" or syntax = \"proto2\"";
 
-/// Field numbers of `descriptor.proto`. A *path* names a definition by such numbers and list indexes: `[4, 0, 2, 1]` is the
+/// Field numbers of `descriptor.proto`. A path names a definition by such numbers and list indexes: `[4, 0, 2, 1]` is the
 /// second field of the first message.
 mod tag {
     pub(super) const FILE_MESSAGE: i32 = 4;
@@ -86,8 +86,7 @@ struct Parser<'a> {
     sought_path: &'a [i32],
     /// The byte offset of the innermost definition so far that lies on `sought_path`.
     found_offset: Option<usize>,
-    /// The number of open blocks.
-    depth: usize,
+    open_blocks: usize,
     // The remaining fields are collected for the `SourceFile`, and are described there.
     option_tokens: usize,
     uses_meta: bool,
@@ -102,7 +101,7 @@ impl<'a> Parser<'a> {
             path: Vec::new(),
             sought_path: &[],
             found_offset: None,
-            depth: 0,
+            open_blocks: 0,
             option_tokens: 0,
             uses_meta: false,
             defect: None,
@@ -133,8 +132,8 @@ impl<'a> Parser<'a> {
                 "enum" => self.append(tag::FILE_ENUM, &mut file.enum_type, Self::enumeration)?,
                 "service" => self.append(tag::FILE_SERVICE, &mut file.service, Self::service)?,
                 "extend" => {
-                    let extensions = Tagged { tag: tag::FILE_EXTENSION, list: &mut file.extension };
-                    let messages = Tagged { tag: tag::FILE_MESSAGE, list: &mut file.message_type };
+                    let extensions = TaggedList { tag: tag::FILE_EXTENSION, list: &mut file.extension };
+                    let messages = TaggedList { tag: tag::FILE_MESSAGE, list: &mut file.message_type };
                     self.extend(extensions, messages)?;
                 }
                 "edition" => return Err(self.lexer.error(NO_EDITIONS)),
@@ -310,8 +309,8 @@ impl<'a> Parser<'a> {
 
     /// Parses statements in braces.
     fn block(&mut self, mut statement: impl FnMut(&mut Self) -> Parsed<()>) -> Parsed<()> {
-        self.depth += 1;
-        self.check_depth(self.depth)?;
+        self.open_blocks += 1;
+        self.check_depth(self.open_blocks)?;
         self.expect("{")?;
         while !self.take("}")? {
             let is_empty_statement = self.take(";")?;
@@ -319,7 +318,7 @@ impl<'a> Parser<'a> {
                 statement(self)?;
             }
         }
-        self.depth -= 1;
+        self.open_blocks -= 1;
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use super::{Atom, Condition, Group, GuardedSchema, Translator, required_names};
 use crate::SchemaError;
 use crate::budget::BYTES_PER_LOOKUP_STEP;
 use crate::json::exhaustive::formulas::Term;
-use crate::json::members::item_keywords;
+use crate::json::members::{ItemKeywords, item_keywords};
 use crate::json::node::Node;
 use crate::json::patterns::Match;
 use crate::json::scalars::Types;
@@ -336,7 +336,7 @@ impl<'a> Translator<'_, 'a> {
 
 /// The subschema for a group of items, from `prefixItems` or else `items`, or from their equivalents in older drafts.
 fn item_schema(schema: Node<'_>, group: Group) -> Option<Node<'_>> {
-    let (prefix_keyword, rest_keyword) = item_keywords(schema);
+    let ItemKeywords { prefix_keyword, rest_keyword } = item_keywords(schema);
     let prefix_schema = match group {
         Group::One(index) => schema.items_of(prefix_keyword).get(index).map(|value| schema.nested(value)),
         Group::Others(_) | Group::Names => None,

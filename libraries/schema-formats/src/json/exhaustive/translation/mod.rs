@@ -51,8 +51,7 @@ pub(super) enum Group {
 #[derive(PartialEq, Eq, Hash)]
 pub(super) enum Atom<'a> {
     /// The value satisfies those keywords of a schema that have no terms of their own, such as `enum` and `minimum`.
-    /// The number is the schema's index in [`Translation::keyword_schemas`].
-    Keywords(usize),
+    Keywords { schema_index: usize },
     /// The group has at least `count` members for which all these literals hold.
     Members { group: Group, literals: Vec<Literal>, count: u64 },
     /// This pattern matches this property name. Used only if the regex matcher cannot tell.
@@ -112,8 +111,7 @@ struct Translator<'s, 'a> {
     prefix_length: usize,
     /// The groups of an object's or array's members, without [`Group::Names`]. Empty for other types.
     groups: Vec<Group>,
-    /// The terms of the schemas that are translated already, by the memory address of the schema's JSON.
-    terms: HashMap<usize, Term>,
+    term_by_schema_address: HashMap<usize, Term>,
     nesting: usize,
 }
 
@@ -133,7 +131,7 @@ impl<'a> Translation<'a> {
             },
             prefix_length: 0,
             groups: Vec::new(),
-            terms: HashMap::new(),
+            term_by_schema_address: HashMap::new(),
             nesting: 0,
         };
         let goal = translator.fits_query(query)?;
@@ -198,7 +196,7 @@ impl<'a> Translator<'_, 'a> {
     fn all_hold(&mut self, literals: &[Literal]) -> Result<Term, SchemaError> {
         let mut terms = Vec::new();
         for literal in literals {
-            let term = self.satisfies(self.search.schemas[literal.schema])?;
+            let term = self.satisfies(self.search.schemas[literal.schema_index])?;
             terms.push(if literal.is_satisfied { term } else { !term });
         }
         Ok(self.all(terms))
@@ -221,7 +219,7 @@ impl<'a> Translator<'_, 'a> {
     /// Notes the names, the patterns and the first items that the query's schemas mention.
     fn collect_mentioned_members(&mut self, query: &Query) -> Result<(), SchemaError> {
         let literals = query.holding.iter().chain(query.excluded.iter().flatten());
-        let mut pending: Vec<_> = literals.map(|literal| self.search.schemas[literal.schema]).collect();
+        let mut pending: Vec<_> = literals.map(|literal| self.search.schemas[literal.schema_index]).collect();
         let mut seen = HashSet::new();
         while let Some(schema) = pending.pop() {
             self.spend(1)?;
@@ -320,7 +318,7 @@ impl<'a> Translator<'_, 'a> {
                 Some(_) => return Ok(Term::FALSE),
                 None => {
                     let schema_index = self.search.index_of(schema)?;
-                    literals.push(Literal { schema: schema_index, is_satisfied });
+                    literals.push(Literal { schema_index, is_satisfied });
                 }
             }
         }
@@ -329,7 +327,7 @@ impl<'a> Translator<'_, 'a> {
 
     fn satisfies(&mut self, schema: Node<'a>) -> Result<Term, SchemaError> {
         self.charge_schema_lookup(schema)?;
-        if let Some(term) = self.terms.get(&address(schema.value)) {
+        if let Some(term) = self.term_by_schema_address.get(&address(schema.value)) {
             return Ok(*term);
         }
         if !Types::of_schema(schema).overlaps(self.json_type) {
@@ -344,7 +342,7 @@ impl<'a> Translator<'_, 'a> {
         self.nesting -= 1;
 
         let term = self.all(terms);
-        self.terms.insert(address(schema.value), term);
+        self.term_by_schema_address.insert(address(schema.value), term);
         Ok(term)
     }
 
@@ -375,7 +373,7 @@ impl<'a> Translator<'_, 'a> {
     fn keywords_atom(&mut self, schema: Node<'a>) -> Term {
         let index = self.result.keyword_schemas.len();
         self.result.keyword_schemas.push(schema);
-        self.atom(Atom::Keywords(index))
+        self.atom(Atom::Keywords { schema_index: index })
     }
 
     fn schemas(&mut self, schemas: impl IntoIterator<Item = Node<'a>>) -> Result<Vec<Term>, SchemaError> {
