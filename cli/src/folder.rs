@@ -116,16 +116,17 @@ mod tests {
     fn existing_files_are_overwritten_only_with_force() {
         let parent = tempfile::tempdir().expect("a temporary folder");
         let path = parent.path().join("new/folder");
-        let folder = |force| OutputFolder::new(path.clone(), force, "overwrite with --force");
-        folder(false).write("acls.tf", "first").expect("written");
-        for refusal in [folder(false).check(&["acls.tf"]), folder(false).write("acls.tf", "second")] {
+        let unforced = OutputFolder::without_overwriting(&path, "overwrite with --force");
+        let forced = OutputFolder::overwriting(&path);
+        unforced.write("acls.tf", "first").expect("written");
+        for refusal in [unforced.check(&["acls.tf"]), unforced.write("acls.tf", "second")] {
             let sentence = refusal.expect_err("it is there").to_string();
             assert!(sentence.contains("already contains acls.tf") && sentence.contains("--force"), "{sentence}");
         }
         let read = || std::fs::read_to_string(path.join("acls.tf")).expect("readable");
         assert_eq!(read(), "first");
-        folder(true).check(&["acls.tf"]).expect("forced");
-        folder(true).write("acls.tf", "second").expect("written");
+        forced.check(&["acls.tf"]).expect("forced");
+        forced.write("acls.tf", "second").expect("written");
         assert_eq!(read(), "second");
     }
 
@@ -133,6 +134,6 @@ mod tests {
     fn check_ignores_other_files() {
         let dir = tempfile::tempdir().expect("a temporary folder");
         std::fs::write(dir.path().join("backend.tf"), "").expect("written");
-        OutputFolder::new(dir.path().to_owned(), false, "").check(&["main.tf"]).expect("nothing would be overwritten");
+        OutputFolder::without_overwriting(dir.path(), "").check(&["main.tf"]).expect("nothing would be overwritten");
     }
 }

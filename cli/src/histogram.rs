@@ -16,7 +16,8 @@ use serde::Serialize;
 const BUCKETS_PER_DOUBLING: u64 = 32;
 /// The bits after a value's highest set bit that select one of the `BUCKETS_PER_DOUBLING` buckets.
 const BUCKET_SELECTOR_BITS: u32 = BUCKETS_PER_DOUBLING.trailing_zeros();
-/// Enough for every `u64`: `BUCKETS_PER_DOUBLING` buckets for each power of two from `BUCKETS_PER_DOUBLING` up, and as many for the values below.
+/// Enough for every `u64`: `BUCKETS_PER_DOUBLING` buckets for each power of two from `BUCKETS_PER_DOUBLING` up, and as
+/// many for the values below.
 const BUCKETS: usize = (64 - BUCKET_SELECTOR_BITS as usize + 1) * BUCKETS_PER_DOUBLING as usize;
 
 pub(super) struct Histogram {

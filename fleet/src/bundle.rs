@@ -220,7 +220,10 @@ mod tests {
 
     #[test]
     fn archive_has_all_files() {
-        let files = [("a/log.txt".to_owned(), b"one".to_vec()), ("status.json".to_owned(), b"{}".to_vec())];
+        let files = [
+            ReportFile { name: "a/log.txt".to_owned(), content: b"one".to_vec() },
+            ReportFile { name: "status.json".to_owned(), content: b"{}".to_vec() },
+        ];
         let packed = archive(&files).expect("an archive");
         let mut unpacked = tar::Archive::new(flate2::read::GzDecoder::new(&packed[..]));
         let names = unpacked

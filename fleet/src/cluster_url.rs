@@ -38,24 +38,25 @@ mod tests {
 
     #[test]
     fn is_same_cluster_ignores_region_and_spelling() {
-        let cases = [
-            ("s3://a/b", "s3://a/b?region=eu-west-1", true),
-            ("s3://a/b?region=us-east-1", "s3://a/b/?region=eu-west-1", true),
-            ("s3://a/b?region=x&endpoint=http://e", "s3://a/b?endpoint=http://e/&region=y", true),
-            ("s3://a/b", "s3://a/b?region=cn-north-1", true),
-            ("file:///srv/a/", "file:///srv/a", true),
-            ("s3://a/b?region=eu-west-1", "s3://a/b?region=cn-north-1", false),
-            ("s3://a/b?region=x", "s3://a/c?region=x", false),
-            ("s3://a/b", "gs://a/b", false),
-            ("s3://a/b?endpoint=http://e", "s3://a/b?endpoint=http://f", false),
-            ("s3://a/b?endpoint=http://e", "s3://a/b", false),
+        let same_clusters = [
+            ("s3://a/b", "s3://a/b?region=eu-west-1"),
+            ("s3://a/b?region=us-east-1", "s3://a/b/?region=eu-west-1"),
+            ("s3://a/b?region=x&endpoint=http://e", "s3://a/b?endpoint=http://e/&region=y"),
+            ("s3://a/b", "s3://a/b?region=cn-north-1"),
+            ("file:///srv/a/", "file:///srv/a"),
         ];
-        for (one, other, expected) in cases {
-            assert_eq!(
-                (is_same_cluster(one, other), is_same_cluster(other, one)),
-                (expected, expected),
-                "{one} {other}"
-            );
+        let different_clusters = [
+            ("s3://a/b?region=eu-west-1", "s3://a/b?region=cn-north-1"),
+            ("s3://a/b?region=x", "s3://a/c?region=x"),
+            ("s3://a/b", "gs://a/b"),
+            ("s3://a/b?endpoint=http://e", "s3://a/b?endpoint=http://f"),
+            ("s3://a/b?endpoint=http://e", "s3://a/b"),
+        ];
+        for (one, other) in same_clusters {
+            assert!(is_same_cluster(one, other) && is_same_cluster(other, one), "{one} {other}");
+        }
+        for (one, other) in different_clusters {
+            assert!(!is_same_cluster(one, other) && !is_same_cluster(other, one), "{one} {other}");
         }
     }
 }

@@ -13,7 +13,7 @@ pub struct BrokerHome {
 }
 
 /// The state of the broker's systemd service.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServiceUse {
     pub is_active: bool,
     pub is_enabled: bool,
@@ -68,17 +68,19 @@ mod tests {
         let disabled = ServiceUse { is_active: false, is_enabled: false };
         let cluster = "cluster.url = 's3://a/b'";
         let cases = [
-            (cluster, "[cluster]\nurl = 's3://a/b/?region=x'", [true, true, true]),
-            (cluster, "cluster.url = 's3://a/c'", [false, true, true]),
-            (cluster, "", [false, false, true]),
-            ("", cluster, [false, true, true]),
-            ("", "data = '/var/lib/lockgate/'", [true, true, true]),
-            ("data = '/srv/kafka'", "", [false, true, true]),
+            (cluster, "[cluster]\nurl = 's3://a/b/?region=x'", vec![running, crashed, disabled]),
+            (cluster, "cluster.url = 's3://a/c'", vec![crashed, disabled]),
+            (cluster, "", vec![disabled]),
+            ("", cluster, vec![crashed, disabled]),
+            ("", "data = '/var/lib/lockgate/'", vec![running, crashed, disabled]),
+            ("data = '/srv/kafka'", "", vec![crashed, disabled]),
         ];
-        for (present, wanted, expected) in cases {
+        for (present, wanted, allowed_uses) in cases {
             let [from, to] = [present, wanted].map(|text| BrokerHome::of(&text.parse().expect("TOML")));
-            let allowed = [running, crashed, disabled].map(|service| from.check_move(&to, service).is_ok());
-            assert_eq!(allowed, expected, "from {present:?} to {wanted:?}");
+            for service in [running, crashed, disabled] {
+                let is_allowed = from.check_move(&to, service).is_ok();
+                assert_eq!(is_allowed, allowed_uses.contains(&service), "from {present:?} to {wanted:?}: {service:?}");
+            }
         }
     }
 }

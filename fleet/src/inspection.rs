@@ -274,9 +274,11 @@ data = \"/a\"
     #[test]
     fn parse_report_returns_all_values() {
         let found = Inspection::parse(REPORT);
-        assert_eq!((found.time, found.glibc, found.has_systemd), (1_798_098_586, Some(GlibcVersion::new(2, 36)), true));
-        assert_eq!((found.package.as_deref(), found.version.as_deref()), (Some("0.1.0"), Some("0.1.0")));
-        assert_eq!(found.free_bytes["/usr/bin"], 123_456);
+        assert_eq!(found.host_unix_seconds, 1_798_098_586);
+        assert_eq!(found.glibc, Some(GlibcVersion::new(2, 36)));
+        assert!(found.has_systemd);
+        assert_eq!((found.package_version.as_deref(), found.version.as_deref()), (Some("0.1.0"), Some("0.1.0")));
+        assert_eq!(found.free_bytes_by_folder["/usr/bin"], 123_456);
         assert_eq!(found.files["/etc/lockgate/lockgate.toml"].permissions, "644 root root");
         assert_eq!(found.marks, BTreeSet::from([Mark::Drain]));
         assert_eq!(found.listening_ports, BTreeSet::from([9093, 9644]));

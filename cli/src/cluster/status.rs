@@ -220,11 +220,11 @@ mod tests {
             clock_ahead_ms,
             problems: Vec::new(),
         };
-        let shard = |shard, owner, epoch, partitions| ShardStatus {
+        let shard = |shard| ShardStatus {
             shard,
-            owner: Some(owner),
-            epoch: Some(epoch),
-            partitions,
+            owner: None,
+            epoch: None,
+            partitions: 0,
             oldest_write_ms: 0,
             waits_for: Vec::new(),
             journal_copies: (shard > 0).then_some(JournalCopies { kept: 3, wanted: 3 }),
@@ -243,11 +243,11 @@ mod tests {
             format: Some(12),
             brokers: vec![broker(0, "a", 273_840, -2), broker(1, "b", 273_815, 0), broker(2, "c", 95, 14)],
             shards: vec![
-                shard(0, 1, 3, 1),
-                shard(1, 0, 5, 31),
-                ShardStatus { oldest_write_ms: 74, ..shard(2, 1, 4, 31) },
-                shard(3, 2, 9, 30),
-                shard(4, 2, 8, 30),
+                ShardStatus { owner: Some(1), epoch: Some(3), partitions: 1, ..shard(0) },
+                ShardStatus { owner: Some(0), epoch: Some(5), partitions: 31, ..shard(1) },
+                ShardStatus { owner: Some(1), epoch: Some(4), partitions: 31, oldest_write_ms: 74, ..shard(2) },
+                ShardStatus { owner: Some(2), epoch: Some(9), partitions: 30, ..shard(3) },
+                ShardStatus { owner: Some(2), epoch: Some(8), partitions: 30, ..shard(4) },
             ],
             balancer: Some(BalancerStatus { state: "nothing to move".to_owned(), ..BalancerStatus::default() }),
         }

@@ -44,7 +44,9 @@ pub(super) async fn print(fleet: &Fleet, options: &LogOptions, output: Output) -
 async fn print_lines(mut reader: impl AsyncBufRead + Unpin, output: Output) -> io::Result<()> {
     let mut line = Vec::new();
     while reader.read_until(b'\n', &mut line).await? > 0 {
-        let text = format_line(String::from_utf8_lossy(&line).trim_end_matches('\n'), output.is_json())?;
+        let decoded = String::from_utf8_lossy(&line);
+        let message = decoded.trim_end_matches('\n');
+        let text = if output.is_json() { json_line(message)? } else { text_line(message) };
         let mut out = io::stdout().lock();
         writeln!(out, "{text}")?;
         out.flush()?;
@@ -54,13 +56,13 @@ async fn print_lines(mut reader: impl AsyncBufRead + Unpin, output: Output) -> i
 }
 
 /// Formats a line that begins with the host's name and a colon.
-fn format_line(line: &str, json: bool) -> io::Result<String> {
-    if json {
-        let (host, line) = line.split_once(": ").unwrap_or(("", line));
-        return Ok(serde_json::to_string(&LogLine { host, line })?);
-    }
+fn json_line(line: &str) -> io::Result<String> {
+    let (host, line) = line.split_once(": ").unwrap_or(("", line));
+    Ok(serde_json::to_string(&LogLine { host, line })?)
+}
 
-    // Control characters could change the terminal's state.
+/// Escapes control characters, which could change the terminal's state.
+fn text_line(line: &str) -> String {
     let mut text = String::new();
     for character in line.chars() {
         if character.is_control() && character != '\t' {
@@ -69,7 +71,7 @@ fn format_line(line: &str, json: bool) -> io::Result<String> {
             text.push(character);
         }
     }
-    Ok(text)
+    text
 }
 
 #[cfg(test)]
@@ -77,15 +79,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn format_line_separates_host_for_programs_only() {
+    fn only_json_line_separates_the_host() {
         let line = "kafka-1: INFO broker ready: id=3";
-        assert_eq!(format_line(line, false).expect("text"), line);
-        let json = format_line(line, true).expect("JSON");
+        assert_eq!(text_line(line), line);
+        let json = json_line(line).expect("JSON");
         assert_eq!(json, r#"{"host":"kafka-1","line":"INFO broker ready: id=3"}"#);
     }
 
     #[test]
-    fn format_line_escapes_control_characters() {
-        assert_eq!(format_line("kafka-1: a\u{1b}[31m", false).expect("text"), "kafka-1: a\\u{1b}[31m");
+    fn text_line_escapes_control_characters() {
+        assert_eq!(text_line("kafka-1: a\u{1b}[31m"), "kafka-1: a\\u{1b}[31m");
     }
 }

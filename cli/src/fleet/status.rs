@@ -96,18 +96,18 @@ mod tests {
     use super::*;
 
     fn hosts() -> BTreeMap<String, HostStatus> {
-        let running = |broker, shards: &[u32], is_controller| HostStatus {
+        let running = |broker, shards: &[u32]| HostStatus {
             state: HostState::Running,
             version: Some("0.6.0".to_owned()),
             ready: Ok(()),
             broker: Some(broker),
             shards: shards.to_vec(),
-            is_controller,
+            is_controller: false,
             problem: None,
         };
-        let starting = HostStatus { ready: Err("the broker is starting".to_owned()), ..running(2, &[], false) };
-        let hosts =
-            [("kafka-1", running(0, &[1, 2], false)), ("kafka-2", running(1, &[0, 3, 4], true)), ("kafka-3", starting)];
+        let starting = HostStatus { ready: Err("the broker is starting".to_owned()), ..running(2, &[]) };
+        let controller = HostStatus { is_controller: true, ..running(1, &[0, 3, 4]) };
+        let hosts = [("kafka-1", running(0, &[1, 2])), ("kafka-2", controller), ("kafka-3", starting)];
         hosts.map(|(name, host)| (name.to_owned(), host)).into()
     }
 

@@ -301,7 +301,8 @@ mod tests {
 
     #[test]
     fn status_names_records_that_exist_only_here_and_escapes_the_sources_text() {
-        let text = status(&mirror(), true, Layout::Plain);
+        let with_partitions = true;
+        let text = status(&mirror(), with_partitions, Layout::Plain);
         assert!(text.contains("Only in a: partition 1, offsets 10 to 12\n"), "{text}");
         assert!(text.contains("b is stopped: truncated\\nWarning: forged\n") && !text.contains('\u{1b}'), "{text}");
     }

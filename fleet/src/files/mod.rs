@@ -66,8 +66,8 @@ pub(crate) struct HostFile {
     pub path: Cow<'static, str>,
     /// Mode, owner and group as `stat` prints them: `644 root root`.
     pub permissions: &'static str,
-    /// The content, or `None` if the file must not exist. It is in base64 for [`KEYTAB`] and in [`FILES_FOLDER`], which need not
-    /// be text.
+    /// The content, or `None` if the file must not exist. It is in base64 for [`KEYTAB`] and in [`FILES_FOLDER`], which
+    /// need not be text.
     pub content: Option<Secret>,
 }
 

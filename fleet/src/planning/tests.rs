@@ -4,6 +4,8 @@ use crate::glibc::GlibcVersion;
 use crate::inspection::{FileState, ServiceState};
 use crate::payload::PayloadKind;
 
+const DATA_HAS_EXISTED: bool = true;
+
 fn wanted() -> HostFiles {
     let definition = toml::from_str("hosts.a = {}").expect("a definition");
     HostFiles::new(&definition, "a", &CommonFiles::default())
@@ -35,7 +37,8 @@ fn running() -> Inspection {
     };
     let config = &wanted().files[0];
     found.config = config.content.as_ref().map(|content| content.expose().to_owned());
-    let files = service_files(&found).into_iter().chain([config.clone()]).chain(wanted().creation.files(&found, true));
+    let creation_files = wanted().creation.files(&found, DATA_HAS_EXISTED);
+    let files = service_files(&found).into_iter().chain([config.clone()]).chain(creation_files);
     found.files = files.map(|file| (file.path.to_string(), state(&file))).collect();
     found
         .files
@@ -46,7 +49,7 @@ fn running() -> Inspection {
 fn plan(version: &str, change: impl FnOnce(&mut Inspection)) -> Result<HostWork, Vec<String>> {
     let mut found = running();
     change(&mut found);
-    plan_host(&wanted(), &Payload::simulated(version), &found, Scope::Everything, true)
+    plan_host(&wanted(), &Payload::simulated(version), &found, Scope::Everything, DATA_HAS_EXISTED)
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn plan_host_reports_all_problems_at_once() {
 
 #[test]
 fn version_change_installs_a_package_with_another_build_of_the_same_version() {
-    let packaged = Inspection { package: Some("1.0.0".to_owned()), ..running() };
+    let packaged = Inspection { package_version: Some("1.0.0".to_owned()), ..running() };
     let file = tempfile::NamedTempFile::new().expect("a file");
     for (program, is_other) in [(Payload::simulated("1.0.0"), false), (Payload::script("1.0.0", "rebuilt"), true)] {
         std::fs::write(&file, crate::debian::package(&program).expect("packed")).expect("written");
@@ -154,7 +157,7 @@ fn version_change_depends_on_how_the_program_came() {
         package
     };
     let uploaded = running();
-    let packaged = Inspection { package: Some("1.0.0".to_owned()), ..running() };
+    let packaged = Inspection { package_version: Some("1.0.0".to_owned()), ..running() };
     let to = |payload: &Payload, found: &Inspection| match version_change(payload, found) {
         Ok(Some(Change::Version { to, .. })) => to,
         other => format!("{other:?}"),

@@ -99,7 +99,7 @@ async fn remove_after_an_unclean_stop_succeeds_only_when_the_others_store_their_
     world.state.lock().oldest_write_ms = 5_000;
     for _ in 0..2 {
         let error = run.remove(&members["c"]).await.expect_err("the bucket lacks records");
-        assert!(error.to_string().starts_with(&format!("c: {KEEPS_COPIES}")), "{error}");
+        assert!(error.to_string().starts_with(&format!("c: {NEEDED_JOURNAL}")), "{error}");
     }
 
     world.state.lock().oldest_write_ms = 4_999;
@@ -114,7 +114,7 @@ async fn stop_fails_while_a_disk_keeps_copies_and_apply_starts_the_brokers_again
     world.set_fault("b", Some(Fault::UncleanStop));
     for _ in 0..2 {
         let Err(FleetError::Failed(problems)) = run.stop().await else { panic!("b keeps copies") };
-        assert!(problems.len() == 1 && problems[0].host == "b" && problems[0].message.starts_with(KEEPS_COPIES));
+        assert!(problems.len() == 1 && problems[0].host == "b" && problems[0].message.starts_with(NEEDED_JOURNAL));
         assert!(world.state.lock().machines.values().all(|machine| machine.process.is_none()));
     }
 
@@ -181,7 +181,7 @@ async fn stop_for_a_restore_only_warns_of_copies() {
     let restored = FleetDefinition { cluster: Some("s3://b/restored".to_owned()), ..definition };
     let members = world.members(&restored);
     let warnings = run(&members, &restored).stop().await.expect("the cluster was given up");
-    assert!(warnings.len() == 1 && warnings[0].starts_with(&format!("b: {KEEPS_COPIES}")), "{warnings:?}");
+    assert!(warnings.len() == 1 && warnings[0].starts_with(&format!("b: {NEEDED_JOURNAL}")), "{warnings:?}");
 }
 
 #[tokio::test]

@@ -182,8 +182,10 @@ async fn upgrade_keeps_configuration_and_ignores_new_hosts() {
     let changed = FleetDefinition { config: toml::toml! { limits.connections = 5 }, ..cluster(3) };
     let members = world.members(&changed);
     let plan = run(&members, &changed).apply(&payload("1.1.0"), Scope::Version).await.expect("an upgrade");
-    let states: Vec<_> = plan.hosts.values().map(|host| (host.changes.len(), host.restart)).collect();
-    assert_eq!(states, [(1, true), (1, true), (0, false)]);
+    let change_counts: Vec<_> = plan.hosts.values().map(|host| host.changes.len()).collect();
+    assert_eq!(change_counts, [1, 1, 0]);
+    let restarted: Vec<_> = plan.hosts.iter().filter(|(_, host)| host.restart).map(|(name, _)| name).collect();
+    assert_eq!(restarted, ["h00", "h01"]);
     let machines = machines(&world);
     assert!(!machines["h00"].files[CONFIG].content.contains("connections") && machines["h02"].version.is_none());
 }

@@ -65,8 +65,8 @@ fn problems_depend_on_the_machine() {
 
 #[test]
 fn unit_has_the_restrictions_that_are_checked() {
-    let (_, unit) = files::SERVICE_FILES[0];
-    let settings = HIDDEN.iter().map(|(_, setting)| format!("{setting}=yes"));
+    let unit = files::SERVICE_FILES[0].text;
+    let settings = HIDDEN_FOLDERS.iter().map(|folder| format!("{}=yes", folder.unit_setting));
     for line in settings.chain(["ProtectSystem=strict", "CapabilityBoundingSet="].map(str::to_owned)) {
         assert!(unit.lines().any(|present| present == line), "{line}");
     }

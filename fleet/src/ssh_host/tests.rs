@@ -16,7 +16,11 @@ use crate::simulation::run;
 
 #[test]
 fn clock_ahead_allows_for_the_round_trip() {
-    assert_eq!([99, 100, 105, 110, 112].map(|host| clock_ahead(host, 100, 110)), [-1, 0, 0, 0, 2]);
+    let (asked_at, answered_at) = (100, 110);
+    let seconds_ahead = |host_time| clock_ahead(host_time, asked_at, answered_at);
+    assert_eq!(seconds_ahead(asked_at - 1), -1);
+    assert_eq!([asked_at, asked_at + 5, answered_at].map(seconds_ahead), [0, 0, 0]);
+    assert_eq!(seconds_ahead(answered_at + 2), 2);
 }
 
 #[test]

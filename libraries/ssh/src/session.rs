@@ -101,7 +101,8 @@ enum ChannelAnswer {
     Refused(ChannelOpenFailure),
 }
 
-/// A guard for a command that is counted in [`Link::running_command_count`]. Dropping it lowers the count and wakes waiting commands.
+/// A guard for a command that is counted in [`Link::running_command_count`]. Dropping it lowers the count and wakes
+/// waiting commands.
 struct RunningCommand<'a> {
     link: Arc<Link>,
     ended: &'a Notify,

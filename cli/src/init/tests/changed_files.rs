@@ -145,12 +145,14 @@ fn copies_give_way_to_a_repository_whose_version_follows_the_release() {
 #[test]
 fn update_keeps_the_builders_of_a_project_unless_others_are_named() {
     let project = Project::new(Kind::Packer);
-    let templates = || ["aws", "azure", "gcp", "qemu"].map(|name| project.path(&format!("{name}.pkr.hcl")).exists());
-    assert_eq!(templates(), [true; 4]);
+    let all_builders = ["aws", "azure", "gcp", "qemu"];
+    let has_template = |name: &&str| project.path(&format!("{name}.pkr.hcl")).exists();
+    let builders_with_template = || all_builders.into_iter().filter(has_template).collect::<Vec<_>>();
+    assert_eq!(builders_with_template(), all_builders);
 
     for builders in [vec![Builder::Azure], Vec::new()] {
         init_with_package(InitArgs { builders, ..project.updating() }).expect("updated");
-        assert_eq!(templates(), [false, true, false, false]);
+        assert_eq!(builders_with_template(), ["azure"]);
         assert_eq!(project.read("build.pkr.hcl").matches("\"source.").count(), 2);
     }
 }

@@ -49,7 +49,8 @@ impl Name<'_, '_> {
         PROPERTY_LOOKUP_STEPS + name_bytes / BYTES_PER_LOOKUP_STEP
     }
 
-    /// The work of comparing a pattern with `matched_pattern`, and of looking it up in each of `schemas_with_missed_patterns`.
+    /// The work of comparing a pattern with `matched_pattern`, and of looking it up in each of
+    /// `schemas_with_missed_patterns`.
     fn assumption_steps(self, pattern: &str) -> usize {
         let comparisons = 1 + self.schemas_with_missed_patterns.len();
         let steps_per_comparison = 1 + pattern.len() / BYTES_PER_HASH_STEP;
@@ -100,7 +101,8 @@ impl<'a> Subschemas<'a> {
         !self.certain.is_empty() || self.additional.is_some()
     }
 
-    /// Lists the cases. `fallback_schema` is the schema for a member to which no subschema applies. `None` leaves that case out.
+    /// Lists the cases. `fallback_schema` is the schema for a member to which no subschema applies. `None` leaves that
+    /// case out.
     pub(super) fn cases(self, fallback_schema: Option<Node<'a>>) -> Vec<Case<'a>> {
         if !self.certain.is_empty() {
             return vec![Case::satisfying(self.certain)];

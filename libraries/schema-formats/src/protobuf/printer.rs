@@ -1,7 +1,7 @@
 //! Writes a linked file as normalized text: with full type names, and with sorted imports, fields and options.
 //!
-//! Messages keep their order, because records name their message by its index. A map field and a proto2 group field each define
-//! a nested message implicitly. That message is printed only as a part of its field.
+//! Messages keep their order, because records name their message by its index. A map field and a proto2 group field
+//! each define a nested message implicitly. That message is printed only as a part of its field.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 

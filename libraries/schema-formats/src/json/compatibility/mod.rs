@@ -143,8 +143,8 @@ pub(super) struct Comparison<'a> {
     pub(super) evaluators: HashMap<usize, Evaluators<'a>>,
     pub(super) patterns: Patterns<'a>,
     pub(super) budget: &'a Budget,
-    /// Normally the reader may require a property that the writer does not, if it has a default. That is wrong while conditions and
-    /// negations are compared.
+    /// Normally the reader may require a property that the writer does not, if it has a default. That is wrong while
+    /// conditions and negations are compared.
     pub(super) ignores_defaults: bool,
     /// Whether a `pattern` passes that matches all that the writer's does. Otherwise it has to have the same text.
     accepts_wider_patterns: bool,
@@ -204,9 +204,9 @@ impl<'a> Comparison<'a> {
 
     /// Whether all values that meet the `premises` satisfy `conclusion`. Here a default does not excuse a missing property.
     pub(super) fn follows(&mut self, conclusion: Node<'a>, premises: &[Constraint<'a>]) -> Result<bool, SchemaError> {
-        let was_exact = std::mem::replace(&mut self.ignores_defaults, true);
+        let ignored_defaults = std::mem::replace(&mut self.ignores_defaults, true);
         let problems = self.compare_with_constraints(conclusion, premises, ROOT_PATH);
-        self.ignores_defaults = was_exact;
+        self.ignores_defaults = ignored_defaults;
         Ok(problems?.is_empty())
     }
 
