@@ -35,6 +35,7 @@ pub(super) fn confirm(question: &str, yes: bool) -> CliResult {
 /// Input lines without their line ends.
 pub(super) type Lines = mpsc::Receiver<io::Result<Bytes>>;
 
+#[derive(Debug)]
 pub(super) struct Input {
     pub(super) lines: Lines,
     /// Known only for a regular file.
@@ -55,9 +56,9 @@ pub(super) fn read_lines(path: Option<&Path>) -> CliResult<Input> {
         return Err(read_error(io::ErrorKind::IsADirectory.into()));
     }
 
-    let file_bytes = if metadata.is_file() { Some(metadata.len()) } else { None };
+    let total_bytes = if metadata.is_file() { Some(metadata.len()) } else { None };
     let lines = spawn_reader(Box::new(file))?;
-    Ok(Input { lines, total_bytes: file_bytes })
+    Ok(Input { lines, total_bytes })
 }
 
 /// Reads lines on a separate thread, since reading a terminal cannot be cancelled.
@@ -114,8 +115,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let path = dir.path().join("lines");
         std::fs::write(&path, "a\r\n\n b \nlast").expect("written");
-        let (mut lines, size) = read_lines(Some(&path)).expect("readable");
-        assert_eq!(size, Some(12));
+        let Input { mut lines, total_bytes } = read_lines(Some(&path)).expect("readable");
+        assert_eq!(total_bytes, Some(12));
         let mut read = Vec::new();
         while let Some(line) = lines.recv().await {
             read.push(line.expect("a line"));
@@ -130,7 +131,7 @@ mod tests {
         let utf16 = "\u{feff}größe\r\n1\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
         for bytes in ["\u{feff}größe\r\n1\r\n".as_bytes(), &utf16] {
             std::fs::write(&path, bytes).expect("written");
-            let (mut lines, _) = read_lines(Some(&path)).expect("readable");
+            let Input { mut lines, .. } = read_lines(Some(&path)).expect("readable");
             assert_eq!(lines.recv().await.expect("a line").expect("text"), "größe");
             assert_eq!(lines.recv().await.expect("a line").expect("text"), "1");
         }

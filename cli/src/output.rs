@@ -8,7 +8,7 @@ use serde::Serialize;
 use time::OffsetDateTime;
 
 use super::failure::{CliError, CliResult};
-pub(super) use super::to_text::{Layout, Table};
+pub(super) use super::table::{Layout, Table};
 
 #[derive(Clone, Copy)]
 pub struct Output {

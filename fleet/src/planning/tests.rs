@@ -118,7 +118,7 @@ fn plan_host_reports_all_problems_at_once() {
         found.glibc = Some(GlibcVersion::new(2, 31));
         found.has_systemd = false;
         found.clock_ahead_seconds = -61;
-        found.free_bytes.clear();
+        found.free_bytes_by_folder.clear();
         found.service.has_process = false;
     });
     let problems = problems.expect_err("an unfit host");

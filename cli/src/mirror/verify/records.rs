@@ -434,7 +434,7 @@ mod tests {
     }
 
     fn last_values(log: &[Fingerprint]) -> HashMap<u128, i64> {
-        let last: HashMap<_, _> = log.iter().map(|record| (record.key, record)).collect();
+        let last: HashMap<_, _> = log.iter().map(|record| (record.key_hash, record)).collect();
         last.into_iter().filter(|(_, record)| !record.is_tombstone).map(|(key, record)| (key, record.offset)).collect()
     }
 
