@@ -1,8 +1,7 @@
 //! Mirrors: copies of the topics of another cluster, with the same partitions and offsets.
 //!
-//! A *mirror* fills local topics, its *copies*, from another cluster, its *source*. Its *spec* is its settings. A copy's
-//! *origin*, `topic.mirror` in the catalog, names its mirror and holds its mirroring state. The *end* of a partition is its end
-//! offset.
+//! A *mirror* fills local topics, its *copies*, from another cluster, its *source*. A copy's state is in its
+//! [`TopicMirror`](lockgate_catalog::mirrors::TopicMirror), which the code calls `origin`.
 
 mod control;
 pub mod fetch;

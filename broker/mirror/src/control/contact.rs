@@ -15,9 +15,9 @@ use super::limits;
 use super::transitions::topic_record;
 use crate::fetch::PartitionProgress;
 
-const INTERVAL_MS: i64 = limits::CONTACT_INTERVAL.as_millis() as i64;
-/// By how much the stored time may be behind while the source answers.
-const TOLERANCE_MS: i64 = 2 * INTERVAL_MS;
+const CONTACT_INTERVAL_MS: i64 = limits::CONTACT_INTERVAL.as_millis() as i64;
+/// This holds while the source answers.
+const MAX_STORED_CONTACT_AGE_MS: i64 = 2 * CONTACT_INTERVAL_MS;
 
 /// The time since the last stored contact, or since the mirror's creation if there was none.
 fn silent_ms(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> i64 {
@@ -25,13 +25,13 @@ fn silent_ms(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> i64 {
 }
 
 pub(super) fn is_due(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> bool {
-    silent_ms(image, mirror, now_ms) >= INTERVAL_MS
+    silent_ms(image, mirror, now_ms) >= CONTACT_INTERVAL_MS
 }
 
 /// The record that stores the start of a pause as the last contact. Returns `None` if the mirror was not running or its source was
 /// silent already, because the silence then has to count from the earlier contact.
 pub(super) fn at_pause(image: &CatalogImage, mirror: &Mirror, now_ms: i64) -> Option<CatalogRecord> {
-    let has_contact = mirror.is_running() && silent_ms(image, mirror, now_ms) <= TOLERANCE_MS;
+    let has_contact = mirror.is_running() && silent_ms(image, mirror, now_ms) <= MAX_STORED_CONTACT_AGE_MS;
     has_contact.then_some(CatalogRecord::MirrorContact { id: mirror.id, at_ms: now_ms })
 }
 
@@ -47,7 +47,7 @@ pub(super) fn stop_overdue(
     // A pause stores its exact start as the last contact, so it needs no tolerance.
     let (tolerance_ms, cause) = match mirror.state {
         MirrorState::Paused => (0, "the mirror was paused"),
-        _ => (TOLERANCE_MS, "the topic could not be fetched"),
+        _ => (MAX_STORED_CONTACT_AGE_MS, "the topic could not be fetched"),
     };
     let silent_ms = silent_ms(image, mirror, now_ms);
     let failing_ms_by_topic = longest_failures_ms(progress);
@@ -79,7 +79,7 @@ pub(super) fn stop_overdue(
 
 fn longest_failures_ms(progress: &[PartitionProgress]) -> HashMap<Uuid, i64> {
     let mut failing_ms: HashMap<Uuid, i64> = HashMap::new();
-    for partition in progress.iter().filter(|partition| partition.error.is_some() && !partition.verified) {
+    for partition in progress.iter().filter(|partition| partition.error.is_some() && !partition.end_matches_source) {
         let lag_ms = i64::try_from(partition.lag_seconds).unwrap_or(i64::MAX).saturating_mul(1_000);
         let longest = failing_ms.entry(partition.topic).or_default();
         *longest = lag_ms.max(*longest);

@@ -23,8 +23,8 @@ use super::validate::{self, invalid};
 use super::{limits, refusal, rights, store};
 use crate::follow::{AccessFollower, Mode};
 
-/// The hexadecimal digits at the end of a login's name. They tell apart mirrors of the same name in different clusters.
-const RANDOM_DIGITS: usize = 8;
+/// The random suffix tells apart mirrors of the same name in different clusters.
+const NAME_SUFFIX_DIGITS: usize = 8;
 
 /// Creates a login at the source with the one that `mirror` has, and returns the mirror with the new login in its place.
 /// Returns `None` unless the source is a Lockgate cluster, because no other lets a login delete itself.
@@ -38,8 +38,8 @@ pub(super) async fn create(services: &Services, mirror: &Mirror) -> Result<Optio
         return Ok(None);
     }
 
-    let user = format!("{MIRROR_LOGIN_PREFIX}{}-{}", mirror.name, &random_text()[..RANDOM_DIGITS]);
-    let password = random_text() + random_text().as_str();
+    let user = format!("{MIRROR_LOGIN_PREFIX}{}-{}", mirror.name, &random_hex()[..NAME_SUFFIX_DIGITS]);
+    let password = random_hex() + random_hex().as_str();
     let mechanism = if sasl.mechanism == "SCRAM-SHA-256" { ScramMechanism::Sha256 } else { ScramMechanism::Sha512 };
     sasl.username.clone_from(&user);
     new_mirror.secrets.password = Some(password.as_str().into());
@@ -70,8 +70,8 @@ pub(super) async fn create(services: &Services, mirror: &Mirror) -> Result<Optio
     }
 }
 
-/// 32 hexadecimal digits, with 122 bits from the system's random source.
-fn random_text() -> String {
+/// 32 digits, with 122 bits from the system's random source.
+fn random_hex() -> String {
     Uuid::new_v4().simple().to_string()
 }
 

@@ -1,17 +1,11 @@
 //! Requests about mirrors, and the work of the controller that carries them out.
 //!
-//! A *promotion* makes the copies writable once they have caught up with the source. A *failover* does so without waiting for the
-//! source.
-//!
 //! A request only changes the catalog. The controller then takes each topic through these states, so a crash loses no step:
 //!
 //! ```text
 //! Mirroring ──promote──▶ Promoting ◀──▶ Sealed ──▶ Ended (promoted)       `promote`, with the source
 //!     any ──failover, delete──────────▶ Sealed ──▶ Ended (failed over)    `failover`, without it
 //! ```
-//!
-//! A *sealed* topic takes no records from producers or the mirror, so that its final end offsets can be recorded. An *ended*
-//! topic is writable.
 
 mod contact;
 mod failover;

@@ -53,8 +53,8 @@ enum Query {
     /// have sealed the topics for another purpose.
     Ends {
         topics: Vec<Uuid>,
-        /// Whether only the final ends of sealed partitions are wanted, instead of the high watermarks.
-        sealed: bool,
+        #[serde(rename = "sealed")]
+        wants_sealed_ends: bool,
         version: u64,
     },
     StoreOffsets(StoreOffsetsRequest),
@@ -85,9 +85,24 @@ pub(super) struct MirrorProgress {
     pub(super) report: Option<MirrorReport>,
 }
 
-/// The topic id, the index and the end offset of a partition.
-/// It stays a tuple, because brokers send it to each other as a JSON array.
-type PartitionEnd = (Uuid, i32, i64);
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(from = "(Uuid, i32, i64)", into = "(Uuid, i32, i64)")]
+struct PartitionEnd {
+    partition: PartitionId,
+    offset: i64,
+}
+
+impl From<(Uuid, i32, i64)> for PartitionEnd {
+    fn from((topic, index, offset): (Uuid, i32, i64)) -> Self {
+        Self { partition: PartitionId { topic, index }, offset }
+    }
+}
+
+impl From<PartitionEnd> for (Uuid, i32, i64) {
+    fn from(end: PartitionEnd) -> Self {
+        (end.partition.topic, end.partition.index, end.offset)
+    }
+}
 
 pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, String> {
     let services = &control.services;
@@ -95,8 +110,8 @@ pub(super) async fn answer(control: &Control, query: &[u8]) -> Result<Bytes, Str
 
     Ok(match query {
         Query::Progress { id, name } => to_json(&own_progress(control, id, &name).await),
-        Query::Ends { topics, sealed, version } => {
-            let kind = if sealed { EndKind::Sealed } else { EndKind::HighWatermark };
+        Query::Ends { topics, wants_sealed_ends, version } => {
+            let kind = if wants_sealed_ends { EndKind::Sealed } else { EndKind::HighWatermark };
             to_json(&own_ends(&services.cluster, &topics, kind, version).await)
         }
         Query::StoreOffsets(request) => to_json(&answer_store_offsets(services, request).await),
@@ -201,12 +216,12 @@ pub(crate) async fn local_ends(
 ) -> HashMap<PartitionId, i64> {
     let topic_ids: Vec<_> = topics.iter().map(|topic| topic.id).collect();
     let version = cluster.catalog.image().version;
-    let query = Query::Ends { topics: topic_ids.clone(), sealed: kind == EndKind::Sealed, version };
+    let query = Query::Ends { topics: topic_ids.clone(), wants_sealed_ends: kind == EndKind::Sealed, version };
     let (ends_here, ends_by_peer) =
         tokio::join!(own_ends(cluster, &topic_ids, kind, version), ask_others::<Vec<PartitionEnd>>(cluster, query));
 
     let ends = ends_here.into_iter().chain(ends_by_peer.into_iter().flatten());
-    ends.map(|(topic, index, end)| (PartitionId { topic, index }, end)).collect()
+    ends.map(|end| (end.partition, end.offset)).collect()
 }
 
 /// The ends of the partitions that this broker leads. It reports none while its catalog is older than `min_version`.
@@ -241,5 +256,5 @@ async fn own_end(cluster: &ClusterServices, topic: &Topic, index: i32, kind: End
 
     // The lease is checked last, because another broker may have taken over during the read.
     cluster.confirm_lease(topic, index).await.ok()?;
-    Some((topic.id, index, end))
+    Some(PartitionEnd { partition: topic.partition_id(index), offset: end })
 }

@@ -1,7 +1,7 @@
-//! The *problems* of a mirror: reasons why its copies may differ from its source. They block a promotion.
+//! Collects a mirror's [`MirrorProblem`]s, which block a promotion.
 //!
 //! Problems are stored in the catalog, so they survive restarts and the loss of the source. Those of one copy are in its origin.
-//! The others are in the mirror's *findings*, the problems and warnings from the last comparison with the source.
+//! The others are in the mirror's [`Findings`].
 
 use std::collections::BTreeSet;
 
@@ -128,7 +128,7 @@ pub(super) struct Inspection {
     /// All problems that block the promotion: those among the findings, and those stored with the topics.
     pub(super) problems: Vec<MirrorProblem>,
     /// Why there may be more problems, which a later inspection can find.
-    pub(super) incomplete: Option<String>,
+    pub(super) incomplete_reason: Option<String>,
 }
 
 /// Inspects the source for a promotion. The caller has inspected the groups already, and passes the result as `group_findings`.
@@ -164,5 +164,5 @@ pub(super) async fn of_promotion(
         // A problem that names no topic concerns them all.
         problems.retain(|problem| problem.topic.as_deref().is_none_or(|topic| names.contains(topic)));
     }
-    Ok(Inspection { findings, problems, incomplete: expiry.incomplete })
+    Ok(Inspection { findings, problems, incomplete_reason: expiry.incomplete_reason })
 }

@@ -18,8 +18,8 @@ use crate::fetch::PartitionProgress;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct MirrorReport {
-    /// Why the last round has failed.
-    pub(super) error: Option<String>,
+    #[serde(rename = "error")]
+    pub(super) last_round_error: Option<String>,
     pub(super) source_warnings: Vec<String>,
     pub(super) topic_warnings: Vec<String>,
     /// The settings with which `topic_warnings` were found.
@@ -27,8 +27,8 @@ pub(super) struct MirrorReport {
     pub(super) group_warnings: Vec<String>,
     /// The selected topics of the source that are not mirrored, with the reasons.
     pub(super) skipped: Vec<MirrorTopicStatus>,
-    /// The number of groups whose offsets are copied.
-    pub(super) groups: u64,
+    #[serde(rename = "groups")]
+    pub(super) copied_group_count: u64,
     /// Why the promotion waits, if there is one.
     pub(super) waiting: Waiting,
 }
@@ -80,7 +80,12 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
     for (topic, origin) in image.topics_of_mirror(mirror.id) {
         let mut status = of_topic(topic, origin, Some(mirror.state));
         if status.state == MirrorState::Promoting {
-            status.reason = report.waiting.topics.get(&topic.id).or(report.waiting.others.as_ref()).cloned();
+            status.reason = report
+                .waiting
+                .reason_by_topic
+                .get(&topic.id)
+                .or(report.waiting.reason_of_other_topics.as_ref())
+                .cloned();
         }
 
         // A topic that is promoted or failed over is not fetched, so it has no progress.
@@ -97,8 +102,13 @@ pub(super) fn of_mirror(image: &CatalogImage, mirror: &Mirror, progress: MirrorP
     }
     topics.extend(report.skipped);
 
-    let status =
-        MirrorStatus { error: report.error, warnings, groups: report.groups, topics, ..without_topics(mirror) };
+    let status = MirrorStatus {
+        error: report.last_round_error,
+        warnings,
+        groups: report.copied_group_count,
+        topics,
+        ..without_topics(mirror)
+    };
     with_problems(status, problems::stored(image, mirror, TopicScope::All, now_ms), &mirror.findings.warnings)
 }
 

@@ -102,14 +102,14 @@ async fn supervise(control: Arc<Control>, id: Uuid) {
     let mut task = MirrorTask::new(&control, mirror);
 
     loop {
-        if task.next_round <= Instant::now() {
+        if task.next_round_at <= Instant::now() {
             task.round().await;
         }
 
         match task.promote().await {
             PromotionStatus::Waiting => sleep(limits::PROMOTE_INTERVAL).await,
             PromotionStatus::Idle => {
-                let _ = timeout_at(task.next_round, versions.changed()).await;
+                let _ = timeout_at(task.next_round_at, versions.changed()).await;
             }
         }
 
@@ -133,17 +133,15 @@ struct MirrorTask<'a> {
     source: Option<Source>,
     follower: Follower,
     promotion: Promotion,
-    next_round: Instant,
-    /// When the topics are looked at next. Rounds before that time only copy the groups' offsets.
-    topics_due: Instant,
-    /// When ACLs, quotas and users are copied next, and stale offsets are removed.
-    slow_round_due: Instant,
+    next_round_at: Instant,
+    compare_topics_at: Instant,
+    slow_round_at: Instant,
     access: AccessFollower,
     topic_findings: Findings,
     /// The findings of the last slow round, about ACLs, quotas and users.
     access_findings: Findings,
-    /// When the copies are searched next for *gaps*: records that have expired only here, and groups that are left behind.
-    gaps_due: Instant,
+    /// When the copies are searched next for records that have expired only here, and groups that are left behind.
+    find_gaps_at: Instant,
     gap_findings: Findings,
 }
 
@@ -156,13 +154,13 @@ impl<'a> MirrorTask<'a> {
             source: None,
             follower: Follower::default(),
             promotion: Promotion::default(),
-            next_round: now,
-            topics_due: now,
-            slow_round_due: now,
+            next_round_at: now,
+            compare_topics_at: now,
+            slow_round_at: now,
             access: AccessFollower::default(),
             topic_findings: Findings::default(),
             access_findings: Findings::default(),
-            gaps_due: now,
+            find_gaps_at: now,
             gap_findings: Findings::default(),
         }
     }
@@ -188,9 +186,9 @@ impl<'a> MirrorTask<'a> {
     /// Runs one round and schedules the next. Logs when rounds begin to fail, and when they succeed again.
     async fn round(&mut self) {
         let error = self.follow().await.err().map(|error| error.to_string());
-        self.next_round = Instant::now() + limits::ROUND_INTERVAL;
+        self.next_round_at = Instant::now() + limits::ROUND_INTERVAL;
 
-        let previous_error = self.report(|report| std::mem::replace(&mut report.error, error.clone()));
+        let previous_error = self.report(|report| std::mem::replace(&mut report.last_round_error, error.clone()));
         let mirror = self.mirror.name.as_str();
         match (previous_error, error) {
             (None, Some(error)) => tracing::warn!(mirror, %error, "mirror cannot follow its source, retrying"),
@@ -203,7 +201,7 @@ impl<'a> MirrorTask<'a> {
         let services = &self.control.services;
         let mirror = self.mirror.clone();
 
-        let are_topics_due = self.topics_due <= Instant::now();
+        let are_topics_due = self.compare_topics_at <= Instant::now();
         if are_topics_due {
             // With the empty list of partitions, only the time since the source last answered counts.
             self.stop_overdue(&[]).await?;
@@ -226,19 +224,19 @@ impl<'a> MirrorTask<'a> {
             peers::allow_trims(self.control, &mirror, &trim_limits).await;
         }
         self.report(|report| {
-            report.groups = offsets.groups;
+            report.copied_group_count = offsets.copied_group_count;
             report.group_warnings = offsets.warnings;
         });
 
-        if self.slow_round_due <= Instant::now() {
+        if self.slow_round_at <= Instant::now() {
             self.access_findings = self.access.follow(services, &mirror, &source, Mode::Apply).await?;
-            remove_stale_offsets(services, &mirror, &source, &offsets.seen).await?;
-            self.slow_round_due = Instant::now() + limits::SLOW_ROUND_INTERVAL;
+            remove_stale_offsets(services, &mirror, &source, &offsets.source_topics_by_group).await?;
+            self.slow_round_at = Instant::now() + limits::SLOW_ROUND_INTERVAL;
         }
 
         // Known gaps are checked with the topics, so that a repair shows soon.
         let has_gaps = !self.gap_findings.problems.is_empty();
-        if self.gaps_due <= Instant::now() || (has_gaps && are_topics_due) {
+        if self.find_gaps_at <= Instant::now() || (has_gaps && are_topics_due) {
             self.find_gaps(&source).await?;
         }
 
@@ -274,8 +272,9 @@ impl<'a> MirrorTask<'a> {
 
         self.gap_findings = groups_left_behind(services, &self.mirror, source, only_topics).await?;
         self.gap_findings.extend(expiry.findings);
-        let pause = if expiry.incomplete.is_some() { limits::SLOW_ROUND_INTERVAL } else { limits::GAP_CHECK_INTERVAL };
-        self.gaps_due = Instant::now() + pause;
+        let pause =
+            if expiry.incomplete_reason.is_some() { limits::SLOW_ROUND_INTERVAL } else { limits::GAP_CHECK_INTERVAL };
+        self.find_gaps_at = Instant::now() + pause;
         Ok(())
     }
 
@@ -338,7 +337,7 @@ impl<'a> MirrorTask<'a> {
         let services = &self.control.services;
         let topics = self.follower.follow_topics(services, &self.mirror, source, RoundKind::Periodic).await?;
         let topic_count = services.cluster.catalog.image().topics_of_mirror(self.mirror.id).count();
-        self.topics_due = Instant::now() + limits::ROUND_INTERVAL_PER_TOPIC * topic_count as u32;
+        self.compare_topics_at = Instant::now() + limits::ROUND_INTERVAL_PER_TOPIC * topic_count as u32;
 
         self.topic_findings = topics.findings;
         self.report(|report| {

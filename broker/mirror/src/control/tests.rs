@@ -12,7 +12,7 @@ use lockgate_log::store::PartitionId;
 use uuid::Uuid;
 
 use super::peers::MirrorProgress;
-use super::promote::{SourceEnd, incomplete, mismatch};
+use super::promote::{SourceEnd, reason_not_comparable, reason_to_wait};
 use super::transitions::{self, Decision, FAILOVER_SEALED, PROMOTION_SEALED, follow_mirrors};
 use super::{contact, limits, status, validate};
 use crate::fetch::PartitionProgress;
@@ -206,9 +206,9 @@ fn pause_cancels_a_promotion_and_a_stopped_topic_prevents_one() {
 
 #[test]
 fn partition_is_complete_only_at_a_verified_stable_end() {
-    let reason = |end, verified, last_stable| {
-        let progress = PartitionProgress { end, verified, ..PartitionProgress::default() };
-        incomplete(Some(&progress), Some(&SourceEnd { last_stable, high_watermark: 9 }))
+    let reason = |end, end_matches_source, last_stable| {
+        let progress = PartitionProgress { end, end_matches_source, ..PartitionProgress::default() };
+        reason_to_wait(Some(&progress), Some(&SourceEnd { last_stable, high_watermark: 9 }))
     };
     assert_eq!(reason(9, true, 9), None);
     for (reason, part) in [
@@ -216,7 +216,7 @@ fn partition_is_complete_only_at_a_verified_stable_end() {
         (reason(5, true, 9), "offsets 5 to 8"),
         (reason(9, false, 9), "comparison"),
         (reason(12, true, 9), "comparison"),
-        (incomplete(None, None), "leader"),
+        (reason_to_wait(None, None), "leader"),
     ] {
         assert!(reason.as_ref().is_some_and(|reason| reason.contains(part)), "{part}: {reason:?}");
     }
@@ -228,7 +228,7 @@ fn promotion_notices_another_topic_and_fewer_partitions_at_the_source() {
         let partitions = (0..count).map(|_| SourcePartition { leader: None, leader_epoch: None }).collect();
         let topic = SourceTopic { id: Some(Uuid::from_u128(id)), is_internal: false, error, partitions };
         let topics = BTreeMap::from([("a".to_owned(), topic)]);
-        mismatch(
+        reason_not_comparable(
             &Fixture::new().topic("a"),
             &SourceMetadata { cluster_id: String::new(), brokers: BTreeMap::new(), topics },
         )

@@ -1,7 +1,4 @@
 //! Computes the records that change the states of mirrors and their topics, and stores nothing.
-//!
-//! A topic is *active* while it is not writable yet. It is *released* if it was promoted or failed over on its own: the mirror
-//! goes on, and does not copy it again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -46,7 +43,7 @@ fn state_record(mirror: &Mirror, state: MirrorState) -> Vec<CatalogRecord> {
     if mirror.state == state { Vec::new() } else { vec![with_state(mirror, state).into_record()] }
 }
 
-/// The topics of a mirror that refuse producers.
+/// The topics of a mirror that are not writable yet.
 pub(super) fn active_topics<'a>(
     image: &'a CatalogImage,
     mirror: &Mirror,

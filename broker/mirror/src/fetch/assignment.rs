@@ -79,7 +79,7 @@ impl LedPartition {
     }
 
     fn is_released(&self) -> bool {
-        self.status.lock().released
+        self.status.lock().should_stop_fetching
     }
 
     /// Gives a released partition a new status, and returns it for the new replica.
@@ -92,12 +92,12 @@ impl LedPartition {
 
     fn release(&self, reason: ReleaseReason) {
         let mut status = self.status.lock();
-        status.lose_contact();
-        status.released = true;
+        status.start_lagging();
+        status.should_stop_fetching = true;
         status.error = None;
         if reason != ReleaseReason::Sealed {
             // The next fetch has to compare the log with the source again, and to find where `stop_at_ms` ends it.
-            status.verified = false;
+            status.end_matches_source = false;
             status.stop_offset = None;
         }
     }
@@ -216,12 +216,12 @@ fn own_partitions(topic: &Topic, shards: &OwnShards) -> impl Iterator<Item = (i3
 }
 
 fn start_router(broker: &Arc<BrokerContext>, mirror: &Arc<Mirror>, usage: &Arc<MirrorUsage>) -> RunningRouter {
-    let (waiting, inbox) = unbounded_channel();
+    let (router_inbox, inbox) = unbounded_channel();
     let context = Arc::new(MirrorContext {
         broker: Arc::clone(broker),
         mirror: Arc::clone(mirror),
         usage: Arc::clone(usage),
-        waiting,
+        router_inbox,
     });
     let router = Router::new(Arc::clone(&context));
     let task = AbortOnDropHandle::new(tokio::spawn(router.run(inbox)));

@@ -5,12 +5,12 @@
 //!
 //! For example, a response lists that producer A has aborted a transaction that begins at offset 10:
 //!
-//! | offsets | batch                | kind      | `aborting` afterwards |
-//! | ------- | -------------------- | --------- | --------------------- |
-//! | 10-11   | A's transaction      | `Aborted` | A                     |
-//! | 12-14   | B's transaction      | `Records` | A                     |
-//! | 15      | A's abort marker     | `Control` |                       |
-//! | 16-17   | A's next transaction | `Records` |                       |
+//! | offsets | batch                | kind      | aborting afterwards |
+//! | ------- | -------------------- | --------- | ------------------- |
+//! | 10-11   | A's transaction      | `Aborted` | A                   |
+//! | 12-14   | B's transaction      | `Records` | A                   |
+//! | 15      | A's abort marker     | `Control` |                     |
+//! | 16-17   | A's next transaction | `Records` |                     |
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -25,8 +25,7 @@ use thiserror::Error;
 
 use super::old_format::{convert, is_old_format, split_message};
 
-/// The type in the key of a marker that aborts a transaction.
-const ABORT: [u8; 2] = [0, 0];
+const ABORT_MARKER_TYPE: [u8; 2] = [0, 0];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BatchError {
@@ -77,9 +76,8 @@ pub struct SourceBatches<'a> {
     /// The offset after the last batch that was returned.
     previous_end: Offset,
     /// The aborted transactions that have not begun yet, in descending order, so that the next one can be popped.
-    upcoming: Vec<AbortedTransaction>,
-    /// The producers whose current transaction ends in an abort.
-    aborting: HashSet<i64>,
+    upcoming_aborts: Vec<AbortedTransaction>,
+    aborting_producers: HashSet<i64>,
 }
 
 struct AbortedTransaction {
@@ -90,12 +88,13 @@ struct AbortedTransaction {
 impl<'a> SourceBatches<'a> {
     /// `aborted` has the producer and the first offset of each aborted transaction that the response lists.
     pub fn new(records: &'a [u8], aborted: impl IntoIterator<Item = (i64, Offset)>, wanted: Range<Offset>) -> Self {
-        let mut upcoming: Vec<_> = aborted
+        let mut upcoming_aborts: Vec<_> = aborted
             .into_iter()
             .map(|(producer_id, first_offset)| AbortedTransaction { first_offset, producer_id })
             .collect();
-        upcoming.sort_unstable_by_key(|transaction| Reverse((transaction.first_offset, transaction.producer_id)));
-        Self { rest: records, wanted, previous_end: 0, upcoming, aborting: HashSet::new() }
+        upcoming_aborts
+            .sort_unstable_by_key(|transaction| Reverse((transaction.first_offset, transaction.producer_id)));
+        Self { rest: records, wanted, previous_end: 0, upcoming_aborts, aborting_producers: HashSet::new() }
     }
 
     pub(super) fn of_response(data: &'a PartitionData, wanted: Range<Offset>) -> Self {
@@ -138,17 +137,17 @@ impl<'a> SourceBatches<'a> {
     }
 
     fn begin_aborted_transactions(&mut self, offset: Offset) {
-        while let Some(transaction) = self.upcoming.pop_if(|next| next.first_offset <= offset) {
-            self.aborting.insert(transaction.producer_id);
+        while let Some(transaction) = self.upcoming_aborts.pop_if(|next| next.first_offset <= offset) {
+            self.aborting_producers.insert(transaction.producer_id);
         }
     }
 
-    /// Returns the kind of the next batch. An abort marker also removes its producer from `aborting`.
+    /// Returns the kind of the next batch. An abort marker also removes its producer from `aborting_producers`.
     fn classify(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<BatchKind, BatchError> {
-        let is_aborting = header.attributes.transactional() && self.aborting.contains(&header.producer_id);
+        let is_aborting = header.attributes.transactional() && self.aborting_producers.contains(&header.producer_id);
         if header.attributes.control() {
             if is_aborting && is_abort_marker(header, bytes)? {
-                self.aborting.remove(&header.producer_id);
+                self.aborting_producers.remove(&header.producer_id);
             }
             return Ok(BatchKind::Control);
         }
@@ -206,5 +205,5 @@ fn is_abort_marker(header: &BatchHeader, bytes: &[u8]) -> Result<bool, BatchErro
     let record = record.map_err(|_| BatchError::Marker)?;
     // A marker's key has two bytes of version, and then two bytes of type.
     let kind = record.key.and_then(|key| key.get(2..4)).ok_or(BatchError::Marker)?;
-    Ok(kind == ABORT)
+    Ok(kind == ABORT_MARKER_TYPE)
 }

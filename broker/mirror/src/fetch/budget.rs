@@ -9,23 +9,22 @@ use tokio::time::Instant;
 
 use super::limits::{MIRROR_FETCH_BYTES, MIRROR_TOTAL_FETCH_BYTES};
 
-/// Unused time that later fetches may make up for. Without it, round trips would count against the rate.
-const BURST: Duration = Duration::from_secs(1);
+/// Without such a credit, round trips would count against the rate.
+const MAX_CREDITED_IDLE_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct FetchBudget(Mutex<BudgetState>);
 
 struct BudgetState {
     /// This broker's share of the mirror's limit. `None` if there is no limit.
     bytes_per_second: Option<f64>,
-    /// The number of source brokers that are fetched from. Their fetches share the budget equally.
-    source_brokers: usize,
-    /// When all bytes fetched so far would have arrived at the allowed rate. The next fetch waits until then.
-    covered_at: Instant,
+    source_broker_count: usize,
+    /// When all bytes fetched so far would have arrived at the allowed rate.
+    next_fetch_at: Instant,
 }
 
 impl FetchBudget {
     pub(super) fn new(now: Instant) -> Self {
-        Self(Mutex::new(BudgetState { bytes_per_second: None, source_brokers: 1, covered_at: now }))
+        Self(Mutex::new(BudgetState { bytes_per_second: None, source_broker_count: 1, next_fetch_at: now }))
     }
 
     /// Shares the cluster's limit among the brokers by their numbers of partitions.
@@ -41,14 +40,14 @@ impl FetchBudget {
                 // The limit was just set or removed, so there is nothing to wait for.
                 _ => 0.0,
             };
-            let remaining_wait = state.covered_at.saturating_duration_since(now);
-            state.covered_at = now + remaining_wait.mul_f64(scale);
+            let remaining_wait = state.next_fetch_at.saturating_duration_since(now);
+            state.next_fetch_at = now + remaining_wait.mul_f64(scale);
             state.bytes_per_second = rate;
         }
     }
 
     pub(super) fn set_source_brokers(&self, count: usize) {
-        self.0.lock().source_brokers = count.max(1);
+        self.0.lock().source_broker_count = count.max(1);
     }
 
     /// The size that the next fetch asks for. A source sends at least one batch, even if that batch is larger.
@@ -59,22 +58,22 @@ impl FetchBudget {
             Some(rate) => (rate as usize).min(MIRROR_TOTAL_FETCH_BYTES),
             None => MIRROR_TOTAL_FETCH_BYTES,
         };
-        (total_bytes / state.source_brokers).clamp(1, MIRROR_FETCH_BYTES)
+        (total_bytes / state.source_broker_count).clamp(1, MIRROR_FETCH_BYTES)
     }
 
     /// Counts fetched bytes against the limit, which delays later fetches.
     pub(super) fn charge(&self, bytes: usize, now: Instant) {
         let mut state = self.0.lock();
         if let Some(rate) = state.bytes_per_second {
-            // After an idle period, `covered_at` is far in the past. Only `BURST` of that unused time is credited.
-            let burst_start = now.checked_sub(BURST).unwrap_or(now);
+            // After an idle period, `next_fetch_at` is far in the past. Only `MAX_CREDITED_IDLE_TIME` of that unused time is credited.
+            let burst_start = now.checked_sub(MAX_CREDITED_IDLE_TIME).unwrap_or(now);
             let transfer_time = Duration::from_secs_f64(bytes as f64 / rate);
-            state.covered_at = state.covered_at.max(burst_start) + transfer_time;
+            state.next_fetch_at = state.next_fetch_at.max(burst_start) + transfer_time;
         }
     }
 
     pub(super) fn delay(&self, now: Instant) -> Duration {
-        self.0.lock().covered_at.saturating_duration_since(now)
+        self.0.lock().next_fetch_at.saturating_duration_since(now)
     }
 }
 
@@ -89,7 +88,9 @@ mod tests {
             let budget = FetchBudget::new(start);
             let mut now = start;
             let mut bytes = 0;
-            budget.set_limit(Some(1_000_000), 5, 20, now);
+            let own_partitions = 5;
+            let all_partitions = 20;
+            budget.set_limit(Some(1_000_000), own_partitions, all_partitions, now);
             while now < start + Duration::from_secs(600) {
                 let size = budget.fetch_bytes().max(batch);
                 now += Duration::from_millis(100);
@@ -98,7 +99,8 @@ mod tests {
                 now += budget.delay(now);
             }
             let rate = bytes as f64 / (now - start).as_secs_f64();
-            assert!((245_000.0..=251_000.0).contains(&rate), "{batch}: {rate}");
+            let about_a_quarter_of_the_limit = 245_000.0..=251_000.0;
+            assert!(about_a_quarter_of_the_limit.contains(&rate), "{batch}: {rate}");
         }
     }
 

@@ -28,10 +28,9 @@ use super::stop::Stop;
 /// A failure is logged only once it has lasted this long, so that short ones, such as changes of leaders, are not.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// A mirror logs each kind of warning for at most this many topics in this time.
-const WARNED_TOPICS: usize = 10;
+const MAX_WARNED_TOPICS: usize = 10;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// The catalog stores a topic's loss of records at most this often.
-const LOSS_INTERVAL_MS: i64 = 3_600_000;
+const MIN_MS_BETWEEN_STORED_LOSSES: i64 = 3_600_000;
 
 /// Stores in the catalog that a topic cannot be mirrored any further, and why.
 pub(super) type StopTopic = Box<dyn Fn(Uuid, String) -> BoxFuture<'static, Result<(), CatalogError>> + Send + Sync>;
@@ -85,8 +84,8 @@ impl MirrorUsage {
             fetched_bytes: AtomicU64::new(0),
             errors: AtomicU64::new(0),
             lost_offsets: AtomicU64::new(0),
-            failure_warnings: LogLimiter::new(WARNING_INTERVAL, WARNED_TOPICS),
-            loss_warnings: LogLimiter::new(WARNING_INTERVAL, WARNED_TOPICS),
+            failure_warnings: LogLimiter::new(WARNING_INTERVAL, MAX_WARNED_TOPICS),
+            loss_warnings: LogLimiter::new(WARNING_INTERVAL, MAX_WARNED_TOPICS),
         }
     }
 }
@@ -96,8 +95,8 @@ pub(super) struct MirrorContext {
     /// The mirror as it was when its tasks started. The tasks end when a setting that they use changes.
     pub(super) mirror: Arc<Mirror>,
     pub(super) usage: Arc<MirrorUsage>,
-    /// Sends partitions to the router. The queue is bounded by the number of partitions.
-    pub(super) waiting: UnboundedSender<Replica>,
+    /// The queue is bounded by the number of partitions.
+    pub(super) router_inbox: UnboundedSender<Replica>,
 }
 
 impl MirrorContext {
@@ -108,7 +107,7 @@ impl MirrorContext {
         let now = Instant::now();
         {
             let mut status = replica.status.lock();
-            if status.released {
+            if status.should_stop_fetching {
                 return;
             }
             status.note_failure(error.clone());
@@ -117,7 +116,7 @@ impl MirrorContext {
         self.usage.errors.fetch_add(1, Ordering::Relaxed);
         if matches!(failure, Failure::Diverged(_)) {
             // The local log contradicts the source's, so the router stops the topic instead of fetching it again.
-            replica.divergence = Some(error);
+            replica.divergence_reason = Some(error);
         } else {
             self.warn_if_lasting(&mut replica, &error, now);
         }
@@ -138,7 +137,7 @@ impl MirrorContext {
     /// Hands a partition to the router, which starts fetching it after a back-off.
     pub(super) fn retry(&self, replica: Replica) {
         // Without a receiver, the mirror's tasks are ending.
-        let _ = self.waiting.send(replica);
+        let _ = self.router_inbox.send(replica);
     }
 
     pub(super) fn stop(&self, replica: &Replica) -> Option<Stop> {
@@ -148,7 +147,11 @@ impl MirrorContext {
 
     /// Applies `change` to a topic's history in the catalog, which lists the ways in which the copy may differ from its source.
     /// Returns false if there was nothing to change.
-    pub(super) async fn record(&self, topic: Uuid, change: impl Fn(&mut CopyHistory) + Sync) -> Result<bool, Failure> {
+    pub(super) async fn change_history(
+        &self,
+        topic: Uuid,
+        change: impl Fn(&mut CopyHistory) + Sync,
+    ) -> Result<bool, Failure> {
         let catalog = &self.broker.cluster.catalog;
         let has_effect = history_record(&catalog.image(), topic, &change).is_some();
         if !has_effect {
@@ -170,8 +173,8 @@ impl MirrorContext {
     pub(super) async fn note_loss(&self, replica: &Replica, from: Offset, until: Offset) -> Result<(), Failure> {
         let range = OffsetRange { partition: replica.key.index, start: from, end: until };
         let now_ms = self.broker.clock.now_ms();
-        self.record(replica.topic.id, |history| {
-            let has_recent_loss = history.lost.is_some_and(|(_, at_ms)| now_ms - at_ms < LOSS_INTERVAL_MS);
+        self.change_history(replica.topic.id, |history| {
+            let has_recent_loss = history.lost.is_some_and(|(_, at_ms)| now_ms - at_ms < MIN_MS_BETWEEN_STORED_LOSSES);
             if !has_recent_loss {
                 history.lost = Some((range, now_ms));
             }

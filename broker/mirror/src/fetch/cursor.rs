@@ -9,9 +9,9 @@
 //!    become a *gap* in the local log: offsets without records.
 //! 3. **Finished.** This happens only if the mirror has a [`Stop`].
 //!
-//! For example, the last local record has offset 7, and offset 8 was a marker. The cursor begins with `position` 7 and `end` 9:
+//! For example, the last local record has offset 7, and offset 8 was a marker. The cursor begins with `position` 7 and its end at 9:
 //!
-//! | the source's batch  | what the cursor does                         | `position` | `end` |
+//! | the source's batch  | what the cursor does                         | `position` | end   |
 //! | ------------------- | -------------------------------------------- | ---------- | ----- |
 //! | 5-7, committed      | compares record 7                            | 8          | 9     |
 //! | 8, marker           | passes it, which completes the verification  | 9          | 9     |
@@ -54,33 +54,27 @@ pub(super) struct Cursor {
     pub(super) log: Arc<Partition>,
     /// The epoch of the source's leader, if the source reports one.
     pub(super) leader_epoch: Option<i32>,
-    /// The next offset to compare or copy. It is below `end` until the partition is verified.
+    /// The next offset to compare or copy. It is below `local_end` until the partition is verified.
     pub(super) position: Offset,
-    /// The local log end offset. Each append passes it as the expected end, so a log that has lost records fails the append.
-    pub(super) end: Offset,
-    /// The local log end when this cursor began.
-    pub(super) first_end: Offset,
+    /// Each append passes this as the expected end, so a log that has lost records fails the append.
+    pub(super) local_end: Offset,
+    pub(super) initial_local_end: Offset,
     /// The last local record when this cursor began, which verification compares. `None` if the log had no records.
     pub(super) last_record: Option<LastRecord>,
-    /// The timestamp of the last local record.
-    pub(super) newest_ms: Option<i64>,
+    pub(super) last_timestamp_ms: Option<i64>,
     /// The transaction markers that were fetched so far. They are collected only if the mirror has a stop.
     pub(super) markers: Markers,
-    /// The batch whose marker the cursor is looking ahead for, if any.
-    pub(super) awaited: Option<TransactionalBatch>,
-    /// The offsets of the source's log, as last reported.
-    pub(super) source: SourceBounds,
+    pub(super) batch_awaiting_marker: Option<TransactionalBatch>,
+    pub(super) source_bounds: SourceBounds,
     /// Whether a fetch response has reported on this partition since the cursor began.
     pub(super) has_response: bool,
     /// The offset before which the copy ends because of the stop. `None` until the cursor has reached the stop.
     pub(super) stop_offset: Option<Offset>,
-    /// The position at the last periodic check.
-    pub(super) checked_position: Offset,
+    pub(super) position_at_last_check: Offset,
     /// The number of periodic checks in a row that found no progress, although the source has more offsets.
     pub(super) stalled_checks: u32,
 }
 
-/// The log start offset, last stable offset and high watermark of a partition at the source.
 #[derive(Clone, Copy)]
 pub(super) struct SourceBounds {
     pub(super) log_start: Offset,
@@ -139,11 +133,11 @@ impl Cursor {
     }
 
     pub(super) fn is_looking_ahead(&self) -> bool {
-        self.awaited.is_some()
+        self.batch_awaiting_marker.is_some()
     }
 
     pub(super) fn is_verified(&self) -> bool {
-        self.position >= self.end
+        self.position >= self.local_end
     }
 
     /// Compares or copies this partition's batches of a fetch response.
@@ -155,13 +149,13 @@ impl Cursor {
     ) -> Result<(), Failure> {
         self.update_source_bounds(data)?;
 
-        let wanted_offsets = self.fetch_offset()..self.source.last_stable;
+        let wanted_offsets = self.fetch_offset()..self.source_bounds.last_stable;
         let stop = mirror.stop(&self.replica);
         if let Some(stop) = stop {
             self.collect_markers(data, wanted_offsets.clone(), stop)?;
 
             // A response that was fetched to look ahead does not begin at the position, so nothing is copied from it.
-            if let Some(waiting_batch) = self.awaited {
+            if let Some(waiting_batch) = self.batch_awaiting_marker {
                 self.end_look_ahead_if_decided(waiting_batch);
                 return Ok(());
             }
@@ -193,21 +187,21 @@ impl Cursor {
             return Err(self.replica.refused(error));
         }
 
-        self.source = SourceBounds::of(data);
+        self.source_bounds = SourceBounds::of(data);
         self.has_response = true;
-        if self.source.high_watermark < self.end {
-            return Err(Failure::Shorter { source_end: self.source.high_watermark, end: self.end });
+        if self.source_bounds.high_watermark < self.local_end {
+            return Err(Failure::Shorter { source_end: self.source_bounds.high_watermark, end: self.local_end });
         }
-        if self.source.log_start > self.position {
-            return Err(Failure::Deleted(self.source.log_start));
+        if self.source_bounds.log_start > self.position {
+            return Err(Failure::Deleted(self.source_bounds.log_start));
         }
         Ok(())
     }
 
     /// Makes the next fetch return to the position, if the markers now show whether the waiting batch is in time.
     fn end_look_ahead_if_decided(&mut self, waiting_batch: TransactionalBatch) {
-        match self.markers.is_in_time(waiting_batch, self.source.high_watermark) {
-            InTime::Yes | InTime::No => self.awaited = None,
+        match self.markers.is_in_time(waiting_batch, self.source_bounds.high_watermark) {
+            InTime::Yes | InTime::No => self.batch_awaiting_marker = None,
             InTime::MarkerNotFetched => {}
         }
     }
@@ -240,7 +234,7 @@ impl Cursor {
                     break;
                 }
                 BatchOutcome::AwaitsMarker => {
-                    self.awaited = Some(TransactionalBatch::of(&batch));
+                    self.batch_awaiting_marker = Some(TransactionalBatch::of(&batch));
                     break;
                 }
             }
@@ -268,7 +262,7 @@ impl Cursor {
         appends: &mut Appends,
     ) -> Result<BatchOutcome, Failure> {
         let offsets = batch.offsets();
-        let is_already_copied = offsets.end <= self.end;
+        let is_already_copied = offsets.end <= self.local_end;
         if is_already_copied {
             return Ok(BatchOutcome::Done { next_position: offsets.end });
         }
@@ -307,12 +301,12 @@ impl Cursor {
             InTime::MarkerNotFetched => return Ok(BatchOutcome::AwaitsMarker),
             InTime::No => {
                 // The batch is left out, but the copy goes on: later batches may still be from before the stop.
-                mirror.record(self.replica.topic.id, |history| history.omits_transactions = true).await?;
+                mirror.change_history(self.replica.topic.id, |history| history.omits_transactions = true).await?;
                 self.find_stop_offset(batch, stop)?
             }
             InTime::Yes => {
                 let stop_offset = self.find_stop_offset(batch, stop)?;
-                let copy_from = offsets.start.max(self.end);
+                let copy_from = offsets.start.max(self.local_end);
                 let copy_until = stop_offset.unwrap_or(offsets.end);
                 if copy_from < copy_until {
                     self.append_committed_records(batch, copy_until, appends)?;
@@ -333,7 +327,7 @@ impl Cursor {
 
     /// The first offset that is neither in the local log nor left out.
     fn next_offset_to_copy(&self) -> Offset {
-        self.position.max(self.end)
+        self.position.max(self.local_end)
     }
 
     /// Appends the batch's records from the local log end up to the offset `until`. Does nothing for an aborted, empty or control batch.
@@ -345,7 +339,7 @@ impl Cursor {
     ) -> Result<(), Failure> {
         if batch.kind == BatchKind::Records {
             self.write(appends, |log, expected_end| log.append_mirrored(expected_end, &batch.bytes, until))?;
-            self.newest_ms = Some(batch.header.max_timestamp);
+            self.last_timestamp_ms = Some(batch.header.max_timestamp);
         }
         Ok(())
     }
@@ -362,7 +356,7 @@ impl Cursor {
         if latest_source_time_ms < stop.at_ms {
             return InTime::Yes;
         }
-        self.markers.is_in_time(TransactionalBatch::of(batch), self.source.high_watermark)
+        self.markers.is_in_time(TransactionalBatch::of(batch), self.source_bounds.high_watermark)
     }
 
     /// Notes in the topic's history if the hole that the cursor is about to pass may have contained a tombstone.
@@ -370,14 +364,14 @@ impl Cursor {
     pub(super) async fn pass_hole(&self, mirror: &MirrorContext) -> Result<(), Failure> {
         let topic = &self.replica.topic;
         // A copy without records has no key that a tombstone could delete.
-        let Some(newest_ms) = self.newest_ms else { return Ok(()) };
+        let Some(last_timestamp_ms) = self.last_timestamp_ms else { return Ok(()) };
         let Some(config) = mirror.log_config(topic.id).filter(may_have_compacted_source) else { return Ok(()) };
 
-        if self.behind_ms(mirror, newest_ms) <= config.delete_retention_ms {
+        if self.behind_ms(mirror, last_timestamp_ms) <= config.delete_retention_ms {
             return Ok(());
         }
 
-        let is_newly_recorded = mirror.record(topic.id, |history| history.may_miss_tombstones = true).await?;
+        let is_newly_recorded = mirror.change_history(topic.id, |history| history.may_miss_tombstones = true).await?;
         if is_newly_recorded {
             tracing::warn!(mirror = mirror.mirror.name, topic = %topic.name, "mirrored topic may have missed tombstones");
         }
@@ -385,7 +379,7 @@ impl Cursor {
     }
 
     /// How far the copy is behind: its lag if it has caught up before, or else the age of its last record.
-    fn behind_ms(&self, mirror: &MirrorContext, newest_ms: i64) -> i64 {
+    fn behind_ms(&self, mirror: &MirrorContext, last_timestamp_ms: i64) -> i64 {
         {
             let status = self.replica.status.lock();
             if status.has_caught_up {
@@ -393,20 +387,20 @@ impl Cursor {
             }
         }
 
-        mirror.broker.clock.now_ms().saturating_sub(self.behind_since_ms(mirror, newest_ms))
+        mirror.broker.clock.now_ms().saturating_sub(self.behind_since_ms(mirror, last_timestamp_ms))
     }
 
-    /// Since when a copy that has never caught up may have missed tombstones. They are newer than its last record (`newest_ms`).
-    fn behind_since_ms(&self, mirror: &MirrorContext, newest_ms: i64) -> i64 {
-        let Some(origin) = &self.replica.topic.mirror else { return newest_ms.max(0) };
+    /// Since when a copy that has never caught up may have missed tombstones. They are newer than its last record (`last_timestamp_ms`).
+    fn behind_since_ms(&self, mirror: &MirrorContext, last_timestamp_ms: i64) -> i64 {
+        let Some(origin) = &self.replica.topic.mirror else { return last_timestamp_ms.max(0) };
         let topic_existed_before_mirror = !origin.adopted_ends.is_empty();
         if topic_existed_before_mirror {
-            return newest_ms.max(0);
+            return last_timestamp_ms.max(0);
         }
 
         // A tombstone that was gone when copying began does not matter, because the records that it deleted were gone too.
         let copying_began_ms = origin.history.began_ms.max(mirror.mirror.created_ms);
-        newest_ms.max(copying_began_ms)
+        last_timestamp_ms.max(copying_began_ms)
     }
 
     /// Moves on to an offset below which the source has no further committed record.
@@ -418,15 +412,15 @@ impl Cursor {
     /// Extends the local log with a gap, if it ends before the position.
     fn write_gap_up_to_position(&mut self, appends: &mut Appends) -> Result<(), Failure> {
         let position = self.position;
-        if position > self.end {
+        if position > self.local_end {
             self.write(appends, |log, expected_end| log.advance_to(expected_end, position))?;
         }
         Ok(())
     }
 
     /// Sets `stop_offset` if nothing is left to copy before the stop, even if no batch has shown that.
-    /// `requested_ms` is when the last answered fetch was sent, if there is one.
-    pub(super) fn stop_if_complete(&mut self, mirror: &MirrorContext, requested_ms: Option<i64>) {
+    /// `fetch_sent_ms` is when the last answered fetch was sent, if there is one.
+    pub(super) fn stop_if_complete(&mut self, mirror: &MirrorContext, fetch_sent_ms: Option<i64>) {
         if self.stop_offset.is_some() {
             return;
         }
@@ -435,10 +429,10 @@ impl Cursor {
         let has_reached_configured_offset =
             self.is_verified() && stop.offset.is_some_and(|offset| self.position >= offset);
         // A fetch that was sent after the stop has a high watermark beyond all records that were written before it.
-        let has_fetched_after_stop = requested_ms.is_some_and(|requested_ms| requested_ms > stop.at_ms);
-        let has_caught_up_after_stop = has_fetched_after_stop && self.position >= self.source.high_watermark;
+        let has_fetched_after_stop = fetch_sent_ms.is_some_and(|fetch_sent_ms| fetch_sent_ms > stop.at_ms);
+        let has_caught_up_after_stop = has_fetched_after_stop && self.position >= self.source_bounds.high_watermark;
         if has_reached_configured_offset || has_caught_up_after_stop {
-            self.stop_offset = Some(self.end);
+            self.stop_offset = Some(self.local_end);
         }
     }
 
@@ -459,7 +453,7 @@ impl Cursor {
             return Err(Failure::Batch(self.position, BatchError::Crc));
         }
 
-        let unverified_offsets = self.position..self.end;
+        let unverified_offsets = self.position..self.local_end;
         // If the local log is compacted, it may lack records that the source still has.
         let is_compacted = || mirror.is_compacted(self.replica.topic.id);
         let differing_offset = last_record
@@ -471,19 +465,19 @@ impl Cursor {
         }
     }
 
-    /// Runs `write_to_log` with the local log and its expected end offset. If that appends something, moves `end` and keeps the
+    /// Runs `write_to_log` with the local log and its expected end offset. If that appends something, moves `local_end` and keeps the
     /// append for its flush.
     fn write(
         &mut self,
         appends: &mut Appends,
         write_to_log: impl FnOnce(&Partition, Offset) -> Result<Option<LogAppendInfo>, LogError>,
     ) -> Result<(), Failure> {
-        let append = write_to_log(&self.log, self.end).map_err(|error| match error {
+        let append = write_to_log(&self.log, self.local_end).map_err(|error| match error {
             LogError::Refused { message, .. } => Failure::Refused(message),
             error => Failure::Log(error),
         })?;
         if let Some(append) = append {
-            self.end = append.last_offset + 1;
+            self.local_end = append.last_offset + 1;
             appends.unflushed.push(append);
         }
         Ok(())

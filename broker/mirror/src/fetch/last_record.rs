@@ -13,7 +13,7 @@ use lockgate_log::{LogError, Partition, read_slice};
 use super::batches::{BatchKind, SourceBatch};
 
 /// Bytes that the search for the last record reads at a time, unless a batch is larger.
-const SEARCH_BYTES: usize = 64 << 10;
+const SEARCH_READ_BYTES: usize = 64 << 10;
 
 /// A record's offset and timestamp, and a hash of its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +146,7 @@ async fn read_candidate(log: &Partition, offsets: Range<Offset>) -> Result<Optio
 /// Returns `None` if these offsets have no records.
 async fn read_until_records(log: &Partition, mut offsets: Range<Offset>) -> Result<Option<LocalBatch>, LogError> {
     while !offsets.is_empty() {
-        let slice = log.read_to_log_end(offsets.start, SEARCH_BYTES).await?;
+        let slice = log.read_to_log_end(offsets.start, SEARCH_READ_BYTES).await?;
         let next_offset = slice.next_offset;
         let bytes = read_slice(slice).await?;
 

@@ -61,7 +61,7 @@ use crate::control::stop_topic;
 pub(crate) const REPARTITION_SUFFIX: &str = "-repartition";
 
 /// How often the owners of the shards are polled while there is a mirror. No notification tells of their changes.
-const OWNER_INTERVAL: Duration = Duration::from_millis(250);
+const OWNER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub struct Fetchers {
     broker: Arc<BrokerContext>,
@@ -152,7 +152,7 @@ impl Fetchers {
             tokio::select! {
                 () = stopping.cancelled() => break,
                 Ok(()) = versions.changed() => {}
-                () = tokio::time::sleep(OWNER_INTERVAL), if has_mirrors => {}
+                () = tokio::time::sleep(OWNER_POLL_INTERVAL), if has_mirrors => {}
             }
         }
 

@@ -20,7 +20,7 @@ use twox_hash::XxHash32;
 const LENGTH_AT: usize = 8;
 /// Size of the offset and the length, which the length does not count.
 const PREFIX_BYTES: usize = 12;
-/// The records of a converted batch are smaller than this, so that its length fits into 32 bits.
+/// A converted batch's length has to fit into 32 bits.
 const BODY_BYTES: usize = 1 << 30;
 /// Position of the format's version, in messages and in batches.
 const MAGIC_AT: usize = 16;

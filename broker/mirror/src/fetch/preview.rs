@@ -29,11 +29,11 @@ use super::limits::{MIRROR_PARTITION_FETCH_BYTES, PREVIEW_OFFSETS, PREVIEW_TIME}
 use super::replica::Failure;
 use super::session::{FetchKey, FetchPosition, sessionless_request};
 use super::stop::{Stop, each_record};
-use crate::source::{OffsetQuery, Source, SourceError, SourceMetadata};
+use crate::source::{OffsetQuery, ResponseError, Source, SourceError, SourceMetadata};
 
 /// Maximum number of partitions that are read at the same time. Each has a connection, and a response in memory.
 const JOBS: usize = 4;
-const SHOWN_WARNINGS: usize = 20;
+const MAX_SHOWN_WARNINGS: usize = 20;
 const FETCH_WAIT_MS: i32 = 1_000;
 
 /// The offset at which the stop ends one partition, and the records and transactions that the copy will lack.
@@ -51,13 +51,14 @@ struct Omissions {
     /// The offset after the last of those records.
     earlier_until: Offset,
     /// The number of transactions that have records before the cut, but commit after the stop.
-    transactions: u64,
+    late_transactions: u64,
 }
 
 impl Cut {
     fn add_warnings(&self, name: &str, partition: i32, warnings: &mut Vec<String>) {
         let end = self.end;
-        let Omissions { earlier_records: records, earlier_until: until, transactions } = self.omissions;
+        let Omissions { earlier_records: records, earlier_until: until, late_transactions: transactions } =
+            self.omissions;
         if records > 0 {
             warnings.push(format!(
                 "partition {partition} of topic '{name}' ends at offset {end}, and omits at least {records} earlier records \
@@ -81,7 +82,7 @@ struct CutSearch {
     /// The offset of the cut, once a batch has reached the stop.
     end: Option<Offset>,
     /// The producers with an open transaction that has records before the end.
-    open: HashSet<i64>,
+    open_producers: HashSet<i64>,
 }
 
 impl CutSearch {
@@ -104,9 +105,9 @@ impl CutSearch {
 
     /// Counts the marker's transaction if it has records before the cut, but commits after the stop.
     fn visit_marker(&mut self, marker: &SourceBatch<'_>, stop: Stop) {
-        let was_open = self.open.remove(&marker.header.producer_id);
+        let was_open = self.open_producers.remove(&marker.header.producer_id);
         if was_open && marker.header.max_timestamp > stop.at_ms {
-            self.omissions.transactions += 1;
+            self.omissions.late_transactions += 1;
         }
     }
 
@@ -115,7 +116,7 @@ impl CutSearch {
         let Some(end) = self.end else {
             // Before the cut, transactions are tracked until their markers show when they commit.
             if is_transactional {
-                self.open.insert(batch.header.producer_id);
+                self.open_producers.insert(batch.header.producer_id);
             }
             return Ok(());
         };
@@ -193,8 +194,8 @@ fn add_partition_status(topic: &mut MirrorTopicStatus, partition: i32, cut: Opti
 
 /// Adds the first warnings to the status, and says how many warnings and partitions are missing from it.
 fn show_warnings(status: &mut MirrorStatus, warnings: Vec<String>, unread_partitions: usize) {
-    let hidden_warnings = warnings.len().saturating_sub(SHOWN_WARNINGS);
-    status.warnings.extend(warnings.into_iter().take(SHOWN_WARNINGS));
+    let hidden_warnings = warnings.len().saturating_sub(MAX_SHOWN_WARNINGS);
+    status.warnings.extend(warnings.into_iter().take(MAX_SHOWN_WARNINGS));
     if hidden_warnings > 0 {
         status.warnings.push(format!("{hidden_warnings} more warnings about the stop are not shown"));
     }
@@ -239,7 +240,11 @@ async fn search_offsets(
     stop: Stop,
 ) -> Result<CutSearch, Failure> {
     let (topic, index) = partition;
-    let connection = source.connection(metadata.leader(&topic, index).unwrap_or_default());
+    let Some(leader) = metadata.leader(&topic, index) else {
+        let what = format!("Metadata for {topic}-{index}");
+        return Err(SourceError::Refused { what, error: ResponseError::LeaderNotAvailable }.into());
+    };
+    let connection = source.connection(leader);
     let key = FetchKey { topic: StrBytes::from(topic), index };
 
     let mut search = CutSearch { position: offsets.start, ..CutSearch::default() };

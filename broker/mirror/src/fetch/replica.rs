@@ -1,6 +1,4 @@
 //! A mirrored partition that this broker leads, and why an attempt to fetch it has failed.
-//!
-//! The two logs have *diverged* if the source's was truncated or recreated, so that it no longer continues the local one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +35,8 @@ pub(super) struct Replica {
     pub(super) last_record: Option<CachedLastRecord>,
     /// `None` if the leader epoch of the last mirrored batch is not known.
     pub(super) last_epoch: Option<MirroredEpoch>,
-    /// How the two logs have diverged, if they have. The router then stops the topic with this reason.
-    pub(super) divergence: Option<String>,
+    /// If this is set, the router stops the topic.
+    pub(super) divergence_reason: Option<String>,
     pub(super) backoff: Backoff,
     /// When the current series of failures began.
     pub(super) failing_since: Option<Instant>,
@@ -85,7 +83,7 @@ pub(super) enum Failure {
     TooManyBrokers(usize),
     #[error("another topic of this mirror copies the same partition; fail one of them over")]
     Duplicate,
-    /// The logs have diverged. This is permanent, because copying more would mix two histories.
+    /// The source's log was truncated or recreated. This is permanent, because copying more would mix two histories.
     #[error("{0}")]
     Diverged(String),
 }
@@ -104,7 +102,7 @@ impl Replica {
             status,
             last_record: None,
             last_epoch: None,
-            divergence: None,
+            divergence_reason: None,
             backoff: Backoff::default(),
             failing_since: None,
             shorter_since: None,
@@ -113,7 +111,7 @@ impl Replica {
 
     /// Whether this broker is no longer to fetch the partition with this replica.
     pub(super) fn is_released(&self) -> bool {
-        self.status.lock().released
+        self.status.lock().should_stop_fetching
     }
 
     /// The partition as [`Source`](crate::source::Source) takes it.

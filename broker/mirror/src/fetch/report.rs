@@ -37,8 +37,8 @@ pub struct PartitionProgress {
     pub source_end: Option<Offset>,
     /// The time since the partition last had all records of its source, or since this broker began to lead it.
     pub lag_seconds: u64,
-    /// Whether the end of the local log was found to match the log of the source's present leader.
-    pub verified: bool,
+    #[serde(rename = "verified")]
+    pub end_matches_source: bool,
     /// Whether all records up to `stop_at_ms` are durable.
     pub reached_stop: bool,
     /// Offsets that the source deleted before they were copied, since this broker began to lead the partition.
@@ -71,7 +71,7 @@ pub(super) fn progress(
             end,
             source_end: status.source_end,
             lag_seconds: status.lag(now).as_secs(),
-            verified: status.verified,
+            end_matches_source: status.end_matches_source,
             reached_stop: status.stop_offset.is_some_and(|stop| end >= stop),
             lost_offsets: status.lost_offsets,
             error: status.error.clone(),

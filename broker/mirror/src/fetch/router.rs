@@ -21,7 +21,7 @@ use super::fetcher::{Fetcher, FetcherMessage};
 use super::limits::MIRROR_SOURCE_BROKERS;
 use super::replica::{Failure, Replica};
 use super::start::open_cursors;
-use crate::source::{Source, SourceError, SourceMetadata};
+use crate::source::{ServerAddress, Source, SourceError, SourceMetadata};
 
 /// Maximum number of partitions that begin together.
 /// The first ones are copied while the local logs of the others are still being read.
@@ -31,8 +31,7 @@ pub(super) struct Router {
     context: Arc<MirrorContext>,
     /// `None` until metadata is first needed.
     source: Option<Source>,
-    /// The inbox of each fetcher, by the address of its source broker.
-    fetchers: HashMap<String, UnboundedSender<FetcherMessage>>,
+    fetcher_inboxes: HashMap<ServerAddress, UnboundedSender<FetcherMessage>>,
     /// The fetchers, and the tasks that find the offsets at which their partitions continue.
     tasks: JoinSet<()>,
 }
@@ -70,7 +69,7 @@ async fn sleep_until_due(deadline: Option<Instant>) {
 
 impl Router {
     pub(super) fn new(context: Arc<MirrorContext>) -> Self {
-        Self { context, source: None, fetchers: HashMap::new(), tasks: JoinSet::new() }
+        Self { context, source: None, fetcher_inboxes: HashMap::new(), tasks: JoinSet::new() }
     }
 
     /// Runs until it is dropped, with all its tasks, or until one of them panics and its partitions are lost.
@@ -100,7 +99,7 @@ impl Router {
     /// Looks up the leaders of these partitions, and starts to fetch from them.
     async fn route(&mut self, mut replicas: Vec<Replica>) {
         replicas.retain(|replica| !replica.is_released());
-        let diverged_replicas = replicas.extract_if(.., |replica| replica.divergence.is_some()).collect();
+        let diverged_replicas = replicas.extract_if(.., |replica| replica.divergence_reason.is_some()).collect();
         self.stop_topics(diverged_replicas).await;
         if replicas.is_empty() {
             return;
@@ -115,7 +114,7 @@ impl Router {
 
     /// Spawns a task for each leader, which hands its partitions to its fetcher. Partitions that fail return to the inbox.
     fn start_at_leaders(&mut self, replicas: Vec<Replica>, source: Source, metadata: Arc<SourceMetadata>) {
-        let mut by_leader: HashMap<&str, Vec<Replica>> = HashMap::new();
+        let mut by_leader: HashMap<&ServerAddress, Vec<Replica>> = HashMap::new();
         for replica in replicas {
             match leader_of(&metadata, &replica) {
                 Ok(server) => by_leader.entry(server).or_default().push(replica),
@@ -147,8 +146,10 @@ impl Router {
     /// Stops the topics of diverged partitions.
     /// The partitions are retried until this cluster's metadata shows their topic as stopped, so a failed attempt is repeated.
     async fn stop_topics(&self, replicas: Vec<Replica>) {
-        let reasons: HashMap<_, _> =
-            replicas.iter().filter_map(|replica| Some((replica.topic.id, replica.divergence.clone()?))).collect();
+        let reasons: HashMap<_, _> = replicas
+            .iter()
+            .filter_map(|replica| Some((replica.topic.id, replica.divergence_reason.clone()?)))
+            .collect();
         for (topic, reason) in reasons {
             if let Err(error) = (self.context.broker.stop_topic)(topic, reason).await {
                 tracing::debug!(mirror = self.context.mirror.name, %topic, %error, "topic not stopped: it is retried");
@@ -168,7 +169,7 @@ impl Router {
 
         // An error is ignored here, because the fetchers report a source that cannot be reached.
         let Ok((_, metadata)) = self.metadata(topics).await else { return };
-        for fetcher in self.fetchers.values() {
+        for fetcher in self.fetcher_inboxes.values() {
             let _ = fetcher.send(FetcherMessage::Metadata(Arc::clone(&metadata)));
         }
     }
@@ -192,29 +193,29 @@ impl Router {
         let metadata = source.metadata(Some(&topics)).await?;
 
         // A fetcher whose inbox loses its last sender ends, and hands back its partitions.
-        self.fetchers.retain(|server, _| metadata.brokers.values().any(|listed| listed == server));
-        self.context.usage.budget.set_source_brokers(self.fetchers.len());
+        self.fetcher_inboxes.retain(|server, _| metadata.brokers.values().any(|listed| listed == server));
+        self.context.usage.budget.set_source_brokers(self.fetcher_inboxes.len());
         Ok((source, Arc::new(metadata)))
     }
 
     /// The inbox of a source broker's fetcher, which is started if necessary. `None` if there are too many fetchers.
-    fn fetcher(&mut self, source: &Source, server: &str) -> Option<UnboundedSender<FetcherMessage>> {
-        if let Some(sender) = self.fetchers.get(server) {
+    fn fetcher(&mut self, source: &Source, server: &ServerAddress) -> Option<UnboundedSender<FetcherMessage>> {
+        if let Some(sender) = self.fetcher_inboxes.get(server) {
             return Some(sender.clone());
         }
-        if self.fetchers.len() >= MIRROR_SOURCE_BROKERS {
+        if self.fetcher_inboxes.len() >= MIRROR_SOURCE_BROKERS {
             return None;
         }
 
         let (sender, inbox) = unbounded_channel();
         self.tasks.spawn(Fetcher::new(Arc::clone(&self.context), source.clone(), server).run(inbox));
-        self.fetchers.insert(server.to_owned(), sender.clone());
-        self.context.usage.budget.set_source_brokers(self.fetchers.len());
+        self.fetcher_inboxes.insert(server.clone(), sender.clone());
+        self.context.usage.budget.set_source_brokers(self.fetcher_inboxes.len());
         Some(sender)
     }
 }
 
-pub(super) fn leader_of<'a>(metadata: &'a SourceMetadata, replica: &Replica) -> Result<&'a str, Failure> {
+pub(super) fn leader_of<'a>(metadata: &'a SourceMetadata, replica: &Replica) -> Result<&'a ServerAddress, Failure> {
     let topic = metadata.topics.get(replica.key.topic.as_str());
     let topic = topic.ok_or_else(|| replica.refused(ResponseError::UnknownTopicOrPartition))?;
     if let Some(error) = topic.error {

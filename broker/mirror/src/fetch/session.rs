@@ -49,12 +49,11 @@ pub(super) struct FetchSession {
     /// Whether this session names topics by their ids. That is decided with its first request.
     by_topic_id: bool,
     positions: BTreeMap<FetchKey, FetchPosition>,
-    /// Topic names by id, for responses that have only the ids.
-    names: HashMap<Uuid, StrBytes>,
-    /// The partitions that were added or have advanced since the last request.
-    changed: BTreeSet<FetchKey>,
-    /// The partitions that were removed since the last request, with their topic ids.
-    forgotten: BTreeMap<FetchKey, Option<Uuid>>,
+    /// Responses may have only the ids.
+    topic_names_by_id: HashMap<Uuid, StrBytes>,
+    changed_since_request: BTreeSet<FetchKey>,
+    /// The values are the topic ids.
+    removed_since_request: BTreeMap<FetchKey, Option<Uuid>>,
     /// The partition that got records last. A request with all partitions begins after it, so that none starves at a source
     /// without sessions.
     last_served: Option<FetchKey>,
@@ -64,26 +63,26 @@ impl FetchSession {
     pub(super) fn add(&mut self, key: FetchKey, position: FetchPosition) {
         // A partition that was just removed is still in the source's session. The source would not report its unchanged
         // high watermark again, so a new session is needed.
-        let was_just_removed = self.forgotten.contains_key(&key);
+        let was_just_removed = self.removed_since_request.contains_key(&key);
         let lacks_topic_id = self.by_topic_id && position.topic_id.is_none();
         if was_just_removed || lacks_topic_id {
             self.restart();
         }
 
         if let Some(id) = position.topic_id {
-            self.names.insert(id, key.topic.clone());
+            self.topic_names_by_id.insert(id, key.topic.clone());
         }
-        self.changed.insert(key.clone());
+        self.changed_since_request.insert(key.clone());
         self.positions.insert(key, position);
     }
 
     pub(super) fn remove(&mut self, key: &FetchKey) {
-        self.changed.remove(key);
+        self.changed_since_request.remove(key);
         if let Some((key, position)) = self.positions.remove_entry(key) {
-            self.forgotten.insert(key, position.topic_id);
+            self.removed_since_request.insert(key, position.topic_id);
         }
         if self.positions.is_empty() {
-            self.names.clear();
+            self.topic_names_by_id.clear();
             self.restart();
         }
     }
@@ -94,7 +93,7 @@ impl FetchSession {
             && position.offset != offset
         {
             position.offset = offset;
-            self.changed.insert(key.clone());
+            self.changed_since_request.insert(key.clone());
             self.last_served = Some(key.clone());
         }
     }
@@ -106,22 +105,22 @@ impl FetchSession {
     /// Makes the next request end this session and begin another one.
     fn restart(&mut self) {
         self.epoch = FIRST_EPOCH;
-        self.forgotten.clear();
+        self.removed_since_request.clear();
     }
 
     /// The next request. The caller has to pass the response to [`Self::accept`], or else remove all partitions, which restarts
     /// the session.
     pub(super) fn request(&mut self, max_bytes: usize, supports_topic_ids: bool) -> FetchRequest {
-        let changed = std::mem::take(&mut self.changed);
-        let forgotten = std::mem::take(&mut self.forgotten);
+        let changed_since_request = std::mem::take(&mut self.changed_since_request);
+        let removed_since_request = std::mem::take(&mut self.removed_since_request);
 
         let request = if self.is_beginning() {
             self.by_topic_id =
                 supports_topic_ids && self.positions.values().all(|position| position.topic_id.is_some());
             self.full_request(max_bytes)
         } else {
-            let positions = changed.iter().filter_map(|key| self.positions.get_key_value(key));
-            fetch_request(positions, max_bytes).with_forgotten_topics_data(forgotten_topics(forgotten))
+            let positions = changed_since_request.iter().filter_map(|key| self.positions.get_key_value(key));
+            fetch_request(positions, max_bytes).with_forgotten_topics_data(forgotten_topics(removed_since_request))
         };
         request.with_session_id(self.id).with_session_epoch(self.epoch)
     }
@@ -153,7 +152,11 @@ impl FetchSession {
 
     /// The name of a topic in the response to the last request.
     pub(super) fn topic_name(&self, topic: &FetchableTopicResponse) -> Option<StrBytes> {
-        if self.by_topic_id { self.names.get(&topic.topic_id).cloned() } else { Some(topic.topic.0.clone()) }
+        if self.by_topic_id {
+            self.topic_names_by_id.get(&topic.topic_id).cloned()
+        } else {
+            Some(topic.topic.0.clone())
+        }
     }
 
     /// A request for the next batch of one partition, outside of the session.

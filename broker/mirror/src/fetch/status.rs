@@ -2,7 +2,7 @@
 //!
 //! A partition has *caught up* when it has all records that the source had at some time. Its *lag* is how long ago that time is:
 //!
-//! - An idle partition is left out of fetch responses. So each response of its source broker (a *contact*) shows that it is still
+//! - An idle partition is left out of fetch responses. So each response of its source broker shows that it is still
 //!   caught up.
 //! - A busy partition may never reach the source's present end offset. So one end offset is remembered with its time, and the lag
 //!   counts from that time once the partition has reached that offset.
@@ -11,11 +11,11 @@
 //!
 //! | time | position | source's end | `earlier_end` afterwards | caught up           | lag  |
 //! | ---- | -------- | ------------ | ------------------------ | ------------------- | ---- |
-//! | 0 s  | 100      | 100          |                          | at the last contact | 0    |
+//! | 0 s  | 100      | 100          |                          | at last response    | 0    |
 //! | 10 s | 150      | 200          | 200, seen at 10 s        | at 0 s              | 10 s |
 //! | 20 s | 180      | 300          | 200, seen at 10 s        | at 0 s              | 20 s |
 //! | 30 s | 250      | 400          | 400, seen at 30 s        | at 10 s             | 20 s |
-//! | 40 s | 400      | 400          |                          | at the last contact | 0    |
+//! | 40 s | 400      | 400          |                          | at last response    | 0    |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,10 +27,10 @@ use tokio::time::Instant;
 use super::limits::MIRROR_FETCH_WAIT;
 
 /// A source without new records holds each fetch for [`MIRROR_FETCH_WAIT`], so a silence shorter than this is no lag.
-const CONTACT_TOLERANCE: Duration = MIRROR_FETCH_WAIT.saturating_mul(2);
+const SILENCE_TOLERANCE: Duration = MIRROR_FETCH_WAIT.saturating_mul(2);
 
-/// When a source broker last answered a fetch. Its idle partitions share this, so that a fetch does not visit them.
-pub(super) type Contact = Arc<Mutex<Instant>>;
+/// The idle partitions of a source broker share this, so that a fetch does not visit them.
+pub(super) type LastResponseTime = Arc<Mutex<Instant>>;
 
 /// When the partition last had all records of its source.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ enum CaughtUp {
     /// At this fixed time, so the lag is growing.
     At(Instant),
     /// At the source broker's latest response, so each response resets the lag.
-    AtLastContact(Contact),
+    AtLastResponse(LastResponseTime),
 }
 
 /// An end offset of the source, and when it was reported.
@@ -56,16 +56,14 @@ pub(super) struct PartitionStatus {
     pub(super) source_start: Offset,
     /// The copied offsets of groups do not need the records below this offset. The controller sets it.
     pub(super) trim_limit: Offset,
-    /// Whether the end of the local log was found to match the log of the source's present leader.
-    pub(super) verified: bool,
+    pub(super) end_matches_source: bool,
     /// Where the mirror's stop ends the partition, once it is reached.
     pub(super) stop_offset: Option<Offset>,
     /// The number of offsets that the source deleted before they were copied.
     pub(super) lost_offsets: u64,
     /// Why the last attempt to fetch has failed.
     pub(super) error: Option<String>,
-    /// Tells the task that holds this status to stop fetching the partition.
-    pub(super) released: bool,
+    pub(super) should_stop_fetching: bool,
     /// Whether the lag counts from a time at which the partition had all records, and not from when this broker began to lead it.
     pub(super) has_caught_up: bool,
     caught_up: CaughtUp,
@@ -80,11 +78,11 @@ impl PartitionStatus {
             source_end: None,
             source_start: 0,
             trim_limit: 0,
-            verified: false,
+            end_matches_source: false,
             stop_offset: None,
             lost_offsets: 0,
             error: None,
-            released: true,
+            should_stop_fetching: true,
             has_caught_up: false,
             caught_up: CaughtUp::At(now),
             earlier_end: None,
@@ -93,21 +91,27 @@ impl PartitionStatus {
 
     /// A status for fetching the partition again, which keeps the lag so far.
     pub(super) fn resumed(&self) -> Self {
-        Self { verified: false, stop_offset: None, error: None, released: false, ..self.clone() }
+        Self { end_matches_source: false, stop_offset: None, error: None, should_stop_fetching: false, ..self.clone() }
     }
 
     /// Notes a response, after which the partition has everything below `position`.
-    pub(super) fn observe(&mut self, position: Offset, source_end: Offset, contact: &Contact, now: Instant) {
+    pub(super) fn observe(
+        &mut self,
+        position: Offset,
+        source_end: Offset,
+        last_response: &LastResponseTime,
+        now: Instant,
+    ) {
         self.source_end = Some(source_end);
         if position >= source_end {
-            self.caught_up = CaughtUp::AtLastContact(Arc::clone(contact));
+            self.caught_up = CaughtUp::AtLastResponse(Arc::clone(last_response));
             self.earlier_end = None;
             self.has_caught_up = true;
             return;
         }
 
         // The partition is behind, so further responses no longer show that it is caught up.
-        self.lose_contact();
+        self.start_lagging();
 
         let latest_end = SeenEnd { offset: source_end, seen_at: now };
         match self.earlier_end {
@@ -124,16 +128,16 @@ impl PartitionStatus {
 
     /// Notes a failed attempt to fetch. The next one has to compare the logs and find the stop again.
     pub(super) fn note_failure(&mut self, error: String) {
-        self.lose_contact();
-        self.verified = false;
+        self.start_lagging();
+        self.end_matches_source = false;
         self.stop_offset = None;
         self.error = Some(error);
     }
 
     /// Stops counting the source broker's responses as proof that the partition is caught up, so that its lag begins to grow.
-    pub(super) fn lose_contact(&mut self) {
-        if let CaughtUp::AtLastContact(contact) = &self.caught_up {
-            let at = *contact.lock();
+    pub(super) fn start_lagging(&mut self) {
+        if let CaughtUp::AtLastResponse(last_response) = &self.caught_up {
+            let at = *last_response.lock();
             self.caught_up = CaughtUp::At(at);
         }
     }
@@ -146,9 +150,9 @@ impl PartitionStatus {
 
         match &self.caught_up {
             CaughtUp::At(at) => now.saturating_duration_since(*at),
-            CaughtUp::AtLastContact(contact) => {
-                let silence = now.saturating_duration_since(*contact.lock());
-                if silence < CONTACT_TOLERANCE { Duration::ZERO } else { silence }
+            CaughtUp::AtLastResponse(last_response) => {
+                let silence = now.saturating_duration_since(*last_response.lock());
+                if silence < SILENCE_TOLERANCE { Duration::ZERO } else { silence }
             }
         }
     }
@@ -162,21 +166,21 @@ mod tests {
     fn lag_is_the_time_since_the_partition_had_everything() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let contact = Arc::new(Mutex::new(start));
+        let last_response = Arc::new(Mutex::new(start));
         let mut status = PartitionStatus::new(start);
         // A busy partition is always behind, by the time that it takes to reach an earlier end.
         for (seconds, position, source_end, lag) in
             [(10, 5, 50, 10), (20, 40, 60, 20), (30, 55, 70, 20), (31, 70, 80, 1)]
         {
-            status.observe(position, source_end, &contact, at(seconds));
+            status.observe(position, source_end, &last_response, at(seconds));
             assert_eq!(status.lag(at(seconds)).as_secs(), lag, "after {seconds} s");
         }
-        status.observe(80, 80, &contact, at(32));
-        *contact.lock() = at(100);
+        status.observe(80, 80, &last_response, at(32));
+        *last_response.lock() = at(100);
         assert_eq!(status.lag(at(102)), Duration::ZERO, "an idle partition follows its broker's responses");
         assert_eq!(status.lag(at(160)).as_secs(), 60, "a silent source");
-        status.lose_contact();
-        *contact.lock() = at(200);
+        status.start_lagging();
+        *last_response.lock() = at(200);
         assert_eq!(status.lag(at(200)).as_secs(), 100, "responses for other partitions do not count");
     }
 }

@@ -1,5 +1,4 @@
-//! A *stop* is the point in time up to which a mirror copies. This module finds the offset at which it ends a partition, and the
-//! transactions that it leaves out.
+//! Finds the offset at which a [`Stop`] ends a partition, and the transactions that it leaves out.
 //!
 //! A transaction is *in time* if its commit marker is not later than the stop, regardless of its records' timestamps. So the fetch
 //! of a partition looks ahead for the marker before it copies a transaction's batch.
@@ -12,7 +11,7 @@
 //! | 11     | producer B's transaction       | 11:58     | left out: its marker at 14 is too late |
 //! | 12     | A's commit marker              | 11:59     | A's `last_in_time` becomes 12          |
 //! | 13     | a record without a transaction | 11:59     | copied                                 |
-//! | 14     | B's commit marker              | 12:01     | B `has_later`, and the copy ends here  |
+//! | 14     | B's commit marker              | 12:01     | the copy ends here                     |
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -23,6 +22,7 @@ use lockgate_log::store::Offset;
 
 use super::batches::{BatchKind, SourceBatch};
 
+/// The point in time up to which a mirror copies.
 #[derive(Clone, Copy)]
 pub(super) struct Stop {
     pub(super) at_ms: i64,
@@ -117,8 +117,7 @@ pub(super) struct Markers {
 struct ProducerMarkers {
     /// The offset of the producer's last marker up to the stop.
     last_in_time: Option<Offset>,
-    /// Whether the producer has a marker after the stop.
-    has_later: bool,
+    has_marker_after_stop: bool,
 }
 
 impl Markers {
@@ -131,13 +130,13 @@ impl Markers {
 
         let markers = self.producers.entry(batch.header.producer_id).or_default();
         // After a producer's first marker beyond the stop, none of its markers counts as in time, even with an earlier timestamp.
-        if markers.has_later {
+        if markers.has_marker_after_stop {
             return;
         }
 
         let offset = batch.header.base_offset;
         if batch.header.max_timestamp > stop.at_ms {
-            markers.has_later = true;
+            markers.has_marker_after_stop = true;
         } else if markers.last_in_time.is_none_or(|last_offset| last_offset < offset) {
             markers.last_in_time = Some(offset);
         }
@@ -149,7 +148,7 @@ impl Markers {
             if markers.last_in_time.is_some_and(|marker_offset| marker_offset > batch.base_offset) {
                 return InTime::Yes;
             }
-            if markers.has_later {
+            if markers.has_marker_after_stop {
                 return InTime::No;
             }
         }

@@ -1,4 +1,4 @@
-//! Copies ACLs, quotas and users, which this file calls *items*, from the source.
+//! Copies [`AccessItem`]s from the source: ACLs, quotas and users.
 //!
 //! The catalog's `copied_access` lists the copied items with the ids of their source clusters. A mirror changes no existing item
 //! that is not from its source.
@@ -15,7 +15,7 @@ use lockgate_services::Services;
 use lockgate_services::mirrors::access::{check_limits, checked_acl, checked_quota, checked_user};
 use lockgate_services::mirrors::mirror_session;
 
-use super::limits::{ACCESS_AT_ONCE, NAMED_ITEMS};
+use super::limits::{ACCESS_ENTRIES_PER_CHANGE, MAX_NAMES_PER_WARNING};
 use super::{FollowError, Mode};
 use crate::source::{Source, SourceError, SourceUsers, printable};
 
@@ -25,16 +25,15 @@ pub(crate) struct AccessFollower {
     users: SourceUsers,
 }
 
-/// The source's items. The flags say which kinds of items could be read: only those kinds are changed here.
+/// The source's items. Only the kinds that could be read are changed here.
 #[derive(Default)]
 struct SourceAccess {
     /// Each item, with the catalog records that create it.
     items: BTreeMap<AccessItem, Vec<CatalogRecord>>,
-    has_acls: bool,
-    has_quotas: bool,
-    has_users: bool,
-    /// Why single items are left out.
-    invalid: Vec<String>,
+    has_read_acls: bool,
+    has_read_quotas: bool,
+    has_read_users: bool,
+    invalid_item_reasons: Vec<String>,
 }
 
 enum ApplyOutcome {
@@ -83,19 +82,19 @@ impl AccessFollower {
 
         if spec.acls || spec.cluster_acls {
             match access.read_acls(mirror, source).await {
-                Ok(()) => access.has_acls = true,
+                Ok(()) => access.has_read_acls = true,
                 Err(error) => report_read_error("ACLs", error, &mut findings)?,
             }
         }
         if spec.quotas {
             match access.read_quotas(source).await {
-                Ok(()) => access.has_quotas = true,
+                Ok(()) => access.has_read_quotas = true,
                 Err(error) => report_read_error("quotas", error, &mut findings)?,
             }
         }
         if spec.users {
             match self.read_users(services, source, &mut access).await {
-                Ok(()) => access.has_users = true,
+                Ok(()) => access.has_read_users = true,
                 Err(error) => report_read_error("users", error, &mut findings)?,
             }
         }
@@ -109,7 +108,7 @@ impl AccessFollower {
 
         let image = services.cluster.catalog.image();
         let conflicting_items = access.conflicting_items(&image, mirror);
-        warn_of(&access.invalid, "not copied", &mut findings);
+        warn_of(&access.invalid_item_reasons, "not copied", &mut findings);
         warn_of(&conflicting_items, "different here, and not from this mirror", &mut findings);
         Ok(findings)
     }
@@ -135,7 +134,7 @@ impl AccessFollower {
                 Ok(records) => {
                     access.items.insert(AccessItem::User(name.clone()), records);
                 }
-                Err(reason) => access.invalid.push(format!("user {name} ({reason})")),
+                Err(reason) => access.invalid_item_reasons.push(format!("user {name} ({reason})")),
             }
         }
         Ok(())
@@ -158,7 +157,7 @@ fn warn_of(items: &[String], text: &str, findings: &mut Findings) {
     if items.is_empty() {
         return;
     }
-    let names = items.iter().take(NAMED_ITEMS).map(|item| printable(item)).collect::<Vec<_>>().join("; ");
+    let names = items.iter().take(MAX_NAMES_PER_WARNING).map(|item| printable(item)).collect::<Vec<_>>().join("; ");
     let count = items.len();
     findings.warnings.push(format!("{count} ACLs, quotas or users are {text}: {names}"));
 }
@@ -194,7 +193,7 @@ impl SourceAccess {
             match checked_acl(acl) {
                 Ok(binding) => items.push((AccessItem::Acl(binding.clone()), vec![CatalogRecord::Acl(binding)])),
                 Err(reason) if acl.permission_type == Permission::Allow.code() => {
-                    self.invalid.push(format!("{name} ({reason})"));
+                    self.invalid_item_reasons.push(format!("{name} ({reason})"));
                 }
                 Err(reason) => {
                     let text =
@@ -214,7 +213,7 @@ impl SourceAccess {
                 Ok((entity, records)) => {
                     self.items.insert(AccessItem::Quota(entity), records);
                 }
-                Err(reason) => self.invalid.push(format!("a quota ({reason})")),
+                Err(reason) => self.invalid_item_reasons.push(format!("a quota ({reason})")),
             }
         }
         Ok(())
@@ -223,9 +222,11 @@ impl SourceAccess {
     /// Whether items of this kind were read from the source. Only then does the item's absence mean that it was removed there.
     fn is_followed(&self, mirror: &Mirror, item: &AccessItem) -> bool {
         match item {
-            AccessItem::Acl(acl) => self.has_acls && selects_acl(mirror, acl.resource_type == ResourceType::Cluster),
-            AccessItem::Quota(_) => self.has_quotas,
-            AccessItem::User(_) => self.has_users,
+            AccessItem::Acl(acl) => {
+                self.has_read_acls && selects_acl(mirror, acl.resource_type == ResourceType::Cluster)
+            }
+            AccessItem::Quota(_) => self.has_read_quotas,
+            AccessItem::User(_) => self.has_read_users,
         }
     }
 
@@ -248,7 +249,7 @@ impl SourceAccess {
 
         // The changes that may allow more come last.
         changes.sort_by_key(AccessChange::may_allow_more);
-        changes.into_iter().take(ACCESS_AT_ONCE).map(|change| change.item.clone()).collect()
+        changes.into_iter().take(ACCESS_ENTRIES_PER_CHANGE).map(|change| change.item.clone()).collect()
     }
 
     /// The records that remove these items, and add them again if the source has them.

@@ -44,19 +44,25 @@ enum ConfigAction {
     SetAndWarn { value: String, warning: String },
 }
 
+#[derive(Debug, PartialEq)]
+pub(super) struct FollowedConfigs {
+    pub(super) configs: Configs,
+    pub(super) warnings: Vec<String>,
+}
+
 pub(super) struct ConfigRules<'a> {
     pub(super) spec: &'a MirrorSpec,
     pub(super) defaults: TopicDefaults<'a>,
 }
 
 impl ConfigRules<'_> {
-    /// The configs that the local topic `name` should have, and warnings. `current_configs` is `None` for a new topic.
+    /// The configs that the local topic `name` should have. `current_configs` is `None` for a new topic.
     pub(super) fn follow(
         &self,
         name: &str,
         current_configs: Option<&Configs>,
         source: &SourceConfigs,
-    ) -> (Configs, Vec<String>) {
+    ) -> FollowedConfigs {
         let mut configs = current_configs.cloned().unwrap_or_default();
         let mut warnings = Vec::new();
         let overrides = overrides(self.spec, name);
@@ -83,7 +89,7 @@ impl ConfigRules<'_> {
         }
 
         configs.extend(overrides);
-        (configs, warnings)
+        FollowedConfigs { configs, warnings }
     }
 
     fn action(
@@ -109,29 +115,14 @@ impl ConfigRules<'_> {
             }
         };
 
-        // An existing topic never keeps less than before, unless the mirror is set to follow that.
         if let Some(configs) = current_configs
             && affects_retention
             && !self.spec.follow_retention
         {
             let here = configs.get(config.name).map_or(default, String::as_str);
             let there = new_value.as_deref().unwrap_or(default);
-            if here == there {
-                return ConfigAction::Keep;
-            }
-
-            let safe_value = keeping_more(config.name, here, there);
-            if safe_value != there {
-                let warning = format!(
-                    "topic '{name}': {} is '{safe_value}' here and '{there}' at the source; to change it, alter \
-                     the mirror with --follow-retention or --config, in Terraform follow_retention or topic_configs",
-                    config.name
-                );
-                return if safe_value == here {
-                    ConfigAction::KeepAndWarn(warning)
-                } else {
-                    ConfigAction::SetAndWarn { value: safe_value, warning }
-                };
+            if let Some(action) = guard_retention(name, config.name, here, there) {
+                return action;
             }
         }
 
@@ -139,6 +130,27 @@ impl ConfigRules<'_> {
             Some(value) => ConfigAction::Set(value),
             None => ConfigAction::UseDefault,
         }
+    }
+}
+
+/// Makes sure that an existing topic never keeps less than before. Returns `None` if the source's value keeps more.
+fn guard_retention(topic: &str, config: &str, here: &str, there: &str) -> Option<ConfigAction> {
+    if here == there {
+        return Some(ConfigAction::Keep);
+    }
+    let safe_value = keeping_more(config, here, there);
+    if safe_value == there {
+        return None;
+    }
+
+    let warning = format!(
+        "topic '{topic}': {config} is '{safe_value}' here and '{there}' at the source; to change it, alter the mirror \
+         with --follow-retention or --config, in Terraform follow_retention or topic_configs"
+    );
+    if safe_value == here {
+        Some(ConfigAction::KeepAndWarn(warning))
+    } else {
+        Some(ConfigAction::SetAndWarn { value: safe_value, warning })
     }
 }
 
@@ -208,12 +220,7 @@ mod tests {
         entries(own, true).chain(entries(defaults, false)).collect()
     }
 
-    fn follow(
-        spec: &MirrorSpec,
-        name: &str,
-        current: Option<&Configs>,
-        source: &SourceConfigs,
-    ) -> (Configs, Vec<String>) {
+    fn follow(spec: &MirrorSpec, name: &str, current: Option<&Configs>, source: &SourceConfigs) -> FollowedConfigs {
         let none = Configs::new();
         ConfigRules { spec, defaults: TopicDefaults { file: &none, dynamic: &none } }.follow(name, current, source)
     }
@@ -230,7 +237,7 @@ mod tests {
                 ("flush.ms", "1"),
             ],
         );
-        let (found, warnings) = follow(&MirrorSpec::default(), "t", None, &source);
+        let FollowedConfigs { configs: found, warnings } = follow(&MirrorSpec::default(), "t", None, &source);
         let expected = [
             ("cleanup.policy", "delete"),
             ("retention.ms", "-1"),
@@ -258,7 +265,7 @@ mod tests {
             ("cleanup.policy", "compact", "delete", ""),
         ] {
             let current = configs(&[(config, here)]);
-            let (found, warnings) =
+            let FollowedConfigs { configs: found, warnings } =
                 follow(&MirrorSpec::default(), "t", Some(&current), &source(&[(config, there)], &[]));
             assert_eq!(found, configs(&[(config, expected)]), "from {here} to {there}");
             assert_eq!(warnings.is_empty(), expected == there, "{warnings:?}");
@@ -269,14 +276,17 @@ mod tests {
     fn changes_that_keep_less_are_followed_only_by_choice() {
         let current = configs(&[("cleanup.policy", "compact"), ("retention.ms", "-1"), ("segment.ms", "5")]);
         let source = source(&[("cleanup.policy", "compact,delete"), ("retention.ms", "1"), ("flush.ms", "7")], &[]);
-        let (kept, warnings) = follow(&MirrorSpec::default(), "t", Some(&current), &source);
+        let FollowedConfigs { configs: kept, warnings } = follow(&MirrorSpec::default(), "t", Some(&current), &source);
         assert_eq!(kept, configs(&[("cleanup.policy", "compact"), ("retention.ms", "-1"), ("flush.ms", "7")]));
         assert!(warnings[1].contains("retention.ms is '-1' here and '1' at the source"), "{warnings:?}");
 
         let spec = MirrorSpec { follow_retention: true, ..MirrorSpec::default() };
         let followed = configs(&[("cleanup.policy", "compact,delete"), ("retention.ms", "1"), ("flush.ms", "7")]);
-        assert_eq!(follow(&spec, "t", Some(&current), &source), (followed, Vec::new()));
-        let (unknown, _) = follow(&spec, "t", Some(&current), &SourceConfigs::new());
+        assert_eq!(
+            follow(&spec, "t", Some(&current), &source),
+            FollowedConfigs { configs: followed, warnings: Vec::new() }
+        );
+        let FollowedConfigs { configs: unknown, .. } = follow(&spec, "t", Some(&current), &SourceConfigs::new());
         assert_eq!(unknown, configs(&[("cleanup.policy", "compact"), ("retention.ms", "-1")]));
     }
 
@@ -285,7 +295,7 @@ mod tests {
         let spec = MirrorSpec { topic_configs: configs(&[("retention.ms", " 9 ")]), ..MirrorSpec::default() };
         let source = source(&[("cleanup.policy", "delete"), ("retention.ms", "1")], &[]);
         let expected = configs(&[("cleanup.policy", "delete"), ("retention.ms", "9")]);
-        assert_eq!(follow(&spec, "t", None, &source), (expected, Vec::new()));
-        assert_eq!(follow(&spec, "_schemas", None, &source).0["cleanup.policy"], "compact");
+        assert_eq!(follow(&spec, "t", None, &source), FollowedConfigs { configs: expected, warnings: Vec::new() });
+        assert_eq!(follow(&spec, "_schemas", None, &source).configs["cleanup.policy"], "compact");
     }
 }

@@ -159,14 +159,14 @@ pub(super) struct Discovery<'a> {
     source: &'a Source,
     is_dry_run: bool,
     pub(super) warnings: Vec<String>,
-    /// Why the first postponed topic was postponed. A promotion waits while there is one.
-    pub(super) postponed: Option<String>,
+    /// A promotion waits while there is one.
+    pub(super) first_postponement_reason: Option<String>,
 }
 
 impl<'a> Discovery<'a> {
     pub(super) fn new(services: &'a Services, mirror: &'a Mirror, source: &'a Source, mode: Mode) -> Self {
         let is_dry_run = mode == Mode::DryRun;
-        Self { services, mirror, source, is_dry_run, warnings: Vec::new(), postponed: None }
+        Self { services, mirror, source, is_dry_run, warnings: Vec::new(), first_postponement_reason: None }
     }
 
     /// Returns a status for each new topic, also for those that are skipped.
@@ -419,7 +419,7 @@ impl<'a> Discovery<'a> {
         let image = self.services.cluster.catalog.image();
         let rules = ConfigRules { spec: &self.mirror.spec, defaults: self.services.topic_defaults(&image) };
         let current_configs = None;
-        let (configs, _warnings) = rules.follow(&status.name, current_configs, &source_configs);
+        let configs = rules.follow(&status.name, current_configs, &source_configs).configs;
         if !configs.contains_key(CLEANUP_POLICY) {
             return Err(format!(
                 "cannot read its configs: {problem}; allow DescribeConfigs at the source, or set {CLEANUP_POLICY} and \
@@ -436,7 +436,8 @@ impl<'a> Discovery<'a> {
 
     /// Returns the status as skipped, and remembers the reason if this is the first postponed topic.
     fn postpone(&mut self, status: MirrorTopicStatus, reason: String) -> MirrorTopicStatus {
-        self.postponed.get_or_insert_with(|| format!("topic '{}' is not mirrored yet: {reason}", status.source_name));
+        self.first_postponement_reason
+            .get_or_insert_with(|| format!("topic '{}' is not mirrored yet: {reason}", status.source_name));
         skipped(status, reason)
     }
 

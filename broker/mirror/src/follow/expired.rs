@@ -30,7 +30,7 @@ const CLOCK_MARGIN_MS: i64 = 10_000;
 pub(crate) struct ExpiryCheck {
     pub(crate) findings: Findings,
     /// Why a partition could not be compared this time, if there is one.
-    pub(crate) incomplete: Option<String>,
+    pub(crate) incomplete_reason: Option<String>,
 }
 
 /// A partition of a copy that no longer begins at offset 0.
@@ -77,7 +77,8 @@ pub(crate) async fn find_expired_records(
 
 impl ExpiryCheck {
     fn note_unchecked(&mut self, topic: &Topic, reason: impl std::fmt::Display) {
-        self.incomplete.get_or_insert_with(|| format!("the start of {} cannot be compared: {reason}", topic.name));
+        self.incomplete_reason
+            .get_or_insert_with(|| format!("the start of {} cannot be compared: {reason}", topic.name));
     }
 
     fn trimmed_partitions<'a>(

@@ -21,7 +21,5 @@ pub(super) const OFFSET_REQUEST_BYTES: usize = 512 << 10;
 pub(super) const MAX_WARNINGS: usize = 20;
 /// Groups whose stale offsets are removed at a time. Each takes two requests to the source.
 pub(super) const STALE_GROUPS_AT_ONCE: usize = 500;
-/// ACLs, quotas and users in one change of the catalog.
-pub(super) const ACCESS_AT_ONCE: usize = 2_000;
-/// ACLs, quotas and users that a warning names.
-pub(super) const NAMED_ITEMS: usize = 5;
+pub(super) const ACCESS_ENTRIES_PER_CHANGE: usize = 2_000;
+pub(super) const MAX_NAMES_PER_WARNING: usize = 5;

@@ -29,25 +29,23 @@ use uuid::Uuid;
 
 use super::limits::{GROUPS_AT_ONCE, MAX_GROUPS, OFFSET_BATCH_BYTES};
 use super::selection::{has_wildcard, matches_any};
-use super::store_offsets::{GroupOffsets, StoreOffsetsError, encoded_bytes, store_offsets};
+use super::store_offsets::{GroupOffsets, StoreOffsetsError, StoreOutcome, encoded_bytes, store_offsets};
 use super::topics::{recreation, source_name};
 use super::{FollowError, limit_warnings};
 use crate::control::{EndKind, local_ends};
 use crate::source::{GroupOffset, OffsetQuery, Source, SourceError, SourceMetadata, printable};
 
-/// Protocol types of groups that have no offsets: those of Kafka Connect and of the schema registry.
-const WITHOUT_OFFSETS: [&str; 2] = ["connect", "sr"];
-const SHARE: &str = "share";
+/// Kafka Connect and the schema registry use these.
+const PROTOCOL_TYPES_WITHOUT_OFFSETS: [&str; 2] = ["connect", "sr"];
+const SHARE_PROTOCOL_TYPE: &str = "share";
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OffsetsRound {
-    /// The number of groups whose offsets were copied. A group that has committed in this cluster is no longer copied.
-    pub(crate) groups: u64,
+    pub(crate) copied_group_count: u64,
     pub(crate) warnings: Vec<String>,
     /// The problems that a later round will not solve.
     pub(crate) findings: Findings,
-    /// The topics in which each group has offsets at the source.
-    pub(crate) seen: HashMap<String, BTreeSet<Uuid>>,
+    pub(crate) source_topics_by_group: HashMap<String, BTreeSet<Uuid>>,
     /// Whether a group that is still to be copied may have kept an older offset here.
     pub(crate) is_incomplete: bool,
 }
@@ -159,7 +157,7 @@ async fn run(
             }
             copy.add(group, offsets)?;
         }
-        let is_batch_full = copy.bytes >= OFFSET_BATCH_BYTES;
+        let is_batch_full = copy.estimated_batch_bytes >= OFFSET_BATCH_BYTES;
         if is_batch_full {
             copy.store().await?;
         }
@@ -223,11 +221,11 @@ pub(super) async fn selected_groups(patterns: &[String], source: &Source) -> Res
     if patterns.iter().any(|pattern| has_wildcard(pattern)) {
         let metadata = source.cluster_metadata().await?;
         for (group, protocol_type) in source.list_groups(&metadata).await? {
-            if WITHOUT_OFFSETS.contains(&protocol_type.as_str()) || group.is_empty() {
+            if PROTOCOL_TYPES_WITHOUT_OFFSETS.contains(&protocol_type.as_str()) || group.is_empty() {
                 continue;
             }
             if matches_any(patterns, &group) {
-                let kind = if protocol_type == SHARE { GroupKind::Share } else { GroupKind::Consumer };
+                let kind = if protocol_type == SHARE_PROTOCOL_TYPE { GroupKind::Share } else { GroupKind::Consumer };
                 groups.insert(group, kind);
             }
         }
@@ -280,11 +278,9 @@ struct OffsetCopy<'a> {
     topics: HashMap<String, Arc<Topic>>,
     /// Offsets that are read and not yet stored.
     batch: Vec<GroupOffsets>,
-    /// The estimated size of `batch`.
-    bytes: usize,
+    estimated_batch_bytes: usize,
     round: OffsetsRound,
-    /// The message of the round's first transient problem.
-    transient: Option<String>,
+    first_transient_problem: Option<String>,
 }
 
 impl<'a> OffsetCopy<'a> {
@@ -302,16 +298,16 @@ impl<'a> OffsetCopy<'a> {
             purpose,
             topics,
             batch: Vec::new(),
-            bytes: 0,
+            estimated_batch_bytes: 0,
             round: OffsetsRound::default(),
-            transient: None,
+            first_transient_problem: None,
         }
     }
 
     /// The last copy before a promotion fails if it has had a transient problem.
     fn into_result(self) -> Result<OffsetsRound, FollowError> {
         if self.purpose == Purpose::LastCopy
-            && let Some(problem) = self.transient
+            && let Some(problem) = self.first_transient_problem
         {
             return Err(FollowError::Incomplete(problem));
         }
@@ -335,8 +331,10 @@ impl<'a> OffsetCopy<'a> {
         let offsets: Vec<_> = source_offsets.into_iter().filter_map(|offset| self.local_offset(offset)).collect();
 
         if !offsets.is_empty() {
-            self.round.seen.insert(group.clone(), offsets.iter().map(|offset| offset.topic).collect());
-            self.bytes += offsets.iter().map(encoded_bytes).sum::<usize>();
+            self.round
+                .source_topics_by_group
+                .insert(group.clone(), offsets.iter().map(|offset| offset.topic).collect());
+            self.estimated_batch_bytes += offsets.iter().map(encoded_bytes).sum::<usize>();
             self.batch.push(GroupOffsets { group, offsets, is_share });
         }
         Ok(())
@@ -361,14 +359,14 @@ impl<'a> OffsetCopy<'a> {
         self.round.warnings.push(message.clone());
         if persistence == Persistence::Lasting {
             self.round.findings.problems.push(MirrorProblem::new(MirrorProblem::GROUP_OFFSETS, None, message));
-        } else if self.transient.is_none() {
-            self.transient = Some(message);
+        } else if self.first_transient_problem.is_none() {
+            self.first_transient_problem = Some(message);
         }
     }
 
     async fn store(&mut self) -> Result<(), SourceError> {
         let mut batch = std::mem::take(&mut self.batch);
-        self.bytes = 0;
+        self.estimated_batch_bytes = 0;
         if batch.is_empty() {
             return Ok(());
         }
@@ -376,11 +374,10 @@ impl<'a> OffsetCopy<'a> {
 
         let groups_with_originals = self.groups_with_originals(&batch);
         let only_compares = self.purpose == Purpose::Compare;
-        for (group, was_stored) in store_offsets(self.services, self.mirror.created_ms, only_compares, batch).await {
-            match was_stored {
-                Ok(true) => self.round.groups += 1,
-                // The group has been used in this cluster since the mirror was created, so its offsets are no longer copied.
-                Ok(false) => {}
+        for (group, result) in store_offsets(self.services, self.mirror.created_ms, only_compares, batch).await {
+            match result {
+                Ok(StoreOutcome::Accepted) => self.round.copied_group_count += 1,
+                Ok(StoreOutcome::KeepsOwnOffsets) => {}
                 Err(StoreOffsetsError::BehindSource) if groups_with_originals.contains(&group) => {}
                 // The group has its own offsets here, so it does not make the round incomplete.
                 Err(error @ StoreOffsetsError::BehindSource) => {

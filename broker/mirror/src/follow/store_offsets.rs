@@ -78,12 +78,30 @@ pub(crate) struct StoreOffsetsRequest {
     only_compares: bool,
 }
 
-/// The result for one group. `Ok(true)` means that its offsets were stored, or that a request which only compares found no problem.
-/// `Ok(false)` means that the group has committed in this cluster, and keeps its own offsets.
-type Stored = Result<bool, StoreOffsetsError>;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "bool", into = "bool")]
+pub(crate) enum StoreOutcome {
+    /// The offsets were stored, or a request that only compares has found no problem.
+    Accepted,
+    /// The group has committed in this cluster since the mirror was created.
+    KeepsOwnOffsets,
+}
 
+impl From<bool> for StoreOutcome {
+    fn from(is_accepted: bool) -> Self {
+        if is_accepted { Self::Accepted } else { Self::KeepsOwnOffsets }
+    }
+}
+
+impl From<StoreOutcome> for bool {
+    fn from(outcome: StoreOutcome) -> Self {
+        outcome == StoreOutcome::Accepted
+    }
+}
+
+type GroupResult = Result<StoreOutcome, StoreOffsetsError>;
 /// One result for each group of the request.
-pub(crate) type StoreOffsetsResponse = Vec<Stored>;
+pub(crate) type StoreOffsetsResponse = Vec<GroupResult>;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Destination {
@@ -101,7 +119,7 @@ pub(super) async fn store_offsets(
     mirror_created_ms: i64,
     only_compares: bool,
     groups: Vec<GroupOffsets>,
-) -> BTreeMap<String, Stored> {
+) -> BTreeMap<String, GroupResult> {
     let mut results = BTreeMap::new();
 
     let mut by_broker: BTreeMap<Destination, Vec<GroupOffsets>> = BTreeMap::new();
@@ -143,7 +161,7 @@ async fn send(
     mirror_created_ms: i64,
     only_compares: bool,
     groups: Vec<GroupOffsets>,
-) -> Vec<(String, Stored)> {
+) -> Vec<(String, GroupResult)> {
     let mut results = Vec::new();
     for groups in split(groups) {
         let names: Vec<_> = groups.iter().map(|group| group.group.clone()).collect();
@@ -201,14 +219,14 @@ async fn store_group(
     group_offsets: GroupOffsets,
     mirror_created_ms: i64,
     only_compares: bool,
-) -> Stored {
+) -> GroupResult {
     let GroupOffsets { group, offsets, is_share } = group_offsets;
     let group = Arc::from(group);
     if services.groups.is_behind_source(&group, mirror_created_ms, &offsets).map_err(refused)? {
         return Err(StoreOffsetsError::BehindSource);
     }
     if only_compares {
-        return Ok(true);
+        return Ok(StoreOutcome::Accepted);
     }
 
     let result = if is_share {
@@ -216,7 +234,7 @@ async fn store_group(
     } else {
         services.mirrored_offsets().store(&group, mirror_created_ms, offsets).await
     };
-    result.map_err(refused)
+    result.map(StoreOutcome::from).map_err(refused)
 }
 
 fn refused(code: ResponseError) -> StoreOffsetsError {
@@ -240,7 +258,7 @@ mod tests {
             (StoreOffsetsError::BehindSource, BEHIND_SOURCE),
             (StoreOffsetsError::Other("any other".to_owned()), "any other"),
         ] {
-            let json = serde_json::to_value(vec![Stored::Err(error.clone())]).expect("JSON");
+            let json = serde_json::to_value(vec![GroupResult::Err(error.clone())]).expect("JSON");
             assert_eq!(json, serde_json::json!([{"Err": text}]));
             let results: StoreOffsetsResponse = serde_json::from_value(json).expect("a response");
             assert_eq!(results, [Err(error)]);

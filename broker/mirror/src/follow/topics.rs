@@ -14,7 +14,7 @@ use lockgate_services::schemas::SCHEMAS_TOPIC;
 use uuid::Uuid;
 
 use super::adoption::{self, TopicChange};
-use super::configs::{ConfigRules, Configs, overrides};
+use super::configs::{ConfigRules, Configs, FollowedConfigs, overrides};
 use super::discovery::{Discovery, missing_topics, read_metadata, topic_findings};
 use super::limits::TOPICS_AT_ONCE;
 use super::partitions::add_partitions;
@@ -34,12 +34,10 @@ pub(crate) enum RoundKind {
 /// The state that one mirror keeps between its rounds. Losing it only delays their work.
 #[derive(Default)]
 pub(crate) struct Follower {
-    /// The last topic whose configs were compared.
-    compared: Option<TopicName>,
+    last_compared_topic: Option<TopicName>,
     /// The warnings from each topic's last comparison. Rounds that do not compare the topic repeat them.
     config_warnings: HashMap<Uuid, Vec<String>>,
-    /// Topics that had fewer partitions at the source in the last round.
-    shrunk: HashSet<Uuid>,
+    shrunk_in_last_round: HashSet<Uuid>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -111,7 +109,7 @@ impl Follower {
             let mut discovery = Discovery::new(services, mirror, source, Mode::Apply);
             let new_topics = discovery.run(&metadata).await?;
             if kind == RoundKind::Thorough
-                && let Some(reason) = discovery.postponed
+                && let Some(reason) = discovery.first_postponement_reason
             {
                 return Err(FollowError::Incomplete(reason));
             }
@@ -140,7 +138,7 @@ impl Follower {
         metadata: &SourceMetadata,
         warnings: &mut Vec<String>,
     ) -> Result<HashSet<Uuid>, FollowError> {
-        let shrunk_before = std::mem::take(&mut self.shrunk);
+        let shrunk_before = std::mem::take(&mut self.shrunk_in_last_round);
         let mut ids_at_source = HashSet::new();
         for topic in mirrored_topics(&services.cluster.catalog, mirror) {
             let name = source_name(&topic);
@@ -156,7 +154,7 @@ impl Follower {
             match recreation(&topic, source_topic) {
                 // The broker that answered may not know of added partitions yet, so this counts only in a second round.
                 Some(Recreation::FewerPartitions) if !shrunk_before.contains(&topic.id) => {
-                    self.shrunk.insert(topic.id);
+                    self.shrunk_in_last_round.insert(topic.id);
                 }
                 Some(evidence) => stop_topic(services, topic.id, stop_reason(name, evidence)).await?,
                 None => {
@@ -179,7 +177,7 @@ impl Follower {
     ) -> Result<(), FollowError> {
         let topics = mirrored_topics(&services.cluster.catalog, mirror);
         let due_topics = self.next_to_compare(&topics, ids_at_source, kind);
-        self.compared = due_topics.last().map(|topic| topic.name.clone());
+        self.last_compared_topic = due_topics.last().map(|topic| topic.name.clone());
         let mut comparison = Self::read_configs(services, mirror, source, &due_topics).await;
         self.config_warnings.extend(comparison.warnings);
         self.config_warnings.retain(|id, topic_warnings| ids_at_source.contains(id) && !topic_warnings.is_empty());
@@ -244,7 +242,7 @@ impl Follower {
             for (topic, result) in chunk.iter().zip(results) {
                 let warnings = match result {
                     Ok(source_configs) => {
-                        let (configs, warnings) =
+                        let FollowedConfigs { configs, warnings } =
                             rules.follow(topic.name.as_str(), Some(&topic.configs), &source_configs);
                         new_configs.insert(topic.id, configs);
                         warnings
@@ -265,7 +263,7 @@ impl Follower {
         kind: RoundKind,
     ) -> Vec<Arc<Topic>> {
         // The topics are ordered by name. Start after the last compared one, and wrap around.
-        let next_index = match &self.compared {
+        let next_index = match &self.last_compared_topic {
             Some(last) => topics.partition_point(|topic| topic.name <= *last),
             None => 0,
         };

@@ -13,8 +13,7 @@ use super::{Api, Result, Source, SourceError};
 
 const DESCRIBE_ACLS: Api = Api::new("DescribeAcls", 1, 3);
 const DESCRIBE_QUOTAS: Api = Api::new("DescribeClientQuotas", 0, 1);
-/// The code that matches everything, in each field of a filter.
-const ANY: i8 = 1;
+const MATCH_ANY: i8 = 1;
 
 #[derive(Default)]
 pub struct SourceUsers {
@@ -27,13 +26,13 @@ impl Source {
     pub async fn acls(&self) -> Result<Vec<AclCreation>> {
         let request = DescribeAclsRequest::default()
             .with_unknown_tagged_field(SUBJECT_ACLS_TAG, bytes::Bytes::new())
-            .with_resource_type_filter(ANY)
+            .with_resource_type_filter(MATCH_ANY)
             .with_resource_name_filter(None)
-            .with_pattern_type_filter(ANY)
+            .with_pattern_type_filter(MATCH_ANY)
             .with_principal_filter(None)
             .with_host_filter(None)
-            .with_operation(ANY)
-            .with_permission_type(ANY);
+            .with_operation(MATCH_ANY)
+            .with_permission_type(MATCH_ANY);
         let response = self.shared.any_broker.call(DESCRIBE_ACLS, &request).await?;
         SourceError::check_code(response.error_code, || DESCRIBE_ACLS.name.to_owned())?;
 

@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// Metadata services outside of the link-local range: Azure's, Alibaba Cloud's and Oracle Cloud's.
 const METADATA_V4: [Ipv4Addr; 3] =
     [Ipv4Addr::new(168, 63, 129, 16), Ipv4Addr::new(100, 100, 100, 200), Ipv4Addr::new(192, 0, 0, 192)];
-/// The first 32 bits of the IPv6 addresses of the metadata services of AWS, Google Cloud and Oracle Cloud.
-const METADATA_V6: [[u16; 2]; 3] = [[0xfd00, 0xec2], [0xfd20, 0xce], [0xfd00, 0xc1]];
+/// The metadata services of AWS, Google Cloud and Oracle Cloud.
+const METADATA_V6_PREFIXES: [[u16; 2]; 3] = [[0xfd00, 0xec2], [0xfd20, 0xce], [0xfd00, 0xc1]];
 
 pub(super) fn is_allowed(address: IpAddr) -> bool {
     match address {
@@ -30,7 +30,9 @@ fn is_allowed_v6(address: Ipv6Addr) -> bool {
             is_allowed_v4(Ipv4Addr::from_bits(address.to_bits() as u32))
         }
         [first, second, ..] => {
-            !address.is_multicast() && !address.is_unicast_link_local() && !METADATA_V6.contains(&[first, second])
+            !address.is_multicast()
+                && !address.is_unicast_link_local()
+                && !METADATA_V6_PREFIXES.contains(&[first, second])
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::limits::{SOURCE_CALL_TIMEOUT, SOURCE_EXCESS_BYTES, SOURCE_PARALLEL_REQUESTS};
 use super::metadata::{METADATA, cluster_id_of, metadata_request};
 use super::settings::SourceSettings;
-use super::{Backoff, Result, SourceError, printable};
+use super::{Backoff, Result, ServerAddress, SourceError, printable};
 
 /// A request with the versions that mirrors speak.
 #[derive(Clone, Copy)]
@@ -48,11 +48,11 @@ pub(super) struct Dialer {
     /// The id that every broker has to report. If none was given, the first broker that answers sets it.
     cluster_id: OnceLock<String>,
     /// Limits concurrent logins. Each may keep a thread busy with hashing, for as long as the source asks for.
-    logins: Semaphore,
+    login_permits: Semaphore,
     /// A response to Fetch can be larger than its request allows. This limits the sum of those extra bytes over all connections.
-    excess: Arc<Semaphore>,
+    excess_byte_permits: Arc<Semaphore>,
     /// The brokers of the last metadata. They stand in for bootstrap servers that are down.
-    pub(super) known_brokers: Mutex<Vec<String>>,
+    pub(super) known_brokers: Mutex<Vec<ServerAddress>>,
 }
 
 impl Dialer {
@@ -64,8 +64,8 @@ impl Dialer {
         Self {
             settings,
             cluster_id,
-            logins: Semaphore::new(SOURCE_PARALLEL_REQUESTS),
-            excess: Arc::new(Semaphore::new(SOURCE_EXCESS_BYTES)),
+            login_permits: Semaphore::new(SOURCE_PARALLEL_REQUESTS),
+            excess_byte_permits: Arc::new(Semaphore::new(SOURCE_EXCESS_BYTES)),
             known_brokers: Mutex::default(),
         }
     }
@@ -73,13 +73,19 @@ impl Dialer {
     /// The bootstrap servers, followed by the other known brokers.
     fn all_servers(&self) -> Vec<String> {
         let bootstrap = self.settings.servers();
-        let others = self.known_brokers.lock().iter().filter(|server| !bootstrap.contains(server)).cloned().collect();
+        let others = self
+            .known_brokers
+            .lock()
+            .iter()
+            .map(|server| server.as_str().to_owned())
+            .filter(|server| !bootstrap.contains(server))
+            .collect();
         [bootstrap, others].concat()
     }
 
     /// Connects, and checks the cluster id: an address may lead to another cluster at any time, whose offsets mean something else.
     async fn connect(&self, connector: &Connector, server: &str) -> Result<Connection> {
-        let _permit = self.logins.acquire().await;
+        let _permit = self.login_permits.acquire().await;
         let connection = connector.connect(server).await?;
         let version = METADATA.version_for::<MetadataRequest>(&connection)?;
         let request_without_topics = metadata_request(Some(&[]));
@@ -105,43 +111,53 @@ impl Dialer {
 /// A connection that is opened on first use. After a failure, the next request waits for a back-off first.
 pub struct SourceConnection {
     dialer: Arc<Dialer>,
-    /// The `host:port` to connect to, or `None` for any broker.
-    server: Option<String>,
+    target: Target,
     state: tokio::sync::Mutex<ConnectionState>,
+}
+
+enum Target {
+    AnyBroker,
+    Broker(ServerAddress),
 }
 
 #[derive(Default)]
 struct ConnectionState {
     connection: Option<Connection>,
-    /// Counts the servers that were tried, so that the next attempt begins with the next server of the list.
-    attempts: usize,
+    /// The next attempt begins with the next server of the list.
+    tried_server_count: usize,
     backoff: Backoff,
-    /// The earliest time of the next attempt to connect.
-    not_before: Option<Instant>,
+    connect_not_before: Option<Instant>,
 }
 
 impl ConnectionState {
     fn next_server<'a>(&mut self, servers: &'a [String]) -> &'a str {
-        let index = self.attempts % servers.len();
-        self.attempts += 1;
+        let index = self.tried_server_count % servers.len();
+        self.tried_server_count += 1;
         &servers[index]
     }
 
     /// Closes the connection after a failure, and starts the next back-off.
     fn failed(&mut self) {
         self.connection = None;
-        self.not_before = Some(Instant::now() + self.backoff.next_delay());
+        self.connect_not_before = Some(Instant::now() + self.backoff.next_delay());
     }
 }
 
 impl SourceConnection {
-    pub(super) fn new(dialer: Arc<Dialer>, server: Option<String>) -> Self {
-        Self { dialer, server, state: tokio::sync::Mutex::default() }
+    pub(super) fn to_any_broker(dialer: Arc<Dialer>) -> Self {
+        Self { dialer, target: Target::AnyBroker, state: tokio::sync::Mutex::default() }
     }
 
-    /// The broker's address as `host:port`. A connection to any broker returns "the source", for use in messages.
+    pub(super) fn to_broker(dialer: Arc<Dialer>, server: ServerAddress) -> Self {
+        Self { dialer, target: Target::Broker(server), state: tokio::sync::Mutex::default() }
+    }
+
+    /// What messages call the other end.
     pub fn server(&self) -> &str {
-        self.server.as_deref().unwrap_or("the source")
+        match &self.target {
+            Target::Broker(server) => server.as_str(),
+            Target::AnyBroker => "the source",
+        }
     }
 
     /// Whether [`Self::fetch`] can name topics by their ids.
@@ -169,7 +185,7 @@ impl SourceConnection {
 
         // Bytes of the response beyond `max_bytes` count against a limit that all connections share.
         let expected = usize::try_from(request.max_bytes).unwrap_or(0);
-        connection.set_budget(ResponseBudget { expected, excess: self.dialer.excess.clone() });
+        connection.set_budget(ResponseBudget { expected, excess: self.dialer.excess_byte_permits.clone() });
         send(&mut state, api, version, request).await
     }
 
@@ -202,10 +218,10 @@ impl SourceConnection {
         Ok(state.connection.insert(connection))
     }
 
-    /// Waits until `state.not_before`, connects, and sets the pause before the next attempt.
+    /// Waits until `state.connect_not_before`, connects, and sets the pause before the next attempt.
     async fn connect_after_pause(&self, state: &mut ConnectionState) -> Result<Connection> {
-        if let Some(not_before) = state.not_before {
-            sleep_until(not_before).await;
+        if let Some(connect_not_before) = state.connect_not_before {
+            sleep_until(connect_not_before).await;
         }
 
         let start = Instant::now();
@@ -214,7 +230,7 @@ impl SourceConnection {
             // Even a successful login delays the next one. Otherwise a source that closes each connection at once would keep this
             // broker busy with logins.
             let pause = (LOGIN_PAUSE_FACTOR * start.elapsed()).min(Backoff::LONGEST);
-            state.not_before = Some(Instant::now() + pause);
+            state.connect_not_before = Some(Instant::now() + pause);
         } else {
             state.failed();
         }
@@ -224,9 +240,9 @@ impl SourceConnection {
     /// Tries each server at most once, until one accepts the connection.
     async fn connect(&self, state: &mut ConnectionState) -> Result<Connection> {
         let connector = self.dialer.settings.connector().await?;
-        let servers = match &self.server {
-            Some(server) => vec![server.clone()],
-            None => self.dialer.all_servers(),
+        let servers = match &self.target {
+            Target::Broker(server) => vec![server.as_str().to_owned()],
+            Target::AnyBroker => self.dialer.all_servers(),
         };
 
         let mut failure = None;

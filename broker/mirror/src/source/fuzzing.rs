@@ -26,7 +26,7 @@ pub fn read_responses(selector: u8, body: &Bytes) {
         for (name, topic) in &metadata.topics {
             assert_eq!(topic.error.is_some(), topic.partitions.is_empty());
             for (partition, index) in topic.partitions.iter().zip(0..) {
-                assert_eq!(partition.leader.map(|id| metadata.brokers[&id].as_str()), metadata.leader(name, index));
+                assert_eq!(partition.leader.map(|id| &metadata.brokers[&id]), metadata.leader(name, index));
             }
         }
     }

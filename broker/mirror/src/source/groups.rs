@@ -11,8 +11,7 @@ use kafka_protocol::messages::{
 use lockgate_common::names::TopicName;
 
 use super::limits::{SOURCE_GROUPS, SOURCE_LIST_BYTES};
-use super::metadata::server_address;
-use super::{Api, Result, Source, SourceConnection, SourceError, SourceMetadata};
+use super::{Api, Result, ServerAddress, Source, SourceConnection, SourceError, SourceMetadata};
 
 const LIST_GROUPS: Api = Api::new("ListGroups", 0, 4);
 const FIND_COORDINATOR: Api = Api::new("FindCoordinator", 0, 3);
@@ -105,7 +104,7 @@ impl Source {
     /// Reads a group's offsets from its coordinator, which is looked up unless it is cached.
     async fn read_offsets(&self, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
         // The cached coordinator is taken out, and `offsets_from` puts it back if it answers.
-        let cached_coordinator = self.shared.coordinators.lock().remove(group);
+        let cached_coordinator = self.shared.coordinator_by_group.lock().remove(group);
         if let Some(server) = cached_coordinator {
             match self.offsets_from(&server, group, kind).await {
                 // The broker does not answer, or is no longer the coordinator, so the coordinator is looked up again.
@@ -118,13 +117,13 @@ impl Source {
         let connection = &self.shared.any_broker;
         let response = connection.call(FIND_COORDINATOR, &request).await?;
         SourceError::check_code(response.error_code, || format!("FindCoordinator for group {group}"))?;
-        let server = server_address(&response.host, response.port)
+        let server = ServerAddress::new(&response.host, response.port)
             .ok_or_else(|| SourceError::malformed(connection.server(), "FindCoordinator has no valid address"))?;
         self.offsets_from(&server, group, kind).await
     }
 
     /// Reads a group's offsets from `server`. If that succeeds, caches the server as the group's coordinator.
-    async fn offsets_from(&self, server: &str, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
+    async fn offsets_from(&self, server: &ServerAddress, group: &str, kind: OffsetKind) -> Result<Vec<GroupOffset>> {
         let connection = self.shared_connection(server);
         let offsets = match kind {
             OffsetKind::Committed { require_stable } => {
@@ -133,12 +132,12 @@ impl Source {
             OffsetKind::ShareStart => read_start_offsets(&connection, group).await?,
         };
 
-        let mut coordinators = self.shared.coordinators.lock();
+        let mut coordinator_by_group = self.shared.coordinator_by_group.lock();
         // Emptying a full cache bounds its memory.
-        if coordinators.len() >= SOURCE_GROUPS {
-            coordinators.clear();
+        if coordinator_by_group.len() >= SOURCE_GROUPS {
+            coordinator_by_group.clear();
         }
-        coordinators.insert(group.to_owned(), server.to_owned());
+        coordinator_by_group.insert(group.to_owned(), server.clone());
         Ok(offsets)
     }
 }

@@ -7,23 +7,21 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
 use lockgate_common::names;
-use lockgate_config::host_and_port;
 use uuid::Uuid;
 
 use super::limits::SOURCE_BROKERS;
-use super::{Api, Result, Source, SourceError};
+use super::{Api, Result, ServerAddress, Source, SourceError};
 
 /// Version 4 is the first that can ask for a topic without creating it.
 pub(super) const METADATA: Api = Api::new("Metadata", 4, 12);
-/// The longest cluster id. Kafka's ids have 22 characters; some services send a host name.
-const MAX_CLUSTER_ID: usize = 255;
+/// Kafka's ids have 22 characters; some services send a host name.
+const MAX_CLUSTER_ID_BYTES: usize = 255;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceMetadata {
     /// Empty if the source has none.
     pub cluster_id: String,
-    /// The `host:port` of each broker, by its id.
-    pub brokers: BTreeMap<i32, String>,
+    pub brokers: BTreeMap<i32, ServerAddress>,
     pub topics: BTreeMap<String, SourceTopic>,
 }
 
@@ -44,10 +42,9 @@ pub struct SourcePartition {
 }
 
 impl SourceMetadata {
-    /// The `host:port` of a partition's leader.
-    pub fn leader(&self, topic: &str, partition: i32) -> Option<&str> {
+    pub fn leader(&self, topic: &str, partition: i32) -> Option<&ServerAddress> {
         let id = self.partition(topic, partition)?.leader?;
-        self.brokers.get(&id).map(String::as_str)
+        self.brokers.get(&id)
     }
 
     pub fn partition(&self, topic: &str, partition: i32) -> Option<&SourcePartition> {
@@ -69,7 +66,7 @@ impl SourceMetadata {
         let brokers = response
             .brokers
             .iter()
-            .filter_map(|broker| Some((broker.node_id.0, server_address(&broker.host, broker.port)?)))
+            .filter_map(|broker| Some((broker.node_id.0, ServerAddress::new(&broker.host, broker.port)?)))
             .collect();
         let mut metadata = Self { cluster_id, brokers, topics: BTreeMap::new() };
 
@@ -158,15 +155,8 @@ pub(super) fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {
 /// The cluster id of a response. It is checked because this cluster stores it, and shows it in the mirror's status.
 pub(super) fn cluster_id_of(server: &str, response: &MetadataResponse) -> Result<String> {
     let id = response.cluster_id.as_deref().unwrap_or_default();
-    if id.len() > MAX_CLUSTER_ID || !id.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') {
+    if id.len() > MAX_CLUSTER_ID_BYTES || !id.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') {
         return Err(SourceError::malformed(server, "the cluster id is too long or not printable ASCII"));
     }
     Ok(id.to_owned())
-}
-
-/// Formats an address as `host:port`. Returns `None` if the host or the port is invalid.
-pub(super) fn server_address(host: &str, port: i32) -> Option<String> {
-    let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
-    let server = if is_bare_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    host_and_port(&server).is_ok().then_some(server)
 }

@@ -18,6 +18,7 @@ mod mirrors;
 #[cfg(test)]
 pub mod mock;
 mod offsets;
+mod server_address;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ pub use kafka_protocol::ResponseError;
 pub use limits::Backoff;
 pub use metadata::{SourceMetadata, SourcePartition, SourceTopic};
 pub use offsets::{EpochQuery, OffsetQuery};
+pub use server_address::ServerAddress;
 use settings::SourceSettings;
 
 /// The sections `[mirror_credentials.NAME]` of the config file.
@@ -57,10 +59,8 @@ struct SourceShared {
     dialer: Arc<Dialer>,
     /// The connection for requests that every broker can answer, such as Metadata.
     any_broker: SourceConnection,
-    /// The shared connection to each broker, by its `host:port`.
-    brokers: Mutex<HashMap<String, Arc<SourceConnection>>>,
-    /// The `host:port` of each group's coordinator.
-    coordinators: Mutex<HashMap<String, String>>,
+    shared_connections: Mutex<HashMap<ServerAddress, Arc<SourceConnection>>>,
+    coordinator_by_group: Mutex<HashMap<String, ServerAddress>>,
 }
 
 impl fmt::Debug for Source {
@@ -79,8 +79,13 @@ impl Source {
         cluster_id: Option<&str>,
     ) -> Result<Self> {
         let dialer = Arc::new(Dialer::new(SourceSettings::new(source, secrets, credentials)?, cluster_id));
-        let any_broker = SourceConnection::new(dialer.clone(), None);
-        let shared = SourceShared { dialer, any_broker, brokers: Mutex::default(), coordinators: Mutex::default() };
+        let any_broker = SourceConnection::to_any_broker(dialer.clone());
+        let shared = SourceShared {
+            dialer,
+            any_broker,
+            shared_connections: Mutex::default(),
+            coordinator_by_group: Mutex::default(),
+        };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -89,26 +94,26 @@ impl Source {
         self.shared.dialer.settings.warnings()
     }
 
-    /// A connection to `host:port` that no other caller uses. A fetch needs one, because it blocks its connection while it waits.
-    pub fn connection(&self, server: &str) -> SourceConnection {
-        SourceConnection::new(self.shared.dialer.clone(), Some(server.to_owned()))
+    /// A connection that no other caller uses. A fetch needs one, because it blocks its connection while it waits.
+    pub fn connection(&self, server: &ServerAddress) -> SourceConnection {
+        SourceConnection::to_broker(self.shared.dialer.clone(), server.clone())
     }
 
     /// The cached connection to a broker, for requests other than Fetch. A full cache is emptied.
-    fn shared_connection(&self, server: &str) -> Arc<SourceConnection> {
-        let mut brokers = self.shared.brokers.lock();
-        if brokers.len() >= limits::SOURCE_CONNECTIONS && !brokers.contains_key(server) {
-            brokers.clear();
+    fn shared_connection(&self, server: &ServerAddress) -> Arc<SourceConnection> {
+        let mut shared_connections = self.shared.shared_connections.lock();
+        if shared_connections.len() >= limits::SOURCE_CONNECTIONS && !shared_connections.contains_key(server) {
+            shared_connections.clear();
         }
-        brokers.entry(server.to_owned()).or_insert_with(|| Arc::new(self.connection(server))).clone()
+        shared_connections.entry(server.clone()).or_insert_with(|| Arc::new(self.connection(server))).clone()
     }
 
     /// Sends each request to its broker. `on_response` gets the responses as they arrive, so that few are in memory at a time.
     async fn call_brokers<R: Request + Sync>(
         &self,
         api: Api,
-        requests: Vec<(String, R)>,
-        mut on_response: impl FnMut(&str, Result<R::Response>),
+        requests: Vec<(ServerAddress, R)>,
+        mut on_response: impl FnMut(&ServerAddress, Result<R::Response>),
     ) {
         let mut calls = Vec::new();
         for (server, request) in requests {

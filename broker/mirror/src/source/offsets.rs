@@ -1,7 +1,7 @@
 //! Asks the source's partition leaders for offsets.
 //!
 //! A caller passes a list of partitions. [`LeaderQuestions`] groups them by leader, so that each leader gets one request, and puts
-//! the answers back into the caller's order. A partition's *place* is its index in the caller's list.
+//! the answers back into the caller's order.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,16 +11,14 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderP
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 
 use super::metadata::topic_name;
-use super::{Api, Result, Source, SourceError, SourceMetadata, printable};
+use super::{Api, Result, ServerAddress, Source, SourceError, SourceMetadata, printable};
 
 /// Version 2 is the first with an isolation level.
 const LIST_OFFSETS: Api = Api::new("ListOffsets", 2, 7);
 const EPOCH_ENDS: Api = Api::new("OffsetForLeaderEpoch", 2, 4);
-/// The replica id of a client.
-const CONSUMER: BrokerId = BrokerId(-1);
-/// The timestamps with which ListOffsets asks for the start and for the end of a log.
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
+const CLIENT_REPLICA_ID: BrokerId = BrokerId(-1);
+const LOG_START_TIMESTAMP: i64 = -2;
+const LOG_END_TIMESTAMP: i64 = -1;
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
 const UNKNOWN_LEADER_EPOCH: i32 = -1;
@@ -43,80 +41,84 @@ pub struct EpochQuery {
 /// The questions for each leader, and the answers so far. A question asks for one offset of one partition.
 struct LeaderQuestions<'a, T> {
     api: Api,
-    /// The open questions, by the `host:port` of their leader and by topic.
-    questions: BTreeMap<&'a str, QuestionsByTopic<'a>>,
-    /// The answers so far, by their places in the caller's list.
+    open_questions: BTreeMap<&'a ServerAddress, QuestionsByTopic<'a>>,
+    /// The answers so far, by their indexes in the caller's list.
     answers: HashMap<usize, Result<T>>,
-    /// The length of the caller's list.
-    count: usize,
+    caller_list_len: usize,
 }
 
 type QuestionsByTopic<'a> = BTreeMap<&'a str, QuestionsByPartition>;
 type QuestionsByPartition = BTreeMap<i32, Question>;
 
 struct Question {
-    /// The partition's leader epoch in the metadata.
-    current_epoch: i32,
-    /// Where the partition is in the caller's list, which may have it more than once.
-    places: Vec<usize>,
+    current_leader_epoch: i32,
+    /// The caller's list may have a partition more than once.
+    caller_indexes: Vec<usize>,
 }
 
 impl<'a, T: Clone> LeaderQuestions<'a, T> {
     /// Prepares a question for each topic and partition. One without a leader gets an error as its answer at once.
     fn new(api: Api, metadata: &'a SourceMetadata, partitions: Vec<(&'a str, i32)>) -> Self {
-        let mut this = Self { api, questions: BTreeMap::new(), answers: HashMap::new(), count: partitions.len() };
-        for (place, (topic, partition)) in partitions.into_iter().enumerate() {
+        let mut this =
+            Self { api, open_questions: BTreeMap::new(), answers: HashMap::new(), caller_list_len: partitions.len() };
+        for (caller_index, (topic, partition)) in partitions.into_iter().enumerate() {
             let Some(server) = metadata.leader(topic, partition) else {
                 let topic_error = metadata.topics.get(topic).and_then(|topic| topic.error);
                 let error = topic_error.unwrap_or(ResponseError::LeaderNotAvailable);
                 let what = printable(&format!("Metadata for {topic}-{partition}"));
-                this.answers.insert(place, Err(SourceError::Refused { what, error }));
+                this.answers.insert(caller_index, Err(SourceError::Refused { what, error }));
                 continue;
             };
 
-            let current_epoch =
+            let current_leader_epoch =
                 metadata.partition(topic, partition).and_then(|it| it.leader_epoch).unwrap_or(UNKNOWN_LEADER_EPOCH);
-            let topic_questions = this.questions.entry(server).or_default().entry(topic).or_default();
-            let question = topic_questions.entry(partition).or_insert(Question { current_epoch, places: Vec::new() });
-            question.places.push(place);
+            let topic_questions = this.open_questions.entry(server).or_default().entry(topic).or_default();
+            let question = topic_questions
+                .entry(partition)
+                .or_insert(Question { current_leader_epoch, caller_indexes: Vec::new() });
+            question.caller_indexes.push(caller_index);
         }
         this
     }
 
-    /// Returns the `host:port` of each leader, with the request that `build_request` makes of its questions.
-    fn requests<R>(&self, build_request: impl Fn(&QuestionsByTopic<'a>) -> R) -> Vec<(String, R)> {
-        self.questions.iter().map(|(server, topics)| ((*server).to_owned(), build_request(topics))).collect()
+    /// Returns each leader, with the request that `build_request` makes of its questions.
+    fn requests<R>(&self, build_request: impl Fn(&QuestionsByTopic<'a>) -> R) -> Vec<(ServerAddress, R)> {
+        self.open_questions.iter().map(|(server, topics)| ((*server).clone(), build_request(topics))).collect()
     }
 
     /// Records the answer for a partition: the error of `code`, or else `value`. It is ignored if the server was not asked.
-    fn answer(&mut self, server: &str, topic: &str, partition: i32, code: i16, value: Result<T>) {
-        let question = self.questions.get(server).and_then(|topics| topics.get(topic)?.get(&partition));
+    fn answer(&mut self, server: &ServerAddress, topic: &str, partition: i32, code: i16, value: Result<T>) {
+        let question = self.open_questions.get(server).and_then(|topics| topics.get(topic)?.get(&partition));
         let Some(question) = question else { return };
 
         let answer = match SourceError::check_code(code, || format!("{} for {topic}-{partition}", self.api.name)) {
             Ok(()) => value,
             Err(error) => Err(error),
         };
-        for place in &question.places {
-            self.answers.insert(*place, answer.clone());
+        for caller_index in &question.caller_indexes {
+            self.answers.insert(*caller_index, answer.clone());
         }
     }
 
     /// Ends a server's response. The questions that it has left open fail, because the response is malformed.
-    fn finish(&mut self, server: &str) {
+    fn finish(&mut self, server: &ServerAddress) {
         let error = SourceError::malformed(server, &format!("{} lacks a partition", self.api.name));
         self.fail_open_questions(server, &error);
     }
 
-    fn fail_open_questions(&mut self, server: &str, error: &SourceError) {
-        let topics = self.questions.remove(server).unwrap_or_default();
-        for place in topics.into_values().flat_map(BTreeMap::into_values).flat_map(|question| question.places) {
-            self.answers.entry(place).or_insert_with(|| Err(error.clone()));
+    fn fail_open_questions(&mut self, server: &ServerAddress, error: &SourceError) {
+        let topics = self.open_questions.remove(server).unwrap_or_default();
+        for caller_index in
+            topics.into_values().flat_map(BTreeMap::into_values).flat_map(|question| question.caller_indexes)
+        {
+            self.answers.entry(caller_index).or_insert_with(|| Err(error.clone()));
         }
     }
 
     fn into_answers(mut self) -> Vec<Result<T>> {
-        (0..self.count).map(|place| self.answers.remove(&place).expect("every leader has answered or failed")).collect()
+        (0..self.caller_list_len)
+            .map(|caller_index| self.answers.remove(&caller_index).expect("every leader has answered or failed"))
+            .collect()
     }
 }
 
@@ -175,19 +177,20 @@ impl Source {
 
 fn list_offsets_request(topics: &QuestionsByTopic<'_>, query: OffsetQuery) -> ListOffsetsRequest {
     let (timestamp, isolation_level) = match query {
-        OffsetQuery::LogStart => (EARLIEST, READ_UNCOMMITTED),
-        OffsetQuery::HighWatermark => (LATEST, READ_UNCOMMITTED),
-        OffsetQuery::LastStable => (LATEST, READ_COMMITTED),
+        OffsetQuery::LogStart => (LOG_START_TIMESTAMP, READ_UNCOMMITTED),
+        OffsetQuery::HighWatermark => (LOG_END_TIMESTAMP, READ_UNCOMMITTED),
+        OffsetQuery::LastStable => (LOG_END_TIMESTAMP, READ_COMMITTED),
         // Negative timestamps select other queries.
         OffsetQuery::Timestamp(timestamp) => (timestamp.max(0), READ_COMMITTED),
     };
 
-    let mut request = ListOffsetsRequest::default().with_replica_id(CONSUMER).with_isolation_level(isolation_level);
+    let mut request =
+        ListOffsetsRequest::default().with_replica_id(CLIENT_REPLICA_ID).with_isolation_level(isolation_level);
     for (topic, questions) in topics {
         let partitions = questions.iter().map(|(partition, question)| {
             ListOffsetsPartition::default()
                 .with_partition_index(*partition)
-                .with_current_leader_epoch(question.current_epoch)
+                .with_current_leader_epoch(question.current_leader_epoch)
                 .with_timestamp(timestamp)
         });
         request
@@ -199,13 +202,13 @@ fn list_offsets_request(topics: &QuestionsByTopic<'_>, query: OffsetQuery) -> Li
 
 /// `queries` is the caller's list. If it has a partition more than once, the epoch of the first query is asked for.
 fn epoch_ends_request(topics: &QuestionsByTopic<'_>, queries: &[EpochQuery]) -> OffsetForLeaderEpochRequest {
-    let mut request = OffsetForLeaderEpochRequest::default().with_replica_id(CONSUMER);
+    let mut request = OffsetForLeaderEpochRequest::default().with_replica_id(CLIENT_REPLICA_ID);
     for (topic, questions) in topics {
         let partitions = questions.iter().map(|(partition, question)| {
-            let first_query = &queries[question.places[0]];
+            let first_query = &queries[question.caller_indexes[0]];
             OffsetForLeaderPartition::default()
                 .with_partition(*partition)
-                .with_current_leader_epoch(question.current_epoch)
+                .with_current_leader_epoch(question.current_leader_epoch)
                 .with_leader_epoch(first_query.leader_epoch)
         });
         request

@@ -39,10 +39,10 @@ use crate::source::{OffsetQuery, Source, SourceError, SourceMetadata, code_name}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Waiting {
-    /// The reasons of single topics, by topic id.
-    pub(super) topics: BTreeMap<Uuid, String>,
-    /// The reason that is shown for all other topics.
-    pub(super) others: Option<String>,
+    #[serde(rename = "topics")]
+    pub(super) reason_by_topic: BTreeMap<Uuid, String>,
+    #[serde(rename = "others")]
+    pub(super) reason_of_other_topics: Option<String>,
 }
 
 impl Waiting {
@@ -52,7 +52,7 @@ impl Waiting {
     }
 
     fn on(reason: impl Display) -> Self {
-        Self { topics: BTreeMap::new(), others: Some(reason.to_string()) }
+        Self { reason_by_topic: BTreeMap::new(), reason_of_other_topics: Some(reason.to_string()) }
     }
 
     /// Returns `Ok` if `topics` is empty. Otherwise these topics wait for their own reasons, and the others wait for them.
@@ -60,7 +60,10 @@ impl Waiting {
         if topics.is_empty() {
             return Ok(());
         }
-        Err(Self { topics, others: Some("waits for other topics that are being promoted".to_owned()) })
+        Err(Self {
+            reason_by_topic: topics,
+            reason_of_other_topics: Some("waits for other topics that are being promoted".to_owned()),
+        })
     }
 }
 
@@ -223,7 +226,7 @@ impl Step<'_> {
         let mut reasons = BTreeMap::new();
         for topic in topics {
             for id in partitions(topic) {
-                if let Some(reason) = incomplete(progress.get(&id), at_source.get(&id)) {
+                if let Some(reason) = reason_to_wait(progress.get(&id), at_source.get(&id)) {
                     reasons.insert(topic.id, format!("partition {}: {reason}", id.index));
                     break;
                 }
@@ -278,7 +281,9 @@ impl Step<'_> {
         // This is an ordinary copy for all topics. `finish` makes the last one, for the promoted topics.
         let last_copy_for = None;
         let offsets = copy_offsets(services, self.mirror, self.source, last_copy_for).await.map_err(Waiting::on)?;
-        remove_stale_offsets(services, self.mirror, self.source, &offsets.seen).await.map_err(Waiting::on)?;
+        remove_stale_offsets(services, self.mirror, self.source, &offsets.source_topics_by_group)
+            .await
+            .map_err(Waiting::on)?;
 
         AccessFollower::default().follow(services, self.mirror, self.source, Mode::Apply).await.map_err(Waiting::on)?;
 
@@ -387,7 +392,7 @@ impl Step<'_> {
         let inspection = problems::of_promotion(self.control, self.mirror, self.source, only_topics, group_findings)
             .await
             .map_err(Waiting::on)?;
-        if let Some(reason) = &inspection.incomplete
+        if let Some(reason) = &inspection.incomplete_reason
             && !self.mirror.is_forced
         {
             return Err(Waiting::on(reason));
@@ -484,11 +489,11 @@ fn are_equal(ends: &Ends, at_source: &HashMap<PartitionId, SourceEnd>) -> bool {
         .all(|(id, source)| ends.get(id).is_some_and(|&end| source.last_stable == end && source.high_watermark == end))
 }
 
-/// Waits if one of the topics has a [`mismatch`].
+/// Waits if one of the topics has a [`reason_not_comparable`].
 fn check_comparable(topics: &[&Arc<Topic>], metadata: &SourceMetadata) -> Result<(), Waiting> {
     let mut reasons = BTreeMap::new();
     for topic in topics {
-        if let Some(reason) = mismatch(topic, metadata) {
+        if let Some(reason) = reason_not_comparable(topic, metadata) {
             reasons.insert(topic.id, reason);
         }
     }
@@ -497,7 +502,7 @@ fn check_comparable(topics: &[&Arc<Topic>], metadata: &SourceMetadata) -> Result
 
 /// Why the source's topic cannot be compared with its copy, or `None` if it can. More partitions at the source are no reason:
 /// they are added before the topics are sealed, or else reported as a problem.
-pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<String> {
+pub(super) fn reason_not_comparable(topic: &Topic, metadata: &SourceMetadata) -> Option<String> {
     let origin = topic.mirror.as_ref()?;
     let Some(at_source) = metadata.topics.get(&origin.source_name) else {
         return Some("the source does not describe the topic".to_owned());
@@ -518,7 +523,7 @@ pub(super) fn mismatch(topic: &Topic, metadata: &SourceMetadata) -> Option<Strin
 }
 
 /// Why a partition cannot be promoted yet, or `None` if it can.
-pub(super) fn incomplete(progress: Option<&PartitionProgress>, at_source: Option<&SourceEnd>) -> Option<String> {
+pub(super) fn reason_to_wait(progress: Option<&PartitionProgress>, at_source: Option<&SourceEnd>) -> Option<String> {
     let Some(progress) = progress else { return Some("waits for a leader".to_owned()) };
     let Some(&SourceEnd { last_stable, high_watermark }) = at_source else {
         // The source was not asked, because the partition has reached the mirror's stop. So the partition is complete.
@@ -527,7 +532,7 @@ pub(super) fn incomplete(progress: Option<&PartitionProgress>, at_source: Option
 
     if last_stable < high_watermark {
         Some(format!("waits for the source's open transaction at offset {last_stable}"))
-    } else if progress.end == high_watermark && progress.verified {
+    } else if progress.end == high_watermark && progress.end_matches_source {
         // The copy has all offsets, and its last record was found to match the source's.
         None
     } else if let Some(error) = &progress.error {

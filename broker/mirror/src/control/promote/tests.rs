@@ -54,7 +54,7 @@ impl Fixture {
         let fetching = AbortOnDropHandle::new(tokio::spawn(fetchers.clone().run(<_>::default())));
         let control = Control { services, fetchers, reports: <_>::default() };
         let fixture = Self { control, mock, promotion: Promotion::default(), _fetching: fetching, _folder: folder };
-        fixture.until(|progress| progress.verified && progress.end == 2).await;
+        fixture.until(|progress| progress.end_matches_source && progress.end == 2).await;
         fixture
     }
 
@@ -100,12 +100,12 @@ async fn promotion_starts_over_whenever_the_source_grows_even_after_the_seal() {
     fixture.set(PROMOTION_SEALED).await;
     fixture.mock.produce("t", 0, &["c"], NOW_MS);
     assert_eq!(fixture.step().await, TopicMirrorState::Promoting, "the seal is lifted");
-    fixture.until(|progress| progress.verified && progress.end == 3).await;
+    fixture.until(|progress| progress.end_matches_source && progress.end == 3).await;
     assert_eq!(fixture.step().await, TopicMirrorState::Promoting, "equal once is not still");
 
     fixture.let_still_time_pass();
     fixture.mock.produce("t", 0, &["d"], NOW_MS);
-    fixture.until(|progress| progress.verified && progress.end == 4).await;
+    fixture.until(|progress| progress.end_matches_source && progress.end == 4).await;
     assert_eq!(fixture.step().await, TopicMirrorState::Promoting, "equal at another end is not still");
 
     fixture.let_still_time_pass();

@@ -12,8 +12,7 @@ use crate::control::validate::{self, invalid};
 use crate::control::{refusal, status, transitions};
 use crate::follow;
 
-/// Maximum number of problems that the refusal of a promotion names.
-const NAMED_PROBLEMS: usize = 5;
+const MAX_PROBLEMS_PER_REFUSAL: usize = 5;
 
 impl Caller<'_> {
     /// The status with the problems that a promotion of these topics would have now.
@@ -29,8 +28,9 @@ impl Caller<'_> {
             return Ok(status);
         }
 
-        let Inspection { mut findings, problems, incomplete } = self.inspect_source(&image, mirror, topics).await?;
-        findings.warnings.extend(incomplete);
+        let Inspection { mut findings, problems, incomplete_reason } =
+            self.inspect_source(&image, mirror, topics).await?;
+        findings.warnings.extend(incomplete_reason);
         // If there are problems, the caller gets their list instead of a refusal.
         if problems.is_empty() {
             state_check?;
@@ -95,8 +95,9 @@ fn refuse_problems(mirror: &str, problems: &[MirrorProblem]) -> Result<(), Contr
         return Ok(());
     }
 
-    let messages =
-        Vec::from_iter(problems.iter().take(NAMED_PROBLEMS).map(|problem| problem.message.trim_end_matches('.')));
+    let messages = Vec::from_iter(
+        problems.iter().take(MAX_PROBLEMS_PER_REFUSAL).map(|problem| problem.message.trim_end_matches('.')),
+    );
     let reason = format!(
         "cannot promote mirror '{mirror}', which has {} problems: {}. --dry-run lists them, and --force accepts them",
         problems.len(),

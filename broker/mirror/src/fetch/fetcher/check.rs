@@ -10,7 +10,7 @@
 //! is an extra fetch of that partition alone, which finds out whether those offsets have no records and can be skipped.
 //!
 //! For example, the copy is at offset 90 and the source ends at 100, but compaction has removed 90 to 99. Every fetch comes back
-//! empty, so the copy would lag by 10 forever. After [`STALLED_CHECKS`] checks without progress, a probe moves it to 100.
+//! empty, so the copy would lag by 10 forever. A probe moves it to 100.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,10 +31,9 @@ use crate::fetch::session::FetchKey;
 use crate::fetch::start::leader_epoch;
 use crate::source::{OffsetQuery, SourceMetadata};
 
-/// A partition is probed after this many checks without progress, if its source has more offsets.
-const STALLED_CHECKS: u32 = 2;
-/// Maximum number of partitions that one check probes. Each probe delays the others by some round trips.
-const PROBES: usize = 8;
+const STALLED_CHECKS_BEFORE_PROBE: u32 = 2;
+/// Each probe delays the others by some round trips.
+const MAX_PROBES_PER_CHECK: usize = 8;
 /// Maximum number of partitions whose log starts move at the same time.
 const DELETION_JOBS: usize = 16;
 /// With this epoch, `check_epoch` checks only that the partition is open.
@@ -69,7 +68,7 @@ fn longest_stalled_first(mut partitions: Vec<StalledPartition>) -> Vec<FetchKey>
 
 impl Fetcher {
     pub(super) async fn check(&mut self) {
-        self.fail_obsolete_finished_cursors();
+        self.fail_obsolete_cursors_at_stop();
 
         let CheckResult { obsolete_keys, keys_at_stop, stalled_partitions } = self.check_cursors();
         for key in &obsolete_keys {
@@ -85,8 +84,8 @@ impl Fetcher {
 
     /// Checks the cursors that have reached their stop. A released partition is dropped, and one that has lost records is
     /// fetched again.
-    fn fail_obsolete_finished_cursors(&mut self) {
-        for cursor in self.finished.extract_if(.., |cursor| is_obsolete(cursor)) {
+    fn fail_obsolete_cursors_at_stop(&mut self) {
+        for cursor in self.cursors_at_stop.extract_if(.., |cursor| is_obsolete(cursor)) {
             self.mirror.fail(cursor.replica, &obsolete_cursor_failure());
         }
     }
@@ -104,14 +103,14 @@ impl Fetcher {
 
             // Without a response, the cursor's high watermark may be from before the stop, so reaching it would prove nothing.
             if cursor.has_response {
-                cursor.stop_if_complete(&self.mirror, self.requested_ms);
+                cursor.stop_if_complete(&self.mirror, self.fetch_sent_ms);
                 if cursor.stop_offset.is_some() {
                     keys_at_stop.push(key.clone());
                 }
             }
 
             update_stalled_checks(cursor);
-            if cursor.stalled_checks >= STALLED_CHECKS {
+            if cursor.stalled_checks >= STALLED_CHECKS_BEFORE_PROBE {
                 stalled_partitions.push(StalledPartition { stalled_checks: cursor.stalled_checks, key: key.clone() });
             }
         }
@@ -142,7 +141,7 @@ impl Fetcher {
             (Some(_), None) => true,
             (None, _) => false,
         };
-        let is_unchanged = epoch == cursor.leader_epoch && server == self.connection.server();
+        let is_unchanged = epoch == cursor.leader_epoch && server.as_str() == self.connection.server();
         if is_metadata_outdated || is_unchanged {
             Ok(())
         } else {
@@ -152,8 +151,8 @@ impl Fetcher {
 
     /// Deletes the local records that the source has deleted, unless the previous deletion is still running.
     fn follow_log_starts(&mut self) {
-        // `self.deletions` holds at most one task. Remove it if it has finished.
-        self.deletions.try_join_next();
+        // `self.log_start_task` holds at most one task. Remove it if it has finished.
+        self.log_start_task.try_join_next();
 
         let mut jobs = Vec::new();
         for cursor in self.cursors.values() {
@@ -162,7 +161,7 @@ impl Fetcher {
                 continue;
             }
 
-            let mut new_start = cursor.source.log_start;
+            let mut new_start = cursor.source_bounds.log_start;
             if self.mirror.copies_groups() {
                 // A group whose copied offset is below the log start would skip all records after a failover.
                 new_start = new_start.min(cursor.replica.status.lock().trim_limit);
@@ -172,11 +171,11 @@ impl Fetcher {
             }
         }
 
-        let is_previous_task_done = self.deletions.is_empty();
+        let is_previous_task_done = self.log_start_task.is_empty();
         if is_previous_task_done && !jobs.is_empty() {
             let logs = Arc::clone(&self.mirror.broker.cluster.logs);
             let all_jobs = stream::iter(jobs).buffer_unordered(DELETION_JOBS).collect::<()>();
-            self.deletions.spawn(async move {
+            self.log_start_task.spawn(async move {
                 // The jobs go on even if this fetcher is dropped.
                 logs.run_to_completion(all_jobs).await;
             });
@@ -201,7 +200,7 @@ impl Fetcher {
             }
 
             probes += 1;
-            if probes == PROBES {
+            if probes == MAX_PROBES_PER_CHECK {
                 break;
             }
         }
@@ -290,10 +289,10 @@ impl Fetcher {
 /// Counts this check if the cursor is stalled, and otherwise resets the count.
 /// A cursor that waits for a transaction marker keeps its position on purpose, so it is not stalled.
 fn update_stalled_checks(cursor: &mut Cursor) {
-    let is_stalled = cursor.position == cursor.checked_position
-        && cursor.position < cursor.source.last_stable
+    let is_stalled = cursor.position == cursor.position_at_last_check
+        && cursor.position < cursor.source_bounds.last_stable
         && !cursor.is_looking_ahead();
-    cursor.checked_position = cursor.position;
+    cursor.position_at_last_check = cursor.position;
     cursor.stalled_checks = if is_stalled { cursor.stalled_checks + 1 } else { 0 };
 }
 
@@ -308,7 +307,7 @@ fn obsolete_cursor_failure() -> Failure {
 
 /// Whether the partition was closed, or reopened without the records that were not durable.
 fn has_lost_records(cursor: &Cursor) -> bool {
-    cursor.log.check_epoch(ANY_LEADER_EPOCH).is_err() || cursor.log.bounds().log_end != cursor.end
+    cursor.log.check_epoch(ANY_LEADER_EPOCH).is_err() || cursor.log.bounds().log_end != cursor.local_end
 }
 
 async fn delete_records(log: Arc<Partition>, before: Offset) {

@@ -29,11 +29,11 @@ use super::cursor::{Appends, Cursor};
 use super::limits::{MIRROR_SOURCE_THROTTLE, MIRROR_UNDURABLE_BYTES};
 use super::replica::Failure;
 use super::session::{FetchKey, FetchSession};
-use super::status::Contact;
-use crate::source::{Source, SourceConnection, SourceError, SourceMetadata};
+use super::status::LastResponseTime;
+use crate::source::{ServerAddress, Source, SourceConnection, SourceError, SourceMetadata};
 
 /// Least time between fetches when all partitions have caught up, so that a trickle of records shares fetches and flushes.
-const LINGER: Duration = Duration::from_millis(10);
+const CAUGHT_UP_FETCH_INTERVAL: Duration = Duration::from_millis(10);
 /// Least time between fetches that bring nothing, for a source that does not wait for records.
 const EMPTY_FETCH_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -49,17 +49,16 @@ pub(super) struct Fetcher {
     connection: SourceConnection,
     session: FetchSession,
     cursors: HashMap<FetchKey, Cursor>,
-    /// Partitions that have reached the time at which the mirror stops. They are fetched again if their logs lose records.
-    finished: Vec<Cursor>,
-    contact: Contact,
+    /// These are fetched again if their logs lose records.
+    cursors_at_stop: Vec<Cursor>,
+    last_response: LastResponseTime,
     /// When the last fetch was sent that was answered in full, and not withheld by throttling (ms since 1970).
-    requested_ms: Option<i64>,
+    fetch_sent_ms: Option<i64>,
     /// A permit for each byte that may be appended before earlier ones are durable.
-    undurable: Arc<Semaphore>,
-    /// The tasks that wait until appends are durable, and then return their permits to `undurable`.
+    undurable_byte_permits: Arc<Semaphore>,
+    /// The tasks that wait until appends are durable, and then return their permits to `undurable_byte_permits`.
     flushes: JoinSet<()>,
-    /// The task that moves log starts. There is at most one.
-    deletions: JoinSet<()>,
+    log_start_task: JoinSet<()>,
 }
 
 /// The result of copying a response, or one partition of it.
@@ -80,25 +79,25 @@ impl Copied {
         } else if self.has_backlog {
             Duration::ZERO
         } else {
-            LINGER
+            CAUGHT_UP_FETCH_INTERVAL
         }
     }
 }
 
 impl Fetcher {
-    pub(super) fn new(mirror: Arc<MirrorContext>, source: Source, server: &str) -> Self {
+    pub(super) fn new(mirror: Arc<MirrorContext>, source: Source, server: &ServerAddress) -> Self {
         Self {
             mirror,
             connection: source.connection(server),
             source,
             session: FetchSession::default(),
             cursors: HashMap::new(),
-            finished: Vec::new(),
-            contact: Arc::new(Mutex::new(Instant::now())),
-            requested_ms: None,
-            undurable: Arc::new(Semaphore::new(MIRROR_UNDURABLE_BYTES)),
+            cursors_at_stop: Vec::new(),
+            last_response: Arc::new(Mutex::new(Instant::now())),
+            fetch_sent_ms: None,
+            undurable_byte_permits: Arc::new(Semaphore::new(MIRROR_UNDURABLE_BYTES)),
             flushes: JoinSet::new(),
-            deletions: JoinSet::new(),
+            log_start_task: JoinSet::new(),
         }
     }
 
@@ -142,8 +141,8 @@ impl Fetcher {
             }
         }
 
-        for cursor in self.cursors.into_values().chain(self.finished) {
-            cursor.replica.status.lock().lose_contact();
+        for cursor in self.cursors.into_values().chain(self.cursors_at_stop) {
+            cursor.replica.status.lock().start_lagging();
             self.mirror.retry(cursor.replica);
         }
     }
@@ -200,7 +199,7 @@ impl Fetcher {
         let request = request.with_max_wait_ms(self.mirror.broker.timing.fetch_wait.as_millis() as i32);
 
         let sent_at = Instant::now();
-        let requested_ms = self.mirror.broker.clock.now_ms();
+        let fetch_sent_ms = self.mirror.broker.clock.now_ms();
         let response = self.connection.fetch(&request, self.session.is_by_topic_id()).await?;
         let received_at = Instant::now();
         let record_bytes = self.charge(&response);
@@ -220,10 +219,10 @@ impl Fetcher {
             return Err(SourceError::Malformed { server, reason });
         }
 
-        let outcome = self.copy_response(&response, record_bytes, requested_ms).await;
+        let outcome = self.copy_response(&response, record_bytes, fetch_sent_ms).await;
         if !is_withheld {
-            *self.contact.lock() = received_at;
-            self.requested_ms = Some(requested_ms);
+            *self.last_response.lock() = received_at;
+            self.fetch_sent_ms = Some(fetch_sent_ms);
         }
 
         let interval_ends_at = sent_at + outcome.fetch_interval();
@@ -240,10 +239,10 @@ impl Fetcher {
     }
 
     /// Appends the records of a response, and starts their flush. Waits first while too many earlier bytes are not durable.
-    async fn copy_response(&mut self, response: &FetchResponse, record_bytes: usize, requested_ms: i64) -> Copied {
+    async fn copy_response(&mut self, response: &FetchResponse, record_bytes: usize, fetch_sent_ms: i64) -> Copied {
         // A response above the limit takes all permits, because it would wait forever for more.
         let permit_count = record_bytes.min(MIRROR_UNDURABLE_BYTES) as u32;
-        let permits = Arc::clone(&self.undurable).acquire_many_owned(permit_count).await;
+        let permits = Arc::clone(&self.undurable_byte_permits).acquire_many_owned(permit_count).await;
 
         let mut appends = Appends::new();
         let mut outcome = Copied::NOTHING;
@@ -253,7 +252,7 @@ impl Fetcher {
                 let key = FetchKey { topic: name.clone(), index: data.partition_index };
                 self.wait_for_local_log(&key, size_of_records(data)).await;
 
-                let copied = self.copy_partition(&key, data, requested_ms, &mut appends).await;
+                let copied = self.copy_partition(&key, data, fetch_sent_ms, &mut appends).await;
                 outcome.has_advanced |= copied.has_advanced;
                 outcome.has_backlog |= copied.has_backlog;
             }
@@ -277,7 +276,7 @@ impl Fetcher {
         &mut self,
         key: &FetchKey,
         data: &PartitionData,
-        requested_ms: i64,
+        fetch_sent_ms: i64,
         appends: &mut Appends,
     ) -> Copied {
         let Some(cursor) = self.cursors.get_mut(key) else { return Copied::NOTHING };
@@ -292,25 +291,25 @@ impl Fetcher {
             return Copied::NOTHING;
         }
 
-        cursor.stop_if_complete(&self.mirror, Some(requested_ms));
+        cursor.stop_if_complete(&self.mirror, Some(fetch_sent_ms));
         let has_advanced = cursor.fetch_offset() != previous_offset;
-        let has_backlog = cursor.position < cursor.source.last_stable;
+        let has_backlog = cursor.position < cursor.source_bounds.last_stable;
         self.publish(key);
         Copied { has_advanced, has_backlog }
     }
 
-    /// Passes a partition's progress on to the session and to its status. A partition at its stop moves to `self.finished`.
+    /// Passes a partition's progress on to the session and to its status. A partition at its stop moves to `self.cursors_at_stop`.
     fn publish(&mut self, key: &FetchKey) {
         let Some(cursor) = self.cursors.get_mut(key) else { return };
         // The session gets the replica's key, because `key` may point into a response's buffer and would keep it alive.
         self.session.advance(&cursor.replica.key, cursor.fetch_offset());
 
-        match update_status(cursor, &self.contact) {
+        match update_status(cursor, &self.last_response) {
             // The next response or periodic check removes a released partition.
             PartitionState::Fetching | PartitionState::Released => {}
             PartitionState::AtStop => {
                 if let Some(finished_cursor) = self.remove(key) {
-                    self.finished.push(finished_cursor);
+                    self.cursors_at_stop.push(finished_cursor);
                 }
             }
         }
@@ -339,17 +338,17 @@ enum PartitionState {
 }
 
 /// Shows a cursor's progress in its partition's status, unless the partition is released.
-fn update_status(cursor: &mut Cursor, contact: &Contact) -> PartitionState {
+fn update_status(cursor: &mut Cursor, last_response: &LastResponseTime) -> PartitionState {
     let mut status = cursor.replica.status.lock();
-    if status.released {
+    if status.should_stop_fetching {
         return PartitionState::Released;
     }
 
     // Records beyond the mirror's stop do not count for the lag.
-    let source_end = cursor.stop_offset.unwrap_or(cursor.source.high_watermark);
-    status.observe(cursor.position, source_end, contact, Instant::now());
-    status.verified = cursor.is_verified();
-    status.source_start = if status.verified { cursor.source.log_start } else { 0 };
+    let source_end = cursor.stop_offset.unwrap_or(cursor.source_bounds.high_watermark);
+    status.observe(cursor.position, source_end, last_response, Instant::now());
+    status.end_matches_source = cursor.is_verified();
+    status.source_start = if status.end_matches_source { cursor.source_bounds.log_start } else { 0 };
     status.stop_offset = cursor.stop_offset;
 
     if has_recovered(cursor) {
@@ -363,8 +362,8 @@ fn update_status(cursor: &mut Cursor, contact: &Contact) -> PartitionState {
 /// Whether earlier failures of the partition are over. A successful comparison with the source (`is_verified`) is not enough:
 /// it succeeds on each retry, even if the next batch always fails.
 fn has_recovered(cursor: &Cursor) -> bool {
-    let has_copied_in_this_attempt = cursor.position > cursor.first_end;
-    let has_caught_up = cursor.position >= cursor.source.last_stable;
+    let has_copied_in_this_attempt = cursor.position > cursor.initial_local_end;
+    let has_caught_up = cursor.position >= cursor.source_bounds.last_stable;
     cursor.is_verified() && (has_copied_in_this_attempt || has_caught_up)
 }
 

@@ -68,7 +68,7 @@ async fn log_start_is_followed_only_if_chosen_and_lost_records_are_reported() {
     target.reaches(0, 2).await;
     target.mirror.state = MirrorState::Paused;
     target.store().await;
-    target.until(0, |progress| !progress.verified).await;
+    target.until(0, |progress| !progress.end_matches_source).await;
     assert!(target.has_metric("lockgate_mirror_partitions{mirror=\"old\",state=\"paused\"} 1"));
     target.append([timed_batch(2, &[(NOW, "lost"), (NOW, "lost"), (NOW, "c")], |_| {})]);
     target.source.change(|state| state.partition(TOPIC, 0).log_start = 4);
@@ -130,7 +130,7 @@ async fn partition_ends_before_its_first_later_record_or_when_the_time_has_passe
     target.topic = target.topic.with_mirror_state(sealed);
     target.store().await;
     tokio::task::yield_now().await;
-    assert!(target.progress(0).is_some_and(|progress| progress.reached_stop && progress.verified));
+    assert!(target.progress(0).is_some_and(|progress| progress.reached_stop && progress.end_matches_source));
 }
 
 #[tokio::test]

@@ -100,7 +100,8 @@ async fn cursor_that_is_ahead_of_its_log_writes_no_gap() {
     target.stop().await;
     let usage = Arc::new(MirrorUsage::new());
     let waiting = unbounded_channel().0;
-    let mirror = Arc::new(MirrorContext { broker, mirror: Arc::new(target.mirror.clone()), usage, waiting });
+    let mirror =
+        Arc::new(MirrorContext { broker, mirror: Arc::new(target.mirror.clone()), usage, router_inbox: waiting });
     let status = Arc::new(Mutex::new(PartitionStatus::new(tokio::time::Instant::now())));
     let replica =
         Replica::new(Arc::new(target.topic.clone()), target.topic.mirror.as_ref().expect("an origin"), 0, status);
@@ -109,7 +110,7 @@ async fn cursor_that_is_ahead_of_its_log_writes_no_gap() {
     let mut cursor = open_cursors(&mirror, &source, &metadata, vec![replica]).await.pop().expect("a cursor");
 
     cursor.position = 5;
-    cursor.end = 5;
+    cursor.local_end = 5;
     let data = PartitionData::default().with_high_watermark(6).with_records(Some(batch(5, "a")));
     assert!(matches!(cursor.copy(&mirror, &data, &mut Appends::new()).await, Err(Failure::Log(_))));
     assert_eq!(target.log(0).bounds().log_end, 0);

@@ -228,7 +228,7 @@ impl Target {
     }
 
     async fn reaches(&self, index: i32, end: i64) -> PartitionProgress {
-        self.until(index, |progress| progress.end == end && progress.verified).await
+        self.until(index, |progress| progress.end == end && progress.end_matches_source).await
     }
 
     /// Waits until the topic is stopped, and returns the reason.

@@ -74,7 +74,7 @@ async fn offsets_of_selected_groups_follow_up_to_the_mirrored_end_until_they_com
         fixture.commit_at_source(group, offset);
     }
     let round = fixture.copy(false).await.expect("copied");
-    assert_eq!((round.groups, round.warnings), (2, Vec::new()));
+    assert_eq!((round.copied_group_count, round.warnings), (2, Vec::new()));
     let copied = fixture.committed("app-1").await.expect("an offset");
     assert_eq!((copied.offset, copied.leader_epoch, &*copied.metadata), (4, -1, "time"));
     assert_eq!((fixture.offset("named").await, fixture.offset("other").await), (Some(10), None));
@@ -90,7 +90,7 @@ async fn offsets_of_selected_groups_follow_up_to_the_mirrored_end_until_they_com
         .expect("committed");
     fixture.commit_at_source("app-1", 9);
     fixture.advance(10, 30).await;
-    assert_eq!(fixture.copy(true).await.expect("copied").groups, 1);
+    assert_eq!(fixture.copy(true).await.expect("copied").copied_group_count, 1);
     assert_eq!((fixture.offset("app-1").await, fixture.offset("named").await), (Some(5), Some(25)));
 }
 
@@ -151,7 +151,10 @@ async fn last_copy_needs_stable_offsets_of_every_group() {
         Some(Reply::response(request.version, &OffsetFetchResponse::default().with_error_code(error.code())))
     });
     let round = fixture.copy(false).await.expect("a round");
-    assert!(round.groups == 2 && matches!(&round.warnings[..], [only] if only.contains("'denied'")), "{round:?}");
+    assert!(
+        round.copied_group_count == 2 && matches!(&round.warnings[..], [only] if only.contains("'denied'")),
+        "{round:?}"
+    );
     assert!(round.is_incomplete);
     fixture.mock.change(|state| state.groups.remove("denied"));
     let error = fixture.copy(true).await.expect_err("a transaction is open").to_string();
@@ -178,7 +181,7 @@ async fn listed_and_named_share_groups_are_copied_as_share_groups() {
         _ => None,
     });
     let round = fixture.copy(false).await.expect("copied");
-    assert_eq!((round.groups, round.warnings), (2, Vec::new()));
+    assert_eq!((round.copied_group_count, round.warnings), (2, Vec::new()));
     assert_eq!(fixture.services.groups.list().0.len(), 2);
     assert_eq!((fixture.offset("jobs-1").await, fixture.offset("named").await), (None, None));
 }

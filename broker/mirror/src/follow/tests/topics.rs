@@ -176,7 +176,7 @@ async fn later_start_of_a_copy_is_a_problem_only_within_the_sources_retention() 
         let check = find_expired_records(&fixture.services, &fixture.mirror, &fixture.source, &progress, None).await;
         let check = check.expect("a check");
         assert_eq!(
-            (check.findings.problems.len(), check.incomplete),
+            (check.findings.problems.len(), check.incomplete_reason),
             (problems, None),
             "{retention_ms} {retention_bytes}"
         );

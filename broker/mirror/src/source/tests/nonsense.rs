@@ -41,7 +41,10 @@ fn metadata_keeps_only_valid_names_and_addresses() {
         .with_topics(vec![topic("t", &[2, 0, 1]), topic("../t", &[0]), topic("new", &[])]);
     let metadata = SourceMetadata::from_response("b:1", response.clone(), None).expect("metadata");
     assert_eq!(metadata.topics.keys().collect::<Vec<_>>(), ["new", "t"]);
-    assert_eq!([0, 1, 2].map(|partition| metadata.leader("t", partition)), [Some("[::1]:1"), None, None]);
+    assert_eq!(
+        [0, 1, 2].map(|partition| metadata.leader("t", partition).map(|server| server.as_str())),
+        [Some("[::1]:1"), None, None]
+    );
     assert!(metadata.topics["new"].error.is_some());
 
     for (response, asked) in [

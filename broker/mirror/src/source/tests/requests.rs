@@ -43,7 +43,7 @@ async fn metadata_has_leaders_and_never_creates_a_topic() {
         let (mock, source) = start(versions).await;
         let metadata = source.metadata(Some(&["orders".to_owned(), "missing".to_owned()])).await.expect("metadata");
         assert_eq!(metadata.cluster_id, CLUSTER_ID);
-        assert_eq!(metadata.leader("orders", 1), Some(metadata.brokers[&1].as_str()));
+        assert_eq!(metadata.leader("orders", 1), Some(&metadata.brokers[&1]));
         assert_eq!(metadata.topics["orders"].id, mock.change(|state| has_ids.then_some(state.topics["orders"].id)));
         assert_eq!(metadata.topics["missing"].error, Some(ResponseError::UnknownTopicOrPartition));
         assert_eq!(source.metadata(None).await.expect("metadata").topics.len(), 1);
