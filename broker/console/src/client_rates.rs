@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::queries::{RATE_TIME, Readings};
 
 /// The shortest time over which a rate is computed. The first page waits this long, and then asks again.
-const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_RATE_INTERVAL: Duration = Duration::from_secs(1);
 
 struct Reading {
     missing_brokers: Vec<String>,
@@ -34,12 +34,12 @@ impl ClientRates {
         let first = admin.clients(&ClientsRequest::List).await?;
         let baseline = self.baseline(&first, Instant::now());
         // If the baseline is too recent, wait and ask again, unless a missing broker might make that request hang too.
-        let should_ask_again = baseline.age < MIN_INTERVAL && first.missing_brokers.is_empty();
+        let should_ask_again = baseline.age < MIN_RATE_INTERVAL && first.missing_brokers.is_empty();
         if !should_ask_again {
             return Ok((first, baseline));
         }
 
-        tokio::time::sleep(MIN_INTERVAL - baseline.age).await;
+        tokio::time::sleep(MIN_RATE_INTERVAL - baseline.age).await;
         let second = admin.clients(&ClientsRequest::List).await?;
         let baseline = self.baseline(&second, Instant::now());
         Ok((second, baseline))
@@ -65,7 +65,7 @@ impl ClientRates {
 impl Baseline {
     /// The growth per second of one of the [`CLIENT_COUNTS`], if it is known.
     pub(crate) fn rate(&self, client: &ClientStatus, count: &str) -> Option<f64> {
-        if self.age < MIN_INTERVAL {
+        if self.age < MIN_RATE_INTERVAL {
             return None;
         }
 

@@ -21,10 +21,8 @@ use super::view::{Paging, Search};
 use super::{Console, PageError, PageRequest, render};
 
 const ROWS_PER_PAGE: usize = 100;
-/// The buffer of the in-memory connection to this broker.
-const BUFFER_BYTES: usize = 64 << 10;
-/// The largest request on that connection.
-const REQUEST_BYTES: usize = 8 << 20;
+const IN_MEMORY_BUFFER_BYTES: usize = 64 << 10;
+const MAX_IN_MEMORY_REQUEST_BYTES: usize = 8 << 20;
 
 pub(super) struct BrokerAnswers<T> {
     /// The id and the answer of each broker that has answered.
@@ -152,9 +150,9 @@ fn connect_in_memory(broker: &Arc<Services>, session: &Session) -> DuplexStream 
         slot: None,
     };
 
-    let (client, server) = tokio::io::duplex(BUFFER_BYTES);
+    let (client, server) = tokio::io::duplex(IN_MEMORY_BUFFER_BYTES);
     // One half of the budget is the reserve for the largest request, and the other half is for all requests.
-    let budget = MemoryBudget::new(2 * REQUEST_BYTES, REQUEST_BYTES);
+    let budget = MemoryBudget::new(2 * MAX_IN_MEMORY_REQUEST_BYTES, MAX_IN_MEMORY_REQUEST_BYTES);
     tokio::spawn(connection::serve(server, info, broker.clone(), budget, broker.stopping.clone()));
     client
 }
@@ -172,8 +170,7 @@ pub(super) fn missing_of_broker(things: &str, broker: Option<i32>, error: &lockg
     }
 }
 
-/// The results of a request about several items, if all have succeeded.
-pub(super) fn all<K, T>(
+pub(super) fn all_succeeded<K, T>(
     results: impl IntoIterator<Item = (K, lockgate_client::Result<T>)>,
 ) -> Result<Vec<(K, T)>, PageError> {
     results.into_iter().map(|(key, result)| Ok((key, result?))).collect()

@@ -289,7 +289,7 @@ impl<U: Clone + PartialEq> BrowserGuard<U> {
     where
         F: Future<Output = Result<HttpResponse, PageError>>,
     {
-        if let Some((media_type, content)) = assets::find(&request.page.path) {
+        if let Some(assets::Asset { media_type, content }) = assets::find(&request.page.path) {
             return Ok(response(200, media_type, content));
         }
 

@@ -75,8 +75,8 @@ pub struct Console {
     rates: queries::TopicRates,
     client_rates: client_rates::ClientRates,
     tokens: changes::Tokens,
-    pages: Semaphore,
-    scans: Arc<Semaphore>,
+    page_permits: Semaphore,
+    scan_permits: Arc<Semaphore>,
 }
 
 impl Console {
@@ -89,8 +89,8 @@ impl Console {
             rates: Default::default(),
             client_rates: Default::default(),
             tokens: changes::Tokens::new(),
-            pages: Semaphore::new(CONCURRENT_PAGES),
-            scans: Arc::new(Semaphore::new(CONCURRENT_SCANS)),
+            page_permits: Semaphore::new(CONCURRENT_PAGES),
+            scan_permits: Arc::new(Semaphore::new(CONCURRENT_SCANS)),
         }
     }
 

@@ -97,11 +97,12 @@ pub(super) async fn redeem(
     console: &Console,
     services: &Services,
     request: &PageRequest,
-    peer: &Session,
+    anonymous_session: &Session,
 ) -> Result<Login, PageError> {
     let maker = request.number(LINK_MAKER_FIELD)?.ok_or_else(invalid_link)?;
     let query = Query::TakeLink { secret: request.field("secret").to_owned() };
-    let answer = queries::ask(console, services, &services.access(&Arc::new(peer.clone())), maker, &query).await;
+    let answer =
+        queries::ask(console, services, &services.access(&Arc::new(anonymous_session.clone())), maker, &query).await;
     // The error is not shown: it can name addresses of brokers, and this user has not logged in.
     let user: Option<LinkUser> = answer.map_err(|_| {
         PageError::unavailable("The broker that made this link does not answer. lockgate console prints a new one.")

@@ -2,8 +2,6 @@
 //! sign-on (OAuth), or with a one-time link. Failed logins are rate-limited.
 //!
 //! The console must not be an easier way in than the Kafka listeners, so their settings decide which logins it offers.
-//!
-//! The *peer* is the browser before its user is known: an anonymous [`Session`] with its address.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -40,7 +38,7 @@ const UNKNOWN_SESSION: &str = "This broker does not know your session: it has en
 
 /// Whether a console login is as strong as a login at this Kafka listener. It is weaker if the listener requires a
 /// client certificate, but the setting `console.login_without_certificate` accepts that.
-fn asks_no_more(config: &Config, listener: &ListenerSettings) -> bool {
+fn is_console_login_as_strong(config: &Config, listener: &ListenerSettings) -> bool {
     config.console.login_without_certificate || listener.client_certificates != ClientCertificates::Required
 }
 
@@ -48,7 +46,8 @@ fn asks_no_more(config: &Config, listener: &ListenerSettings) -> bool {
 /// If no listener uses SASL at all, the console still accepts passwords.
 fn takes_passwords(config: &Config) -> bool {
     let any_listener_has_sasl = config.listeners.iter().any(|listener| listener.protocol.sasl());
-    let mut comparable_listeners = config.listeners.iter().filter(|listener| asks_no_more(config, listener));
+    let mut comparable_listeners =
+        config.listeners.iter().filter(|listener| is_console_login_as_strong(config, listener));
     if !any_listener_has_sasl {
         return comparable_listeners.next().is_some();
     }
@@ -60,9 +59,9 @@ fn takes_passwords(config: &Config) -> bool {
 
 /// Whether people may log in by single sign-on. They may if clients can log in with a token.
 fn takes_tokens(config: &Config) -> bool {
-    config
-        .listener_sections()
-        .any(|(_, listener)| asks_no_more(config, &listener) && listener.offers(SaslMechanism::OauthBearer))
+    config.listener_sections().any(|(_, listener)| {
+        is_console_login_as_strong(config, &listener) && listener.offers(SaslMechanism::OauthBearer)
+    })
 }
 
 /// Issues the one-time login link for `lockgate console --link`.
@@ -89,8 +88,7 @@ pub struct ConsoleListener {
     /// The console's URL, without a slash at its end.
     pub url: String,
     pub(super) guard: BrowserGuard<Login>,
-    /// Logins that have failed or are being checked, oldest first.
-    attempts: Mutex<VecDeque<LoginAttempt>>,
+    failed_or_pending_attempts: Mutex<VecDeque<LoginAttempt>>,
 }
 
 #[derive(Clone, Copy)]
@@ -117,7 +115,11 @@ impl ConsoleListener {
             }
             None => (format!("{}://{address}{ROOT}", if tls { "https" } else { "http" }), Site::Own { tls, hosts }),
         };
-        Self { url, guard: BrowserGuard::new(site, cluster_name(services)), attempts: Mutex::default() }
+        Self {
+            url,
+            guard: BrowserGuard::new(site, cluster_name(services)),
+            failed_or_pending_attempts: Mutex::default(),
+        }
     }
 
     pub fn respond<'a>(
@@ -139,11 +141,11 @@ impl ConsoleListener {
         socket_host: IpAddr,
     ) -> Result<HttpResponse, PageError> {
         let host = client_address(socket_host, &request.headers, &services.config.console.trusted_proxies)?;
-        let peer = Session { principal: Principal::anonymous(), host, listener: "console".into() };
+        let anonymous_session = Session { principal: Principal::anonymous(), host, listener: "console".into() };
         let is_session_unknown = login.is_none() && request.has_session_cookie();
         // A known session has no user either, once its login has ended.
         let user = match login {
-            Some(login) => login.principal(services.clone(), peer.clone()).await?,
+            Some(login) => login.principal(services.clone(), anonymous_session.clone()).await?,
             None => None,
         };
 
@@ -151,17 +153,17 @@ impl ConsoleListener {
         match request.page.path.as_str() {
             // Only links that name the broker with their secret arrive here. The guard redeems the others.
             "link" if is_post => {
-                let login = link::redeem(console, services, &request.page, &peer).await?;
+                let login = link::redeem(console, services, &request.page, &anonymous_session).await?;
                 Ok(self.guard.log_in(&request, login, &Destination::default()))
             }
             "login" if is_post => {
                 let next = Destination::parse(request.page.field("next"));
-                Ok(self.finish_login(services, &request, &peer, LoginMethod::Password, &next).await)
+                Ok(self.finish_login(services, &request, &anonymous_session, LoginMethod::Password, &next).await)
             }
             "oauth-start" if is_post => oauth::start(&services.config.single_sign_on(), &request),
             "oauth" if is_post => {
                 let next = oauth::started(&request).destination;
-                Ok(self.finish_login(services, &request, &peer, LoginMethod::SingleSignOn, &next).await)
+                Ok(self.finish_login(services, &request, &anonymous_session, LoginMethod::SingleSignOn, &next).await)
             }
             // The request from the issuer's site has no cookies, so a page of the console repeats it.
             "oauth" => Ok(request.repost()),
@@ -171,7 +173,7 @@ impl ConsoleListener {
                     let next = Destination::of(&request.page);
                     return Ok(login_page(services, &request, &next, 401, problem));
                 };
-                let session = Arc::new(Session { principal, ..peer });
+                let session = Arc::new(Session { principal, ..anonymous_session });
                 Ok(request.response(pages::respond(console, services, session, request.page.clone()).await))
             }
         }
@@ -182,11 +184,11 @@ impl ConsoleListener {
         &self,
         services: &Services,
         request: &BrowserRequest,
-        peer: &Session,
+        anonymous_session: &Session,
         method: LoginMethod,
         next: &Destination,
     ) -> HttpResponse {
-        let verified_login = self.log_in(services, request, peer, method).await;
+        let verified_login = self.log_in(services, request, anonymous_session, method).await;
         match verified_login {
             Ok(login) => {
                 let redirect = self.guard.log_in(request, login, next);
@@ -205,39 +207,39 @@ impl ConsoleListener {
         &self,
         services: &Services,
         request: &BrowserRequest,
-        peer: &Session,
+        anonymous_session: &Session,
         method: LoginMethod,
     ) -> Result<Login, PageError> {
         let name = request.page.field("user");
-        let attempt = self.admit(peer.host, name)?;
+        let attempt = self.admit(anonymous_session.host, name)?;
 
         let login = match method {
-            LoginMethod::Password => password_login(services, request, peer).await?,
-            LoginMethod::SingleSignOn => single_sign_on_login(services, request, peer).await?,
+            LoginMethod::Password => password_login(services, request, anonymous_session).await?,
+            LoginMethod::SingleSignOn => single_sign_on_login(services, request, anonymous_session).await?,
         };
 
         // The attempt has succeeded, so it no longer counts towards the limits.
-        self.attempts.lock().retain(|other| *other != attempt);
+        self.failed_or_pending_attempts.lock().retain(|other| *other != attempt);
         Ok(login)
     }
 
     /// Admits an attempt to log in. It counts before its result is known, so that parallel attempts are limited too.
     fn admit(&self, host: IpAddr, name: &str) -> Result<LoginAttempt, PageError> {
         let attempt = LoginAttempt { at: Instant::now(), host, name: name.chars().take(KEPT_NAME_CHARS).collect() };
-        let mut attempts = self.attempts.lock();
-        attempts.retain(|other| other.at.elapsed() < FAILURE_WINDOW);
+        let mut failed_or_pending_attempts = self.failed_or_pending_attempts.lock();
+        failed_or_pending_attempts.retain(|other| other.at.elapsed() < FAILURE_WINDOW);
 
-        let attempts_from_host = attempts.iter().filter(|other| other.host == host).count();
+        let attempts_from_host = failed_or_pending_attempts.iter().filter(|other| other.host == host).count();
         let attempts_with_name =
-            attempts.iter().filter(|other| other.host == host && other.name == attempt.name).count();
+            failed_or_pending_attempts.iter().filter(|other| other.host == host && other.name == attempt.name).count();
         if attempts_with_name >= MAX_FAILURES_PER_NAME_AND_ADDRESS
             || attempts_from_host >= MAX_FAILURES_PER_ADDRESS
-            || attempts.len() >= MAX_FAILURES
+            || failed_or_pending_attempts.len() >= MAX_FAILURES
         {
             return Err(PageError::new(429, "Too many logins have failed. Try again in a minute."));
         }
 
-        attempts.push_back(attempt.clone());
+        failed_or_pending_attempts.push_back(attempt.clone());
         Ok(attempt)
     }
 }
@@ -246,7 +248,7 @@ impl ConsoleListener {
 async fn single_sign_on_login(
     services: &Services,
     request: &BrowserRequest,
-    peer: &Session,
+    anonymous_session: &Session,
 ) -> Result<Login, PageError> {
     if !takes_tokens(&services.config) {
         return Err(PageError::new(401, NEEDS_CERTIFICATE));
@@ -254,13 +256,19 @@ async fn single_sign_on_login(
 
     let tokens = oauth::redeem_code(&services.config.single_sign_on(), request).await?;
     let credentials = HttpCredentials::Token(tokens.access);
-    let Some((principal, _)) = credentials.verify(&services.clients.authenticator, services.audit(), peer).await else {
+    let Some((principal, _)) =
+        credentials.verify(&services.clients.authenticator, services.audit(), anonymous_session).await
+    else {
         return Err(PageError::new(401, "The broker refuses the issuer's token. Its audit log says why."));
     };
     Ok(Login::new(principal, tokens.refresh))
 }
 
-async fn password_login(services: &Services, request: &BrowserRequest, peer: &Session) -> Result<Login, PageError> {
+async fn password_login(
+    services: &Services,
+    request: &BrowserRequest,
+    anonymous_session: &Session,
+) -> Result<Login, PageError> {
     if !takes_passwords(&services.config) {
         return Err(PageError::new(401, "This broker does not accept passwords."));
     }
@@ -268,11 +276,13 @@ async fn password_login(services: &Services, request: &BrowserRequest, peer: &Se
     let user = request.page.field("user").to_owned();
     let password = request.page.field("password").to_owned();
     let credentials = HttpCredentials::Password { user, password };
-    let Some((principal, _)) = credentials.verify(&services.clients.authenticator, services.audit(), peer).await else {
+    let Some((principal, _)) =
+        credentials.verify(&services.clients.authenticator, services.audit(), anonymous_session).await
+    else {
         return Err(PageError::new(401, "The name or the password is wrong."));
     };
 
-    let session = Session { principal, ..peer.clone() };
+    let session = Session { principal, ..anonymous_session.clone() };
     services.clients.registry.note_http_login(&session, "console");
     Ok(Login::without_renewal(session.principal))
 }
@@ -280,8 +290,8 @@ async fn password_login(services: &Services, request: &BrowserRequest, peer: &Se
 #[derive(Template)]
 #[template(path = "login.html")]
 struct LoginForm<'a> {
-    passwords: bool,
-    oauth: bool,
+    takes_passwords: bool,
+    offers_single_sign_on: bool,
     next: &'a str,
     has_several_brokers: bool,
 }
@@ -294,8 +304,9 @@ fn login_page(
     problem: Option<String>,
 ) -> HttpResponse {
     let form = LoginForm {
-        passwords: takes_passwords(&services.config),
-        oauth: services.config.single_sign_on().console_client_id.is_some() && takes_tokens(&services.config),
+        takes_passwords: takes_passwords(&services.config),
+        offers_single_sign_on: services.config.single_sign_on().console_client_id.is_some()
+            && takes_tokens(&services.config),
         next: next.as_str(),
         has_several_brokers: services.cluster.membership.ids().len() > 1,
     };

@@ -51,7 +51,7 @@ impl Login {
     pub(super) async fn principal(
         self,
         services: Arc<Services>,
-        peer: Session,
+        anonymous_session: Session,
     ) -> Result<Option<Principal>, PageError> {
         let Some(renewal) = self.renewal else {
             let is_valid = check(&services, &self.user).is_ok();
@@ -61,7 +61,7 @@ impl Login {
         // The task runs to its end, so that a new refresh token is kept even if the browser leaves.
         let renewed = tokio::spawn(async move {
             let mut renewal = renewal.lock().await;
-            renewal.principal(&services, &peer).await
+            renewal.principal(&services, &anonymous_session).await
         });
         renewed.await.map_err(PageError::unavailable)?
     }
@@ -69,7 +69,11 @@ impl Login {
 
 impl Renewal {
     /// The current principal, with a new access token if the last one has expired. `None` if the login has ended.
-    async fn principal(&mut self, services: &Services, peer: &Session) -> Result<Option<Principal>, PageError> {
+    async fn principal(
+        &mut self,
+        services: &Services,
+        anonymous_session: &Session,
+    ) -> Result<Option<Principal>, PageError> {
         if check(services, &self.principal).is_ok() {
             return Ok(Some(self.principal.clone()));
         }
@@ -88,7 +92,7 @@ impl Renewal {
         };
 
         let credentials = HttpCredentials::Token(tokens.access);
-        let verified = credentials.verify(&services.clients.authenticator, services.audit(), peer).await;
+        let verified = credentials.verify(&services.clients.authenticator, services.audit(), anonymous_session).await;
         let Some((principal, _)) = verified else { return Ok(None) };
         // The new token must be for the same user.
         if principal != self.principal {

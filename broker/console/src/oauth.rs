@@ -36,13 +36,17 @@ fn state_of(verifier: &str) -> String {
     hash(&format!("state {verifier}"))
 }
 
-/// The URL of an endpoint, and the client's id.
-fn endpoint(url: &Option<String>, settings: &OauthBearerSettings) -> Result<(Url, String), PageError> {
+struct Endpoint {
+    url: Url,
+    client_id: String,
+}
+
+fn endpoint(url: &Option<String>, settings: &OauthBearerSettings) -> Result<Endpoint, PageError> {
     if let Some(url) = url
         && let Ok(url) = Url::parse(url)
         && let Some(client_id) = &settings.console_client_id
     {
-        return Ok((url, client_id.clone()));
+        return Ok(Endpoint { url, client_id: client_id.clone() });
     }
     Err(PageError::new(404, "Single sign-on is not configured."))
 }
@@ -74,7 +78,7 @@ struct Continue<'a> {
 /// Returns a page with a link to the issuer. A redirect would not work, because the content security policy does not
 /// let a form lead to another site.
 pub(super) fn start(settings: &OauthBearerSettings, request: &BrowserRequest) -> Result<HttpResponse, PageError> {
-    let (mut url, client_id) = endpoint(&settings.console_authorization_url, settings)?;
+    let Endpoint { mut url, client_id } = endpoint(&settings.console_authorization_url, settings)?;
     if !settings.scopes.is_empty() && !url.query_pairs().any(|(name, _)| name == "scope") {
         url.query_pairs_mut().append_pair("scope", &settings.scopes.join(" "));
     }
@@ -130,7 +134,7 @@ fn issuer_unreachable(error: reqwest::Error) -> PageError {
 
 /// Asks the issuer for tokens. The error's status is 401 if the issuer refuses, and 503 if another attempt may succeed.
 async fn fetch_tokens(settings: &OauthBearerSettings, grant: &[(&str, &str)]) -> Result<Tokens, PageError> {
-    let (url, client_id) = endpoint(&settings.console_token_url, settings)?;
+    let Endpoint { url, client_id } = endpoint(&settings.console_token_url, settings)?;
     let mut form = grant.to_vec();
     form.push(("client_id", client_id.as_str()));
 

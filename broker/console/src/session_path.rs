@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::{PageResponse, ROOT};
 
-const MARK: char = '~';
+const SESSION_PREFIX: char = '~';
 const RANDOM_BYTES: usize = 12;
 
 /// The path that replaces [`ROOT`] in the links of a page. It has no slash at its end, so a host's root is empty.
@@ -27,7 +27,7 @@ impl SessionPath {
             return Self::root(root);
         }
         let hash = Sha256::digest(secret);
-        Self(format!("{root}/{MARK}{}", BASE64_URL_SAFE_NO_PAD.encode(&hash[..RANDOM_BYTES])))
+        Self(format!("{root}/{SESSION_PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(&hash[..RANDOM_BYTES])))
     }
 
     pub(super) fn as_str(&self) -> &str {
@@ -68,7 +68,7 @@ pub(super) fn page_of<'a>(root: &str, path: &'a str) -> &'a str {
         .filter(|rest| rest.is_empty() || rest.starts_with('/'))
         .min_by_key(|rest| rest.len());
     let path = below_root.unwrap_or(path).trim_matches('/');
-    if !path.starts_with(MARK) {
+    if !path.starts_with(SESSION_PREFIX) {
         return path;
     }
 

@@ -61,8 +61,7 @@ impl Action {
 /// A page without its frame.
 pub(crate) struct View {
     title: String,
-    /// HTML from a template.
-    content: String,
+    content_html: String,
     actions: Vec<Action>,
     notes: Vec<String>,
     problem: Option<String>,
@@ -72,8 +71,8 @@ pub(crate) struct View {
 impl View {
     pub(crate) fn new(title: impl Into<String>, content: &impl Template) -> Self {
         let title = title.into();
-        let content = html(content);
-        Self { title, content, actions: Vec::new(), notes: Vec::new(), problem: None, is_live: false }
+        let content_html = html(content);
+        Self { title, content_html, actions: Vec::new(), notes: Vec::new(), problem: None, is_live: false }
     }
 
     /// Makes the script keep the page up to date.
@@ -107,8 +106,7 @@ pub(crate) struct Frame<'a> {
     pub(crate) user: &'a str,
     /// The user's rights, which select the links of the sidebar.
     pub(crate) rights: &'a [Right],
-    /// The highlighted link of the sidebar.
-    pub(crate) section: &'a str,
+    pub(crate) highlighted_label: &'a str,
     /// Whether a successful change has redirected to this page.
     pub(crate) follows_change: bool,
 }
@@ -139,7 +137,7 @@ struct ErrorPage;
 
 impl Frame<'_> {
     pub(crate) fn page(&self, status: u16, view: &View) -> PageResponse {
-        let navigation = pages::navigation(self.section, self.rights);
+        let navigation = pages::navigation(self.highlighted_label, self.rights);
         let body = html(&Layout { frame: self, view, navigation, needs_login: status == 401 });
         PageResponse::Html { status, body }
     }
@@ -203,9 +201,9 @@ impl HtmlSafe for WrappingName<'_> {}
 
 pub(crate) fn wrapping(name: &str) -> WrappingName<'_> {
     /// A name of this length fits a column on a phone (bytes).
-    const SHORT_NAME: usize = 16;
+    const MAX_UNWRAPPED_BYTES: usize = 16;
 
-    let parts = if name.len() <= SHORT_NAME { vec![name] } else { name.split_inclusive(['.', '_']).collect() };
+    let parts = if name.len() <= MAX_UNWRAPPED_BYTES { vec![name] } else { name.split_inclusive(['.', '_']).collect() };
     WrappingName { parts, quote: if name == name.trim() { "" } else { "\"" } }
 }
 
@@ -217,8 +215,14 @@ mod tests {
 
     #[test]
     fn frame_names_the_cluster_and_highlights_the_section() {
-        let rights = &[Right::Login, Right::DescribeOrOwn];
-        let frame = Frame { cluster: "<b>production", user: "alice", rights, section: "Topics", follows_change: false };
+        let rights = &[Right::Login, Right::DescribeClusterOrOwnNamespace];
+        let frame = Frame {
+            cluster: "<b>production",
+            user: "alice",
+            rights,
+            highlighted_label: "Topics",
+            follows_change: false,
+        };
         let PageResponse::Html { body, .. } = frame.error(&PageError::new(404, "<b>missing")) else {
             panic!("not a page");
         };

@@ -16,12 +16,16 @@ const SCRIPT: &str = concat!(
     include_str!("session.js"),
 );
 
-/// The media type and the content of the asset at this path.
-pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
+pub(super) struct Asset {
+    pub(super) media_type: &'static str,
+    pub(super) content: &'static str,
+}
+
+pub(super) fn find(path: &str) -> Option<Asset> {
     match path {
-        "console.css" => Some(("text/css; charset=utf-8", STYLE)),
-        "console.js" => Some(("text/javascript; charset=utf-8", SCRIPT)),
-        "icon.svg" => Some(("image/svg+xml", include_str!("icon.svg"))),
+        "console.css" => Some(Asset { media_type: "text/css; charset=utf-8", content: STYLE }),
+        "console.js" => Some(Asset { media_type: "text/javascript; charset=utf-8", content: SCRIPT }),
+        "icon.svg" => Some(Asset { media_type: "image/svg+xml", content: include_str!("icon.svg") }),
         _ => None,
     }
 }

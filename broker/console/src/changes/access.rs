@@ -14,11 +14,11 @@ use lockgate_common::hcl::HclExpression;
 use lockgate_services::access::{acls, users};
 
 use super::{
-    Apply, ChangeKind, Details, FormField, Plan, State, bare, command, command_without_argument, not_empty, required,
-    required_exactly, resource, text, visible,
+    Apply, ChangeKind, Details, FormField, Plan, State, command, command_without_argument, hcl_bare, not_empty,
+    required, required_exactly, resource, text, visible,
 };
 use crate::PageError;
-use crate::context::{PageContext, all};
+use crate::context::{PageContext, all_succeeded};
 use crate::queries::require;
 use crate::render::link;
 
@@ -27,15 +27,27 @@ const DEFAULT_ENTITY: &str = "<default>";
 const ENTITY_FIELDS: [&str; 3] = ["user", "client_id", "ip"];
 const ACL_FIELDS: &[FormField] = &[
     FormField::text("principal", "Principal, such as User:billing or Group:people:ops"),
-    FormField::choice("permission", "Permission", "Allow Deny"),
+    FormField::choice("permission", "Permission", &["Allow", "Deny"]),
     FormField::choice(
         "operation",
         "Operation",
-        "Read Write Describe Create Delete Alter DescribeConfigs AlterConfigs IdempotentWrite ClusterAction All",
+        &[
+            "Read",
+            "Write",
+            "Describe",
+            "Create",
+            "Delete",
+            "Alter",
+            "DescribeConfigs",
+            "AlterConfigs",
+            "IdempotentWrite",
+            "ClusterAction",
+            "All",
+        ],
     ),
-    FormField::choice("type", "Resource type", "Topic Group TransactionalId Subject Cluster"),
+    FormField::choice("type", "Resource type", &["Topic", "Group", "TransactionalId", "Subject", "Cluster"]),
     FormField::text("name", "Resource name, or *"),
-    FormField::choice("pattern", "Pattern", "Literal Prefixed"),
+    FormField::choice("pattern", "Pattern", &["Literal", "Prefixed"]),
     FormField::text("host", "Client's address (empty: all)"),
 ];
 
@@ -74,7 +86,13 @@ pub(super) const KINDS: &[ChangeKind] = &[
             FormField::choice(
                 "key",
                 "Quota",
-                "producer_byte_rate consumer_byte_rate request_percentage controller_mutation_rate connection_creation_rate",
+                &[
+                    "producer_byte_rate",
+                    "consumer_byte_rate",
+                    "request_percentage",
+                    "controller_mutation_rate",
+                    "connection_creation_rate",
+                ],
             ),
             FormField::text("value", "Value, such as 10MiB for a byte rate (empty: remove it)"),
         ],
@@ -112,7 +130,7 @@ async fn changed_user(context: &PageContext, user: &str) -> Result<ChangedUser, 
 }
 
 /// A sentence for a summary, which names the clients that use any of the user's passwords. It is empty without such clients.
-async fn ended_sessions(context: &PageContext, user: &str) -> String {
+async fn ended_sessions_sentence(context: &PageContext, user: &str) -> String {
     let warning = context.admin.clients_for_warnings().await.ended_sessions_warning(user, |_, _| true);
     warning.map(|warning| format!(" {warning}")).unwrap_or_default()
 }
@@ -121,7 +139,7 @@ fn user_resource(user: &str) -> String {
     resource(
         "lockgate_user",
         user,
-        vec![("username", text(user)), ("password_wo", bare("var.password")), ("password_wo_version", bare(1))],
+        vec![("username", text(user)), ("password_wo", hcl_bare("var.password")), ("password_wo_version", hcl_bare(1))],
     )
 }
 
@@ -137,13 +155,13 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
         credentials.push(ScramCredential { mechanism, iterations: DEFAULT_ITERATIONS, has_previous_password: false });
         format!("Create the user {user}.")
     } else {
-        format!("Replace the password of the user {}.{}", visible(user), ended_sessions(context, user).await)
+        format!("Replace the password of the user {}.{}", visible(user), ended_sessions_sentence(context, user).await)
     };
     let mechanism_names: Vec<_> = credentials.iter().map(|credential| credential.mechanism.to_string()).collect();
     let options: Vec<_> = mechanism_names.iter().map(|name| ("mechanism", name.as_str())).collect();
     let command = command("user create", &options, user);
 
-    let next = link("users", [("search", user)]);
+    let result_link = link("users", [("search", user)]);
     Ok(Plan {
         summary,
         command,
@@ -154,7 +172,7 @@ async fn set_password(context: &PageContext) -> Result<Plan<'_>, PageError> {
             ..Details::default()
         },
         state,
-        next,
+        result_link,
         apply: Apply::Whole(store_password(context, user, credentials, is_new).boxed()),
     })
 }
@@ -176,7 +194,7 @@ async fn store_password(
     } else {
         context.admin.alter_users(upserts, &[]).await?
     };
-    all(results)?;
+    all_succeeded(results)?;
     Ok(())
 }
 
@@ -189,18 +207,18 @@ async fn delete_user(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     let apply = async move {
         let deletions: Vec<_> = credentials.iter().map(|credential| (user, credential.mechanism)).collect();
-        all(context.admin.alter_users(Vec::new(), &deletions).await?)?;
+        all_succeeded(context.admin.alter_users(Vec::new(), &deletions).await?)?;
         Ok(())
     };
 
-    let sessions = ended_sessions(context, user).await;
+    let sessions = ended_sessions_sentence(context, user).await;
     Ok(Plan {
         summary: format!("Delete the user {}. Its ACLs and quotas stay.{sessions}", visible(user)),
         command: command("user delete", &[], user),
         terraform: format!("# Remove this resource.\n{}", user_resource(user)),
-        details: Details { is_final: true, destroys: Some(user.to_owned()), ..Details::default() },
+        details: Details { is_irreversible: true, name_to_type: Some(user.to_owned()), ..Details::default() },
         state,
-        next: link("users", []),
+        result_link: link("users", []),
         apply: Apply::Whole(apply.boxed()),
     })
 }
@@ -313,7 +331,7 @@ async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
         command.push("--deny".to_owned());
     }
 
-    let next = link("acls", [("search", acl.principal.as_str())]);
+    let result_link = link("acls", [("search", acl.principal.as_str())]);
     // Warn about each `*` that looks like a wildcard, but is taken literally.
     let warnings = LiteralStar::in_acl(&acl).map(|star| star.to_string()).collect();
     let details = Details { warnings, ..Details::default() };
@@ -330,7 +348,7 @@ async fn create_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform,
         details,
         state: State::default(),
-        next,
+        result_link,
         apply: Apply::Whole(apply.boxed()),
     })
 }
@@ -344,7 +362,7 @@ async fn delete_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     let AclDescription { words, command, terraform } =
         describe_acl(&acl, &format!("acl delete --pattern-type={} --permission={}", acl.pattern_type, acl.permission))?;
-    let details = Details { destroys: Some(acl.principal.clone()), ..Details::default() };
+    let details = Details { name_to_type: Some(acl.principal.clone()), ..Details::default() };
 
     let apply = async move {
         for result in context.admin.delete_acls(&[AclFilter::exactly(&acl)]).await? {
@@ -359,7 +377,7 @@ async fn delete_acl(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: format!("# Remove this operation, or the resource.\n{terraform}"),
         details,
         state: State::default(),
-        next: link("acls", []),
+        result_link: link("acls", []),
         apply: Apply::Whole(apply.boxed()),
     })
 }
@@ -417,7 +435,7 @@ fn quota_resource(entity: &QuotaEntity, values: &BTreeMap<String, f64>) -> Strin
     for (field, name) in entity_parts(entity) {
         attributes.push((field, text(name)));
     }
-    attributes.extend(values.iter().map(|(key, value)| (key.as_str(), bare(value))));
+    attributes.extend(values.iter().map(|(key, value)| (key.as_str(), hcl_bare(value))));
     resource("lockgate_quota", &entity.to_string(), attributes)
 }
 
@@ -437,7 +455,7 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
     let [user, client_id, ip] = ENTITY_FIELDS.map(|field| quota_name(context.request.field(field)));
     let entity = typed::quota_entity(&context.admin, QuotaEntity { user, client_id, ip }, QuotaMatch::Exact).await?;
     let alteration = [QuotaAlteration { entity: entity.clone(), changes: [(key.to_owned(), value)].into() }];
-    all(context.admin.alter_quotas(&alteration, AlterMode::ValidateOnly).await?)?;
+    all_succeeded(context.admin.alter_quotas(&alteration, AlterMode::ValidateOnly).await?)?;
 
     let mut quotas = context.admin.list_quotas(&entity, QuotaMatch::Exact).await?;
     let mut values = quotas.pop().map(|quota| quota.values).unwrap_or_default();
@@ -460,7 +478,7 @@ async fn set_quota(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: quota_resource(&entity, &values),
         details: Details { warnings: Vec::from_iter(entity.exact_name_warning()), ..Details::default() },
         state: State::default().with((&entity, before), format!("the {key} of {entity} was changed")),
-        next: link("quotas", []),
+        result_link: link("quotas", []),
         apply: Apply::request(async move { context.admin.alter_quotas(&alteration, AlterMode::Apply).await }),
     })
 }

@@ -137,10 +137,10 @@ pub(crate) async fn confirm(context: &PageContext, prepare: BoxFuture<'_, Result
 
 /// Claims the token, and waits while another request has it.
 async fn claim(context: &PageContext, token: Token) -> TokenStatus {
-    let form = digest(&context.request.fields);
+    let form_digest = digest(&context.request.fields);
     let deadline = Instant::now() + FIRST_CLICK_TIMEOUT;
     loop {
-        let status = ask_issuer(context, token, Step::Claim { form }).await;
+        let status = ask_issuer(context, token, Step::Claim { form_digest }).await;
         if status != TokenStatus::Running || Instant::now() > deadline {
             return status;
         }

@@ -12,7 +12,7 @@ use super::offsets::{MovedOffsets, partitions_of, preview_field, previewed};
 use super::topics::named_topic;
 use super::{Apply, ChangeKind, Details, FormField, Plan, State, command, required, required_exactly, visible};
 use crate::PageError;
-use crate::context::{PageContext, all};
+use crate::context::{PageContext, all_succeeded};
 use crate::queries::{self, require};
 use crate::render::{link, parse_time, time};
 
@@ -30,7 +30,7 @@ pub(super) const KINDS: &[ChangeKind] = &[
             FormField::text("group", "Group"),
             FormField::text("topic", "Topic (empty: all with offsets)"),
             FormField::text("partition", "Partition (empty: all)"),
-            FormField::choice("to", "Reset to", "earliest latest offset time shift"),
+            FormField::choice("to", "Reset to", &["earliest", "latest", "offset", "time", "shift"]),
             FormField::text("at", "Offset, time in UTC, age such as 15m, or shift such as 1 or -10"),
         ],
         plan: |context| reset(context).boxed(),
@@ -68,11 +68,11 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
     }
 
     let kind = description.as_ref().map_or(GroupKind::Consumer, |group| group.kind());
-    let current_offsets = BTreeMap::from_iter(all(context.admin.group_offsets(group, kind).await?)?);
+    let current_offsets = BTreeMap::from_iter(all_succeeded(context.admin.group_offsets(group, kind).await?)?);
     let index = context.request.number::<i32>("partition")?;
     let partitions = chosen_partitions(context, index, &current_offsets)?;
     let ResetTarget { target, warning } = target(context)?;
-    let planned = all(context.admin.plan_offsets(&partitions, &current_offsets, target).await?)?;
+    let planned = all_succeeded(context.admin.plan_offsets(&partitions, &current_offsets, target).await?)?;
     let moves: Vec<_> = planned.into_iter().map(|(_, planned)| planned).collect();
     let state = reset_state(context, group, &moves)?;
 
@@ -92,9 +92,9 @@ async fn reset(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary: format!("Reset the offsets of the group {} {}.", visible(group), describe_target(target)),
         command: reset_command(group, topic, index, target),
         terraform: NO_RESOURCE.to_owned(),
-        details: Details { warnings, hidden: vec![preview_field(&moves)], moves, ..Details::default() },
+        details: Details { warnings, hidden_fields: vec![preview_field(&moves)], moves, ..Details::default() },
         state,
-        next: link("group", [("group", group)]),
+        result_link: link("group", [("group", group)]),
         apply: Apply::ByPartition(commit_previewed_offsets(context, group, kind, current_offsets).boxed()),
     })
 }
@@ -141,7 +141,12 @@ async fn commit_previewed_offsets(
             results.insert(partition, result.map(|()| after));
         }
     }
-    Ok(MovedOffsets { action: "Reset the offsets", group: Some(group.to_owned()), before: current_offsets, results })
+    Ok(MovedOffsets {
+        audit_prefix: "Reset the offsets",
+        group: Some(group.to_owned()),
+        before: current_offsets,
+        results,
+    })
 }
 
 /// The partitions that the form selects. Without a topic, they are all those in which the group has an offset.
@@ -233,15 +238,15 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
         Some(Err(error)) if !error.is_not_found() => return Err(error.into()),
         Some(Err(_)) | None => return Err(PageError::new(404, format!("There is no group {}.", visible(group)))),
     };
-    let offsets = all(context.admin.group_offsets(group, kind).await?)?;
+    let offsets = all_succeeded(context.admin.group_offsets(group, kind).await?)?;
 
     Ok(Plan {
         summary: format!("Delete the group {} with its offsets.", visible(group)),
         command: command("group delete", &[], group),
         terraform: NO_RESOURCE.to_owned(),
-        details: Details { is_final: true, destroys: Some(group.to_owned()), ..Details::default() },
+        details: Details { is_irreversible: true, name_to_type: Some(group.to_owned()), ..Details::default() },
         state: State::default().with(offsets, OFFSETS_CHANGED),
-        next: link("groups", []),
+        result_link: link("groups", []),
         apply: Apply::request(async move { context.admin.delete_groups(&[group]).await }),
     })
 }

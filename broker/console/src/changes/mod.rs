@@ -20,7 +20,7 @@ use lockgate_client::typed;
 use lockgate_common::display::shell_quoted;
 use lockgate_common::hcl::{HclBlock, HclExpression, labels};
 
-use super::context::{PageContext, all};
+use super::context::{PageContext, all_succeeded};
 use super::pages::Page;
 use super::render::link;
 use super::view::View;
@@ -33,7 +33,7 @@ pub(super) use tokens::Tokens;
 pub(super) use topics::{may_lose_records, refuse_internal};
 
 /// The field in which the user confirms a deletion, by typing the name of the topic, group or principal.
-const TYPED_NAME: &str = "typed_name";
+const TYPED_NAME_FIELD: &str = "typed_name";
 
 struct ChangeKind {
     name: &'static str,
@@ -45,16 +45,16 @@ struct ChangeKind {
 struct FormField {
     name: &'static str,
     label: &'static str,
-    /// The choices, separated by spaces. A text field has none.
-    choices: &'static str,
+    /// A text field has none.
+    choices: &'static [&'static str],
 }
 
 impl FormField {
     const fn text(name: &'static str, label: &'static str) -> Self {
-        Self { name, label, choices: "" }
+        Self { name, label, choices: &[] }
     }
 
-    const fn choice(name: &'static str, label: &'static str, choices: &'static str) -> Self {
+    const fn choice(name: &'static str, label: &'static str, choices: &'static [&'static str]) -> Self {
         Self { name, label, choices }
     }
 }
@@ -68,8 +68,7 @@ struct Plan<'a> {
     details: Details,
     /// What must still be as in the preview.
     state: State,
-    /// The page that shows the result.
-    next: String,
+    result_link: String,
     /// The future that makes the change. Only a POST awaits it.
     apply: Apply<'a>,
 }
@@ -88,7 +87,7 @@ impl<'a> Apply<'a> {
         R: IntoIterator<Item = (K, lockgate_client::Result<T>)>,
     {
         Self::Whole(Box::pin(async move {
-            all(request.await?)?;
+            all_succeeded(request.await?)?;
             Ok(())
         }))
     }
@@ -97,14 +96,12 @@ impl<'a> Apply<'a> {
 /// The parts of a preview that only some changes have.
 #[derive(Default)]
 struct Details {
-    /// The change cannot be undone.
-    is_final: bool,
-    /// For a deletion, the name that the user has to type to confirm it.
-    destroys: Option<String>,
+    is_irreversible: bool,
+    name_to_type: Option<String>,
     warnings: Vec<String>,
     moves: Vec<OffsetMove>,
     /// Fields with the previewed values that the POST applies.
-    hidden: Vec<(&'static str, String)>,
+    hidden_fields: Vec<(&'static str, String)>,
     needs_password: bool,
 }
 
@@ -134,8 +131,7 @@ struct Preview {
     terraform: String,
     details: Details,
     preview_fields: PreviewFields,
-    /// The link to the form.
-    back: String,
+    form_link: String,
 }
 
 fn kind_of(request: &PageRequest) -> Result<&'static ChangeKind, PageError> {
@@ -150,14 +146,15 @@ fn form_view(context: &PageContext, kind: &ChangeKind, plan: Option<Plan<'_>>) -
     let mut fields = Vec::new();
     for &FormField { name, label, choices } in kind.fields {
         let value = context.request.field(name);
-        let choices = choices.split_whitespace().map(|name| Choice { name, is_selected: name == value }).collect();
+        let choices = choices.iter().map(|&name| Choice { name, is_selected: name == value }).collect();
         fields.push(Field { name, label, choices, value });
     }
 
     let plan = plan.map(|Plan { summary, command, terraform, details, state, .. }| {
         let command = command.iter().fold("lockgate".to_owned(), |line, word| line + " " + &shell_quoted(word));
-        let back = link("change", fields.iter().map(|field| (field.name, field.value)).chain([("kind", kind.name)]));
-        Preview { summary, command, terraform, details, preview_fields: PreviewFields::new(context, &state), back }
+        let form_link =
+            link("change", fields.iter().map(|field| (field.name, field.value)).chain([("kind", kind.name)]));
+        Preview { summary, command, terraform, details, preview_fields: PreviewFields::new(context, &state), form_link }
     });
 
     View::new(kind.title, &Form { kind: kind.name, fields, plan })
@@ -193,9 +190,9 @@ pub(super) async fn apply(context: &PageContext) -> Page {
 }
 
 async fn prepare<'a>(context: &'a PageContext, kind: &'static ChangeKind) -> Result<Change<'a>, PageError> {
-    let Plan { summary, details, state, next, apply, .. } = (kind.plan)(context).await?;
-    if let Some(name) = &details.destroys
-        && typed::name(context.request.field(TYPED_NAME)) != typed::name(name)
+    let Plan { summary, details, state, result_link, apply, .. } = (kind.plan)(context).await?;
+    if let Some(name) = &details.name_to_type
+        && typed::name(context.request.field(TYPED_NAME_FIELD)) != typed::name(name)
     {
         return Err(PageError::invalid(format!("Nothing was changed, because the typed name is not {name}.")));
     }
@@ -216,7 +213,7 @@ async fn prepare<'a>(context: &'a PageContext, kind: &'static ChangeKind) -> Res
                 moved_offsets.into_result()?;
             }
         }
-        Ok(next)
+        Ok(result_link)
     };
     Ok(Change { state, apply: apply.boxed() })
 }
@@ -272,7 +269,6 @@ fn text(text: impl ToString) -> HclExpression {
     HclExpression::Text(text.to_string())
 }
 
-/// A Terraform value without quotes, such as a number or a variable.
-fn bare(value: impl ToString) -> HclExpression {
+fn hcl_bare(value: impl ToString) -> HclExpression {
     HclExpression::Bare(value.to_string())
 }

@@ -10,9 +10,8 @@ use crate::PageError;
 use crate::context::PageContext;
 
 const PREVIEW_FIELD: &str = "offsets";
-/// The longest list of offsets in one audit entry (bytes).
 /// The audit log cuts long entries, so this leaves room for the names of topic and group.
-const AUDITED_OFFSETS_BYTES: usize = 400;
+const MAX_OFFSET_BYTES_PER_AUDIT_ENTRY: usize = 400;
 
 pub(crate) fn partitions_of(topic: &Topic) -> Vec<TopicPartition> {
     (0..topic.partitions).map(|partition| TopicPartition { topic: topic.name.to_string(), partition }).collect()
@@ -33,8 +32,7 @@ pub(super) fn previewed(context: &PageContext) -> Result<BTreeMap<TopicPartition
 }
 
 pub(super) struct MovedOffsets {
-    /// The start of the audit entries.
-    pub(super) action: &'static str,
+    pub(super) audit_prefix: &'static str,
     pub(super) group: Option<String>,
     pub(super) before: BTreeMap<TopicPartition, i64>,
     /// The new offsets, as the brokers have confirmed them.
@@ -58,7 +56,10 @@ impl MovedOffsets {
 
             // The results are sorted by topic, so only the last list can be continued.
             match lists.last_mut() {
-                Some(list) if list.topic == partition.topic && list.text.len() + text.len() < AUDITED_OFFSETS_BYTES => {
+                Some(list)
+                    if list.topic == partition.topic
+                        && list.text.len() + text.len() < MAX_OFFSET_BYTES_PER_AUDIT_ENTRY =>
+                {
                     list.text = format!("{}, {text}", list.text);
                 }
                 _ => lists.push(MoveList { topic: &partition.topic, text }),
@@ -69,7 +70,7 @@ impl MovedOffsets {
         let group = self.group.as_ref().map_or_else(String::new, |group| format!(" for the group {group}"));
         lists
             .into_iter()
-            .map(|MoveList { topic, text }| format!("{} of the topic {topic} ({text}){group}.", self.action))
+            .map(|MoveList { topic, text }| format!("{} of the topic {topic} ({text}){group}.", self.audit_prefix))
             .collect()
     }
 
@@ -100,7 +101,7 @@ mod tests {
     fn only_partitions_that_were_changed_are_audited() {
         let refused = Err(lockgate_client::Error::Settings("refused".to_owned()));
         let moved = MovedOffsets {
-            action: "Reset the offsets",
+            audit_prefix: "Reset the offsets",
             group: Some("billing".to_owned()),
             before: [(at("a", 0), 7), (at("b", 0), 9)].into(),
             results: [(at("a", 0), Ok(8)), (at("a", 1), Ok(0)), (at("b", 0), refused), (at("c", 2), Ok(5))].into(),
@@ -117,7 +118,8 @@ mod tests {
     #[test]
     fn many_partitions_are_audited_in_entries_that_the_log_does_not_cut() {
         let results = (0..500).map(|index| (at(&"t".repeat(249), index), Ok(i64::MAX))).collect();
-        let moved = MovedOffsets { action: "Reset", group: Some("g".repeat(255)), before: BTreeMap::new(), results };
+        let moved =
+            MovedOffsets { audit_prefix: "Reset", group: Some("g".repeat(255)), before: BTreeMap::new(), results };
         let entries = moved.audit_entries();
         assert!(entries.iter().all(|entry| entry.len() <= 1_000));
         assert_eq!(entries.concat().matches("partition ").count(), 500);

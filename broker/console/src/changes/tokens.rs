@@ -57,7 +57,8 @@ impl PeerQuery for TokenQuery {
 pub(super) enum Step {
     /// Takes the token for the form with this digest, if it is unused.
     Claim {
-        form: u64,
+        #[serde(rename = "form")]
+        form_digest: u64,
     },
     /// Gives it back, because the change was not attempted.
     Release,
@@ -86,12 +87,17 @@ struct Table {
     next_serial: u64,
     /// Uses of tokens below this number may have been dropped, so these tokens cannot be claimed.
     first_valid_serial: u64,
-    /// The keys are the serial number and the principal.
-    uses: BTreeMap<(u64, String), TokenUse>,
+    uses: BTreeMap<UseKey, TokenUse>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct UseKey {
+    serial: u64,
+    principal: String,
 }
 
 struct TokenUse {
-    form: u64,
+    form_digest: u64,
     /// `None` while the change runs.
     outcome: Option<Outcome>,
 }
@@ -101,12 +107,11 @@ impl Tokens {
         Self { run: rand::random(), table: Mutex::default() }
     }
 
-    /// `broker` is the id of this broker.
-    pub(super) fn issue(&self, broker: i32) -> Token {
+    pub(super) fn issue(&self, own_broker_id: i32) -> Token {
         let mut table = self.table.lock();
         let serial = table.next_serial;
         table.next_serial += 1;
-        Token { broker, run: self.run, serial }
+        Token { broker: own_broker_id, run: self.run, serial }
     }
 
     pub(crate) fn answer(&self, session: &Session, query: TokenQuery) -> TokenStatus {
@@ -119,18 +124,18 @@ impl Tokens {
             return TokenStatus::Expired;
         }
 
-        let key = (token.serial, principal.to_owned());
+        let key = UseKey { serial: token.serial, principal: principal.to_owned() };
         let Some(token_use) = table.uses.get_mut(&key) else {
             if token.serial < table.first_valid_serial {
                 return TokenStatus::Expired;
             }
-            if let Step::Claim { form } = step {
-                table.add(key, TokenUse { form, outcome: None });
+            if let Step::Claim { form_digest } = step {
+                table.add(key, TokenUse { form_digest, outcome: None });
             }
             return TokenStatus::Unused;
         };
 
-        if matches!(step, Step::Claim { form } if form != token_use.form) {
+        if matches!(step, Step::Claim { form_digest } if form_digest != token_use.form_digest) {
             return TokenStatus::UsedOtherwise;
         }
         if let Some(outcome) = &token_use.outcome {
@@ -149,12 +154,12 @@ impl Tokens {
 }
 
 impl Table {
-    fn add(&mut self, key: (u64, String), token_use: TokenUse) {
+    fn add(&mut self, key: UseKey, token_use: TokenUse) {
         self.uses.insert(key, token_use);
         if self.uses.len() > USED_TOKENS
-            && let Some(((oldest_serial, _), _)) = self.uses.pop_first()
+            && let Some((oldest, _)) = self.uses.pop_first()
         {
-            self.first_valid_serial = self.first_valid_serial.max(oldest_serial + 1);
+            self.first_valid_serial = self.first_valid_serial.max(oldest.serial + 1);
         }
     }
 }
@@ -171,7 +176,7 @@ mod tests {
     use super::*;
 
     fn claim(tokens: &Tokens, token: Token) -> TokenStatus {
-        tokens.take_step("User:a", token, Step::Claim { form: 1 })
+        tokens.take_step("User:a", token, Step::Claim { form_digest: 1 })
     }
 
     #[test]
@@ -186,8 +191,8 @@ mod tests {
         tokens.take_step("User:a", token, Step::Finish(Ok("next".to_owned())));
         tokens.take_step("User:a", token, Step::Release);
         assert_eq!(claim(&tokens, token), TokenStatus::Finished(Ok("next".to_owned())));
-        assert_eq!(tokens.take_step("User:a", token, Step::Claim { form: 2 }), TokenStatus::UsedOtherwise);
-        assert_eq!(tokens.take_step("User:b", token, Step::Claim { form: 1 }), TokenStatus::Unused);
+        assert_eq!(tokens.take_step("User:a", token, Step::Claim { form_digest: 2 }), TokenStatus::UsedOtherwise);
+        assert_eq!(tokens.take_step("User:b", token, Step::Claim { form_digest: 1 }), TokenStatus::Unused);
     }
 
     #[test]

@@ -15,9 +15,9 @@ use lockgate_common::hcl::{HclExpression, quoted};
 use lockgate_services::mirrors;
 
 use super::offsets::{MovedOffsets, partitions_of, preview_field, previewed};
-use super::{Apply, ChangeKind, Details, FormField, Plan, State, bare, command, required, resource, text};
+use super::{Apply, ChangeKind, Details, FormField, Plan, State, command, hcl_bare, required, resource, text};
 use crate::PageError;
-use crate::context::{PageContext, all};
+use crate::context::{PageContext, all_succeeded};
 use crate::queries;
 use crate::render::link;
 
@@ -32,7 +32,7 @@ pub(super) const KINDS: &[ChangeKind] = &[
             FormField::text("topic", "Name"),
             FormField::text("partitions", "Partitions (empty: the default)"),
             FormField::text("retention", "Retention, such as 12h, 3d or unlimited (empty: the default)"),
-            FormField::choice("cleanup_policy", "Cleanup policy", "default delete compact compact,delete"),
+            FormField::choice("cleanup_policy", "Cleanup policy", &["default", "delete", "compact", "compact,delete"]),
         ],
         plan: |context| create(context).boxed(),
     },
@@ -70,7 +70,7 @@ pub(super) const KINDS: &[ChangeKind] = &[
 ];
 
 fn topic_resource(name: &str, partitions: i32, extra_attribute: Option<(&str, HclExpression)>) -> String {
-    let mut attributes = vec![("name", text(name)), ("partitions", bare(partitions))];
+    let mut attributes = vec![("name", text(name)), ("partitions", hcl_bare(partitions))];
     attributes.extend(extra_attribute);
     resource("lockgate_topic", name, attributes)
 }
@@ -127,7 +127,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         replication_factor: None,
         configs: configs.clone(),
     }];
-    all(context.admin.create_topics(&topic, AlterMode::ValidateOnly).await?)?;
+    all_succeeded(context.admin.create_topics(&topic, AlterMode::ValidateOnly).await?)?;
 
     let plural = if partitions == 1 { "" } else { "s" };
     let mut summary = format!("Create the topic {name} with {partitions} partition{plural}");
@@ -154,7 +154,7 @@ async fn create(context: &PageContext) -> Result<Plan<'_>, PageError> {
         terraform: topic_resource(name, partitions, config_attribute(&configs)),
         details: Details { warnings, ..Details::default() },
         state: State::default().with(partitions, "the default number of partitions was changed"),
-        next: link("topics", [("search", name)]),
+        result_link: link("topics", [("search", name)]),
         apply: Apply::request(async move { context.admin.create_topics(&topic, AlterMode::Apply).await }),
     })
 }
@@ -181,7 +181,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     let alteration =
         [Alteration { resource: ConfigResource::Topic(name.to_owned()), changes: vec![(config.to_owned(), change)] }];
-    all(context.admin.alter_configs(&alteration, AlterMode::ValidateOnly).await?)?;
+    all_succeeded(context.admin.alter_configs(&alteration, AlterMode::ValidateOnly).await?)?;
 
     let before = context.config_of(&topic, config);
     let after = context.config_of(&Topic { configs: configs.clone(), ..Topic::clone(&topic) }, config);
@@ -210,7 +210,7 @@ async fn configure(context: &PageContext) -> Result<Plan<'_>, PageError> {
         state: State::of_topic(&topic)
             .with(&topic.configs, format!("the configs of the topic {name} were changed"))
             .with([before, after], format!("the default of {config} was changed")),
-        next: link("topic", [("topic", name)]),
+        result_link: link("topic", [("topic", name)]),
         apply: Apply::request(async move { context.admin.alter_configs(&alteration, AlterMode::Apply).await }),
     })
 }
@@ -226,7 +226,7 @@ async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
     })?;
 
     let added = [NewPartitions { topic: name.to_owned(), total }];
-    all(context.admin.create_partitions(&added, AlterMode::ValidateOnly).await?)?;
+    all_succeeded(context.admin.create_partitions(&added, AlterMode::ValidateOnly).await?)?;
 
     let warning = "Producers choose a record's partition by its key and the number of partitions. New records of a key \
                    can go to another partition, and be read before its older ones.";
@@ -237,9 +237,9 @@ async fn add_partitions(context: &PageContext) -> Result<Plan<'_>, PageError> {
         summary: format!("Raise the number of partitions of the topic {name} from {before} to {total}."),
         command: command("topic alter", &[("partitions", &total.to_string())], name),
         terraform: format!("# Change only partitions in the resource.\n{}", topic_resource(name, total, None)),
-        details: Details { is_final: true, warnings, ..Details::default() },
+        details: Details { is_irreversible: true, warnings, ..Details::default() },
         state: State::of_partitions(&topic),
-        next: link("topic", [("topic", name)]),
+        result_link: link("topic", [("topic", name)]),
         apply: Apply::request(async move { context.admin.create_partitions(&added, AlterMode::Apply).await }),
     })
 }
@@ -262,8 +262,8 @@ async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
 
     let partitions = partitions_of(&topic);
     let start_offsets =
-        BTreeMap::from_iter(all(context.admin.list_offsets(&partitions, OffsetSpec::Earliest).await?)?);
-    let planned = all(context.admin.plan_offsets(&partitions, &start_offsets, OffsetTarget::Latest).await?)?;
+        BTreeMap::from_iter(all_succeeded(context.admin.list_offsets(&partitions, OffsetSpec::Earliest).await?)?);
+    let planned = all_succeeded(context.admin.plan_offsets(&partitions, &start_offsets, OffsetTarget::Latest).await?)?;
     let moves: Vec<_> = planned.into_iter().map(|(_, planned)| planned).collect();
 
     let apply = async move {
@@ -273,7 +273,7 @@ async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
         }
         let results = context.admin.delete_records(&end_offsets).await?;
         Ok(MovedOffsets {
-            action: "Delete records by moving the first offsets",
+            audit_prefix: "Delete records by moving the first offsets",
             group: None,
             before: start_offsets,
             results,
@@ -287,14 +287,14 @@ async fn empty(context: &PageContext) -> Result<Plan<'_>, PageError> {
         command: command("topic delete-records --all", &[], name),
         terraform: "# Terraform does not manage records.".to_owned(),
         details: Details {
-            is_final: true,
-            destroys: Some(name.to_owned()),
-            hidden: vec![preview_field(&moves)],
+            is_irreversible: true,
+            name_to_type: Some(name.to_owned()),
+            hidden_fields: vec![preview_field(&moves)],
             moves,
             ..Details::default()
         },
         state: State::of_partitions(&topic),
-        next: link("topic", [("topic", name)]),
+        result_link: link("topic", [("topic", name)]),
         apply: Apply::ByPartition(apply.boxed()),
     })
 }
@@ -312,16 +312,16 @@ async fn delete(context: &PageContext) -> Result<Plan<'_>, PageError> {
         command: command("topic delete", &[], name),
         terraform: format!(
             "# Apply this, then remove the resource.\n{}",
-            topic_resource(name, topic.partitions, Some(("deletion_protection", bare(false))))
+            topic_resource(name, topic.partitions, Some(("deletion_protection", hcl_bare(false))))
         ),
         details: Details {
-            is_final: lockgate_services::topics::deletion_grace_ms(&context.services) == 0,
+            is_irreversible: lockgate_services::topics::deletion_grace_ms(&context.services) == 0,
             warnings,
-            destroys: Some(name.to_owned()),
+            name_to_type: Some(name.to_owned()),
             ..Details::default()
         },
         state: State::of_topic(&topic),
-        next: link("topics", []),
+        result_link: link("topics", []),
         apply: Apply::request(async move { context.admin.delete_topics(&[name]).await }),
     })
 }

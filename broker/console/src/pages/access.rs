@@ -14,7 +14,7 @@ use lockgate_client::admin::{Acl, AclFilter, AclPatternType, QuotaEntity, QuotaM
 use super::Page;
 use super::topic_head::TopicHead;
 use crate::changes::{acl_removal_link, quota_link};
-use crate::context::{PageContext, all};
+use crate::context::{PageContext, all_succeeded};
 use crate::queries::require;
 use crate::render::link;
 use crate::view::{Action, Paging, Search, View};
@@ -46,12 +46,11 @@ struct UserRow<'a> {
     name: &'a str,
     mechanisms: String,
     is_super: bool,
-    /// Whether this is one of the [`FIRST_USERS`], whose passwords the cluster manages.
-    is_first: bool,
+    is_managed_by_cluster: bool,
 }
 
 pub(super) async fn users(context: &PageContext) -> Page {
-    let mut users = all(context.admin.describe_users(None).await?)?;
+    let mut users = all_succeeded(context.admin.describe_users(None).await?)?;
     users.retain(|(name, _)| context.matches(name));
     let (users, paging) = context.page_of(&users)?;
 
@@ -61,7 +60,7 @@ pub(super) async fn users(context: &PageContext) -> Page {
             name,
             mechanisms: mechanisms.join(", "),
             is_super: is_super_user(context, &format!("User:{name}")),
-            is_first: FIRST_USERS.contains(&name.as_str()),
+            is_managed_by_cluster: FIRST_USERS.contains(&name.as_str()),
         }
     });
 
@@ -84,8 +83,8 @@ struct Acls<'a> {
 struct AclRow<'a> {
     acl: &'a Acl,
     is_prefixed: bool,
-    /// The link to delete the ACL. Among one user's ACLs, those of all users have none.
-    removal: Option<String>,
+    /// Among one user's ACLs, those of all users have none.
+    removal_link: Option<String>,
 }
 
 pub(super) async fn acls(context: &PageContext) -> Page {
@@ -101,7 +100,7 @@ pub(super) async fn acls(context: &PageContext) -> Page {
     let rows = acls.iter().map(|acl| AclRow {
         acl,
         is_prefixed: acl.pattern_type == AclPatternType::Prefixed,
-        removal: (principal.is_empty() || acl.principal == principal).then(|| acl_removal_link(acl)),
+        removal_link: (principal.is_empty() || acl.principal == principal).then(|| acl_removal_link(acl)),
     });
 
     let may_change = context.may_on_cluster(Operation::Alter) || context.access.own_namespaces().next().is_some();

@@ -13,19 +13,23 @@ use crate::context::PageContext;
 use crate::render::{ago, bytes, count, duration, link};
 use crate::view::{Paging, View};
 
-/// The list's columns: the value of `sort`, and the heading.
-const COLUMNS: [(&str, &str); 8] = [
-    ("client_id", "Client"),
-    ("requests", "Requests"),
-    ("received", "Received"),
-    ("sent", "Sent"),
-    ("connects", "Connects"),
-    ("connections", "Connections"),
-    ("errors", "Errors"),
-    ("latest_error", "Latest error"),
+struct Column {
+    sort_value: &'static str,
+    label: &'static str,
+}
+
+const COLUMNS: [Column; 8] = [
+    Column { sort_value: "client_id", label: "Client" },
+    Column { sort_value: "requests", label: "Requests" },
+    Column { sort_value: "received", label: "Received" },
+    Column { sort_value: "sent", label: "Sent" },
+    Column { sort_value: "connects", label: "Connects" },
+    Column { sort_value: "connections", label: "Connections" },
+    Column { sort_value: "errors", label: "Errors" },
+    Column { sort_value: "latest_error", label: "Latest error" },
 ];
-/// The counts that the list shows as rates. Errors are too rare for that.
-const RATES: [&str; 4] = ["requests", "received", "sent", "connects"];
+/// Errors are too rare for a rate.
+const COUNTS_SHOWN_AS_RATES: [&str; 4] = ["requests", "received", "sent", "connects"];
 /// The counts on a client's page, with their labels.
 const ACTIVITY: [(&str, &str); 6] = [
     ("requests", "Requests"),
@@ -43,8 +47,7 @@ struct Connections<'a> {
     headings: Vec<Heading>,
     clients: Vec<ClientRow<'a>>,
     paging: Paging,
-    /// The time over which the rates were measured.
-    interval: String,
+    rate_interval: String,
 }
 
 struct Heading {
@@ -71,24 +74,24 @@ pub(super) async fn list(context: &PageContext) -> Page {
     // Clients with equal rates stay in the order of their totals.
     let sort = context.request.fields.get("sort").map_or("requests", String::as_str);
     ClientStatus::sort(&mut response.clients, sort);
-    if RATES.contains(&sort) {
+    if COUNTS_SHOWN_AS_RATES.contains(&sort) {
         let rate = |client: &ClientStatus| baseline.rate(client, sort).unwrap_or(0.0);
         response.clients.sort_by(|one, other| rate(other).total_cmp(&rate(one)));
     }
 
     let mut headings = Vec::new();
-    for (column, label) in COLUMNS {
-        headings.push(Heading { label, link: context.link_with("sort", column), is_sorted: column == sort });
+    for Column { sort_value, label } in COLUMNS {
+        headings.push(Heading { label, link: context.link_with("sort", sort_value), is_sorted: sort_value == sort });
     }
 
     let (clients, paging) = context.page_of(&response.clients)?;
     let clients = clients.iter().map(|client| client_row(client, &baseline)).collect();
-    let content = Connections { context, headings, clients, paging, interval: duration(baseline.age.as_secs()) };
+    let content = Connections { context, headings, clients, paging, rate_interval: duration(baseline.age.as_secs()) };
     Ok(View::new("Clients", &content).live().notes(notes(&response)).into())
 }
 
 fn client_row<'a>(client: &'a ClientStatus, baseline: &Baseline) -> ClientRow<'a> {
-    let mut figures = Vec::from(RATES.map(|name| rate_text(client, name, baseline)));
+    let mut figures = Vec::from(COUNTS_SHOWN_AS_RATES.map(|name| rate_text(client, name, baseline)));
     figures.push(count(client.connections as i64));
     figures.push(total_text(client, "errors"));
     figures.push(client.latest_error.as_ref().map_or_else(|| "–".to_owned(), ago));
@@ -107,9 +110,13 @@ fn client_row<'a>(client: &'a ClientStatus, baseline: &Baseline) -> ClientRow<'a
 struct ClientDetails<'a> {
     client: &'a ClientStatus,
     activity: Vec<ActivityRow>,
-    /// The name of each API with the number of its requests.
-    requests: Vec<(&'a str, String)>,
-    interval: String,
+    requests: Vec<ApiRow<'a>>,
+    rate_interval: String,
+}
+
+struct ApiRow<'a> {
+    api: &'a str,
+    total: String,
 }
 
 struct ActivityRow {
@@ -135,9 +142,9 @@ pub(super) async fn details(context: &PageContext) -> Page {
     // A client also has a count for each API. Only the names of those begin with a capital letter, as `Produce` does.
     let mut apis = Vec::from_iter(client.counts.keys().filter(|name| name.starts_with(char::is_uppercase)));
     apis.sort_by_key(|api| Reverse(client.count(api)));
-    let requests = apis.into_iter().map(|api| (api.as_str(), total_text(client, api))).collect();
+    let requests = apis.into_iter().map(|api| ApiRow { api, total: total_text(client, api) }).collect();
 
-    let content = ClientDetails { client, activity, requests, interval: duration(baseline.age.as_secs()) };
+    let content = ClientDetails { client, activity, requests, rate_interval: duration(baseline.age.as_secs()) };
     Ok(View::new(title(&client.name), &content).live().notes(notes(&response)).into())
 }
 

@@ -36,10 +36,8 @@ struct GroupRow<'a> {
     name: &'a str,
     state: &'a str,
     kind: &'a str,
-    /// The lag in records.
-    lag: String,
-    /// The lag in time: the age of the oldest unread record.
-    behind: String,
+    lag_records: String,
+    lag_time: String,
 }
 
 pub(super) async fn list(context: &PageContext) -> Page {
@@ -74,7 +72,7 @@ pub(super) async fn list(context: &PageContext) -> Page {
         let behind = seconds.get(&listing.group).copied().map_or_else(|| "–".to_owned(), duration);
         let state = listing.state.as_deref().unwrap_or_default();
         let kind = listing.group_type.as_deref().unwrap_or_default();
-        GroupRow { name: &listing.group, state, kind, lag, behind }
+        GroupRow { name: &listing.group, state, kind, lag_records: lag, lag_time: behind }
     });
     let content = Groups { search: context.search(), is_by_name, groups: rows.collect(), paging };
     Ok(View::new("Groups", &content).live().notes(notes).into())
@@ -84,9 +82,13 @@ pub(super) async fn list(context: &PageContext) -> Page {
 #[template(path = "consumers.html")]
 struct Consumers<'a> {
     head: TopicHead,
-    /// Each consumer comes with its lag as text.
-    consumers: Vec<(&'a Consumer, String)>,
+    consumers: Vec<ConsumerRow<'a>>,
     paging: Paging,
+}
+
+struct ConsumerRow<'a> {
+    consumer: &'a Consumer,
+    lag: String,
 }
 
 pub(super) async fn of_topic(context: &PageContext) -> Page {
@@ -102,7 +104,7 @@ pub(super) async fn of_topic(context: &PageContext) -> Page {
     consumers.sort_by_key(|consumer| Reverse(consumer.lag));
 
     let (consumers, paging) = context.page_of(&consumers)?;
-    let consumers = consumers.iter().map(|consumer| (*consumer, count(consumer.lag))).collect();
+    let consumers = consumers.iter().map(|&consumer| ConsumerRow { consumer, lag: count(consumer.lag) }).collect();
     Ok(View::new(topic.name.as_str(), &Consumers { head, consumers, paging }).live().notes(notes).into())
 }
 
@@ -135,16 +137,18 @@ struct LagRow<'a> {
     committed: String,
     /// The members to which the partition is assigned. Only a share group can have several.
     members: Vec<&'a GroupMember>,
-    /// The partition's end offset and the lag in records, if both are known.
-    end_and_lag: Option<(i64, String)>,
-    /// The lag in time.
-    behind: String,
-    /// The number of records that were deleted before the group read them.
-    lost: i64,
+    known_lag: Option<KnownLag>,
+    lag_time: String,
+    records_deleted_unread: i64,
     /// The link to the group's next record, if there is one and the user may read it.
     record_link: Option<String>,
     /// `None` if the user may not read the topic.
     move_link: Option<String>,
+}
+
+struct KnownLag {
+    end_offset: i64,
+    records: String,
 }
 
 /// The part of a group's page that only share groups have.
@@ -261,9 +265,9 @@ fn lag_row<'a>(context: &PageContext, group: &'a Group, lag: &'a PartitionProgre
         topic,
         partition,
         committed: if lag.committed.is_some() { offset_text } else { "none".to_owned() },
-        behind: lag.lag_seconds.map_or_else(|| "–".to_owned(), duration),
-        lost: lag.lost.unwrap_or(0),
-        end_and_lag: lag.end.zip(lag_text),
+        lag_time: lag.lag_seconds.map_or_else(|| "–".to_owned(), duration),
+        records_deleted_unread: lag.lost.unwrap_or(0),
+        known_lag: lag.end.zip(lag_text).map(|(end_offset, records)| KnownLag { end_offset, records }),
         members: group.members.iter().filter(|member| is_assigned(member, &lag.partition)).collect(),
         record_link,
         move_link: may_read.then_some(move_link),

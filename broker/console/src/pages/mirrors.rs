@@ -9,24 +9,23 @@ use crate::render::{count, duration};
 use crate::view::{Paging, Search, View};
 
 const UNKNOWN: &str = "–";
-/// The lag at which the alert fires, as in `lockgate.rules.yml`.
-const MAX_LAG_SECONDS: u64 = 300;
+/// This is as in `lockgate.rules.yml`.
+const ALERT_LAG_SECONDS: u64 = 300;
 
-/// The status of all mirrors. It sends no request in a cluster without mirrors.
-pub(super) async fn all(context: &PageContext) -> lockgate_client::Result<Vec<MirrorStatus>> {
+/// Sends no request in a cluster without mirrors.
+pub(super) async fn mirror_statuses(context: &PageContext) -> lockgate_client::Result<Vec<MirrorStatus>> {
     if context.access.image().mirrors.is_empty() { Ok(Vec::new()) } else { context.admin.list_mirrors().await }
 }
 
-/// The names of the alerts that a mirror causes.
-pub(super) fn alerts(mirror: &MirrorStatus) -> impl Iterator<Item = &'static str> {
-    let mut alerts = Vec::new();
-    if mirror_lag(mirror).seconds.is_some_and(|seconds| seconds > MAX_LAG_SECONDS) {
-        alerts.push("LockgateMirrorLagging");
+pub(super) fn alert_names(mirror: &MirrorStatus) -> impl Iterator<Item = &'static str> {
+    let mut alert_names = Vec::new();
+    if mirror_lag(mirror).seconds.is_some_and(|seconds| seconds > ALERT_LAG_SECONDS) {
+        alert_names.push("LockgateMirrorLagging");
     }
     if mirror.topics.iter().any(|topic| topic.state == MirrorState::Stopped) {
-        alerts.push("LockgateMirrorStopped");
+        alert_names.push("LockgateMirrorStopped");
     }
-    alerts.into_iter()
+    alert_names.into_iter()
 }
 
 #[derive(Template)]
@@ -145,25 +144,50 @@ mod tests {
     use crate::PageResponse;
     use crate::view::Frame;
 
+    fn list_html(mirror: &MirrorStatus) -> String {
+        Mirrors { search: Search::default(), mirrors: vec![summary(mirror)], paging: Paging::default() }.to_string()
+    }
+
+    fn details_html(mirror: &MirrorStatus) -> String {
+        let view = details_view(mirror, &mirror.topics, Paging::default());
+        let PageResponse::Html { body, .. } = Frame::default().page(200, &view) else { panic!("not a page") };
+        body
+    }
+
+    fn status(json: serde_json::Value) -> MirrorStatus {
+        serde_json::from_value(json).expect("a status")
+    }
+
     #[test]
-    fn pages_show_the_lag_and_the_sources_text_as_text() {
-        let mirror = json!({
-            "name": "old", "error": "<b>down", "spec": {"source": {"bootstrap_servers": ["<b>:1"]}},
-            "topics": [
-                {"name": "orders", "lag_records": 1_200, "lag_seconds": 180},
-                {"name": "taken", "state": "skipped", "reason": "<b>exists"},
-            ],
-        });
-        let mirror: MirrorStatus = serde_json::from_value(mirror).expect("a status");
-        let list = Mirrors { search: Search::default(), mirrors: vec![summary(&mirror)], paging: Paging::default() };
-        let list = list.to_string();
-        let details = details_view(&mirror, &mirror.topics, Paging::default());
-        let PageResponse::Html { body: details, .. } = Frame::default().page(200, &details) else {
-            panic!("not a page")
-        };
-        for body in [&list, &details] {
-            assert!(body.contains("1,200") && body.contains("3m") && !body.contains("<b>"), "{body}");
+    fn both_pages_show_the_lag_in_records_and_time() {
+        let mirror =
+            status(json!({"name": "old", "topics": [{"name": "orders", "lag_records": 1_200, "lag_seconds": 180}]}));
+
+        for body in [list_html(&mirror), details_html(&mirror)] {
+            assert!(body.contains("1,200") && body.contains("3m"), "{body}");
         }
-        assert!(details.contains("topic=orders") && !details.contains("topic=taken") && details.contains("exists"));
+    }
+
+    #[test]
+    fn both_pages_escape_the_sources_text() {
+        let mirror = status(json!({
+            "name": "old", "error": "<b>down", "spec": {"source": {"bootstrap_servers": ["<b>:1"]}},
+            "topics": [{"name": "taken", "state": "skipped", "reason": "<b>exists"}],
+        }));
+
+        for body in [list_html(&mirror), details_html(&mirror)] {
+            assert!(!body.contains("<b>"), "{body}");
+        }
+        assert!(details_html(&mirror).contains("exists"));
+    }
+
+    #[test]
+    fn skipped_topic_has_no_link() {
+        let mirror =
+            status(json!({"name": "old", "topics": [{"name": "orders"}, {"name": "taken", "state": "skipped"}]}));
+
+        let body = details_html(&mirror);
+
+        assert!(body.contains("topic=orders") && !body.contains("topic=taken"), "{body}");
     }
 }

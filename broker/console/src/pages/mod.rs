@@ -59,9 +59,12 @@ impl Route {
 
 /// How a page appears in the sidebar.
 enum Navigation {
-    /// It has a link below this heading, with this label, for the users who have the right.
-    Link(&'static str, &'static str, Right),
-    /// It highlights another page's link, which has this label.
+    Link {
+        heading: &'static str,
+        label: &'static str,
+        right: Right,
+    },
+    /// It highlights the link of the page with this label.
     Under(&'static str),
     Hidden,
 }
@@ -71,32 +74,35 @@ enum Navigation {
 pub(crate) enum Right {
     Login,
     DescribeCluster,
-    /// Describe on the cluster, or the ownership of a namespace.
-    DescribeOrOwn,
-    /// DescribeConfigs on the cluster.
-    DescribeConfigs,
+    DescribeClusterOrOwnNamespace,
+    DescribeClusterConfigs,
 }
 
 impl Right {
-    const ALL: [Self; 4] = [Self::Login, Self::DescribeCluster, Self::DescribeOrOwn, Self::DescribeConfigs];
+    const ALL: [Self; 4] =
+        [Self::Login, Self::DescribeCluster, Self::DescribeClusterOrOwnNamespace, Self::DescribeClusterConfigs];
 
     fn is_granted(self, access: &Access) -> bool {
         match self {
             Self::Login => true,
             Self::DescribeCluster => access.allows_on_cluster(Operation::Describe),
-            Self::DescribeOrOwn => Self::DescribeCluster.is_granted(access) || access.own_namespaces().next().is_some(),
-            Self::DescribeConfigs => access.allows_on_cluster(Operation::DescribeConfigs),
+            Self::DescribeClusterOrOwnNamespace => {
+                Self::DescribeCluster.is_granted(access) || access.own_namespaces().next().is_some()
+            }
+            Self::DescribeClusterConfigs => access.allows_on_cluster(Operation::DescribeConfigs),
         }
     }
 }
 
 /// All pages, in the order of the sidebar.
 const PAGES: &[Route] = &[
-    Route::get("", Navigation::Link("Cluster", "Overview", Right::Login), |context| {
+    Route::get("", Navigation::Link { heading: "Cluster", label: "Overview", right: Right::Login }, |context| {
         overview::overview(context).boxed()
     }),
     Route::post("dismiss-broker", Navigation::Under("Overview"), |context| overview::dismiss_broker(context).boxed()),
-    Route::get("topics", Navigation::Link("Data", "Topics", Right::Login), |context| topics::list(context).boxed()),
+    Route::get("topics", Navigation::Link { heading: "Data", label: "Topics", right: Right::Login }, |context| {
+        topics::list(context).boxed()
+    }),
     Route::get("topic", Navigation::Under("Topics"), |context| topics::details(context).boxed()),
     Route::get("records", Navigation::Under("Topics"), |context| records::records(context).boxed()),
     Route::get("record", Navigation::Under("Topics"), |context| records::detail::record(context).boxed()),
@@ -110,56 +116,76 @@ const PAGES: &[Route] = &[
     Route::post("delete-key", Navigation::Under("Topics"), |context| records::send::delete_key(context).boxed()),
     Route::get("topic-access", Navigation::Under("Topics"), |context| access::of_topic(context).boxed()),
     Route::get("consumers", Navigation::Under("Topics"), |context| groups::of_topic(context).boxed()),
-    Route::get("schemas", Navigation::Link("Data", "Schemas", Right::Login), |context| schemas::list(context).boxed()),
+    Route::get("schemas", Navigation::Link { heading: "Data", label: "Schemas", right: Right::Login }, |context| {
+        schemas::list(context).boxed()
+    }),
     Route::get("schema", Navigation::Under("Schemas"), |context| schemas::version(context).boxed()),
     Route::get("schema-diff", Navigation::Under("Schemas"), |context| schemas::differences(context).boxed()),
     Route::get("schema-check", Navigation::Under("Schemas"), |context| schemas::check::check(context).boxed()),
     Route::get("schema-download", Navigation::Under("Schemas"), |context| schemas::download(context).boxed()),
-    Route::get("mirrors", Navigation::Link("Data", "Mirrors", Right::DescribeCluster), |context| {
-        mirrors::list(context).boxed()
-    }),
+    Route::get(
+        "mirrors",
+        Navigation::Link { heading: "Data", label: "Mirrors", right: Right::DescribeCluster },
+        |context| mirrors::list(context).boxed(),
+    ),
     Route::get("mirror", Navigation::Under("Mirrors"), |context| mirrors::details(context).boxed()),
-    Route::get("groups", Navigation::Link("Applications", "Groups", Right::Login), |context| {
-        groups::list(context).boxed()
-    }),
+    Route::get(
+        "groups",
+        Navigation::Link { heading: "Applications", label: "Groups", right: Right::Login },
+        |context| groups::list(context).boxed(),
+    ),
     Route::get("group", Navigation::Under("Groups"), |context| groups::details(context).boxed()),
-    Route::get("transactions", Navigation::Link("Applications", "Transactions", Right::Login), |context| {
-        transactions::list(context).boxed()
-    }),
-    Route::get("connections", Navigation::Link("Applications", "Clients", Right::DescribeCluster), |context| {
-        connections::list(context).boxed()
-    }),
+    Route::get(
+        "transactions",
+        Navigation::Link { heading: "Applications", label: "Transactions", right: Right::Login },
+        |context| transactions::list(context).boxed(),
+    ),
+    Route::get(
+        "connections",
+        Navigation::Link { heading: "Applications", label: "Clients", right: Right::DescribeCluster },
+        |context| connections::list(context).boxed(),
+    ),
     Route::get("client", Navigation::Under("Clients"), |context| connections::details(context).boxed()),
-    Route::get("clients", Navigation::Link("Applications", "Client config", Right::Login), |context| {
-        clients::config(context).boxed()
-    }),
+    Route::get(
+        "clients",
+        Navigation::Link { heading: "Applications", label: "Client config", right: Right::Login },
+        |context| clients::config(context).boxed(),
+    ),
     Route::get("client-ca", Navigation::Under("Client config"), |context| clients::authorities(context).boxed()),
-    Route::get("namespaces", Navigation::Link("Access", "Namespaces", Right::DescribeOrOwn), |context| {
-        namespaces::list(context).boxed()
-    }),
-    Route::get("users", Navigation::Link("Access", "Users", Right::DescribeCluster), |context| {
-        access::users(context).boxed()
-    }),
-    Route::get("acls", Navigation::Link("Access", "ACLs", Right::DescribeOrOwn), |context| {
-        access::acls(context).boxed()
-    }),
-    Route::get("quotas", Navigation::Link("Access", "Quotas", Right::DescribeConfigs), |context| {
-        access::quotas(context).boxed()
-    }),
+    Route::get(
+        "namespaces",
+        Navigation::Link { heading: "Access", label: "Namespaces", right: Right::DescribeClusterOrOwnNamespace },
+        |context| namespaces::list(context).boxed(),
+    ),
+    Route::get(
+        "users",
+        Navigation::Link { heading: "Access", label: "Users", right: Right::DescribeCluster },
+        |context| access::users(context).boxed(),
+    ),
+    Route::get(
+        "acls",
+        Navigation::Link { heading: "Access", label: "ACLs", right: Right::DescribeClusterOrOwnNamespace },
+        |context| access::acls(context).boxed(),
+    ),
+    Route::get(
+        "quotas",
+        Navigation::Link { heading: "Access", label: "Quotas", right: Right::DescribeClusterConfigs },
+        |context| access::quotas(context).boxed(),
+    ),
     Route::get("change", Navigation::Hidden, |context| changes::form(context).boxed()),
     Route::post("change", Navigation::Hidden, |context| changes::apply(context).boxed()),
 ];
 
-/// The sidebar of a user with these rights, in which the link with the label `section` is highlighted.
-pub(super) fn navigation(section: &str, rights: &[Right]) -> Vec<NavigationGroup> {
+/// The sidebar of a user with these rights, in which the link with the label `highlighted_label` is highlighted.
+pub(super) fn navigation(highlighted_label: &str, rights: &[Right]) -> Vec<NavigationGroup> {
     let mut groups: Vec<NavigationGroup> = Vec::new();
     for route in PAGES {
-        let Navigation::Link(heading, label, right) = route.navigation else { continue };
+        let Navigation::Link { heading, label, right } = route.navigation else { continue };
         if !rights.contains(&right) {
             continue;
         }
 
-        let link = NavigationLink { label, path: route.path, is_current: label == section };
+        let link = NavigationLink { label, path: route.path, is_current: label == highlighted_label };
         match groups.iter_mut().find(|group| group.heading == heading) {
             Some(group) => group.links.push(link),
             None => groups.push(NavigationGroup { heading, links: vec![link] }),
@@ -190,13 +216,19 @@ pub(super) async fn respond(
 ) -> PageResponse {
     let route = route_of(&request.path, request.is_post);
     let user = session.principal.name().to_owned();
-    let section = match route.map(|route| &route.navigation) {
-        Some(Navigation::Link(_, label, _) | Navigation::Under(label)) => *label,
+    let highlighted_label = match route.map(|route| &route.navigation) {
+        Some(Navigation::Link { label, .. } | Navigation::Under(label)) => *label,
         Some(Navigation::Hidden) | None => "",
     };
     let access = services.access(&session);
     let rights = Vec::from_iter(Right::ALL.into_iter().filter(|right| right.is_granted(&access)));
-    let frame = Frame { cluster: cluster_name(services), user: &user, rights: &rights, section, follows_change: false };
+    let frame = Frame {
+        cluster: cluster_name(services),
+        user: &user,
+        rights: &rights,
+        highlighted_label,
+        follows_change: false,
+    };
     // A successful change redirects to a page with the field `done`.
     let follows_change = !request.field("done").is_empty();
 
@@ -220,7 +252,7 @@ async fn run_route(
     route: Option<&'static Route>,
 ) -> Page {
     let route = route.ok_or_else(|| PageError::new(404, "The console has no such page."))?;
-    let _permit = console.pages.acquire().await;
+    let _permit = console.page_permits.acquire().await;
     confirm_catalog(services).await?;
 
     let context = PageContext::new(console.clone(), console.source()?.services(), session, request);

@@ -1,5 +1,5 @@
 //! Namespaces with their owners and usage. The page also lists the limits that all namespaces share, each with its
-//! largest *holders*, which use the most of it.
+//! largest holders.
 
 use askama::Template;
 use lockgate_extensions::{LimitUsage, NamespaceUsage, PrincipalUsage};
@@ -18,10 +18,19 @@ struct Namespaces<'a> {
     search: Search,
     namespaces: Vec<NamespaceRow<'a>>,
     paging: Paging,
-    /// Each principal comes with the bytes that it has produced and fetched.
-    principals: Vec<(&'a str, [String; 2])>,
-    /// Each limit comes with its largest holders.
-    limits: Vec<(&'a LimitUsage, String)>,
+    principals: Vec<PrincipalRow<'a>>,
+    limits: Vec<LimitRow<'a>>,
+}
+
+struct PrincipalRow<'a> {
+    principal: &'a str,
+    produced: String,
+    fetched: String,
+}
+
+struct LimitRow<'a> {
+    limit: &'a LimitUsage,
+    holders: String,
 }
 
 struct NamespaceRow<'a> {
@@ -43,7 +52,7 @@ pub(super) async fn list(context: &PageContext) -> Page {
         namespaces: namespaces.iter().map(|namespace| namespace_row(context, namespace)).collect(),
         paging,
         principals: usage.principals.iter().take(SHOWN_PRINCIPALS).map(principal_row).collect(),
-        limits: used_limits.map(|limit| (limit, largest_holders(limit))).collect(),
+        limits: used_limits.map(|limit| LimitRow { limit, holders: largest_holders(limit) }).collect(),
     };
 
     let missing = usage.missing_brokers.join("; ");
@@ -65,8 +74,12 @@ fn namespace_row<'a>(context: &PageContext, usage: &'a NamespaceUsage) -> Namesp
     NamespaceRow { prefix: &usage.prefix, owners, cells }
 }
 
-fn principal_row(usage: &PrincipalUsage) -> (&str, [String; 2]) {
-    (&usage.principal, [bytes(usage.produced_bytes as f64), bytes(usage.fetched_bytes as f64)])
+fn principal_row(usage: &PrincipalUsage) -> PrincipalRow<'_> {
+    PrincipalRow {
+        principal: &usage.principal,
+        produced: bytes(usage.produced_bytes as f64),
+        fetched: bytes(usage.fetched_bytes as f64),
+    }
 }
 
 fn largest_holders(limit: &LimitUsage) -> String {

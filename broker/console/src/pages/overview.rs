@@ -19,8 +19,16 @@ use crate::view::{Reply, View};
 
 /// How many of the newest moves are shown. `lockgate cluster status --json` has more.
 const SHOWN_MOVES: usize = 20;
-/// The time spans of the charts, in minutes and with their labels.
-const SPANS: [(u8, &str); 3] = [(15, "15 minutes"), (60, "1 hour"), (180, "3 hours")];
+const CHART_SPANS: [ChartSpan; 3] = [
+    ChartSpan { minutes: 15, label: "15 minutes" },
+    ChartSpan { minutes: 60, label: "1 hour" },
+    ChartSpan { minutes: 180, label: "3 hours" },
+];
+
+struct ChartSpan {
+    minutes: u8,
+    label: &'static str,
+}
 
 #[derive(Template)]
 #[template(path = "overview_denied.html")]
@@ -35,7 +43,7 @@ struct Overview<'a> {
     may_dismiss: bool,
     /// When the alerts were known (ms since 1970). A dismissal holds only for failures before that.
     shown_ms: i64,
-    spans: Vec<Span>,
+    spans: Vec<SpanLink>,
     charts: Charts,
     brokers: Vec<BrokerRow<'a>>,
     shards: Vec<ShardRow<'a>>,
@@ -73,7 +81,7 @@ impl Place {
     }
 }
 
-struct Span {
+struct SpanLink {
     minutes: u8,
     label: &'static str,
     is_current: bool,
@@ -117,8 +125,11 @@ pub(super) async fn overview(context: &PageContext) -> Page {
 
     let minutes = context.request.number::<u8>("minutes")?.unwrap_or(60);
     let query = Query::Load { samples: usize::from(minutes) * 60_000 / SAMPLE_MS as usize };
-    let (status, BrokerAnswers { answers: loads, mut notes }, mirrors) =
-        tokio::join!(context.admin.cluster_status(), context.ask_all::<BrokerLoad>(&query), mirrors::all(context));
+    let (status, BrokerAnswers { answers: loads, mut notes }, mirrors) = tokio::join!(
+        context.admin.cluster_status(),
+        context.ask_all::<BrokerLoad>(&query),
+        mirrors::mirror_statuses(context)
+    );
 
     if let Err(error) = &status {
         notes.push(format!("The status of brokers and shards is missing: {error}"));
@@ -149,7 +160,9 @@ pub(super) async fn overview(context: &PageContext) -> Page {
         alerts,
         may_dismiss: context.may_on_cluster(Operation::Alter),
         shown_ms: context.services.clock.now_ms(),
-        spans: SPANS.map(|(span, label)| Span { minutes: span, label, is_current: span == minutes }).into(),
+        spans: CHART_SPANS
+            .map(|span| SpanLink { minutes: span.minutes, label: span.label, is_current: span.minutes == minutes })
+            .into(),
         charts: Charts { charts: charts(&loads).into() },
         brokers: brokers.collect(),
         shards: shards.iter().map(shard_row).collect(),
@@ -185,8 +198,8 @@ fn load_cells(load: &BrokerLoad) -> LoadCells {
     let now = load.samples.last().copied().unwrap_or_default();
     LoadCells {
         partitions: count(load.partitions as i64),
-        received: bytes(now.received),
-        sent: bytes(now.sent),
+        received: bytes(now.received_bytes),
+        sent: bytes(now.sent_bytes),
         cpu: format!("{:.0} %", now.cpu_seconds * 100.0),
         memory: bytes(load.resident_bytes as f64),
     }
@@ -227,7 +240,7 @@ fn alerts<'a>(
     }
 
     for mirror in mirror_statuses {
-        for name in mirrors::alerts(mirror) {
+        for name in mirrors::alert_names(mirror) {
             places_by_alert.entry(name).or_default().insert(Place::with_page("mirror", &mirror.name));
         }
     }
@@ -251,8 +264,8 @@ fn charts(loads: &[(i32, BrokerLoad)]) -> [Chart; 6] {
     errors.causes = error_causes(loads);
 
     [
-        chart("Received", &sums(loads, |sample| sample.received), |value| bytes(value) + "/s"),
-        chart("Sent", &sums(loads, |sample| sample.sent), |value| bytes(value) + "/s"),
+        chart("Received", &sums(loads, |sample| sample.received_bytes), |value| bytes(value) + "/s"),
+        chart("Sent", &sums(loads, |sample| sample.sent_bytes), |value| bytes(value) + "/s"),
         chart("Produce requests", &requests, |value| format!("{value:.1}/s")),
         chart("Mean produce latency", &latency, |value| format!("{value:.1} ms")),
         chart("Connections", &sums(loads, |sample| sample.connections), |value| count(value as i64)),

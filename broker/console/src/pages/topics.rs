@@ -13,7 +13,7 @@ use lockgate_services::acknowledgement::advice::Advice;
 use super::Page;
 use super::topic_head::TopicHead;
 use crate::changes::{may_lose_records, partitions_of};
-use crate::context::{BrokerAnswers, PageContext, all, is_internal};
+use crate::context::{BrokerAnswers, PageContext, all_succeeded, is_internal};
 use crate::queries::{Query, TopicLoad, may_see_load};
 use crate::render::{bytes, count, link};
 use crate::view::{Action, Paging, Search, View};
@@ -29,9 +29,9 @@ async fn loads(context: &PageContext, only: Option<String>) -> TopicLoads {
     let mut sums: HashMap<_, TopicLoad> = HashMap::new();
     for (topic, load) in answers.into_iter().flat_map(|(_, loads)| loads) {
         let sum = sums.entry(topic).or_default();
-        sum.bytes += load.bytes;
-        sum.produced += load.produced;
-        sum.fetched += load.fetched;
+        sum.stored_bytes += load.stored_bytes;
+        sum.produced_bytes_per_second += load.produced_bytes_per_second;
+        sum.fetched_bytes_per_second += load.fetched_bytes_per_second;
     }
     TopicLoads { loads: sums, notes }
 }
@@ -89,7 +89,11 @@ struct LoadCells {
 
 impl From<TopicLoad> for LoadCells {
     fn from(load: TopicLoad) -> Self {
-        Self { bytes: bytes(load.bytes), produced: bytes(load.produced), fetched: bytes(load.fetched) }
+        Self {
+            bytes: bytes(load.stored_bytes),
+            produced: bytes(load.produced_bytes_per_second),
+            fetched: bytes(load.fetched_bytes_per_second),
+        }
     }
 }
 
@@ -102,9 +106,9 @@ pub(super) async fn list(context: &PageContext) -> Page {
 
     let sort = context.request.field("sort");
     match sort {
-        "size" => topics.sort_by_cached_key(|(name, _)| Reverse(load_of(name).bytes as i64)),
-        "produced" => topics.sort_by_cached_key(|(name, _)| Reverse(load_of(name).produced as i64)),
-        "fetched" => topics.sort_by_cached_key(|(name, _)| Reverse(load_of(name).fetched as i64)),
+        "size" => topics.sort_by_cached_key(|(name, _)| Reverse(load_of(name).stored_bytes as i64)),
+        "produced" => topics.sort_by_cached_key(|(name, _)| Reverse(load_of(name).produced_bytes_per_second as i64)),
+        "fetched" => topics.sort_by_cached_key(|(name, _)| Reverse(load_of(name).fetched_bytes_per_second as i64)),
         // Internal topics come last.
         _ => topics.sort_by_key(|(name, _)| name.starts_with('_')),
     }
@@ -155,7 +159,7 @@ struct ConfigRow<'a> {
     value: &'a str,
     rank: ConfigRank,
     /// The remark beside the value: its default, or where it comes from.
-    tag: String,
+    remark: String,
     has_effect: bool,
 }
 
@@ -226,7 +230,7 @@ pub(super) async fn details(context: &PageContext) -> Page {
     let mut config_entries = Vec::new();
     if context.may_on_topic(Operation::DescribeConfigs, name) {
         let described = context.admin.describe_configs(&[ConfigResource::Topic(name.to_owned())]).await?;
-        for (_, entries) in all(described)? {
+        for (_, entries) in all_succeeded(described)? {
             config_entries.extend(entries);
         }
     }
@@ -262,7 +266,7 @@ fn config_row(entry: &ConfigEntry) -> ConfigRow<'_> {
     let value = entry.value.as_deref().unwrap_or_default();
     let has_effect = definition.is_none_or(|config| !config.doc.starts_with("No effect"));
 
-    let (rank, tag) = if entry.source == ConfigSource::Topic {
+    let (rank, remark) = if entry.source == ConfigSource::Topic {
         // Synonyms are the config's values at all levels. The first from another level would apply without this one.
         let inherited = entry.synonyms.iter().find(|synonym| synonym.source != entry.source);
         let default =
@@ -273,7 +277,7 @@ fn config_row(entry: &ConfigEntry) -> ConfigRow<'_> {
     } else {
         (ConfigRank::Default, String::new())
     };
-    ConfigRow { name: &entry.name, value, rank, tag, has_effect }
+    ConfigRow { name: &entry.name, value, rank, remark, has_effect }
 }
 
 fn with_unit(name: &str, value: &str) -> String {

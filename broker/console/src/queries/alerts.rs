@@ -24,8 +24,7 @@ const UNATTENDED_SECONDS: u64 = 20 * 60;
 const MIN_GROWING_LAG: i64 = 1_000;
 /// How many samples show whether a lag grows. The lag is sampled once a minute, so they span 15 minutes.
 const LAG_GROWTH_SAMPLES: usize = 16;
-/// A limit counts as nearly reached above this fraction of it.
-const NEAR_LIMIT: f64 = 0.8;
+const NEARLY_REACHED_FRACTION: f64 = 0.8;
 const MAX_TRANSACTION_SECONDS: i64 = 300;
 const MAX_UNDURABLE_MS: u64 = 5_000;
 const MAX_CLOCK_SKEW_SECONDS: i64 = 20;
@@ -56,7 +55,7 @@ fn mean_over_minutes(history: &History, minutes: usize, value_of: fn(&Sample) ->
 }
 
 fn is_nearly_reached(limit: &LimitUsage) -> bool {
-    limit.max.is_some_and(|max| limit.used as f64 > NEAR_LIMIT * max as f64)
+    limit.max.is_some_and(|max| limit.used as f64 > NEARLY_REACHED_FRACTION * max as f64)
 }
 
 /// Whether restore points are on, and the newest one is older than two intervals and ten minutes.

@@ -14,8 +14,7 @@ use serde::{Deserialize, Serialize};
 
 /// A broker that joins within this time after another has left cleanly counts as that one, restarted with a new address.
 const RESTART_TIME: Duration = Duration::from_secs(600);
-/// The number of brokers that are remembered after they have left cleanly.
-const REMEMBERED_LEAVERS: usize = 32;
+const MAX_CLEANLY_LEFT_BROKERS: usize = 32;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Dismissal {
@@ -35,9 +34,9 @@ struct Observation {
     /// The reported failures, the oldest first.
     failed: Vec<(BrokerId, Address)>,
     /// For each replaced or dismissed broker, the time up to which its failures are not reported.
-    settled: BTreeMap<Address, Instant>,
+    unreported_until: BTreeMap<Address, Instant>,
     /// The brokers that have left cleanly, the oldest first.
-    leavers: Vec<(Address, Instant)>,
+    cleanly_left: Vec<(Address, Instant)>,
 }
 
 impl FailedBrokers {
@@ -59,7 +58,7 @@ impl FailedBrokers {
         if was_lost_within(membership, address, page_age) {
             return Dismissal::FailedAgain;
         }
-        observation.settled.insert(address.into(), Instant::now());
+        observation.unreported_until.insert(address.into(), Instant::now());
         Dismissal::Done
     }
 }
@@ -76,23 +75,23 @@ impl Observation {
 
         for address in self.present.keys() {
             if !present.contains_key(address) && !failed.iter().any(|(_, lost)| lost == address) {
-                self.leavers.push((address.clone(), now));
+                self.cleanly_left.push((address.clone(), now));
             }
         }
-        self.leavers.drain(..self.leavers.len().saturating_sub(REMEMBERED_LEAVERS));
+        self.cleanly_left.drain(..self.cleanly_left.len().saturating_sub(MAX_CLEANLY_LEFT_BROKERS));
 
         // A broker is reported again if it has returned and failed once more.
-        self.settled.retain(|address, at| {
+        self.unreported_until.retain(|address, at| {
             was_lost_within(membership, address, Duration::MAX) && !was_lost_within(membership, address, at.elapsed())
         });
-        failed.retain(|(_, address)| !self.settled.contains_key(address));
+        failed.retain(|(_, address)| !self.unreported_until.contains_key(address));
 
         for (address, id) in &present {
             if self.present.contains_key(address) || self.take_return(address, now) {
                 continue;
             }
             for (_, replaced) in self.take_replaced(*id, &mut failed) {
-                self.settled.insert(replaced, Instant::now());
+                self.unreported_until.insert(replaced, Instant::now());
             }
         }
         self.present = present;
@@ -105,10 +104,10 @@ impl Observation {
             return true;
         }
 
-        let same_address = self.leavers.iter().position(|(left, _)| left == address);
-        let recent = self.leavers.iter().position(|(_, at)| now - *at < RESTART_TIME);
+        let same_address = self.cleanly_left.iter().position(|(left, _)| left == address);
+        let recent = self.cleanly_left.iter().position(|(_, at)| now - *at < RESTART_TIME);
         let Some(index) = same_address.or(recent) else { return false };
-        self.leavers.remove(index);
+        self.cleanly_left.remove(index);
         true
     }
 

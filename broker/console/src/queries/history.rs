@@ -19,14 +19,14 @@ use crate::Console;
 
 pub(crate) const SAMPLE_MS: i64 = 10_000;
 /// Three hours of samples.
-const SAMPLES: usize = 1_080;
+const KEPT_SAMPLES: usize = 1_080;
 /// The lag is sampled once a minute, because that reads all committed offsets.
 const SAMPLES_PER_LAG: usize = 6;
-const LAG_SAMPLES: usize = SAMPLES / SAMPLES_PER_LAG;
+const LAG_SAMPLES: usize = KEPT_SAMPLES / SAMPLES_PER_LAG;
 /// Maximum number of groups with a history. If there are more, those with the largest lag are kept.
 const MAX_GROUPS: usize = 256;
 // The whole history stays below 1 MiB.
-const _: () = assert!(SAMPLES * size_of::<Sample>() + MAX_GROUPS * LAG_SAMPLES * size_of::<LagSample>() < 1 << 20);
+const _: () = assert!(KEPT_SAMPLES * size_of::<Sample>() + MAX_GROUPS * LAG_SAMPLES * size_of::<LagSample>() < 1 << 20);
 /// How early a timer may fire without causing a second sample for the same time.
 const TIMER_TOLERANCE_MS: i64 = SAMPLE_MS / 10;
 
@@ -39,9 +39,10 @@ pub(crate) type LagSample = (i64, i64);
 pub(crate) struct Sample {
     /// The time is a multiple of [`SAMPLE_MS`], so that the samples of brokers can be added.
     pub(crate) at_ms: i64,
-    /// Bytes received. `sent` is in bytes, too.
-    pub(crate) received: f64,
-    pub(crate) sent: f64,
+    #[serde(rename = "received")]
+    pub(crate) received_bytes: f64,
+    #[serde(rename = "sent")]
+    pub(crate) sent_bytes: f64,
     pub(crate) produce_requests: f64,
     /// The time that the produce requests took.
     pub(crate) produce_ms: f64,
@@ -60,8 +61,8 @@ pub(crate) struct Sample {
 #[derive(Default)]
 pub(crate) struct History {
     samples: Mutex<VecDeque<Sample>>,
-    /// The samples of each group. The key is a hash of the group's name, which can have 32 KiB.
-    lags: Mutex<HashMap<u64, VecDeque<LagSample>>>,
+    /// A group's name can have 32 KiB, so only its hash is kept.
+    lags_by_group_hash: Mutex<HashMap<u64, VecDeque<LagSample>>>,
     hasher: RandomState,
     pub(super) failed_brokers: FailedBrokers,
     pub(super) unassigned: UnassignedPartitions,
@@ -83,7 +84,7 @@ impl History {
     }
 
     pub(super) fn lags_of(&self, group: &str) -> Vec<LagSample> {
-        match self.lags.lock().get(&self.hasher.hash_one(group)) {
+        match self.lags_by_group_hash.lock().get(&self.hasher.hash_one(group)) {
             Some(samples) => samples.iter().copied().collect(),
             None => Vec::new(),
         }
@@ -93,12 +94,12 @@ impl History {
     pub(super) fn add_lags(&self, at_ms: i64, mut groups: Vec<(Arc<str>, i64)>) {
         groups.sort_unstable_by(|(name, lag), (other_name, other_lag)| other_lag.cmp(lag).then(name.cmp(other_name)));
 
-        let mut lags = self.lags.lock();
-        let mut previous_lags = std::mem::take(&mut *lags);
+        let mut lags_by_group_hash = self.lags_by_group_hash.lock();
+        let mut previous_lags = std::mem::take(&mut *lags_by_group_hash);
         for (group, lag) in groups.into_iter().take(MAX_GROUPS) {
             let key = self.hasher.hash_one(&*group);
             let previous_samples = previous_lags.remove(&key).unwrap_or_default();
-            let samples = lags.entry(key).or_insert(previous_samples);
+            let samples = lags_by_group_hash.entry(key).or_insert(previous_samples);
             push_bounded(samples, (at_ms, lag), LAG_SAMPLES);
         }
     }
@@ -135,8 +136,8 @@ impl Totals {
 
         Sample {
             at_ms,
-            received: rate(|totals| totals.traffic.received),
-            sent: rate(|totals| totals.traffic.sent),
+            received_bytes: rate(|totals| totals.traffic.received),
+            sent_bytes: rate(|totals| totals.traffic.sent),
             produce_requests: rate(|totals| totals.traffic.produce_requests),
             produce_ms: rate(|totals| totals.traffic.produce_micros) / 1e3,
             connections: self.traffic.connections as f64,
@@ -181,7 +182,7 @@ async fn take_samples(console: Arc<Console>, services: Arc<Services>) {
         tokio::time::sleep(Duration::from_millis(at_ms.abs_diff(now_ms))).await;
 
         let totals = Totals::read(&services);
-        push_bounded(&mut history.samples.lock(), totals.since(&earlier, at_ms), SAMPLES);
+        push_bounded(&mut history.samples.lock(), totals.since(&earlier, at_ms), KEPT_SAMPLES);
         earlier = totals;
 
         if number.is_multiple_of(SAMPLES_PER_LAG)

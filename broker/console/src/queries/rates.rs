@@ -19,11 +19,12 @@ type Totals = HashMap<String, [u64; 2]>;
 
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TopicLoad {
-    /// The stored size.
-    pub(crate) bytes: f64,
-    /// The rates are in bytes per second.
-    pub(crate) produced: f64,
-    pub(crate) fetched: f64,
+    #[serde(rename = "bytes")]
+    pub(crate) stored_bytes: f64,
+    #[serde(rename = "produced")]
+    pub(crate) produced_bytes_per_second: f64,
+    #[serde(rename = "fetched")]
+    pub(crate) fetched_bytes_per_second: f64,
 }
 
 #[derive(Default)]
@@ -60,9 +61,9 @@ impl TopicRates {
             let [produced_before, fetched_before] = earlier.get(name).copied().unwrap_or_default();
             let [produced, fetched] = current.get(name).copied().unwrap_or_default();
             let load = TopicLoad {
-                bytes: sizes.get(&topic.id).copied().unwrap_or(0) as f64,
-                produced: rate(produced_before, produced),
-                fetched: rate(fetched_before, fetched),
+                stored_bytes: sizes.get(&topic.id).copied().unwrap_or(0) as f64,
+                produced_bytes_per_second: rate(produced_before, produced),
+                fetched_bytes_per_second: rate(fetched_before, fetched),
             };
             if load != TopicLoad::default() {
                 loads.insert(name.to_owned(), load);

@@ -9,7 +9,7 @@ use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_log::records::RecordView;
 use serde_json::{Value, json};
 
-use super::{decoder_fields, decoders, is_recreated, leader, mark, partition_field, record_link, scan};
+use super::{decoder_fields, decoders, is_recreated, leader, partition_field, record_link, scan, transaction_label};
 use crate::PageError;
 use crate::context::PageContext;
 use crate::limits::{SHOWN_HEADER_BYTES, SHOWN_HEADERS, SHOWN_HEX_BYTES, SHOWN_TEXT_BYTES, WHOLE_RECORD_BYTES};
@@ -17,7 +17,8 @@ use crate::pages::Page;
 use crate::queries::Query;
 use crate::queries::records::json::{LineKind, Tree, TreeLine, tree};
 use crate::queries::records::{
-    Content, Lookup, LookupResult, Part, Scan, ScanStart, Shortened, Shown, Side, StoredRecord, shortened, with_schemas,
+    Content, Format, Lookup, LookupResult, Part, Scan, ScanStart, Shortened, Shown, Side, StoredRecord, shortened,
+    with_schemas,
 };
 use crate::render::{self, link};
 use crate::view::{Action, Reply, View};
@@ -31,18 +32,21 @@ pub(super) struct RecordDetail {
     id: String,
     timestamp: i64,
     time: String,
-    /// The label of a record in an aborted or open transaction.
-    mark: Option<&'static str>,
+    transaction_label: Option<&'static str>,
     note: Option<String>,
     parts: Vec<PartView>,
     /// The name and the value of each header.
     headers: Vec<[Shown; 2]>,
     header_count: usize,
-    /// The label and the URL of each link.
-    links: Vec<(&'static str, String)>,
+    links: Vec<RecordLink>,
 }
 
 impl HtmlSafe for RecordDetail {}
+
+struct RecordLink {
+    label: &'static str,
+    url: String,
+}
 
 #[derive(Template)]
 #[template(source = r#"<div class="card">{{ record }}</div>"#, ext = "html")]
@@ -54,7 +58,7 @@ struct RecordPage {
 #[derive(Default)]
 struct PartView {
     name: &'static str,
-    format: String,
+    format: Format,
     size: String,
     /// The integer that data of 4 or 8 bytes may stand for.
     number: Option<i64>,
@@ -125,7 +129,7 @@ impl PartView {
 
         Self {
             name: side.name(),
-            format: part.decoded.as_ref().map_or(content.format(), |decoded| decoded.format.as_str()).to_owned(),
+            format: part.decoded.as_ref().map_or(content.format(), |decoded| decoded.format.clone()),
             size: part.stored.map_or_else(String::new, |stored| render::bytes(stored.len() as f64)),
             // The number is also shown beside text and decoded data, because a number may happen to look like those.
             number: part.stored.and_then(|stored| Content::Binary(stored).number()),
@@ -172,13 +176,13 @@ impl TreeLine {
 }
 
 /// The record that the fields `topic`, `partition` and `offset` name.
-pub(super) struct Source {
+pub(super) struct RequestedRecord {
     pub(super) topic: std::sync::Arc<Topic>,
     pub(super) partition: i32,
     pub(super) offset: i64,
 }
 
-impl Source {
+impl RequestedRecord {
     pub(super) fn of(context: &PageContext) -> Result<Self, PageError> {
         let topic = context.topic(Operation::Read)?;
         if is_recreated(&context.request, &topic) {
@@ -246,7 +250,7 @@ impl Source {
                 id,
                 timestamp: stored.timestamp,
                 time: render::time(stored.timestamp),
-                mark: stored.transaction.map(mark),
+                transaction_label: stored.transaction.map(transaction_label),
                 note: None,
                 parts,
                 headers,
@@ -270,16 +274,16 @@ impl Source {
         ];
         for (label, part, exists) in downloads {
             if exists {
-                record.links.push((label, format!("{}&part={part}", self.link("download"))));
+                record.links.push(RecordLink { label, url: format!("{}&part={part}", self.link("download")) });
             }
         }
 
         let decoder_query = decoder_fields(&context.request);
         if context.access.allows_any(Operation::Write, ResourceType::Topic) {
-            record.links.push(("Send again", self.link("resend") + &decoder_query));
+            record.links.push(RecordLink { label: "Send again", url: self.link("resend") + &decoder_query });
         }
         if has_key && has_value && context.may_write(self.topic.name.as_str()) {
-            record.links.push(("Delete this key", self.link("delete-key") + &decoder_query));
+            record.links.push(RecordLink { label: "Delete this key", url: self.link("delete-key") + &decoder_query });
         }
         Ok(record)
     }
@@ -295,7 +299,7 @@ impl Source {
             id: format!("{}-{}", self.partition, self.offset),
             timestamp: record.timestamp,
             time: render::time(record.timestamp),
-            mark: record.transaction.map(mark),
+            transaction_label: record.transaction.map(transaction_label),
             note: Some(too_large("The console shows only its text; lockgate consume reads all of it.")),
             parts: vec![PartView::from_scan(Side::Key, record.key), PartView::from_scan(Side::Value, record.value)],
             headers: record.headers,
@@ -310,7 +314,7 @@ fn too_large(advice: &str) -> String {
 }
 
 pub(in crate::pages) async fn record(context: &PageContext) -> Page {
-    let source = Source::of(context)?;
+    let source = RequestedRecord::of(context)?;
     let decoder_query = decoder_fields(&context.request);
     let mut record = match source.find(context).await? {
         Some(stored) => source.show_with_links(context, stored).await?,
@@ -319,7 +323,7 @@ pub(in crate::pages) async fn record(context: &PageContext) -> Page {
 
     // The script asks for a fragment to show the record inside the list.
     if !context.request.field("fragment").is_empty() {
-        record.links.push(("Own page", source.link("record") + &decoder_query));
+        record.links.push(RecordLink { label: "Own page", url: source.link("record") + &decoder_query });
         return Ok(Reply::fragment(&record));
     }
 
@@ -330,7 +334,7 @@ pub(in crate::pages) async fn record(context: &PageContext) -> Page {
 }
 
 pub(in crate::pages) async fn download(context: &PageContext) -> Page {
-    let source = Source::of(context)?;
+    let source = RequestedRecord::of(context)?;
     let stored = source.whole(context).await?;
     let part = context.request.field("part");
     let name = format!("{}-{}-{}-{part}", source.topic.name.as_str(), source.partition, source.offset);

@@ -26,8 +26,7 @@ struct Advice {
 struct Export {
     lines: Vec<Line>,
     bytes: usize,
-    /// The number of records from aborted or open transactions.
-    uncommitted: usize,
+    uncommitted_count: usize,
 }
 
 /// One record in the file. Lines sort by partition, then by offset.
@@ -58,10 +57,10 @@ pub(in crate::pages) async fn download(context: &PageContext) -> Page {
 
     let is_complete = notes.is_empty();
     let name = format!("{}{}.jsonl", topic.name.as_str(), if is_complete { "" } else { "-incomplete" });
-    if export.uncommitted > 0 {
+    if export.uncommitted_count > 0 {
         notes.push(format!(
             "Records of aborted or open transactions: {}. The file cannot mark them; read_committed leaves them out.",
-            export.uncommitted
+            export.uncommitted_count
         ));
     }
 
@@ -100,7 +99,7 @@ impl Export {
                 };
                 self.bytes += json.len();
                 if record.transaction.is_some() {
-                    self.uncommitted += 1;
+                    self.uncommitted_count += 1;
                 }
                 self.lines.push(Line { partition, offset: record.offset, json });
             }

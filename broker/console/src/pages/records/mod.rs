@@ -34,7 +34,7 @@ use paging::{FailedPartitions, Pager, PartitionCursor, Progress, RecordsRead};
 const MAX_LINK_BYTES: usize = 2_000;
 /// The scans of a page share its byte limit equally, but each gets at least one part in this many. A smaller part
 /// would not be worth a request.
-const MAX_SHARES: usize = 64;
+const MAX_BYTE_SHARES: usize = 64;
 /// A typed number is a time (ms since 1970) if it is at least this large, and else an offset. This time is in 2001.
 const FIRST_TYPED_TIME_MS: i64 = 1_000_000_000_000;
 /// A scan that starts at this offset starts at its partition's end.
@@ -55,17 +55,21 @@ struct RecordList {
     notes: Vec<String>,
     rows: Vec<Row>,
     /// Why the rows do not follow those of the previous page directly. Unlike a note, it stays in a live tail.
-    gap: Option<String>,
+    gap_notice: Option<String>,
     is_tail: bool,
     /// Whether the script asks for the next page at once: this one ran out of bytes or time, or a tail is behind.
-    continues: bool,
+    loads_next_page: bool,
     status: String,
-    /// The number of offsets that were passed, and their total.
-    progress: Option<(u64, u64)>,
+    progress: Option<ProgressBar>,
     next_pages: Vec<NextPage>,
 }
 
 impl HtmlSafe for RecordList {}
+
+struct ProgressBar {
+    passed_offsets: u64,
+    total_offsets: u64,
+}
 
 struct NextPage {
     label: &'static str,
@@ -81,7 +85,7 @@ struct Row {
     partition: i32,
     offset: i64,
     size: String,
-    mark: Option<&'static str>,
+    transaction_label: Option<&'static str>,
     key: Shown,
     value: Shown,
 }
@@ -96,7 +100,7 @@ impl Row {
             partition: record.partition,
             offset: record.offset,
             size: render::bytes(record.size as f64),
-            mark: record.transaction.map(mark),
+            transaction_label: record.transaction.map(transaction_label),
             key: record.key,
             value: record.value,
         }
@@ -104,7 +108,7 @@ impl Row {
 }
 
 /// The label beside a record whose transaction is not committed.
-fn mark(transaction: Uncommitted) -> &'static str {
+fn transaction_label(transaction: Uncommitted) -> &'static str {
     match transaction {
         Uncommitted::Aborted => "aborted",
         Uncommitted::Open => "uncommitted",
@@ -321,9 +325,12 @@ enum SearchStatus {
 }
 
 impl SearchStatus {
-    /// The number of offsets that were passed and their total, while a search is under way.
-    fn progress(self) -> Option<(u64, u64)> {
-        if let Self::Searching { passed, total } = self { Some((passed, total)) } else { None }
+    fn progress(self) -> Option<ProgressBar> {
+        if let Self::Searching { passed, total } = self {
+            Some(ProgressBar { passed_offsets: passed, total_offsets: total })
+        } else {
+            None
+        }
     }
 
     fn text(self) -> String {
@@ -345,7 +352,7 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager, now_ms: i6
     let has_filter = !request.field("text").is_empty() || !request.field("key").is_empty();
 
     // Each scan may read one of this many equal shares of the page's bytes.
-    let shares = pager.partitions.len().min(MAX_SHARES) as u16;
+    let shares = pager.partitions.len().min(MAX_BYTE_SHARES) as u16;
     let read = pager.read(|partition, start, limit| {
         scan(context, topic, Scan { shares, limit: Some(limit), ..search(request, topic, partition, start) })
     });
@@ -388,16 +395,16 @@ async fn list(context: &PageContext, topic: &Topic, mut pager: Pager, now_ms: i6
     RecordList {
         notes: notes(&pager),
         rows,
-        gap: gap(request, topic, &pager),
+        gap_notice: gap_notice(request, topic, &pager),
         is_tail,
-        continues: !has_failures && (is_over_budget || is_tail_behind),
+        loads_next_page: !has_failures && (is_over_budget || is_tail_behind),
         status: status.text(),
         progress: status.progress(),
         next_pages: next_pages(&next_fields, &pager, &cursor),
     }
 }
 
-fn gap(request: &PageRequest, topic: &Topic, pager: &Pager) -> Option<String> {
+fn gap_notice(request: &PageRequest, topic: &Topic, pager: &Pager) -> Option<String> {
     if is_recreated(request, topic) {
         return Some("The topic was deleted and created again. The tail goes on at the new topic's start.".to_owned());
     }

@@ -30,27 +30,28 @@ const MIN_RECORDS_PER_SCAN: usize = 5;
 enum State {
     #[default]
     Unread,
-    /// It was scanned, and has more offsets to scan.
-    Read,
-    /// It was scanned to its end.
+    PartlyRead,
     Finished,
     /// Its scan has failed, and is not repeated on this page. Its buffer is empty.
-    Failed { reason: String, treatment: FailedPartitions },
+    Failed {
+        reason: String,
+        treatment: FailedPartitions,
+    },
 }
 
 #[derive(Default)]
 pub(super) struct PartitionCursor {
     pub(super) partition: i32,
-    /// The offset at which the next scan starts. `None` for the start that the search form names.
-    next: Option<i64>,
+    /// `None` for the start that the search form names.
+    next_scan_offset: Option<i64>,
     /// The offset at which the partition ends, in the direction of reading. `None` until a scan reports it.
     end: Option<i64>,
-    /// The timestamp that the scans have reached. `None` until a scan reports one.
-    time: Option<i64>,
-    /// The offset at which this page began to read. `None` until a scan reports it.
-    first: Option<i64>,
-    /// The offsets that were deleted before this page could read them. Only scans forwards count them.
-    deleted: u64,
+    /// `None` until a scan reports one.
+    reached_timestamp: Option<i64>,
+    /// `None` until a scan reports it.
+    page_start_offset: Option<i64>,
+    /// Only scans forwards count them.
+    offsets_deleted_unread: u64,
     /// The records that were found and are not shown yet.
     records: VecDeque<ShownRecord>,
     state: State,
@@ -58,7 +59,7 @@ pub(super) struct PartitionCursor {
 
 impl PartitionCursor {
     pub(super) fn new(partition: i32, next: Option<i64>) -> Self {
-        Self { partition, next, ..Self::default() }
+        Self { partition, next_scan_offset: next, ..Self::default() }
     }
 
     /// Parses `partition[-offset[-end[-time]]]`, joined by `_`.
@@ -72,7 +73,7 @@ impl PartitionCursor {
         let next = optional_number(fields.next()).ok()?;
         let end = optional_number(fields.next()).ok()?;
         let time = optional_number(fields.next()).ok()?;
-        Some(Self { partition, next, end, time, ..Self::default() })
+        Some(Self { partition, next_scan_offset: next, end, reached_timestamp: time, ..Self::default() })
     }
 
     /// The offset at which the next page starts. A scan backwards starts before its offset.
@@ -80,13 +81,13 @@ impl PartitionCursor {
         match self.records.front() {
             Some(record) if is_backwards => Some(record.offset + 1),
             Some(record) => Some(record.offset),
-            None => self.next,
+            None => self.next_scan_offset,
         }
     }
 
     /// The timestamp of the first buffered record, or else the one that the scans have reached.
     fn next_time(&self) -> Option<i64> {
-        self.records.front().map(|record| record.timestamp).or(self.time)
+        self.records.front().map(|record| record.timestamp).or(self.reached_timestamp)
     }
 
     /// Orders partitions so that the one which supplies the next record comes first.
@@ -132,7 +133,7 @@ impl PartitionCursor {
     }
 
     fn needs_scan(&self) -> bool {
-        self.records.is_empty() && matches!(self.state, State::Unread | State::Read)
+        self.records.is_empty() && matches!(self.state, State::Unread | State::PartlyRead)
     }
 
     fn has_failed(&self) -> bool {
@@ -141,8 +142,11 @@ impl PartitionCursor {
 
     /// Notes a failed scan. The page waits for the partition only if it knows at which time to stop. A tail never waits.
     fn fail(&mut self, reason: String, is_tail: bool) {
-        let treatment =
-            if self.time.is_some() && !is_tail { FailedPartitions::WaitFor } else { FailedPartitions::Overtake };
+        let treatment = if self.reached_timestamp.is_some() && !is_tail {
+            FailedPartitions::WaitFor
+        } else {
+            FailedPartitions::Overtake
+        };
         self.state = State::Failed { reason, treatment };
     }
 
@@ -151,19 +155,19 @@ impl PartitionCursor {
         // `result.offsets` lie between the start of the scan and the partition's end in the direction of reading.
         let scan_start = if is_backwards { result.offsets.end } else { result.offsets.start };
         let partition_end = if is_backwards { result.offsets.start } else { result.offsets.end };
-        if let Some(next) = self.next
+        if let Some(next) = self.next_scan_offset
             && !is_backwards
             && next < scan_start
         {
-            self.deleted = self.deleted.saturating_add(scan_start.abs_diff(next));
+            self.offsets_deleted_unread = self.offsets_deleted_unread.saturating_add(scan_start.abs_diff(next));
         }
-        self.first.get_or_insert(scan_start);
+        self.page_start_offset.get_or_insert(scan_start);
         self.end = Some(partition_end);
         // A finished scan names no next offset, but a live tail needs one.
-        self.next = Some(result.next.unwrap_or(partition_end));
-        self.time = result.last_timestamp.or(self.time);
+        self.next_scan_offset = Some(result.next.unwrap_or(partition_end));
+        self.reached_timestamp = result.last_timestamp.or(self.reached_timestamp);
 
-        self.state = if result.next.is_some() { State::Read } else { State::Finished };
+        self.state = if result.next.is_some() { State::PartlyRead } else { State::Finished };
         self.records = result.records;
     }
 }
@@ -301,7 +305,7 @@ impl Pager {
 
         let mut scans = Vec::new();
         for cursor in &cursors {
-            let start = match cursor.next {
+            let start = match cursor.next_scan_offset {
                 Some(offset) if is_backwards => ScanStart::Before(offset),
                 Some(offset) => ScanStart::From(offset),
                 None => self.start,
@@ -336,7 +340,7 @@ impl Pager {
         // The next page begins with the partitions that this page did not get to scan.
         entries.sort_by_key(|cursor| match cursor.state {
             State::Unread => 0,
-            State::Read | State::Finished => 1,
+            State::PartlyRead | State::Finished => 1,
             State::Failed { .. } => 2,
         });
         entries.into_iter().map(|cursor| self.print(cursor, failed_partitions)).collect::<Vec<_>>().join("_")
@@ -359,7 +363,7 @@ impl Pager {
         let mut offsets_left = 0u64;
         for cursor in &self.partitions {
             let Some(position) = cursor.position(self.start.is_backwards()) else { continue };
-            if let Some(first) = cursor.first {
+            if let Some(first) = cursor.page_start_offset {
                 offsets_passed = offsets_passed.saturating_add(position.abs_diff(first));
             }
             if let Some(end) = cursor.end {
@@ -370,13 +374,13 @@ impl Pager {
     }
 
     pub(super) fn deleted_offsets(&self) -> u64 {
-        self.partitions.iter().map(|cursor| cursor.deleted).fold(0, u64::saturating_add)
+        self.partitions.iter().map(|cursor| cursor.offsets_deleted_unread).fold(0, u64::saturating_add)
     }
 
     pub(super) fn failures(&self) -> impl Iterator<Item = (i32, &str)> {
         self.partitions.iter().filter_map(|cursor| match &cursor.state {
             State::Failed { reason, .. } => Some((cursor.partition, reason.as_str())),
-            State::Unread | State::Read | State::Finished => None,
+            State::Unread | State::PartlyRead | State::Finished => None,
         })
     }
 

@@ -18,12 +18,20 @@ struct CheckPage {
     /// The subject's tabs, if the subject exists.
     head: Option<SubjectHead>,
     form: Form,
-    /// The names of the schema types, each with whether it is selected.
-    kinds: Vec<(&'static str, bool)>,
-    levels: Vec<(&'static str, bool)>,
+    kinds: Vec<Choice>,
+    levels: Vec<Choice>,
     verdict: Option<Verdict>,
-    /// The latest version, and the differences from it.
-    differences: Option<(i32, Listing)>,
+    differences: Option<Differences>,
+}
+
+struct Choice {
+    name: &'static str,
+    is_selected: bool,
+}
+
+struct Differences {
+    latest_version: i32,
+    listing: Listing,
 }
 
 /// The fields as they are typed.
@@ -113,8 +121,10 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
     let CheckOutcome { verdict, differences, problem } = outcome;
 
     let title = head.as_ref().map_or("Check a schema", |head| head.subject.as_str()).to_owned();
-    let kinds = SchemaType::ALL.map(|kind| (kind.name(), kind.name() == form.kind)).into();
-    let levels = CompatibilityLevel::ALL.map(|level| (level.name(), level.name() == form.level)).into();
+    let kinds = SchemaType::ALL.map(|kind| Choice { name: kind.name(), is_selected: kind.name() == form.kind }).into();
+    let levels = CompatibilityLevel::ALL
+        .map(|level| Choice { name: level.name(), is_selected: level.name() == form.level })
+        .into();
     Ok(View::new(title, &CheckPage { head, form, kinds, levels, verdict, differences })
         .notes(notes)
         .problem(problem)
@@ -124,7 +134,7 @@ pub(in crate::pages) async fn check(context: &PageContext) -> Page {
 #[derive(Default)]
 struct CheckOutcome {
     verdict: Option<Verdict>,
-    differences: Option<(i32, Listing)>,
+    differences: Option<Differences>,
     /// Why there is no verdict.
     problem: Option<String>,
 }
@@ -142,7 +152,10 @@ async fn check_posted_schema(
 
     let is_registered = matches!(verdict, Verdict::Known { .. });
     let differences = match latest {
-        Some(latest) if !is_registered => Some((latest.version, Listing::between(latest.definition, schema).await?)),
+        Some(latest) if !is_registered => Some(Differences {
+            latest_version: latest.version,
+            listing: Listing::between(latest.definition, schema).await?,
+        }),
         _ => None,
     };
     Ok(CheckOutcome { verdict: Some(verdict), differences, problem: None })

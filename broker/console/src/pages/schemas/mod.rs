@@ -71,8 +71,8 @@ impl HtmlSafe for SubjectHead {}
 struct VersionField {
     label: &'static str,
     name: &'static str,
-    /// The versions, newest first, each with whether it is selected.
-    options: Vec<(i32, bool)>,
+    newest_first: Vec<i32>,
+    selected: i32,
 }
 
 impl HtmlSafe for VersionField {}
@@ -114,15 +114,18 @@ impl SubjectHead {
 }
 
 impl VersionField {
+    fn is_selected(&self, version: &i32) -> bool {
+        *version == self.selected
+    }
+
     /// `versions` are in ascending order.
     fn new(label: &'static str, name: &'static str, versions: &[i32], selected: i32) -> Self {
-        let newest = versions.iter().rev().take(LISTED_VERSIONS);
-        let mut options: Vec<_> = newest.map(|version| (*version, *version == selected)).collect();
+        let mut newest_first: Vec<_> = versions.iter().rev().take(LISTED_VERSIONS).copied().collect();
         // The selected version is offered even if it is too old for the list.
-        if options.iter().all(|(version, _)| *version != selected) {
-            options.push((selected, true));
+        if !newest_first.contains(&selected) {
+            newest_first.push(selected);
         }
-        Self { label, name, options }
+        Self { label, name, newest_first, selected }
     }
 }
 
@@ -280,10 +283,11 @@ mod tests {
 
     #[test]
     fn field_has_the_newest_versions_and_the_selected_one() {
-        assert_eq!(VersionField::new("", "", &[1, 3, 4], 3).options, [(4, false), (3, true), (1, false)]);
+        assert_eq!(VersionField::new("", "", &[1, 3, 4], 3).newest_first, [4, 3, 1]);
         let versions: Vec<_> = (1..=LISTED_VERSIONS as i32 + 5).collect();
-        let options = VersionField::new("", "", &versions, 2).options;
-        assert_eq!(options[LISTED_VERSIONS - 1..], [(6, false), (2, true)]);
+        let old_selected_version = 2;
+        let options = VersionField::new("", "", &versions, old_selected_version).newest_first;
+        assert_eq!(options[LISTED_VERSIONS - 1..], [6, old_selected_version]);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::schemas::{Decoded, Part, Side};
-use super::text::Content;
+use super::text::{Content, Format};
 use crate::limits::MAX_DECODED_BYTES;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -45,12 +45,12 @@ impl Decoder {
         let part = Part { is_hex: self == Self::Hex, ..Part::plain(stored) };
         let Some(bytes) = stored else { return part };
 
-        let json = match self {
-            Self::Integer => numbers::integer(bytes).map(|number| number.to_string()),
-            Self::Float => numbers::float(bytes),
+        let (json, format) = match self {
+            Self::Integer => (numbers::integer(bytes).map(|number| number.to_string()), Format::Integer),
+            Self::Float => (numbers::float(bytes), Format::Float),
             // The text is shown as a JSON string, whose escapes make control characters visible.
             Self::Text if bytes.len() <= MAX_DECODED_BYTES && matches!(part.content(), Content::Binary(_)) => {
-                Some(json!(String::from_utf8_lossy(bytes)).to_string())
+                (Some(json!(String::from_utf8_lossy(bytes)).to_string()), Format::Text)
             }
             Self::Auto | Self::Schema | Self::Text | Self::Hex => return part,
         };
@@ -59,7 +59,7 @@ impl Decoder {
             let problem = format!("The {} has {} bytes, so it is no {}.", side.name(), bytes.len(), self.name());
             return Part { problem: Some(problem), ..part };
         };
-        Part { decoded: Some(Decoded { json, format: self.name().to_owned() }), ..part }
+        Part { decoded: Some(Decoded { json, format }), ..part }
     }
 }
 
@@ -78,7 +78,10 @@ mod tests {
         ] {
             let part = decoder.apply(Side::Key, Some(stored));
             let shown = part.show(|content| content.line(99));
-            assert_eq!((&*shown.format, &*shown.text, part.problem.is_some()), (format, text, stored == b"abc"));
+            assert_eq!(
+                (&*shown.format.to_string(), &*shown.text, part.problem.is_some()),
+                (format, text, stored == b"abc")
+            );
         }
     }
 }

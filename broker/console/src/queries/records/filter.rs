@@ -25,7 +25,7 @@ struct Pattern<'a> {
     typed: &'a str,
     compact: String,
     /// The bytes that the pattern stands for, if it consists of pairs of hex digits.
-    bytes: Option<Vec<u8>>,
+    hex_bytes: Option<Vec<u8>>,
     ignores_case: bool,
 }
 
@@ -65,7 +65,7 @@ impl<'a> Pattern<'a> {
         Self {
             typed,
             compact: Compact::of(typed, ignores_case),
-            bytes: bytes.filter(|bytes| !bytes.is_empty()),
+            hex_bytes: bytes.filter(|bytes| !bytes.is_empty()),
             ignores_case,
         }
     }
@@ -79,7 +79,7 @@ impl<'a> Pattern<'a> {
 
     /// Whether the pattern is these bytes in hex, or the integer that they encode.
     fn equals_binary(&self, bytes: &[u8]) -> bool {
-        let is_equal_as_hex = self.bytes.as_deref() == Some(bytes);
+        let is_equal_as_hex = self.hex_bytes.as_deref() == Some(bytes);
         is_equal_as_hex || integer_in(bytes).is_some_and(|number| self.typed.parse() == Ok(number))
     }
 
@@ -126,13 +126,13 @@ impl<'a> Pattern<'a> {
     }
 
     fn is_in_hex_view_of_text(&self, part: &Part<'_>) -> bool {
-        let Some(hex_bytes) = &self.bytes else { return false };
+        let Some(hex_bytes) = &self.hex_bytes else { return false };
         hex_bytes.len() >= MIN_HEX_BYTES_IN_TEXT && contains_bytes(part, hex_bytes)
     }
 
     /// Whether binary data has the pattern as hex bytes, in the digits of its integer, or as text in another case.
     fn is_in_binary(&self, bytes: &[u8]) -> bool {
-        if self.bytes.as_deref().is_some_and(|hex_bytes| memmem::find(bytes, hex_bytes).is_some()) {
+        if self.hex_bytes.as_deref().is_some_and(|hex_bytes| memmem::find(bytes, hex_bytes).is_some()) {
             return true;
         }
         if integer_in(bytes).is_some_and(|number| number.to_string().contains(self.typed)) {
@@ -252,6 +252,7 @@ mod tests {
 
     use super::super::json::tests::random_json;
     use super::super::schemas::Decoded;
+    use super::super::text::Format;
     use super::*;
 
     fn finds(text: &str, value: &[u8]) -> bool {
@@ -317,7 +318,7 @@ mod tests {
     #[test]
     fn keys_match_as_a_whole() {
         let decoded = |json: &str| Part {
-            decoded: Some(Decoded { json: json.to_owned(), format: String::new() }),
+            decoded: Some(Decoded { json: json.to_owned(), format: Format::Text }),
             ..Part::plain(Some(&[0]))
         };
         for (key, same, other) in [

@@ -20,7 +20,7 @@ pub(crate) use produce::{Produce, ProduceResult};
 pub(crate) use reader::{StoredRecord, Uncommitted};
 pub(crate) use scan::{Scan, ScanOptions, ScanResult, ScanStart, ShownRecord};
 pub(crate) use schemas::{Part, Side, with_schemas};
-pub(crate) use text::{Content, Shortened, Shown, shortened};
+pub(crate) use text::{Content, Format, Shortened, Shown, shortened};
 
 /// Serializes a record as a base64 string, for the JSON of a query.
 mod base64_record {

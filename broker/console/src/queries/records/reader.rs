@@ -52,7 +52,7 @@ impl StoredRecord {
         length(view.key) + length(view.value) + headers
     }
 
-    fn memory(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.record.as_bytes().len()
     }
 }
@@ -90,8 +90,7 @@ impl Transaction {
 /// The records that one step has decoded from a batch.
 struct DecodedRecords {
     records: VecDeque<StoredRecord>,
-    /// The memory that `records` take (bytes).
-    memory: usize,
+    memory_bytes: usize,
     /// False if the batch has more records in the range, which did not fit into the step. `records` is not empty then.
     is_batch_finished: bool,
 }
@@ -99,11 +98,11 @@ struct DecodedRecords {
 impl DecodedRecords {
     /// Whether one more record fits into the step. The first one always does.
     fn has_room_for(&self, record: &StoredRecord) -> bool {
-        self.records.is_empty() || self.memory + record.memory() <= STEP_BYTES
+        self.records.is_empty() || self.memory_bytes + record.memory_bytes() <= STEP_BYTES
     }
 
     fn append(&mut self, record: StoredRecord) {
-        self.memory += record.memory();
+        self.memory_bytes += record.memory_bytes();
         self.records.push_back(record);
     }
 
@@ -113,10 +112,10 @@ impl DecodedRecords {
         while !self.has_room_for(&record)
             && let Some(oldest) = self.records.pop_back()
         {
-            self.memory -= oldest.memory();
+            self.memory_bytes -= oldest.memory_bytes();
             self.is_batch_finished = false;
         }
-        self.memory += record.memory();
+        self.memory_bytes += record.memory_bytes();
         self.records.push_front(record);
     }
 }
@@ -129,8 +128,7 @@ pub(super) struct ReadOptions {
 
 pub(super) struct RecordReader {
     partition: Arc<Partition>,
-    /// The offsets that no step has covered yet.
-    pub(super) left: Range<i64>,
+    pub(super) offsets_left: Range<i64>,
     /// The bytes that were fetched and decompressed so far.
     pub(super) bytes_read: usize,
     is_backwards: bool,
@@ -139,15 +137,15 @@ pub(super) struct RecordReader {
     batches: VecDeque<Batch>,
     /// The offset up to which the last fetch reaches, in the direction of reading.
     fetched_to: i64,
-    /// When reading backwards, how many offsets before the end of `left` the next fetch starts.
+    /// When reading backwards, how many offsets before the end of `offsets_left` the next fetch starts.
     window: i64,
 }
 
 impl RecordReader {
-    pub(super) fn new(partition: Arc<Partition>, left: Range<i64>, options: ReadOptions) -> Self {
+    pub(super) fn new(partition: Arc<Partition>, offsets_left: Range<i64>, options: ReadOptions) -> Self {
         let ReadOptions { is_backwards, skips_aborted } = options;
         let batches = VecDeque::new();
-        Self { partition, left, bytes_read: 0, is_backwards, skips_aborted, batches, fetched_to: 0, window: 1 }
+        Self { partition, offsets_left, bytes_read: 0, is_backwards, skips_aborted, batches, fetched_to: 0, window: 1 }
     }
 
     /// A reader for the one record at `offset`, even if its transaction was aborted.
@@ -155,14 +153,14 @@ impl RecordReader {
         Self::new(partition, offset..offset + 1, ReadOptions { is_backwards: false, skips_aborted: false })
     }
 
-    /// The next records in the order of reading, perhaps none. Call it only while `self.left` is not empty.
+    /// The next records in the order of reading, perhaps none. Call it only while `self.offsets_left` is not empty.
     pub(super) async fn step(&mut self) -> Result<VecDeque<StoredRecord>, LogError> {
         if self.batches.is_empty() {
             match self.fetch().await {
                 Ok(fetched_to) => self.fetched_to = fetched_to,
                 // Retention has deleted records during the scan. The next step continues with those that remain.
-                Err(LogError::OffsetOutOfRange { start: log_start, .. }) if log_start > self.left.start => {
-                    self.left.start = log_start.min(self.left.end);
+                Err(LogError::OffsetOutOfRange { start: log_start, .. }) if log_start > self.offsets_left.start => {
+                    self.offsets_left.start = log_start.min(self.offsets_left.end);
                     return Ok(VecDeque::new());
                 }
                 Err(error) => return Err(error),
@@ -203,19 +201,22 @@ impl RecordReader {
 
     /// Shrinks the remaining range up to `to`: from its end when reading backwards, and otherwise from its start.
     fn advance(&mut self, to: i64) {
-        let to = to.clamp(self.left.start, self.left.end);
+        let to = to.clamp(self.offsets_left.start, self.offsets_left.end);
         if self.is_backwards {
-            self.left.end = to;
+            self.offsets_left.end = to;
         } else {
-            self.left.start = to;
+            self.offsets_left.start = to;
         }
     }
 
     /// Reads the next batches from the log into the queue. Returns the offset up to which the fetch reaches, in the
     /// direction of reading.
     async fn fetch(&mut self) -> Result<i64, LogError> {
-        let FetchedSlice { slice, offsets, last_stable } =
-            if self.is_backwards { self.fetch_window().await? } else { self.fetch_from(self.left.start).await? };
+        let FetchedSlice { slice, offsets, last_stable } = if self.is_backwards {
+            self.fetch_window().await?
+        } else {
+            self.fetch_from(self.offsets_left.start).await?
+        };
         let fetched_to = if self.is_backwards { offsets.start } else { offsets.end };
 
         let bytes = read_slice(slice).await?;
@@ -226,7 +227,7 @@ impl RecordReader {
 
     /// Fetches the last offsets of the range. The window is halved until one fetch covers it, and doubled afterwards.
     async fn fetch_window(&mut self) -> Result<FetchedSlice, LogError> {
-        let Range { start, end } = self.left;
+        let Range { start, end } = self.offsets_left;
         loop {
             let window_start = end.saturating_sub(self.window).max(start);
             let fetched = self.fetch_from(window_start).await?;
@@ -243,7 +244,7 @@ impl RecordReader {
         let fetched =
             self.partition.fetch(from, FETCH_BYTES, AT_LEAST_ONE_BATCH, IsolationLevel::ReadUncommitted).await?;
         // An empty fetch means that there are no records from `from` on.
-        let end = if fetched.slice.is_empty() { self.left.end } else { fetched.slice.next_offset };
+        let end = if fetched.slice.is_empty() { self.offsets_left.end } else { fetched.slice.next_offset };
         Ok(FetchedSlice { slice: fetched.slice, offsets: from..end, last_stable: fetched.bounds.last_stable })
     }
 
@@ -292,7 +293,7 @@ impl RecordReader {
                 None
             };
             // A fetch is limited by bytes, so it may return batches beyond the range.
-            if header.base_offset < self.left.end {
+            if header.base_offset < self.offsets_left.end {
                 self.batches.push_back(Batch { header, bytes: bytes.slice_ref(batch), transaction });
             }
         }
@@ -306,7 +307,7 @@ impl RecordReader {
     /// Decodes as many of a batch's remaining records as fit into a step, and adds to `bytes_read`.
     fn records_of(&mut self, batch: &Batch) -> Result<DecodedRecords, RecordError> {
         let Batch { header, bytes, transaction } = batch;
-        let mut decoded = DecodedRecords { records: VecDeque::new(), memory: 0, is_batch_finished: true };
+        let mut decoded = DecodedRecords { records: VecDeque::new(), memory_bytes: 0, is_batch_finished: true };
 
         for record in read_batch(header, bytes)? {
             let record = record?;
@@ -318,9 +319,9 @@ impl RecordReader {
             let view = record.view();
             let offset = header.offset(view.offset_delta);
             let timestamp = header.timestamp(view.timestamp_delta);
-            if offset >= self.left.end {
+            if offset >= self.offsets_left.end {
                 break;
-            } else if offset < self.left.start {
+            } else if offset < self.offsets_left.start {
                 continue;
             }
 

@@ -230,7 +230,7 @@ impl Scan {
 
         let mut findings = Findings::default();
         let unexamined_offsets = loop {
-            let left_before_step = reader.left.clone();
+            let left_before_step = reader.offsets_left.clone();
             if left_before_step.is_empty() {
                 break left_before_step;
             }
@@ -241,7 +241,7 @@ impl Scan {
                 break self.offsets_beyond(left_before_step, offset);
             }
             if reader.bytes_read >= max_bytes_read || Instant::now() > deadline {
-                break reader.left.clone();
+                break reader.offsets_left.clone();
             }
         };
 

@@ -11,7 +11,7 @@ use lockgate_services::Services;
 use tokio::runtime::Handle;
 
 use super::decoder::{Decoder, Decoders};
-use super::text::{Content, Shown};
+use super::text::{Content, Format, Shown};
 use crate::limits::{MAX_DECODED_BYTES, PAGE_TIME};
 use crate::{Console, PageError};
 
@@ -48,8 +48,7 @@ pub(crate) struct Part<'a> {
 
 pub(crate) struct Decoded {
     pub(crate) json: String,
-    /// The name of the schema or decoder that has produced the JSON.
-    pub(crate) format: String,
+    pub(crate) format: Format,
 }
 
 impl<'a> Part<'a> {
@@ -95,7 +94,7 @@ pub(crate) async fn with_schemas<T: Send + 'static>(
     access: &Access,
     work: impl AsyncFnOnce(Schemas) -> T + Send + 'static,
 ) -> Result<T, PageError> {
-    let permit = console.scans.clone().acquire_owned().await;
+    let permit = console.scan_permits.clone().acquire_owned().await;
     let schemas = Schemas {
         catch_up: Some(CatchUp { replica: console.schemas.clone(), services: console.source()?.services() }),
         parsed: RecordSchemas::new(console.schemas.clone(), access.clone()),
@@ -162,7 +161,7 @@ impl Schemas {
             }
             // A number is not expected to match the schema, so the error is not reported.
             Err(_) if is_number => {}
-            Ok(json) => part.decoded = Some(Decoded { json, format: label }),
+            Ok(json) => part.decoded = Some(Decoded { json, format: Format::Schema { label } }),
             Err(error) => part.problem = Some(format!("The {} does not match the {label}: {error}", side.name())),
         }
         part

@@ -1,6 +1,7 @@
 //! Keys, values and headers as they are shown.
 
 use std::borrow::Cow;
+use std::fmt;
 
 use lockgate_schema_formats::numbers;
 use serde::de::IgnoredAny;
@@ -17,10 +18,70 @@ pub(crate) enum Content<'a> {
     Binary(&'a [u8]),
 }
 
+/// Brokers exchange it as the label that pages show.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub(crate) enum Format {
+    #[default]
+    Null,
+    Text,
+    Json,
+    Hex,
+    Integer,
+    Float,
+    Schema {
+        label: String,
+    },
+}
+
+impl Format {
+    fn label(&self) -> &str {
+        match self {
+            Self::Null => "null",
+            Self::Text => "text",
+            Self::Json => "JSON",
+            Self::Hex => "hex",
+            Self::Integer => "integer",
+            Self::Float => "float",
+            Self::Schema { label } => label,
+        }
+    }
+
+    pub(crate) fn is_null(&self) -> bool {
+        *self == Self::Null
+    }
+
+    pub(crate) fn is_hex(&self) -> bool {
+        *self == Self::Hex
+    }
+
+    pub(crate) fn is_integer(&self) -> bool {
+        *self == Self::Integer
+    }
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.label())
+    }
+}
+
+impl From<Format> for String {
+    fn from(format: Format) -> Self {
+        format.label().to_owned()
+    }
+}
+
+impl From<String> for Format {
+    fn from(label: String) -> Self {
+        let fixed_formats = [Self::Null, Self::Text, Self::Json, Self::Hex, Self::Integer, Self::Float];
+        fixed_formats.into_iter().find(|format| format.label() == label).unwrap_or(Self::Schema { label })
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Shown {
-    /// How the data is shown: `null`, `text`, `JSON`, `hex`, or the name of its schema.
-    pub(crate) format: String,
+    pub(crate) format: Format,
     pub(crate) text: String,
     pub(crate) is_cut: bool,
     /// The number that the data may stand for, see [`Content::number`].
@@ -37,12 +98,12 @@ impl<'a> Content<'a> {
         }
     }
 
-    pub(crate) fn format(self) -> &'static str {
+    pub(crate) fn format(self) -> Format {
         match self {
-            Self::Null => "null",
-            Self::Json(_) => "JSON",
-            Self::Text(_) => "text",
-            Self::Binary(_) => "hex",
+            Self::Null => Format::Null,
+            Self::Json(_) => Format::Json,
+            Self::Text(_) => Format::Text,
+            Self::Binary(_) => Format::Hex,
         }
     }
 
@@ -90,7 +151,7 @@ impl<'a> Content<'a> {
 
     fn shown(self, pieces: impl Iterator<Item = Cow<'a, str>>, limit: usize) -> Shown {
         let Shortened { text, is_cut } = shortened(pieces, limit);
-        Shown { format: self.format().to_owned(), text, is_cut, number: self.number() }
+        Shown { format: self.format(), text, is_cut, number: self.number() }
     }
 }
 
@@ -128,9 +189,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn formats_travel_between_brokers_as_their_labels() {
+        let schema = Format::Schema { label: "AVRO schema 7".to_owned() };
+        for (format, label) in [(Format::Null, "null"), (Format::Json, "JSON"), (schema, "AVRO schema 7")] {
+            assert_eq!(serde_json::json!(format), label);
+            assert_eq!(serde_json::from_value::<Format>(label.into()).expect("a format"), format);
+        }
+    }
+
+    #[test]
     fn long_data_is_cut() {
         let deep = "[".repeat(100_000) + &"]".repeat(100_000);
-        for (data, format) in [(deep.into_bytes(), "JSON"), ("ä".repeat(99).into(), "text"), (vec![0; 99], "hex")] {
+        for (data, format) in
+            [(deep.into_bytes(), Format::Json), ("ä".repeat(99).into(), Format::Text), (vec![0; 99], Format::Hex)]
+        {
             for shown in [Content::of(Some(&data)).line(21), Content::of(Some(&data)).indented(21)] {
                 assert!(shown.is_cut && shown.text.len() <= 21 && shown.format == format, "{shown:?}");
             }
@@ -140,6 +212,6 @@ mod tests {
     #[test]
     fn json_with_a_control_character_is_not_hex() {
         let shown = Content::of(Some("{\"bytes\":\"\u{7f}\u{90}\",\n\"n\":[1,2]}".as_bytes())).line(100);
-        assert_eq!((&*shown.format, &*shown.text), ("JSON", r#"{"bytes": "\u007f\u0090", "n": [1, 2]}"#));
+        assert_eq!((shown.format, &*shown.text), (Format::Json, r#"{"bytes": "\u007f\u0090", "n": [1, 2]}"#));
     }
 }

@@ -17,7 +17,7 @@ use crate::changes::{Change, PreviewFields, State, confirm, outdated, refuse_int
 use crate::context::PageContext;
 use crate::limits::{CONCURRENT_PARTITIONS, KEY_SEARCH_TIME};
 use crate::pages::Page;
-use crate::pages::records::detail::{RecordDetail, Source};
+use crate::pages::records::detail::{RecordDetail, RequestedRecord};
 use crate::pages::records::scan;
 use crate::queries::records::{Content, Decoder, Scan, ScanStart, Uncommitted};
 use crate::view::View;
@@ -47,7 +47,7 @@ struct KeyLocations {
 }
 
 pub(in crate::pages) async fn delete_key(context: &PageContext) -> Page {
-    let source = Source::of(context)?;
+    let source = RequestedRecord::of(context)?;
     let topic = context.topic(Operation::Write)?;
     refuse_internal(&topic)?;
 
@@ -96,7 +96,7 @@ fn listed(partitions: &BTreeSet<i32>) -> String {
     partitions.iter().map(i32::to_string).collect::<Vec<_>>().join(", ")
 }
 
-async fn prepare<'a>(context: &'a PageContext, source: &Source) -> Result<Change<'a>, PageError> {
+async fn prepare<'a>(context: &'a PageContext, source: &RequestedRecord) -> Result<Change<'a>, PageError> {
     let topic = &source.topic;
     let record = source.whole(context).await?.record;
     let key = key_of(&record)?;
@@ -182,7 +182,7 @@ async fn has_value(context: &PageContext, topic: &Topic, partition: i32, key: &[
     loop {
         let result = scan(context, topic, search.clone()).await?;
         for record in result.records.iter().filter(|record| record.key_hashes == key_hashes) {
-            let is_tombstone = record.value.format == Content::Null.format();
+            let is_tombstone = record.value.format.is_null();
             match record.transaction {
                 None => return Ok(!is_tombstone),
                 Some(Uncommitted::Open) if !is_tombstone => return Ok(true),

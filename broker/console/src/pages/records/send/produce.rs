@@ -25,11 +25,15 @@ use crate::{PageError, PageRequest};
 struct ProduceForm<'a> {
     head: TopicHead,
     request: &'a PageRequest,
-    /// The name of each side, and the subject of its schema.
-    subjects: Vec<(&'static str, String)>,
+    subjects: Vec<SubjectField>,
     /// Whether the record was held back for a warning, which the user can override.
     has_warning: bool,
     preview_fields: PreviewFields,
+}
+
+struct SubjectField {
+    side: &'static str,
+    subject: String,
 }
 
 impl ProduceForm<'_> {
@@ -56,7 +60,7 @@ pub(in crate::pages) async fn produce(context: &PageContext) -> Page {
     let name = topic.name.as_str();
     let mut subjects = Vec::new();
     for side in [Side::Key, Side::Value] {
-        subjects.push((side.name(), subject_in_form(context, name, side).await));
+        subjects.push(SubjectField { side: side.name(), subject: subject_in_form(context, name, side).await });
     }
 
     let head = TopicHead::new(context, &topic).await;

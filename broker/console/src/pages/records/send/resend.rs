@@ -11,7 +11,7 @@ use super::Delivery;
 use crate::changes::{Change, PreviewFields, State, confirm, refuse_internal};
 use crate::context::PageContext;
 use crate::pages::Page;
-use crate::pages::records::detail::{RecordDetail, Source};
+use crate::pages::records::detail::{RecordDetail, RequestedRecord};
 use crate::pages::records::partitioning::choose_partition;
 use crate::pages::records::record_link;
 use crate::view::{Action, View};
@@ -30,7 +30,7 @@ struct ResendForm<'a> {
 }
 
 pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
-    let source = Source::of(context)?;
+    let source = RequestedRecord::of(context)?;
     let request = &context.request;
     let name = source.topic.name.as_str();
 
@@ -50,7 +50,7 @@ pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
     };
 
     // The form suggests the topic that a dead letter comes from, and otherwise the record's own.
-    let suggested_topic = origin(&stored.record.view()).map_or(name, |(origin_topic, _)| origin_topic);
+    let suggested_topic = origin(&stored.record.view()).map_or(name, |origin| origin.topic);
     let target = if request.is_post { request.field("to") } else { suggested_topic }.to_owned();
 
     let original = Original::of(&stored.record.view());
@@ -65,7 +65,7 @@ pub(in crate::pages) async fn resend(context: &PageContext) -> Page {
     Ok(view.notes(vec![note.to_owned()]).action_if(may_read, Action::new("Send the original record", link)).into())
 }
 
-async fn prepare<'a>(context: &'a PageContext, source: &Source) -> Result<Change<'a>, PageError> {
+async fn prepare<'a>(context: &'a PageContext, source: &RequestedRecord) -> Result<Change<'a>, PageError> {
     let target = queries::topic(&context.access, Operation::Write, typed::name(context.request.field("to")))?;
     refuse_internal(&target)?;
 
@@ -81,20 +81,26 @@ async fn prepare<'a>(context: &'a PageContext, source: &Source) -> Result<Change
 }
 
 /// The partition of the `target` topic in which the record was before.
-fn former_partition(source: &Source, record: &OwnedRecord, target: &str) -> Option<i32> {
+fn former_partition(source: &RequestedRecord, record: &OwnedRecord, target: &str) -> Option<i32> {
     if target == source.topic.name.as_str() {
         return Some(source.partition);
     }
-    let (origin_topic, origin_partition) = origin(&record.view())?;
-    if target == origin_topic { origin_partition } else { None }
+    let origin = origin(&record.view())?;
+    if target == origin.topic { origin.partition } else { None }
 }
 
-/// The topic that a dead letter comes from, and the partition if it names one. `None` for other records.
-fn origin<'a>(letter: &RecordView<'a>) -> Option<(&'a str, Option<i32>)> {
+#[derive(Debug, PartialEq)]
+struct LetterOrigin<'a> {
+    topic: &'a str,
+    partition: Option<i32>,
+}
+
+/// Returns `None` if the record is not a dead letter.
+fn origin<'a>(letter: &RecordView<'a>) -> Option<LetterOrigin<'a>> {
     ORIGIN_PREFIXES.iter().find_map(|prefix| {
         let header = |name: &str| letter.header(&format!("{prefix}{name}"));
         let topic = str::from_utf8(header("topic")?).ok()?;
-        Some((topic, header("partition").and_then(parse_partition)))
+        Some(LetterOrigin { topic, partition: header("partition").and_then(parse_partition) })
     })
 }
 
@@ -145,8 +151,14 @@ mod tests {
         {
             let names = ["topic", "partition"].map(|name| format!("{prefix}{name}"));
             let headers = [(names[0].as_bytes(), Some(&b"jobs"[..])), (names[1].as_bytes(), Some(partition))];
-            assert_eq!(origin(&OwnedRecord::new(None, None, &headers).view()), Some(("jobs", Some(12))));
-            assert_eq!(origin(&OwnedRecord::new(None, None, &headers[..1]).view()), Some(("jobs", None)));
+            assert_eq!(
+                origin(&OwnedRecord::new(None, None, &headers).view()),
+                Some(LetterOrigin { topic: "jobs", partition: Some(12) })
+            );
+            assert_eq!(
+                origin(&OwnedRecord::new(None, None, &headers[..1]).view()),
+                Some(LetterOrigin { topic: "jobs", partition: None })
+            );
         }
     }
 
