@@ -22,8 +22,11 @@ use lockgate_services::schemas::SCHEMAS_TOPIC;
 use tokio::time::{sleep, timeout};
 
 use crate::group::{Author, Change, ChangeGroup, GroupOutcome};
+use crate::log::TopicPresence;
+use crate::mirrored::LastWriter;
 use crate::model::{ApiError, CheckedSchema, Context, Request, Response, Work, code};
 use crate::replica::Snapshot;
+use crate::workers::NeedsLargeWork;
 use crate::{Position, SchemaRegistry, SubjectAccess, ids, log, mirrored};
 
 /// How long a request may take: longer than a failover of the topic's leader.
@@ -45,7 +48,7 @@ pub(crate) async fn run(
         session,
         request: Arc::new(request),
         retry_reason: "the request timed out".to_owned(),
-        is_large: false,
+        is_at_large_work: false,
         checked: None,
     };
 
@@ -133,8 +136,7 @@ struct Exchange<'a> {
     request: Arc<Request>,
     /// Why the last attempt failed; reported if the request times out.
     retry_reason: String,
-    /// Whether the request has exceeded the budget for small work, and waits for or runs on the worker for large work.
-    is_large: bool,
+    is_at_large_work: bool,
     /// The schema that an earlier decision has checked, so that a retry need not check it again.
     checked: Option<Arc<CheckedSchema>>,
 }
@@ -209,7 +211,7 @@ impl Exchange<'_> {
 
         let is_first_change = group.is_empty();
         let decision = if is_first_change && group.base == first_decision.position {
-            Some(Ok(first_decision))
+            Ok(Ok(first_decision))
         } else {
             // Large work would hold up the other changes. It is done without the turn, and the next attempt reuses its checks.
             let job = self.decision_job(Arc::new(Snapshot { state: group.state(), position: group.base }));
@@ -217,9 +219,9 @@ impl Exchange<'_> {
         };
 
         let answer = match decision {
-            Some(Ok(decision)) => self.add_to_group(&group, decision).transpose(),
-            Some(Err(error)) => Some(Err(error)),
-            None => None,
+            Ok(Ok(decision)) => self.add_to_group(&group, decision).transpose(),
+            Ok(Err(error)) => Some(Err(error)),
+            Err(NeedsLargeWork) => None,
         };
         if group.is_empty() {
             // The decision has seen only what is durable, and writes nothing.
@@ -256,10 +258,10 @@ impl Exchange<'_> {
         let Response { body, records, .. } = decision.response;
         let change = Change::new(records);
         match log::check_topic(self.services, group.topic, group.bytes_with(&change)) {
-            Ok(true) => {}
+            Ok(TopicPresence::Exists) => {}
             Err(error) if group.is_empty() => return Err(error),
-            // The topic is gone, or the change may fit into a batch of its own.
-            Ok(false) | Err(_) => return Ok(None),
+            // After an error, the change may still fit into a batch of its own.
+            Ok(TopicPresence::Deleted) | Err(_) => return Ok(None),
         }
 
         group.add(change, Author { session: self.session.clone(), request: self.request.clone() });
@@ -312,7 +314,7 @@ impl Exchange<'_> {
     }
 
     fn timeout_error(&self) -> ApiError {
-        if !self.is_large {
+        if !self.is_at_large_work {
             return ApiError::store(&self.retry_reason);
         }
         let advice = "Large schemas are checked one at a time; try again, or use a compatibility level that compares fewer versions.";
@@ -346,15 +348,15 @@ impl Exchange<'_> {
         let replica = &self.registry.replica;
         let workers = &replica.workers;
         let job = self.decision_job(replica.snapshot());
-        if let Some(job_result) = workers.run_small(move |work| job.run(work)).await? {
+        if let Ok(job_result) = workers.run_small(move |work| job.run(work)).await? {
             return job_result;
         }
 
-        // If the request times out during this wait, `is_large` stays set and selects the message in `timeout_error`.
-        self.is_large = true;
+        // If the request times out during this wait, `is_at_large_work` stays set and selects the message in `timeout_error`.
+        self.is_at_large_work = true;
         let job = self.decision_job(replica.snapshot());
         let outcome = workers.run_large(&self.session.principal, move |work| job.run(work)).await;
-        self.is_large = false;
+        self.is_at_large_work = false;
 
         let (job_result, _worker_permit) = outcome?;
         job_result
@@ -373,8 +375,8 @@ impl Exchange<'_> {
     /// Fails if a mirror fills the topic, or if another registry has written to it and this request does not take it over.
     fn check_ownership(&self, position: Position) -> Result<(), ApiError> {
         // A topic whose mirror has ended, and to which nothing was written since, needs no take-over.
-        let is_promoted_mirror = mirrored::check_writable(&self.services.cluster.catalog.image(), position)?;
-        let may_write = position.is_own() || is_promoted_mirror || self.request.is_take_over();
+        let last_writer = mirrored::check_writable(&self.services.cluster.catalog.image(), position)?;
+        let may_write = position.is_own() || last_writer == LastWriter::EndedMirror || self.request.is_take_over();
         if !may_write {
             let advice = "Stop that registry and any mirroring of the topic, then run `lockgate schema take-over`.";
             return Err(ApiError::not_permitted(format!(
@@ -390,7 +392,9 @@ impl Exchange<'_> {
         let request = group.seal();
         loop {
             // If the topic is gone, or its config would now lose or refuse the records, each member finds that out again.
-            if log::check_topic(self.services, group.topic, log::batch_bytes(&request.records)) != Ok(true) {
+            if log::check_topic(self.services, group.topic, log::batch_bytes(&request.records))
+                != Ok(TopicPresence::Exists)
+            {
                 return GroupOutcome::Outdated;
             }
 

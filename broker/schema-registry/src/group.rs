@@ -29,8 +29,7 @@ const MAX_LINGER: Duration = Duration::from_millis(20);
 pub(crate) struct ChangeQueue {
     /// The newest group. Whoever holds the lock has the turn.
     pub(crate) turn: tokio::sync::Mutex<Weak<ChangeGroup>>,
-    /// The number of requests that may still join.
-    arriving: watch::Sender<usize>,
+    arriving_count: watch::Sender<usize>,
 }
 
 /// Counts a request as arriving until it is dropped.
@@ -38,20 +37,20 @@ pub(crate) struct Arrival<'a>(&'a ChangeQueue);
 
 impl ChangeQueue {
     pub(crate) fn arrive(&self) -> Arrival<'_> {
-        self.arriving.send_modify(|count| *count += 1);
+        self.arriving_count.send_modify(|count| *count += 1);
         Arrival(self)
     }
 
     /// Waits briefly until the arriving requests have joined the group, or were answered.
     pub(crate) async fn linger(&self) {
-        let mut arriving = self.arriving.subscribe();
-        let _ = timeout(MAX_LINGER, arriving.wait_for(|count| *count == 0)).await;
+        let mut arriving_count = self.arriving_count.subscribe();
+        let _ = timeout(MAX_LINGER, arriving_count.wait_for(|count| *count == 0)).await;
     }
 }
 
 impl Drop for Arrival<'_> {
     fn drop(&mut self) {
-        self.0.arriving.send_modify(|count| *count -= 1);
+        self.0.arriving_count.send_modify(|count| *count -= 1);
     }
 }
 
@@ -82,8 +81,8 @@ struct GroupContent {
     /// The state at `base`, with the group's changes. It is not durable.
     state: RegistryState,
     records: Vec<(Bytes, Option<Bytes>)>,
-    /// The size of the batch, with its owner mark.
-    bytes: usize,
+    /// This includes the owner mark.
+    batch_bytes: usize,
     authors: Vec<Author>,
 }
 
@@ -103,7 +102,7 @@ impl ChangeGroup {
     pub(crate) fn new(topic: Uuid, state: RegistryState, base: Position) -> Self {
         let largest_mark = owner_mark(topic, i32::MAX);
         let bytes = log::batch_bytes(&[largest_mark]);
-        let content = GroupContent { state, records: Vec::new(), bytes, authors: Vec::new() };
+        let content = GroupContent { state, records: Vec::new(), batch_bytes: bytes, authors: Vec::new() };
         Self { topic, base, content: Mutex::new(content), sealed: OnceLock::new(), outcome: OnceLock::new() }
     }
 
@@ -121,12 +120,12 @@ impl ChangeGroup {
 
     /// The size of the group's batch with this change.
     pub(crate) fn bytes_with(&self, change: &Change) -> usize {
-        self.content.lock().bytes + log::batch_bytes(&change.encoded)
+        self.content.lock().batch_bytes + log::batch_bytes(&change.encoded)
     }
 
     pub(crate) fn add(&self, change: Change, author: Author) {
         let mut content = self.content.lock();
-        content.bytes += log::batch_bytes(&change.encoded);
+        content.batch_bytes += log::batch_bytes(&change.encoded);
         content.records.extend(change.encoded);
         content.authors.push(author);
         for record in change.records {

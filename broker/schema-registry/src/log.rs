@@ -193,10 +193,16 @@ pub(super) fn topic_log_config(topic: &Topic, services: &Services, image: &Catal
     log_config(&topic.configs, &services.topic_defaults(image))
 }
 
-/// Returns whether the topic still exists. Fails if its config would lose or refuse a batch of this size.
-pub(super) fn check_topic(services: &Services, topic: Uuid, bytes: usize) -> Result<bool, ApiError> {
+#[derive(PartialEq)]
+pub(super) enum TopicPresence {
+    Exists,
+    Deleted,
+}
+
+/// Fails if the topic's config would lose or refuse a batch of this size.
+pub(super) fn check_topic(services: &Services, topic: Uuid, bytes: usize) -> Result<TopicPresence, ApiError> {
     let image = services.cluster.catalog.image();
-    let Some(topic) = image.topic_by_id(topic) else { return Ok(false) };
+    let Some(topic) = image.topic_by_id(topic) else { return Ok(TopicPresence::Deleted) };
     let config = topic_log_config(topic, services, &image);
 
     if topic.partitions != 1 || config.cleanup.delete {
@@ -211,7 +217,7 @@ pub(super) fn check_topic(services: &Services, topic: Uuid, bytes: usize) -> Res
             "the change has {bytes} bytes, and the topic {SCHEMAS_TOPIC} allows at most {limit} (max.message.bytes)"
         )));
     }
-    Ok(true)
+    Ok(TopicPresence::Exists)
 }
 
 /// An upper bound for the size of these records in a batch.

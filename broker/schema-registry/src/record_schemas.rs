@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::limits::RECORD_SCHEMA_TIMEOUT;
 use crate::model::Work;
+use crate::workers::NeedsLargeWork;
 use crate::{Replica, SubjectAccess};
 
 pub struct RecordSchemas {
@@ -24,8 +25,8 @@ pub struct RecordSchemas {
     work: Work,
     /// The last schema that was too large for that budget, with its permit.
     large: Option<LargeSchema>,
-    /// The large schemas that could not be loaded. They are not tried again.
-    failed_ids: HashSet<SchemaId>,
+    /// These are not tried again.
+    failed_large_ids: HashSet<SchemaId>,
 }
 
 struct LargeSchema {
@@ -36,22 +37,26 @@ struct LargeSchema {
 
 impl RecordSchemas {
     pub fn new(replica: Arc<Replica>, access: Access) -> Self {
-        Self { replica, access, small: HashMap::new(), work: Work::small(), large: None, failed_ids: HashSet::new() }
+        Self {
+            replica,
+            access,
+            small: HashMap::new(),
+            work: Work::small(),
+            large: None,
+            failed_large_ids: HashSet::new(),
+        }
     }
 
     /// The schema of a record that may belong to `subject`. It parses small schemas on the calling thread.
     /// Returns `None` if the schema is unknown, cannot be loaded, or may not be read.
     pub async fn get(&mut self, id: SchemaId, subject: &str) -> Option<&Schema> {
-        if self.failed_ids.contains(&id) {
+        if self.failed_large_ids.contains(&id) {
             return None;
         }
 
         let is_loaded = self.large.as_ref().is_some_and(|large| large.id == id) || self.small.contains_key(&id);
-        if !is_loaded {
-            let is_small = self.load_small(id, subject);
-            if !is_small {
-                self.load_large(id, subject).await;
-            }
+        if !is_loaded && let Err(NeedsLargeWork) = self.load_small(id, subject) {
+            self.load_large(id, subject).await;
         }
 
         match &self.large {
@@ -65,8 +70,8 @@ impl RecordSchemas {
         self.replica.read(|state, _| state.subjects_of(id).any(|other| other == subject))
     }
 
-    /// Parses a schema as small work, and caches it if it exists. Returns false if the schema alone exceeds the budget.
-    fn load_small(&mut self, id: SchemaId, subject: &str) -> bool {
+    /// Parses a schema as small work, and caches it if it exists.
+    fn load_small(&mut self, id: SchemaId, subject: &str) -> Result<(), NeedsLargeWork> {
         loop {
             let access = SubjectAccess(&self.access);
             let schema = self.replica.read(|state, _| state.schema_of_record(id, subject, &access, &self.work));
@@ -75,13 +80,13 @@ impl RecordSchemas {
                 if let Some(schema) = schema {
                     self.small.insert(id, schema);
                 }
-                return true;
+                return Ok(());
             }
 
             // The budget is used up. If other schemas had a share in that, drop them and try again with a new budget.
             self.work = Work::small();
             if self.small.is_empty() {
-                return false;
+                return Err(NeedsLargeWork);
             }
             self.small.clear();
         }
@@ -103,7 +108,7 @@ impl RecordSchemas {
         {
             self.large = Some(LargeSchema { id, schema, _permit: permit });
         } else {
-            self.failed_ids.insert(id);
+            self.failed_large_ids.insert(id);
         }
     }
 }

@@ -29,15 +29,14 @@ const MAX_AGE: Duration = Duration::from_secs(3_600);
 
 /// How far the topic is read.
 ///
-/// For example, after Lockgate has written the offsets 0 to 9, `own_end` and `next_offset` are both 10. If another registry then
-/// writes two records, `next_offset` becomes 12 and `own_end` stays 10, so the topic is no longer Lockgate's own.
+/// For example, after Lockgate has written the offsets 0 to 9, `end_of_own_writes` and `next_offset` are both 10. If another registry then
+/// writes two records, `next_offset` becomes 12 and `end_of_own_writes` stays 10, so the topic is no longer Lockgate's own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// `None` if there is no topic.
     pub(super) topic: Option<Uuid>,
     pub(super) next_offset: Offset,
-    /// The offset after Lockgate's last write.
-    own_end: Offset,
+    end_of_own_writes: Offset,
     /// The highest schema id up to here.
     pub(super) max_id: i32,
 }
@@ -45,12 +44,12 @@ pub struct Position {
 impl Position {
     /// Whether Lockgate may write: the topic is empty, or no other registry has written since Lockgate did.
     pub(crate) fn is_own(&self) -> bool {
-        self.own_end == self.next_offset
+        self.end_of_own_writes == self.next_offset
     }
 
     /// Whether Lockgate has ever written to the topic.
     pub(crate) fn has_written(&self) -> bool {
-        self.own_end > 0
+        self.end_of_own_writes > 0
     }
 }
 
@@ -76,7 +75,7 @@ impl Snapshot {
 
             // Each write of Lockgate ends with an owner mark. A mark with another topic's id was copied from elsewhere.
             if matches!(change, RegistryRecord::Owner(mark) if mark.lockgate_topic_id == topic) {
-                position.own_end = offset + 1;
+                position.end_of_own_writes = offset + 1;
             }
             state.apply(change);
         }
@@ -92,9 +91,9 @@ pub struct Replica {
     pub(crate) workers: Workers,
     /// Readers clone the `Arc` and release the lock. A writer copies the parts that it changes while readers still use them.
     content: RwLock<Arc<Snapshot>>,
-    /// When the last complete catch-up began: the replica has all changes up to that time. `None` before the first one, and after
+    /// The replica has all changes up to this time. `None` before the first one, and after
     /// a reset because of [`MAX_AGE`]. A running catch-up holds this lock, so that there is only one at a time.
-    current_at: Mutex<Option<Instant>>,
+    last_catch_up_began_at: Mutex<Option<Instant>>,
     is_loaded: AtomicBool,
     /// Wakes [`Self::follow`] at the first catch-up.
     first_use: Notify,
@@ -168,7 +167,7 @@ impl Replica {
     async fn read_acknowledged(self: &Arc<Self>, services: &Services) -> Result<(), SchemaLogError> {
         self.first_use.notify_one();
         let called_at = Instant::now();
-        let mut last_catch_up = self.current_at.lock().await;
+        let mut last_catch_up = self.last_catch_up_began_at.lock().await;
         // Another catch-up may have run while this one waited for the lock. If it began after this call, it has read enough.
         if last_catch_up.is_some_and(|began_at| began_at > called_at) {
             return Ok(());

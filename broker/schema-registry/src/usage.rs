@@ -11,8 +11,8 @@ use lockgate_services::schemas::NamespaceSubjects;
 use crate::limits::MAX_VERSIONS;
 use crate::model::RegistryState;
 
-/// How much of the limit of versions is used. `with_holders` adds who has the most versions. A *holder* is a namespace, or a subject
-/// that is in none.
+/// How much of the limit of versions is used. `with_holders` adds who has the most versions. That is a namespace, or a subject that is
+/// in none.
 pub(crate) fn of_versions(state: &RegistryState, namespaces: &Namespaces, with_holders: bool) -> LimitUsage {
     let mut versions_by_holder = BTreeMap::<&str, u64>::new();
     if with_holders {

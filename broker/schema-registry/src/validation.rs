@@ -70,12 +70,32 @@ async fn check_on_blocking_thread(batch: Arc<SchemaBatch>, replica: Arc<Replica>
     task.await.unwrap_or_else(|error| Err(Fault::Invalid(error.to_string())))
 }
 
-/// The check of one part of all records in a batch: their keys, or their values.
-struct PartCheck {
-    /// "key" or "value".
-    part: &'static str,
+#[derive(Clone, Copy)]
+enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Value => "value",
+        }
+    }
+
     /// The record header that may have the schema's id, instead of the part itself.
-    header: &'static str,
+    fn id_header(self) -> &'static str {
+        match self {
+            Self::Key => KEY_HEADER,
+            Self::Value => VALUE_HEADER,
+        }
+    }
+}
+
+/// The check of one part of all records in a batch.
+struct PartCheck {
+    part: Part,
     /// `None` if the topic does not validate this part.
     strategy: Option<SubjectNameStrategy>,
     /// The id that was last found to be valid, which needs no further look-up.
@@ -96,8 +116,8 @@ impl PartCheck {
         // Tombstones and missing keys have no schema.
         let Some(data) = data else { return Ok(()) };
 
-        let part = self.part;
-        let bytes_with_id = record.header(self.header).unwrap_or(data);
+        let part = self.part.name();
+        let bytes_with_id = record.header(self.part.id_header()).unwrap_or(data);
         let Some((id, _payload)) = framing::split(bytes_with_id) else {
             return Err(Fault::Invalid(format!(
                 "the {part} of record {record_index} has no schema id, which the topic requires"
@@ -122,8 +142,8 @@ fn check_batch(batch: &SchemaBatch, replica: &Replica) -> Result<(), Fault> {
     let uncompressed_records = records::plain(&header, &batch.bytes, &mut buffer)?;
 
     let SchemaValidation { key_strategy, value_strategy } = batch.validation;
-    let mut keys = PartCheck { part: "key", header: KEY_HEADER, strategy: key_strategy, last_valid_id: None };
-    let mut values = PartCheck { part: "value", header: VALUE_HEADER, strategy: value_strategy, last_valid_id: None };
+    let mut keys = PartCheck { part: Part::Key, strategy: key_strategy, last_valid_id: None };
+    let mut values = PartCheck { part: Part::Value, strategy: value_strategy, last_valid_id: None };
 
     for (record_index, record) in records::views(uncompressed_records, header.count).enumerate() {
         let record = record?;

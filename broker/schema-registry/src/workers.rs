@@ -37,16 +37,19 @@ impl Drop for CancelOnDrop {
     }
 }
 
+/// A job has exceeded the budget of small work.
+#[derive(Debug, PartialEq)]
+pub(crate) struct NeedsLargeWork;
+
 fn failure() -> ApiError {
     ApiError::new(500, "The request cannot be processed.")
 }
 
 impl Workers {
-    /// Runs a job as small work. Returns `None` if the job needs large work.
     pub(crate) async fn run_small<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Work) -> T + Send + 'static,
-    ) -> Result<Option<T>, ApiError> {
+    ) -> Result<Result<T, NeedsLargeWork>, ApiError> {
         let permit = self.small_permits.clone().acquire_owned().await;
         let work = Arc::new(Work::small());
         let _cancel = CancelOnDrop(work.clone());
@@ -54,7 +57,7 @@ impl Workers {
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let result = job(&work);
-            if work.is_exceeded() { None } else { Some(result) }
+            if work.is_exceeded() { Err(NeedsLargeWork) } else { Ok(result) }
         });
         task.await.map_err(|_| failure())
     }
@@ -122,7 +125,7 @@ mod tests {
         let mut second = workers.run_large(&other, |_| 2).boxed();
         assert!((&mut first).now_or_never().is_none());
         assert!((&mut second).now_or_never().is_none());
-        assert_eq!(workers.run_small(|_| 1).await, Ok(Some(1)));
+        assert_eq!(workers.run_small(|_| 1).await, Ok(Ok(1)));
         assert!((&mut second).now_or_never().is_none(), "large work runs one at a time");
         drop(first);
         assert_eq!(timeout(TIMEOUT, second).await.expect("the first was cancelled").expect("a result").0, 2);
@@ -131,17 +134,18 @@ mod tests {
     #[tokio::test]
     async fn users_take_turns_at_large_work() {
         let workers = Workers::default();
-        let users = ["a", "a", "a", "b"].map(Principal::user);
+        let [a, b] = ["a", "b"].map(Principal::user);
+        let requests = [(&a, "a1"), (&a, "a2"), (&a, "a3"), (&b, "b1")];
         let running = workers.large_permits.clone().acquire_owned().await;
         let (sender, order) = mpsc::channel();
-        let run = |(number, user)| {
+        let run = |(user, request)| {
             let sender = sender.clone();
-            workers.run_large(user, move |_| sender.send(number)).map(drop)
+            workers.run_large(user, move |_| sender.send(request)).map(drop)
         };
-        let mut all = futures_util::future::join_all(users.iter().enumerate().map(run));
+        let mut all = futures_util::future::join_all(requests.map(run));
         assert!((&mut all).now_or_never().is_none());
         drop(running);
         all.await;
-        assert_eq!(order.try_iter().collect::<Vec<_>>(), [0, 3, 1, 2]);
+        assert_eq!(order.try_iter().collect::<Vec<_>>(), ["a1", "b1", "a2", "a3"]);
     }
 }

@@ -22,8 +22,8 @@ pub(crate) fn annotations(metadata: Option<Value>, rule_set: Option<Value>) -> A
 #[derive(Debug)]
 pub(crate) struct StoredSchema {
     pub(crate) kind: SchemaType,
-    /// The text, compressed with LZ4: texts are most of a registry's memory, and are rarely read.
-    compressed: Box<[u8]>,
+    /// Texts are most of a registry's memory, and are rarely read.
+    lz4_text: Box<[u8]>,
     pub(crate) references: Box<[SchemaReference]>,
     pub(crate) annotations: Annotations,
     pub(crate) guid: [u8; 16],
@@ -43,7 +43,7 @@ impl StoredSchema {
         Self {
             kind,
             // `as_slice` copies the bytes into an allocation of their exact size. Shrinking the vector would keep its larger one.
-            compressed: lz4_flex::block::compress_prepend_size(text.as_bytes()).as_slice().into(),
+            lz4_text: lz4_flex::block::compress_prepend_size(text.as_bytes()).as_slice().into(),
             guid: guid_of(text, &references, &annotations_json),
             references: references.into(),
             annotations,
@@ -52,12 +52,12 @@ impl StoredSchema {
     }
 
     pub(crate) fn text(&self) -> String {
-        let bytes = lz4_flex::block::decompress_size_prepended(&self.compressed).ok();
+        let bytes = lz4_flex::block::decompress_size_prepended(&self.lz4_text).ok();
         bytes.and_then(|bytes| String::from_utf8(bytes).ok()).expect("`new` has compressed a string")
     }
 
     pub(crate) fn text_len(&self) -> usize {
-        lz4_flex::block::uncompressed_size(&self.compressed).map_or(0, |(len, _)| len)
+        lz4_flex::block::uncompressed_size(&self.lz4_text).map_or(0, |(len, _)| len)
     }
 
     /// A property of the metadata.
@@ -82,7 +82,7 @@ impl StoredSchema {
 impl PartialEq for StoredSchema {
     fn eq(&self, other: &Self) -> bool {
         self.kind == other.kind
-            && self.compressed == other.compressed
+            && self.lz4_text == other.lz4_text
             && self.references == other.references
             && self.annotations == other.annotations
     }

@@ -21,8 +21,8 @@ use crate::model::state::Referenced;
 #[derive(Debug)]
 pub struct Work {
     pub(crate) budget: Budget,
-    /// The normal limits of the budget. [`Self::parse_next_version`] may raise them to a multiple of this unit.
-    unit: Cost,
+    /// [`Self::parse_next_version`] may raise the budget's limits to a multiple of these.
+    normal_limits: Cost,
     is_small: bool,
     is_exceeded: AtomicBool,
 }
@@ -49,7 +49,7 @@ impl Work {
 
     pub(crate) fn new(budget: Budget, size: WorkSize) -> Self {
         let is_small = size == WorkSize::Small;
-        Self { unit: budget.limits(), budget, is_small, is_exceeded: AtomicBool::new(false) }
+        Self { normal_limits: budget.limits(), budget, is_small, is_exceeded: AtomicBool::new(false) }
     }
 
     /// Cancels the work, from any thread. Its result has to be discarded.
@@ -101,7 +101,7 @@ impl Work {
     ) -> Result<Schema, SchemaError> {
         let latest_cost = if self.is_small { Cost::default() } else { cost_of_latest() };
         let multiple = self.multiple_covering(latest_cost);
-        let parsing_limits = multiply_cost(self.unit, multiple);
+        let parsing_limits = multiply_cost(self.normal_limits, multiple);
 
         self.budget.set_limits(parsing_limits);
         let schema = self.run(|budget| parse(SchemaText::Sent, budget))?;
@@ -127,8 +127,8 @@ impl Work {
 
     /// The smallest multiple of the normal budget that covers both the steps and the memory of `cost`.
     fn multiple_covering(&self, cost: Cost) -> usize {
-        let for_steps = units_needed(cost.steps, self.unit.steps);
-        let for_memory = units_needed(cost.memory_bytes, self.unit.memory_bytes);
+        let for_steps = units_needed(cost.steps, self.normal_limits.steps);
+        let for_memory = units_needed(cost.memory_bytes, self.normal_limits.memory_bytes);
         for_steps.max(for_memory)
     }
 

@@ -51,8 +51,7 @@ pub(super) struct NewSchema {
 /// The result of a search for a request's schema in a subject.
 pub(super) enum Search<'a> {
     Found(Entry<'a>),
-    /// No version has the schema. These are the results of [`Handler::parse_new`] for it.
-    Missing(NewSchema, Schema),
+    Missing { new_schema: NewSchema, parsed_schema: Schema },
 }
 
 impl NewSchema {
@@ -277,7 +276,7 @@ impl Handler<'_> {
                 return Ok(Search::Found(entry));
             }
         }
-        Ok(Search::Missing(new_schema, parsed_schema))
+        Ok(Search::Missing { new_schema, parsed_schema })
     }
 
     /// Finds a schema that the parser refuses, by comparing plain JSON or text.

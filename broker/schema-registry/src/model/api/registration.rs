@@ -27,8 +27,7 @@ use crate::model::{ApiError, RegistryRecord, code, subject};
 /// registration with slow checks could be overtaken forever by changes to other subjects.
 #[derive(Debug)]
 pub struct CheckedSchema {
-    /// The schema with the text that will be stored.
-    new: NewSchema,
+    schema_to_store: NewSchema,
     inputs: CheckInputs,
 }
 
@@ -86,7 +85,7 @@ impl Handler<'_> {
         match self.search(subject, &sent_schema, soft_deleted)? {
             Search::Found(entry) => Ok(entry),
             // Some Protobuf schemas are stored without their options, so that form is tried too.
-            Search::Missing(new_schema, parsed_schema) => self
+            Search::Missing { new_schema, parsed_schema } => self
                 .find_without_options(subject, &new_schema, &parsed_schema, soft_deleted)
                 .ok_or_else(ApiError::no_schema),
         }
@@ -98,12 +97,12 @@ impl Handler<'_> {
         let sent_schema = self.new_schema(subject)?;
 
         if let Some(checked) = self.reusable_check(subject, &sent_schema) {
-            return self.add_version(subject, &sent_schema, checked.new.clone(), Checks::AlreadyPassed);
+            return self.add_version(subject, &sent_schema, checked.schema_to_store.clone(), Checks::AlreadyPassed);
         }
 
         match self.search(subject, &sent_schema, SoftDeleted::Skip)? {
             Search::Found(entry) => self.formatted(entry).map(Into::into),
-            Search::Missing(new_schema, parsed_schema) => {
+            Search::Missing { new_schema, parsed_schema } => {
                 self.add_version(subject, &sent_schema, new_schema, Checks::Pending(parsed_schema))
             }
         }
@@ -137,7 +136,8 @@ impl Handler<'_> {
 
         let body = self.formatted(Entry { subject, version, value: &value })?;
         let record = RegistryRecord::Version { subject: subject.to_owned(), version, value: Some(value) };
-        let checked = CheckedSchema { new: new_schema, inputs: self.collect_check_inputs(subject, sent_schema)? };
+        let checked =
+            CheckedSchema { schema_to_store: new_schema, inputs: self.collect_check_inputs(subject, sent_schema)? };
         Ok(Response { checked: Some(Arc::new(checked)), ..Response::changing(body, vec![record]) })
     }
 

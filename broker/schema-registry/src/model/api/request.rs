@@ -8,8 +8,8 @@ use super::{Answer, Response};
 use crate::model::state::SoftDeleted;
 use crate::model::{ApiError, subject};
 
-/// The length to which an error of the JSON parser is cut, because it may quote the body.
-const REASON_CHARS: usize = 300;
+/// An error of the JSON parser may quote the body.
+const MAX_JSON_ERROR_CHARS: usize = 300;
 
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -134,7 +134,7 @@ impl Request {
         let body = text::decode(&self.body)
             .map_err(|error| ApiError::new(400, format!("The body cannot be read: {error}")))?;
         serde_json::from_str(&body).map_err(|error| {
-            let reason: String = error.to_string().chars().take(REASON_CHARS).collect();
+            let reason: String = error.to_string().chars().take(MAX_JSON_ERROR_CHARS).collect();
             let status = if error.is_data() { 422 } else { 400 };
             ApiError::new(status, format!("The body cannot be read: {reason}"))
         })

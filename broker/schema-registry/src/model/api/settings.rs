@@ -9,7 +9,7 @@ use crate::model::record::{Mode, SubjectConfig};
 use crate::model::{ApiError, RegistryRecord, code, subject};
 
 /// These settings are refused. They can carry rules for encryption, so ignoring them could silently leave fields unencrypted.
-const UNSUPPORTED: [&str; 4] = ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
+const UNSUPPORTED_SETTINGS: [&str; 4] = ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
 
 struct ConfigChange {
     /// The settings to change. Those that are not set keep their values.
@@ -96,7 +96,7 @@ impl Handler<'_> {
 
     fn config_change(&self) -> Result<ConfigChange, ApiError> {
         let request_body = Value::from(self.request.json::<Map<_, _>>()?);
-        if let Some(name) = UNSUPPORTED.into_iter().find(|name| !request_body[name].is_null()) {
+        if let Some(name) = UNSUPPORTED_SETTINGS.into_iter().find(|name| !request_body[name].is_null()) {
             return Err(ApiError::not_permitted(format!(
                 "{name} is not supported; register metadata and rules with each schema."
             )));
