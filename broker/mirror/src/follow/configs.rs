@@ -133,11 +133,14 @@ impl ConfigRules<'_> {
     }
 }
 
-/// Makes sure that an existing topic never keeps less than before. Returns `None` if the source's value keeps more.
+/// Makes sure that an existing topic never keeps less than before. Returns `None` if the source's value is to be followed.
 fn guard_retention(topic: &str, config: &str, here: &str, there: &str) -> Option<ConfigAction> {
+    // An adopted topic may have `here` only as a default of this cluster, which can be lowered.
+    let is_always_set = ALWAYS_SET.contains(&config);
     if here == there {
-        return Some(ConfigAction::Keep);
+        return if is_always_set { None } else { Some(ConfigAction::Keep) };
     }
+
     let safe_value = keeping_more(config, here, there);
     if safe_value == there {
         return None;
@@ -147,7 +150,7 @@ fn guard_retention(topic: &str, config: &str, here: &str, there: &str) -> Option
         "topic '{topic}': {config} is '{safe_value}' here and '{there}' at the source; to change it, alter the mirror \
          with --follow-retention or --config, in Terraform follow_retention or topic_configs"
     );
-    if safe_value == here {
+    if safe_value == here && !is_always_set {
         Some(ConfigAction::KeepAndWarn(warning))
     } else {
         Some(ConfigAction::SetAndWarn { value: safe_value, warning })
@@ -269,6 +272,18 @@ mod tests {
                 follow(&MirrorSpec::default(), "t", Some(&current), &source(&[(config, there)], &[]));
             assert_eq!(found, configs(&[(config, expected)]), "from {here} to {there}");
             assert_eq!(warnings.is_empty(), expected == there, "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn adopted_topic_stops_depending_on_the_default_retention() {
+        let default_ms = topic_config::find("retention.ms").expect("a config").default;
+        let without_own_configs = Configs::new();
+
+        for source_ms in [default_ms, "1"] {
+            let source = source(&[("retention.ms", source_ms)], &[]);
+            let followed = follow(&MirrorSpec::default(), "t", Some(&without_own_configs), &source);
+            assert_eq!(followed.configs, configs(&[("retention.ms", default_ms)]), "{source_ms} at the source");
         }
     }
 
