@@ -33,6 +33,9 @@ const SET_IF_DIFFERENT: [&str; 8] = [
     "min.compaction.lag.ms",
 ];
 /// A mistake in one of these configs deletes records. Changes that keep fewer are followed only with `follow_retention`.
+///
+/// `delete.retention.ms` is not among them. The checks for missed tombstones take the copy's value as the source's, so a longer
+/// one here would hide that the source has removed tombstones.
 const RETENTION: [&str; 5] =
     [CLEANUP_POLICY, "max.compaction.lag.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms"];
 
@@ -285,6 +288,16 @@ mod tests {
             let followed = follow(&MirrorSpec::default(), "t", Some(&without_own_configs), &source);
             assert_eq!(followed.configs, configs(&[("retention.ms", default_ms)]), "{source_ms} at the source");
         }
+    }
+
+    #[test]
+    fn shorter_lifetime_of_tombstones_is_always_followed() {
+        let current = configs(&[("delete.retention.ms", "60")]);
+        let source = source(&[("delete.retention.ms", "5")], &[]);
+
+        let followed = follow(&MirrorSpec::default(), "t", Some(&current), &source);
+
+        assert_eq!(followed.configs, configs(&[("delete.retention.ms", "5")]));
     }
 
     #[test]
