@@ -29,8 +29,9 @@ const MAX_AGE: Duration = Duration::from_secs(3_600);
 
 /// How far the topic is read.
 ///
-/// For example, after Lockgate has written the offsets 0 to 9, `end_of_own_writes` and `next_offset` are both 10. If another registry then
-/// writes two records, `next_offset` becomes 12 and `end_of_own_writes` stays 10, so the topic is no longer Lockgate's own.
+/// For example, after Lockgate has written the offsets 0 to 9, `end_of_own_writes` and `next_offset` are both 10. If another
+/// registry then writes two records, `next_offset` becomes 12 and `end_of_own_writes` stays 10, so the topic is no longer
+/// Lockgate's own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// `None` if there is no topic.

@@ -176,7 +176,7 @@ const PAGES: &[Route] = &[
     Route::post("change", Navigation::Hidden, |context| changes::apply(context).boxed()),
 ];
 
-/// The sidebar of a user with these rights, in which the link with the label `highlighted_label` is highlighted.
+/// The sidebar of a user with these rights, with one link highlighted.
 pub(super) fn navigation(highlighted_label: &str, rights: &[Right]) -> Vec<NavigationGroup> {
     let mut groups: Vec<NavigationGroup> = Vec::new();
     for route in PAGES {

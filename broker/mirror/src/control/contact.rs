@@ -16,7 +16,7 @@ use super::transitions::topic_record;
 use crate::fetch::PartitionProgress;
 
 const CONTACT_INTERVAL_MS: i64 = limits::CONTACT_INTERVAL.as_millis() as i64;
-/// This holds while the source answers.
+/// The stored contact gets older than this only if the source does not answer.
 const MAX_STORED_CONTACT_AGE_MS: i64 = 2 * CONTACT_INTERVAL_MS;
 
 /// The time since the last stored contact, or since the mirror's creation if there was none.

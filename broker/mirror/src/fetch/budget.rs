@@ -65,7 +65,7 @@ impl FetchBudget {
     pub(super) fn charge(&self, bytes: usize, now: Instant) {
         let mut state = self.0.lock();
         if let Some(rate) = state.bytes_per_second {
-            // After an idle period, `next_fetch_at` is far in the past. Only `MAX_CREDITED_IDLE_TIME` of that unused time is credited.
+            // After an idle period, `next_fetch_at` is far in the past.
             let burst_start = now.checked_sub(MAX_CREDITED_IDLE_TIME).unwrap_or(now);
             let transfer_time = Duration::from_secs_f64(bytes as f64 / rate);
             state.next_fetch_at = state.next_fetch_at.max(burst_start) + transfer_time;

@@ -6,7 +6,7 @@
 //! 1. **Verifying.** It starts at the offset of the last local record, and compares the source's batches with that record.
 //!    The partition is *verified* once the cursor has reached the local log end offset.
 //! 2. **Copying.** It appends committed records. All other offsets, such as those of aborted records and transaction markers,
-//!    become a *gap* in the local log: offsets without records.
+//!    become a gap in the local log.
 //! 3. **Finished.** This happens only if the mirror has a [`Stop`].
 //!
 //! For example, the last local record has offset 7, and offset 8 was a marker. The cursor begins with `position` 7 and its end at 9:
@@ -22,8 +22,6 @@
 //! With a stop, a transaction is copied only if its commit marker is in time. The marker comes after the records, so the cursor
 //! may have to *look ahead*. It then keeps its position, fetches on until it has seen the marker, and fetches from its position
 //! again.
-//!
-//! A *hole* is a range of offsets whose records the source no longer has, usually because of compaction.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -280,7 +278,7 @@ impl Cursor {
         }
     }
 
-    /// Whether the source lacks records right before this batch, or inside of it.
+    /// Whether the source lacks records right before this batch, or inside of it, usually because of compaction.
     fn reveals_hole(&self, batch: &SourceBatch<'_>) -> bool {
         let offsets = batch.offsets();
         let follows_hole = offsets.start > self.next_offset_to_copy();
@@ -390,7 +388,7 @@ impl Cursor {
         mirror.broker.clock.now_ms().saturating_sub(self.behind_since_ms(mirror, last_timestamp_ms))
     }
 
-    /// Since when a copy that has never caught up may have missed tombstones. They are newer than its last record (`last_timestamp_ms`).
+    /// Since when a copy that has never caught up may have missed tombstones. They are newer than its last record.
     fn behind_since_ms(&self, mirror: &MirrorContext, last_timestamp_ms: i64) -> i64 {
         let Some(origin) = &self.replica.topic.mirror else { return last_timestamp_ms.max(0) };
         let topic_existed_before_mirror = !origin.adopted_ends.is_empty();

@@ -1,7 +1,7 @@
 //! Previews a mirror's stop.
 //!
-//! A partition's *cut* is the offset at which its copy will end. Timestamps need not ascend, so records from before the stop can
-//! have offsets after the cut. They are not copied, and the preview warns of them. It reads only the batches near the cut.
+//! Timestamps need not ascend, so records from before the stop can have offsets after a partition's [`Cut`]. They are not copied,
+//! and the preview warns of them. It reads only the batches near the cut.
 //!
 //! For example, with a stop at 12:00:
 //!

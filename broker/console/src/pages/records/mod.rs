@@ -1,7 +1,6 @@
 //! The list of a topic's records. The leaders scan their partitions, and `paging` merges the results.
 //!
-//! A *tail* is the live view, which starts at the end offsets and shows new records. The offsets in the field `cursor` belong to
-//! the topic in the field `topic_id`.
+//! The offsets in the field `cursor` belong to the topic in the field `topic_id`.
 
 pub(super) mod detail;
 pub(super) mod export;

@@ -237,8 +237,8 @@ enum Step {
 pub(super) struct Pager {
     pub(super) partitions: Vec<PartitionCursor>,
     pub(super) start: ScanStart,
-    /// Whether this is a live tail. Its cursor keeps finished partitions, since they may get new records, and it never
-    /// holds records back for a partition that has failed.
+    /// A tail is the live view, which starts at the end offsets. Its cursor keeps finished partitions, since they may get new
+    /// records, and it never holds records back for a partition that has failed.
     pub(super) is_tail: bool,
 }
 

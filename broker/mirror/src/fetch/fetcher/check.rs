@@ -151,7 +151,7 @@ impl Fetcher {
 
     /// Deletes the local records that the source has deleted, unless the previous deletion is still running.
     fn follow_log_starts(&mut self) {
-        // `self.log_start_task` holds at most one task. Remove it if it has finished.
+        // The set holds at most one task. Remove it if it has finished.
         self.log_start_task.try_join_next();
 
         let mut jobs = Vec::new();
