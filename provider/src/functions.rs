@@ -250,8 +250,8 @@ fn allow(principal: &Value, resource_type: AclResourceType, name: &Value, operat
     acl.into_value()
 }
 
-fn argument_error(argument: usize, text: impl Display) -> FunctionError {
-    FunctionError { argument: Some(argument), text: text.to_string() }
+fn argument_error(argument_index: usize, text: impl Display) -> FunctionError {
+    FunctionError { argument_index: Some(argument_index), text: text.to_string() }
 }
 
 fn check_principal(arguments: &[Value], index: usize) -> Result<(), FunctionError> {

@@ -136,7 +136,7 @@ impl ExportList {
 
     async fn list_connectors(&self) -> Result<Listing, Diagnostic> {
         let names = connector_names(&self.session).await.map_err(|problem| self.read_error(problem))?;
-        Ok(Listing { import_ids: names, warning: None })
+        Ok(Listing { import_ids: names, omission_warning: None })
     }
 
     async fn list_cluster_objects(&self) -> Result<Listing, Diagnostic> {
@@ -148,14 +148,14 @@ impl ExportList {
         let Some(file) = file else { return Ok(Listing::default()) };
 
         let notes: Vec<_> = file.left_out.iter().map(|note| export::one_line(note)).collect();
-        let warning = if notes.is_empty() {
+        let omission_warning = if notes.is_empty() {
             None
         } else {
             Some(Diagnostic::warning(format!("Not in {subject}"), notes.join("\n")))
         };
 
         let blocks = file.blocks.into_iter().filter(|block| block.kind == self.type_name);
-        Ok(Listing { import_ids: blocks.map(|block| block.id).collect(), warning })
+        Ok(Listing { import_ids: blocks.map(|block| block.id).collect(), omission_warning })
     }
 
     /// Exports the file that has the objects of this type. Returns `None` for schemas if the cluster has no registry.

@@ -7,8 +7,7 @@ use serde_json::Value;
 
 use crate::resources::acl;
 
-/// Each resource type of Mongey/kafka that can be moved, with the type that it becomes.
-const TYPES: [(&str, &str); 4] = [
+const MOVABLE_FROM_AND_TO: [(&str, &str); 4] = [
     ("kafka_topic", "lockgate_topic"),
     ("kafka_acl", "lockgate_acl"),
     ("kafka_user_scram_credential", "lockgate_user"),
@@ -22,8 +21,8 @@ const ACL_ATTRIBUTES: [&str; 6] =
 /// Builds the import id for a resource of type `target` from the state of one of type `source`.
 pub(crate) fn import_id(source: &str, target: &str, state: &Value) -> Result<String, Diagnostic> {
     let refusal = |detail: String| Diagnostic::error(format!("Could not move {source} to {target}"), detail);
-    if !TYPES.contains(&(source, target)) {
-        let moves = TYPES.map(|(source, target)| format!("{source} to {target}")).join(", ");
+    if !MOVABLE_FROM_AND_TO.contains(&(source, target)) {
+        let moves = MOVABLE_FROM_AND_TO.map(|(source, target)| format!("{source} to {target}")).join(", ");
         return Err(refusal(format!(
             "The provider moves only these resources of Mongey/kafka: {moves}. Import others."
         )));

@@ -31,9 +31,9 @@ use lockgate_client::Secret;
 use lockgate_tfplugin::PrivateState;
 use tokio::sync::OwnedMutexGuard;
 
-/// The key of the *kept objects* in the private state: by this list, a plan tells the deletion of a resource what it
+/// By this list in the private state, a plan tells the deletion of a resource what it
 /// must leave in the cluster.
-const KEPT_OBJECTS: &str = "kept";
+const KEPT_OBJECTS_KEY: &str = "kept";
 
 /// Names of objects, unique in the cluster.
 pub(crate) type ObjectNames = BTreeSet<String>;
@@ -56,19 +56,18 @@ pub(crate) struct Ownership {
 #[derive(Default)]
 struct OwnershipState {
     // Filled while planning.
-    /// The number of holders of each object, according to the stored states and the plans made so far.
-    holders: HashMap<String, usize>,
+    /// According to the stored states and the plans made so far.
+    holder_counts: HashMap<String, usize>,
     /// The objects that planned changes remove.
     planned_removals: HashSet<String>,
-    /// The planned creations of credentials, by the object name of the credential.
-    planned_passwords: HashMap<String, PlannedCreation>,
+    planned_creations_by_credential: HashMap<String, PlannedCreation>,
 
     // Filled while applying.
     /// The objects that applied resources need.
     needed: HashSet<String>,
     /// How many resources added each object to their state in this process. Only a reused process reads this, to find out
     /// when the last holder releases the object.
-    applied_holders: HashMap<String, usize>,
+    applied_holder_counts: HashMap<String, usize>,
     /// The objects that applied resources gave up, whether they were deleted or not.
     released: HashSet<String>,
 
@@ -82,26 +81,26 @@ struct OwnershipState {
 
 impl OwnershipState {
     fn add_holder(&mut self, object: &str) {
-        *self.holders.entry(object.to_owned()).or_default() += 1;
+        *self.holder_counts.entry(object.to_owned()).or_default() += 1;
     }
 
     /// Returns the number of holders that are left.
     fn remove_holder(&mut self, object: &str) -> usize {
-        let holder_count = self.holders.entry(object.to_owned()).or_default();
+        let holder_count = self.holder_counts.entry(object.to_owned()).or_default();
         *holder_count = holder_count.saturating_sub(1);
         *holder_count
     }
 
     fn add_applied_holder(&mut self, object: &str) {
-        *self.applied_holders.entry(object.to_owned()).or_default() += 1;
+        *self.applied_holder_counts.entry(object.to_owned()).or_default() += 1;
     }
 
     /// After its last applied holder, an object is no longer needed.
     fn remove_applied_holder(&mut self, object: &str) {
-        match self.applied_holders.get_mut(object) {
+        match self.applied_holder_counts.get_mut(object) {
             Some(holder_count) if *holder_count > 1 => *holder_count -= 1,
             _ => {
-                self.applied_holders.remove(object);
+                self.applied_holder_counts.remove(object);
                 self.needed.remove(object);
             }
         }
@@ -192,7 +191,7 @@ impl Ownership {
     pub(crate) fn plan_password(&self, credentials: &ObjectNames, password: Option<&Secret>) {
         let mut state = self.lock_state();
         for name in credentials {
-            state.planned_passwords.insert(name.clone(), PlannedCreation { password: password.cloned() });
+            state.planned_creations_by_credential.insert(name.clone(), PlannedCreation { password: password.cloned() });
         }
     }
 
@@ -203,7 +202,7 @@ impl Ownership {
         if state.has_applied || state.is_reused {
             return None;
         }
-        credentials.iter().find_map(|name| state.planned_passwords.get(name)).cloned()
+        credentials.iter().find_map(|name| state.planned_creations_by_credential.get(name)).cloned()
     }
 
     pub(crate) fn is_removal_planned(&self, objects: &ObjectNames) -> bool {
@@ -216,7 +215,7 @@ impl Ownership {
     pub(crate) fn plan_need(&self, object: &str) -> bool {
         let mut state = self.lock_state();
         // `plan_removal` only asks whether there is a holder, so the holders need not be counted.
-        state.holders.insert(object.to_owned(), 1);
+        state.holder_counts.insert(object.to_owned(), 1);
         state.planned_removals.contains(object)
     }
 
@@ -235,7 +234,7 @@ impl Ownership {
         if state.has_applied {
             return false;
         }
-        state.holders.contains_key(object)
+        state.holder_counts.contains_key(object)
     }
 
     /// Waits until no other resource changes the object, and keeps the others out until the guard is dropped.
@@ -292,9 +291,9 @@ impl Ownership {
 /// Stores for the apply which objects a planned removal has to keep.
 pub(crate) fn store_kept_objects(private: &mut PrivateState, objects: &ObjectNames) {
     if objects.is_empty() {
-        private.remove(KEPT_OBJECTS);
+        private.remove(KEPT_OBJECTS_KEY);
     } else {
-        private.set(KEPT_OBJECTS, serde_json::to_string(objects).expect("texts are always JSON"));
+        private.set(KEPT_OBJECTS_KEY, serde_json::to_string(objects).expect("texts are always JSON"));
     }
 }
 
@@ -303,7 +302,7 @@ pub(crate) fn store_kept_objects(private: &mut PrivateState, objects: &ObjectNam
 /// Only the removal of a resource has such a list. An update cannot have one, because Terraform plans an update again in
 /// the process that applies it, and that process does not know the other holders.
 pub(crate) fn kept_objects(private: &PrivateState) -> ObjectNames {
-    private.get(KEPT_OBJECTS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    private.get(KEPT_OBJECTS_KEY).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

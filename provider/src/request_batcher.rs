@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 /// One call's part of a request.
 pub(crate) trait BatchItem: Send + 'static {
     /// Two items with the same key never go in the same request, because a cluster refuses to change an object twice.
-    fn key(&self) -> Option<&str> {
+    fn conflict_key(&self) -> Option<&str> {
         None
     }
 
@@ -40,8 +40,8 @@ pub(crate) struct RequestBatcher<I, A> {
 
 struct BatcherState<I, A> {
     send: Box<SendBatch<I, A>>,
-    /// The limit for the sum of the weights of a request's items. An item that exceeds it by itself is sent alone.
-    limit: usize,
+    /// An item that exceeds it by itself is sent alone.
+    max_weight: usize,
     queue: Mutex<CallQueue<I, A>>,
 }
 
@@ -65,13 +65,13 @@ struct QueuedCall<I, A> {
 }
 
 impl<I: BatchItem, A: Send + 'static> RequestBatcher<I, A> {
-    pub(crate) fn new<F, Fut>(limit: usize, send: F) -> Self
+    pub(crate) fn new<F, Fut>(max_weight: usize, send: F) -> Self
     where
         F: Fn(Vec<I>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = BatchResults<A>> + Send + 'static,
     {
         let queue = Mutex::new(CallQueue { calls: VecDeque::new(), is_sending: false });
-        let state = BatcherState { send: Box::new(move |items| Box::pin(send(items))), limit, queue };
+        let state = BatcherState { send: Box::new(move |items| Box::pin(send(items))), max_weight, queue };
         Self { state: Arc::new(state) }
     }
 
@@ -116,7 +116,7 @@ impl<I: BatchItem, A: Send + 'static> BatcherState<I, A> {
             queue.is_sending = false;
             return None;
         }
-        Some(queue.take_up_to(self.limit))
+        Some(queue.take_up_to(self.max_weight))
     }
 }
 
@@ -147,7 +147,7 @@ impl<I: BatchItem, A> CallQueue<I, A> {
             }
 
             // A second change of the same object waits for a later request.
-            if let Some(key) = call.item.key() {
+            if let Some(key) = call.item.conflict_key() {
                 let is_new_key = batch_keys.insert(key.to_owned());
                 if !is_new_key {
                     postponed_calls.push_back(call);
@@ -204,7 +204,7 @@ mod tests {
     struct TestItem(&'static str, usize);
 
     impl BatchItem for TestItem {
-        fn key(&self) -> Option<&str> {
+        fn conflict_key(&self) -> Option<&str> {
             Some(self.0)
         }
 
@@ -223,10 +223,10 @@ mod tests {
     }
 
     impl SlowCluster {
-        fn with_batcher(limit: usize) -> (TestBatcher, Self) {
+        fn with_batcher(max_weight: usize) -> (TestBatcher, Self) {
             let cluster = Self { requests: Arc::default(), permits: Arc::new(Semaphore::new(0)) };
             let answering = cluster.clone();
-            let batcher = RequestBatcher::new(limit, move |items| answering.clone().answer(items));
+            let batcher = RequestBatcher::new(max_weight, move |items| answering.clone().answer(items));
             (Arc::new(batcher), cluster)
         }
 

@@ -29,27 +29,25 @@ impl From<Error> for ReadError {
 /// A call that begins after an invalidation never gets the result of an older read, so it sees the change that caused
 /// the invalidation.
 pub(crate) struct SharedRead<T> {
-    /// Names the data in the message "Could not read …".
     what: &'static str,
     /// The attempt that new callers join. An invalidation replaces it; callers that already wait keep the old one.
-    current: Mutex<Arc<ReadAttempt<T>>>,
+    current_attempt: Mutex<Arc<ReadAttempt<T>>>,
 }
 
 struct ReadAttempt<T> {
     result: OnceCell<Result<Arc<T>>>,
-    /// Whether a caller has already received the error of this attempt.
-    is_reported: AtomicBool,
+    is_error_reported: AtomicBool,
 }
 
 impl<T> ReadAttempt<T> {
     fn new() -> Arc<Self> {
-        Arc::new(Self { result: OnceCell::new(), is_reported: AtomicBool::new(false) })
+        Arc::new(Self { result: OnceCell::new(), is_error_reported: AtomicBool::new(false) })
     }
 }
 
 impl<T> SharedRead<T> {
     pub(crate) fn new(what: &'static str) -> Self {
-        Self { what, current: Mutex::new(ReadAttempt::new()) }
+        Self { what, current_attempt: Mutex::new(ReadAttempt::new()) }
     }
 
     /// Returns the shared result. The first caller reads; if it is cancelled, the next one that waits reads instead.
@@ -57,13 +55,13 @@ impl<T> SharedRead<T> {
     where
         Fut: Future<Output = Result<T>>,
     {
-        let attempt = Arc::clone(&self.current.lock().expect("the lock is not poisoned"));
+        let attempt = Arc::clone(&self.current_attempt.lock().expect("the lock is not poisoned"));
         let result = attempt.result.get_or_init(|| async { read().await.map(Arc::new) }).await;
 
         match result {
             Ok(value) => Ok(Arc::clone(value)),
             Err(error) => {
-                let was_reported = attempt.is_reported.swap(true, Ordering::SeqCst);
+                let was_reported = attempt.is_error_reported.swap(true, Ordering::SeqCst);
                 if was_reported {
                     Err(ReadError::AlreadyReported)
                 } else {
@@ -74,7 +72,7 @@ impl<T> SharedRead<T> {
     }
 
     pub(crate) fn invalidate(&self) {
-        *self.current.lock().expect("the lock is not poisoned") = ReadAttempt::new();
+        *self.current_attempt.lock().expect("the lock is not poisoned") = ReadAttempt::new();
     }
 }
 

@@ -27,18 +27,16 @@ const LEADER_UNAVAILABLE: [&str; 3] = ["timed out", "forward REST request", "reb
 pub struct ConnectSettings {
     /// Workers of one Connect cluster, which are tried in turn.
     pub urls: Vec<String>,
-    /// The user and the password for HTTP Basic authentication.
-    pub login: Option<(String, Secret)>,
+    pub user_and_password: Option<(String, Secret)>,
     pub ca_pem: Option<String>,
-    /// A client certificate and its key, as PEM text.
-    pub client: Option<(String, Secret)>,
+    pub client_cert_and_key_pem: Option<(String, Secret)>,
     pub allow_plain_http: bool,
 }
 
 #[derive(Clone, Debug)]
 pub struct ConnectClient {
     urls: Vec<Url>,
-    login: Option<(String, Secret)>,
+    user_and_password: Option<(String, Secret)>,
     tls: TlsCredentials,
     ssh: Option<SharedSshSession>,
 }
@@ -97,11 +95,11 @@ impl ConnectClient {
         }
 
         let ca_pem = settings.ca_pem.or_else(system_authorities).unwrap_or_default();
-        let tls = TlsCredentials { ca_pem, client: settings.client, server_name: None };
+        let tls = TlsCredentials { ca_pem, client: settings.client_cert_and_key_pem, server_name: None };
         if tls.client.is_some() {
             tls.check()?;
         }
-        Ok(Self { urls, login: settings.login, tls, ssh })
+        Ok(Self { urls, user_and_password: settings.user_and_password, tls, ssh })
     }
 
     /// Sends a request, and returns the body of the response, or `None` if Connect answers 404. Tries the workers in turn
@@ -161,7 +159,7 @@ impl ConnectClient {
             .uri(format!("{}{path}", url.path().trim_end_matches('/')))
             .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
             .header(CONTENT_TYPE, "application/json");
-        if let Some((user, password)) = &self.login {
+        if let Some((user, password)) = &self.user_and_password {
             let encoded = BASE64_STANDARD.encode(format!("{user}:{}", password.expose()));
             request = request.header(AUTHORIZATION, format!("Basic {encoded}"));
         }

@@ -10,25 +10,24 @@ use crate::profile::{Credential, SaslMechanism};
 use crate::settings::AdminUser;
 use lockgate_common::Secret;
 
-const CLUSTER: &str = "public/cluster.json";
-const CA: &str = "public/ca.pem";
+const DESCRIPTION_FILE: &str = "public/cluster.json";
+const CA_FILE: &str = "public/ca.pem";
 /// The SSH host key of the jump host that the Terraform modules create. The jump host writes it.
-const JUMP_HOST_KEY: &str = "public/jump_host.pub";
-const METRICS_TOKEN: &str = "admin/metrics.token";
+const JUMP_HOST_KEY_FILE: &str = "public/jump_host.pub";
+const METRICS_TOKEN_FILE: &str = "admin/metrics.token";
 
-// Advice in errors. A `_ROLE` text says who may read an object, and the others say why an object may be missing.
-const PUBLIC_ROLE: &str = "clients, operators and brokers may read what is under public/; run as one of them";
-const ADMIN_ROLE: &str = "only operators and brokers may read what is under admin/; run as one of them, or name your own user \
+const WHO_MAY_READ_PUBLIC: &str = "clients, operators and brokers may read what is under public/; run as one of them";
+const WHO_MAY_READ_ADMIN: &str = "only operators and brokers may read what is under admin/; run as one of them, or name your own user \
      with the sasl settings";
-const NOT_STARTED: &str =
+const HINT_NOT_STARTED: &str =
     "the broker writes it at its first start; check the cluster URL, and that the broker has started once";
-const NOT_STARTED_OR_GONE: &str = "if a cluster has run there, its objects are gone: put their earlier versions back, or run \
+const HINT_NOT_STARTED_OR_GONE: &str = "if a cluster has run there, its objects are gone: put their earlier versions back, or run \
      `lockgate backup restore`, since `lockgate cluster repair` brings nothing back. Otherwise check the cluster URL, and \
      that a broker has started once: it writes this file at its first start";
 
-const METRICS_ROLE: &str =
+const WHO_MAY_READ_METRICS_TOKEN: &str =
     "only operators, brokers and those granted access to this object may read it; run as one of them";
-const NO_TOKEN: &str = "brokers create one if http.bind is not a loopback address and http.token_file is not set";
+const HINT_NO_TOKEN: &str = "brokers create one if http.bind is not a loopback address and http.token_file is not set";
 
 /// The contents of `public/`, and of one file of `admin/`.
 #[derive(Debug)]
@@ -56,8 +55,9 @@ struct Password {
 
 /// The certificate authorities that verify a listener, or else the default listener, as PEM. Needs read access only to `public/`.
 pub async fn authorities(url: &ClusterUrl, listener_name: Option<&str>) -> Result<String> {
-    let bucket = url.open_as_client(CA).await?;
-    let (description, ca_pem) = tokio::join!(read_description(&bucket), read(&bucket, CA, "cluster CA", PUBLIC_ROLE));
+    let bucket = url.open_as_client(CA_FILE).await?;
+    let (description, ca_pem) =
+        tokio::join!(read_description(&bucket), read(&bucket, CA_FILE, "cluster CA", WHO_MAY_READ_PUBLIC));
     let ca_pem = ca_pem?;
 
     let listener = match (description, listener_name) {
@@ -115,29 +115,31 @@ pub(crate) fn trusted_pem(trust: &ListenerTrust, cluster_ca_pem: &str) -> String
 
 /// The cluster's id. Needs read access only to `public/`.
 pub async fn cluster_id(url: &ClusterUrl) -> Result<String> {
-    let bucket = url.open_as_client(CLUSTER).await?;
+    let bucket = url.open_as_client(DESCRIPTION_FILE).await?;
     Ok(read_description(&bucket).await?.cluster_id)
 }
 
 /// The SSH host key of the cluster's own jump host, if there is one and it can be read.
 pub async fn jump_host_key(url: &ClusterUrl) -> Option<String> {
-    let bucket = url.open_as_client(JUMP_HOST_KEY).await.ok()?;
-    bucket.text(JUMP_HOST_KEY).await.ok()
+    let bucket = url.open_as_client(JUMP_HOST_KEY_FILE).await.ok()?;
+    bucket.text(JUMP_HOST_KEY_FILE).await.ok()
 }
 
 /// The token that brokers demand before they show their metrics to other machines.
 pub async fn metrics_token(url: &ClusterUrl) -> Result<Secret> {
-    let bucket = url.open_as_client(METRICS_TOKEN).await?;
-    let token = read_with_hint(&bucket, METRICS_TOKEN, "token for metrics", METRICS_ROLE, NO_TOKEN).await?;
+    let bucket = url.open_as_client(METRICS_TOKEN_FILE).await?;
+    let token =
+        read_with_hint(&bucket, METRICS_TOKEN_FILE, "token for metrics", WHO_MAY_READ_METRICS_TOKEN, HINT_NO_TOKEN)
+            .await?;
     Ok(token.into())
 }
 
 /// Reads the cluster's description, its CA and the user's credentials concurrently. Without a user, it reads only `public/`.
 pub(crate) async fn discover(url: &ClusterUrl, user: Option<AdminUser>) -> Result<ClusterFiles> {
-    let bucket = url.open_as_client(user.map_or(CLUSTER, AdminUser::file)).await?;
+    let bucket = url.open_as_client(user.map_or(DESCRIPTION_FILE, AdminUser::file)).await?;
     let (description, ca_pem, credentials) = tokio::join!(
         read_description(&bucket),
-        read(&bucket, CA, "cluster CA", PUBLIC_ROLE),
+        read(&bucket, CA_FILE, "cluster CA", WHO_MAY_READ_PUBLIC),
         read_credentials(&bucket, user),
     );
     Ok(ClusterFiles { description: description?, ca_pem: ca_pem?, credentials: credentials? })
@@ -145,7 +147,7 @@ pub(crate) async fn discover(url: &ClusterUrl, user: Option<AdminUser>) -> Resul
 
 async fn read_credentials(bucket: &Bucket, user: Option<AdminUser>) -> Result<Vec<Credential>> {
     let Some(user) = user else { return Ok(Vec::new()) };
-    let text = read(bucket, user.file(), "admin credential", ADMIN_ROLE).await?;
+    let text = read(bucket, user.file(), "admin credential", WHO_MAY_READ_ADMIN).await?;
     let admin: AdminFile = parse(&text, bucket, user.file(), "admin credential")?;
     let mechanism: SaslMechanism = admin.mechanism.parse().map_err(|reason| Error::Unusable {
         what: "admin credential",
@@ -162,33 +164,36 @@ async fn read_credentials(bucket: &Bucket, user: Option<AdminUser>) -> Result<Ve
 }
 
 async fn read_description(bucket: &Bucket) -> Result<ClusterDescription> {
-    let text = read(bucket, CLUSTER, "cluster description", PUBLIC_ROLE).await?;
-    let cluster: ClusterDescription = parse(&text, bucket, CLUSTER, "cluster description")?;
+    let text = read(bucket, DESCRIPTION_FILE, "cluster description", WHO_MAY_READ_PUBLIC).await?;
+    let cluster: ClusterDescription = parse(&text, bucket, DESCRIPTION_FILE, "cluster description")?;
     if cluster.bootstrap_servers.is_empty() {
         // At its first start, a broker writes the description before it knows its listeners.
-        return Err(Error::Missing { what: "bootstrap address", place: bucket.object_url(CLUSTER), hint: NOT_STARTED });
+        return Err(Error::Missing {
+            what: "bootstrap address",
+            place: bucket.object_url(DESCRIPTION_FILE),
+            hint: HINT_NOT_STARTED,
+        });
     }
     Ok(cluster)
 }
 
 /// Like [`read_with_hint`], for an object that a broker writes at its first start.
-async fn read(bucket: &Bucket, name: &str, what: &'static str, who: &'static str) -> Result<String> {
-    read_with_hint(bucket, name, what, who, NOT_STARTED_OR_GONE).await
+async fn read(bucket: &Bucket, name: &str, what: &'static str, who_may_read: &'static str) -> Result<String> {
+    read_with_hint(bucket, name, what, who_may_read, HINT_NOT_STARTED_OR_GONE).await
 }
 
-/// Reads a text below the cluster's URL. For errors, `what` describes the object, `who` says who may read it, and `hint`
-/// says why it may be missing.
+/// Reads a text below the cluster's URL.
 async fn read_with_hint(
     bucket: &Bucket,
     name: &str,
     what: &'static str,
-    who: &'static str,
-    hint: &'static str,
+    who_may_read: &'static str,
+    hint_if_missing: &'static str,
 ) -> Result<String> {
     let place = || bucket.object_url(name);
     bucket.text(name).await.map_err(|error| match error {
-        ReadError::Missing => Error::Missing { what, place: place(), hint },
-        ReadError::Denied(reason) => Error::Denied { what, place: place(), reason, who },
+        ReadError::Missing => Error::Missing { what, place: place(), hint: hint_if_missing },
+        ReadError::Denied(reason) => Error::Denied { what, place: place(), reason, who: who_may_read },
         ReadError::Failed(reason) => Error::Store { what, place: place(), reason },
         ReadError::Unusable(reason) => Error::Unusable { what, place: place(), reason: reason.to_owned() },
     })

@@ -22,11 +22,10 @@ use lockgate_common::Secret;
 
 /// The start of the first message. It says that there is no channel binding and no separate authorization identity.
 const GS2_HEADER: &str = "n,,";
-/// Characters of the client's part of the nonce.
-const NONCE_LENGTH: usize = 32;
-/// The accepted numbers of iterations. Fewer would let a hostile server find the password from the proof; more would keep
+const CLIENT_NONCE_CHARACTERS: usize = 32;
+/// Fewer would let a hostile server find the password from the proof; more would keep
 /// the client busy.
-const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;
+const ACCEPTED_ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub enum ScramMechanism {
@@ -133,7 +132,7 @@ pub(crate) struct ServerVerifier {
 
 impl ScramClient {
     pub(crate) fn new(mechanism: ScramMechanism, username: &str, password: Secret) -> Self {
-        let nonce = rand::rng().sample_iter(Alphanumeric).take(NONCE_LENGTH).map(char::from).collect();
+        let nonce = rand::rng().sample_iter(Alphanumeric).take(CLIENT_NONCE_CHARACTERS).map(char::from).collect();
         Self::with_nonce(mechanism, username, password, nonce)
     }
 
@@ -157,8 +156,12 @@ impl ScramClient {
         if !extends_client_nonce {
             return Err(ScramError::Nonce);
         }
-        if !ITERATIONS.contains(&iterations) {
-            return Err(ScramError::Iterations { iterations, min: *ITERATIONS.start(), max: *ITERATIONS.end() });
+        if !ACCEPTED_ITERATIONS.contains(&iterations) {
+            return Err(ScramError::Iterations {
+                iterations,
+                min: *ACCEPTED_ITERATIONS.start(),
+                max: *ACCEPTED_ITERATIONS.end(),
+            });
         }
 
         let mechanism = self.mechanism;

@@ -1,6 +1,6 @@
 //! Converts the value of a checked object to its attribute's type as Terraform would, except that an unknown key is an error.
 //!
-//! A value of any type is *written* as a pair of its type, in JSON, and the value itself. The conversion needs only the
+//! Terraform writes a value of any type as a pair of its type, in JSON, and the value itself. The conversion needs only the
 //! second. No error quotes a value, because any of them may be a secret.
 
 use std::collections::BTreeMap;
@@ -80,7 +80,7 @@ impl Converter<'_> {
                 self.map(packed, path, |converter, packed, path| converter.plain(element, packed, path))
             }
             Type::Bool | Type::Number | Type::String | Type::Object(_) => {
-                primitive(kind, packed).unwrap_or_else(|| self.null_or_unknown(packed, path, kind.noun()))
+                primitive(kind, packed).unwrap_or_else(|| self.null_or_unknown(packed, path, kind.name_with_article()))
             }
         }
     }

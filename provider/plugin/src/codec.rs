@@ -4,7 +4,7 @@
 //! a nested attribute that users set is a *checked object*: Terraform is told that it has any type, and [`super::checked`]
 //! converts it. The models do not notice. Terraform does, in two ways:
 //!
-//! - It compares such values together with their types. An unchanged value therefore goes back *as written*.
+//! - It compares such values together with their types. An unchanged value therefore goes back as the user has written it.
 //! - It cannot keep a part of such a value out of the state. An object with a write-only attribute is therefore write-only
 //!   as a whole, and the state has its other attributes under [`Attribute::stored_name`].
 
@@ -22,24 +22,23 @@ pub(super) struct Received {
     pub(super) value: Value,
     /// The unknown keys, missing keys and wrong types in the checked objects.
     pub(super) errors: Diagnostics,
-    /// The checked objects as written, by the names of their attributes.
-    written: BTreeMap<&'static str, rmpv::Value>,
+    written_objects_by_attribute: BTreeMap<&'static str, rmpv::Value>,
 }
 
 impl Received {
     fn new(value: Value) -> Self {
-        Self { value, errors: Diagnostics::new(), written: BTreeMap::new() }
+        Self { value, errors: Diagnostics::new(), written_objects_by_attribute: BTreeMap::new() }
     }
 
     fn add_written(&mut self, attribute: &Attribute, written: rmpv::Value) {
         let value = checked::convert(attribute, &written, &mut self.errors);
         self.value.set_attr(attribute.name, value);
-        self.written.insert(attribute.name, wire::with_numbers_as_text(written));
+        self.written_objects_by_attribute.insert(attribute.name, wire::with_numbers_as_text(written));
     }
 
     /// The attribute as written, if it has this value.
     fn written_as(&self, name: &str, value: &Value) -> Option<&rmpv::Value> {
-        if self.value.attr(name) == value { self.written.get(name) } else { None }
+        if self.value.attr(name) == value { self.written_objects_by_attribute.get(name) } else { None }
     }
 }
 
@@ -98,11 +97,11 @@ impl Codec {
         Ok(received)
     }
 
-    /// Decodes a state from the JSON of Terraform's state file. `version` is that of the schema which has written it.
-    pub(super) fn decode_stored(&self, json: &[u8], version: i64) -> Result<Received, WireError> {
+    /// Decodes a state from the JSON of Terraform's state file.
+    pub(super) fn decode_stored(&self, json: &[u8], schema_version: i64) -> Result<Received, WireError> {
         let root = AttributePath::default();
         let mut entries = match wire::parse_json(json)? {
-            Json::Object(entries) if version >= CHECKED_OBJECTS_VERSION => entries,
+            Json::Object(entries) if schema_version >= CHECKED_OBJECTS_VERSION => entries,
             other => return Ok(Received::new(wire::from_json(other, &self.value_type, &root)?)),
         };
 

@@ -44,14 +44,13 @@ impl Signature {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FunctionError {
-    /// The index of the invalid argument, from 0.
-    pub argument: Option<usize>,
+    pub argument_index: Option<usize>,
     pub text: String,
 }
 
 impl FunctionError {
     pub(super) fn to_wire(&self) -> wire::FunctionError {
-        let function_argument = self.argument.and_then(|index| i64::try_from(index).ok());
+        let function_argument = self.argument_index.and_then(|index| i64::try_from(index).ok());
         // Terraform adds a full stop.
         let text = self.text.trim_end_matches('.').to_owned();
         wire::FunctionError { text, function_argument }

@@ -1,7 +1,6 @@
 //! Resource identities, and the lists by which `terraform query` finds resources.
 //!
-//! An *identity* is an object of a few attributes by which an `import` block can name a resource. An import id names it
-//! as one string. A list is sent to Terraform as a stream of events, one for each resource.
+//! A list is sent to Terraform as a stream of events, one for each resource.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,6 +16,8 @@ use super::server::{encode, encoded};
 use super::{Attribute, Diagnostic, Diagnostics, DynResource, PrivateState, Type, Value};
 
 /// Defines the identity of one type of resource, and lists the existing resources of that type.
+///
+/// An identity is an object of a few attributes by which an `import` block can name a resource. An import id names it as one string.
 #[async_trait]
 pub trait ListResource: Send + Sync + 'static {
     fn type_name(&self) -> &'static str;
@@ -35,8 +36,7 @@ pub trait ListResource: Send + Sync + 'static {
 #[derive(Default)]
 pub struct Listing {
     pub import_ids: Vec<String>,
-    /// Names the resources that are left out, if there are any.
-    pub warning: Option<Diagnostic>,
+    pub omission_warning: Option<Diagnostic>,
 }
 
 /// A [`ListResource`] with the type of its identities, which is computed once.
@@ -83,7 +83,7 @@ impl ListEntry {
         limit: usize,
     ) -> Result<Vec<ListResourceEvent>, Status> {
         let (ids, mut diagnostics) = match self.handler.list().await {
-            Ok(Listing { import_ids, warning }) => (import_ids, Diagnostics::from(warning)),
+            Ok(Listing { import_ids, omission_warning }) => (import_ids, Diagnostics::from(omission_warning)),
             Err(error) => (Vec::new(), Diagnostics::from(error)),
         };
 

@@ -88,7 +88,7 @@ pub trait TypedValue: Sized {
 }
 
 fn wrong_type<T: TypedValue>(found: &Value) -> T {
-    panic!("a model and its schema differ: expected {}, found {found:?}", T::value_type().noun())
+    panic!("a model and its schema differ: expected {}, found {found:?}", T::value_type().name_with_article())
 }
 
 impl<T: TypedValue> TypedValue for Field<T> {

@@ -1,7 +1,7 @@
 //! The part of planning that follows from the schema alone.
 //!
-//! Terraform sends three objects: the *prior* state, the *configuration*, and the *proposed* state, which it has merged from
-//! the other two. A *computed* attribute gets its value from the provider if the configuration leaves it out.
+//! Terraform sends three objects: the prior state, the configuration, and the proposed state, which it has merged from
+//! the other two. A computed attribute gets its value from the provider if the configuration leaves it out.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +64,7 @@ pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, c
         } else {
             // The attribute keeps its prior value for now, so that it does not count as a change itself.
             let prior_value = prior.as_ref().map_or(&Value::Null, |prior| prior.attr(name));
-            let survives_changes = attribute.keeps_prior && !prior_value.is_null();
+            let survives_changes = attribute.keeps_prior_on_update && !prior_value.is_null();
             if !survives_changes {
                 unknown_on_change.push(name);
             }
@@ -83,7 +83,7 @@ pub fn plan_by_schema(schema: &Schema, prior: Option<Value>, proposed: &Value, c
     let mut requires_replace = Vec::new();
     if let Some(prior) = &prior {
         for attribute in &schema.attributes {
-            if attribute.replaces && state.attr(attribute.name) != prior.attr(attribute.name) {
+            if attribute.replaces_on_change && state.attr(attribute.name) != prior.attr(attribute.name) {
                 requires_replace.push(AttributePath::root(attribute.name));
             }
         }
@@ -123,12 +123,12 @@ mod tests {
         Schema::new(
             "",
             vec![
-                Attribute::required("name", Type::String, "").replaces(),
-                Attribute::optional("size", Type::Number, "").or_computed().keeps_prior(),
+                Attribute::required("name", Type::String, "").replaces_on_change(),
+                Attribute::optional("size", Type::Number, "").or_computed().keeps_prior_on_update(),
                 Attribute::optional("protection", Type::Bool, "").default(true),
                 Attribute::optional("secret", Type::String, "").write_only(),
                 Attribute::optional("secret_version", Type::Number, ""),
-                Attribute::computed("id", Type::String, "").keeps_prior(),
+                Attribute::computed("id", Type::String, "").keeps_prior_on_update(),
                 Attribute::computed("updated_at", Type::String, ""),
             ],
         )

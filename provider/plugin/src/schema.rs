@@ -35,10 +35,8 @@ pub struct Attribute {
     pub(super) computed: bool,
     pub(super) sensitive: bool,
     pub(super) write_only: bool,
-    /// A change of the value replaces the resource.
-    pub(super) replaces: bool,
-    /// The computed value stays the same when the resource is updated.
-    pub(super) keeps_prior: bool,
+    pub(super) replaces_on_change: bool,
+    pub(super) keeps_prior_on_update: bool,
     pub(super) default: Option<Value>,
 }
 
@@ -53,8 +51,8 @@ impl Attribute {
             computed: false,
             sensitive: false,
             write_only: false,
-            replaces: false,
-            keeps_prior: false,
+            replaces_on_change: false,
+            keeps_prior_on_update: false,
             default: None,
         }
     }
@@ -129,15 +127,15 @@ impl Attribute {
 
     /// Makes a change of the value replace the resource.
     #[must_use]
-    pub fn replaces(mut self) -> Self {
-        self.replaces = true;
+    pub fn replaces_on_change(mut self) -> Self {
+        self.replaces_on_change = true;
         self
     }
 
     /// Declares that updates do not change the computed value, so that a plan shows it instead of "known after apply".
     #[must_use]
-    pub fn keeps_prior(mut self) -> Self {
-        self.keeps_prior = true;
+    pub fn keeps_prior_on_update(mut self) -> Self {
+        self.keeps_prior_on_update = true;
         self
     }
 
@@ -192,7 +190,7 @@ impl Attribute {
 
     /// Whether the value can change without replacing the resource.
     pub fn changes_in_place(&self) -> bool {
-        !self.replaces
+        !self.replaces_on_change
     }
 
     pub fn default_value(&self) -> Option<&Value> {
@@ -318,7 +316,7 @@ mod tests {
         let schema = Schema::new(
             "A thing.",
             vec![
-                Attribute::required("name", Type::String, "Its name.").replaces(),
+                Attribute::required("name", Type::String, "Its name.").replaces_on_change(),
                 Attribute::optional("secret", Type::String, "A secret.").sensitive().write_only(),
                 Attribute::optional("on", Type::Bool, "On?").default(true),
                 Attribute::nested("tls", vec![Attribute::optional("key", Type::String, "Key.").sensitive()], "TLS."),

@@ -24,7 +24,7 @@ use super::{Provider, logging};
 
 /// The largest message in either direction. gRPC's default of 4 MiB may be too small for a schema or for the state of a large
 /// resource. Terraform's own limit is 64 MiB.
-const MESSAGE_LIMIT: usize = 256 * 1024 * 1024;
+const MAX_MESSAGE_BYTES: usize = 256 * 1024 * 1024;
 
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -112,8 +112,9 @@ pub(super) async fn serve_on(
     tokio::spawn(accept_connections(listener, acceptor, connection_sender, stop.clone()));
 
     let services = PluginServices { stop: stop.clone() };
-    let provider =
-        ProviderServer::new(provider).max_decoding_message_size(MESSAGE_LIMIT).max_encoding_message_size(MESSAGE_LIMIT);
+    let provider = ProviderServer::new(provider)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let server = tonic::transport::Server::builder().serve_with_incoming_shutdown(
         Router { provider, services },
         ReceiverStream::new(connection_receiver),

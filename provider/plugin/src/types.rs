@@ -51,8 +51,7 @@ impl Type {
         self.to_json().to_string().into_bytes()
     }
 
-    /// The type's name with its article, for error messages.
-    pub(super) fn noun(&self) -> &'static str {
+    pub(super) fn name_with_article(&self) -> &'static str {
         match self {
             Self::Bool => "a bool",
             Self::Number => "a number",

@@ -1,6 +1,5 @@
 //! Encodes and decodes values. Terraform sends msgpack in requests, and JSON for stored states. Neither format says whether
-//! an array is a list or a set, or whether a map is an object, so every function takes the expected [`Type`] as `kind`.
-//! The `path` of the current value is carried along for error messages.
+//! an array is a list or a set, or whether a map is an object, so every function takes the expected [`Type`].
 //!
 //! Unknown values are msgpack extension values. Terraform may put refinements ("not null", prefixes) into them; they are
 //! promises about the later value that a provider is free to ignore.
@@ -31,8 +30,8 @@ impl WireError {
 }
 
 /// Decodes a value of a message. A missing one is null.
-pub(super) fn decode(dynamic: Option<&DynamicValue>, kind: &Type) -> Result<Value, WireError> {
-    from_msgpack(unpack(dynamic)?, kind, &AttributePath::default())
+pub(super) fn decode(dynamic: Option<&DynamicValue>, expected_type: &Type) -> Result<Value, WireError> {
+    from_msgpack(unpack(dynamic)?, expected_type, &AttributePath::default())
 }
 
 /// Parses a value of a message, without regard to its type.
@@ -60,8 +59,8 @@ pub(super) fn parse_json(json: &[u8]) -> Result<Json, WireError> {
 }
 
 /// Decodes a value from JSON. Attributes that are not in the type are left out: a state may have an older schema.
-pub(super) fn decode_json(json: &[u8], kind: &Type) -> Result<Value, WireError> {
-    from_json(parse_json(json)?, kind, &AttributePath::default())
+pub(super) fn decode_json(json: &[u8], expected_type: &Type) -> Result<Value, WireError> {
+    from_json(parse_json(json)?, expected_type, &AttributePath::default())
 }
 
 /// Converts JSON without regard to its type. Numbers become text, as in [`to_msgpack`].
@@ -92,8 +91,8 @@ pub(super) fn with_numbers_as_text(packed: rmpv::Value) -> rmpv::Value {
 }
 
 /// Encodes a value as msgpack. Attributes that are missing in an object are null.
-pub(super) fn encode(value: &Value, kind: &Type) -> Result<DynamicValue, WireError> {
-    pack(&to_msgpack(value, kind, &AttributePath::default())?)
+pub(super) fn encode(value: &Value, expected_type: &Type) -> Result<DynamicValue, WireError> {
+    pack(&to_msgpack(value, expected_type, &AttributePath::default())?)
 }
 
 pub(super) fn pack(packed: &rmpv::Value) -> Result<DynamicValue, WireError> {
@@ -103,12 +102,16 @@ pub(super) fn pack(packed: &rmpv::Value) -> Result<DynamicValue, WireError> {
     Ok(DynamicValue { msgpack, json: Vec::new() })
 }
 
-fn mismatch(kind: &Type, path: &AttributePath, found: &impl std::fmt::Display) -> WireError {
-    WireError::new(path, format!("expected {}, found {found}", kind.noun()))
+fn mismatch(expected_type: &Type, path: &AttributePath, found: &impl std::fmt::Display) -> WireError {
+    WireError::new(path, format!("expected {}, found {found}", expected_type.name_with_article()))
 }
 
-pub(super) fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePath) -> Result<Value, WireError> {
-    match (packed, kind) {
+pub(super) fn from_msgpack(
+    packed: rmpv::Value,
+    expected_type: &Type,
+    path: &AttributePath,
+) -> Result<Value, WireError> {
+    match (packed, expected_type) {
         (rmpv::Value::Nil, _) => Ok(Value::Null),
         (rmpv::Value::Ext(..), _) => Ok(Value::Unknown),
         (rmpv::Value::Boolean(b), Type::Bool) => Ok(Value::Bool(b)),
@@ -125,7 +128,7 @@ pub(super) fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePat
             for (index, packed) in (0..).zip(elements) {
                 values.push(from_msgpack(packed, element, &path.clone().index(index))?);
             }
-            Ok(list_or_set(values, kind))
+            Ok(list_or_set(values, expected_type))
         }
         (rmpv::Value::Map(entries), Type::Map(element)) => {
             let mut map = BTreeMap::new();
@@ -137,7 +140,7 @@ pub(super) fn from_msgpack(packed: rmpv::Value, kind: &Type, path: &AttributePat
             Ok(Value::Map(map))
         }
         (rmpv::Value::Map(entries), Type::Object(attributes)) => object_from_msgpack(entries, attributes, path),
-        (found, kind) => Err(mismatch(kind, path, &found)),
+        (found, expected_type) => Err(mismatch(expected_type, path, &found)),
     }
 }
 
@@ -157,15 +160,16 @@ fn object_from_msgpack(
     let mut object: BTreeMap<_, _> = attributes.keys().map(|name| (name.clone(), Value::Null)).collect();
     for (key, value) in entries {
         let key = text_key(key, path)?;
-        let kind = attributes.get(&key).ok_or_else(|| WireError::new(path, format!("unknown attribute {key:?}")))?;
-        let value = from_msgpack(value, kind, &path.clone().attribute(&key))?;
+        let expected_type =
+            attributes.get(&key).ok_or_else(|| WireError::new(path, format!("unknown attribute {key:?}")))?;
+        let value = from_msgpack(value, expected_type, &path.clone().attribute(&key))?;
         object.insert(key, value);
     }
     Ok(Value::Map(object))
 }
 
-pub(super) fn list_or_set(elements: Vec<Value>, kind: &Type) -> Value {
-    if matches!(kind, Type::Set(_)) { Value::set(elements) } else { Value::List(elements) }
+pub(super) fn list_or_set(elements: Vec<Value>, expected_type: &Type) -> Value {
+    if matches!(expected_type, Type::Set(_)) { Value::set(elements) } else { Value::List(elements) }
 }
 
 fn text_key(key: rmpv::Value, path: &AttributePath) -> Result<String, WireError> {
@@ -175,8 +179,8 @@ fn text_key(key: rmpv::Value, path: &AttributePath) -> Result<String, WireError>
     }
 }
 
-pub(super) fn from_json(json: Json, kind: &Type, path: &AttributePath) -> Result<Value, WireError> {
-    match (json, kind) {
+pub(super) fn from_json(json: Json, expected_type: &Type, path: &AttributePath) -> Result<Value, WireError> {
+    match (json, expected_type) {
         (Json::Null, _) => Ok(Value::Null),
         (Json::Bool(b), Type::Bool) => Ok(Value::Bool(b)),
         (Json::String(s), Type::String) => Ok(Value::String(s)),
@@ -187,7 +191,7 @@ pub(super) fn from_json(json: Json, kind: &Type, path: &AttributePath) -> Result
             for (index, json) in (0..).zip(elements) {
                 values.push(from_json(json, element, &path.clone().index(index))?);
             }
-            Ok(list_or_set(values, kind))
+            Ok(list_or_set(values, expected_type))
         }
         (Json::Object(entries), Type::Map(element)) => {
             let mut map = BTreeMap::new();
@@ -199,13 +203,13 @@ pub(super) fn from_json(json: Json, kind: &Type, path: &AttributePath) -> Result
         }
         (Json::Object(mut entries), Type::Object(attributes)) => {
             let mut object = BTreeMap::new();
-            for (name, kind) in attributes {
+            for (name, expected_type) in attributes {
                 let value = entries.remove(name).unwrap_or(Json::Null);
-                object.insert(name.clone(), from_json(value, kind, &path.clone().attribute(name))?);
+                object.insert(name.clone(), from_json(value, expected_type, &path.clone().attribute(name))?);
             }
             Ok(Value::Map(object))
         }
-        (found, kind) => Err(mismatch(kind, path, &found)),
+        (found, expected_type) => Err(mismatch(expected_type, path, &found)),
     }
 }
 
@@ -231,8 +235,8 @@ fn decimal(text: &str, path: &AttributePath) -> Result<Value, WireError> {
     }
 }
 
-pub(super) fn to_msgpack(value: &Value, kind: &Type, path: &AttributePath) -> Result<rmpv::Value, WireError> {
-    Ok(match (value, kind) {
+pub(super) fn to_msgpack(value: &Value, expected_type: &Type, path: &AttributePath) -> Result<rmpv::Value, WireError> {
+    Ok(match (value, expected_type) {
         (Value::Null, _) => rmpv::Value::Nil,
         // Terraform encodes a plain unknown value as the extension type 0, and ignores its content.
         (Value::Unknown, _) => rmpv::Value::Ext(0, vec![0]),
@@ -257,7 +261,7 @@ pub(super) fn to_msgpack(value: &Value, kind: &Type, path: &AttributePath) -> Re
             rmpv::Value::Map(packed)
         }
         (Value::Map(entries), Type::Object(attributes)) => object_to_msgpack(entries, attributes, path)?,
-        (found, kind) => return Err(mismatch(kind, path, &format!("{found:?}"))),
+        (found, expected_type) => return Err(mismatch(expected_type, path, &format!("{found:?}"))),
     })
 }
 
@@ -272,9 +276,9 @@ fn object_to_msgpack(
     }
 
     let mut packed = Vec::new();
-    for (name, kind) in attributes {
+    for (name, expected_type) in attributes {
         let value = entries.get(name).unwrap_or(&Value::Null);
-        let value = to_msgpack(value, kind, &path.clone().attribute(name))?;
+        let value = to_msgpack(value, expected_type, &path.clone().attribute(name))?;
         packed.push((rmpv::Value::from(name.as_str()), value));
     }
     Ok(rmpv::Value::Map(packed))
@@ -285,12 +289,14 @@ mod tests {
     use super::*;
 
     fn object(attributes: &[(&str, Type)]) -> Type {
-        Type::Object(attributes.iter().map(|(name, kind)| ((*name).to_owned(), kind.clone())).collect())
+        Type::Object(
+            attributes.iter().map(|(name, expected_type)| ((*name).to_owned(), expected_type.clone())).collect(),
+        )
     }
 
     fn value_of_every_type() -> (Type, Value) {
         let inner = object(&[("deep", Type::List(Box::new(Type::string_map())))]);
-        let kind = object(&[
+        let expected_type = object(&[
             ("none", Type::String),
             ("later", Type::Number),
             ("on", Type::Bool),
@@ -313,14 +319,14 @@ mod tests {
             ("set", Value::string_set(["b", "a"])),
             ("inner", Value::object([("deep", deep)])),
         ]);
-        (kind, value)
+        (expected_type, value)
     }
 
     #[test]
     fn values_of_every_type_round_trip() {
-        let (kind, value) = value_of_every_type();
-        let sent = encode(&value, &kind).expect("encodes");
-        assert_eq!(decode(Some(&sent), &kind).expect("decodes"), value);
+        let (expected_type, value) = value_of_every_type();
+        let sent = encode(&value, &expected_type).expect("encodes");
+        assert_eq!(decode(Some(&sent), &expected_type).expect("decodes"), value);
     }
 
     #[test]
@@ -333,43 +339,45 @@ mod tests {
 
     #[test]
     fn missing_attributes_are_encoded_as_null() {
-        let kind = object(&[("a", Type::String), ("b", Type::Bool)]);
-        let sent = encode(&Value::object([("a", Value::from("x"))]), &kind).expect("encodes");
-        let back = decode(Some(&sent), &kind).expect("decodes");
+        let expected_type = object(&[("a", Type::String), ("b", Type::Bool)]);
+        let sent = encode(&Value::object([("a", Value::from("x"))]), &expected_type).expect("encodes");
+        let back = decode(Some(&sent), &expected_type).expect("decodes");
         assert_eq!(back, Value::object([("a", Value::from("x")), ("b", Value::Null)]));
     }
 
     #[test]
     fn a_value_of_another_type_is_an_error_with_its_path() {
-        let kind = object(&[("config", Type::string_map())]);
+        let expected_type = object(&[("config", Type::string_map())]);
         let wrong = Value::object([("config", Value::object([("retention.ms", Value::from(true))]))]);
-        let error = encode(&wrong, &kind).expect_err("a bool is not a string");
+        let error = encode(&wrong, &expected_type).expect_err("a bool is not a string");
         assert_eq!(error.to_string(), r#"config["retention.ms"]: expected a string, found Bool(true)"#);
 
         let number = rmpv::Value::Map(vec![("config".into(), 5.into())]);
         let mut msgpack = Vec::new();
         rmpv::encode::write_value(&mut msgpack, &number).expect("a vector takes bytes");
-        let error = decode(Some(&DynamicValue { msgpack, json: Vec::new() }), &kind).expect_err("5 is not a map");
+        let error =
+            decode(Some(&DynamicValue { msgpack, json: Vec::new() }), &expected_type).expect_err("5 is not a map");
         assert_eq!(error.to_string(), "config: expected a map, found 5");
     }
 
     #[test]
     fn unknown_attributes_truncated_and_trailing_bytes_are_errors() {
-        let kind = object(&[("a", Type::String)]);
-        assert!(encode(&Value::object([("b", Value::Null)]), &kind).is_err());
-        let good = encode(&Value::object([("a", Value::from("x"))]), &kind).expect("encodes").msgpack;
+        let expected_type = object(&[("a", Type::String)]);
+        assert!(encode(&Value::object([("b", Value::Null)]), &expected_type).is_err());
+        let good = encode(&Value::object([("a", Value::from("x"))]), &expected_type).expect("encodes").msgpack;
         for broken in [[good.as_slice(), &[0]].concat(), good[..good.len() - 1].to_vec(), vec![0x81]] {
-            assert!(decode(Some(&DynamicValue { msgpack: broken, json: Vec::new() }), &kind).is_err());
+            assert!(decode(Some(&DynamicValue { msgpack: broken, json: Vec::new() }), &expected_type).is_err());
         }
     }
 
     #[test]
     fn a_stored_state_loses_attributes_that_are_not_in_the_schema() {
-        let kind = object(&[("name", Type::String), ("partitions", Type::Number), ("ops", Type::string_set())]);
+        let expected_type =
+            object(&[("name", Type::String), ("partitions", Type::Number), ("ops", Type::string_set())]);
         let json = br#"{"name":"t","partitions":3,"ops":["w","r"],"gone":1}"#;
         let expected =
             [("name", Value::from("t")), ("partitions", Value::from(3)), ("ops", Value::string_set(["r", "w"]))];
-        assert_eq!(decode_json(json, &kind).expect("decodes"), Value::object(expected));
+        assert_eq!(decode_json(json, &expected_type).expect("decodes"), Value::object(expected));
     }
 
     #[test]

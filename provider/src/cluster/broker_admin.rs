@@ -37,17 +37,14 @@ pub struct BrokerAdmin {
     requests: BatchedRequests,
     passwords: PasswordRequests,
     cache: Arc<ClusterCache>,
-    /// Cached results of validating new topics. The key is the topic with an empty name.
-    validations: Mutex<HashMap<NewTopic, Result<()>>>,
-    /// Changes that the cluster has found valid for a group without configs.
-    valid_group_changes: Mutex<HashSet<Vec<(String, ConfigChange)>>>,
-    /// Whether a denied read of a topic has been reported to the user.
-    is_denial_reported: AtomicBool,
+    validations_by_nameless_topic: Mutex<HashMap<NewTopic, Result<()>>>,
+    changes_valid_for_unconfigured_groups: Mutex<HashSet<Vec<(String, ConfigChange)>>>,
+    is_topic_denial_reported: AtomicBool,
     /// The cluster's response to the identity request, which is sent at the first use. `None` if the cluster is not
     /// Lockgate, or if the request failed.
     identity: tokio::sync::OnceCell<Option<Identity>>,
-    /// The topics that can still be restored, read at the first use. `None` if the request failed.
-    deleted_topics: tokio::sync::OnceCell<Option<Vec<DeletedTopicStatus>>>,
+    /// Read at the first use. `None` if the request failed.
+    restorable_topics: tokio::sync::OnceCell<Option<Vec<DeletedTopicStatus>>>,
 }
 
 impl BrokerAdmin {
@@ -60,11 +57,11 @@ impl BrokerAdmin {
             requests: BatchedRequests::new(&client, &cache),
             passwords: PasswordRequests::new(&client, &cache),
             cache,
-            validations: Mutex::default(),
-            valid_group_changes: Mutex::default(),
-            is_denial_reported: AtomicBool::new(false),
+            validations_by_nameless_topic: Mutex::default(),
+            changes_valid_for_unconfigured_groups: Mutex::default(),
+            is_topic_denial_reported: AtomicBool::new(false),
             identity: Default::default(),
-            deleted_topics: Default::default(),
+            restorable_topics: Default::default(),
             client,
         })
     }
@@ -76,7 +73,7 @@ impl BrokerAdmin {
             return ReadError::Object(error);
         }
 
-        let was_reported = self.is_denial_reported.swap(true, Ordering::SeqCst);
+        let was_reported = self.is_topic_denial_reported.swap(true, Ordering::SeqCst);
         if was_reported { ReadError::AlreadyReported } else { ReadError::Object(error) }
     }
 
@@ -149,11 +146,11 @@ impl BrokerAdmin {
     }
 
     fn lock_valid_group_changes(&self) -> MutexGuard<'_, HashSet<Vec<(String, ConfigChange)>>> {
-        self.valid_group_changes.lock().expect("the lock is not poisoned")
+        self.changes_valid_for_unconfigured_groups.lock().expect("the lock is not poisoned")
     }
 
     fn lock_validations(&self) -> MutexGuard<'_, HashMap<NewTopic, Result<()>>> {
-        self.validations.lock().expect("the lock is not poisoned")
+        self.validations_by_nameless_topic.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -189,13 +186,13 @@ impl ClusterAdmin for BrokerAdmin {
             return None;
         }
 
-        let listing = self.deleted_topics.get_or_init(async || self.client.list_deleted_topics().await.ok()).await;
-        let deleted_topics = listing.as_ref()?;
+        let listing = self.restorable_topics.get_or_init(async || self.client.list_deleted_topics().await.ok()).await;
+        let restorable_topics = listing.as_ref()?;
         // Topics of one name are sorted by the time of their deletion, so this finds the latest.
-        deleted_topics.iter().rfind(|topic| topic.name == name).cloned()
+        restorable_topics.iter().rfind(|topic| topic.name == name).cloned()
     }
 
-    async fn restored_ms(&self) -> Option<i64> {
+    async fn last_restore_ms(&self) -> Option<i64> {
         self.identity().await?.cluster_restored_ms
     }
 
@@ -391,7 +388,7 @@ impl ClusterAdmin for BrokerAdmin {
         read_users(&self.client).await
     }
 
-    fn passwords(&self) -> Option<&PasswordRequests> {
+    fn password_requests(&self) -> Option<&PasswordRequests> {
         Some(&self.passwords)
     }
 

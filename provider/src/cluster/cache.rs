@@ -28,11 +28,11 @@ pub(crate) struct ClusterCache {
     acls: SharedRead<BTreeMap<AclScope, Vec<AclOperation>>>,
     users: SharedRead<BTreeMap<String, Vec<ScramCredential>>>,
     quotas: SharedRead<BTreeMap<QuotaEntity, QuotaRates>>,
-    groups: SharedRead<GroupList>,
+    groups: SharedRead<ConfiguredGroupList>,
     namespaces: SharedRead<BTreeMap<String, NamespaceStatus>>,
     mirrors: SharedRead<BTreeMap<String, MirrorStatus>>,
-    /// The sorted names of the groups that have configs. It is never invalidated, since it only saves validations.
-    configured_groups: SharedRead<Vec<String>>,
+    /// Never invalidated, since it only saves validations.
+    sorted_configured_groups: SharedRead<Vec<String>>,
     /// The topics' names by [`collision_key`]. This list is never invalidated, since it only helps a plan to find mistakes.
     names_by_collision_key: SharedRead<HashMap<String, String>>,
     /// Held while a page is read, so that only one large response is in memory at a time.
@@ -41,15 +41,12 @@ pub(crate) struct ClusterCache {
 
 struct TopicList {
     topics: BTreeMap<String, ListedTopic>,
-    /// The topics' configs, in pages of [`NAMES_PER_PAGE`] topics.
-    pages: Vec<SharedRead<ConfigPage>>,
+    config_pages: Vec<SharedRead<ConfigPage>>,
 }
 
-/// The groups that have configs of their own.
-struct GroupList {
-    /// Sorted.
-    names: Vec<String>,
-    pages: Vec<SharedRead<BTreeMap<ConfigResource, Result<Vec<ConfigEntry>>>>>,
+struct ConfiguredGroupList {
+    sorted_names: Vec<String>,
+    config_pages: Vec<SharedRead<BTreeMap<ConfigResource, Result<Vec<ConfigEntry>>>>>,
 }
 
 struct ListedTopic {
@@ -61,10 +58,9 @@ struct ListedTopic {
 /// them only once.
 #[derive(Default)]
 struct ConfigPage {
-    /// By the name of the config.
-    inherited: BTreeMap<String, ConfigEntry>,
-    /// For each topic, its configs that differ from those in `inherited`, or the error of describing it.
-    by_topic: BTreeMap<String, Result<Vec<ConfigEntry>>>,
+    inherited_by_name: BTreeMap<String, ConfigEntry>,
+    /// For each topic, its configs that differ from those in `inherited_by_name`, or the error of describing it.
+    differences_by_topic: BTreeMap<String, Result<Vec<ConfigEntry>>>,
 }
 
 impl ClusterCache {
@@ -77,7 +73,7 @@ impl ClusterCache {
             groups: SharedRead::new("the list of groups with configs"),
             namespaces: SharedRead::new("the list of namespaces"),
             mirrors: SharedRead::new("the list of mirrors"),
-            configured_groups: SharedRead::new("the names of groups with configs"),
+            sorted_configured_groups: SharedRead::new("the names of groups with configs"),
             names_by_collision_key: SharedRead::new("the names of topics"),
             page_lock: Mutex::new(()),
         }
@@ -119,9 +115,9 @@ impl ClusterCache {
     }
 
     pub(crate) async fn group_configs(&self, client: &Admin, group: &str) -> Option<Vec<ConfigEntry>> {
-        let list = self.groups.get(|| GroupList::read(client)).await.ok()?;
-        let page_index = list.names.binary_search_by(|name| name.as_str().cmp(group)).ok()? / NAMES_PER_PAGE;
-        let page = list.pages[page_index].get(|| list.read_page(client, page_index)).await.ok()?;
+        let list = self.groups.get(|| ConfiguredGroupList::read(client)).await.ok()?;
+        let page_index = list.sorted_names.binary_search_by(|name| name.as_str().cmp(group)).ok()? / NAMES_PER_PAGE;
+        let page = list.config_pages[page_index].get(|| list.read_page(client, page_index)).await.ok()?;
         page.get(&ConfigResource::Group(group.to_owned()))?.clone().ok()
     }
 
@@ -136,7 +132,7 @@ impl ClusterCache {
 
     /// Whether the group is known to have had no configs when this was first asked.
     pub(crate) async fn is_unconfigured_group(&self, client: &Admin, group: &str) -> bool {
-        let names = self.configured_groups.get(|| client.list_configured_groups()).await;
+        let names = self.sorted_configured_groups.get(|| client.list_configured_groups()).await;
         names.is_ok_and(|names| names.binary_search_by(|name| name.as_str().cmp(group)).is_err())
     }
 
@@ -145,7 +141,7 @@ impl ClusterCache {
         let list = self.topics.get(|| TopicList::read(client)).await?;
         let Some(topic) = list.topics.get(name) else { return Ok(None) };
 
-        let page = list.pages[topic.page_index].get(|| self.read_page(client, &list, topic.page_index)).await?;
+        let page = list.config_pages[topic.page_index].get(|| self.read_page(client, &list, topic.page_index)).await?;
         match page.configs_of(name) {
             Ok(configs) => Ok(Some((topic.info.clone(), configs))),
             // The topic was deleted after it was listed.
@@ -240,16 +236,16 @@ impl TopicList {
         }
 
         let page_count = topics.len().div_ceil(NAMES_PER_PAGE);
-        let pages = (0..page_count).map(|_| SharedRead::new("the configs of topics")).collect();
-        Ok(Self { topics, pages })
+        let config_pages = (0..page_count).map(|_| SharedRead::new("the configs of topics")).collect();
+        Ok(Self { topics, config_pages })
     }
 }
 
-impl GroupList {
+impl ConfiguredGroupList {
     async fn read(client: &Admin) -> Result<Self> {
         let names = client.list_configured_groups().await?;
-        let pages = names.chunks(NAMES_PER_PAGE).map(|_| SharedRead::new("the configs of groups")).collect();
-        Ok(Self { names, pages })
+        let config_pages = names.chunks(NAMES_PER_PAGE).map(|_| SharedRead::new("the configs of groups")).collect();
+        Ok(Self { sorted_names: names, config_pages })
     }
 
     async fn read_page(
@@ -257,7 +253,7 @@ impl GroupList {
         client: &Admin,
         index: usize,
     ) -> Result<BTreeMap<ConfigResource, Result<Vec<ConfigEntry>>>> {
-        let names = self.names.iter().skip(index * NAMES_PER_PAGE).take(NAMES_PER_PAGE);
+        let names = self.sorted_names.iter().skip(index * NAMES_PER_PAGE).take(NAMES_PER_PAGE);
         let resources = Vec::from_iter(names.cloned().map(ConfigResource::Group));
         Ok(client.describe_config_values(&resources).await?.into_iter().collect())
     }
@@ -268,15 +264,15 @@ impl ConfigPage {
         let mut page = Self::default();
         for (topic, entries) in configs_by_topic {
             let own_configs = entries.map(|entries| page.share_inherited(entries));
-            page.by_topic.insert(topic, own_configs);
+            page.differences_by_topic.insert(topic, own_configs);
         }
         page
     }
 
-    /// Adds a topic's inherited configs to `self.inherited`, unless an earlier topic has added a config of the same name.
+    /// Adds a topic's inherited configs to `self.inherited_by_name`, unless an earlier topic has added a config of the same name.
     ///
     /// Returns the configs to store for this topic alone: those set on the topic, and those that differ from
-    /// `self.inherited`.
+    /// `self.inherited_by_name`.
     fn share_inherited(&mut self, entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
         let mut own_configs = Vec::new();
         for entry in entries {
@@ -285,7 +281,7 @@ impl ConfigPage {
                 continue;
             }
 
-            let shared_entry = self.inherited.entry(entry.name.clone()).or_insert_with(|| entry.clone());
+            let shared_entry = self.inherited_by_name.entry(entry.name.clone()).or_insert_with(|| entry.clone());
             if *shared_entry != entry {
                 own_configs.push(entry);
             }
@@ -294,12 +290,12 @@ impl ConfigPage {
     }
 
     fn configs_of(&self, topic: &str) -> Result<Vec<ConfigEntry>> {
-        let Some(own_configs) = self.by_topic.get(topic) else {
+        let Some(own_configs) = self.differences_by_topic.get(topic) else {
             return Err(missing_answer("DescribeConfigs", topic));
         };
 
         let mut configs = own_configs.clone()?;
-        for (name, inherited_entry) in &self.inherited {
+        for (name, inherited_entry) in &self.inherited_by_name {
             let is_overridden = configs.iter().any(|entry| entry.name == *name);
             if !is_overridden {
                 configs.push(inherited_entry.clone());
@@ -331,12 +327,12 @@ mod tests {
 
     #[test]
     fn a_config_page_returns_what_each_topic_was_described_with() {
-        let inherited = ConfigSource::Default;
+        let inherited_by_name = ConfigSource::Default;
         let own = ConfigSource::Topic;
         let described = [
-            ("inherits", vec![entry("a", "1", inherited), entry("b", "2", inherited)]),
-            ("overrides", vec![entry("a", "9", own), entry("b", "2", inherited)]),
-            ("inherits-other", vec![entry("a", "1", inherited), entry("b", "3", inherited)]),
+            ("inherits", vec![entry("a", "1", inherited_by_name), entry("b", "2", inherited_by_name)]),
+            ("overrides", vec![entry("a", "9", own), entry("b", "2", inherited_by_name)]),
+            ("inherits-other", vec![entry("a", "1", inherited_by_name), entry("b", "3", inherited_by_name)]),
         ];
         let results = described.iter().map(|(name, entries)| ((*name).to_owned(), Ok(entries.clone())));
         let deleted = ("deleted".to_owned(), Err(broker_error(ErrorCode::UnknownTopicOrPartition)));

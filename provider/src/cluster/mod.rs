@@ -72,8 +72,7 @@ pub trait ClusterAdmin: Send + Sync {
         None
     }
 
-    /// When the cluster was last restored from a backup, in milliseconds since 1970.
-    async fn restored_ms(&self) -> Option<i64> {
+    async fn last_restore_ms(&self) -> Option<i64> {
         None
     }
 
@@ -179,7 +178,7 @@ pub trait ClusterAdmin: Send + Sync {
     async fn list_users(&self) -> Result<BTreeMap<String, Vec<ScramCredential>>>;
 
     /// The requests that compare and keep passwords. A cluster in memory has none.
-    fn passwords(&self) -> Option<&PasswordRequests> {
+    fn password_requests(&self) -> Option<&PasswordRequests> {
         None
     }
 

@@ -10,7 +10,7 @@ use tokio::sync::OnceCell;
 use super::NewCredential;
 use super::broker_admin::checked_upserts;
 use super::cache::ClusterCache;
-use super::requests::{MAX_USERS, UserAlteration, change_batcher, read_batcher, results_in_order};
+use super::requests::{MAX_USERS_PER_REQUEST, UserAlteration, change_batcher, read_batcher, results_in_order};
 use crate::request_batcher::{BatchItem, BatchResults, RequestBatcher};
 
 /// For each of a user's compared passwords, which one of its credential it is, if any.
@@ -36,7 +36,7 @@ struct Removal {
 }
 
 impl BatchItem for Comparison {
-    fn key(&self) -> Option<&str> {
+    fn conflict_key(&self) -> Option<&str> {
         Some(&self.user)
     }
 }
@@ -48,9 +48,15 @@ impl PasswordRequests {
         let invalidate = ClusterCache::invalidate_users;
         Self {
             client: client.clone(),
-            compare: read_batcher(client, MAX_USERS, compare),
-            alter_keeping_previous: change_batcher(client, cache, MAX_USERS, alter_keeping_previous, invalidate),
-            remove_previous: change_batcher(client, cache, MAX_USERS, remove_previous, invalidate),
+            compare: read_batcher(client, MAX_USERS_PER_REQUEST, compare),
+            alter_keeping_previous: change_batcher(
+                client,
+                cache,
+                MAX_USERS_PER_REQUEST,
+                alter_keeping_previous,
+                invalidate,
+            ),
+            remove_previous: change_batcher(client, cache, MAX_USERS_PER_REQUEST, remove_previous, invalidate),
             clients: OnceCell::new(),
         }
     }

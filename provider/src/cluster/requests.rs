@@ -19,16 +19,16 @@ use super::TopicInfo;
 use super::cache::ClusterCache;
 use crate::request_batcher::{BatchItem, BatchResults, RequestBatcher};
 
-/// The most names in a request that looks up or deletes objects. A cluster handles that many in about a second.
-const MAX_NAMES: usize = 500;
-/// The most topics in a request for configs. The response then has some hundred kilobytes.
-const MAX_CONFIG_TOPICS: usize = 100;
-/// The most partitions that a request creates. A broker must create all their files before the request times out.
-const MAX_NEW_PARTITIONS: usize = 2_000;
-/// The most ACLs in a request. Lockgate accepts up to a thousand filters.
-const MAX_ACLS: usize = 500;
-/// The most users in a request. Each password is hashed first, which takes some milliseconds.
-pub(crate) const MAX_USERS: usize = 50;
+/// A cluster handles that many in about a second.
+const MAX_NAMES_PER_REQUEST: usize = 500;
+/// The response has some hundred kilobytes.
+const MAX_TOPICS_PER_CONFIG_REQUEST: usize = 100;
+/// A broker must create all their files before the request times out.
+const MAX_NEW_PARTITIONS_PER_REQUEST: usize = 2_000;
+/// Lockgate accepts up to a thousand filters.
+const MAX_ACLS_PER_REQUEST: usize = 500;
+/// Each password is hashed first, which takes some milliseconds.
+pub(crate) const MAX_USERS_PER_REQUEST: usize = 50;
 
 pub(crate) struct BatchedRequests {
     pub(crate) describe_topics: RequestBatcher<String, Option<TopicInfo>>,
@@ -75,19 +75,19 @@ pub(crate) struct UserAlteration {
 
 /// Changes of one entity's rates.
 pub(crate) struct QuotaChange {
-    key: String,
+    entity_name: String,
     alteration: QuotaAlteration,
 }
 
 impl QuotaChange {
     pub(crate) fn new(alteration: QuotaAlteration) -> Self {
-        Self { key: alteration.entity.to_string(), alteration }
+        Self { entity_name: alteration.entity.to_string(), alteration }
     }
 }
 
 impl BatchItem for QuotaChange {
-    fn key(&self) -> Option<&str> {
-        Some(&self.key)
+    fn conflict_key(&self) -> Option<&str> {
+        Some(&self.entity_name)
     }
 }
 
@@ -95,13 +95,13 @@ impl BatchItem for QuotaChange {
 impl BatchItem for ConfigResource {}
 
 impl BatchItem for TopicDeletion {
-    fn key(&self) -> Option<&str> {
+    fn conflict_key(&self) -> Option<&str> {
         Some(&self.0)
     }
 }
 
 impl BatchItem for NewTopic {
-    fn key(&self) -> Option<&str> {
+    fn conflict_key(&self) -> Option<&str> {
         Some(&self.name)
     }
 
@@ -115,13 +115,13 @@ impl BatchItem for NewTopic {
 }
 
 impl BatchItem for NewPartitions {
-    fn key(&self) -> Option<&str> {
+    fn conflict_key(&self) -> Option<&str> {
         Some(&self.topic)
     }
 }
 
 impl BatchItem for Alteration {
-    fn key(&self) -> Option<&str> {
+    fn conflict_key(&self) -> Option<&str> {
         match &self.resource {
             ConfigResource::Topic(name) | ConfigResource::Group(name) => Some(name),
             ConfigResource::Broker(_) => Some(""),
@@ -136,13 +136,13 @@ impl BatchItem for AclOperations {
 }
 
 impl BatchItem for UserCreation {
-    fn key(&self) -> Option<&str> {
+    fn conflict_key(&self) -> Option<&str> {
         Some(&self.user)
     }
 }
 
 impl BatchItem for UserAlteration {
-    fn key(&self) -> Option<&str> {
+    fn conflict_key(&self) -> Option<&str> {
         Some(&self.user)
     }
 }
@@ -160,22 +160,46 @@ impl BatchedRequests {
         let invalidate_users = ClusterCache::invalidate_users;
 
         Self {
-            describe_topics: read_batcher(client, MAX_NAMES, describe_topics),
-            describe_configs: read_batcher(client, MAX_CONFIG_TOPICS, describe_configs),
-            validate_topics: read_batcher(client, MAX_NAMES, validate_topics),
-            create_topics: change_batcher(client, cache, MAX_NEW_PARTITIONS, create_topics, invalidate_topics),
-            delete_topics: change_batcher(client, cache, MAX_NAMES, delete_topics, invalidate_topics),
-            deletion_warnings: read_batcher(client, MAX_NAMES, deletion_warnings),
-            validate_partitions: read_batcher(client, MAX_NAMES, validate_partitions),
-            create_partitions: change_batcher(client, cache, MAX_NAMES, create_partitions, invalidate_topics),
-            validate_configs: read_batcher(client, MAX_NAMES, validate_configs),
-            alter_configs: change_batcher(client, cache, MAX_NAMES, apply_configs, ClusterCache::invalidate_configs),
-            create_acls: change_batcher(client, cache, MAX_ACLS, create_acls, invalidate_acls),
-            delete_acls: change_batcher(client, cache, MAX_ACLS, delete_acls, invalidate_acls),
-            alter_quotas: change_batcher(client, cache, MAX_NAMES, alter_quotas, ClusterCache::invalidate_quotas),
-            describe_users: read_batcher(client, MAX_NAMES, describe_users),
-            create_users: change_batcher(client, cache, MAX_USERS, create_users, invalidate_users),
-            alter_users: change_batcher(client, cache, MAX_USERS, alter_users, invalidate_users),
+            describe_topics: read_batcher(client, MAX_NAMES_PER_REQUEST, describe_topics),
+            describe_configs: read_batcher(client, MAX_TOPICS_PER_CONFIG_REQUEST, describe_configs),
+            validate_topics: read_batcher(client, MAX_NAMES_PER_REQUEST, validate_topics),
+            create_topics: change_batcher(
+                client,
+                cache,
+                MAX_NEW_PARTITIONS_PER_REQUEST,
+                create_topics,
+                invalidate_topics,
+            ),
+            delete_topics: change_batcher(client, cache, MAX_NAMES_PER_REQUEST, delete_topics, invalidate_topics),
+            deletion_warnings: read_batcher(client, MAX_NAMES_PER_REQUEST, deletion_warnings),
+            validate_partitions: read_batcher(client, MAX_NAMES_PER_REQUEST, validate_partitions),
+            create_partitions: change_batcher(
+                client,
+                cache,
+                MAX_NAMES_PER_REQUEST,
+                create_partitions,
+                invalidate_topics,
+            ),
+            validate_configs: read_batcher(client, MAX_NAMES_PER_REQUEST, validate_configs),
+            alter_configs: change_batcher(
+                client,
+                cache,
+                MAX_NAMES_PER_REQUEST,
+                apply_configs,
+                ClusterCache::invalidate_configs,
+            ),
+            create_acls: change_batcher(client, cache, MAX_ACLS_PER_REQUEST, create_acls, invalidate_acls),
+            delete_acls: change_batcher(client, cache, MAX_ACLS_PER_REQUEST, delete_acls, invalidate_acls),
+            alter_quotas: change_batcher(
+                client,
+                cache,
+                MAX_NAMES_PER_REQUEST,
+                alter_quotas,
+                ClusterCache::invalidate_quotas,
+            ),
+            describe_users: read_batcher(client, MAX_NAMES_PER_REQUEST, describe_users),
+            create_users: change_batcher(client, cache, MAX_USERS_PER_REQUEST, create_users, invalidate_users),
+            alter_users: change_batcher(client, cache, MAX_USERS_PER_REQUEST, alter_users, invalidate_users),
         }
     }
 }
@@ -183,7 +207,7 @@ impl BatchedRequests {
 /// A batcher for requests that change nothing in the cluster.
 pub(crate) fn read_batcher<I, A, Fut>(
     client: &Admin,
-    limit: usize,
+    max_weight: usize,
     send: fn(Admin, Vec<I>) -> Fut,
 ) -> RequestBatcher<I, A>
 where
@@ -192,7 +216,7 @@ where
     Fut: Future<Output = BatchResults<A>> + Send + 'static,
 {
     let client = client.clone();
-    RequestBatcher::new(limit, move |items| send(client.clone(), items))
+    RequestBatcher::new(max_weight, move |items| send(client.clone(), items))
 }
 
 /// A batcher for requests that change the cluster. It calls `invalidate` after each request, even after a failed one,
@@ -200,7 +224,7 @@ where
 pub(crate) fn change_batcher<I, A, Fut>(
     client: &Admin,
     cache: &Arc<ClusterCache>,
-    limit: usize,
+    max_weight: usize,
     send: fn(Admin, Vec<I>) -> Fut,
     invalidate: fn(&ClusterCache),
 ) -> RequestBatcher<I, A>
@@ -211,7 +235,7 @@ where
 {
     let client = client.clone().with_spare_connections();
     let cache = Arc::clone(cache);
-    RequestBatcher::new(limit, move |items| {
+    RequestBatcher::new(max_weight, move |items| {
         let request = send(client.clone(), items);
         let cache = Arc::clone(&cache);
         async move {

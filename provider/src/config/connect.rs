@@ -95,9 +95,10 @@ fn connect_settings(block: &ConnectConfig, env: &impl Fn(&str) -> Option<String>
 
     Ok(ConnectSettings {
         urls,
-        login: field_or_env(&block.username, "LOCKGATE_CONNECT_USERNAME").map(|user| (user, password.into())),
+        user_and_password: field_or_env(&block.username, "LOCKGATE_CONNECT_USERNAME")
+            .map(|user| (user, password.into())),
         ca_pem: field_or_env(&block.ca_pem, "LOCKGATE_CONNECT_CA_PEM"),
-        client: certificate.zip(key.map(Into::into)),
+        client_cert_and_key_pem: certificate.zip(key.map(Into::into)),
         allow_plain_http: block.allow_plain_http.is_true(),
     })
 }

@@ -23,8 +23,8 @@ use crate::cluster::BrokerAdmin;
 use crate::password::password_from_file_warning;
 use crate::session::{ClusterConnection, ClusterConnector, ConnectionTimeouts};
 
-/// The longest time for connecting to one server, even if `timeouts.connect` allows more for the whole cluster.
-const SERVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// It holds even if `timeouts.connect` allows more for the whole cluster.
+const MAX_CONNECT_TIME_PER_SERVER: Duration = Duration::from_secs(10);
 
 model! {
     pub struct ProviderConfig {
@@ -294,7 +294,7 @@ pub(crate) fn settings(
 
     let client_settings = Settings {
         admin_user: AdminUser::Terraform,
-        connect_timeout: Some(timeouts.connect.min(SERVER_TIMEOUT)),
+        connect_timeout: Some(timeouts.connect.min(MAX_CONNECT_TIME_PER_SERVER)),
         ..settings
     };
     Ok(ProviderSettings::Known(Box::new(client_settings), timeouts))

@@ -11,8 +11,8 @@ use super::Query;
 use crate::resources::acl::{enum_errors, operation_error};
 use crate::session::ClusterConnection;
 
-/// Names and descriptions of an ACL's parts, which are attributes of the filter and of each ACL found.
-const PARTS: [(&str, &str); 7] = [
+/// An ACL's parts are attributes of the filter and of each ACL found.
+const PART_NAMES_AND_DESCRIPTIONS: [(&str, &str); 7] = [
     ("principal", "The principal, such as `User:alice`."),
     ("host", "The client's address, or `*` for any."),
     ("resource_type", "`Topic`, `Group`, `Cluster`, `TransactionalId`, `DelegationToken`, `User` or `Subject`."),
@@ -56,8 +56,10 @@ impl Query for AclsQuery {
     type Model = AclsModel;
 
     fn schema() -> Schema {
-        let acl = PARTS.map(|(name, description)| Attribute::computed(name, Type::String, description));
-        let filter = PARTS.map(|(name, description)| Attribute::optional(name, Type::String, description));
+        let acl =
+            PART_NAMES_AND_DESCRIPTIONS.map(|(name, description)| Attribute::computed(name, Type::String, description));
+        let filter =
+            PART_NAMES_AND_DESCRIPTIONS.map(|(name, description)| Attribute::optional(name, Type::String, description));
         let acls = Attribute::computed_list("acls", acl.into(), "The ACLs, one for each operation.");
         Schema::new(
             "The ACLs that match a filter. Attributes that are not set match any value. The function `unmanaged_acls` \
@@ -74,7 +76,7 @@ impl Query for AclsQuery {
         diagnostics
     }
 
-    fn subject(_config: &AclsModel) -> String {
+    fn name_in_messages(_config: &AclsModel) -> String {
         "the ACLs".to_owned()
     }
 

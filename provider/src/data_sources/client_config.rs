@@ -49,7 +49,7 @@ impl Query for ClientConfigQuery {
         )
     }
 
-    fn subject(_config: &ClientConfigModel) -> String {
+    fn name_in_messages(_config: &ClientConfigModel) -> String {
         "the client configuration".to_owned()
     }
 

@@ -66,7 +66,7 @@ impl Query for ClusterQuery {
         )
     }
 
-    fn subject(_config: &ClusterModel) -> String {
+    fn name_in_messages(_config: &ClusterModel) -> String {
         "the cluster".to_owned()
     }
 

@@ -110,7 +110,7 @@ impl Query for ConsumerGroupQuery {
         )
     }
 
-    fn subject(config: &ConsumerGroupModel) -> String {
+    fn name_in_messages(config: &ConsumerGroupModel) -> String {
         format!("the consumer group {:?}", config.group_id.text())
     }
 

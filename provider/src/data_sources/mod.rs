@@ -41,8 +41,8 @@ pub(crate) trait Query: Send + Sync + 'static {
         Diagnostics::new()
     }
 
-    /// Names the object that the query reads, for messages. An example is `the topic "orders"`.
-    fn subject(config: &Self::Model) -> String;
+    /// Such as `the topic "orders"`.
+    fn name_in_messages(config: &Self::Model) -> String;
 
     /// The configuration with its computed attributes, or `None` when the broker says that the object does not exist.
     async fn read(connection: &ClusterConnection, config: Self::Model) -> lockgate_client::Result<Option<Self::Model>>;
@@ -77,7 +77,7 @@ impl<Q: Query> DataSource for QueryDataSource<Q> {
     }
 
     async fn read(&self, config: Q::Model) -> Result<Q::Model, Diagnostic> {
-        let subject = Q::subject(&config);
+        let subject = Q::name_in_messages(&config);
         let connection = connection_for_query(&self.session, &subject).await?;
         let state = Q::read(&connection, config).await.map_err(|error| read_error(&subject, &error))?;
         state.ok_or_else(|| not_found_error(&subject, &connection))

@@ -9,8 +9,8 @@ use crate::resources::invalid_attribute;
 use crate::resources::quota::{QuotaModel, entity_of, rate_descriptions};
 use crate::session::ClusterConnection;
 
-/// Names and descriptions of an entity's parts, which are attributes of the filter and of each quota found.
-const PARTS: [(&str, &str); 3] = [
+/// An entity's parts are attributes of the filter and of each quota found.
+const PART_NAMES_AND_DESCRIPTIONS: [(&str, &str); 3] = [
     ("user", "The user; `<default>` for each user without a quota of their own."),
     ("client_id", "The client id; `<default>` for each client id without a quota of its own."),
     ("ip", "The client's IP address; `<default>` for each address without a quota of its own."),
@@ -35,7 +35,8 @@ impl Query for QuotasQuery {
     type Model = QuotasModel;
 
     fn schema() -> Schema {
-        let filter = PARTS.map(|(name, description)| Attribute::optional(name, Type::String, description));
+        let filter =
+            PART_NAMES_AND_DESCRIPTIONS.map(|(name, description)| Attribute::optional(name, Type::String, description));
         let exact = Attribute::optional(
             "exact",
             Type::Bool,
@@ -43,7 +44,8 @@ impl Query for QuotasQuery {
              client id when only `user` is set. Default `false`.",
         );
 
-        let parts = PARTS.map(|(name, description)| Attribute::computed(name, Type::String, description));
+        let parts =
+            PART_NAMES_AND_DESCRIPTIONS.map(|(name, description)| Attribute::computed(name, Type::String, description));
         let rates = rate_descriptions().map(|(name, description)| Attribute::computed(name, Type::Number, description));
         let quota_attributes = parts.into_iter().chain(rates).collect();
         let quotas = Attribute::computed_list(
@@ -66,7 +68,7 @@ impl Query for QuotasQuery {
         Diagnostics::new()
     }
 
-    fn subject(_config: &QuotasModel) -> String {
+    fn name_in_messages(_config: &QuotasModel) -> String {
         "the quotas".to_owned()
     }
 

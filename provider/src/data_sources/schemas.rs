@@ -47,7 +47,7 @@ impl Query for SchemaQuery {
         )
     }
 
-    fn subject(config: &SchemaDataModel) -> String {
+    fn name_in_messages(config: &SchemaDataModel) -> String {
         let subject = config.subject.text();
         match version_number(&config.version) {
             Some(version) => format!("version {version} of the subject {subject:?}"),
@@ -99,7 +99,7 @@ impl Query for SubjectsQuery {
         )
     }
 
-    fn subject(_: &SubjectsModel) -> String {
+    fn name_in_messages(_: &SubjectsModel) -> String {
         "the subjects".to_owned()
     }
 

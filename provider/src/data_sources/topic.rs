@@ -50,7 +50,7 @@ impl Query for TopicQuery {
         Schema::new("A topic by its name.", attributes)
     }
 
-    fn subject(config: &TopicDataModel) -> String {
+    fn name_in_messages(config: &TopicDataModel) -> String {
         format!("the topic {:?}", config.name.text())
     }
 

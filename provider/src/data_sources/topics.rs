@@ -73,7 +73,7 @@ impl Query for TopicsQuery {
         Diagnostics::new()
     }
 
-    fn subject(_config: &TopicsModel) -> String {
+    fn name_in_messages(_config: &TopicsModel) -> String {
         "the topics".to_owned()
     }
 

@@ -55,7 +55,7 @@ impl Query for UsersQuery {
         )
     }
 
-    fn subject(_config: &UsersModel) -> String {
+    fn name_in_messages(_config: &UsersModel) -> String {
         "the users".to_owned()
     }
 

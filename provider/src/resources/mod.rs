@@ -1,7 +1,6 @@
 //! The managed resources, and what they have in common.
 //!
 //! Resources keep their cluster's id in their private state, to notice when the provider is pointed at another cluster.
-//! A parameter `what` completes a message such as "Could not …".
 
 pub(crate) mod acl;
 mod change;
@@ -43,8 +42,7 @@ use crate::cluster::ReadError;
 use crate::ownership::{ObjectNames, store_kept_objects};
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
-/// The key of the cluster's id in the private state of a resource.
-const CLUSTER_ID: &str = "cluster_id";
+const CLUSTER_ID_KEY: &str = "cluster_id";
 
 /// A resource is in another cluster than the one that the provider is connected to.
 struct ClusterMismatch {
@@ -74,10 +72,10 @@ impl ClusterMismatch {
     }
 
     /// The error for a change that cannot be applied. The first one has the full explanation, and later ones refer to it.
-    fn change_error(&self, session: &Session, what: &str) -> Diagnostic {
+    fn change_error(&self, session: &Session, action: &str) -> Diagnostic {
         self.error_once(session).unwrap_or_else(|| {
             let detail = "The provider is connected to another cluster; see the other error for details.";
-            Diagnostic::error(format!("Could not {what}"), detail)
+            Diagnostic::error(format!("Could not {action}"), detail)
         })
     }
 }
@@ -86,7 +84,7 @@ impl ClusterMismatch {
 /// unrelated object of the same name, or wrongly conclude that its object was deleted.
 fn check_cluster(connection: &ClusterConnection, private: &PrivateState) -> Result<(), ClusterMismatch> {
     let actual = &connection.cluster.cluster_id;
-    match private.get(CLUSTER_ID) {
+    match private.get(CLUSTER_ID_KEY) {
         Some(expected) if expected != actual => Err(ClusterMismatch {
             expected: expected.to_owned(),
             actual: actual.clone(),
@@ -105,7 +103,7 @@ async fn unreachable_warning<M: PartialEq>(session: &Session, plan: &ResourcePla
 /// is valid for one apply only.
 fn private_state(connection: &ClusterConnection, mut private: PrivateState) -> PrivateState {
     store_kept_objects(&mut private, &ObjectNames::new());
-    private.set(CLUSTER_ID, connection.cluster.cluster_id.clone());
+    private.set(CLUSTER_ID_KEY, connection.cluster.cluster_id.clone());
     private
 }
 
@@ -189,17 +187,18 @@ async fn connection_for_read<M: Clone>(
 async fn connection_for_change(
     session: &Session,
     change: ChangeKind,
-    what: &str,
+    action: &str,
     private: &PrivateState,
 ) -> Result<ClusterConnection, Diagnostic> {
-    let connection = session.apply_connection(change).await.map_err(|failure| session.change_error(what, &failure))?;
-    check_cluster(&connection, private).map_err(|mismatch| mismatch.change_error(session, what))?;
+    let connection =
+        session.apply_connection(change).await.map_err(|failure| session.change_error(action, &failure))?;
+    check_cluster(&connection, private).map_err(|mismatch| mismatch.change_error(session, action))?;
     Ok(connection)
 }
 
 /// The error for a request that a broker refused, at the attribute that the error code is about.
-fn request_error(what: &str, error: &Error) -> Diagnostic {
-    let diagnostic = Diagnostic::error(format!("Could not {what}"), error.to_paragraphs());
+fn request_error(action: &str, error: &Error) -> Diagnostic {
+    let diagnostic = Diagnostic::error(format!("Could not {action}"), error.to_paragraphs());
     let attribute = match error.code() {
         Some(ErrorCode::InvalidPartitions) => "partitions",
         Some(ErrorCode::InvalidReplicationFactor) => "replication_factor",
@@ -219,33 +218,33 @@ fn dead_letter_warning(warnings: Vec<String>) -> Option<Diagnostic> {
     Some(Diagnostic::warning("Dead letters may not be stored", warnings.join("\n")))
 }
 
-/// The warning for existing values that a resource has overwritten, if there are any. Here `what` is the kind of value, such
-/// as `config of …`, and each entry of `replaced` is a phrase such as `KEY was VALUE`.
-fn replaced_warning(what: &str, replaced: &[String]) -> Option<Diagnostic> {
-    if replaced.is_empty() {
+/// The warning for existing values that a resource has overwritten, if there are any.
+/// It names each one by a phrase such as `KEY was VALUE`.
+fn replaced_warning(value_kind: &str, replaced_values: &[String]) -> Option<Diagnostic> {
+    if replaced_values.is_empty() {
         return None;
     }
 
-    let replaced = replaced.join(", ");
+    let replaced = replaced_values.join(", ");
     let detail = format!(
         "Before this resource set it, {replaced}. If another configuration also manages it, each apply undoes the other's: keep \
          it in one of them."
     );
-    Some(Diagnostic::warning(format!("An existing {what} was replaced"), detail))
+    Some(Diagnostic::warning(format!("An existing {value_kind} was replaced"), detail))
 }
 
-/// The error for a failed read of the object `what`. Returns `None` if another read has reported the same cause, since that
+/// The error for a failed read of an object. Returns `None` if another read has reported the same cause, since that
 /// error already fails the plan.
-fn read_error(what: &str, error: &ReadError) -> Option<Diagnostic> {
+fn read_error(object: &str, error: &ReadError) -> Option<Diagnostic> {
     match error {
         ReadError::Object(error) if error.is_denied() => {
             let detail = format!(
                 "{}\n\nOther objects that this user may not describe keep their state, and are not listed.",
                 error.to_paragraphs()
             );
-            Some(Diagnostic::error(format!("Could not read {what}"), detail))
+            Some(Diagnostic::error(format!("Could not read {object}"), detail))
         }
-        ReadError::Object(error) => Some(request_error(&format!("read {what}"), error)),
+        ReadError::Object(error) => Some(request_error(&format!("read {object}"), error)),
         ReadError::Shared { what: shared_list, error } => {
             let detail = format!("{}\n\nNone of its objects were refreshed.", error.to_paragraphs());
             Some(Diagnostic::error(format!("Could not read {shared_list}"), detail))

@@ -227,7 +227,8 @@ impl Resource for NamespaceResource {
             "The topics, groups, transactional ids and subjects that begin with one prefix. Its owners have all rights inside it and \
              grant access with ACLs, and the brokers enforce its limits and rules. Destroying it deletes no topic and no ACL.",
             vec![
-                Attribute::required("prefix", Type::String, "How the names begin, such as `payments.`.").replaces(),
+                Attribute::required("prefix", Type::String, "How the names begin, such as `payments.`.")
+                    .replaces_on_change(),
                 Attribute::required("owners", Type::string_set(), "Principals, as `User:NAME` or `Group:NAME`."),
                 Attribute::nested("limits", limits, "Limits for the whole namespace."),
                 Attribute::nested("topics", topics, "Rules for its topics."),
@@ -375,19 +376,19 @@ impl NamespaceResource {
         request: NamespaceRequest,
         private: &PrivateState,
     ) -> Result<PrivateState, Diagnostic> {
-        let what = format!("{verb} namespace {prefix:?}");
+        let action = format!("{verb} namespace {prefix:?}");
         let is_deletion = matches!(request, NamespaceRequest::Delete { .. });
         let kind = if is_deletion { ChangeKind::Delete } else { ChangeKind::CreateOrUpdate };
-        let connection = connection_for_change(&self.session, kind, &what, private).await?;
+        let connection = connection_for_change(&self.session, kind, &action, private).await?;
 
         match connection.admin.namespaces(&request).await {
             Ok(_) => {}
             Err(error) if is_deletion && error.is_not_found() => {}
             Err(error) if error.code() == Some(ErrorCode::DuplicateResource) => {
                 let detail = format!("{error} To manage it here: terraform import ADDRESS {prefix}");
-                return Err(Diagnostic::error(format!("Could not {what}"), detail));
+                return Err(Diagnostic::error(format!("Could not {action}"), detail));
             }
-            Err(error) => return Err(Diagnostic::error(format!("Could not {what}"), error.to_paragraphs())),
+            Err(error) => return Err(Diagnostic::error(format!("Could not {action}"), error.to_paragraphs())),
         }
         Ok(private_state(&connection, private.clone()))
     }

@@ -19,9 +19,9 @@ pub(super) fn no_cluster_error() -> Error {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionFailure {
     pub error: Error,
-    /// The wait limit that the apply has reached. `None` if there was no such timeout: in a plan, after a permanent error, and
+    /// `None` if there was no such timeout: in a plan, after a permanent error, and
     /// after an interruption.
-    pub(super) reached_limit: Option<Duration>,
+    pub(super) reached_wait_limit: Option<Duration>,
     /// The call was for an existing resource, so the cluster has existed.
     pub(super) cluster_existed: bool,
     /// What to check after a timeout, if the apply may have created the cluster.
@@ -30,7 +30,7 @@ pub struct ConnectionFailure {
 
 impl ConnectionFailure {
     pub(super) fn new(error: Error) -> Self {
-        Self { error, reached_limit: None, cluster_existed: false, advice: TimeoutAdvice::default() }
+        Self { error, reached_wait_limit: None, cluster_existed: false, advice: TimeoutAdvice::default() }
     }
 
     /// The same failure for a resource that is in the state.
@@ -40,7 +40,7 @@ impl ConnectionFailure {
 
     /// Whether this is a timeout after a shorter limit than `wait_limit`. No other failure is worth another wait.
     pub(super) fn timed_out_before(&self, wait_limit: Duration) -> bool {
-        self.reached_limit.is_some_and(|earlier_limit| earlier_limit < wait_limit)
+        self.reached_wait_limit.is_some_and(|earlier_limit| earlier_limit < wait_limit)
     }
 
     /// The first line of the error. A cluster that refuses a login or a certificate is not called unreachable.
@@ -60,7 +60,7 @@ impl std::fmt::Display for ConnectionFailure {
         if matches!(self.error, Error::Unsupported { .. }) {
             f.write_str(" The provider needs Lockgate, or Apache Kafka 2.8 or later.")?;
         }
-        if let Some(limit) = self.reached_limit {
+        if let Some(limit) = self.reached_wait_limit {
             write!(
                 f,
                 " The apply waited {} for the cluster; timeouts.ready can shorten that.",
@@ -137,15 +137,16 @@ impl Session {
 
     /// The error for a change without a connection. Only the first such error has the cause, and later ones refer to
     /// it.
-    pub fn change_error(&self, what: &str, failure: &ConnectionFailure) -> Diagnostic {
+    pub fn change_error(&self, action: &str, failure: &ConnectionFailure) -> Diagnostic {
         let summary = failure.summary();
         match self.connection_error_once(failure) {
             Some(full_error) => {
-                Diagnostic::error(format!("Could not {what}: {}", summary.to_lowercase()), full_error.detail)
+                Diagnostic::error(format!("Could not {action}: {}", summary.to_lowercase()), full_error.detail)
             }
-            None => {
-                Diagnostic::error(format!("Could not {what}"), format!("{summary}; see the other error for the cause."))
-            }
+            None => Diagnostic::error(
+                format!("Could not {action}"),
+                format!("{summary}; see the other error for the cause."),
+            ),
         }
     }
 }

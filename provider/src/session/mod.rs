@@ -76,13 +76,13 @@ pub struct ConnectionTimeouts {
     pub connect: Duration,
     /// How long an apply waits for the cluster to be ready.
     pub ready: Duration,
-    /// How long an apply waits if it only deletes. Such an apply creates no cluster, so this covers only a broker's restart.
-    pub deletion: Duration,
+    /// An apply that only deletes creates no cluster, so this covers only a broker's restart.
+    pub ready_for_deletions: Duration,
 }
 
 impl Default for ConnectionTimeouts {
     fn default() -> Self {
-        Self { connect: Duration::from_secs(30), ready: READY_TIMEOUT, deletion: Duration::from_secs(15) }
+        Self { connect: Duration::from_secs(30), ready: READY_TIMEOUT, ready_for_deletions: Duration::from_secs(15) }
     }
 }
 
@@ -118,8 +118,8 @@ pub struct Session {
     ownership: Ownership,
     pub(crate) record_guard: Arc<RecordGuard>,
     pub(crate) refusals: Arc<Refusals>,
-    /// The Kafka Connect client. `None` until the provider is configured.
-    connect: Arc<SyncMutex<Option<ConnectSetup>>>,
+    /// `None` until the provider is configured.
+    kafka_connect: Arc<SyncMutex<Option<ConnectSetup>>>,
 }
 
 #[derive(Default)]
@@ -176,12 +176,12 @@ impl Session {
     }
 
     pub(crate) fn configure_connect(&self, setup: ConnectSetup) {
-        *self.connect.lock().expect("the lock is not poisoned") = Some(setup);
+        *self.kafka_connect.lock().expect("the lock is not poisoned") = Some(setup);
     }
 
     /// The client for Kafka Connect, or `Ok(None)` before the provider is configured. This opens no connection.
     pub(crate) fn connect_client(&self) -> ConnectSetup {
-        self.connect.lock().expect("the lock is not poisoned").clone().unwrap_or(Ok(None))
+        self.kafka_connect.lock().expect("the lock is not poisoned").clone().unwrap_or(Ok(None))
     }
 
     /// The setting `timeouts.ready`: how long an apply waits for a service that the same apply creates.

@@ -225,10 +225,13 @@ async fn an_apply_without_a_cluster_fails_with_the_cause_after_the_limit() {
 async fn an_apply_that_only_deletes_has_a_shorter_limit() {
     let session = Session::default();
     let connector = FlakyConnector { failures: ALWAYS, error: unreachable(), attempts: Arc::default() };
-    let deletion = Duration::from_millis(300);
+    let ready_for_deletions = Duration::from_millis(300);
     let ready = Duration::from_millis(1500);
     session
-        .configure(Box::new(connector), ConnectionTimeouts { deletion, ready, ..ConnectionTimeouts::default() })
+        .configure(
+            Box::new(connector),
+            ConnectionTimeouts { ready_for_deletions, ready, ..ConnectionTimeouts::default() },
+        )
         .await;
     let failure = session.apply_connection(ChangeKind::Delete).await.err().expect("there is no cluster");
     let message = failure.to_string();

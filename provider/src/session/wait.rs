@@ -117,7 +117,7 @@ impl ConfiguredCluster {
         if self.creates_or_updates.load(Ordering::SeqCst) {
             self.timeouts.ready
         } else {
-            self.timeouts.ready.min(self.timeouts.deletion)
+            self.timeouts.ready.min(self.timeouts.ready_for_deletions)
         }
     }
 
@@ -145,7 +145,7 @@ impl ConfiguredCluster {
         // An apply that only deletes cannot be creating the cluster, so it gets no advice about new brokers.
         let cluster_existed = !self.creates_or_updates.load(Ordering::SeqCst);
         let advice = if cluster_existed { TimeoutAdvice::default() } else { self.timeout_advice().await };
-        ConnectionFailure { error, reached_limit: Some(limit), cluster_existed, advice }
+        ConnectionFailure { error, reached_wait_limit: Some(limit), cluster_existed, advice }
     }
 
     /// The advice for a cluster that has not come up, with the newest report of a failed start if there is a recent one.

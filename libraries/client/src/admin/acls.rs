@@ -90,8 +90,7 @@ protocol_enum! {
     AclPermission, "a permission" { Deny = 2, Allow = 3 }
 }
 
-/// The code that matches any value in a filter.
-const ANY: i8 = 1;
+const MATCH_ANY_CODE: i8 = 1;
 
 /// One ACL: one operation of one principal from one host on one resource pattern.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -167,13 +166,13 @@ impl AclFilter {
         // The tagged field asks a Lockgate broker to include the ACLs of the resource type `Subject`, which Kafka lacks.
         DescribeAclsRequest::default()
             .with_unknown_tagged_field(SUBJECT_ACLS_TAG, bytes::Bytes::new())
-            .with_resource_type_filter(self.resource_type.map_or(ANY, AclResourceType::code))
+            .with_resource_type_filter(self.resource_type.map_or(MATCH_ANY_CODE, AclResourceType::code))
             .with_resource_name_filter(self.resource_name.as_deref().map(str_bytes))
-            .with_pattern_type_filter(self.pattern_type.map_or(ANY, AclPatternType::code))
+            .with_pattern_type_filter(self.pattern_type.map_or(MATCH_ANY_CODE, AclPatternType::code))
             .with_principal_filter(self.principal.as_deref().map(str_bytes))
             .with_host_filter(self.host.as_deref().map(str_bytes))
-            .with_operation(self.operation.map_or(ANY, AclOperation::code))
-            .with_permission_type(self.permission.map_or(ANY, AclPermission::code))
+            .with_operation(self.operation.map_or(MATCH_ANY_CODE, AclOperation::code))
+            .with_permission_type(self.permission.map_or(MATCH_ANY_CODE, AclPermission::code))
     }
 
     fn to_deletion(&self) -> DeleteAclsFilter {
@@ -224,9 +223,9 @@ impl Acl {
     }
 }
 
-const DESCRIBE: Api = Api::read("DescribeAcls", 1, 3);
-const CREATE: Api = Api::write("CreateAcls", 1, 3);
-const DELETE: Api = Api::write("DeleteAcls", 1, 3);
+const DESCRIBE: Api = Api::repeatable("DescribeAcls", 1..=3);
+const CREATE: Api = Api::not_repeatable("CreateAcls", 1..=3);
+const DELETE: Api = Api::not_repeatable("DeleteAcls", 1..=3);
 /// Lockgate refuses a request with more filters.
 const MAX_DELETION_FILTERS: usize = 1_000;
 
@@ -368,6 +367,6 @@ mod tests {
         assert_eq!(codes(&exact), [2, 3, 3, 3]);
         let names = [exact.resource_name_filter, exact.principal_filter, exact.host_filter];
         assert!(names.iter().all(Option::is_some));
-        assert_eq!(codes(&AclFilter::default().to_deletion()), [ANY; 4]);
+        assert_eq!(codes(&AclFilter::default().to_deletion()), [MATCH_ANY_CODE; 4]);
     }
 }

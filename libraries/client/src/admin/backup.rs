@@ -5,8 +5,8 @@ use lockgate_extensions::{BackupRequest, RestorePointStatus};
 use super::client::{Admin, Api};
 use crate::error::Result;
 
-const LIST: Api = Api::read("for restore points", 0, 1);
-const CHANGE: Api = Api::write("for restore points", 0, 1);
+const LIST: Api = Api::repeatable("for restore points", 0..=1);
+const CHANGE: Api = Api::not_repeatable("for restore points", 0..=1);
 
 impl Admin {
     /// Lists, creates or deletes restore points. Listing needs Describe on the cluster, creating needs Alter, and

@@ -9,11 +9,10 @@
 //!
 //! Each has a `_raw` variant, which does the I/O and leaves the response undecoded. Concurrent calls do not wait for
 //! each other: their requests are in flight together.
-//!
-//! A profile may have several credentials to try. A `credential` in this file is the index of one of them.
 
 use std::collections::HashMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -27,30 +26,31 @@ use super::routing::Routes;
 use super::spare_connections::SpareConnections;
 use crate::connection::{AnyRequest, BrokerConnection, ConnectionError, Login, decode};
 use crate::error::{Error, ErrorContext, Result, UnreachableCause, UnreachableServer};
-use crate::profile::{FIRST_ATTEMPT, Profile};
+use crate::profile::{FIRST_LOGIN_INDEX, Profile};
 use crate::records::SocksServer;
 use crate::settings::Settings;
 
 /// Describes how this client uses one API of the Kafka protocol.
 #[derive(Clone, Copy)]
 pub(super) struct Api {
-    /// The words that follow "the request" in an error message.
-    pub(super) name: &'static str,
+    pub(super) name_in_errors: &'static str,
     /// Versions that this client speaks.
     pub(super) versions: VersionRange,
-    /// Whether the request is sent once more when the connection breaks.
     pub(super) is_repeatable: bool,
 }
 
 impl Api {
-    /// An API whose requests may be sent twice.
-    pub(super) const fn read(name: &'static str, min_version: i16, max_version: i16) -> Self {
-        Self { name, versions: VersionRange { min: min_version, max: max_version }, is_repeatable: true }
+    pub(super) const fn repeatable(name: &'static str, versions: RangeInclusive<i16>) -> Self {
+        Self {
+            name_in_errors: name,
+            versions: VersionRange { min: *versions.start(), max: *versions.end() },
+            is_repeatable: true,
+        }
     }
 
-    /// An API whose requests are never sent twice: after a broken connection it is not known whether the change was made.
-    pub(super) const fn write(name: &'static str, min_version: i16, max_version: i16) -> Self {
-        Self { is_repeatable: false, ..Self::read(name, min_version, max_version) }
+    /// After a broken connection it is not known whether the change was made.
+    pub(super) const fn not_repeatable(name: &'static str, versions: RangeInclusive<i16>) -> Self {
+        Self { is_repeatable: false, ..Self::repeatable(name, versions) }
     }
 
     /// Whether a request may be sent again after this error.
@@ -67,7 +67,7 @@ impl Api {
     pub(super) fn version_for(self, api_key: i16, connection: &BrokerConnection) -> Result<i16> {
         connection.negotiate_version(api_key, self.versions).ok_or_else(|| {
             let server = connection.server().to_owned();
-            Error::Unsupported { what: self.name.to_owned(), server }
+            Error::Unsupported { what: self.name_in_errors.to_owned(), server }
         })
     }
 }
@@ -151,8 +151,8 @@ type ConnectionSlot = Mutex<Option<Arc<BrokerConnection>>>;
 #[derive(Default)]
 struct Connections {
     bootstrap: ConnectionSlot,
-    /// Index of the credential that worked, tried first when a connection is opened again.
-    credential: AtomicUsize,
+    /// Tried first when a connection is opened again.
+    accepted_login_index: AtomicUsize,
     /// Direct connections to particular brokers, by `host:port`.
     brokers: Mutex<HashMap<String, Arc<ConnectionSlot>>>,
 }
@@ -214,7 +214,7 @@ impl Admin {
     /// Index of the profile's credential that the broker accepted, for [`Profile::security`].
     pub async fn accepted_credential(&self) -> Result<usize> {
         self.ensure_connected().await?;
-        Ok(self.shared.connections.credential.load(Ordering::Relaxed))
+        Ok(self.shared.connections.accepted_login_index.load(Ordering::Relaxed))
     }
 
     /// Sends a request to a bootstrap server.
@@ -255,7 +255,7 @@ impl Admin {
     /// connection of a client that sends a request without logging in.
     fn with_sasl_hint(&self, error: Error) -> Error {
         // If a profile has any login, it has one for its first credential.
-        let has_login = self.profile().login(0).is_some();
+        let has_login = self.profile().login(FIRST_LOGIN_INDEX).is_some();
         match error {
             Error::Connection { what, server, reason } if !has_login => {
                 let reason = format!("{reason}; the port may expect SASL, and no user is set");
@@ -314,7 +314,7 @@ impl Admin {
 
     pub(super) fn error_context<'a>(&self, connection: &'a BrokerConnection, api: Api) -> ErrorContext<'a> {
         let timeout = self.profile().request_timeout;
-        ErrorContext { server: connection.server(), operation: api.name, user: None, timeout }
+        ErrorContext { server: connection.server(), operation: api.name_in_errors, user_and_mechanism: None, timeout }
     }
 
     /// The timeout to put into a request. It is 90% of the client's own, so that the broker's response arrives in time.
@@ -349,18 +349,23 @@ impl Admin {
     /// Connects to one of the servers. After a refused login or certificate it reads the password or the CA under the cluster URL
     /// again, and retries if that has changed.
     pub(super) async fn log_in(&self, servers: &[String]) -> Result<Arc<BrokerConnection>> {
-        let preferred = &self.shared.connections.credential;
+        let preferred_index = &self.shared.connections.accepted_login_index;
         loop {
             let version = self.shared.first_profile.newest();
-            let refusal =
-                match connect_any_credential(&version.profile, servers, preferred.load(Ordering::Relaxed)).await {
-                    Ok((connection, credential)) => {
-                        preferred.store(credential, Ordering::Relaxed);
-                        return Ok(Arc::new(connection));
-                    }
-                    Err(error @ (Error::Authentication { .. } | Error::Tls { .. })) => error,
-                    Err(error) => return Err(error),
-                };
+            let refusal = match connect_any_credential(
+                &version.profile,
+                servers,
+                preferred_index.load(Ordering::Relaxed),
+            )
+            .await
+            {
+                Ok((connection, login_index)) => {
+                    preferred_index.store(login_index, Ordering::Relaxed);
+                    return Ok(Arc::new(connection));
+                }
+                Err(error @ (Error::Authentication { .. } | Error::Tls { .. })) => error,
+                Err(error) => return Err(error),
+            };
 
             // The future is boxed, because that of every request would otherwise have space for the bucket's client.
             let rotation: BoxFuture<'_, Result<Option<Profile>>> = match refusal {
@@ -369,7 +374,7 @@ impl Admin {
             };
             let Some(profile) = rotation.await? else { return Err(refusal) };
             version.next.get_or_init(|| Box::new(ProfileVersion::new(profile)));
-            preferred.store(FIRST_ATTEMPT, Ordering::Relaxed);
+            preferred_index.store(FIRST_LOGIN_INDEX, Ordering::Relaxed);
         }
     }
 
@@ -382,20 +387,20 @@ impl Admin {
     }
 }
 
-/// Tries each credential at each server, beginning with `preferred`. Returns the connection and the accepted
+/// Tries each credential at each server, beginning with `preferred_index`. Returns the connection and the accepted
 /// credential, or the first refusal if all are refused.
 async fn connect_any_credential(
     profile: &Profile,
     servers: &[String],
-    preferred: usize,
+    preferred_index: usize,
 ) -> Result<(BrokerConnection, usize)> {
     // A profile without SASL counts as having one credential.
-    let credential_count = profile.attempts();
+    let login_count = profile.login_count();
     let mut first_refusal = None;
-    for step in 0..credential_count {
-        let credential = (preferred + step) % credential_count;
-        match connect_any_server(profile, servers, credential).await {
-            Ok(connection) => return Ok((connection, credential)),
+    for step in 0..login_count {
+        let login_index = (preferred_index + step) % login_count;
+        match connect_any_server(profile, servers, login_index).await {
+            Ok(connection) => return Ok((connection, login_index)),
             Err(error @ Error::Authentication { .. }) => {
                 first_refusal.get_or_insert(error);
             }
@@ -409,8 +414,8 @@ async fn connect_any_credential(
 ///
 /// If all servers fail, the error is the first [refusal](ConnectFailure::Refusal). Without one, the error lists why
 /// each server was unreachable.
-async fn connect_any_server(profile: &Profile, servers: &[String], credential: usize) -> Result<BrokerConnection> {
-    let settings = profile.connection_settings(credential);
+async fn connect_any_server(profile: &Profile, servers: &[String], login_index: usize) -> Result<BrokerConnection> {
+    let settings = profile.connection_settings(login_index);
     let uses_kerberos = matches!(settings.login, Some(Login::Kerberos(_)));
 
     let mut unreachable_servers = Vec::new();
@@ -425,7 +430,7 @@ async fn connect_any_server(profile: &Profile, servers: &[String], credential: u
         let context = ErrorContext {
             server,
             operation: "the connection",
-            user: profile.user(credential),
+            user_and_mechanism: profile.user_and_mechanism(login_index),
             timeout: profile.connect_timeout,
         };
         match ConnectFailure::of(context.connection_error(error), server, profile, uses_kerberos) {

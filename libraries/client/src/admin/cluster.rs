@@ -34,7 +34,7 @@ pub struct Broker {
 /// The feature that identifies Lockgate: every Lockgate cluster reports it, and no other cluster does.
 const LOCKGATE_FEATURE: &str = "lockgate.version";
 
-pub(super) const DESCRIBE: Api = Api::read("DescribeCluster", 0, 2);
+pub(super) const DESCRIBE: Api = Api::repeatable("DescribeCluster", 0..=2);
 
 impl Admin {
     pub async fn describe_cluster(&self) -> Result<Cluster> {

@@ -13,13 +13,11 @@ use super::client::{Admin, AlterMode, Api};
 use super::names::str_bytes;
 use crate::error::{Result, check_code};
 
-/// The protocol's codes of resource types.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-const GROUP: i8 = 32;
-/// The protocol's codes of the operations on a config.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
+const GROUP_RESOURCE: i8 = 32;
+const SET_OPERATION: i8 = 0;
+const DELETE_OPERATION: i8 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfigResource {
@@ -31,22 +29,22 @@ pub enum ConfigResource {
 }
 
 impl ConfigResource {
-    /// The type code and the name that identify this resource in the protocol. An empty broker name means all brokers.
-    fn parts(&self) -> (i8, String) {
+    /// An empty broker name means all brokers.
+    fn type_code_and_name(&self) -> (i8, String) {
         match self {
-            Self::Topic(name) => (TOPIC, name.clone()),
-            Self::Broker(id) => (BROKER, id.map(|id| id.to_string()).unwrap_or_default()),
-            Self::Group(name) => (GROUP, name.clone()),
+            Self::Topic(name) => (TOPIC_RESOURCE, name.clone()),
+            Self::Broker(id) => (BROKER_RESOURCE, id.map(|id| id.to_string()).unwrap_or_default()),
+            Self::Group(name) => (GROUP_RESOURCE, name.clone()),
         }
     }
 
-    /// The inverse of [`Self::parts`]. `None` for an unknown type, or for a broker name that is not an id.
-    fn from_parts(type_code: i8, name: &str) -> Option<Self> {
+    /// The inverse of [`Self::type_code_and_name`]. `None` for an unknown type, or for a broker name that is not an id.
+    fn from_type_code_and_name(type_code: i8, name: &str) -> Option<Self> {
         match type_code {
-            TOPIC => Some(Self::Topic(name.to_owned())),
-            BROKER if name.is_empty() => Some(Self::Broker(None)),
-            BROKER => name.parse().ok().map(|id| Self::Broker(Some(id))),
-            GROUP => Some(Self::Group(name.to_owned())),
+            TOPIC_RESOURCE => Some(Self::Topic(name.to_owned())),
+            BROKER_RESOURCE if name.is_empty() => Some(Self::Broker(None)),
+            BROKER_RESOURCE => name.parse().ok().map(|id| Self::Broker(Some(id))),
+            GROUP_RESOURCE => Some(Self::Group(name.to_owned())),
             _ => None,
         }
     }
@@ -64,13 +62,13 @@ impl fmt::Display for ConfigResource {
 }
 
 // Kafka's codes of the value types, as DescribeConfigs reports them.
-const UNKNOWN: i8 = 0;
-const BOOLEAN: i8 = 1;
-const INT: i8 = 3;
-const SHORT: i8 = 4;
-const LONG: i8 = 5;
-const DOUBLE: i8 = 6;
-const LIST: i8 = 7;
+const UNKNOWN_TYPE: i8 = 0;
+const BOOLEAN_TYPE: i8 = 1;
+const INT_TYPE: i8 = 3;
+const SHORT_TYPE: i8 = 4;
+const LONG_TYPE: i8 = 5;
+const DOUBLE_TYPE: i8 = 6;
+const LIST_TYPE: i8 = 7;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ConfigEntry {
@@ -99,10 +97,12 @@ impl ConfigEntry {
         }
 
         match self.type_code {
-            BOOLEAN => text.eq_ignore_ascii_case(value),
-            INT | SHORT | LONG => parse_integer(text).is_some_and(|number| Some(number) == parse_integer(value)),
-            DOUBLE => parse_double(text).is_some_and(|number| Some(number) == parse_double(value)),
-            UNKNOWN | LIST => parse_list(text) == parse_list(value),
+            BOOLEAN_TYPE => text.eq_ignore_ascii_case(value),
+            INT_TYPE | SHORT_TYPE | LONG_TYPE => {
+                parse_integer(text).is_some_and(|number| Some(number) == parse_integer(value))
+            }
+            DOUBLE_TYPE => parse_double(text).is_some_and(|number| Some(number) == parse_double(value)),
+            UNKNOWN_TYPE | LIST_TYPE => parse_list(text) == parse_list(value),
             _ => false,
         }
     }
@@ -217,9 +217,9 @@ enum Synonyms {
 }
 
 /// Version 0 does not tell where a value comes from.
-const DESCRIBE: Api = Api::read("DescribeConfigs", 1, 4);
-const ALTER: Api = Api::write("IncrementalAlterConfigs", 0, 1);
-const LIST_RESOURCES: Api = Api::read("ListConfigResources", 1, 1);
+const DESCRIBE: Api = Api::repeatable("DescribeConfigs", 1..=4);
+const ALTER: Api = Api::not_repeatable("IncrementalAlterConfigs", 0..=1);
+const LIST_RESOURCES: Api = Api::repeatable("ListConfigResources", 1..=1);
 /// A request without a list of keys asks for all configs.
 const ALL_KEYS: Option<&[&str]> = None;
 /// Resources per DescribeConfigs request. The response has about 3 KiB per topic.
@@ -228,7 +228,7 @@ pub(crate) const DESCRIBE_BATCH_SIZE: usize = 200;
 impl Admin {
     /// The sorted names of the groups that may have configs of their own.
     pub async fn list_configured_groups(&self) -> Result<Vec<String>> {
-        let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);
+        let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP_RESOURCE]);
         let response = self.call(LIST_RESOURCES, &request).await?;
         check_code(response.error_code, None)?;
 
@@ -284,7 +284,7 @@ impl Admin {
 
         let keys = keys.map(|keys| Vec::from_iter(keys.iter().map(|key| str_bytes(key))));
         let resources = resources.iter().map(|resource| {
-            let (resource_type, name) = resource.parts();
+            let (resource_type, name) = resource.type_code_and_name();
             DescribeConfigsResource::default()
                 .with_resource_type(resource_type)
                 .with_resource_name(name.into())
@@ -297,7 +297,8 @@ impl Admin {
 
         let mut descriptions = Vec::new();
         for result in response.results {
-            let Some(resource) = ConfigResource::from_parts(result.resource_type, &result.resource_name) else {
+            let Some(resource) = ConfigResource::from_type_code_and_name(result.resource_type, &result.resource_name)
+            else {
                 // This client cannot have asked about such a resource.
                 continue;
             };
@@ -314,7 +315,7 @@ impl Admin {
         mode: AlterMode,
     ) -> Result<Vec<(ConfigResource, Result<()>)>> {
         let resources = alterations.iter().map(|alteration| {
-            let (resource_type, name) = alteration.resource.parts();
+            let (resource_type, name) = alteration.resource.type_code_and_name();
             let configs = alteration.changes.iter().map(|(name, change)| encode_change(name, change)).collect();
             AlterConfigsResource::default()
                 .with_resource_type(resource_type)
@@ -329,7 +330,8 @@ impl Admin {
 
         let mut outcomes = Vec::new();
         for result in response.responses {
-            let Some(resource) = ConfigResource::from_parts(result.resource_type, &result.resource_name) else {
+            let Some(resource) = ConfigResource::from_type_code_and_name(result.resource_type, &result.resource_name)
+            else {
                 // This client cannot have asked about such a resource.
                 continue;
             };
@@ -341,8 +343,8 @@ impl Admin {
 
 fn encode_change(name: &str, change: &ConfigChange) -> AlterableConfig {
     let (operation, value) = match change {
-        ConfigChange::Set(value) => (SET, Some(str_bytes(value))),
-        ConfigChange::Delete => (DELETE, None),
+        ConfigChange::Set(value) => (SET_OPERATION, Some(str_bytes(value))),
+        ConfigChange::Delete => (DELETE_OPERATION, None),
     };
     AlterableConfig::default().with_name(str_bytes(name)).with_config_operation(operation).with_value(value)
 }
@@ -393,14 +395,14 @@ mod tests {
     fn has_value_compares_by_type() {
         const STRING: i8 = 2;
         for (type_code, value, same, other) in [
-            (BOOLEAN, "true", "TRUE", "false"),
-            (INT, "1048588", " +1048588 ", "1048589"),
-            (LONG, "86400000", "+86400000", "864000000"),
-            (DOUBLE, "0.5", "0.50", "0.51"),
-            (DOUBLE, "0.5", "5e-1", "true"),
-            (DOUBLE, "0.5", ".5f", "f"),
-            (LIST, "compact,delete", "compact, delete,", "delete,compact"),
-            (UNKNOWN, "a,b", " a, b", "A,b"),
+            (BOOLEAN_TYPE, "true", "TRUE", "false"),
+            (INT_TYPE, "1048588", " +1048588 ", "1048589"),
+            (LONG_TYPE, "86400000", "+86400000", "864000000"),
+            (DOUBLE_TYPE, "0.5", "0.50", "0.51"),
+            (DOUBLE_TYPE, "0.5", "5e-1", "true"),
+            (DOUBLE_TYPE, "0.5", ".5f", "f"),
+            (LIST_TYPE, "compact,delete", "compact, delete,", "delete,compact"),
+            (UNKNOWN_TYPE, "a,b", " a, b", "A,b"),
             (STRING, "producer", "producer ", "PRODUCER"),
         ] {
             let entry = entry(type_code, value);

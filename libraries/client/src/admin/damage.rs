@@ -6,7 +6,7 @@ use super::client::{Admin, Api};
 use crate::error::Result;
 
 /// The request is safe to repeat, because a repetition starts no second task.
-const DAMAGE: Api = Api::read("for a check or repair", 0, 1);
+const DAMAGE: Api = Api::repeatable("for a check or repair", 0..=1);
 
 impl Admin {
     /// Starts a check or a repair, or waits some seconds for its end. A check needs Alter on the cluster, and a repair

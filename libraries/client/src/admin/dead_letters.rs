@@ -8,7 +8,7 @@ use super::client::{Admin, Api};
 use super::configs::{Alteration, ConfigChange, ConfigResource};
 use crate::error::{Error, Result};
 
-const QUERY: Api = Api::read("about dead letters", 0, 1);
+const QUERY: Api = Api::repeatable("about dead letters", 0..=1);
 
 impl Admin {
     pub async fn waiting_dead_letters(&self, group: &str) -> Result<Vec<WaitingLetters>> {

@@ -5,9 +5,9 @@ use lockgate_extensions::{DeletedTopicStatus, DeletedTopicsRequest};
 use super::client::{Admin, Api};
 use crate::error::Result;
 
-const LIST: Api = Api::read("for deleted topics", 0, 1);
-const RESTORE: Api = Api::write("to restore a topic", 0, 1);
-const PURGE: Api = Api::write("to purge a topic", 0, 1);
+const LIST: Api = Api::repeatable("for deleted topics", 0..=1);
+const RESTORE: Api = Api::not_repeatable("to restore a topic", 0..=1);
+const PURGE: Api = Api::not_repeatable("to purge a topic", 0..=1);
 
 impl Admin {
     /// The deleted topics, sorted by name and then by the time of the deletion.

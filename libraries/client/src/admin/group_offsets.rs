@@ -14,7 +14,7 @@ use super::offsets::{OffsetSpec, StartsAndEnds, TopicPartition};
 use super::routing::{KeyResults, result_of_only};
 use crate::error::{Error, Result, check_code};
 
-const DELETE: Api = Api::write("OffsetDelete", 0, 0);
+const DELETE: Api = Api::not_repeatable("OffsetDelete", 0..=0);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetTarget {

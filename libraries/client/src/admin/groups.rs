@@ -72,10 +72,10 @@ pub struct TopicPartitions {
     pub partitions: Vec<i32>,
 }
 
-const LIST: Api = Api::read("ListGroups", 1, 5);
-const DESCRIBE: Api = Api::read("DescribeGroups", 1, 6);
-const DESCRIBE_CONSUMER: Api = Api::read("ConsumerGroupDescribe", 0, 1);
-const DELETE: Api = Api::write("DeleteGroups", 0, 2);
+const LIST: Api = Api::repeatable("ListGroups", 1..=5);
+const DESCRIBE: Api = Api::repeatable("DescribeGroups", 1..=6);
+const DESCRIBE_CONSUMER: Api = Api::repeatable("ConsumerGroupDescribe", 0..=1);
+const DELETE: Api = Api::not_repeatable("DeleteGroups", 0..=2);
 
 impl Admin {
     /// The groups that the user may describe, sorted by name.

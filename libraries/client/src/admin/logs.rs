@@ -5,7 +5,7 @@ use lockgate_extensions::{LogPage, LogQuery};
 use super::client::{Admin, Api};
 use crate::error::Result;
 
-const LOGS: Api = Api::read("for logs", 0, 1);
+const LOGS: Api = Api::repeatable("for logs", 0..=1);
 
 impl Admin {
     /// One page of the entries of all brokers. Needs Alter on the cluster.

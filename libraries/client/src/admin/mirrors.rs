@@ -7,9 +7,9 @@ use lockgate_extensions::{
 use super::client::{Admin, Api};
 use crate::error::{Error, Result};
 
-const REPEATABLE: Api = Api::read("for mirrors", 0, 1);
+const REPEATABLE: Api = Api::repeatable("for mirrors", 0..=1);
 /// A second creation or deletion would fail because of the first one.
-const NOT_REPEATABLE: Api = Api::write("for mirrors", 0, 1);
+const NOT_REPEATABLE: Api = Api::not_repeatable("for mirrors", 0..=1);
 
 impl Admin {
     /// Sends any request about mirrors. Reading needs Describe on the cluster, and a change needs Alter.
@@ -37,7 +37,11 @@ impl Admin {
             Some(status) => Ok(status),
             None => {
                 let server = self.connection().await?.server().to_owned();
-                Err(Error::Answer { what: REPEATABLE.name.to_owned(), server, reason: "it has no mirror".to_owned() })
+                Err(Error::Answer {
+                    what: REPEATABLE.name_in_errors.to_owned(),
+                    server,
+                    reason: "it has no mirror".to_owned(),
+                })
             }
         }
     }
@@ -55,8 +59,8 @@ impl Admin {
 }
 
 impl crate::Profile {
-    /// This profile as the source of a mirror, which logs in with the profile's credential at `credential_index`.
-    pub fn as_mirror_source(&self, credential_index: usize) -> (MirrorSource, MirrorSecrets) {
+    /// This profile as the source of a mirror, which logs in with the profile's credential at `login_index`.
+    pub fn as_mirror_source(&self, login_index: usize) -> (MirrorSource, MirrorSecrets) {
         let certificate_and_key = self.tls().and_then(|tls| tls.client.clone());
         let (client_certificate, client_key) = certificate_and_key.unzip();
         let tls = if self.tls().is_some() {
@@ -64,7 +68,7 @@ impl crate::Profile {
         } else {
             None
         };
-        let credential = self.credential(credential_index);
+        let credential = self.credential(login_index);
 
         let source = MirrorSource {
             credential: None,

@@ -7,8 +7,8 @@ use lockgate_extensions::{
 use super::client::{Admin, Api};
 use crate::error::Result;
 
-const LIST: Api = Api::read("for namespaces", 0, 1);
-const CHANGE: Api = Api::write("for namespaces", 0, 1);
+const LIST: Api = Api::repeatable("for namespaces", 0..=1);
+const CHANGE: Api = Api::not_repeatable("for namespaces", 0..=1);
 
 impl Admin {
     /// Lists or changes namespaces. A change needs Alter on the cluster. A client without Describe on the cluster sees only
@@ -19,15 +19,15 @@ impl Admin {
     }
 
     pub async fn usage(&self) -> Result<Usage> {
-        self.command(Api::read("for usage", 0, 1), &UsageQuery {}).await
+        self.command(Api::repeatable("for usage", 0..=1), &UsageQuery {}).await
     }
 
     /// Deletes unused groups and transactional ids. One request deletes a limited number.
     pub async fn free(&self, request: &FreeRequest) -> Result<Freed> {
-        self.command(Api::write("for unused groups and transactional ids", 0, 1), request).await
+        self.command(Api::not_repeatable("for unused groups and transactional ids", 0..=1), request).await
     }
 
     pub async fn identity(&self) -> Result<Identity> {
-        self.command(Api::read("for the client's identity", 0, 1), &IdentityQuery {}).await
+        self.command(Api::repeatable("for the client's identity", 0..=1), &IdentityQuery {}).await
     }
 }

@@ -75,13 +75,12 @@ pub struct Lag {
     pub lag: Option<i64>,
 }
 
-const LIST: Api = Api::read("ListOffsets", 1, 10);
+const LIST: Api = Api::repeatable("ListOffsets", 1..=10);
 /// These versions can ask for all offsets of one group, and identify topics by name.
-const FETCH_ONE: Api = Api::read("OffsetFetch", 6, 7);
-/// These can do so for many groups.
-const FETCH_MANY: Api = Api::read("OffsetFetch", 8, 9);
+const FETCH_ONE_GROUP: Api = Api::repeatable("OffsetFetch", 6..=7);
+const FETCH_MANY_GROUPS: Api = Api::repeatable("OffsetFetch", 8..=9);
 /// After version 9, the request identifies topics by id instead of by name.
-const COMMIT: Api = Api::write("OffsetCommit", 2, 9);
+const COMMIT: Api = Api::not_repeatable("OffsetCommit", 2..=9);
 
 /// The most lookups by time in a request. Each may read from the bucket, and all have to end within the request timeout.
 const MAX_TIME_LOOKUPS: usize = 500;
@@ -203,10 +202,15 @@ impl Admin {
     }
 
     pub(super) async fn committed_offsets_of(&self, groups: &[String]) -> Result<KeyResults<String, CommittedOffsets>> {
-        let call = if self.supports(OffsetFetchRequest::KEY, FETCH_MANY).await? {
-            KeyedCall { api: FETCH_MANY, max_keys: MAX_COORDINATOR_KEYS, request_for: &fetch_many, decode: decode_many }
+        let call = if self.supports(OffsetFetchRequest::KEY, FETCH_MANY_GROUPS).await? {
+            KeyedCall {
+                api: FETCH_MANY_GROUPS,
+                max_keys: MAX_COORDINATOR_KEYS,
+                request_for: &fetch_many,
+                decode: decode_many,
+            }
         } else {
-            KeyedCall { api: FETCH_ONE, max_keys: 1, request_for: &fetch_one, decode: decode_one }
+            KeyedCall { api: FETCH_ONE_GROUP, max_keys: 1, request_for: &fetch_one, decode: decode_one }
         };
         self.call_coordinators(CoordinatorKind::Group, &call, groups).await
     }

@@ -16,11 +16,10 @@ use super::routing::{KeyedCall, MAX_PARTITION_KEYS};
 use crate::ErrorCode;
 use crate::error::{Result, check_code, error_code};
 
-/// It may be retried like a read, because deleting up to an offset twice is the same as deleting once.
-const DELETE: Api = Api::read("DeleteRecords", 0, 2);
-const DESCRIBE_LOG_DIRS: Api = Api::read("DescribeLogDirs", 1, 4);
-/// The reasons for which a broker answers DeleteRecords with a policy violation.
-const PROTECTED: &str = "the topic is compacted, mirrored, internal, or that of the schema registry";
+/// Deleting up to an offset twice is the same as deleting once.
+const DELETE: Api = Api::repeatable("DeleteRecords", 0..=2);
+const DESCRIBE_LOG_DIRS: Api = Api::repeatable("DescribeLogDirs", 1..=4);
+const CAUSES_OF_POLICY_VIOLATION: &str = "the topic is compacted, mirrored, internal, or that of the schema registry";
 
 impl Admin {
     /// Deletes the records before an offset of each partition. Returns the new log start offsets.
@@ -97,7 +96,7 @@ fn decode_start_offsets(
             let partition = TopicPartition::new(&topic.name, entry.partition_index);
             // The response has no field for a message, so the client supplies the explanation.
             let is_protected = error_code(entry.error_code) == ErrorCode::PolicyViolation;
-            let message = if is_protected { Some(PROTECTED.into()) } else { None };
+            let message = if is_protected { Some(CAUSES_OF_POLICY_VIOLATION.into()) } else { None };
             let first_offset = check_code(entry.error_code, message).map(|()| entry.low_watermark);
             offsets.insert(partition, first_offset);
         }

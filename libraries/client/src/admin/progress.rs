@@ -12,7 +12,7 @@ use super::offsets::{CommittedOffsets, Lag, StartsAndEnds, TopicPartition};
 use super::share_groups::{ShareOffset, ShareOffsets};
 use crate::error::{Error, Result};
 
-const BACKLOGS: Api = Api::read("the lag in seconds", 0, 1);
+const BACKLOGS: Api = Api::repeatable("the lag in seconds", 0..=1);
 
 #[derive(Clone, Debug, Serialize)]
 pub struct PartitionProgress {
@@ -30,15 +30,14 @@ pub struct PartitionProgress {
     pub lost: Option<i64>,
 }
 
-/// A group whose progress is read.
-struct Reader {
+struct GroupToReport {
     name: String,
     kind: GroupKind,
     /// The partitions that are reported even without a committed offset.
     assigned: BTreeSet<TopicPartition>,
 }
 
-impl Reader {
+impl GroupToReport {
     fn of(group: &Group) -> Self {
         // A share group is reported only for the partitions in which it has a start offset.
         let assigned = match group.kind() {
@@ -82,13 +81,13 @@ impl PartitionProgress {
 impl Admin {
     /// The progress in each of the group's partitions, sorted. [`Self::add_backlogs`] fills in `lag_seconds` and `lost`.
     pub async fn group_progress(&self, group: &Group) -> Result<Vec<PartitionProgress>> {
-        self.read_progress(&[Reader::of(group)]).await?.remove(0)
+        self.read_progress(&[GroupToReport::of(group)]).await?.remove(0)
     }
 
     /// Like [`Self::group_progress`] for many groups, in their order. They share all requests.
     pub async fn progress_of_groups(&self, groups: &[Group]) -> Result<Vec<Result<Vec<PartitionProgress>>>> {
-        let readers = Vec::from_iter(groups.iter().map(Reader::of));
-        self.read_progress(&readers).await
+        let reported_groups = Vec::from_iter(groups.iter().map(GroupToReport::of));
+        self.read_progress(&reported_groups).await
     }
 
     /// How far the group is behind in every partition that it has committed. Records that are deleted do not count.
@@ -102,18 +101,18 @@ impl Admin {
     }
 
     async fn lag_of(&self, group: &str, kind: GroupKind) -> Result<Vec<Lag>> {
-        let reader = Reader { name: group.to_owned(), kind, assigned: BTreeSet::new() };
+        let reported_group = GroupToReport { name: group.to_owned(), kind, assigned: BTreeSet::new() };
         let mut lags = Vec::new();
         for PartitionProgress { partition, committed, end, lag, .. } in
-            self.read_progress(&[reader]).await?.remove(0)?
+            self.read_progress(&[reported_group]).await?.remove(0)?
         {
             lags.push(Lag { partition, committed: committed.unwrap_or(0), end, lag });
         }
         Ok(lags)
     }
 
-    async fn read_progress(&self, readers: &[Reader]) -> Result<Vec<Result<Vec<PartitionProgress>>>> {
-        let mut progress = self.read_positions(readers).await?;
+    async fn read_progress(&self, reported_groups: &[GroupToReport]) -> Result<Vec<Result<Vec<PartitionProgress>>>> {
+        let mut progress = self.read_positions(reported_groups).await?;
 
         let mut partitions = BTreeSet::new();
         for row in progress.iter().flatten().flatten() {
@@ -122,12 +121,12 @@ impl Admin {
         let logs = self.list_starts_and_ends(&Vec::from_iter(partitions)).await?;
 
         let mut large_lags = Vec::new();
-        for (reader, rows) in readers.iter().zip(&mut progress) {
+        for (reported_group, rows) in reported_groups.iter().zip(&mut progress) {
             let Ok(rows) = rows else { continue };
             // If the user cannot see a topic, the group's commits there are hidden too. Do not report them as missing.
             rows.retain(|row| row.committed.is_some() || !is_hidden(&logs.ends[&row.partition]));
             for row in rows {
-                row.add_log(reader.kind, &logs);
+                row.add_log(reported_group.kind, &logs);
                 if row.lag.is_some_and(|count| count >= SKIPPED_OFFSETS) {
                     large_lags.push(row);
                 }
@@ -137,14 +136,14 @@ impl Admin {
         Ok(progress)
     }
 
-    /// The sorted partitions of each reader, with only what the coordinators know.
-    async fn read_positions(&self, readers: &[Reader]) -> Result<Vec<Result<Vec<PartitionProgress>>>> {
+    /// The sorted partitions of each group, with only what the coordinators know.
+    async fn read_positions(&self, reported_groups: &[GroupToReport]) -> Result<Vec<Result<Vec<PartitionProgress>>>> {
         let mut consumer_groups = Vec::new();
         let mut share_groups = Vec::new();
-        for reader in readers {
-            match reader.kind {
-                GroupKind::Consumer => consumer_groups.push(reader.name.clone()),
-                GroupKind::Share => share_groups.push(reader.name.clone()),
+        for reported_group in reported_groups {
+            match reported_group.kind {
+                GroupKind::Consumer => consumer_groups.push(reported_group.name.clone()),
+                GroupKind::Share => share_groups.push(reported_group.name.clone()),
             }
         }
         let (commits, share_offsets) =
@@ -153,10 +152,12 @@ impl Admin {
         let share_offsets = share_offsets?;
 
         let mut positions = Vec::new();
-        for reader in readers {
-            positions.push(match reader.kind {
-                GroupKind::Consumer => commits[&reader.name].clone().and_then(|commits| consumer_rows(reader, commits)),
-                GroupKind::Share => share_offsets[&reader.name].clone().and_then(share_rows),
+        for reported_group in reported_groups {
+            positions.push(match reported_group.kind {
+                GroupKind::Consumer => {
+                    commits[&reported_group.name].clone().and_then(|commits| consumer_rows(reported_group, commits))
+                }
+                GroupKind::Share => share_offsets[&reported_group.name].clone().and_then(share_rows),
             });
         }
         Ok(positions)
@@ -227,8 +228,8 @@ impl Admin {
     }
 }
 
-fn consumer_rows(reader: &Reader, commits: CommittedOffsets) -> Result<Vec<PartitionProgress>> {
-    let mut offsets = BTreeMap::from_iter(reader.assigned.iter().map(|partition| (partition.clone(), None)));
+fn consumer_rows(reported_group: &GroupToReport, commits: CommittedOffsets) -> Result<Vec<PartitionProgress>> {
+    let mut offsets = BTreeMap::from_iter(reported_group.assigned.iter().map(|partition| (partition.clone(), None)));
     for (partition, commit) in commits {
         offsets.insert(partition, Some(commit?.offset));
     }

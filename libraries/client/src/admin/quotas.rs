@@ -102,12 +102,11 @@ pub struct QuotaAlteration {
     pub changes: BTreeMap<String, Option<f64>>,
 }
 
-const DESCRIBE: Api = Api::read("DescribeClientQuotas", 0, 1);
-const ALTER: Api = Api::write("AlterClientQuotas", 0, 1);
+const DESCRIBE: Api = Api::repeatable("DescribeClientQuotas", 0..=1);
+const ALTER: Api = Api::not_repeatable("AlterClientQuotas", 0..=1);
 
-/// The protocol's codes of match types.
-const EXACT: i8 = 0;
-const DEFAULT: i8 = 1;
+const MATCH_EXACT_NAME: i8 = 0;
+const MATCH_DEFAULT_NAME: i8 = 1;
 
 /// Whether a filter matches entities that have further parts (user, client id, IP address).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +123,7 @@ impl Admin {
         let components = filter.parts().map(|EntityPart { kind, name }| {
             ComponentData::default()
                 .with_entity_type(StrBytes::from_static_str(kind))
-                .with_match_type(if name.is_some() { EXACT } else { DEFAULT })
+                .with_match_type(if name.is_some() { MATCH_EXACT_NAME } else { MATCH_DEFAULT_NAME })
                 .with_match(name.map(str_bytes))
         });
         let request = DescribeClientQuotasRequest::default()

@@ -14,7 +14,7 @@ use crate::ErrorCode;
 use crate::error::{Result, check_code, error_code};
 
 /// After version 12, a Fetch request identifies topics by id instead of by name.
-const FETCH: Api = Api::read("Fetch", 4, 12);
+const FETCH: Api = Api::repeatable("Fetch", 4..=12);
 /// An offset at which no partition has a record, so that none is sent.
 const BEYOND_THE_END: i64 = i64::MAX;
 

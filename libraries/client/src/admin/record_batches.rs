@@ -20,11 +20,11 @@ use crate::connection::{BrokerConnection, ConnectionError, Expect, decode};
 use crate::error::{BrokerError, Error, Result, check_code};
 use crate::{ErrorCode, IsolationLevel};
 
-const INIT_PRODUCER_ID: Api = Api::read("InitProducerId", 0, 4);
+const INIT_PRODUCER_ID: Api = Api::repeatable("InitProducerId", 0..=4);
 /// The connection reads the throttle time from the end of a Produce response. After version 8, other fields follow it.
-const PRODUCE: Api = Api::write("Produce", 3, 8);
+const PRODUCE: Api = Api::not_repeatable("Produce", 3..=8);
 /// After version 12, a Fetch request identifies topics by id instead of by name.
-const FETCH: Api = Api::read("Fetch", 4, 12);
+const FETCH: Api = Api::repeatable("Fetch", 4..=12);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Leader(Arc<BrokerAddress>);

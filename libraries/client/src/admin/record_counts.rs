@@ -14,8 +14,7 @@ use crate::error::Result;
 pub(super) struct Retention<'a> {
     pub(super) topic: &'a Topic,
     pub(super) max_age_ms: Option<i64>,
-    /// The limit for each partition.
-    pub(super) max_bytes: Option<i64>,
+    pub(super) max_bytes_per_partition: Option<i64>,
 }
 
 /// The numbers count offsets, so they include transaction markers and compacted records.
@@ -30,9 +29,9 @@ pub(super) struct RecordCounts {
 struct Logs {
     bounds: StartsAndEnds,
     /// The first offset that is young enough, or a negative number if none is. Only for logs with records and a limit of age.
-    first_kept: KeyResults<TopicPartition, i64>,
-    /// The size in bytes. Only for logs with records and a limit of size.
-    sizes: KeyResults<TopicPartition, i64>,
+    first_kept_offsets: KeyResults<TopicPartition, i64>,
+    /// Only for logs with records and a limit of size.
+    sizes_in_bytes: KeyResults<TopicPartition, i64>,
 }
 
 impl Retention<'_> {
@@ -48,15 +47,18 @@ impl Retention<'_> {
             let end = logs.bounds.ends[&partition].clone()?;
             let records = end - start;
 
-            let expired_by_age = match logs.first_kept.get(&partition).cloned().transpose()? {
+            let expired_by_age = match logs.first_kept_offsets.get(&partition).cloned().transpose()? {
                 None => 0,
                 Some(..0) => records,
                 Some(first_kept) => first_kept.clamp(start, end) - start,
             };
-            let expired_by_size = match (logs.sizes.get(&partition).cloned().transpose()?, self.max_bytes) {
-                (Some(size_bytes), Some(max_bytes)) => excess_records(records, size_bytes, max_bytes),
-                _ => 0,
-            };
+            let expired_by_size =
+                match (logs.sizes_in_bytes.get(&partition).cloned().transpose()?, self.max_bytes_per_partition) {
+                    (Some(size_bytes), Some(max_bytes_per_partition)) => {
+                        excess_records(records, size_bytes, max_bytes_per_partition)
+                    }
+                    _ => 0,
+                };
 
             counts.total += records;
             // Both limits delete the oldest records first, so the larger number includes the smaller one.
@@ -67,8 +69,8 @@ impl Retention<'_> {
 }
 
 /// Estimates how many of a log's `records` exceed the limit, assuming that all have the same size.
-fn excess_records(records: i64, size_bytes: i64, max_bytes: i64) -> i64 {
-    let excess_bytes = (size_bytes - max_bytes).max(0);
+fn excess_records(records: i64, size_bytes: i64, max_bytes_per_partition: i64) -> i64 {
+    let excess_bytes = (size_bytes - max_bytes_per_partition).max(0);
     let excess_fraction = excess_bytes as f64 / size_bytes.max(1) as f64;
     (records as f64 * excess_fraction).ceil() as i64
 }
@@ -102,14 +104,14 @@ impl Admin {
                 if let Some(max_age_ms) = retention.max_age_ms {
                     oldest_kept_ms.insert(partition.clone(), now_ms.saturating_sub(max_age_ms).max(0));
                 }
-                if retention.max_bytes.is_some() {
+                if retention.max_bytes_per_partition.is_some() {
                     partitions_to_measure.push(partition);
                 }
             }
         }
 
-        let (first_kept, sizes) =
+        let (first_kept_offsets, sizes_in_bytes) =
             tokio::join!(self.find_times(&oldest_kept_ms), self.request_sizes(&partitions_to_measure));
-        Ok(Logs { bounds, first_kept: first_kept?, sizes: sizes? })
+        Ok(Logs { bounds, first_kept_offsets: first_kept_offsets?, sizes_in_bytes: sizes_in_bytes? })
     }
 }

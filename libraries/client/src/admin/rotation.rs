@@ -9,8 +9,8 @@ use super::client::{Admin, Api};
 use crate::error::Result;
 
 /// These requests are safe to repeat, because brokers skip a step that is done already.
-const ROTATE: Api = Api::read("replacing the cluster's secrets", 2, 2);
-const SIGN: Api = Api::read("having another PKI sign the cluster's authority", 2, 2);
+const ROTATE: Api = Api::repeatable("replacing the cluster's secrets", 2..=2);
+const SIGN: Api = Api::repeatable("having another PKI sign the cluster's authority", 2..=2);
 
 impl Admin {
     /// Does a step of replacing the certificate authority, unless it is done already.

@@ -30,8 +30,8 @@ pub(super) const MAX_COORDINATOR_KEYS: usize = 500;
 /// The most partitions in a request. Even if each is of another topic with the longest name, a broker can still relay it.
 pub(super) const MAX_PARTITION_KEYS: usize = 10_000;
 
-const FIND_ONE_COORDINATOR: Api = Api::read("FindCoordinator", 1, 3);
-const FIND_COORDINATORS: Api = Api::read("FindCoordinator", 4, 6);
+const FIND_ONE_COORDINATOR: Api = Api::repeatable("FindCoordinator", 1..=3);
+const FIND_COORDINATORS: Api = Api::repeatable("FindCoordinator", 4..=6);
 
 pub(super) type KeyResults<K, T> = BTreeMap<K, Result<T>>;
 type KeyRoutes<K> = BTreeMap<K, Option<BrokerAddress>>;
@@ -226,13 +226,13 @@ impl Admin {
         self.call_along(&call, &bootstrap_routes(keys), ErrorCode::CoordinatorNotAvailable).await
     }
 
-    /// Sends each key along its route, and returns a result for exactly these keys. One that a response omits gets the error
-    /// `omitted`. Fails if a request to the bootstrap server fails as a whole.
+    /// Sends each key along its route, and returns a result for exactly these keys.
+    /// Fails if a request to the bootstrap server fails as a whole.
     async fn call_along<K: Ord + Clone, R: Request + Sync, T>(
         &self,
         call: &KeyedCall<'_, K, R, T>,
         routes: &KeyRoutes<K>,
-        omitted: ErrorCode,
+        error_if_omitted: ErrorCode,
     ) -> Result<KeyResults<K, T>> {
         let mut keys_by_route: BTreeMap<Option<BrokerAddress>, Vec<K>> = BTreeMap::new();
         for (key, route) in routes {
@@ -242,7 +242,7 @@ impl Admin {
         let mut requests = Vec::new();
         for (route, keys) in &keys_by_route {
             for chunk in keys.chunks(call.max_keys) {
-                requests.push(self.call_with_keys(call, route.as_ref(), chunk, omitted));
+                requests.push(self.call_with_keys(call, route.as_ref(), chunk, error_if_omitted));
             }
         }
 
@@ -259,7 +259,7 @@ impl Admin {
         call: &KeyedCall<'_, K, R, T>,
         route: Option<&BrokerAddress>,
         keys: &[K],
-        omitted: ErrorCode,
+        error_if_omitted: ErrorCode,
     ) -> Result<KeyResults<K, T>> {
         let request = (call.request_for)(keys);
         let response = self.call_one_of_all(route, call.api, &request).await;
@@ -271,7 +271,8 @@ impl Admin {
 
         let mut results = KeyResults::new();
         for key in keys {
-            let result = decoded.remove(key).unwrap_or(Err(BrokerError { code: omitted, message: None }.into()));
+            let result =
+                decoded.remove(key).unwrap_or(Err(BrokerError { code: error_if_omitted, message: None }.into()));
             results.insert(key.clone(), result);
         }
         Ok(results)

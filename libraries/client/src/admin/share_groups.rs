@@ -24,10 +24,10 @@ use crate::error::{Result, check_code};
 /// The type and the protocol type of a share group.
 pub(super) const SHARE: &str = "share";
 
-const DESCRIBE: Api = Api::read("ShareGroupDescribe", 1, 1);
-const DESCRIBE_OFFSETS: Api = Api::read("DescribeShareGroupOffsets", 0, 1);
-const ALTER_OFFSETS: Api = Api::write("AlterShareGroupOffsets", 0, 0);
-const DELETE_OFFSETS: Api = Api::write("DeleteShareGroupOffsets", 0, 0);
+const DESCRIBE: Api = Api::repeatable("ShareGroupDescribe", 1..=1);
+const DESCRIBE_OFFSETS: Api = Api::repeatable("DescribeShareGroupOffsets", 0..=1);
+const ALTER_OFFSETS: Api = Api::not_repeatable("AlterShareGroupOffsets", 0..=0);
+const DELETE_OFFSETS: Api = Api::not_repeatable("DeleteShareGroupOffsets", 0..=0);
 
 /// How far a share group is in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

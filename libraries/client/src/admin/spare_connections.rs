@@ -17,7 +17,7 @@ const MAX_SPARE_CONNECTIONS: usize = 9;
 pub(super) struct SpareConnections {
     idle: Mutex<Vec<Arc<BrokerConnection>>>,
     /// Failed logins count too, so that a password that has changed meanwhile is not tried again and again.
-    logins: AtomicUsize,
+    login_attempts: AtomicUsize,
     /// Each change in flight on the bootstrap connection holds a clone.
     bootstrap_users: Arc<()>,
 }
@@ -73,7 +73,7 @@ impl Admin {
 
         let connection = self.connection().await?;
         let is_bootstrap_busy = Arc::strong_count(&spares.bootstrap_users) > 1;
-        if is_bootstrap_busy && spares.logins.fetch_add(1, Ordering::Relaxed) < MAX_SPARE_CONNECTIONS {
+        if is_bootstrap_busy && spares.login_attempts.fetch_add(1, Ordering::Relaxed) < MAX_SPARE_CONNECTIONS {
             tokio::spawn(self.clone().open_spare_connection(connection.server().to_owned()));
         }
         let kind = ConnectionKind::Bootstrap { _user: Some(Arc::clone(&spares.bootstrap_users)) };

@@ -21,12 +21,12 @@ use crate::error::{Error, Result, check_code};
 
 const ANSWER_TAG: i32 = LOCKGATE_TAG;
 
-const DESCRIBE: Api = Api::read("the cluster's status", 0, 0);
-/// It may be retried like a read, because draining twice is the same as draining once.
-const DRAIN: Api = Api::read("draining a broker", 2, 2);
-const FORGET: Api = Api::read("declaring a broker lost", 2, 2);
-/// It may be retried like a read, because a second request is refused while the moves of the first one run.
-const REBALANCE: Api = Api::read("rebalancing", 2, 2);
+const DESCRIBE: Api = Api::repeatable("the cluster's status", 0..=0);
+/// Draining twice is the same as draining once.
+const DRAIN: Api = Api::repeatable("draining a broker", 2..=2);
+const FORGET: Api = Api::repeatable("declaring a broker lost", 2..=2);
+/// A second request is refused while the moves of the first one run.
+const REBALANCE: Api = Api::repeatable("rebalancing", 2..=2);
 
 impl Admin {
     pub async fn cluster_status(&self) -> Result<ClusterStatus> {
@@ -52,17 +52,17 @@ impl Admin {
 
     /// Removes the lost journals from the cluster's status, and returns them.
     pub async fn dismiss_journal_losses(&self) -> Result<Vec<JournalLoss>> {
-        self.command(Api::read("dismissing lost journals", 0, 1), &DismissLossRequest {}).await
+        self.command(Api::repeatable("dismissing lost journals", 0..=1), &DismissLossRequest {}).await
     }
 
     /// Gives up the records of a topic's missing segments on a single broker, and returns their offsets.
     pub async fn accept_gaps(&self, topic: &str) -> Result<Vec<AcceptedGap>> {
-        self.command(Api::write("accepting gaps", 0, 1), &AcceptGapsRequest { topic: topic.to_owned() }).await
+        self.command(Api::not_repeatable("accepting gaps", 0..=1), &AcceptGapsRequest { topic: topic.to_owned() }).await
     }
 
     /// Lets the cluster switch on the new features of the brokers' release. Returns the names of those that were held back.
     pub async fn finalize_upgrade(&self) -> Result<Vec<String>> {
-        self.command(Api::read("finalizing an upgrade", 0, 1), &FinalizeRequest {}).await
+        self.command(Api::repeatable("finalizing an upgrade", 0..=1), &FinalizeRequest {}).await
     }
 
     /// Has the controller plan moves of partitions, and start them unless it is a dry run. Returns before they have finished.
@@ -98,7 +98,7 @@ impl Admin {
         field.put_i16(version);
         request
             .encode_body(&mut field, version)
-            .map_err(|error| Error::Settings(format!("The request {} cannot be sent: {error}.", api.name)))?;
+            .map_err(|error| Error::Settings(format!("The request {} cannot be sent: {error}.", api.name_in_errors)))?;
 
         // The outer DescribeCluster has its own versions, but takes its name and its retry rule from the inner request.
         let carrier = Api { versions: DESCRIBE.versions, ..api };
@@ -122,14 +122,14 @@ impl Admin {
 
     /// Sends a request to the broker's console.
     pub async fn query_console<T: DeserializeOwned>(&self, request: &impl Serialize) -> Result<T> {
-        const CONSOLE: Api = Api::write("for the console", 0, 1);
+        const CONSOLE: Api = Api::not_repeatable("for the console", 0..=1);
         let response = self.send_query(CONSOLE, CONSOLE_TAG, serde_json::json!(request).to_string().into()).await?;
         self.decode_json(CONSOLE, &response).await
     }
 
-    /// Sends a request to the broker's schema registry. It may be retried like a read, because a repetition has no further effect.
+    /// Sends a request to the broker's schema registry. A repetition has no further effect.
     pub(crate) async fn query_registry(&self, request: Bytes) -> Result<Bytes> {
-        self.send_query(Api::read("for the schema registry", 0, 1), REGISTRY_TAG, request).await
+        self.send_query(Api::repeatable("for the schema registry", 0..=1), REGISTRY_TAG, request).await
     }
 
     /// Fails if the response lacks the tagged field, which means that the broker does not support the request.
@@ -138,7 +138,7 @@ impl Admin {
             Some(field) => Ok(field),
             None => {
                 let server = self.connection().await?.server().to_owned();
-                Err(Error::Unsupported { what: api.name.to_owned(), server })
+                Err(Error::Unsupported { what: api.name_in_errors.to_owned(), server })
             }
         }
     }
@@ -149,7 +149,7 @@ impl Admin {
             Ok(value) => Ok(value),
             Err(error) => {
                 let server = self.connection().await?.server().to_owned();
-                Err(Error::Answer { what: api.name.to_owned(), server, reason: error.to_string() })
+                Err(Error::Answer { what: api.name_in_errors.to_owned(), server, reason: error.to_string() })
             }
         }
     }

@@ -13,8 +13,8 @@ use crate::error::{Result, check_code};
 
 const STREAMS: &str = "streams";
 /// Before version 1, Kafka has only one assignor and does not name it.
-const ASSIGNOR: &str = "sticky";
-const DESCRIBE: Api = Api::read("StreamsGroupDescribe", 0, 1);
+const UNNAMED_ASSIGNOR: &str = "sticky";
+const DESCRIBE: Api = Api::repeatable("StreamsGroupDescribe", 0..=1);
 
 impl Admin {
     pub(super) async fn describe_streams_groups(&self, names: &[String]) -> Result<KeyResults<String, Group>> {
@@ -71,7 +71,7 @@ fn decode_group(group: DescribedGroup) -> Result<Group> {
         state: group.group_state.to_string(),
         protocol_type: STREAMS.to_owned(),
         group_type: STREAMS,
-        protocol: group.assignor_name.as_deref().unwrap_or(ASSIGNOR).to_owned(),
+        protocol: group.assignor_name.as_deref().unwrap_or(UNNAMED_ASSIGNOR).to_owned(),
         members,
     })
 }

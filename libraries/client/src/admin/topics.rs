@@ -114,14 +114,14 @@ impl Metadata {
 }
 
 /// Before version 4 a Metadata request creates the topics that it names.
-pub(super) const METADATA: Api = Api::read("Metadata", 4, 13);
-const CREATE: Api = Api::write("CreateTopics", 2, 7);
+pub(super) const METADATA: Api = Api::repeatable("Metadata", 4..=13);
+const CREATE: Api = Api::not_repeatable("CreateTopics", 2..=7);
 /// After version 5, the request has a list of names or ids instead of a plain list of names.
-const DELETE: Api = Api::write("DeleteTopics", 1, 5);
-const CREATE_PARTITIONS: Api = Api::write("CreatePartitions", 0, 3);
+const DELETE: Api = Api::not_repeatable("DeleteTopics", 1..=5);
+const CREATE_PARTITIONS: Api = Api::not_repeatable("CreatePartitions", 0..=3);
 
 /// As the partitions or the replication factor of a new topic.
-const BROKER_DEFAULT: i16 = -1;
+const USE_BROKER_DEFAULT: i16 = -1;
 
 /// Asks for the named topics, or for all if `names` is `None`.
 pub(super) fn metadata_request(names: Option<&[&str]>) -> MetadataRequest {
@@ -276,8 +276,8 @@ impl NewTopic {
         });
         CreatableTopic::default()
             .with_name(topic_name(&self.name))
-            .with_num_partitions(self.partitions.unwrap_or(BROKER_DEFAULT.into()))
-            .with_replication_factor(self.replication_factor.unwrap_or(BROKER_DEFAULT))
+            .with_num_partitions(self.partitions.unwrap_or(USE_BROKER_DEFAULT.into()))
+            .with_replication_factor(self.replication_factor.unwrap_or(USE_BROKER_DEFAULT))
             .with_configs(configs.collect())
     }
 }

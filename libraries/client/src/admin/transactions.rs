@@ -86,15 +86,14 @@ pub struct PartitionProducer {
     pub transaction_start: Option<i64>,
 }
 
-const LIST: Api = Api::read("ListTransactions", 0, 2);
-/// The first version of ListTransactions with the filter by duration.
-const LIST_BY_DURATION: i16 = 1;
-/// The first version of ListTransactions with the filter by a pattern of ids.
-const LIST_BY_PATTERN: i16 = 2;
+const LIST: Api = Api::repeatable("ListTransactions", 0..=2);
+const FIRST_VERSION_WITH_DURATION_FILTER: i16 = 1;
+const FIRST_VERSION_WITH_PATTERN_FILTER: i16 = 2;
 const NO_DURATION_FILTER: i64 = -1;
-const DESCRIBE: Api = Api::read("DescribeTransactions", 0, 0);
-const PRODUCERS: Api = Api::read("DescribeProducers", 0, 0);
-const WRITE_MARKERS: Api = Api::write("WriteTxnMarkers", 1, 1);
+const RESULT_ABORT: bool = false;
+const DESCRIBE: Api = Api::repeatable("DescribeTransactions", 0..=0);
+const PRODUCERS: Api = Api::repeatable("DescribeProducers", 0..=0);
+const WRITE_MARKERS: Api = Api::not_repeatable("WriteTxnMarkers", 1..=1);
 
 impl Admin {
     /// The transactional ids that the user may describe and that pass the filter, sorted.
@@ -107,9 +106,9 @@ impl Admin {
 
         // Require a version that has the filters in use. With an older one, the response would not be filtered.
         let min_version = if filter.id_pattern.is_some() {
-            LIST_BY_PATTERN
+            FIRST_VERSION_WITH_PATTERN_FILTER
         } else if filter.longer_than_ms.is_some() {
-            LIST_BY_DURATION
+            FIRST_VERSION_WITH_DURATION_FILTER
         } else {
             LIST.versions.min
         };
@@ -225,8 +224,7 @@ fn abort_request(partition: &TopicPartition, producer: &PartitionProducer) -> Re
     let marker = WritableTxnMarker::default()
         .with_producer_id(producer.producer_id.into())
         .with_producer_epoch(producer_epoch)
-        // `false` aborts the transaction.
-        .with_transaction_result(false)
+        .with_transaction_result(RESULT_ABORT)
         .with_topics(vec![topic])
         // Kafka's own tool sends 0 too where no coordinator has written yet.
         .with_coordinator_epoch(producer.coordinator_epoch.unwrap_or(0));

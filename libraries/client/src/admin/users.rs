@@ -137,11 +137,11 @@ impl ScramUpsert {
     }
 }
 
-const DESCRIBE: Api = Api::read("DescribeUserScramCredentials", 0, 0);
-const ALTER: Api = Api::write("AlterUserScramCredentials", 0, 0);
-const COMPARE: Api = Api::read("to compare passwords", 0, 1);
+const DESCRIBE: Api = Api::repeatable("DescribeUserScramCredentials", 0..=0);
+const ALTER: Api = Api::not_repeatable("AlterUserScramCredentials", 0..=0);
+const COMPARE: Api = Api::repeatable("to compare passwords", 0..=1);
 /// It is not repeated, because the second request could remove a password that was kept in between.
-const REMOVE_PREVIOUS: Api = Api::write("to remove previous passwords", 0, 1);
+const REMOVE_PREVIOUS: Api = Api::not_repeatable("to remove previous passwords", 0..=1);
 
 impl Admin {
     /// Describes the credentials of the named users, or of all users for `None`. The result for a user without credentials
@@ -333,8 +333,10 @@ fn one_change_per_user(
     deletions: Vec<ScramCredentialDeletion>,
     upsertions: Vec<ScramCredentialUpsertion>,
 ) -> Vec<AlterUserScramCredentialsRequest> {
-    let mut batches =
-        UserRequests { requests: vec![AlterUserScramCredentialsRequest::default()], changes_by_user: BTreeMap::new() };
+    let mut batches = UserRequests {
+        requests: vec![AlterUserScramCredentialsRequest::default()],
+        change_counts_by_user: BTreeMap::new(),
+    };
     for upsertion in upsertions {
         batches.reserve(&upsertion.name).upsertions.push(upsertion);
     }
@@ -347,14 +349,13 @@ fn one_change_per_user(
 /// Requests that are being filled. A user's first change goes into the first request, the second into the second, and so on.
 struct UserRequests {
     requests: Vec<AlterUserScramCredentialsRequest>,
-    /// The number of each user's changes that are already in `requests`.
-    changes_by_user: BTreeMap<String, usize>,
+    change_counts_by_user: BTreeMap<String, usize>,
 }
 
 impl UserRequests {
     /// Counts one more change of the user, and returns the request for it.
     fn reserve(&mut self, user: &str) -> &mut AlterUserScramCredentialsRequest {
-        let count = self.changes_by_user.entry(user.to_owned()).or_default();
+        let count = self.change_counts_by_user.entry(user.to_owned()).or_default();
         let index = *count;
         *count += 1;
 

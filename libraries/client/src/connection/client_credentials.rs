@@ -18,13 +18,13 @@ use super::token::{Token, TokenSource};
 use super::token_sources::no_token;
 use crate::error::{Error, Result};
 
-/// The limit for the whole request, which is part of a login.
-const TIMEOUT: Duration = Duration::from_secs(8);
-/// Longest response (bytes): twice the longest token that brokers accept.
-const MAX_RESPONSE: usize = 256 << 10;
+/// The request is part of a login.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// Twice the longest token that brokers accept.
+const MAX_RESPONSE_BYTES: usize = 256 << 10;
 /// The error codes of RFC 6749. They are the only part of a response body that an error may quote, because the URL could
 /// point at an internal service whose responses must not be revealed.
-const ERROR_CODES: [&str; 6] = [
+const QUOTABLE_ERROR_CODES: [&str; 6] = [
     "invalid_request",
     "invalid_client",
     "invalid_grant",
@@ -77,7 +77,7 @@ fn tls_config(ca_pem: Option<&str>) -> Result<rustls::ClientConfig> {
 fn http_client(tls: rustls::ClientConfig, filter: AddressFilter) -> Result<Client> {
     // Proxies and redirects are off, because both could lead to an address that the filter does not see.
     Client::builder()
-        .timeout(TIMEOUT)
+        .timeout(REQUEST_TIMEOUT)
         .no_proxy()
         .redirect(redirect::Policy::none())
         .pool_max_idle_per_host(0)
@@ -152,8 +152,8 @@ impl ClientCredentials {
 
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(root_cause)? {
-            if body.len() + chunk.len() > MAX_RESPONSE {
-                return Err(format!("the response is longer than {MAX_RESPONSE} bytes"));
+            if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
+                return Err(format!("the response is longer than {MAX_RESPONSE_BYTES} bytes"));
             }
             body.extend_from_slice(&chunk);
         }
@@ -227,7 +227,7 @@ struct TokenResponse {
 fn parse_response(status: StatusCode, body: &[u8]) -> Result<Token, String> {
     let response: TokenResponse = serde_json::from_slice(body).unwrap_or_default();
     if !status.is_success() {
-        return Err(match ERROR_CODES.iter().find(|code| response.error.as_deref() == Some(**code)) {
+        return Err(match QUOTABLE_ERROR_CODES.iter().find(|code| response.error.as_deref() == Some(**code)) {
             Some(code) => format!("HTTP status {status}, {code}; check the client id, the secret and the scope"),
             None => format!("HTTP status {status}"),
         });

@@ -50,8 +50,9 @@ impl Connector {
 
     /// Explains to the user why a connection could not be opened.
     fn connect_error(&self, server: &str, error: ConnectionError) -> Error {
-        let user = self.login.as_ref().map(|login| (login.user(), login.mechanism()));
-        let context = ErrorContext { server, operation: "the connection", user, timeout: self.connect_timeout };
+        let user_and_mechanism = self.login.as_ref().map(|login| (login.user(), login.mechanism()));
+        let context =
+            ErrorContext { server, operation: "the connection", user_and_mechanism, timeout: self.connect_timeout };
 
         match error {
             // A likely cause is a TLS port, whose reply to a plaintext request cannot be parsed as a Kafka response.
@@ -118,7 +119,7 @@ impl Connection {
     }
 
     fn error(&self, operation: &str, error: ConnectionError) -> Error {
-        ErrorContext { server: self.server(), operation, user: None, timeout: self.inner.request_timeout }
+        ErrorContext { server: self.server(), operation, user_and_mechanism: None, timeout: self.inner.request_timeout }
             .connection_error(error)
     }
 }

@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorContext, Result};
 use crate::tunnel::{SharedSshSession, TunnelError};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_RESPONSE: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Sends a request to `host:port` on a new connection. Returns the status and the body of the response.
 pub(crate) async fn send(
@@ -24,7 +24,7 @@ pub(crate) async fn send(
     let what = format!("{} {}", request.method(), request.uri());
     let mut socket = open_socket(server, ssh).await?;
     if let Some(tls) = tls {
-        let context = ErrorContext { server, operation: &what, user: None, timeout: CONNECT_TIMEOUT };
+        let context = ErrorContext { server, operation: &what, user_and_mechanism: None, timeout: CONNECT_TIMEOUT };
         socket = match tls.connect(server, socket).await {
             Ok(tls_socket) => Box::new(tls_socket),
             Err(ConnectionError::Io(error)) => return Err(Error::unreachable(server, error.to_string())),
@@ -48,7 +48,7 @@ async fn exchange(
     tokio::spawn(connection);
 
     let (head, body) = sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, MAX_RESPONSE).collect().await?.to_bytes();
+    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
     Ok((head.status.as_u16(), body))
 }
 

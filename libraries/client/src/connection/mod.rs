@@ -47,12 +47,9 @@ pub(crate) use token_sources::{CloudTokens, TokenCommand, TokenFile};
 pub use crate::profile::Credential;
 use crate::tunnel::{SharedSshSession, TunnelError};
 
-/// Newest version of ApiVersions that this client speaks.
-const API_VERSIONS: i16 = 4;
-/// The first version of ApiVersions in which a client names its software.
-const FIRST_WITH_SOFTWARE: i16 = 3;
-/// A connection is replaced after this fraction of its login's lifetime.
-const USABLE_LIFETIME: f64 = 0.9;
+const NEWEST_API_VERSIONS_VERSION: i16 = 4;
+const FIRST_VERSION_WITH_SOFTWARE_NAME: i16 = 3;
+const USABLE_FRACTION_OF_LIFETIME: f64 = 0.9;
 
 #[derive(Debug)]
 pub(crate) enum ConnectionError {
@@ -138,11 +135,12 @@ impl<T> BrokerConnection<T> {
         transport: fn(MessageStream, Duration) -> T,
     ) -> Result<Self, ConnectionError> {
         let OpenSocket { socket, lifetime } = open_socket(server, settings).await?;
-        let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime.mul_f64(USABLE_LIFETIME)));
+        let expires_at =
+            lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime.mul_f64(USABLE_FRACTION_OF_LIFETIME)));
 
         let mut stream = MessageStream::new(socket);
         // The login is over, so the server may send long responses.
-        stream.trust_server();
+        stream.allow_long_responses();
         let response = timeout(settings.request_timeout, fetch_versions(&mut stream, settings.limits)).await??;
 
         let versions = response.api_keys.iter().map(|api| {
@@ -274,7 +272,7 @@ async fn fetch_versions(
     stream: &mut MessageStream,
     limits: DecodeLimits,
 ) -> Result<ApiVersionsResponse, ConnectionError> {
-    let mut version = API_VERSIONS;
+    let mut version = NEWEST_API_VERSIONS_VERSION;
     loop {
         let body = stream.exchange_raw(version, &versions_request(version)).await?;
         match decode_versions(version, body, limits)? {
@@ -290,7 +288,7 @@ enum VersionsOutcome {
 }
 
 fn versions_request(version: i16) -> ApiVersionsRequest {
-    if version < FIRST_WITH_SOFTWARE {
+    if version < FIRST_VERSION_WITH_SOFTWARE_NAME {
         return ApiVersionsRequest::default();
     }
     ApiVersionsRequest::default()

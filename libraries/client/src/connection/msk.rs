@@ -15,8 +15,8 @@ const MESSAGE_VERSION: &str = "2020_10_22";
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SERVICE: &str = "kafka-cluster";
 const EXPIRY_SECONDS: &str = "900";
-/// The characters to percent-encode: all but the unreserved ones of RFC 3986.
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// All but the unreserved ones of RFC 3986.
+const PERCENT_ENCODED_CHARACTERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[derive(Debug)]
 pub struct MskLogin(AwsKeySource);
@@ -80,8 +80,10 @@ fn sign(keys: &AwsKeys, region: &str, host: &str, timestamp: &str) -> String {
         parameters.insert("X-Amz-Security-Token", token.expose());
     }
 
-    let query: Vec<_> =
-        parameters.iter().map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ENCODED))).collect();
+    let query: Vec<_> = parameters
+        .iter()
+        .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, PERCENT_ENCODED_CHARACTERS)))
+        .collect();
     // Signature Version 4 prescribes these lines: method, path, query, headers, names of the signed headers, hash of the body.
     let canonical_request = format!("GET\n/\n{}\nhost:{host}\n\nhost\n{}", query.join("&"), sha256_hex(""));
     let string_to_sign = format!("{ALGORITHM}\n{timestamp}\n{}\n{}", scope.join("/"), sha256_hex(&canonical_request));

@@ -35,8 +35,7 @@ pub(crate) enum Expect {
 
 pub(crate) struct Pipeline {
     requests: UnboundedSender<QueuedRequest>,
-    /// The correlation id of the latest request.
-    correlation_id: Mutex<i32>,
+    latest_correlation_id: Mutex<i32>,
     task: Arc<SocketTask>,
 }
 
@@ -99,7 +98,7 @@ impl Pipeline {
         let (requests, queue) = unbounded_channel();
         let handle = tokio::spawn(serve_socket(socket, frames, queue, request_timeout)).abort_handle();
         let task = Arc::new(SocketTask { handle, has_cancelled_request: AtomicBool::new(false) });
-        Self { requests, correlation_id: Mutex::new(correlation_id), task }
+        Self { requests, latest_correlation_id: Mutex::new(correlation_id), task }
     }
 
     /// Whether new requests should use this connection.
@@ -113,7 +112,7 @@ impl Pipeline {
         request: &dyn AnyRequest,
         expect: Expect,
     ) -> Result<PendingResponse, ConnectionError> {
-        let mut latest_id = self.correlation_id.lock().expect("the lock is not poisoned");
+        let mut latest_id = self.latest_correlation_id.lock().expect("the lock is not poisoned");
         let correlation_id = latest_id.wrapping_add(1);
         *latest_id = correlation_id;
         let frame = encode_frame(version, correlation_id, request)?;

@@ -21,14 +21,13 @@ use super::{ConnectionError, decode};
 
 /// The client id, by which brokers identify this client in their quotas and logs.
 pub(crate) const CLIENT_ID: &str = "lockgate";
-/// Longest response before the login (bytes).
-const MAX_UNAUTHENTICATED: usize = 64 << 10;
-/// Longest response after the login (bytes). It is twice the size of the configs of ten thousand topics.
-const MAX_RESPONSE: usize = 100 << 20;
+const MAX_RESPONSE_BYTES_BEFORE_LOGIN: usize = 64 << 10;
+/// Twice the size of the configs of ten thousand topics.
+const MAX_RESPONSE_BYTES: usize = 100 << 20;
 /// The least memory that is reserved for a long response before its bytes arrive (bytes).
-const MIN_RESERVED: usize = 64 << 10;
-/// Longest header of a response (bytes). That is ample for a correlation id and some unknown tagged fields.
-const MAX_HEADER: usize = 1 << 10;
+const MIN_RESERVED_BYTES: usize = 64 << 10;
+/// Ample for a correlation id and some unknown tagged fields.
+const MAX_HEADER_BYTES: usize = 1 << 10;
 const LENGTH_PREFIX_BYTES: usize = size_of::<i32>();
 /// The longest throttle time for which the client pauses.
 const MAX_THROTTLE: Duration = Duration::from_secs(300);
@@ -90,7 +89,12 @@ pub(super) struct MessageStream {
 
 impl MessageStream {
     pub(super) fn new(socket: Box<dyn Socket>) -> Self {
-        let frames = FrameReader { max_response: MAX_UNAUTHENTICATED, longest_response: 0, budget: None, excess: None };
+        let frames = FrameReader {
+            max_response_bytes: MAX_RESPONSE_BYTES_BEFORE_LOGIN,
+            longest_received_bytes: 0,
+            budget: None,
+            last_response_permits: None,
+        };
         Self { socket, frames, correlation_id: 0, in_exchange: false, throttled_until: Instant::now() }
     }
 
@@ -98,9 +102,8 @@ impl MessageStream {
         self.socket
     }
 
-    /// Allows long responses, after the login.
-    pub(super) fn trust_server(&mut self) {
-        self.frames.max_response = MAX_RESPONSE;
+    pub(super) fn allow_long_responses(&mut self) {
+        self.frames.max_response_bytes = MAX_RESPONSE_BYTES;
     }
 
     /// Whether a request can be sent. A server sends nothing between requests, so a readable socket is taken as closed.
@@ -117,7 +120,7 @@ impl MessageStream {
 
     /// Returns the last response's permits to the budget.
     pub(super) fn release_budget(&mut self) {
-        self.frames.excess = None;
+        self.frames.last_response_permits = None;
     }
 
     /// Waits until the last response's throttle time is over. The broker reads no request before that.
@@ -160,13 +163,10 @@ impl MessageStream {
 }
 
 pub(super) struct FrameReader {
-    /// The longest response that is accepted (bytes).
-    max_response: usize,
-    /// The longest response that has arrived so far (bytes).
-    longest_response: usize,
+    max_response_bytes: usize,
+    longest_received_bytes: usize,
     pub(super) budget: Option<ResponseBudget>,
-    /// The permits that the last response took from the budget.
-    excess: Option<OwnedSemaphorePermit>,
+    last_response_permits: Option<OwnedSemaphorePermit>,
 }
 
 impl FrameReader {
@@ -174,13 +174,13 @@ impl FrameReader {
     pub(super) async fn read<S: AsyncRead + Unpin>(&mut self, socket: &mut S) -> Result<Bytes, ConnectionError> {
         let length = socket.read_i32().await?;
         let length = match usize::try_from(length) {
-            Ok(length) if length <= self.max_response => length,
+            Ok(length) if length <= self.max_response_bytes => length,
             _ => return Err(ConnectionError::Malformed("its length is invalid".to_owned())),
         };
 
         self.acquire_budget(length).await;
         let frame = self.read_growing(socket, length).await?;
-        self.longest_response = self.longest_response.max(length);
+        self.longest_received_bytes = self.longest_received_bytes.max(length);
         Ok(frame.into())
     }
 
@@ -213,8 +213,8 @@ impl FrameReader {
     /// The first response of 1 MiB grows from 64 KiB by doubling. After it, responses of up to 2 MiB need one allocation and
     /// no copy. That is the usual case, because responses with records have similar lengths.
     fn justified_capacity(&self, received_bytes: usize) -> usize {
-        let most_received = received_bytes.max(self.longest_response);
-        (2 * most_received).max(MIN_RESERVED)
+        let most_received = received_bytes.max(self.longest_received_bytes);
+        (2 * most_received).max(MIN_RESERVED_BYTES)
     }
 
     /// Waits until the budget, if there is one, has room for a response of this length, and keeps the permits.
@@ -223,7 +223,7 @@ impl FrameReader {
             && length > budget.expected
         {
             let excess_bytes = (length - budget.expected) as u32;
-            self.excess = budget.excess.acquire_many_owned(excess_bytes).await.ok();
+            self.last_response_permits = budget.excess.acquire_many_owned(excess_bytes).await.ok();
         }
     }
 }
@@ -253,7 +253,7 @@ fn check_not_refused(first_response: &[u8]) -> io::Result<()> {
     }
 
     // The text is untrusted, so shorten and escape it.
-    let shown_length = first_response.len().min(MAX_HEADER);
+    let shown_length = first_response.len().min(MAX_HEADER_BYTES);
     Err(io::Error::other(first_response[..shown_length].escape_ascii().to_string()))
 }
 
@@ -282,11 +282,11 @@ pub(super) fn encode_frame(
     Ok(frame)
 }
 
-/// Decodes the header and removes it from `frame`, which leaves the body. The decoder sees at most [`MAX_HEADER`] bytes.
+/// Decodes the header and removes it from `frame`, which leaves the body. The decoder sees at most [`MAX_HEADER_BYTES`] bytes.
 fn decode_header(version: i16, frame: &mut Bytes) -> Result<ResponseHeader, ConnectionError> {
     use kafka_protocol::protocol::Decodable;
 
-    let prefix_length = frame.len().min(MAX_HEADER);
+    let prefix_length = frame.len().min(MAX_HEADER_BYTES);
     let mut unread_prefix = frame.slice(..prefix_length);
     let header = ResponseHeader::decode(&mut unread_prefix, version)
         .map_err(|error| ConnectionError::Malformed(error.to_string().trim().to_owned()))?;

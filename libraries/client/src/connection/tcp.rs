@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 /// How long an attempt may run before the next address is tried in parallel, as RFC 8305 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// The idle time before TCP keepalives are sent. Firewalls drop idle connections, and the Terraform provider may keep one
+/// Firewalls drop idle connections, and the Terraform provider may keep one
 /// for minutes without a request.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+const IDLE_TIME_BEFORE_KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Whether a connection to an address may be opened. It gets resolved addresses, so that no host name can bypass it.
 pub type AddressFilter = fn(IpAddr) -> bool;
@@ -49,7 +49,7 @@ pub(super) async fn connect(server: &str, is_allowed: AddressFilter) -> io::Resu
         match finished_attempt {
             Some(Ok(socket)) => {
                 socket.set_nodelay(true)?;
-                SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
+                SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(IDLE_TIME_BEFORE_KEEPALIVE))?;
                 return Ok(socket);
             }
             Some(Err(error)) => last_error = error,

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use crate::error::{Error, Result};
 
-/// The fraction of its lifetime after which a token is renewed. Connections are replaced later, at [`super::USABLE_LIFETIME`], so
+/// Connections are replaced later, at [`super::USABLE_FRACTION_OF_LIFETIME`], so
 /// that they get a new token.
-const RENEW_AFTER: f64 = 0.8;
+const RENEW_AFTER_FRACTION_OF_LIFETIME: f64 = 0.8;
 /// The longest time for which a token is kept, whatever lifetime its issuer reports.
 const MAX_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
@@ -86,7 +86,7 @@ impl TokenLogin {
         match self.fetch().await {
             Ok(Token { value, lifetime }) => {
                 let lifetime = lifetime.min(MAX_LIFETIME);
-                let renew_at = now + lifetime.mul_f64(RENEW_AFTER);
+                let renew_at = now + lifetime.mul_f64(RENEW_AFTER_FRACTION_OF_LIFETIME);
                 let expires_at = now + lifetime;
                 *cache = Some(CachedToken { value: value.clone(), renew_at, expires_at });
                 Ok(value)

@@ -2,15 +2,14 @@
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::{ACL_COMMAND, Error, Result, code_name};
+use super::{ACL_COMMAND_START, Error, Result, code_name};
 use crate::ErrorCode;
 
 /// The likely cause of a policy violation that comes without a message.
-pub(crate) const NAMESPACE_LIMIT: &str =
+pub(crate) const NAMESPACE_LIMIT_HINT: &str =
     "a namespace may be at its limit of groups or transactional ids, see lockgate namespace usage";
 
-/// Words by which a Lockgate broker addresses the owner of a namespace.
-const OWN_NAMESPACES: &str = "your namespaces";
+const NAMESPACE_OWNER_PHRASE: &str = "your namespaces";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerError {
@@ -26,7 +25,7 @@ impl std::fmt::Display for BrokerError {
         let name = code_name(self.code);
         match (&self.message, advice(self.code)) {
             // Nothing may follow a command that the user will copy.
-            (Some(message), _) if message.contains(ACL_COMMAND) => write!(f, "{name}: {message}"),
+            (Some(message), _) if message.contains(ACL_COMMAND_START) => write!(f, "{name}: {message}"),
             // The advice for storage only guesses the cause, which a message names.
             (Some(message), Some(advice))
                 if !is_for_namespace_owner(message) && self.code != ErrorCode::KafkaStorageError =>
@@ -36,7 +35,7 @@ impl std::fmt::Display for BrokerError {
             (Some(message), _) => write!(f, "{name}: {}.", message.trim_end_matches('.')),
             (None, Some(advice)) => write!(f, "{name}. {advice}"),
             // The responses to commits, JoinGroup and InitProducerId cannot carry a message, so name the likely cause.
-            (None, None) if self.code == ErrorCode::PolicyViolation => write!(f, "{name}: {NAMESPACE_LIMIT}."),
+            (None, None) if self.code == ErrorCode::PolicyViolation => write!(f, "{name}: {NAMESPACE_LIMIT_HINT}."),
             (None, None) => write!(f, "The broker answered {name}."),
         }
     }
@@ -45,7 +44,7 @@ impl std::fmt::Display for BrokerError {
 /// Whether the broker's message addresses the owner of a namespace. Advice about ACLs would mislead an owner, who has more
 /// likely mistyped the namespace's prefix.
 fn is_for_namespace_owner(message: &str) -> bool {
-    message.contains(OWN_NAMESPACES)
+    message.contains(NAMESPACE_OWNER_PHRASE)
 }
 
 /// Converts the error code in a response. 0, which means success, becomes `Unknown(0)`.

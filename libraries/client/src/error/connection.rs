@@ -27,8 +27,7 @@ pub(crate) struct ErrorContext<'a> {
     pub(crate) server: &'a str,
     /// What was being done, such as the name of a request.
     pub(crate) operation: &'a str,
-    /// User and mechanism of the login.
-    pub(crate) user: Option<(&'a str, &'static str)>,
+    pub(crate) user_and_mechanism: Option<(&'a str, &'static str)>,
     pub(crate) timeout: Duration,
 }
 
@@ -58,7 +57,7 @@ impl ErrorContext<'_> {
     }
 
     fn refused_login(&self, reason: LoginRefusal) -> Error {
-        let (user, mechanism) = self.user.unwrap_or(("", ""));
+        let (user, mechanism) = self.user_and_mechanism.unwrap_or(("", ""));
         Error::Authentication { server: self.server.to_owned(), user: user.to_owned(), mechanism, reason }
     }
 }

@@ -16,7 +16,7 @@ use lockgate_ssh::SshError;
 
 pub use self::broker::BrokerError;
 use self::broker::is_retriable;
-pub(crate) use self::broker::{NAMESPACE_LIMIT, check_code, error_code};
+pub(crate) use self::broker::{NAMESPACE_LIMIT_HINT, check_code, error_code};
 pub(crate) use self::connection::{ErrorContext, VERSION_1_CERTIFICATE, tls_error};
 pub use self::connection::{LoginRefusal, UnreachableCause, UnreachableServer};
 use self::connection::{client_name, list_servers, login_advice, unreachable_advice};
@@ -26,7 +26,7 @@ pub use lockgate_common::display::code_name;
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The start of the command with which a Lockgate broker ends the refusal for a missing right.
-const ACL_COMMAND: &str = "lockgate acl create --principal";
+const ACL_COMMAND_START: &str = "lockgate acl create --principal";
 
 /// Why a call has failed. In all variants, `what` names the object or the operation, and `place` is a path or URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -108,7 +108,7 @@ impl Error {
 
     /// The message with the command that it ends with on an indented line, which Terraform does not wrap.
     pub fn to_paragraphs(&self) -> String {
-        self.to_string().replace(&format!(": {ACL_COMMAND}"), &format!(":\n\n  {ACL_COMMAND}"))
+        self.to_string().replace(&format!(": {ACL_COMMAND_START}"), &format!(":\n\n  {ACL_COMMAND_START}"))
     }
 
     /// The broker's error code, when a broker answered.
@@ -174,7 +174,7 @@ fn new_permission_hint(place: &str, reason: &str) -> String {
 
 /// Nothing may follow a command that the user will copy, so the registry's error code is then left out.
 fn registry_text(error: &crate::registry::RegistryError) -> String {
-    if error.message.contains(ACL_COMMAND) { error.message.clone() } else { error.to_string() }
+    if error.message.contains(ACL_COMMAND_START) { error.message.clone() } else { error.to_string() }
 }
 
 /// Ends a message with a full stop. A message of several lines gets a line break instead, because its last line is

@@ -7,7 +7,7 @@ fn context<'a>() -> ErrorContext<'a> {
     ErrorContext {
         server: "b1:9093",
         operation: "Metadata",
-        user: Some(("alice", "SCRAM-SHA-512")),
+        user_and_mechanism: Some(("alice", "SCRAM-SHA-512")),
         timeout: Duration::from_secs(3),
     }
 }

@@ -11,11 +11,9 @@ use super::page::{ExportFile, ExportedResource};
 use crate::Result;
 
 const FILE: &str = "acls.tf";
-const KIND: &str = "lockgate_acl";
-/// Host or name that matches all.
-const ANY: &str = "*";
-/// The name of the only cluster resource.
-const CLUSTER: &str = "kafka-cluster";
+const RESOURCE_TYPE: &str = "lockgate_acl";
+const WILDCARD: &str = "*";
+const CLUSTER_RESOURCE_NAME: &str = "kafka-cluster";
 
 pub async fn export_acls(admin: &Admin) -> Result<ExportFile> {
     let mut export = ExportFile::new(FILE, "the ACLs");
@@ -50,8 +48,8 @@ fn add_acls(export: &mut ExportFile, acls: Vec<Acl>) {
     let label_texts: Vec<_> = supported_scopes.keys().map(label_text).collect();
     for ((scope, operations), label) in supported_scopes.into_iter().zip(labels(&label_texts)) {
         let id = scope.import_id(&operations);
-        let block = HclBlock::resource(KIND, &label, attributes(scope, &operations));
-        export.blocks.push(ExportedResource { kind: KIND, label, id, block });
+        let block = HclBlock::resource(RESOURCE_TYPE, &label, attributes(scope, &operations));
+        export.blocks.push(ExportedResource { kind: RESOURCE_TYPE, label, id, block });
     }
 }
 
@@ -66,7 +64,7 @@ fn export_problem(scope: &AclScope) -> Option<&'static str> {
         Some("the principal has no type and name")
     } else if resource_name.is_empty() || host.is_empty() {
         Some("the name or the host is empty")
-    } else if scope.resource_type == AclResourceType::Cluster && resource_name != CLUSTER {
+    } else if scope.resource_type == AclResourceType::Cluster && resource_name != CLUSTER_RESOURCE_NAME {
         Some("the provider requires the cluster name kafka-cluster")
     } else if !is_normalized {
         Some("Terraform would change the name (NFC)")
@@ -79,7 +77,7 @@ fn export_problem(scope: &AclScope) -> Option<&'static str> {
 fn attributes(scope: AclScope, operations: &BTreeSet<AclOperation>) -> Vec<(&'static str, HclExpression)> {
     let text = |text: &str| HclExpression::Text(text.to_owned());
     let mut attributes = vec![("principal", text(&scope.principal))];
-    if scope.host != ANY {
+    if scope.host != WILDCARD {
         attributes.push(("host", text(&scope.host)));
     }
 
@@ -100,11 +98,11 @@ fn attributes(scope: AclScope, operations: &BTreeSet<AclOperation>) -> Vec<(&'st
 /// Text for the resource's label: `alice topic orders`, `everyone deny group app prefixed`.
 fn label_text(scope: &AclScope) -> String {
     let mut words = match scope.principal.split_once(':') {
-        Some(("User", ANY)) => vec!["everyone".to_owned()],
+        Some(("User", WILDCARD)) => vec!["everyone".to_owned()],
         Some(("User", user)) => vec![user.to_owned()],
         _ => vec![scope.principal.clone()],
     };
-    if scope.host != ANY {
+    if scope.host != WILDCARD {
         words.extend(["from".to_owned(), scope.host.clone()]);
     }
     if scope.permission == AclPermission::Deny {
@@ -124,7 +122,7 @@ fn label_text(scope: &AclScope) -> String {
 
     // There is only one cluster, so its name is omitted.
     if scope.resource_type != AclResourceType::Cluster {
-        let name = if scope.resource_name == ANY { "any" } else { &scope.resource_name };
+        let name = if scope.resource_name == WILDCARD { "any" } else { &scope.resource_name };
         words.push(name.to_owned());
     }
     if scope.pattern_type == AclPatternType::Prefixed {
@@ -143,7 +141,7 @@ mod tests {
             resource_name: name.into(),
             pattern_type: AclPatternType::Literal,
             principal: principal.into(),
-            host: ANY.into(),
+            host: WILDCARD.into(),
             operation,
             permission: AclPermission::Allow,
         }
@@ -193,7 +191,7 @@ resource "lockgate_acl" "alice_from_10_0_0_1_deny_topic_orders" {
         prefixed.pattern_type = AclPatternType::Prefixed;
         let mut cluster = acl("Group:ops", "kafka-cluster", AclOperation::Create);
         cluster.resource_type = AclResourceType::Cluster;
-        let page = filled(vec![cluster, prefixed, acl("User:b", ANY, AclOperation::Read)]);
+        let page = filled(vec![cluster, prefixed, acl("User:b", WILDCARD, AclOperation::Read)]);
         let labels: Vec<_> = page.blocks.iter().map(|exported| exported.label.as_str()).collect();
         assert_eq!(labels, ["Group_ops_cluster", "everyone_topic_a_b_prefixed", "b_topic_any"]);
         assert_eq!(page.blocks[1].id, "User:*|*|All|Allow|Topic|a%7Cb%25|Prefixed");

@@ -11,9 +11,8 @@ use super::page::{ExportFile, ExportedResource};
 use crate::Result;
 
 const FILE: &str = "quotas.tf";
-const KIND: &str = "lockgate_quota";
-/// The provider's name of the default entity.
-const DEFAULT: &str = "<default>";
+const RESOURCE_TYPE: &str = "lockgate_quota";
+const DEFAULT_ENTITY_NAME: &str = "<default>";
 
 /// The values that the provider accepts for a rate.
 #[derive(Clone, Copy)]
@@ -54,30 +53,28 @@ fn add_quotas(export: &mut ExportFile, quotas: Vec<Quota>) {
     let unique_labels = labels(&label_texts);
     for (quota, label) in supported_quotas.into_iter().zip(unique_labels) {
         let id = import_id(&quota.entity);
-        let block = HclBlock::resource(KIND, &label, attributes(&quota));
-        export.blocks.push(ExportedResource { kind: KIND, label, id, block });
+        let block = HclBlock::resource(RESOURCE_TYPE, &label, attributes(&quota));
+        export.blocks.push(ExportedResource { kind: RESOURCE_TYPE, label, id, block });
     }
 }
 
 /// The user, the client id or the address of an entity.
 struct EntityPart<'a> {
-    /// The provider's attribute for it.
     attribute: &'static str,
-    /// Its key in the import id.
-    kind: &'static str,
+    import_id_key: &'static str,
     name: &'a QuotaName,
 }
 
 fn parts(entity: &QuotaEntity) -> Vec<EntityPart<'_>> {
     let mut parts = Vec::new();
     if let Some(name) = &entity.user {
-        parts.push(EntityPart { attribute: "user", kind: "user", name });
+        parts.push(EntityPart { attribute: "user", import_id_key: "user", name });
     }
     if let Some(name) = &entity.client_id {
-        parts.push(EntityPart { attribute: "client_id", kind: "client-id", name });
+        parts.push(EntityPart { attribute: "client_id", import_id_key: "client-id", name });
     }
     if let Some(name) = &entity.ip {
-        parts.push(EntityPart { attribute: "ip", kind: "ip", name });
+        parts.push(EntityPart { attribute: "ip", import_id_key: "ip", name });
     }
     parts
 }
@@ -85,7 +82,7 @@ fn parts(entity: &QuotaEntity) -> Vec<EntityPart<'_>> {
 /// A name as the provider writes it.
 fn text(name: &QuotaName) -> &str {
     match name {
-        QuotaName::Default => DEFAULT,
+        QuotaName::Default => DEFAULT_ENTITY_NAME,
         QuotaName::Named(name) => name,
     }
 }
@@ -94,7 +91,7 @@ fn text(name: &QuotaName) -> &str {
 fn entity_problem(entity: &QuotaEntity) -> Option<&'static str> {
     for EntityPart { attribute, name, .. } in parts(entity) {
         let QuotaName::Named(name) = name else { continue };
-        if name == DEFAULT {
+        if name == DEFAULT_ENTITY_NAME {
             return Some("the provider reserves that name for the default");
         }
         if name.is_empty() {
@@ -185,7 +182,7 @@ pub fn import_id(entity: &QuotaEntity) -> String {
     let mut pairs = Vec::new();
     for part in parts(entity) {
         let escaped = text(part.name).replace('%', "%25").replace(',', "%2C");
-        pairs.push(format!("{}={escaped}", part.kind));
+        pairs.push(format!("{}={escaped}", part.import_id_key));
     }
     pairs.join(",")
 }
@@ -231,7 +228,7 @@ mod tests {
             quota(user("a"), &[("future_rate", 5.0)]),
             quota(user("b"), &[("future_rate", 5.0), ("consumer_byte_rate", 7.0)]),
             quota(user("c"), &[("consumer_byte_rate", i64::MAX as f64), ("request_percentage", 1.0)]),
-            quota(user(DEFAULT), &[("consumer_byte_rate", 7.0)]),
+            quota(user(DEFAULT_ENTITY_NAME), &[("consumer_byte_rate", 7.0)]),
             quota(host, &[("connection_creation_rate", 7.0)]),
         ]);
         let ids: Vec<_> = page.blocks.iter().map(|exported| exported.id.as_str()).collect();

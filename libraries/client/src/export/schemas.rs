@@ -11,7 +11,7 @@ use lockgate_schema_formats::{CompatibilityLevel, SchemaReference};
 use super::page::{ExportFile, ExportedResource};
 use crate::Result;
 
-const KIND: &str = "lockgate_schema";
+const RESOURCE_TYPE: &str = "lockgate_schema";
 /// In place of a subject, this names the settings of the whole registry.
 const WHOLE_REGISTRY: &str = "";
 
@@ -66,8 +66,8 @@ pub async fn export_schemas(registry: &Registry) -> Result<Option<ExportFile>> {
             attributes.push(("references", HclExpression::Bare(format!("[{}]", references.join(", ")))));
         }
 
-        let block = HclBlock::resource(KIND, label, attributes);
-        export.blocks.push(ExportedResource { kind: KIND, label: label.clone(), id: subject.clone(), block });
+        let block = HclBlock::resource(RESOURCE_TYPE, label, attributes);
+        export.blocks.push(ExportedResource { kind: RESOURCE_TYPE, label: label.clone(), id: subject.clone(), block });
         export.attachments.push((file, definition.schema.clone()));
     }
     Ok(Some(export))
@@ -100,7 +100,7 @@ async fn latest_schemas(
 /// resource, so that Terraform creates it first.
 fn reference_object(reference: &SchemaReference, labels_by_version: &LabelsByVersion<'_>) -> String {
     let version = match labels_by_version.get(&(reference.subject.as_str(), reference.version)) {
-        Some(label) => format!("{KIND}.{label}.version"),
+        Some(label) => format!("{RESOURCE_TYPE}.{label}.version"),
         None => reference.version.to_string(),
     };
     format!("{{ name = {}, subject = {}, version = {version} }}", quoted(&reference.name), quoted(&reference.subject))

@@ -11,7 +11,7 @@ use super::page::{ExportFile, ExportedResource};
 use crate::Result;
 
 const FILE: &str = "topics.tf";
-const KIND: &str = "lockgate_topic";
+const RESOURCE_TYPE: &str = "lockgate_topic";
 /// A schema registry creates it, and Terraform must not delete or replace it.
 const SCHEMAS_TOPIC: &str = "_schemas";
 
@@ -36,15 +36,15 @@ pub async fn export_topics(admin: &Admin) -> Result<ExportFile> {
     let mut configs = describe_configs(admin, &topics, &mut export).await?;
     // An export of Lockgate is mostly imported again, and its topics have to go on following `[topic_defaults]`.
     if !admin.is_lockgate().await? {
-        pin_file_defaults(&mut configs);
+        pin_unexported_defaults(&mut configs);
     }
-    export.left_out.extend(file_defaults(&configs));
+    export.left_out.extend(unexported_default_notes(&configs));
     add_topics(&mut export, topics, configs);
     Ok(export)
 }
 
 /// Whether a topic inherits this cleanup config from the brokers' own configs, and it differs from Kafka's default.
-fn is_file_default(entry: &ConfigEntry) -> bool {
+fn is_unexported_cleanup_default(entry: &ConfigEntry) -> bool {
     let is_exported = matches!(entry.source, ConfigSource::Topic | ConfigSource::AllBrokers);
     let differs_from_kafka_default =
         CLEANUP_CONFIGS.iter().any(|config| config.name == entry.name && !entry.has_value(config.kafka_default));
@@ -52,20 +52,20 @@ fn is_file_default(entry: &ConfigEntry) -> bool {
 }
 
 /// Exports these configs as the topics' own, so that the topics keep their records as long in another cluster.
-fn pin_file_defaults(configs: &mut Configs) {
+fn pin_unexported_defaults(configs: &mut Configs) {
     for entry in configs.values_mut().flatten() {
-        if is_file_default(entry) {
+        if is_unexported_cleanup_default(entry) {
             entry.source = ConfigSource::Topic;
         }
     }
 }
 
 /// Notes about the inherited cleanup configs that are not exported, so that the topics would lack them in another cluster.
-fn file_defaults(configs: &Configs) -> Vec<String> {
+fn unexported_default_notes(configs: &Configs) -> Vec<String> {
     // The number of topics for each pair of a config's name and value.
     let mut topic_counts = BTreeMap::<_, usize>::new();
     for entry in configs.values().flatten() {
-        if is_file_default(entry) {
+        if is_unexported_cleanup_default(entry) {
             let value = entry.value.as_deref().unwrap_or_default();
             *topic_counts.entry((&entry.name, value)).or_default() += 1;
         }
@@ -118,8 +118,8 @@ fn add_topics(export: &mut ExportFile, mut topics: Vec<Topic>, mut configs: Conf
             attributes.push(("config", HclExpression::Object(config)));
         }
 
-        let block = HclBlock::resource(KIND, &label, attributes);
-        export.blocks.push(ExportedResource { kind: KIND, label, id: topic.name, block });
+        let block = HclBlock::resource(RESOURCE_TYPE, &label, attributes);
+        export.blocks.push(ExportedResource { kind: RESOURCE_TYPE, label, id: topic.name, block });
     }
 }
 
@@ -180,7 +180,7 @@ mod tests {
             entry("cleanup.policy", Some("delete"), ConfigSource::Default),
         ];
         let mut configs = Configs::from([("a".to_owned(), entries)]);
-        pin_file_defaults(&mut configs);
+        pin_unexported_defaults(&mut configs);
 
         let mut page = ExportFile::new(FILE, "topics");
         add_topics(&mut page, vec![topic("a", &[1])], configs);

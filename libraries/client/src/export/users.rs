@@ -12,7 +12,7 @@ use super::page::{ExportFile, ExportedResource};
 use crate::Result;
 
 const FILE: &str = "users.tf";
-const KIND: &str = "lockgate_user";
+const RESOURCE_TYPE: &str = "lockgate_user";
 
 const PREAMBLE: &str = r#"# Passwords cannot be read from a cluster. An import needs none and leaves them as they are; a cluster where these users are
 # made needs one for each: TF_VAR_user_passwords='{"alice": "..."}'. It reaches neither plan nor state.
@@ -79,8 +79,8 @@ fn add_users(export: &mut ExportFile, users: Vec<(String, Vec<ScramCredential>)>
     let unique_labels = labels(&label_texts);
     for (credentials, label) in resources.into_iter().zip(unique_labels) {
         let id = import_id(&credentials);
-        let block = HclBlock::resource(KIND, &label, attributes(credentials));
-        export.blocks.push(ExportedResource { kind: KIND, label, id, block });
+        let block = HclBlock::resource(RESOURCE_TYPE, &label, attributes(credentials));
+        export.blocks.push(ExportedResource { kind: RESOURCE_TYPE, label, id, block });
     }
 }
 

@@ -1,7 +1,7 @@
 //! A [`Profile`]: everything needed to open a connection, read and checked.
 //!
 //! A profile comes either from the files under a cluster URL, or from bootstrap servers with TLS and SASL settings.
-//! It may have several logins, which are tried in turn. An `attempt` is the index of one of them.
+//! It may have several logins, which are tried in turn.
 
 mod credential;
 #[cfg(test)]
@@ -27,22 +27,20 @@ use crate::tunnel::SharedSshSession;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const ALLOW_ANY_ADDRESS: AddressFilter = |_| true;
-/// The index of the login that is tried first.
-pub(crate) const FIRST_ATTEMPT: usize = 0;
+pub(crate) const FIRST_LOGIN_INDEX: usize = 0;
 
 /// Addresses of the servers, and the credentials of both sides.
 #[derive(Clone, Debug)]
 pub struct Profile {
     servers: Vec<String>,
-    /// Whether the first of `servers` is only valid on this machine.
-    has_local_server: bool,
+    is_first_server_local: bool,
     /// `None` unless `servers` are the ones under the cluster URL.
     listener: Option<ChosenListener>,
     tls: Option<TlsCredentials>,
     /// Whether `tls` trusts the system's certificate authorities, instead of a configured CA.
     has_system_ca: bool,
-    /// The listener whose published CAs are in `tls`. `None` if the CAs come from elsewhere.
-    followed_listener: Option<String>,
+    /// `None` if the CAs come from elsewhere.
+    listener_of_published_cas: Option<String>,
     /// The logins to try, in order. Empty means no SASL.
     logins: Vec<Login>,
     /// The user whose file under the cluster URL has provided `logins`. `None` if they come from elsewhere.
@@ -113,7 +111,7 @@ impl Profile {
         if !tls_settings.has_ca() && listener.trust == ListenerTrust::of_system() {
             tls_settings.system_ca = true;
         }
-        let followed_listener = if tls_settings.has_ca() { None } else { Some(listener.name.clone()) };
+        let listener_of_published_cas = if tls_settings.has_ca() { None } else { Some(listener.name.clone()) };
         let ca_pem = if tls_settings.has_ca() {
             load_ca(&tls_settings)?
         } else {
@@ -127,24 +125,24 @@ impl Profile {
         };
 
         let mut servers = servers_to_try(settings, &listener, &files.description);
-        let mut has_local_server = false;
+        let mut is_first_server_local = false;
         if own_servers.is_empty()
             && let Some(address) = settings.local_addresses.get(&listener.name)
             && !servers.contains(address)
         {
             servers.insert(0, address.clone());
-            has_local_server = true;
+            is_first_server_local = true;
         }
 
         let others = files.description.listeners.iter().filter(|other| other.has_sasl() && other.name != listener.name);
         let alternatives = others.map(|other| other.name.clone()).collect();
         Ok(Self {
             servers,
-            has_local_server,
+            is_first_server_local,
             listener: own_servers.is_empty().then_some(ChosenListener { published: listener, alternatives }),
             tls,
             has_system_ca: tls_settings.system_ca,
-            followed_listener,
+            listener_of_published_cas,
             logins,
             admin_user,
             cluster: Some(url),
@@ -186,11 +184,11 @@ impl Profile {
 
         Ok(Self {
             servers,
-            has_local_server: false,
+            is_first_server_local: false,
             listener: None,
             tls,
             has_system_ca: settings.tls.as_ref().is_some_and(|tls| tls.system_ca),
-            followed_listener: None,
+            listener_of_published_cas: None,
             logins,
             admin_user: None,
             cluster: None,
@@ -206,11 +204,11 @@ impl Profile {
     pub fn in_process(connect: impl Fn() -> tokio::io::DuplexStream + Send + Sync + 'static) -> Self {
         Self {
             servers: vec!["the broker".to_owned()],
-            has_local_server: false,
+            is_first_server_local: false,
             listener: None,
             tls: None,
             has_system_ca: false,
-            followed_listener: None,
+            listener_of_published_cas: None,
             logins: Vec::new(),
             admin_user: None,
             cluster: None,
@@ -244,7 +242,7 @@ impl Profile {
     /// This profile with the CAs that are now published for its listener. `None` if they have not changed or cannot be read, or if
     /// the profile has its CAs from elsewhere.
     pub(crate) async fn after_ca_change(&self) -> Option<Self> {
-        let name = self.followed_listener.as_deref()?;
+        let name = self.listener_of_published_cas.as_deref()?;
         let tls = self.tls.as_ref()?;
         let files = discovery::discover(self.cluster.as_ref()?, None).await.ok()?;
         let listener = discovery::choose_listener(&files.description, Some(name), &[]).ok()?;
@@ -264,7 +262,7 @@ impl Profile {
 
     /// The addresses to try from another machine.
     pub(crate) fn remote_servers(&self) -> &[String] {
-        if self.has_local_server { &self.servers[1..] } else { &self.servers }
+        if self.is_first_server_local { &self.servers[1..] } else { &self.servers }
     }
 
     /// The addresses to give to applications. Unlike [`Self::servers`], they belong to one listener.
@@ -302,17 +300,17 @@ impl Profile {
 
     /// The user name of the first login, if that login has a password. For other logins, the broker chooses the name.
     pub fn username(&self) -> Option<&str> {
-        self.credential(FIRST_ATTEMPT).map(|credential| credential.username.as_str())
+        self.credential(FIRST_LOGIN_INDEX).map(|credential| credential.username.as_str())
     }
 
     /// Whether both profiles have the same password credentials in the same order. Other kinds of login are not compared.
     pub(crate) fn has_credentials_of(&self, other: &Self) -> bool {
-        let attempts = self.attempts().max(other.attempts());
-        (0..attempts).all(|attempt| self.credential(attempt) == other.credential(attempt))
+        let login_count = self.login_count().max(other.login_count());
+        (0..login_count).all(|login_index| self.credential(login_index) == other.credential(login_index))
     }
 
-    /// The number of logins to try. Without SASL there is still one attempt.
-    pub(crate) fn attempts(&self) -> usize {
+    /// A profile without SASL counts as having one.
+    pub(crate) fn login_count(&self) -> usize {
         self.logins.len().max(1)
     }
 
@@ -320,13 +318,13 @@ impl Profile {
         self.tls.as_ref()
     }
 
-    pub(crate) fn login(&self, attempt: usize) -> Option<&Login> {
-        self.logins.get(attempt)
+    pub(crate) fn login(&self, login_index: usize) -> Option<&Login> {
+        self.logins.get(login_index)
     }
 
-    /// The name and password of the attempt, if it has those.
-    pub(crate) fn credential(&self, attempt: usize) -> Option<&Credential> {
-        match self.login(attempt)? {
+    /// The name and password of the login, if it has those.
+    pub(crate) fn credential(&self, login_index: usize) -> Option<&Credential> {
+        match self.login(login_index)? {
             Login::Password(credential) => Some(credential),
             Login::Token(_) | Login::Msk(_) | Login::Kerberos(_) => None,
         }
@@ -337,18 +335,17 @@ impl Profile {
     ///
     /// Kerberos needs the proxy, because krafka lacks it. Tokens and AWS IAM use it too, so that they are implemented only once.
     pub(crate) fn relayed_login(&self) -> Option<&Login> {
-        self.login(FIRST_ATTEMPT).filter(|login| !matches!(login, Login::Password(_)))
+        self.login(FIRST_LOGIN_INDEX).filter(|login| !matches!(login, Login::Password(_)))
     }
 
-    /// User and mechanism of the attempt.
-    pub(crate) fn user(&self, attempt: usize) -> Option<(&str, &'static str)> {
-        self.login(attempt).map(|login| (login.user(), login.mechanism()))
+    pub(crate) fn user_and_mechanism(&self, login_index: usize) -> Option<(&str, &'static str)> {
+        self.login(login_index).map(|login| (login.user(), login.mechanism()))
     }
 
-    pub(crate) fn connection_settings(&self, attempt: usize) -> ConnectionSettings<'_> {
+    pub(crate) fn connection_settings(&self, login_index: usize) -> ConnectionSettings<'_> {
         ConnectionSettings {
             tls: self.tls(),
-            login: self.login(attempt),
+            login: self.login(login_index),
             is_allowed: ALLOW_ANY_ADDRESS,
             limits: DecodeLimits::NONE,
             ssh: self.ssh.as_ref(),

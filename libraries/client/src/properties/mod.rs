@@ -1,6 +1,6 @@
 //! Reads and writes the connection settings in the `client.properties` of Java clients and the config files of librdkafka.
 //!
-//! Reading a setting *takes* its key out of `UnreadKeys`. The keys that remain at the end are reported as unused. Where a
+//! Reading a setting takes its key out of `UnreadKeys`. The keys that remain at the end are reported as unused. Where a
 //! setting has two keys, the first is Java's and the second librdkafka's.
 
 mod format;
@@ -22,8 +22,7 @@ use crate::settings::{Settings, TlsSettings};
 
 pub use write::{ClientConfig, ClientFormat, ClientTrust, PASSWORD_PLACEHOLDER};
 
-/// First words of the names of settings of Kafka's clients and of librdkafka.
-const KEY_PREFIXES: &str = "acks allow api auto batch bootstrap broker buffer check client compression config connections debug default \
+const FIRST_WORDS_OF_KAFKA_KEYS: &str = "acks allow api auto batch bootstrap broker buffer check client compression config connections debug default \
     delivery enable exclude fetch group heartbeat interceptor isolation key linger log max message metadata metric \
     metrics partition partitioner queue receive reconnect request retries retry sasl security send session socket \
     ssl transactional value";
@@ -195,7 +194,9 @@ fn is_kafka_key(key: &str) -> bool {
     let has_key_characters =
         key.bytes().all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit() || b".-_".contains(&letter));
     let first_word = key.split('.').next().unwrap_or_default();
-    has_key_characters && key.len() <= MAX_SHOWN_KEY_BYTES && KEY_PREFIXES.split(' ').any(|word| word == first_word)
+    has_key_characters
+        && key.len() <= MAX_SHOWN_KEY_BYTES
+        && FIRST_WORDS_OF_KAFKA_KEYS.split(' ').any(|word| word == first_word)
 }
 
 /// Cuts a key after a word such as `password`. In a line without a separator, the secret becomes a part of the key.

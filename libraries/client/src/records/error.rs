@@ -3,7 +3,7 @@
 use krafka::KrafkaError;
 
 use crate::ErrorCode;
-use crate::error::{BrokerError, Error, ErrorContext, NAMESPACE_LIMIT, error_code, tls_error};
+use crate::error::{BrokerError, Error, ErrorContext, NAMESPACE_LIMIT_HINT, error_code, tls_error};
 
 impl ErrorContext<'_> {
     pub(crate) fn krafka_error(&self, error: &KrafkaError) -> Error {
@@ -13,7 +13,7 @@ impl ErrorContext<'_> {
         match error {
             // krafka uses `Auth` both for a refused login and for a failed TLS handshake. It counts as a refused login if it has
             // no underlying error, and the profile has a user.
-            KrafkaError::Auth { message, source: None } if self.user.is_some() => {
+            KrafkaError::Auth { message, source: None } if self.user_and_mechanism.is_some() => {
                 self.authentication_error(login_failure_reason(message))
             }
             KrafkaError::Auth { message, .. } => tls_error(server, message),
@@ -23,7 +23,7 @@ impl ErrorContext<'_> {
             KrafkaError::Timeout { .. } => Error::Timeout { what, server, after: self.timeout },
             // A group's responses have no message, so name the likely cause.
             KrafkaError::Broker { code: code @ krafka::error::ErrorCode::PolicyViolation, .. } => {
-                let message = format!("refused while {what}; {NAMESPACE_LIMIT}");
+                let message = format!("refused while {what}; {NAMESPACE_LIMIT_HINT}");
                 Error::Broker(BrokerError { code: error_code(code.to_i16()), message: Some(message) })
             }
             // krafka's message is advice for programmers, so only the broker's error code is kept.

@@ -14,11 +14,9 @@ use krafka::auth::AuthConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The size limit for the two requests of the SASL exchange (bytes).
-const MAX_REQUEST: u32 = 1 << 10;
+const MAX_SASL_REQUEST_BYTES: u32 = 1 << 10;
 /// The size of the API key, the version and the correlation id, which every request has (bytes).
-const MIN_REQUEST: u32 = 8;
-/// The session lifetime that means "no limit" in Kafka's protocol.
+const MIN_REQUEST_BYTES: u32 = 8;
 const UNLIMITED_LIFETIME_MS: i64 = 0;
 
 /// krafka's security settings when the proxy logs in for it: no TLS, and the dummy password.
@@ -40,7 +38,7 @@ pub(super) async fn tell_lifetime(client: &mut TcpStream, lifetime: Option<Durat
 /// Reads one request, ignores its body, and answers with `response`.
 async fn respond<R: Encodable + HeaderVersion>(client: &mut TcpStream, response: &R) -> io::Result<()> {
     let length = client.read_u32().await?;
-    if !(MIN_REQUEST..=MAX_REQUEST).contains(&length) {
+    if !(MIN_REQUEST_BYTES..=MAX_SASL_REQUEST_BYTES).contains(&length) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "not a SASL request"));
     }
 

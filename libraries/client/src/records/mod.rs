@@ -12,7 +12,7 @@ pub(crate) use self::socks::SocksServer;
 use crate::admin::Admin;
 use crate::connection::{CLIENT_ID, TlsCredentials};
 use crate::error::{Error, ErrorContext, Result};
-use crate::profile::FIRST_ATTEMPT;
+use crate::profile::FIRST_LOGIN_INDEX;
 use crate::{Profile, SaslMechanism};
 
 impl Admin {
@@ -21,7 +21,7 @@ impl Admin {
     /// With SSH, or a login without a password, the clients connect through a local proxy that this `Admin` owns. Keep this
     /// `Admin` or a clone of it alive while the clients run.
     pub async fn kafka(&self) -> Result<Kafka> {
-        let attempt = self.accepted_credential().await?;
+        let login_index = self.accepted_credential().await?;
         let profile = self.profile();
 
         let mut builder = Kafka::builder(profile.servers().join(","))
@@ -29,7 +29,7 @@ impl Admin {
             .connect_timeout(profile.connect_timeout)
             .request_timeout(profile.request_timeout)
             .allow_auto_create_topics(false)
-            .security(profile.security(attempt));
+            .security(profile.security(login_index));
         if let Some(socks) = self.socks_server().await? {
             builder = builder.proxy(socks.proxy_config());
         }
@@ -67,7 +67,7 @@ impl Admin {
         let context = ErrorContext {
             server: &server,
             operation,
-            user: profile.user(FIRST_ATTEMPT),
+            user_and_mechanism: profile.user_and_mechanism(FIRST_LOGIN_INDEX),
             timeout: profile.request_timeout,
         };
         context.krafka_error(error)
@@ -75,15 +75,15 @@ impl Admin {
 }
 
 impl Profile {
-    /// The security settings for krafka's consumers. `attempt` is the index of the login to use.
-    pub(crate) fn security(&self, attempt: usize) -> AuthConfig {
+    /// The security settings for krafka's consumers.
+    pub(crate) fn security(&self, login_index: usize) -> AuthConfig {
         if self.relayed_login().is_some() {
             // The local proxy does TLS and SASL with the broker.
             return relayed_security();
         }
 
         let tls = self.tls().map(krafka_tls);
-        let Some(credential) = self.credential(attempt) else {
+        let Some(credential) = self.credential(login_index) else {
             return tls.map_or_else(AuthConfig::plaintext, AuthConfig::ssl);
         };
 

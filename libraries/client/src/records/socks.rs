@@ -23,26 +23,25 @@ use tokio::time::timeout;
 use super::lifetime::tell_lifetime;
 use crate::connection::{OpenSocket, open_socket};
 use crate::error::{Error, ErrorContext};
-use crate::profile::{FIRST_ATTEMPT, Profile};
+use crate::profile::{FIRST_LOGIN_INDEX, Profile};
 
 const USERNAME: &str = "lockgate";
 /// Far beyond guessing.
 const PASSWORD_LETTERS: usize = 32;
 /// The time limit for a client's login and request, and again for its dummy SASL exchange.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
-/// The size of the copy buffer for each direction, which is that of an SSH packet (bytes).
-const BUFFER: usize = 32 << 10;
+/// The size of an SSH packet.
+const COPY_BUFFER_BYTES: usize = 32 << 10;
 /// The pause after a failed `accept`. The error may persist, as with too many open files, and must not cause a busy loop.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 const SOCKS_VERSION: u8 = 5;
 /// The only supported command.
-const CONNECT: u8 = 1;
+const CONNECT_COMMAND: u8 = 1;
 const RESERVED: u8 = 0;
 
-// Methods of authentication.
 const PASSWORD_METHOD: u8 = 2;
-const NO_METHOD: u8 = 0xFF;
+const NO_ACCEPTABLE_METHOD: u8 = 0xFF;
 
 // The login with a password.
 const LOGIN_VERSION: u8 = 1;
@@ -69,8 +68,8 @@ pub(crate) struct SocksServer {
     address: SocketAddr,
     password: Secret,
     accept_task: JoinHandle<()>,
-    /// The error of the latest connection to a broker. `None` if that connection succeeded.
-    failure: Arc<Mutex<Option<Error>>>,
+    /// `None` if the latest connection to a broker has succeeded.
+    last_connection_failure: Arc<Mutex<Option<Error>>>,
 }
 
 impl SocksServer {
@@ -78,10 +77,14 @@ impl SocksServer {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let password = Secret::new(Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_LETTERS));
-        let failure = Arc::<Mutex<Option<Error>>>::default();
-        let tunnel = SocksTunnel { profile: Arc::new(profile), password: password.clone(), failure: failure.clone() };
+        let last_connection_failure = Arc::<Mutex<Option<Error>>>::default();
+        let tunnel = SocksTunnel {
+            profile: Arc::new(profile),
+            password: password.clone(),
+            last_connection_failure: last_connection_failure.clone(),
+        };
         let accept_task = tokio::spawn(accept_clients(listener, tunnel));
-        Ok(Self { address, password, accept_task, failure })
+        Ok(Self { address, password, accept_task, last_connection_failure })
     }
 
     pub(crate) fn proxy_config(&self) -> ProxyConfig {
@@ -90,7 +93,7 @@ impl SocksServer {
 
     /// Why the last connection failed, unless one has succeeded since. The SOCKS reply gives the client only a code.
     pub(crate) fn last_failure(&self) -> Option<Error> {
-        self.failure.lock().expect("the lock is not poisoned").clone()
+        self.last_connection_failure.lock().expect("the lock is not poisoned").clone()
     }
 }
 
@@ -105,7 +108,7 @@ impl Drop for SocksServer {
 struct SocksTunnel {
     profile: Arc<Profile>,
     password: Secret,
-    failure: Arc<Mutex<Option<Error>>>,
+    last_connection_failure: Arc<Mutex<Option<Error>>>,
 }
 
 async fn accept_clients(listener: TcpListener, tunnel: SocksTunnel) {
@@ -137,7 +140,7 @@ impl SocksTunnel {
         };
 
         let connection = self.connect_to_broker(&broker_address).await;
-        *self.failure.lock().expect("the lock is not poisoned") = connection.as_ref().err().cloned();
+        *self.last_connection_failure.lock().expect("the lock is not poisoned") = connection.as_ref().err().cloned();
 
         match connection {
             Ok(OpenSocket { socket: mut broker, lifetime }) => {
@@ -146,7 +149,7 @@ impl SocksTunnel {
                     // krafka has to learn when the broker's SASL session expires, to reconnect in time.
                     timeout(GREETING_TIMEOUT, tell_lifetime(&mut client, lifetime)).await??;
                 }
-                copy_bidirectional_with_sizes(&mut client, &mut broker, BUFFER, BUFFER).await?;
+                copy_bidirectional_with_sizes(&mut client, &mut broker, COPY_BUFFER_BYTES, COPY_BUFFER_BYTES).await?;
                 Ok(())
             }
             Err(Error::Unreachable { .. }) => reply(&mut client, SocksReply::HostUnreachable).await,
@@ -155,7 +158,7 @@ impl SocksTunnel {
     }
 
     async fn connect_to_broker(&self, server: &str) -> Result<OpenSocket, Error> {
-        let mut settings = self.profile.connection_settings(FIRST_ATTEMPT);
+        let mut settings = self.profile.connection_settings(FIRST_LOGIN_INDEX);
         // Unless the login is relayed, krafka does TLS and SASL itself.
         if self.profile.relayed_login().is_none() {
             settings.tls = None;
@@ -165,7 +168,7 @@ impl SocksTunnel {
         let context = ErrorContext {
             server,
             operation: "the connection",
-            user: self.profile.user(FIRST_ATTEMPT),
+            user_and_mechanism: self.profile.user_and_mechanism(FIRST_LOGIN_INDEX),
             timeout: settings.connect_timeout,
         };
         open_socket(server, settings).await.map_err(|error| context.connection_error(error))
@@ -180,7 +183,7 @@ async fn read_request(
 ) -> io::Result<Option<String>> {
     let methods = read_greeting(client).await?;
     if !methods.contains(&PASSWORD_METHOD) {
-        client.write_all(&[SOCKS_VERSION, NO_METHOD]).await?;
+        client.write_all(&[SOCKS_VERSION, NO_ACCEPTABLE_METHOD]).await?;
         return Ok(None);
     }
     client.write_all(&[SOCKS_VERSION, PASSWORD_METHOD]).await?;
@@ -194,7 +197,7 @@ async fn read_request(
 
     let [_version, command, _reserved] = read_array(client).await?;
     let server = read_server(client).await?;
-    if command != CONNECT {
+    if command != CONNECT_COMMAND {
         reply(client, SocksReply::CommandNotSupported).await?;
         return Ok(None);
     }

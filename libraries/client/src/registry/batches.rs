@@ -20,8 +20,7 @@ pub(super) struct RequestBatcher {
     waiting: Mutex<VecDeque<WaitingRequest>>,
     /// Held by the caller that sends a batch.
     sending: tokio::sync::Mutex<()>,
-    /// Whether the broker's release lacks batches.
-    is_unsupported: AtomicBool,
+    broker_lacks_batches: AtomicBool,
 }
 
 struct WaitingRequest {
@@ -32,11 +31,16 @@ struct WaitingRequest {
 
 impl RequestBatcher {
     pub(super) fn new(admin: Admin) -> Self {
-        Self { admin, waiting: Mutex::default(), sending: tokio::sync::Mutex::default(), is_unsupported: false.into() }
+        Self {
+            admin,
+            waiting: Mutex::default(),
+            sending: tokio::sync::Mutex::default(),
+            broker_lacks_batches: false.into(),
+        }
     }
 
     pub(super) async fn send(&self, request: BatchedRequest) -> Result<Response> {
-        if self.is_unsupported.load(Ordering::Relaxed) {
+        if self.broker_lacks_batches.load(Ordering::Relaxed) {
             return self.send_alone(&request).await;
         }
 
@@ -98,7 +102,7 @@ impl RequestBatcher {
             }
         };
         if response.status == NOT_FOUND {
-            self.is_unsupported.store(true, Ordering::Relaxed);
+            self.broker_lacks_batches.store(true, Ordering::Relaxed);
         }
 
         // If the batch as a whole is refused, each caller gets its own error by sending its request alone.

@@ -94,8 +94,8 @@ impl Admin {
 
 /// Percent-encodes a path segment or a query value.
 fn escaped(text: &str) -> String {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-    utf8_percent_encode(text, RESERVED).to_string()
+    const PERCENT_ENCODED_CHARACTERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(text, PERCENT_ENCODED_CHARACTERS).to_string()
 }
 
 /// The path of a subject below `route`. An empty name is refused, because the path would then be another route.

@@ -85,25 +85,22 @@ pub enum RolloutError {
 /// Hints at why brokers did not start in time. It is displayed at the end of an error message, with a paragraph for each hint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimeoutAdvice {
-    /// The newest failed start of a broker.
-    failure: Option<Box<StartFailure>>,
-    /// Advice about the cloud's quota of machines.
-    quota: Option<String>,
+    newest_failure: Option<Box<StartFailure>>,
+    quota_advice: Option<String>,
 }
 
 impl TimeoutAdvice {
-    /// `cluster` is the cluster's URL.
-    pub fn new(cluster: &str, failure: Option<StartFailure>) -> Self {
-        Self { failure: failure.map(Box::new), quota: quota_advice(cluster) }
+    pub fn new(cluster_url: &str, newest_failure: Option<StartFailure>) -> Self {
+        Self { newest_failure: newest_failure.map(Box::new), quota_advice: quota_advice(cluster_url) }
     }
 }
 
 impl fmt::Display for TimeoutAdvice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(failure) = &self.failure {
+        if let Some(failure) = &self.newest_failure {
             write!(f, "\n\nLast failed start of a broker: {failure}")?;
         }
-        if let Some(quota) = &self.quota {
+        if let Some(quota) = &self.quota_advice {
             write!(f, "\n\n{quota}")?;
         }
         Ok(())
@@ -115,10 +112,9 @@ impl fmt::Display for TimeoutAdvice {
 ///
 /// For example, if the number of new brokers goes 1, 2, 1, 2, 3, the second 2 is no progress, but the 3 is.
 struct Progress {
-    /// The highest number of brokers that ran the target.
-    most_current: usize,
-    /// The lowest number of brokers that still had to be replaced. `None` before the first status.
-    fewest_outdated: Option<usize>,
+    most_brokers_on_target: usize,
+    /// `None` before the first status.
+    fewest_outdated_brokers: Option<usize>,
     improved_at: Instant,
 }
 
@@ -127,12 +123,12 @@ impl Progress {
         let outdated_brokers = target.outdated(status).count();
         let current_brokers = status.brokers.len() - outdated_brokers;
 
-        if current_brokers > self.most_current {
-            self.most_current = current_brokers;
+        if current_brokers > self.most_brokers_on_target {
+            self.most_brokers_on_target = current_brokers;
             self.improved_at = Instant::now();
         }
-        if self.fewest_outdated.is_none_or(|fewest| outdated_brokers < fewest) {
-            self.fewest_outdated = Some(outdated_brokers);
+        if self.fewest_outdated_brokers.is_none_or(|fewest| outdated_brokers < fewest) {
+            self.fewest_outdated_brokers = Some(outdated_brokers);
             self.improved_at = Instant::now();
         }
     }
@@ -195,7 +191,7 @@ pub async fn wait(
     timeout: Timeout,
 ) -> Result<ClusterStatus, RolloutError> {
     let began = Instant::now();
-    let mut progress = Progress { most_current: 0, fewest_outdated: None, improved_at: began };
+    let mut progress = Progress { most_brokers_on_target: 0, fewest_outdated_brokers: None, improved_at: began };
     let mut failure_history = FailureHistory::default();
     let mut last_status: Option<ClusterStatus> = None;
     let mut reporter = Reporter::default();

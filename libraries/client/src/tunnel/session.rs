@@ -30,10 +30,10 @@ pub(crate) struct SharedSshSession {
 struct SessionState {
     address: SshAddress,
     settings: SshSettings,
-    /// The cluster URL. If the cluster has its own SSH host (jump host), that host publishes its key under this URL.
+    /// If the cluster has its own SSH host (jump host), that host publishes its key under this URL.
     cluster: Option<ClusterUrl>,
-    /// The latest session. `None` before the first use, and after a session was lost.
-    current: Mutex<Option<Arc<SshSession>>>,
+    /// `None` before the first use, and after a session was lost.
+    latest_session: Mutex<Option<Arc<SshSession>>>,
 }
 
 impl fmt::Debug for SharedSshSession {
@@ -51,7 +51,7 @@ impl SharedSshSession {
                 "SSH settings are given without an SSH host: set it as user@host (LOCKGATE_SSH).".to_owned(),
             )
         })?;
-        Ok(Self { shared: Arc::new(SessionState { address, settings, cluster, current: Mutex::default() }) })
+        Ok(Self { shared: Arc::new(SessionState { address, settings, cluster, latest_session: Mutex::default() }) })
     }
 
     /// Asks the SSH host to connect to `server`, which is `host:port`. `limit` is the timeout for that step only: opening the
@@ -89,9 +89,9 @@ impl SharedSshSession {
 
     /// Returns the open session, or opens one. Other callers wait meanwhile.
     async fn session(&self) -> Result<Arc<SshSession>, SshError> {
-        let SessionState { address, current, .. } = &*self.shared;
-        let mut current = current.lock().await;
-        if let Some(session) = &*current
+        let SessionState { address, latest_session, .. } = &*self.shared;
+        let mut latest_session = latest_session.lock().await;
+        if let Some(session) = &*latest_session
             && !session.is_closed()
         {
             return Ok(session.clone());
@@ -100,15 +100,15 @@ impl SharedSshSession {
         let session = SshSession::connect(address, &self.shared.settings().await).await?;
         tracing::debug!(host = %address, "SSH session opened");
         let session = Arc::new(session);
-        *current = Some(session.clone());
+        *latest_session = Some(session.clone());
         Ok(session)
     }
 
     /// Drops a lost session, unless another caller has already replaced it.
     async fn forget(&self, lost_session: &Arc<SshSession>) {
-        let mut current = self.shared.current.lock().await;
-        if current.as_ref().is_some_and(|session| Arc::ptr_eq(session, lost_session)) {
-            *current = None;
+        let mut latest_session = self.shared.latest_session.lock().await;
+        if latest_session.as_ref().is_some_and(|session| Arc::ptr_eq(session, lost_session)) {
+            *latest_session = None;
         }
     }
 }

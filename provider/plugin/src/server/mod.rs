@@ -30,7 +30,7 @@ use crate::{
 type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The key in a private state for the token of the process that has created the resource.
-const CREATED_BY: &str = "created_by";
+const CREATOR_TOKEN_KEY: &str = "created_by";
 
 /// A function with its signature, which is made once.
 struct FunctionEntry {
@@ -84,13 +84,13 @@ impl GrpcProvider {
 
     /// Marks a new resource as created by this process, for [`Self::detect_reuse`].
     fn mark_created_here(&self, private: &mut PrivateState) {
-        private.set(CREATED_BY, &self.process_token);
+        private.set(CREATOR_TOKEN_KEY, &self.process_token);
     }
 
     /// Tells the provider if a read or plan is for a resource that this very process has created. Terraform then reuses the
     /// process for several runs, as `terraform test` may.
     fn detect_reuse(&self, private: &PrivateState) {
-        if private.get(CREATED_BY) == Some(&self.process_token) {
+        if private.get(CREATOR_TOKEN_KEY) == Some(&self.process_token) {
             self.provider.set_reused();
         }
     }

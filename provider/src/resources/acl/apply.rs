@@ -34,8 +34,8 @@ impl AclResource {
             Err(error) => return ResourceOutcome::new(change.prior().cloned(), private).with(error),
         };
 
-        let what = format!("{} {}", change.verb(), describe_scope(&scope));
-        let connection = match connection_for_change(&self.session, change.kind(), &what, &private).await {
+        let action = format!("{} {}", change.verb(), describe_scope(&scope));
+        let connection = match connection_for_change(&self.session, change.kind(), &action, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(change.prior().cloned(), private).with(error),
         };
@@ -43,7 +43,7 @@ impl AclResource {
         if change.planned().is_some() {
             let refusal = match deny_problem(&scope, Some(&connection)).await {
                 Ok(problem) => problem.map(|problem| Diagnostic::error(INEFFECTIVE_DENY, problem)),
-                Err(error) => Some(Diagnostic::error(format!("Could not {what}"), error.to_string())),
+                Err(error) => Some(Diagnostic::error(format!("Could not {action}"), error.to_string())),
             };
             if refusal.is_some() {
                 return ResourceOutcome::new(change.prior().cloned(), private).with(refusal);
@@ -61,7 +61,7 @@ impl AclResource {
             self.change_operations(&connection, &scope, &prior_operations, &planned_operations, &acls_to_keep).await;
 
         let state = if own_operations.is_empty() { None } else { Some(acl.with_operations(&own_operations)) };
-        ResourceOutcome::new(state, private_state(&connection, private)).with(failures.into_error(&what))
+        ResourceOutcome::new(state, private_state(&connection, private)).with(failures.into_error(&action))
     }
 
     /// Creates the new ACLs and then deletes the old ones, so that no client loses a right in between. If a creation fails,
@@ -200,7 +200,7 @@ impl AclFailures {
         }
     }
 
-    fn into_error(self, what: &str) -> Option<Diagnostic> {
+    fn into_error(self, action: &str) -> Option<Diagnostic> {
         if self.is_empty() {
             return None;
         }
@@ -209,6 +209,6 @@ impl AclFailures {
         for FailureGroup { operations, error } in &self.groups {
             lines.push(format!("{}: {}", names(operations, AclOperation::name).join(", "), error.to_paragraphs()));
         }
-        Some(Diagnostic::error(format!("Could not {what}"), lines.join("\n")))
+        Some(Diagnostic::error(format!("Could not {action}"), lines.join("\n")))
     }
 }

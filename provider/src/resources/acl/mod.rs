@@ -60,30 +60,30 @@ impl Resource for AclResource {
                     "The principal: a type and a name, such as `User:alice`, or `User:*` for all users. \
                      `Group:people:ops` is a group in tokens, which Lockgate accepts only with `Allow`.",
                 )
-                .replaces(),
+                .replaces_on_change(),
                 Attribute::optional("host", Type::String, "The client's IP address, or `*` for any. Default `*`.")
                     .default("*")
-                    .replaces(),
+                    .replaces_on_change(),
                 Attribute::required(
                     "resource_type",
                     Type::String,
                     "The type of the resource: `Topic`, `Group`, `Cluster`, `TransactionalId`, `DelegationToken`, `User` or `Subject`.",
                 )
-                .replaces(),
+                .replaces_on_change(),
                 Attribute::required(
                     "resource_name",
                     Type::String,
                     "Name of the resource, or with `Prefixed` a prefix of names; `*` for all; `kafka-cluster` for the \
                      type `Cluster`. Within a name, `*` is not a wildcard.",
                 )
-                .replaces(),
+                .replaces_on_change(),
                 Attribute::optional(
                     "pattern_type",
                     Type::String,
                     "`Literal` for the name itself, `Prefixed` for all names that begin with it. Default `Literal`.",
                 )
                 .default("Literal")
-                .replaces(),
+                .replaces_on_change(),
                 Attribute::required(
                     "operations",
                     Type::string_set(),
@@ -93,7 +93,7 @@ impl Resource for AclResource {
                 ),
                 Attribute::optional("permission", Type::String, "`Allow` or `Deny`; `Deny` wins, and is refused if it would deny nothing. Default `Allow`.")
                     .default("Allow")
-                    .replaces(),
+                    .replaces_on_change(),
             ],
         )
     }

@@ -1,7 +1,5 @@
 //! `lockgate_cluster_config` and `lockgate_group_config`.
 //!
-//! A config's *owner* is what it applies to: all brokers, or one group.
-//!
 //! A resource manages only the keys that it sets. A key that several resources set is reset when the last of them stops
 //! setting it; see [`crate::ownership`].
 //!
@@ -64,7 +62,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
     }
 
     fn validate(&self, config: &M) -> Diagnostics {
-        let mut diagnostics = Diagnostics::from(config.owner_error());
+        let mut diagnostics = Diagnostics::from(config.target_error());
         for key in config.confirmed_values().keys() {
             let problem = confirmation_key_problem(key);
             diagnostics.extend(problem.map(|problem| invalid_attribute("confirm_record_loss", problem)));
@@ -106,11 +104,11 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
             Err(outcome) => return *outcome,
         };
 
-        let owner = state.owner().expect("a state has no unknown values");
-        let entries = match connection.admin.cached_configs_of(&owner).await {
+        let target = state.target().expect("a state has no unknown values");
+        let entries = match connection.admin.cached_configs_of(&target).await {
             Ok(entries) => entries,
             Err(error) => {
-                let error = request_error(&format!("read the configs of {owner}"), &error);
+                let error = request_error(&format!("read the configs of {target}"), &error);
                 return ResourceOutcome::new(Some(state), private).with(error);
             }
         };
@@ -119,8 +117,8 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
             // Only an import has a null `config`.
             self.imported_state(state, &entries)
         } else {
-            // Entries with another source than `M::SOURCE` are inherited, and were not set for this owner.
-            let config = refreshed_config(state.config().clone(), &entries, M::SOURCE);
+            // Entries with another source than `M::OWN_CONFIG_SOURCE` are inherited, and were not set for this target.
+            let config = refreshed_config(state.config().clone(), &entries, M::OWN_CONFIG_SOURCE);
             Some(state.with_config(config))
         };
         ResourceOutcome::new(new_state, private_state(&connection, private))
@@ -139,7 +137,7 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
     }
 
     async fn import(&self, id: &str) -> Result<M, Diagnostic> {
-        M::from_id(id).map_err(Diagnostic::invalid_import_id)
+        M::from_import_id(id).map_err(Diagnostic::invalid_import_id)
     }
 }
 
@@ -174,20 +172,20 @@ impl<M: ConfigModel> ConfigsResource<M> {
         without_keys(state, &removed_keys)
     }
 
-    /// Completes the state of an import with all keys that are set for its owner. Returns `None` if no key is set: there is
+    /// Completes the state of an import with all keys that are set for its target. Returns `None` if no key is set: there is
     /// then no resource to import.
     fn imported_state(&self, state: M, entries: &[ConfigEntry]) -> Option<M> {
-        let config = configs_from(entries, M::SOURCE);
+        let config = configs_from(entries, M::OWN_CONFIG_SOURCE);
         if config.is_null() {
             return None;
         }
         Some(self.without_removed_keys(state.with_config(config)))
     }
 
-    /// Notes that the configs of `owner` will change. If the cluster refuses a resource that is planned later because of the
+    /// Notes that the configs of `target` will change. If the cluster refuses a resource that is planned later because of the
     /// present configs, that is then only a warning.
-    fn soften_later_refusals(&self, owner: &ConfigResource) {
-        let cause = match owner {
+    fn soften_later_refusals(&self, target: &ConfigResource) {
+        let cause = match target {
             ConfigResource::Group(group) => Cause::GroupConfig(group),
             _ => Cause::Defaults,
         };
@@ -196,7 +194,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
 
     /// Registers a planned change. If it deletes records, this returns a warning and sets [`WARNED_OF_LOSS_KEY`] in `private`.
     async fn plan_change(&self, prior: Option<&M>, planned: &M, private: &mut PrivateState) -> LossPlan {
-        let Some(resource) = planned.owner() else { return LossPlan::default() };
+        let Some(resource) = planned.target() else { return LossPlan::default() };
         self.soften_later_refusals(&resource);
 
         let connection = self.session.plan_connection().await;
@@ -228,26 +226,26 @@ impl<M: ConfigModel> ConfigsResource<M> {
             return mismatch.error_once(&self.session).into();
         }
 
-        let Some(owner) = plan.state.owner() else { return Diagnostics::new() };
+        let Some(target) = plan.state.target() else { return Diagnostics::new() };
         if !plan.state.config().is_wholly_known() {
             return Diagnostics::new();
         }
 
-        // If the owner changes, the prior keys are those of another group, so all planned keys are new.
-        let prior = plan.prior.as_ref().filter(|prior| prior.owner() == plan.state.owner());
+        // If the target changes, the prior keys are those of another group, so all planned keys are new.
+        let prior = plan.prior.as_ref().filter(|prior| prior.target() == plan.state.target());
         let changes = config_changes(&config_of(prior), plan.state.config());
         if changes.is_empty() {
             return Diagnostics::new();
         }
 
-        let subject = format!("the configs of {owner}");
-        let what = format!("plan {subject}");
-        let alteration = Alteration { resource: owner, changes };
+        let subject = format!("the configs of {target}");
+        let action = format!("plan {subject}");
+        let alteration = Alteration { resource: target, changes };
         match connection.admin.alter_configs_of(alteration, AlterMode::ValidateOnly).await {
             Ok(()) => Diagnostics::new(),
             // `InvalidRequest` is the answer to a config that can be set only in the brokers' config file.
             Err(error) if is_configuration_error(&error) || error.code() == Some(ErrorCode::InvalidRequest) => {
-                let refusal = request_error(&what, &error).at(AttributePath::root("config"));
+                let refusal = request_error(&action, &error).at(AttributePath::root("config"));
                 // `review` makes it a warning if another planned change may remove its cause.
                 self.session.refusals.review(refusal).into()
             }
@@ -290,22 +288,22 @@ impl<M: ConfigModel> ConfigsResource<M> {
         // The mark is valid for this apply only.
         private.remove(WARNED_OF_LOSS_KEY);
 
-        let owner = change.newest_state().owner().expect("an apply has no unknown values");
-        let what = format!("{verb} the configs of {owner}");
-        let connection = match connection_for_change(&self.session, kind, &what, &private).await {
+        let target = change.newest_state().target().expect("an apply has no unknown values");
+        let action = format!("{verb} the configs of {target}");
+        let connection = match connection_for_change(&self.session, kind, &action, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
 
-        let _guard = self.session.ownership().lock_object(owner_lock_name(&owner)).await;
+        let _guard = self.session.ownership().lock_object(target_lock_name(&target)).await;
         let shared_keys = self.register_applied_keys(prior.as_ref(), planned.as_ref(), &private);
         let old_config = shared_keys.remove_from(prior.as_ref());
         let new_config = config_of(planned.as_ref());
-        let overwrite_warning = Self::overwrite_warning(&connection, &owner, &old_config, &new_config).await;
-        let alteration = Alteration { resource: owner, changes: config_changes(&old_config, &new_config) };
+        let overwrite_warning = Self::overwrite_warning(&connection, &target, &old_config, &new_config).await;
+        let alteration = Alteration { resource: target, changes: config_changes(&old_config, &new_config) };
 
         // `RecordGuard::apply` awaits this request only after its check for a loss of records.
-        let request = alter(&connection, &alteration, &what);
+        let request = alter(&connection, &alteration, &action);
         let client = connection.admin.client();
         match self.session.record_guard.apply(client, &alteration, plan_warned_of_loss, request).await {
             Ok(()) => {
@@ -334,7 +332,7 @@ impl<M: ConfigModel> ConfigsResource<M> {
     /// The warning for keys that a resource begins to manage, and that are already set to another value.
     async fn overwrite_warning(
         connection: &ClusterConnection,
-        owner: &ConfigResource,
+        target: &ConfigResource,
         prior: &ConfigField,
         planned: &ConfigField,
     ) -> Option<Diagnostic> {
@@ -345,10 +343,10 @@ impl<M: ConfigModel> ConfigsResource<M> {
             return None;
         }
 
-        let entries = connection.admin.describe_configs_of(owner).await.ok()?;
+        let entries = connection.admin.describe_configs_of(target).await.ok()?;
         let mut replaced_values = Vec::new();
         for entry in &entries {
-            if entry.source == M::SOURCE
+            if entry.source == M::OWN_CONFIG_SOURCE
                 && let Some(new_value) = added_configs.get(&entry.name)
                 && let Some(old_value) = &entry.value
                 && !entry.has_value(new_value)
@@ -356,57 +354,57 @@ impl<M: ConfigModel> ConfigsResource<M> {
                 replaced_values.push(format!("{} was {old_value:?}", entry.name));
             }
         }
-        replaced_warning(&format!("config of {owner}"), &replaced_values)
+        replaced_warning(&format!("config of {target}"), &replaced_values)
     }
 }
 
 /// The changes from one config to another, without the resets of `keys_to_keep`, which another resource also sets.
 fn planned_changes(
-    owner: &ConfigResource,
+    target: &ConfigResource,
     prior: &ConfigField,
     planned: &ConfigField,
     keys_to_keep: &ObjectNames,
 ) -> Vec<(String, ConfigChange)> {
     let mut changes = config_changes(prior, planned);
     changes.retain(|(key, change)| {
-        let resets_kept_key = *change == ConfigChange::Delete && keys_to_keep.contains(&object_name(owner, key));
+        let resets_kept_key = *change == ConfigChange::Delete && keys_to_keep.contains(&object_name(target, key));
         !resets_kept_key
     });
     changes
 }
 
 /// Sends an alteration, unless it has no changes.
-async fn alter(connection: &ClusterConnection, alteration: &Alteration, what: &str) -> Result<(), Diagnostic> {
+async fn alter(connection: &ClusterConnection, alteration: &Alteration, action: &str) -> Result<(), Diagnostic> {
     if alteration.changes.is_empty() {
         return Ok(());
     }
 
     let result = connection.admin.alter_configs_of(alteration.clone(), AlterMode::Apply).await;
-    result.map_err(|error| request_error(what, &error))
+    result.map_err(|error| request_error(action, &error))
 }
 
 fn config_of<M: ConfigModel>(state: Option<&M>) -> ConfigField {
     state.map(M::config).cloned().unwrap_or_default()
 }
 
-fn object_name(owner: &ConfigResource, key: &str) -> String {
-    format!("config {owner:?} {key}")
+fn object_name(target: &ConfigResource, key: &str) -> String {
+    format!("config {target:?} {key}")
 }
 
-fn owner_lock_name(owner: &ConfigResource) -> String {
-    object_name(owner, "")
+fn target_lock_name(target: &ConfigResource) -> String {
+    object_name(target, "")
 }
 
-/// The names of the keys of a state or plan; none while its owner is unknown.
+/// The names of the keys of a state or plan; none while its target is unknown.
 fn object_names<M: ConfigModel>(state: &M) -> ObjectNames {
-    let Some(owner) = state.owner() else { return ObjectNames::new() };
+    let Some(target) = state.target() else { return ObjectNames::new() };
     let Some(config) = state.config().known() else { return ObjectNames::new() };
-    config.iter().filter(|(_, value)| !value.is_null()).map(|(key, _)| object_name(&owner, key)).collect()
+    config.iter().filter(|(_, value)| !value.is_null()).map(|(key, _)| object_name(&target, key)).collect()
 }
 
 fn without_keys<M: ConfigModel>(state: M, removed: &ObjectNames) -> M {
-    let Some(owner) = state.owner() else { return state };
+    let Some(target) = state.target() else { return state };
     let Field::Known(mut config) = state.config().clone() else { return state };
-    config.retain(|key, _| !removed.contains(&object_name(&owner, key)));
+    config.retain(|key, _| !removed.contains(&object_name(&target, key)));
     state.with_config(Field::Known(config))
 }

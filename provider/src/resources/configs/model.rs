@@ -8,22 +8,20 @@ use lockgate_tfplugin::{Attribute, Diagnostic, Field, Schema, Type, TypedValue, 
 use crate::resources::config_field::ConfigField;
 use crate::resources::{invalid_attribute, record_loss};
 
-/// The import id of the configs of all brokers.
-const CLUSTER: &str = "cluster";
+const CLUSTER_IMPORT_ID: &str = "cluster";
 
 /// The state of one of the two resources, as their shared implementation uses it.
 pub(crate) trait ConfigModel: TypedValue + Clone + PartialEq + Send + Sync + 'static {
     const TYPE_NAME: &'static str;
-    /// The source that the cluster reports for a config which this resource has set.
-    const SOURCE: ConfigSource;
+    const OWN_CONFIG_SOURCE: ConfigSource;
 
     fn schema() -> Schema;
 
     /// The brokers or the group that the configs belong to; `None` while that is unknown.
-    fn owner(&self) -> Option<ConfigResource>;
+    fn target(&self) -> Option<ConfigResource>;
 
-    /// The error for an invalid owner, such as an empty group id.
-    fn owner_error(&self) -> Option<Diagnostic> {
+    /// The error for an invalid target, such as an empty group id.
+    fn target_error(&self) -> Option<Diagnostic> {
         None
     }
 
@@ -42,7 +40,7 @@ pub(crate) trait ConfigModel: TypedValue + Clone + PartialEq + Send + Sync + 'st
     }
 
     /// The first state of an import, whose `config` is null.
-    fn from_id(id: &str) -> Result<Self, String>;
+    fn from_import_id(id: &str) -> Result<Self, String>;
 }
 
 model! {
@@ -55,7 +53,7 @@ model! {
 
 impl ConfigModel for ClusterConfigModel {
     const TYPE_NAME: &'static str = "lockgate_cluster_config";
-    const SOURCE: ConfigSource = ConfigSource::AllBrokers;
+    const OWN_CONFIG_SOURCE: ConfigSource = ConfigSource::AllBrokers;
 
     fn schema() -> Schema {
         Schema::new(
@@ -79,7 +77,7 @@ impl ConfigModel for ClusterConfigModel {
         )
     }
 
-    fn owner(&self) -> Option<ConfigResource> {
+    fn target(&self) -> Option<ConfigResource> {
         // A resource without a broker id stands for all brokers.
         Some(ConfigResource::Broker(None))
     }
@@ -100,8 +98,12 @@ impl ConfigModel for ClusterConfigModel {
         std::mem::replace(&mut self.record_loss, value)
     }
 
-    fn from_id(id: &str) -> Result<Self, String> {
-        if id == CLUSTER { Ok(Self::default()) } else { Err(format!("The id is {id:?}, and must be {CLUSTER:?}.")) }
+    fn from_import_id(id: &str) -> Result<Self, String> {
+        if id == CLUSTER_IMPORT_ID {
+            Ok(Self::default())
+        } else {
+            Err(format!("The id is {id:?}, and must be {CLUSTER_IMPORT_ID:?}."))
+        }
     }
 }
 
@@ -114,7 +116,7 @@ model! {
 
 impl ConfigModel for GroupConfigModel {
     const TYPE_NAME: &'static str = "lockgate_group_config";
-    const SOURCE: ConfigSource = ConfigSource::Group;
+    const OWN_CONFIG_SOURCE: ConfigSource = ConfigSource::Group;
 
     fn schema() -> Schema {
         Schema::new(
@@ -126,7 +128,7 @@ impl ConfigModel for GroupConfigModel {
              there, it also needs Read on the group's topics.",
             vec![
                 Attribute::required("group", Type::String, "Id of the group. It does not have to exist yet.")
-                    .replaces(),
+                    .replaces_on_change(),
                 Attribute::required(
                     "config",
                     Type::string_map(),
@@ -137,11 +139,11 @@ impl ConfigModel for GroupConfigModel {
         )
     }
 
-    fn owner(&self) -> Option<ConfigResource> {
+    fn target(&self) -> Option<ConfigResource> {
         self.group.known().cloned().map(ConfigResource::Group)
     }
 
-    fn owner_error(&self) -> Option<Diagnostic> {
+    fn target_error(&self) -> Option<Diagnostic> {
         if self.group.as_str() == Some("") {
             return Some(invalid_attribute("group", "group is \"\", and must be the id of a group."));
         }
@@ -156,7 +158,7 @@ impl ConfigModel for GroupConfigModel {
         Self { config, ..self }
     }
 
-    fn from_id(id: &str) -> Result<Self, String> {
+    fn from_import_id(id: &str) -> Result<Self, String> {
         match id {
             "" => Err("The id is empty, and must be the id of a group.".to_owned()),
             _ => Ok(Self { group: id.into(), ..Self::default() }),

@@ -6,12 +6,12 @@ fn group(entries: &[(&str, &str)]) -> GroupConfigModel {
     GroupConfigModel { group: "billing".into(), config: Field::Known(config.collect()) }
 }
 
-fn owner() -> ConfigResource {
+fn target() -> ConfigResource {
     ConfigResource::Group("billing".to_owned())
 }
 
 fn stored(cluster: &FakeCluster) -> Vec<String> {
-    cluster.contents().configs[&owner()].iter().map(|(key, value)| format!("{key}={value}")).collect()
+    cluster.contents().configs[&target()].iter().map(|(key, value)| format!("{key}={value}")).collect()
 }
 
 #[tokio::test]

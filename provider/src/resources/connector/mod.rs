@@ -60,7 +60,7 @@ impl Resource for ConnectorResource {
              To keep the value that Connect has, set it to `(not shown)`, as a generated configuration does, or list its key in \
              `ignore_changes`.",
             vec![
-                Attribute::required("name", Type::String, "Name of the connector, under which Connect keeps its offsets.").replaces(),
+                Attribute::required("name", Type::String, "Name of the connector, under which Connect keeps its offsets.").replaces_on_change(),
                 Attribute::required(
                     "config",
                     Type::string_map(),
@@ -77,7 +77,7 @@ impl Resource for ConnectorResource {
                 .sensitive()
                 .write_only(),
                 Attribute::optional("secrets_wo_version", Type::Number, "Any number. Change it to set `secrets_wo` again."),
-                Attribute::computed("secret_keys", Type::string_set(), "The keys of `secrets_wo`.").keeps_prior(),
+                Attribute::computed("secret_keys", Type::string_set(), "The keys of `secrets_wo`.").keeps_prior_on_update(),
                 Attribute::optional("paused", Type::Bool, "Whether the connector and its tasks are paused. Default `false`.").default(false),
                 Attribute::optional(
                     "validate_during_plan",
@@ -196,11 +196,11 @@ impl Resource for ConnectorResource {
         // Take all but the write-only values from the plan, because Terraform applies `ignore_changes` only there.
         let wanted = ConnectorModel { secrets_wo: config.secrets_wo, ..planned.clone() };
 
-        let mut keys_after_failure = prior.secret_keys.clone();
-        match self.update_connector(&prior, &wanted, &mut keys_after_failure).await {
+        let mut secret_keys_after_failure = prior.secret_keys.clone();
+        match self.update_connector(&prior, &wanted, &mut secret_keys_after_failure).await {
             Ok(warning) => ResourceOutcome::new(Some(with_secret_keys(planned, &wanted)), private).with(warning),
             Err(problem) => {
-                let state = ConnectorModel { secret_keys: keys_after_failure, ..prior };
+                let state = ConnectorModel { secret_keys: secret_keys_after_failure, ..prior };
                 ResourceOutcome::new(Some(state), private).with(error("update", &planned, problem))
             }
         }
@@ -235,16 +235,16 @@ impl ConnectorResource {
 
     /// Updates the connector and waits until it runs or is paused. Returns a warning if it gets no tasks.
     ///
-    /// `keys_after_failure` is as in [`Connector::update`]. It is not part of the result, because it has to survive an
+    /// `secret_keys_after_failure` is as in [`Connector::update`]. It is not part of the result, because it has to survive an
     /// interruption.
     async fn update_connector(
         &self,
         prior: &ConnectorModel,
         config: &ConnectorModel,
-        keys_after_failure: &mut Field<StringSet>,
+        secret_keys_after_failure: &mut Field<StringSet>,
     ) -> Result<Option<Diagnostic>, String> {
         let mut connector = self.connector_for_apply(config).await?;
-        self.unless_interrupted(connector.update(prior, config, keys_after_failure)).await?;
+        self.unless_interrupted(connector.update(prior, config, secret_keys_after_failure)).await?;
         self.unless_interrupted(connector.wait(config.paused.is_true())).await
     }
 

@@ -8,8 +8,8 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, Field};
 use super::NOT_SHOWN;
 use crate::resources::config_field::ConfigField;
 
-/// How the names of secrets end, in lower case and without separators.
-const SECRET_ENDINGS: [&str; 14] = [
+/// In lower case and without separators.
+const SECRET_NAME_ENDINGS: [&str; 14] = [
     "password",
     "passwd",
     "pwd",
@@ -25,8 +25,8 @@ const SECRET_ENDINGS: [&str; 14] = [
     "keystorekey",
     "basicauthuserinfo",
 ];
-/// Begins a reference to one of Connect's config providers, which has only the place of a secret.
-const REFERENCE: &str = "${";
+/// Such a reference has only the place of a secret.
+const CONFIG_PROVIDER_REFERENCE_START: &str = "${";
 
 /// The keys of `config` that have a secret. `password_keys` are those that Connect declares as passwords.
 pub(super) fn find<'a>(config: &'a ConfigField, password_keys: &[&str]) -> Vec<&'a str> {
@@ -66,11 +66,11 @@ pub(super) fn error(config: &ConfigField, password_keys: &[&str]) -> Option<Diag
 
 fn is_secret_name(name: &str) -> bool {
     let letters = name.replace(['.', '_', '-'], "").to_ascii_lowercase();
-    SECRET_ENDINGS.iter().any(|ending| letters.ends_with(ending))
+    SECRET_NAME_ENDINGS.iter().any(|ending| letters.ends_with(ending))
 }
 
 fn may_be_secret(value: &str) -> bool {
-    !["", "true", "false", NOT_SHOWN].contains(&value.trim()) && !value.contains(REFERENCE)
+    !["", "true", "false", NOT_SHOWN].contains(&value.trim()) && !value.contains(CONFIG_PROVIDER_REFERENCE_START)
 }
 
 /// Whether a text such as a JDBC URL or a JAAS config has a part like `password=…`.
@@ -88,7 +88,9 @@ fn has_password_in_url(value: &str) -> bool {
     value.split("://").skip(1).any(|rest| {
         let authority = rest.split(['/', '?', ';', ' ']).next().unwrap_or_default();
         let Some((login, _host)) = authority.rsplit_once('@') else { return false };
-        login.split_once(':').is_some_and(|(user, password)| !user.contains(REFERENCE) && may_be_secret(password))
+        login
+            .split_once(':')
+            .is_some_and(|(user, password)| !user.contains(CONFIG_PROVIDER_REFERENCE_START) && may_be_secret(password))
     })
 }
 

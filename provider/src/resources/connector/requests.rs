@@ -11,8 +11,6 @@
 //! - Connect *masks* it from the provider, for example as `****`.
 //! - The provider keeps it out of Terraform's state, by storing [`NOT_SHOWN`] in its place.
 //! - The provider *redacts* it from a message.
-//!
-//! A parameter `config` is the whole resource as the user has written it, so `config.config` is its attribute `config`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,13 +40,13 @@ fn is_masked(value: &str) -> bool {
 }
 
 /// The keys whose values an update changes. A masked value cannot be compared, so it counts as changed exactly if
-/// `secrets_wo_version` has changed (`has_new_version`).
-fn changed_keys<'a>(wanted: &'a Configs, present: &Configs, has_new_version: bool) -> Vec<&'a str> {
+/// `secrets_wo_version` has changed.
+fn changed_keys<'a>(wanted: &'a Configs, present: &Configs, has_new_secrets_version: bool) -> Vec<&'a str> {
     let mut changed = Vec::new();
     for (key, value) in wanted {
         let is_changed = match present.get(key) {
             None => true,
-            Some(old) if is_masked(old) => has_new_version,
+            Some(old) if is_masked(old) => has_new_secrets_version,
             Some(old) => old != value,
         };
         if is_changed {
@@ -75,21 +73,21 @@ fn keep_present_secrets(wanted: &mut Configs, prior: &ConnectorModel, plain: &Co
 /// Computes the attribute `config` after a refresh. `present` must not include the keys of the known secrets.
 fn refreshed_plain_configs(state: &ConnectorModel, present: Configs) -> BTreeMap<String, Field<String>> {
     // Drop the keys that Connect no longer has. A null value is never sent to Connect, so its key stays.
-    let mut config = state.config.known().cloned().unwrap_or_default();
-    config.retain(|key, value| value.is_null() || present.contains_key(key));
+    let mut plain_configs = state.config.known().cloned().unwrap_or_default();
+    plain_configs.retain(|key, value| value.is_null() || present.contains_key(key));
 
     // A value that was set outside Terraform may be a secret, so the state gets a placeholder for it.
     for (key, present_value) in present {
-        let is_expected = match config.get(&key).and_then(Field::as_str) {
+        let is_expected = match plain_configs.get(&key).and_then(Field::as_str) {
             // A masked value cannot be compared, and is taken to be unchanged.
             Some(state_value) => state_value == present_value || is_masked(&present_value),
             None => false,
         };
         if !is_expected {
-            config.insert(key, NOT_SHOWN.into());
+            plain_configs.insert(key, NOT_SHOWN.into());
         }
     }
-    config
+    plain_configs
 }
 
 /// Connect's validation of one key.
@@ -123,21 +121,20 @@ pub(super) struct Connector {
     client: ConnectClient,
     name: String,
     retry_timeout: Duration,
-    /// The values that [`Self::redact`] removes from messages.
-    secrets: Vec<String>,
+    values_to_redact: Vec<String>,
 }
 
 impl Connector {
-    pub(super) fn new(client: ConnectClient, config: &ConnectorModel, retry_timeout: Duration) -> Self {
-        let secrets = config.secrets_wo.entries().into_values().collect();
-        Self { client, name: config.name.text().to_owned(), retry_timeout, secrets }
+    pub(super) fn new(client: ConnectClient, configured: &ConnectorModel, retry_timeout: Duration) -> Self {
+        let secrets = configured.secrets_wo.entries().into_values().collect();
+        Self { client, name: configured.name.text().to_owned(), retry_timeout, values_to_redact: secrets }
     }
 
     fn redact(&self, text: &str) -> String {
         // Connect trims values, so its messages quote the trimmed secret. The longest secret is replaced first, because it
         // may contain a shorter one.
         let mut secrets: Vec<_> =
-            self.secrets.iter().map(|secret| secret.trim()).filter(|secret| !secret.is_empty()).collect();
+            self.values_to_redact.iter().map(|secret| secret.trim()).filter(|secret| !secret.is_empty()).collect();
         secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
 
         let mut text = text.to_owned();
@@ -179,22 +176,22 @@ impl Connector {
     }
 
     /// The configs to send for a new connector, with its secrets and its name.
-    fn wanted(&self, config: &ConnectorModel) -> Configs {
-        let mut wanted = config.config.entries();
-        wanted.extend(config.secrets_wo.entries());
+    fn wanted(&self, configured: &ConnectorModel) -> Configs {
+        let mut wanted = configured.config.entries();
+        wanted.extend(configured.secrets_wo.entries());
         wanted.insert("name".to_owned(), self.name.clone());
         wanted
     }
 
     /// Treats each present value that is not a plain config as a secret to redact. It may be an old password, which a stack
     /// trace can quote even after the update.
-    fn remember_possible_secrets(&mut self, prior: &ConnectorModel, config: &ConnectorModel, present: &Configs) {
+    fn remember_possible_secrets(&mut self, prior: &ConnectorModel, configured: &ConnectorModel, present: &Configs) {
         let prior_plain = prior.config.entries();
-        let plain = config.config.entries();
+        let plain = configured.config.entries();
         for (key, value) in present {
             let is_plain = key == "name" || prior_plain.get(key) == Some(value) || plain.get(key) == Some(value);
             if !is_plain {
-                self.secrets.push(value.clone());
+                self.values_to_redact.push(value.clone());
             }
         }
     }
@@ -203,14 +200,14 @@ impl Connector {
     fn wanted_update(
         &self,
         prior: &ConnectorModel,
-        config: &ConnectorModel,
+        configured: &ConnectorModel,
         present: &Configs,
     ) -> Result<Configs, String> {
-        let mut wanted = self.wanted(config);
-        let plain = config.config.entries();
+        let mut wanted = self.wanted(configured);
+        let plain = configured.config.entries();
 
         // An ephemeral secret may differ in each run, so secrets keep their present values until the version changes.
-        if prior.secrets_wo_version == config.secrets_wo_version {
+        if prior.secrets_wo_version == configured.secrets_wo_version {
             keep_present_secrets(&mut wanted, prior, &plain, present);
         }
 
@@ -224,48 +221,52 @@ impl Connector {
     }
 
     /// Lets Connect validate the configs that an apply would send. `prior` is `None` for a new connector.
-    pub(super) async fn validate(&mut self, prior: Option<&ConnectorModel>, config: &ConnectorModel) -> Diagnostics {
+    pub(super) async fn validate(
+        &mut self,
+        prior: Option<&ConnectorModel>,
+        configured: &ConnectorModel,
+    ) -> Diagnostics {
         match prior {
-            Some(prior) => self.validate_update(prior, config).await,
-            None => self.validate_creation(config).await,
+            Some(prior) => self.validate_update(prior, configured).await,
+            None => self.validate_creation(configured).await,
         }
     }
 
-    async fn validate_creation(&self, config: &ConnectorModel) -> Diagnostics {
-        match self.request_validation(&self.wanted(config), config).await {
-            Ok(result) => self.validation_diagnostics(&result, config, &[]),
+    async fn validate_creation(&self, configured: &ConnectorModel) -> Diagnostics {
+        match self.request_validation(&self.wanted(configured), configured).await {
+            Ok(result) => self.validation_diagnostics(&result, configured, &[]),
             Err(diagnostic) => diagnostic.into(),
         }
     }
 
-    async fn validate_update(&mut self, prior: &ConnectorModel, config: &ConnectorModel) -> Diagnostics {
+    async fn validate_update(&mut self, prior: &ConnectorModel, configured: &ConnectorModel) -> Diagnostics {
         let present = match self.configs().await {
             Ok(present) => present.unwrap_or_default(),
             Err(problem) => return Diagnostic::warning("The connector was not validated", problem).into(),
         };
-        self.remember_possible_secrets(prior, config, &present);
+        self.remember_possible_secrets(prior, configured, &present);
 
-        let wanted = match self.wanted_update(prior, config, &present) {
+        let wanted = match self.wanted_update(prior, configured, &present) {
             Ok(wanted) => wanted,
             Err(problem) => return invalid_attribute("config", problem).into(),
         };
-        let has_new_version = prior.secrets_wo_version != config.secrets_wo_version;
-        let changed_keys = changed_keys(&wanted, &present, has_new_version);
+        let has_new_secrets_version = prior.secrets_wo_version != configured.secrets_wo_version;
+        let changed_keys = changed_keys(&wanted, &present, has_new_secrets_version);
 
-        match self.request_validation(&wanted, config).await {
-            Ok(result) => self.validation_diagnostics(&result, config, &changed_keys),
+        match self.request_validation(&wanted, configured).await {
+            Ok(result) => self.validation_diagnostics(&result, configured, &changed_keys),
             Err(diagnostic) => diagnostic.into(),
         }
     }
 
     /// Sends the wanted configs to the validation of their connector class. Returns Connect's result for each key.
-    async fn request_validation(&self, wanted: &Configs, config: &ConnectorModel) -> Result<Value, Diagnostic> {
+    async fn request_validation(&self, wanted: &Configs, configured: &ConnectorModel) -> Result<Value, Diagnostic> {
         let class = wanted.get(CLASS).map_or("", String::as_str);
         let target = path("connector-plugins", class) + "/config/validate";
         match self.request("PUT", &target, Some(json!(wanted))).await {
             Ok(result) => Ok(result.unwrap_or_default()),
             Err(failure) if failure.is_invalid_config() => {
-                let could_not_plan = error("plan", config, self.describe(&failure));
+                let could_not_plan = error("plan", configured, self.describe(&failure));
                 Err(could_not_plan.at(AttributePath::root("config")))
             }
             // This is only a warning, because the same apply may create the workers.
@@ -275,15 +276,20 @@ impl Connector {
 
     /// Reports the problems that Connect's validation has found, and the passwords that are not in `secrets_wo`.
     /// The problems are only warnings if a secret changes, because the same apply may make the new secret valid.
-    fn validation_diagnostics(&self, result: &Value, config: &ConnectorModel, changed_keys: &[&str]) -> Diagnostics {
-        let plain = config.config.entries();
+    fn validation_diagnostics(
+        &self,
+        result: &Value,
+        configured: &ConnectorModel,
+        changed_keys: &[&str],
+    ) -> Diagnostics {
+        let plain = configured.config.entries();
         let validations: Vec<_> = elements(&result["configs"]).iter().map(KeyValidation::new).collect();
         let password_keys: Vec<&str> =
             validations.iter().filter(|validation| validation.is_password).map(|validation| validation.key).collect();
         let changes_secret = changed_keys.iter().any(|key| !plain.contains_key(*key) || password_keys.contains(key));
 
         // The problems may quote a secret that is in `config`, so they wait until it is gone.
-        if let Some(error) = plain_secrets::error(&config.config, &password_keys) {
+        if let Some(error) = plain_secrets::error(&configured.config, &password_keys) {
             return error.into();
         }
 
@@ -303,8 +309,8 @@ impl Connector {
     }
 
     /// The keys that the connector's class declares as passwords. None if Connect does not list its configs.
-    pub(super) async fn password_keys(&self, config: &ConnectorModel) -> Result<Vec<String>, String> {
-        let Some(class) = config.config.entries().remove(CLASS) else { return Ok(Vec::new()) };
+    pub(super) async fn password_keys(&self, configured: &ConnectorModel) -> Result<Vec<String>, String> {
+        let Some(class) = configured.config.entries().remove(CLASS) else { return Ok(Vec::new()) };
         let target = path("connector-plugins", &class) + "/config";
         let definitions = self.request("GET", &target, None).await.map_err(|failure| self.describe(&failure))?;
 
@@ -314,10 +320,10 @@ impl Connector {
     }
 
     /// Fails if `config` has a secret, which the plan has missed because it did not reach Connect.
-    async fn refuse_plain_secrets(&self, config: &ConnectorModel) -> Result<(), String> {
-        let password_keys = self.password_keys(config).await?;
+    async fn refuse_plain_secrets(&self, configured: &ConnectorModel) -> Result<(), String> {
+        let password_keys = self.password_keys(configured).await?;
         let password_keys: Vec<_> = password_keys.iter().map(String::as_str).collect();
-        let keys = plain_secrets::find(&config.config, &password_keys);
+        let keys = plain_secrets::find(&configured.config, &password_keys);
         if keys.is_empty() { Ok(()) } else { Err(plain_secrets::message(&keys)) }
     }
 
@@ -340,13 +346,14 @@ impl Connector {
             }
         }
         let secret_keys = present_secret_keys.into_iter().collect();
-        let config = refreshed_plain_configs(&state, present);
+        let plain_configs = refreshed_plain_configs(&state, present);
 
         let is_paused = match status["connector"]["state"].as_str() {
             Some(connector_state) => matches!(connector_state, "PAUSED" | "STOPPED"),
             None => state.paused.is_true(),
         };
-        let state = ConnectorModel { config: Field::Known(config), secret_keys, paused: is_paused.into(), ..state };
+        let state =
+            ConnectorModel { config: Field::Known(plain_configs), secret_keys, paused: is_paused.into(), ..state };
         Ok(Refresh { state: Some(state), warning: self.failure_warning(&status) })
     }
 
@@ -358,21 +365,21 @@ impl Connector {
         Some(Diagnostic::warning(format!("Connector {:?} or one of its tasks has failed", self.name), detail))
     }
 
-    pub(super) async fn create(&self, config: &ConnectorModel) -> Result<(), String> {
+    pub(super) async fn create(&self, configured: &ConnectorModel) -> Result<(), String> {
         if self.configs().await?.is_some() {
             return Err(format!("It already exists. To manage it here: terraform import ADDRESS {}", self.name));
         }
 
-        self.refuse_plain_secrets(config).await?;
+        self.refuse_plain_secrets(configured).await?;
 
-        let mut body = json!({"name": self.name, "config": self.wanted(config)});
-        if config.paused.is_true() {
+        let mut body = json!({"name": self.name, "config": self.wanted(configured)});
+        if configured.paused.is_true() {
             body["initial_state"] = json!("PAUSED");
         }
 
         let Err(failure) = self.request("POST", "/connectors", Some(body)).await else { return Ok(()) };
         // A duplicate with the wanted configs is a success: an earlier attempt created it, and the response was lost.
-        if failure.is_duplicate() && self.configs().await? == Some(self.wanted(config)) {
+        if failure.is_duplicate() && self.configs().await? == Some(self.wanted(configured)) {
             return Ok(());
         }
         Err(self.describe(&failure))
@@ -380,31 +387,31 @@ impl Connector {
 
     /// Updates the connector, and restarts it or its tasks if they have failed.
     ///
-    /// The caller stores `keys_after_failure` as `secret_keys` if this update or the wait after it fails. The secrets that
+    /// The caller stores `secret_keys_after_failure` as `secret_keys` if this update or the wait after it fails. The secrets that
     /// may have been replaced are removed from it. The next apply then sets them again, even if `secrets_wo_version` is
     /// unchanged.
     pub(super) async fn update(
         &mut self,
         prior: &ConnectorModel,
-        config: &ConnectorModel,
-        keys_after_failure: &mut Field<StringSet>,
+        configured: &ConnectorModel,
+        secret_keys_after_failure: &mut Field<StringSet>,
     ) -> Result<(), String> {
         let present = self.configs().await?.unwrap_or_default();
-        self.remember_possible_secrets(prior, config, &present);
-        let wanted = self.wanted_update(prior, config, &present)?;
-        self.refuse_plain_secrets(config).await?;
+        self.remember_possible_secrets(prior, configured, &present);
+        let wanted = self.wanted_update(prior, configured, &present)?;
+        self.refuse_plain_secrets(configured).await?;
 
         // A pause comes before the new configs, and a resume after them. So a connector that is being paused never runs with
         // the new configs, and one that is being resumed never runs with the old ones.
-        if config.paused.is_true() {
+        if configured.paused.is_true() {
             self.call("PUT", "/pause", None).await?;
         }
 
         if wanted != present {
-            self.put_configs(&wanted, &present, keys_after_failure).await?;
+            self.put_configs(&wanted, &present, secret_keys_after_failure).await?;
         }
 
-        if !config.paused.is_true() {
+        if !configured.paused.is_true() {
             self.call("PUT", "/resume", None).await?;
         }
         self.call("POST", "/restart?includeTasks=true&onlyFailed=true", None).await?;

@@ -12,12 +12,11 @@ use lockgate_tfplugin::{Field, Number, TypedValue};
 use super::model::{BackupModel, FleetModel, HostModel, SshModel, TextMap};
 
 /// The section of topic configs, whose names contain dots and whose values are always text.
-pub(super) const TOPIC_DEFAULTS: &str = "topic_defaults";
+pub(super) const TOPIC_DEFAULTS_SECTION: &str = "topic_defaults";
 
 const SSH_PORT: u16 = 22;
 
-/// The values of `ssh.new_hosts`.
-pub(super) const NEW_HOSTS: [(&str, NewHosts); 2] = [("refuse", NewHosts::Refuse), ("pin", NewHosts::Pin)];
+pub(super) const NEW_HOSTS_POLICIES: [(&str, NewHosts); 2] = [("refuse", NewHosts::Refuse), ("pin", NewHosts::Pin)];
 
 /// Builds the fleet's definition, without the hosts that have an attribute which is known only after apply. Returns `None`
 /// if an attribute of the whole fleet is unknown. `host_keys` has the SSH keys of hosts without a configured `host_key`.
@@ -146,7 +145,7 @@ fn backup_definition(backup: &BackupModel) -> BackupDefinition {
 }
 
 fn ssh_definition(ssh: &SshModel) -> SshDefinition {
-    let new_hosts = match NEW_HOSTS.iter().find(|(name, _)| ssh.new_hosts.as_str() == Some(*name)) {
+    let new_hosts = match NEW_HOSTS_POLICIES.iter().find(|(name, _)| ssh.new_hosts.as_str() == Some(*name)) {
         Some((_, policy)) => *policy,
         None => NewHosts::default(),
     };
@@ -182,7 +181,7 @@ pub(super) fn settings(config: &TextMap) -> toml::Table {
             continue;
         };
 
-        let value = if section == TOPIC_DEFAULTS { toml::Value::String(text) } else { setting_value(text) };
+        let value = if section == TOPIC_DEFAULTS_SECTION { toml::Value::String(text) } else { setting_value(text) };
         let section_value = table.entry(section).or_insert_with(|| toml::Value::Table(toml::Table::new()));
         if let Some(section_table) = section_value.as_table_mut() {
             section_table.insert(key.to_owned(), value);

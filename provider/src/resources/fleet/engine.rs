@@ -130,12 +130,12 @@ impl OpenFleet for Fleet {
 /// printed, once.
 #[derive(Default)]
 struct LoggedProgress {
-    printed: Mutex<BTreeSet<String>>,
+    printed_lines: Mutex<BTreeSet<String>>,
 }
 
 impl LoggedProgress {
     fn print_once(&self, line: &str) {
-        let is_new = match self.printed.lock() {
+        let is_new = match self.printed_lines.lock() {
             Ok(mut printed_lines) => printed_lines.insert(line.to_owned()),
             Err(_poisoned) => return,
         };

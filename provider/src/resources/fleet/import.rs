@@ -7,13 +7,13 @@ use lockgate_ssh::SshAddress;
 use lockgate_tfplugin::{Diagnostic, Diagnostics, Field};
 use toml::Value;
 
-use super::definition::{TOPIC_DEFAULTS, host_in, known_definition, setting_value};
+use super::definition::{TOPIC_DEFAULTS_SECTION, host_in, known_definition, setting_value};
 use super::engine::Purpose;
 use super::messages::fleet_errors;
 use super::model::{FleetModel, HostModel, TextMap};
 use super::{FleetResource, connection_problems, running_versions, text_map};
 
-const FORM: &str = "The id of a fleet is the cluster's URL and the addresses of its hosts, separated by commas: \
+const ID_FORMAT_ADVICE: &str = "The id of a fleet is the cluster's URL and the addresses of its hosts, separated by commas: \
                     s3://bucket/prefix,b1=root@10.0.0.1,b2=root@10.0.0.2. Single brokers have no URL.";
 
 /// Parses an import id to a state that has only the cluster and the hosts. [`FleetResource::read_imported`] completes it.
@@ -29,15 +29,15 @@ pub(super) fn parse_id(id: &str) -> Result<FleetModel, String> {
             Some((name, address)) => (name.to_owned(), address),
             None => (host_in(part), part),
         };
-        address.parse::<SshAddress>().map_err(|problem| format!("{problem}. {FORM}"))?;
+        address.parse::<SshAddress>().map_err(|problem| format!("{problem}. {ID_FORMAT_ADVICE}"))?;
         let host = HostModel { address: address.into(), ..HostModel::default() };
         if hosts.contains_key(&name) {
-            return Err(format!("{name:?} is listed twice. {FORM}"));
+            return Err(format!("{name:?} is listed twice. {ID_FORMAT_ADVICE}"));
         }
         hosts.insert(name, Field::Known(host));
     }
     if hosts.is_empty() {
-        return Err(format!("{id:?} names no host. {FORM}"));
+        return Err(format!("{id:?} names no host. {ID_FORMAT_ADVICE}"));
     }
 
     Ok(FleetModel {
@@ -113,7 +113,7 @@ fn config_map(settings: toml::Table) -> TextMap {
             Value::Table(section) => {
                 for (key, value) in section {
                     // The values of topic defaults are never parsed, so they need no quoting.
-                    let text = if name == TOPIC_DEFAULTS { plain_text(&value) } else { setting_text(value) };
+                    let text = if name == TOPIC_DEFAULTS_SECTION { plain_text(&value) } else { setting_text(value) };
                     map.insert(format!("{name}.{key}"), text.into());
                 }
             }

@@ -14,9 +14,9 @@ pub(super) const RECOVERY_ADVICE: &str = "If all machines are lost, the bucket s
 
 /// Converts an error of the engine to diagnostics: one for each problem of an invalid definition, and otherwise a
 /// single one.
-pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {
+pub(super) fn fleet_errors(action: &str, error: &FleetError) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
-    let summary = format!("Could not {what}");
+    let summary = format!("Could not {action}");
     match error {
         FleetError::Definition(problems) => {
             for problem in problems {
@@ -34,20 +34,23 @@ pub(super) fn fleet_errors(what: &str, error: &FleetError) -> Diagnostics {
     diagnostics
 }
 
-pub(super) fn interruption_error(what: &str) -> Diagnostic {
+pub(super) fn interruption_error(action: &str) -> Diagnostic {
     let detail = "Terraform was interrupted. Apply again to resume.";
-    Diagnostic::error(format!("Could not {what}"), detail)
+    Diagnostic::error(format!("Could not {action}"), detail)
 }
 
-/// The warning about hosts that do not answer, out of `total` hosts. `consequence` is its last sentence.
-pub(super) fn unreachable_warning(problems: &[HostProblem], total: usize, consequence: &str) -> Option<Diagnostic> {
+pub(super) fn unreachable_warning(
+    problems: &[HostProblem],
+    host_count: usize,
+    consequence: &str,
+) -> Option<Diagnostic> {
     if problems.is_empty() {
         return None;
     }
 
     let summary = match problems {
         [only] => format!("Host {} is unreachable", only.host),
-        _ => format!("{} of {total} hosts are unreachable", problems.len()),
+        _ => format!("{} of {host_count} hosts are unreachable", problems.len()),
     };
     let lines = problems.iter().map(|problem| format!("{}: {}\n", problem.host, problem.message));
     Some(Diagnostic::warning(summary, lines.collect::<String>() + consequence))

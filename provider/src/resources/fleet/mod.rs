@@ -38,8 +38,7 @@ use self::model::{FleetModel, TextMap};
 use self::rollout::{FinishedRollout, Rollout, unfinished_state};
 use crate::session::Session;
 
-/// Is set if the last apply has failed: the next one has to continue.
-const UNFINISHED_KEY: &str = "unfinished";
+const LAST_APPLY_FAILED_KEY: &str = "unfinished";
 /// The hosts that did not answer the last refresh, separated by commas.
 const UNREACHABLE_HOSTS_KEY: &str = "unreachable";
 /// The hosts that failed updates have added, separated by commas. They may never have had a broker.
@@ -133,12 +132,12 @@ impl Resource for FleetResource {
 
         match self.roll_out("update the fleet", Some(&prior), &planned, &config).await {
             Ok(FinishedRollout { state, warnings }) => {
-                private.remove(UNFINISHED_KEY);
+                private.remove(LAST_APPLY_FAILED_KEY);
                 private.remove(ADDED_HOSTS_KEY);
                 ResourceOutcome::new(Some(state), private).with(warnings)
             }
             Err(errors) => {
-                private.set(UNFINISHED_KEY, "true");
+                private.set(LAST_APPLY_FAILED_KEY, "true");
                 store_added_hosts(&mut private, &prior, &planned);
                 let prior_with_added_hosts = unfinished_state(prior, &planned);
                 ResourceOutcome::new(Some(prior_with_added_hosts), private).with(errors)
@@ -184,28 +183,28 @@ impl FleetResource {
     }
 
     /// Brings the hosts to the planned state. Returns the new state with warnings, or the errors.
-    /// `what` names the action in messages, and `prior` is `None` for a new fleet.
+    /// `prior` is `None` for a new fleet.
     async fn roll_out(
         &self,
-        what: &str,
+        action: &str,
         prior: Option<&FleetModel>,
         planned: &FleetModel,
         config: &FleetModel,
     ) -> Result<FinishedRollout, Diagnostics> {
         let ready_timeout = self.session.ready_timeout().await;
-        let rollout = Rollout { what, engine: &*self.engine, prior, planned, config, ready_timeout };
-        self.interruptible(what, rollout.run()).await
+        let rollout = Rollout { action, engine: &*self.engine, prior, planned, config, ready_timeout };
+        self.interruptible(action, rollout.run()).await
     }
 
     /// Runs an operation, and cancels it if the user interrupts Terraform. The next apply continues it.
     async fn interruptible<T>(
         &self,
-        what: &str,
+        action: &str,
         operation: impl Future<Output = Result<T, Diagnostics>>,
     ) -> Result<T, Diagnostics> {
         tokio::select! {
             result = operation => result,
-            () = self.session.stopped() => Err(interruption_error(what).into()),
+            () = self.session.stopped() => Err(interruption_error(action).into()),
         }
     }
 
@@ -213,21 +212,21 @@ impl FleetResource {
     ///
     /// Fails if no host answers, because the provider's own connection may then be at fault while the brokers still run.
     async fn stop_brokers(&self, state: &FleetModel) -> Result<Option<Diagnostic>, Diagnostics> {
-        let what = "stop the fleet";
-        let errors = |error: FleetError| fleet_errors(what, &error);
+        let action = "stop the fleet";
+        let errors = |error: FleetError| fleet_errors(action, &error);
         let statuses = self.read_status(state).await.map_err(errors)?.statuses;
         let problems = connection_problems(&statuses);
 
         let all_unreachable = problems.len() == statuses.len();
         if all_unreachable {
-            return Err(all_unreachable_error(what, state, &problems).into());
+            return Err(all_unreachable_error(action, state, &problems).into());
         }
 
         // Open the fleet again, with only the hosts that answered.
         let mut definition = stored_definition(state);
         definition.hosts.retain(|name, _| problems.iter().all(|problem| problem.host != *name));
         let fleet = self.open_hosts(definition, state).await.map_err(errors)?;
-        fleet.remove_all().await.map_err(|error| stop_errors(what, &error))?;
+        fleet.remove_all().await.map_err(|error| stop_errors(action, &error))?;
 
         let consequence = "Their brokers were not stopped. If these machines still exist, stop the service lockgate there, \
                            and delete the secrets in /etc/lockgate.";
@@ -249,20 +248,20 @@ fn refresh_warning(state: &FleetModel, problems: &[HostProblem], host_count: usi
 }
 
 /// The errors of a destruction that has not stopped all brokers cleanly.
-fn stop_errors(what: &str, error: &FleetError) -> Diagnostics {
-    let FleetError::Failed(_) = error else { return fleet_errors(what, error) };
+fn stop_errors(action: &str, error: &FleetError) -> Diagnostics {
+    let FleetError::Failed(_) = error else { return fleet_errors(action, error) };
     let advice = "To give up what is on the machines, remove the fleet from the state with terraform state rm.";
-    Diagnostic::error(format!("Could not {what}"), format!("{error}\n{advice}")).into()
+    Diagnostic::error(format!("Could not {action}"), format!("{error}\n{advice}")).into()
 }
 
-fn all_unreachable_error(what: &str, state: &FleetModel, problems: &[HostProblem]) -> Diagnostic {
+fn all_unreachable_error(action: &str, state: &FleetModel, problems: &[HostProblem]) -> Diagnostic {
     let lines = problems.iter().map(|problem| format!("{}: {}\n", problem.host, problem.message));
     let mut detail = lines.collect::<String>();
     if state.is_cluster() {
         detail.extend([RECOVERY_ADVICE, " "]);
     }
     detail.push_str("If the machines no longer exist and you want no new ones, remove the fleet from the state with terraform state rm.");
-    Diagnostic::error(format!("Could not {what}: all hosts are unreachable"), detail)
+    Diagnostic::error(format!("Could not {action}: all hosts are unreachable"), detail)
 }
 
 /// The hosts under a key of the private state.

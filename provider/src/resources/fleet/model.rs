@@ -89,7 +89,7 @@ pub(super) fn schema() -> Schema {
              host is a single broker that stores data on its disk. Another bucket, prefix or endpoint replaces the fleet; another `region` \
              restarts the brokers. With `backup` or `cluster.create = false`, stopped brokers move to a restored cluster instead.",
         )
-        .replaces(),
+        .replaces_on_change(),
         Attribute::required_map(
             "hosts",
             host_attributes(),

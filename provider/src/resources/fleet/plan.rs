@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use lockgate_fleet::{Change, FleetDefinition, FleetError, FleetPlan, HostPlan, is_same_cluster, own_bucket_problem};
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, Number, PrivateState, ResourcePlan};
 
-use super::definition::{NEW_HOSTS, address_of, known_definition, secrets};
+use super::definition::{NEW_HOSTS_POLICIES, address_of, known_definition, secrets};
 use super::engine::{FleetEngine, Purpose};
 use super::messages::{
     changes_warning, deletion_protection_error, development_warning, fleet_errors, single_broker_error,
     unlisted_warning,
 };
 use super::model::{FleetModel, HostModel, SshModel, TextMap};
-use super::{FleetResource, UNFINISHED_KEY, UNREACHABLE_HOSTS_KEY, listed_hosts, text_map};
+use super::{FleetResource, LAST_APPLY_FAILED_KEY, UNREACHABLE_HOSTS_KEY, listed_hosts, text_map};
 use crate::resources::{check_count, enum_error, invalid_attribute};
 
 /// Files whose content comes from write-only attributes. They cause an update only when the attribute's `_version` changes.
@@ -67,7 +67,7 @@ fn attribute_errors(config: &FleetModel) -> Diagnostics {
 
 fn ssh_errors(ssh: &SshModel) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();
-    let allowed = NEW_HOSTS.map(|(name, _)| name);
+    let allowed = NEW_HOSTS_POLICIES.map(|(name, _)| name);
     if let Some(found) = ssh.new_hosts.as_str()
         && !allowed.contains(&found)
     {
@@ -342,7 +342,7 @@ impl FleetResource {
             return diagnostics;
         }
 
-        let last_apply_failed = private.get(UNFINISHED_KEY).is_some();
+        let last_apply_failed = private.get(LAST_APPLY_FAILED_KEY).is_some();
         let needs_apply_without_drift = affects_hosts(prior, &plan.state) || last_apply_failed;
         if needs_apply_without_drift {
             plan.state.host_keys = planned_keys(Some(prior), &plan.state);

@@ -25,7 +25,7 @@ use super::{ADDED_HOSTS_KEY, FleetResource, listed_hosts};
 
 /// How a plan changes the machine of a host, as far as the attributes show.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Machine {
+enum MachineChange {
     Same,
     Replaced,
     /// The plan no longer has the host.
@@ -36,29 +36,29 @@ enum Machine {
     Unknown,
 }
 
-fn compare(name: &str, prior_host: &Field<HostModel>, hosts: &BTreeMap<String, Field<HostModel>>) -> Machine {
+fn compare(name: &str, prior_host: &Field<HostModel>, hosts: &BTreeMap<String, Field<HostModel>>) -> MachineChange {
     // The host may have been renamed, so it is looked up by its address first, and then by its name.
     let host_at_same_address = host_at(&address_of(name, prior_host), hosts);
-    let Some(planned_host) = host_at_same_address.or_else(|| hosts.get(name)) else { return Machine::Removed };
-    let Some(planned_host) = planned_host.known() else { return Machine::Unknown };
+    let Some(planned_host) = host_at_same_address.or_else(|| hosts.get(name)) else { return MachineChange::Removed };
+    let Some(planned_host) = planned_host.known() else { return MachineChange::Unknown };
 
     // If both the prior and the planned host have a `machine_id`, the ids decide. An unknown id counts as a new one.
     if let Some(prior_id) = prior_host.known().and_then(|host| host.machine_id.known()) {
         match &planned_host.machine_id {
-            Field::Known(planned_id) if planned_id == prior_id => return Machine::Same,
-            Field::Known(_) | Field::Unknown => return Machine::Replaced,
+            Field::Known(planned_id) if planned_id == prior_id => return MachineChange::Same,
+            Field::Known(_) | Field::Unknown => return MachineChange::Replaced,
             Field::Null => {}
         }
     }
 
     if host_at_same_address.is_some() {
-        Machine::Same
+        MachineChange::Same
     } else if planned_host.address.is_unknown() {
         // Assume the worst. The check cannot wait for the apply, where Terraform deletes the old machine before the new
         // address is known.
-        Machine::Replaced
+        MachineChange::Replaced
     } else {
-        Machine::Moved
+        MachineChange::Moved
     }
 }
 
@@ -106,20 +106,20 @@ impl FleetResource {
 
             let machine = match planned.hosts.known() {
                 Some(hosts) => compare(name, prior_host, hosts),
-                None => Machine::Unknown,
+                None => MachineChange::Unknown,
             };
             match machine {
-                Machine::Same => {}
+                MachineChange::Same => {}
                 // The caller has already checked removals.
-                Machine::Removed => {}
-                Machine::Moved => {
+                MachineChange::Removed => {}
+                MachineChange::Moved => {
                     let old_machine_has_moved = self.has_moved(name, prior, planned).await;
                     if !old_machine_has_moved {
                         replaced_hosts.push(name.as_str());
                     }
                 }
-                Machine::Replaced => replaced_hosts.push(name.as_str()),
-                Machine::Unknown => unknown_hosts.push(name.as_str()),
+                MachineChange::Replaced => replaced_hosts.push(name.as_str()),
+                MachineChange::Unknown => unknown_hosts.push(name.as_str()),
             }
         }
 

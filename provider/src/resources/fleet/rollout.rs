@@ -21,15 +21,14 @@ use super::model::{FleetModel, HostModel, TextMap};
 use super::plan::{is_same_machine, kept_keys};
 use super::{connection_problems, running_versions, text_map};
 
-/// A machine that takes at least this long to answer is assumed to have just booted.
-const START_DELAY: Duration = Duration::from_secs(2);
-/// How long such a machine may still refuse logins: some clouds add the users' keys when sshd is already running.
-const LOGIN_DELAY: Duration = Duration::from_secs(30);
+const MIN_WAIT_OF_BOOTING_MACHINE: Duration = Duration::from_secs(2);
+/// Some clouds add the users' keys when sshd is already running.
+const MAX_LOGIN_DELAY_AFTER_BOOT: Duration = Duration::from_secs(30);
 const LOGIN_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) struct Rollout<'a> {
-    /// The operation as messages name it, such as `update the fleet`.
-    pub(super) what: &'a str,
+    /// Such as `update the fleet`.
+    pub(super) action: &'a str,
     pub(super) engine: &'a dyn FleetEngine,
     /// The state before the apply. `None` for a new fleet.
     pub(super) prior: Option<&'a FleetModel>,
@@ -57,7 +56,7 @@ type Hosts = BTreeMap<String, Field<HostModel>>;
 
 impl Rollout<'_> {
     pub(super) async fn run(&self) -> Result<FinishedRollout, Diagnostics> {
-        let errors = |error: FleetError| fleet_errors(self.what, &error);
+        let errors = |error: FleetError| fleet_errors(self.action, &error);
         let keys_of_unchanged_machines = kept_keys(self.prior, self.planned);
         let mut planned_definition = definition(self.planned, &keys_of_unchanged_machines);
         planned_definition.history = if self.prior.is_some() { FleetHistory::Existing } else { FleetHistory::New };
@@ -107,13 +106,13 @@ impl Rollout<'_> {
         let first_wait = started_at.elapsed();
 
         // If that wait ended neither at once nor by its timeout, a machine has booted in the meantime.
-        let has_just_booted = first_wait >= START_DELAY && first_wait < self.ready_timeout;
+        let has_just_booted = first_wait >= MIN_WAIT_OF_BOOTING_MACHINE && first_wait < self.ready_timeout;
         if !has_just_booted {
             return result;
         }
 
         // Such a machine may not have the user's key yet, so a failed login is tried again.
-        let total_timeout = first_wait + LOGIN_DELAY;
+        let total_timeout = first_wait + MAX_LOGIN_DELAY_AFTER_BOOT;
         while result.is_err() && started_at.elapsed() < total_timeout {
             tokio::time::sleep(LOGIN_RETRY_INTERVAL).await;
             result = fleet.wait_until_reachable(Duration::ZERO).await;

@@ -4,7 +4,7 @@ use lockgate_client::admin::{MirrorState, MirrorStatus, MirrorTopicStatus};
 use lockgate_client::{SaslMechanism, names_sasl_plaintext};
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, ResourcePlan, TypedValue};
 
-use super::model::{MirrorModel, OAUTH, SourceModel, parse_time};
+use super::model::{MirrorModel, OAUTH_MECHANISM, SourceModel, parse_time};
 use crate::password::password_from_file_warning;
 use crate::resources::invalid_attribute;
 
@@ -71,7 +71,7 @@ fn plaintext_login_error(source: &SourceModel) -> Option<Diagnostic> {
 
 /// Whether this is the name of a supported SASL mechanism, in its exact spelling.
 fn is_known_mechanism(name: &str) -> bool {
-    name == OAUTH || name.parse::<SaslMechanism>().is_ok_and(|mechanism| mechanism.name() == name)
+    name == OAUTH_MECHANISM || name.parse::<SaslMechanism>().is_ok_and(|mechanism| mechanism.name() == name)
 }
 
 /// The errors for certificates whose PEM text also has a private key.

@@ -3,7 +3,7 @@
 //! A promotion or a failover ends a mirror and makes its topics writable. Both are commands, not attributes: they happen once,
 //! possibly while Terraform's state is out of reach, and no later apply may undo them.
 //!
-//! A mirror that was deleted outside Terraform stays in the state as [`DELETED`] while its topics exist. See [`refresh`].
+//! A mirror that was deleted outside Terraform stays in the state as [`DELETED_STATE`] while its topics exist. See [`refresh`].
 
 mod checks;
 mod model;
@@ -21,7 +21,7 @@ use tonic::async_trait;
 use self::checks::{
     deleted_warning, deletion_protection_error, ended_warning, left_login_warning, missing_secret_error, status_warning,
 };
-use self::model::{DELETED, MirrorModel};
+use self::model::{DELETED_STATE, MirrorModel};
 use super::{connection_for_change, connection_for_read, private_state, unreachable_warning};
 use crate::cluster::ClusterAdmin;
 use crate::session::{ChangeKind, Session};
@@ -89,10 +89,10 @@ impl Resource for MirrorResource {
 
     async fn create(&self, planned: MirrorModel, config: MirrorModel) -> ResourceOutcome<MirrorModel> {
         let name = planned.name.text().to_owned();
-        let what = format!("create mirror {name:?}");
+        let action = format!("create mirror {name:?}");
 
         let change = ChangeKind::CreateOrUpdate;
-        let connection = match connection_for_change(&self.session, change, &what, &PrivateState::default()).await {
+        let connection = match connection_for_change(&self.session, change, &action, &PrivateState::default()).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::not_created(error),
         };
@@ -115,7 +115,7 @@ impl Resource for MirrorResource {
                     Diagnostic::error("The mirror already exists", detail).at(AttributePath::root("name")),
                 );
             }
-            Err(error) => return ResourceOutcome::not_created(mirror_error(&what, &error)),
+            Err(error) => return ResourceOutcome::not_created(mirror_error(&action, &error)),
         };
 
         let private = private_state(&connection, PrivateState::default());
@@ -147,8 +147,9 @@ impl Resource for MirrorResource {
         }
 
         let name = planned.name.text().to_owned();
-        let what = format!("update mirror {name:?}");
-        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &private).await {
+        let action = format!("update mirror {name:?}");
+        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &action, &private).await
+        {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
@@ -169,7 +170,7 @@ impl Resource for MirrorResource {
                 let warning = if planned.source == prior.source { None } else { status_warning(&status) };
                 ResourceOutcome::new(Some(planned.with_status(&status)), private).with(warning)
             }
-            Err(error) => ResourceOutcome::new(Some(prior), private).with(mirror_error(&what, &error)),
+            Err(error) => ResourceOutcome::new(Some(prior), private).with(mirror_error(&action, &error)),
         }
     }
 
@@ -183,8 +184,8 @@ impl Resource for MirrorResource {
         }
 
         let name = prior.name.text().to_owned();
-        let what = format!("delete mirror {name:?}");
-        let connection = match connection_for_change(&self.session, ChangeKind::Delete, &what, &private).await {
+        let action = format!("delete mirror {name:?}");
+        let connection = match connection_for_change(&self.session, ChangeKind::Delete, &action, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
@@ -192,7 +193,7 @@ impl Resource for MirrorResource {
         match connection.admin.mirror_request(&MirrorRequest::Delete { name }).await {
             Ok(statuses) => ResourceOutcome::deleted().with(statuses.first().map(left_login_warning)),
             Err(error) if error.is_not_found() => ResourceOutcome::deleted(),
-            Err(error) => ResourceOutcome::new(Some(prior), private).with(mirror_error(&what, &error)),
+            Err(error) => ResourceOutcome::new(Some(prior), private).with(mirror_error(&action, &error)),
         }
     }
 
@@ -254,7 +255,10 @@ async fn refresh_deleted(admin: &dyn ClusterAdmin, state: MirrorModel) -> Result
     if !has_remaining_topics {
         return Ok(Refresh { state: None, warning: None });
     }
-    Ok(Refresh { state: Some(MirrorModel { state: DELETED.into(), ..state }), warning: Some(deleted_warning(&name)) })
+    Ok(Refresh {
+        state: Some(MirrorModel { state: DELETED_STATE.into(), ..state }),
+        warning: Some(deleted_warning(&name)),
+    })
 }
 
 /// Pauses or resumes a mirror as the attribute `paused` says, and returns its new status. Nothing is sent if `paused` is
@@ -274,6 +278,6 @@ async fn set_paused(
 
 /// The error for a failed request about a mirror. The error code does not show which attribute is at fault, so the
 /// diagnostic has no attribute path.
-fn mirror_error(what: &str, error: &Error) -> Diagnostic {
-    Diagnostic::error(format!("Could not {what}"), error.to_paragraphs())
+fn mirror_error(action: &str, error: &Error) -> Diagnostic {
+    Diagnostic::error(format!("Could not {action}"), error.to_paragraphs())
 }

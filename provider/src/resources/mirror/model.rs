@@ -10,9 +10,9 @@ use lockgate_tfplugin::{Field, Number, StringSet, TypedValue, Value, model};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-pub(super) const OAUTH: &str = "OAUTHBEARER";
-/// The value of the attribute `state` for a mirror that was deleted outside Terraform, and whose topics remain.
-pub(super) const DELETED: &str = "deleted";
+pub(super) const OAUTH_MECHANISM: &str = "OAUTHBEARER";
+/// For a mirror that was deleted outside Terraform, and whose topics remain.
+pub(super) const DELETED_STATE: &str = "deleted";
 
 /// The offset that is sent for an entry of `stop_at_offsets` that is not a number, so that the brokers refuse it.
 const INVALID_OFFSET: i64 = -1;
@@ -94,7 +94,7 @@ impl MirrorModel {
     }
 
     pub(super) fn is_deleted(&self) -> bool {
-        self.state.as_str() == Some(DELETED)
+        self.state.as_str() == Some(DELETED_STATE)
     }
 
     /// Whether the mirror never reads its source again.
@@ -264,7 +264,7 @@ impl SourceModel {
 }
 
 fn default_mechanism(token_endpoint: Option<&String>) -> &'static str {
-    if token_endpoint.is_some() { OAUTH } else { SaslMechanism::ScramSha512.name() }
+    if token_endpoint.is_some() { OAUTH_MECHANISM } else { SaslMechanism::ScramSha512.name() }
 }
 
 fn true_or_null(value: bool) -> Field<bool> {

@@ -14,7 +14,7 @@ pub(super) fn schema() -> Schema {
          Destroying the resource keeps the topics, and makes them writable as they are.",
         vec![
             Attribute::required("name", Type::String, "Name of the mirror: up to 64 letters, digits, `.`, `_` and `-`.")
-                .replaces(),
+                .replaces_on_change(),
             Attribute::required_nested(
                 "source",
                 source_attributes(),
@@ -98,7 +98,7 @@ pub(super) fn schema() -> Schema {
                 "`mirroring`, `paused`, `promoting`, `promoted`, `failing-over` or `failed-over`. `deleted` if it was \
                  deleted outside Terraform and its topics remain: only `-replace` then creates it again.",
             ),
-            Attribute::computed("source_cluster_id", Type::String, "The id of the source's cluster.").keeps_prior(),
+            Attribute::computed("source_cluster_id", Type::String, "The id of the source's cluster.").keeps_prior_on_update(),
             Attribute::computed(
                 "problems",
                 Type::string_list(),

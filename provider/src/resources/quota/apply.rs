@@ -25,8 +25,8 @@ impl QuotaResource {
         let planned = change.planned().cloned();
         let entity = change.newest_state().entity();
 
-        let what = format!("{} the quota of {entity}", change.verb());
-        let connection = match connection_for_change(&self.session, kind, &what, &private).await {
+        let action = format!("{} the quota of {entity}", change.verb());
+        let connection = match connection_for_change(&self.session, kind, &action, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(prior, private).with(error),
         };
@@ -46,7 +46,7 @@ impl QuotaResource {
         let result = if changes.is_empty() { Ok(()) } else { connection.admin.alter_quota(&entity, &changes).await };
         match result {
             Ok(()) => ResourceOutcome::new(planned, private_state(&connection, private)).with(warning),
-            Err(error) => ResourceOutcome::new(prior, private).with(request_error(&what, &error)),
+            Err(error) => ResourceOutcome::new(prior, private).with(request_error(&action, &error)),
         }
     }
 

@@ -32,7 +32,7 @@ pub(super) fn entity_error(config: &QuotaModel) -> Option<Diagnostic> {
     }
 
     let ip = ip?;
-    if ip == import_id::DEFAULT || ip.parse::<IpAddr>().is_ok() {
+    if ip == import_id::DEFAULT_ENTITY_NAME || ip.parse::<IpAddr>().is_ok() {
         return None;
     }
     let detail =
@@ -53,9 +53,9 @@ pub(super) fn rate_problem(rate: &QuotaRate, number: &Number, config: &QuotaMode
         return Some(format!("{name} is {number}, and ip is allowed only with connection_creation_rate."));
     }
 
-    let is_valid = match rate.largest {
-        Some(largest) => number.as_i64().is_some_and(|value| (1..=largest).contains(&value)),
+    let is_valid = match rate.largest_whole_number {
+        Some(largest_whole_number) => number.as_i64().is_some_and(|value| (1..=largest_whole_number).contains(&value)),
         None => number.as_f64().is_some_and(|value| value > 0.0),
     };
-    if is_valid { None } else { Some(format!("{name} is {number}, and must be {}.", rate.allowed_values)) }
+    if is_valid { None } else { Some(format!("{name} is {number}, and must be {}.", rate.allowed_values_in_messages)) }
 }

@@ -4,17 +4,17 @@
 use lockgate_client::admin::{QuotaEntity, QuotaName};
 use percent_encoding::percent_decode_str;
 
-/// The name of the default entity, whose quota applies to all entities without their own. Kafka's tools use it, too.
-pub(crate) const DEFAULT: &str = "<default>";
+/// Its quota applies to all entities without their own. Kafka's tools use this name, too.
+pub(crate) const DEFAULT_ENTITY_NAME: &str = "<default>";
 
 /// Parses the name of a user, a client id or an IP address.
 pub(crate) fn name(text: &str) -> QuotaName {
-    if text == DEFAULT { QuotaName::Default } else { QuotaName::Named(text.to_owned()) }
+    if text == DEFAULT_ENTITY_NAME { QuotaName::Default } else { QuotaName::Named(text.to_owned()) }
 }
 
 pub(crate) fn text(name: &QuotaName) -> &str {
     match name {
-        QuotaName::Default => DEFAULT,
+        QuotaName::Default => DEFAULT_ENTITY_NAME,
         QuotaName::Named(text) => text,
     }
 }
@@ -24,7 +24,7 @@ pub(super) fn parse(id: &str) -> Result<QuotaEntity, String> {
     parse_parts(id).ok_or_else(|| {
         format!(
             "{id:?} is not a valid quota id. Write it as user=NAME, client-id=ID, user=NAME,client-id=ID or ip=ADDRESS, \
-             with {DEFAULT} for the default of a kind, and with , as %2C and % as %25 inside a name."
+             with {DEFAULT_ENTITY_NAME} for the default of a kind, and with , as %2C and % as %25 inside a name."
         )
     })
 }

@@ -23,7 +23,8 @@ pub(crate) use self::model::{QuotaModel, entity_of, rate_descriptions};
 use self::model::{RATES, RatePair, RefreshScope, compare_rates};
 use super::change::ResourceChange;
 use super::{
-    CLUSTER_ID, connection_for_read, invalid_attribute, plan_objects, private_state, request_error, unreachable_warning,
+    CLUSTER_ID_KEY, connection_for_read, invalid_attribute, plan_objects, private_state, request_error,
+    unreachable_warning,
 };
 use crate::ownership::store_kept_objects;
 use crate::session::Session;
@@ -47,7 +48,7 @@ impl Resource for QuotaResource {
     }
 
     fn schema(&self) -> Schema {
-        let part = |name, description| Attribute::optional(name, Type::String, description).replaces();
+        let part = |name, description| Attribute::optional(name, Type::String, description).replaces_on_change();
         let entity = [
             part("user", "The user, or `<default>` for each user without a quota of their own."),
             part("client_id", "The client id, or `<default>` for each client id without a quota of its own."),
@@ -122,7 +123,7 @@ impl Resource for QuotaResource {
         };
 
         // An imported resource has no cluster id in its private state until this first read.
-        let is_import = !state.has_rates() && private.get(CLUSTER_ID).is_none();
+        let is_import = !state.has_rates() && private.get(CLUSTER_ID_KEY).is_none();
         let new_state = if is_import {
             // Terraform does not call `upgrade` for an import, so the resource is registered as a holder here.
             let imported_state = state.refreshed(&cluster_rates, RefreshScope::AllRates);

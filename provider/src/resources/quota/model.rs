@@ -12,10 +12,9 @@ use crate::ownership::ObjectNames;
 pub(super) struct QuotaRate {
     pub(super) name: &'static str,
     description: &'static str,
-    /// In the words of an error message.
-    pub(super) allowed_values: &'static str,
-    /// The largest whole number; `None` where fractions are allowed.
-    pub(super) largest: Option<i64>,
+    pub(super) allowed_values_in_messages: &'static str,
+    /// `None` where fractions are allowed.
+    pub(super) largest_whole_number: Option<i64>,
     /// Whether it limits IP addresses, and not users and client ids.
     pub(super) is_for_ip: bool,
 }
@@ -24,36 +23,36 @@ pub(super) static RATES: [QuotaRate; 5] = [
     QuotaRate {
         name: "producer_byte_rate",
         description: "Bytes per second that may be produced to all brokers together.",
-        allowed_values: "a whole number of bytes per second from 1",
-        largest: Some(i64::MAX),
+        allowed_values_in_messages: "a whole number of bytes per second from 1",
+        largest_whole_number: Some(i64::MAX),
         is_for_ip: false,
     },
     QuotaRate {
         name: "consumer_byte_rate",
         description: "Bytes per second that may be fetched from all brokers together.",
-        allowed_values: "a whole number of bytes per second from 1",
-        largest: Some(i64::MAX),
+        allowed_values_in_messages: "a whole number of bytes per second from 1",
+        largest_whole_number: Some(i64::MAX),
         is_for_ip: false,
     },
     QuotaRate {
         name: "request_percentage",
         description: "Time that requests may take on all brokers together, in percent of one core.",
-        allowed_values: "a number above 0",
-        largest: None,
+        allowed_values_in_messages: "a number above 0",
+        largest_whole_number: None,
         is_for_ip: false,
     },
     QuotaRate {
         name: "controller_mutation_rate",
         description: "Partitions per second that may be created or deleted.",
-        allowed_values: "a number above 0",
-        largest: None,
+        allowed_values_in_messages: "a number above 0",
+        largest_whole_number: None,
         is_for_ip: false,
     },
     QuotaRate {
         name: "connection_creation_rate",
         description: "Connections per second that an IP address may open to all brokers together. Only with `ip`.",
-        allowed_values: "a whole number of connections per second from 1 to 2147483647",
-        largest: Some(i32::MAX as i64),
+        allowed_values_in_messages: "a whole number of connections per second from 1 to 2147483647",
+        largest_whole_number: Some(i32::MAX as i64),
         is_for_ip: true,
     },
 ];

@@ -41,11 +41,9 @@ const STOP_NOTE: &str =
 
 type Losses = lockgate_client::Result<Vec<RecordLoss>>;
 
-/// The losses of one alteration. Its *own* losses are those that it causes alone. Its *combined* losses include the
-/// effect of the changes that were planned before it.
 struct FoundLosses {
-    own: Losses,
-    combined: Losses,
+    alone: Losses,
+    with_earlier_changes: Losses,
 }
 
 /// The schema of the attribute `record_loss`.
@@ -63,7 +61,7 @@ pub(super) fn attribute() -> Attribute {
 pub(crate) struct RecordGuard {
     /// A change of a topic takes this lock for reading, and a change of the defaults for writing, so that the two never
     /// overlap.
-    order: RwLock<()>,
+    defaults_lock: RwLock<()>,
     run: Mutex<Run>,
     queries: LossQueries,
 }
@@ -78,9 +76,9 @@ pub(super) struct LossPlan {
 }
 
 impl LossPlan {
-    /// The error for a change of the defaults that deletes records by values which are not in `confirmed`.
-    pub(super) fn unconfirmed_defaults_error(&self, confirmed: &BTreeMap<String, String>) -> Option<Diagnostic> {
-        let unconfirmed_loss = self.own_losses.iter().find(|loss| !loss.is_confirmed_by(confirmed))?;
+    /// The error for a change of the defaults that deletes records by values which are not in `confirmed_values`.
+    pub(super) fn unconfirmed_defaults_error(&self, confirmed_values: &BTreeMap<String, String>) -> Option<Diagnostic> {
+        let unconfirmed_loss = self.own_losses.iter().find(|loss| !loss.is_confirmed_by(confirmed_values))?;
         let values = self.own_losses.iter().flat_map(|loss| loss.values.clone()).collect();
         let detail = format!(
             "{} The defaults also apply to the topics of other projects, which may be protected. If you want that, add this to \
@@ -108,14 +106,14 @@ impl RecordGuard {
         *self.run() = Run::default();
     }
 
-    /// Runs `work` under the lock `order`: exclusively for the cluster's defaults, and shared for anything else.
+    /// Runs `work` under the lock `defaults_lock`: exclusively for the cluster's defaults, and shared for anything else.
     async fn in_order<T>(&self, resource: &ConfigResource, work: impl Future<Output = T>) -> T {
         let changes_defaults = matches!(resource, ConfigResource::Broker(_));
         if changes_defaults {
-            let _exclusive_guard = self.order.write().await;
+            let _exclusive_guard = self.defaults_lock.write().await;
             work.await
         } else {
-            let _shared_guard = self.order.read().await;
+            let _shared_guard = self.defaults_lock.read().await;
             work.await
         }
     }
@@ -174,22 +172,22 @@ impl RecordGuard {
         plan
     }
 
-    /// Registers the alteration, and asks the cluster for its own and its combined losses.
+    /// Registers the alteration, and asks the cluster for its losses, alone and combined with earlier changes.
     async fn combine(&self, admin: &Admin, alteration: &Alteration) -> FoundLosses {
         let earlier_changes = self.run().register(alteration);
         // Once this run has changed something, it is an apply, and the user has seen the numbers in its plan.
-        let is_apply = !self.run().applied.is_empty();
+        let is_apply = !self.run().applied_resources.is_empty();
         let counting = if is_apply { Counting::Skip } else { Counting::Count };
 
         if earlier_changes == CombinedChanges::default() {
             let own = self.find_losses(admin, alteration, earlier_changes, counting).await;
-            return FoundLosses { combined: own.clone(), own };
+            return FoundLosses { with_earlier_changes: own.clone(), alone: own };
         }
         let (own, combined) = tokio::join!(
             self.find_losses(admin, alteration, CombinedChanges::default(), counting),
             self.find_losses(admin, alteration, earlier_changes, counting),
         );
-        FoundLosses { own, combined }
+        FoundLosses { alone: own, with_earlier_changes: combined }
     }
 
     /// The losses of an alteration that is made together with `others`. Whatever `counting` says, the records are counted
@@ -227,10 +225,10 @@ impl RecordGuard {
     fn report_losses(&self, alteration: &Alteration, losses: &FoundLosses, may_be_apply: bool) -> LossPlan {
         let resource = &alteration.resource;
         // Losses that could not be read get a line too.
-        let mut warning_lines = loss_warnings(&losses.combined);
+        let mut warning_lines = loss_warnings(&losses.with_earlier_changes);
 
         let mut run = self.run();
-        run.register_losses(alteration, &losses.combined);
+        run.register_losses(alteration, &losses.with_earlier_changes);
         if let Some(error) = run.protection_error(resource) {
             return LossPlan { diagnostics: error.into(), ..LossPlan::default() };
         }
@@ -244,10 +242,10 @@ impl RecordGuard {
 
         // `record_loss` marks only a loss that this change causes by itself. A loss that needs two changes is found by the
         // change that is planned second. The apply may plan the two in the other order, and would then stop without reason.
-        let may_lose_alone = run.may_lose_alone(&losses.own);
+        let may_lose_alone = run.may_lose_alone(&losses.alone);
         let record_loss = if may_lose_alone { Field::Unknown } else { Field::Null };
         if may_lose_alone {
-            if let Some(note) = own_losses_note(&losses.own, &warning_lines) {
+            if let Some(note) = own_losses_note(&losses.alone, &warning_lines) {
                 warning_lines.push(note);
             }
             if may_be_apply {
@@ -255,8 +253,8 @@ impl RecordGuard {
             }
         }
 
-        let mut own_losses = losses_to_confirm(alteration, &losses.own);
-        let combined_losses = losses_to_confirm(alteration, &losses.combined);
+        let mut own_losses = losses_to_confirm(alteration, &losses.alone);
+        let combined_losses = losses_to_confirm(alteration, &losses.with_earlier_changes);
         own_losses
             .retain(|own| !run.was_combined(&own.topic) && combined_losses.iter().any(|loss| loss.topic == own.topic));
 
@@ -325,7 +323,7 @@ impl RecordGuard {
     }
 
     pub(super) fn set_applied(&self, resource: ConfigResource) {
-        self.run().applied.insert(resource);
+        self.run().applied_resources.insert(resource);
     }
 }
 

@@ -23,7 +23,7 @@ struct LossQuery {
 }
 
 impl BatchItem for LossQuery {
-    fn key(&self) -> Option<&str> {
+    fn conflict_key(&self) -> Option<&str> {
         Some(&self.topic)
     }
 }

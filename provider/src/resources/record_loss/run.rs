@@ -10,26 +10,24 @@ use lockgate_tfplugin::Diagnostic;
 use super::{Losses, ORDER_ADVICE, confirmation_line};
 use crate::resources::config_field::ConfigField;
 
-const PROTECTED: &str = "The topic is protected from losing records";
+const PROTECTED_TOPIC_SUMMARY: &str = "The topic is protected from losing records";
 
 /// The changes and protected topics that the resources of this run, which is one plan or apply, have registered so far.
 #[derive(Default)]
 pub(super) struct Run {
-    /// The planned changes of cleanup configs, of topics and of the defaults.
-    planned: CombinedChanges,
+    planned_cleanup_changes: CombinedChanges,
     /// The planned defaults whose effect on the topics is not known.
     pub(super) unchecked_defaults: UncheckedDefaults,
     pub(super) protected_topics: BTreeMap<String, Protection>,
     /// What the planned changes delete.
     losses_by_topic: BTreeMap<String, LossToConfirm>,
     /// The topics and defaults that this run has already changed or created.
-    pub(super) applied: BTreeSet<ConfigResource>,
+    pub(super) applied_resources: BTreeSet<ConfigResource>,
 }
 
 /// What the plan of a topic with deletion protection says about its records.
 pub(crate) struct Protection {
-    /// The attribute `confirm_record_loss`.
-    pub(crate) confirmed: BTreeMap<String, String>,
+    pub(crate) confirmed_values: BTreeMap<String, String>,
     /// The keys that the topic sets itself, so that the defaults do not apply.
     pub(crate) own_keys: BTreeSet<String>,
     /// Whether the plan creates the topic, which then has no records.
@@ -49,13 +47,16 @@ impl Run {
     pub(super) fn register(&mut self, alteration: &Alteration) -> CombinedChanges {
         // A topic is affected only by the defaults, not by other topics.
         if let ConfigResource::Topic(name) = &alteration.resource {
-            self.planned.topics.insert(name.clone(), alteration.changes.clone());
-            return CombinedChanges { defaults: self.planned.defaults.clone(), topics: BTreeMap::new() };
+            self.planned_cleanup_changes.topics.insert(name.clone(), alteration.changes.clone());
+            return CombinedChanges {
+                defaults: self.planned_cleanup_changes.defaults.clone(),
+                topics: BTreeMap::new(),
+            };
         }
 
         // The alteration changes the defaults. The first change of a key takes precedence, so the new changes go in front.
-        let earlier_changes = self.planned.clone();
-        self.planned.defaults = [alteration.changes.as_slice(), &earlier_changes.defaults].concat();
+        let earlier_changes = self.planned_cleanup_changes.clone();
+        self.planned_cleanup_changes.defaults = [alteration.changes.as_slice(), &earlier_changes.defaults].concat();
         earlier_changes
     }
 
@@ -82,7 +83,8 @@ impl Run {
     /// includes the effect of that change, so it counts as a combined loss, of which the plan has warned.
     pub(super) fn was_combined(&self, topic: &str) -> bool {
         let cluster_defaults = ConfigResource::Broker(None);
-        self.applied.contains(&cluster_defaults) || self.applied.contains(&ConfigResource::Topic(topic.to_owned()))
+        self.applied_resources.contains(&cluster_defaults)
+            || self.applied_resources.contains(&ConfigResource::Topic(topic.to_owned()))
     }
 
     /// The first error among the topics that a change of `resource` concerns. A change of the defaults concerns all topics.
@@ -112,13 +114,13 @@ impl Run {
              lockgate_cluster_config in a later apply, when its values are known and the cluster answers, or give the topic a \
              value of its own."
         );
-        Some(Diagnostic::error(PROTECTED, detail))
+        Some(Diagnostic::error(PROTECTED_TOPIC_SUMMARY, detail))
     }
 
     /// The error if the topic of the loss is protected, and does not confirm it.
     pub(super) fn unconfirmed_loss_error(&self, loss: &LossToConfirm) -> Option<Diagnostic> {
         let LossToConfirm { topic, description, values } = loss;
-        if loss.is_confirmed_by(&self.protected_topics.get(topic)?.confirmed) {
+        if loss.is_confirmed_by(&self.protected_topics.get(topic)?.confirmed_values) {
             return None;
         }
 
@@ -128,7 +130,7 @@ impl Run {
              {ORDER_ADVICE}",
             confirmation_line(values)
         );
-        Some(Diagnostic::error(PROTECTED, detail))
+        Some(Diagnostic::error(PROTECTED_TOPIC_SUMMARY, detail))
     }
 }
 

@@ -25,12 +25,11 @@ use crate::session::{ChangeKind, PlanConnection, Session};
 
 const DEFAULT_TIMEOUT: &str = "20m";
 
-/// The attribute `protection` of a cluster that may be deleted. It is not null, so that nobody can omit the protection by mistake.
-const UNPROTECTED: &str = "off";
+/// It is not null, so that nobody can omit the protection by mistake.
+const PROTECTION_OFF: &str = "off";
 
-// The values of the attribute `status`.
-const COMPLETE: &str = "complete";
-const INCOMPLETE: &str = "incomplete";
+const STATUS_COMPLETE: &str = "complete";
+const STATUS_INCOMPLETE: &str = "incomplete";
 
 const RECOVERY_ADVICE: &str = "Brokers that were not replaced go on serving. Correct the cause and apply again, or roll back: apply \
     the earlier package and settings. Do one of them soon, because every machine that the cloud creates until then gets the new ones.";
@@ -140,12 +139,12 @@ impl Resource for RolloutResource {
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<RolloutModel>, _: &mut PrivateState) -> Diagnostics {
-        plan.state.status = COMPLETE.to_owned().into();
+        plan.state.status = STATUS_COMPLETE.to_owned().into();
 
         // Another `protection` value means that the module's block was renamed, which would delete the cluster. `off` is
         // allowed, because that is how the user turns the protection off.
         if let Some(prior) = &plan.prior
-            && plan.state.protection.as_str() != Some(UNPROTECTED)
+            && plan.state.protection.as_str() != Some(PROTECTION_OFF)
             && plan.state.protection != prior.protection
             && let Some(error) = protection_error(prior)
         {
@@ -163,7 +162,7 @@ impl Resource for RolloutResource {
     /// An unreachable cluster is not an error, since the apply may repair or destroy it. The number of brokers and the
     /// balance are not checked, since they change with autoscaling.
     async fn read(&self, state: RolloutModel, private: PrivateState) -> ResourceOutcome<RolloutModel> {
-        if state.status.as_str() == Some(INCOMPLETE) {
+        if state.status.as_str() == Some(STATUS_INCOMPLETE) {
             return ResourceOutcome::new(Some(state), private);
         }
 
@@ -181,7 +180,7 @@ impl Resource for RolloutResource {
         };
 
         let has_outdated_broker = state.target().outdated(&cluster_status).next().is_some();
-        let state = state.with_status(if has_outdated_broker { INCOMPLETE } else { COMPLETE });
+        let state = state.with_status(if has_outdated_broker { STATUS_INCOMPLETE } else { STATUS_COMPLETE });
         ResourceOutcome::new(Some(state), private)
     }
 
@@ -208,7 +207,7 @@ impl Resource for RolloutResource {
             Err(error) => {
                 // Keep the prior values, marked incomplete: the next plan then shows a change, whether the user retries or rolls
                 // back. The new protection is stored anyway, because a cluster that does not come up has to be removable.
-                let state = RolloutModel { protection: planned.protection, ..prior }.with_status(INCOMPLETE);
+                let state = RolloutModel { protection: planned.protection, ..prior }.with_status(STATUS_INCOMPLETE);
                 ResourceOutcome::new(Some(state), private).with(error)
             }
         }
@@ -229,8 +228,8 @@ impl Resource for RolloutResource {
             version: Field::Null,
             brokers: Number::Int(1).into(),
             timeout: DEFAULT_TIMEOUT.to_owned().into(),
-            protection: UNPROTECTED.into(),
-            status: COMPLETE.to_owned().into(),
+            protection: PROTECTION_OFF.into(),
+            status: STATUS_COMPLETE.to_owned().into(),
         })
     }
 }
@@ -264,7 +263,7 @@ impl RolloutResource {
 fn protection_error(prior: &RolloutModel) -> Option<Diagnostic> {
     let detail = "This plan would delete the cluster. To rename the module's block, add a `moved` block. To delete the cluster \
         with all records, set deletion_protection = false in that block, and apply that first.";
-    let is_protected = prior.protection.as_str().is_some_and(|value| value != UNPROTECTED);
+    let is_protected = prior.protection.as_str().is_some_and(|value| value != PROTECTION_OFF);
     if is_protected { Some(Diagnostic::error("The cluster is protected", detail)) } else { None }
 }
 

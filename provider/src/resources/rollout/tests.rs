@@ -21,7 +21,7 @@ fn config(revision: &str) -> RolloutModel {
     RolloutModel {
         revision: revision.to_owned().into(),
         brokers: Number::Int(2).into(),
-        protection: UNPROTECTED.into(),
+        protection: PROTECTION_OFF.into(),
         ..RolloutModel::default()
     }
 }
@@ -218,7 +218,7 @@ async fn interruption_leaves_the_rollout_incomplete() {
     resource.session.stop();
     let outcome = resource.update(plan.prior.expect("a state"), plan.state, plan.config, fixture.private).await;
     assert_only(&outcome.diagnostics, Severity::Error, &["interrupted"]);
-    assert_eq!(outcome.state.expect("it is kept").status.text(), INCOMPLETE);
+    assert_eq!(outcome.state.expect("it is kept").status.text(), STATUS_INCOMPLETE);
 }
 
 #[test]

@@ -29,7 +29,7 @@ impl SubjectsCache {
             admin: Arc::clone(&connection.admin),
             registry: connection.admin.schema_registry()?,
             summaries: OnceCell::new(),
-            changed: Mutex::default(),
+            subjects_with_outdated_summaries: Mutex::default(),
         };
         Ok(Arc::clone(current.insert(Arc::new(subjects))))
     }
@@ -40,8 +40,7 @@ pub(super) struct Subjects {
     pub(super) registry: Registry,
     /// `None` if they could not be read. Each subject is then asked for by name, which also gives it its own error.
     summaries: OnceCell<Option<SubjectSummaries>>,
-    /// The subjects that the provider has changed, whose summaries are outdated.
-    changed: Mutex<HashSet<String>>,
+    subjects_with_outdated_summaries: Mutex<HashSet<String>>,
 }
 
 /// A subject as it was when the summaries were read.
@@ -49,14 +48,14 @@ pub(super) struct Subjects {
 pub(super) struct CachedSubject {
     /// `None` if the subject does not exist.
     pub(super) latest: Option<LatestVersion>,
-    pub(super) level: Option<CompatibilityLevel>,
+    pub(super) own_level: Option<CompatibilityLevel>,
 }
 
 impl Subjects {
     /// Returns `None` if the registry has to be asked.
     pub(super) async fn cached(&self, subject: &str) -> Option<CachedSubject> {
         let summaries = self.summaries.get_or_init(|| async { self.registry.summaries().await.ok() }).await.as_ref()?;
-        if self.changed.lock().expect("the lock is not poisoned").contains(subject) {
+        if self.subjects_with_outdated_summaries.lock().expect("the lock is not poisoned").contains(subject) {
             return None;
         }
 
@@ -64,20 +63,19 @@ impl Subjects {
             // A name with a context can have several spellings, of which the summaries have only one.
             let has_context = subject.starts_with(':');
             let is_readable = summaries.readable_prefixes.iter().any(|prefix| subject.starts_with(prefix.as_str()));
-            return (is_readable && !has_context).then_some(CachedSubject { latest: None, level: None });
+            return (is_readable && !has_context).then_some(CachedSubject { latest: None, own_level: None });
         };
         if summary.is_alias {
             return None;
         }
 
-        let level = summary.compatibility.as_deref().map(str::parse).transpose().ok()?;
-        Some(CachedSubject { latest: summary.latest, level })
+        let own_level = summary.compatibility.as_deref().map(str::parse).transpose().ok()?;
+        Some(CachedSubject { latest: summary.latest, own_level })
     }
 
-    /// The subject's own level.
-    pub(super) async fn level(&self, subject: &str) -> Result<Option<CompatibilityLevel>> {
+    pub(super) async fn own_level(&self, subject: &str) -> Result<Option<CompatibilityLevel>> {
         match self.cached(subject).await {
-            Some(cached) => Ok(cached.level),
+            Some(cached) => Ok(cached.own_level),
             None => self.registry.compatibility(subject).await,
         }
     }
@@ -96,6 +94,6 @@ impl Subjects {
 
     /// Makes later calls ask the registry for a subject that the provider changes.
     pub(super) fn invalidate(&self, subject: &str) {
-        self.changed.lock().expect("the lock is not poisoned").insert(subject.to_owned());
+        self.subjects_with_outdated_summaries.lock().expect("the lock is not poisoned").insert(subject.to_owned());
     }
 }

@@ -33,9 +33,9 @@ use super::{
 use crate::ownership::ObjectNames;
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
-/// A flag in the private state: the resource does not set `compatibility`, and took over a subject that had a level.
+/// Is set if the resource does not set `compatibility`, and took over a subject that had a level.
 /// A refresh then leaves that level out of the state, since Terraform would otherwise plan to remove it.
-const KEEPS_LEVEL: &str = "keeps_level";
+const KEEPS_LEVEL_KEY: &str = "keeps_level";
 
 pub(crate) struct SchemaResource {
     session: Session,
@@ -300,7 +300,7 @@ async fn soft_delete(cache: &SubjectsCache, connection: &ClusterConnection, subj
 }
 
 /// Sets the level and registers the schema, in that order, because the level applies to the new version. Returns the new state.
-/// [`KEEPS_LEVEL`] in `private` is updated with the level, even if the registration then fails.
+/// [`KEEPS_LEVEL_KEY`] in `private` is updated with the level, even if the registration then fails.
 async fn store(
     cache: &SubjectsCache,
     connection: &ClusterConnection,
@@ -315,8 +315,8 @@ async fn store(
     let level_outcome = store_level(&subjects, prior, &planned, schema_to_register.as_ref()).await;
     subjects.invalidate(planned.subject.text());
     match level_outcome? {
-        LevelOutcome::AsPlanned => private.remove(KEEPS_LEVEL),
-        LevelOutcome::TakenOver => private.set(KEEPS_LEVEL, "true"),
+        LevelOutcome::AsPlanned => private.remove(KEEPS_LEVEL_KEY),
+        LevelOutcome::TakenOver => private.set(KEEPS_LEVEL_KEY, "true"),
         LevelOutcome::Unmanaged => {}
     }
 
@@ -346,29 +346,29 @@ async fn store_level(
 
     // The first version of a subject is compatible at any level.
     if let Some(definition) = schema_to_register
-        && planned.level().is_some()
+        && planned.own_level().is_some()
         && subjects.accepts_as_first_version(subject, definition).await
     {
-        registry.set_compatibility(subject, planned.level()).await?;
+        registry.set_compatibility(subject, planned.own_level()).await?;
         return Ok(LevelOutcome::AsPlanned);
     }
 
     // An update that keeps the level needs no request, unless someone else has changed it.
-    let keeps_level = prior.is_some_and(|prior| prior.level() == planned.level());
+    let keeps_level = prior.is_some_and(|prior| prior.own_level() == planned.own_level());
     let present_level =
-        if keeps_level { subjects.level(subject).await? } else { registry.compatibility(subject).await? };
-    let manages_level = planned.level().is_some() || prior.and_then(SchemaModel::level).is_some();
+        if keeps_level { subjects.own_level(subject).await? } else { registry.compatibility(subject).await? };
+    let manages_level = planned.own_level().is_some() || prior.and_then(SchemaModel::own_level).is_some();
     if !manages_level {
         let takes_over_level = prior.is_none() && present_level.is_some();
         return Ok(if takes_over_level { LevelOutcome::TakenOver } else { LevelOutcome::Unmanaged });
     }
 
-    if present_level != planned.level() {
+    if present_level != planned.own_level() {
         // The schema is checked first, so that the level stays unchanged if the registry would refuse the schema.
         if let Some(definition) = schema_to_register {
             check_compatibility(registry, prior, planned, definition).await?;
         }
-        registry.set_compatibility(subject, planned.level()).await?;
+        registry.set_compatibility(subject, planned.own_level()).await?;
     }
     Ok(LevelOutcome::AsPlanned)
 }
@@ -405,8 +405,8 @@ async fn refresh(
     let subjects = cache.of(connection)?;
     let Some(new_state) = refresh_version(&subjects, state).await? else { return Ok(None) };
 
-    let keeps_level = private.get(KEEPS_LEVEL).is_some();
-    let level = if keeps_level { None } else { subjects.level(state.subject.text()).await? };
+    let keeps_level = private.get(KEEPS_LEVEL_KEY).is_some();
+    let level = if keeps_level { None } else { subjects.own_level(state.subject.text()).await? };
     Ok(Some(SchemaModel { compatibility: level.map(CompatibilityLevel::name).into(), ..new_state }))
 }
 

@@ -39,7 +39,7 @@ pub(super) fn schema() -> Schema {
                 Type::String,
                 "Name of the subject, such as `orders-value`. A change replaces the subject.",
             )
-            .replaces(),
+            .replaces_on_change(),
             Attribute::optional("type", Type::String, "`AVRO`, `JSON` or `PROTOBUF`. Default `AVRO`.").default("AVRO"),
             Attribute::required(
                 "schema",
@@ -128,8 +128,8 @@ impl SchemaModel {
         })
     }
 
-    /// The subject's own compatibility level. `None` if the attribute is null or unknown.
-    pub(super) fn level(&self) -> Option<CompatibilityLevel> {
+    /// `None` if the attribute is null or unknown.
+    pub(super) fn own_level(&self) -> Option<CompatibilityLevel> {
         self.compatibility.as_str()?.parse().ok()
     }
 

@@ -250,12 +250,12 @@ pub(super) async fn planned_level(
     prior: Option<&SchemaModel>,
     planned: &SchemaModel,
 ) -> Result<Option<CompatibilityLevel>, Error> {
-    if let Some(level) = planned.level() {
+    if let Some(level) = planned.own_level() {
         return Ok(Some(level));
     }
 
     // Once the subject's own level is removed, the registry's global level applies.
-    let removes_level = prior.and_then(SchemaModel::level).is_some();
+    let removes_level = prior.and_then(SchemaModel::own_level).is_some();
     if removes_level { registry.compatibility(WHOLE_REGISTRY).await } else { Ok(None) }
 }
 
@@ -286,8 +286,8 @@ fn older_version_warning(state: &SchemaModel, detail: String) -> Diagnostic {
 /// Warns if an existing subject gets another level, which the plan of a new resource does not show.
 async fn level_warning(subjects: &Subjects, planned: &SchemaModel) -> Option<Diagnostic> {
     let subject = planned.subject.known()?;
-    let level = planned.level()?;
-    let Ok(Some(present_level)) = subjects.level(subject).await else { return None };
+    let level = planned.own_level()?;
+    let Ok(Some(present_level)) = subjects.own_level(subject).await else { return None };
     if present_level == level {
         return None;
     }

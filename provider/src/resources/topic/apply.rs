@@ -13,10 +13,8 @@ use crate::resources::request_error;
 use crate::session::ClusterConnection;
 
 pub(super) enum Creation {
-    /// The topic was created, and the response describes it.
-    Described(TopicInfo),
-    /// The topic was created, and the response has no description.
-    Undescribed,
+    CreatedWithDescription(TopicInfo),
+    CreatedWithoutDescription,
     Adopted,
 }
 
@@ -44,7 +42,7 @@ impl TopicResource {
         &self,
         connection: &ClusterConnection,
         planned: &TopicModel,
-        what: &str,
+        action: &str,
         plan_warned_of_loss: bool,
     ) -> Result<Creation, Diagnostic> {
         let name = planned.name.text();
@@ -52,7 +50,7 @@ impl TopicResource {
             Ok(description) => {
                 // Another resource's check for a loss of records has to know that this run has created the topic.
                 self.session.record_guard.set_applied(ConfigResource::Topic(name.to_owned()));
-                Ok(description.map_or(Creation::Undescribed, Creation::Described))
+                Ok(description.map_or(Creation::CreatedWithoutDescription, Creation::CreatedWithDescription))
             }
             Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {
                 if !planned.adopt_existing.is_true() {
@@ -61,7 +59,7 @@ impl TopicResource {
                 self.adopt(connection, planned, plan_warned_of_loss).await?;
                 Ok(Creation::Adopted)
             }
-            Err(error) => Err(request_error(what, &error)),
+            Err(error) => Err(request_error(action, &error)),
         }
     }
 
@@ -73,12 +71,12 @@ impl TopicResource {
         plan_warned_of_loss: bool,
     ) -> Result<(), Diagnostic> {
         let name = planned.name.text();
-        let what = format!("adopt topic {name:?}");
+        let action = format!("adopt topic {name:?}");
         let admin = &connection.admin;
-        let description = admin.describe_topic(name).await.map_err(|error| request_error(&what, &error))?;
+        let description = admin.describe_topic(name).await.map_err(|error| request_error(&action, &error))?;
         let Some(existing_topic) = description else {
             return Err(Diagnostic::error(
-                format!("Could not {what}"),
+                format!("Could not {action}"),
                 "It was deleted during the apply. Apply again.",
             ));
         };
@@ -91,7 +89,7 @@ impl TopicResource {
                 admin
                     .create_partitions(name, to_i32(partitions))
                     .await
-                    .map_err(|error| request_error(&what, &error))?;
+                    .map_err(|error| request_error(&action, &error))?;
             }
         }
 

@@ -3,8 +3,8 @@
 use lockgate_extensions::DeletedTopicStatus;
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, PrivateState, ResourcePlan};
 
-use super::model::{DEFAULT_REPLICATION_FACTOR, TopicModel};
-use super::state::REPORTED_REPLICATION_FACTOR;
+use super::model::{BROKER_DEFAULT_REPLICATION_FACTOR, TopicModel};
+use super::state::REPORTED_REPLICATION_FACTOR_KEY;
 
 /// Kafka's limit: the name and a partition number become the name of a folder.
 const MAX_NAME_LENGTH: usize = 249;
@@ -35,11 +35,11 @@ pub(super) fn replication_error(
     let name = prior.name.text();
     let old_factor = match prior.replication_factor.as_i64()? {
         // The state says only "the broker's default", so the actual factor comes from the private state.
-        DEFAULT_REPLICATION_FACTOR => private.get(REPORTED_REPLICATION_FACTOR)?.parse().ok()?,
+        BROKER_DEFAULT_REPLICATION_FACTOR => private.get(REPORTED_REPLICATION_FACTOR_KEY)?.parse().ok()?,
         factor => factor,
     };
     let new_factor = planned.replication_factor.as_i64()?;
-    if new_factor == old_factor || new_factor == DEFAULT_REPLICATION_FACTOR {
+    if new_factor == old_factor || new_factor == BROKER_DEFAULT_REPLICATION_FACTOR {
         return None;
     }
 

@@ -11,20 +11,20 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, Field, PrivateState};
 
 use crate::resources::config_field::{ConfigField, refreshed_config, topic_configs};
 
-/// A key in the private state. It holds the external keys as a JSON list.
-const EXTERNAL_KEYS: &str = "external_configs";
-/// A key in the private state. It is set while `config` would be null without the external keys.
-const CONFIG_WAS_NULL: &str = "config_was_null";
+/// Holds the external keys as a JSON list.
+const EXTERNAL_CONFIGS_KEY: &str = "external_configs";
+/// Is set while `config` would be null without the external keys.
+const CONFIG_WAS_NULL_KEY: &str = "config_was_null";
 
 fn external_keys(private: &PrivateState) -> BTreeSet<String> {
-    private.get(EXTERNAL_KEYS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    private.get(EXTERNAL_CONFIGS_KEY).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 fn store_external_keys(private: &mut PrivateState, keys: &BTreeSet<String>) {
     if keys.is_empty() {
-        private.remove(EXTERNAL_KEYS);
+        private.remove(EXTERNAL_CONFIGS_KEY);
     } else {
-        private.set(EXTERNAL_KEYS, serde_json::json!(keys).to_string());
+        private.set(EXTERNAL_CONFIGS_KEY, serde_json::json!(keys).to_string());
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) fn with_external_configs(
     entries: &[ConfigEntry],
     private: &mut PrivateState,
 ) -> ConfigField {
-    let was_null = config.is_null() || private.get(CONFIG_WAS_NULL).is_some();
+    let was_null = config.is_null() || private.get(CONFIG_WAS_NULL_KEY).is_some();
     let mut values = refreshed_config(config, entries, ConfigSource::Topic).known().cloned().unwrap_or_default();
 
     let mut external = external_keys(private);
@@ -53,11 +53,11 @@ pub(super) fn with_external_configs(
 
     // An empty map would differ from a configuration without the attribute.
     if was_null && values.is_empty() {
-        private.remove(CONFIG_WAS_NULL);
+        private.remove(CONFIG_WAS_NULL_KEY);
         return Field::Null;
     }
     if was_null {
-        private.set(CONFIG_WAS_NULL, "true");
+        private.set(CONFIG_WAS_NULL_KEY, "true");
     }
     Field::Known(values)
 }
@@ -71,7 +71,7 @@ pub(super) fn set_applied(private: &mut PrivateState, changes: &[(String, Config
     store_external_keys(private, &external);
 
     if !changes.is_empty() {
-        private.remove(CONFIG_WAS_NULL);
+        private.remove(CONFIG_WAS_NULL_KEY);
     }
 }
 

@@ -25,9 +25,9 @@ use tonic::async_trait;
 
 use self::apply::{Creation, take_loss_marker};
 use self::checks::{deletion_protection_error, name_problem, replication_error, update_errors};
-use self::model::{DEFAULT_REPLICATION_FACTOR, TopicModel, config_keys, object_name, schema, to_i32};
+use self::model::{BROKER_DEFAULT_REPLICATION_FACTOR, TopicModel, config_keys, object_name, schema, to_i32};
 use self::plan::{plan_derived_attributes, replaced_topic};
-use self::state::{REPORTED_REPLICATION_FACTOR, created_state, recreation_warning, refreshed_state};
+use self::state::{REPORTED_REPLICATION_FACTOR_KEY, created_state, recreation_warning, refreshed_state};
 use self::visibility::{has_partitions, invisible_outcome, wait_for_partitions, wait_for_topic};
 use super::config_field::config_changes;
 use super::{
@@ -40,7 +40,7 @@ use crate::session::{ChangeKind, Session};
 pub(crate) struct TopicResource {
     session: Session,
     /// The configs of one topic with their synonyms, which show the defaults of all topics.
-    defaults: OnceCell<Vec<ConfigEntry>>,
+    default_synonyms: OnceCell<Vec<ConfigEntry>>,
 }
 
 #[async_trait]
@@ -61,7 +61,7 @@ impl Resource for TopicResource {
             diagnostics.push(Diagnostic::error("Invalid topic name", problem).at(AttributePath::root("name")));
         }
         check_count("partitions", &config.partitions, i64::from(i32::MAX), &mut diagnostics);
-        if config.replication_factor.as_i64() != Some(DEFAULT_REPLICATION_FACTOR) {
+        if config.replication_factor.as_i64() != Some(BROKER_DEFAULT_REPLICATION_FACTOR) {
             check_count("replication_factor", &config.replication_factor, i64::from(i16::MAX), &mut diagnostics);
         }
         for problem in config_keys(&config.confirm_record_loss).filter_map(confirmation_key_problem) {
@@ -140,9 +140,9 @@ impl Resource for TopicResource {
     async fn create(&self, mut planned: TopicModel, _config: TopicModel) -> ResourceOutcome<TopicModel> {
         let plan_warned_of_loss = take_loss_marker(&mut planned);
         let name = planned.name.text();
-        let what = format!("create topic {name:?}");
+        let action = format!("create topic {name:?}");
         let connection =
-            match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &PrivateState::default())
+            match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &action, &PrivateState::default())
                 .await
             {
                 Ok(connection) => connection,
@@ -155,15 +155,15 @@ impl Resource for TopicResource {
         let _guard = ownership.lock_object(object_name(name)).await;
         ownership.register_created(&ObjectNames::from([object_name(name)]));
 
-        let creation = match self.create_or_adopt(&connection, &planned, &what, plan_warned_of_loss).await {
+        let creation = match self.create_or_adopt(&connection, &planned, &action, plan_warned_of_loss).await {
             Ok(creation) => creation,
             Err(error) => return ResourceOutcome::not_created(error),
         };
 
         // A broker may describe a new topic, or its new partitions, only a moment later.
         let final_description = match creation {
-            Creation::Described(info) if has_partitions(&info, &planned) => Ok(info),
-            Creation::Described(_) | Creation::Undescribed | Creation::Adopted => {
+            Creation::CreatedWithDescription(info) if has_partitions(&info, &planned) => Ok(info),
+            Creation::CreatedWithDescription(_) | Creation::CreatedWithoutDescription | Creation::Adopted => {
                 wait_for_partitions(&*connection.admin, &planned).await
             }
         };
@@ -184,7 +184,7 @@ impl Resource for TopicResource {
     ) -> ResourceOutcome<TopicModel> {
         let plan_warned_of_loss = take_loss_marker(&mut planned);
         let name = planned.name.text();
-        let what = format!("update topic {name:?}");
+        let action = format!("update topic {name:?}");
 
         // Once the topic is registered as needed, no other resource of this apply deletes it.
         // The resource holds the same topic before and after the update.
@@ -203,7 +203,8 @@ impl Resource for TopicResource {
             return ResourceOutcome::new(Some(planned), private);
         }
 
-        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &private).await {
+        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &action, &private).await
+        {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
@@ -217,7 +218,7 @@ impl Resource for TopicResource {
         let mut state = prior;
         if let Some(total) = new_partition_count {
             if let Err(error) = connection.admin.create_partitions(name, to_i32(total)).await {
-                return ResourceOutcome::new(Some(state), private).with(request_error(&what, &error));
+                return ResourceOutcome::new(Some(state), private).with(request_error(&action, &error));
             }
             state.partitions = total.into();
         }
@@ -231,7 +232,7 @@ impl Resource for TopicResource {
             match wait_for_partitions(&*connection.admin, &planned).await {
                 // Lockgate still reports one replica. Noting that keeps a refresh from overwriting the new factor.
                 Ok(info) if changes_replication => {
-                    private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string())
+                    private.set(REPORTED_REPLICATION_FACTOR_KEY, info.replication_factor.to_string())
                 }
                 Ok(_) => {}
                 Err(timeout) => {
@@ -252,8 +253,8 @@ impl Resource for TopicResource {
         }
 
         let name = prior.name.text().to_owned();
-        let what = format!("delete topic {name:?}");
-        let connection = match connection_for_change(&self.session, ChangeKind::Delete, &what, &private).await {
+        let action = format!("delete topic {name:?}");
+        let connection = match connection_for_change(&self.session, ChangeKind::Delete, &action, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
@@ -274,7 +275,7 @@ impl Resource for TopicResource {
         match deletion {
             Ok(()) => {}
             Err(error) if error.is_not_found() => {}
-            Err(error) => return ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
+            Err(error) => return ResourceOutcome::new(Some(prior), private).with(request_error(&action, &error)),
         }
 
         // A topic of the same name can be created only when the brokers no longer have this one. Lockgate confirms a
@@ -310,6 +311,6 @@ impl Resource for TopicResource {
 
 impl TopicResource {
     pub(crate) fn new(session: Session) -> Self {
-        Self { session, defaults: OnceCell::new() }
+        Self { session, default_synonyms: OnceCell::new() }
     }
 }

@@ -32,14 +32,14 @@ pub(super) fn schema() -> Schema {
                 Type::String,
                 "Name of the topic: 1 to 249 letters, digits, `.`, `_` and `-`. A change replaces the topic.",
             )
-            .replaces(),
+            .replaces_on_change(),
             Attribute::optional(
                 "partitions",
                 Type::Number,
                 "Number of partitions, at least 1. Default: the broker's. It can be raised in place, and never lowered.",
             )
             .or_computed()
-            .keeps_prior(),
+            .keeps_prior_on_update(),
             Attribute::optional(
                 "replication_factor",
                 Type::Number,
@@ -47,7 +47,7 @@ pub(super) fn schema() -> Schema {
                  replicas, and accepts any number and any change. On other clusters it cannot be changed.",
             )
             .or_computed()
-            .keeps_prior(),
+            .keeps_prior_on_update(),
             Attribute::optional(
                 "config",
                 Type::string_map(),
@@ -80,7 +80,7 @@ pub(super) fn schema() -> Schema {
                 Type::String,
                 "The topic id, a UUID in Kafka's text form. Null where the brokers have none.",
             )
-            .keeps_prior(),
+            .keeps_prior_on_update(),
             record_loss::attribute(),
         ],
     )
@@ -106,5 +106,4 @@ pub(super) fn new_topic(planned: &TopicModel) -> NewTopic {
         configs: planned.config.entries(),
     }
 }
-/// The replication factor that stands for the broker's default.
-pub(super) const DEFAULT_REPLICATION_FACTOR: i64 = -1;
+pub(super) const BROKER_DEFAULT_REPLICATION_FACTOR: i64 = -1;

@@ -8,7 +8,7 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, Field, PrivateSt
 use super::TopicResource;
 use super::checks::{replication_error, restorable_warning, two_resources_error};
 use super::drift::{removed_external_keys, unsafe_removal_error};
-use super::model::{DEFAULT_REPLICATION_FACTOR, TopicModel, new_topic, object_name, to_i32};
+use super::model::{BROKER_DEFAULT_REPLICATION_FACTOR, TopicModel, new_topic, object_name, to_i32};
 use crate::cluster::requests::missing_answer;
 use crate::cluster::{ClusterAdmin, TopicInfo};
 use crate::resources::config_field::config_changes;
@@ -115,7 +115,7 @@ impl TopicResource {
             let (_topic, defaults) = results.pop().ok_or_else(|| missing_answer("DescribeConfigs", name))?;
             defaults
         };
-        let defaults = self.defaults.get_or_try_init(read_defaults).await?;
+        let defaults = self.default_synonyms.get_or_try_init(read_defaults).await?;
 
         for entry in &mut entries {
             if let Some(default) = defaults.iter().find(|default| default.name == entry.name) {
@@ -199,7 +199,7 @@ impl TopicResource {
         let config = &plan.state.config;
         let own_keys = config.known().into_iter().flatten().filter(|(_, value)| !value.is_null());
         let protection = Protection {
-            confirmed: plan.state.confirm_record_loss.entries(),
+            confirmed_values: plan.state.confirm_record_loss.entries(),
             own_keys: own_keys.map(|(key, _)| key.clone()).collect(),
             is_new: plan.is_create() && !plan.state.adopt_existing.is_true(),
         };
@@ -241,7 +241,7 @@ pub(super) fn plan_derived_attributes(plan: &mut ResourcePlan<TopicModel>) {
 
     if let Some(prior) = &plan.prior
         && prior.replication_factor.known().is_some()
-        && plan.state.replication_factor.as_i64() == Some(DEFAULT_REPLICATION_FACTOR)
+        && plan.state.replication_factor.as_i64() == Some(BROKER_DEFAULT_REPLICATION_FACTOR)
     {
         // An existing topic keeps its factor, as it does without the attribute.
         plan.state.replication_factor = prior.replication_factor.clone();

@@ -7,9 +7,9 @@ use super::drift::with_external_configs;
 use super::model::TopicModel;
 use crate::cluster::TopicInfo;
 
-/// A key in the private state. It holds the replication factor that the brokers report, if that differs from the configured
+/// Holds the replication factor that the brokers report, if that differs from the configured
 /// factor. The two differ on Lockgate, which accepts any factor and reports one replica.
-pub(super) const REPORTED_REPLICATION_FACTOR: &str = "reported_replication_factor";
+pub(super) const REPORTED_REPLICATION_FACTOR_KEY: &str = "reported_replication_factor";
 
 /// The outcome of a creation: the planned state with its computed attributes.
 pub(super) fn created_state(
@@ -26,7 +26,7 @@ pub(super) fn created_state(
         None => state.replication_factor = info.replication_factor.into(),
         // The state keeps the planned factor. The reported one is noted, so that a refresh does not take it for a change.
         Some(planned_factor) if planned_factor != info.replication_factor => {
-            private.set(REPORTED_REPLICATION_FACTOR, info.replication_factor.to_string());
+            private.set(REPORTED_REPLICATION_FACTOR_KEY, info.replication_factor.to_string());
         }
         Some(_) => {}
     }
@@ -55,7 +55,7 @@ pub(super) fn refreshed_state(
 ) -> TopicModel {
     // As long as the cluster reports the factor that the private state has noted, the state keeps the configured factor.
     let reported_factor = info.replication_factor.to_string();
-    let is_factor_unchanged = private.get(REPORTED_REPLICATION_FACTOR) == Some(reported_factor.as_str());
+    let is_factor_unchanged = private.get(REPORTED_REPLICATION_FACTOR_KEY) == Some(reported_factor.as_str());
 
     TopicModel {
         config: with_external_configs(state.config, entries, private),

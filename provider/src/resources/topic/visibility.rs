@@ -1,4 +1,4 @@
-//! Waits until a change is *visible*: until the brokers describe the topic with it.
+//! Waits until the brokers describe a topic with its change.
 
 use std::time::Duration;
 

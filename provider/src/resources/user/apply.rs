@@ -7,7 +7,7 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, PrivateState};
 
 use super::model::{UserModel, object_name};
 use super::passwords::is_current_password;
-use super::{RESTORED_MS, UserResource};
+use super::{LAST_RESTORE_MS_KEY, UserResource};
 use crate::cluster::{ClusterAdmin, NewCredential};
 use crate::ownership::ObjectNames;
 
@@ -46,16 +46,15 @@ impl UserResource {
 
 /// Notes in the private state that the password was set after the cluster's last restore.
 pub(super) async fn with_last_restore(admin: &dyn ClusterAdmin, mut private: PrivateState) -> PrivateState {
-    if let Some(restored_ms) = admin.restored_ms().await {
-        private.set(RESTORED_MS, restored_ms.to_string());
+    if let Some(last_restore_ms) = admin.last_restore_ms().await {
+        private.set(LAST_RESTORE_MS_KEY, last_restore_ms.to_string());
     }
     private
 }
 
 pub(super) enum Creation {
     Done,
-    /// The user exists with another password, and was not changed.
-    OtherPassword,
+    ExistsWithOtherPassword,
 }
 
 /// Sets the credentials of a new resource.
@@ -82,7 +81,7 @@ pub(super) async fn create_credentials(
     for NewCredential { mechanism, password, .. } in &credentials_to_overwrite {
         let is_released = released_elsewhere.contains(&object_name(username, *mechanism));
         if !is_released && !is_current_password(admin, username, *mechanism, password).await {
-            return Ok(Creation::OtherPassword);
+            return Ok(Creation::ExistsWithOtherPassword);
         }
     }
 
@@ -113,7 +112,7 @@ pub(super) async fn update_credentials(
     }
 
     if !set.is_empty() || !delete.is_empty() {
-        match admin.passwords() {
+        match admin.password_requests() {
             Some(requests) if planned.keeps_previous_password() => {
                 requests.alter_keeping_previous(username, set, delete).await?
             }
@@ -128,7 +127,7 @@ pub(super) async fn update_credentials(
 }
 
 async fn remove_previous_password(admin: &dyn ClusterAdmin, user: &UserModel) -> lockgate_client::Result<()> {
-    let Some(requests) = admin.passwords() else { return Ok(()) };
+    let Some(requests) = admin.password_requests() else { return Ok(()) };
     match requests.remove_previous(user.username.text(), Vec::from_iter(user.parsed_mechanisms())).await {
         // Such a cluster has no previous passwords.
         Err(lockgate_client::Error::Unsupported { .. }) => Ok(()),

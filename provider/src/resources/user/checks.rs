@@ -8,8 +8,7 @@ use crate::resources::{enum_error, invalid_attribute};
 
 const MECHANISMS: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
-/// The numbers of iterations that Kafka accepts.
-pub(super) const ITERATIONS: std::ops::RangeInclusive<i64> = 4096..=16384;
+pub(super) const KAFKA_ITERATION_RANGE: std::ops::RangeInclusive<i64> = 4096..=16384;
 
 pub(super) fn mechanism_errors(mechanisms: &StringSet) -> Diagnostics {
     let mut diagnostics = Diagnostics::new();

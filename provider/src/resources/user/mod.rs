@@ -33,7 +33,9 @@ use tonic::async_trait;
 use self::apply::{
     Creation, CredentialChanges, create_credentials, lock_name, new_credentials, update_credentials, with_last_restore,
 };
-use self::checks::{ITERATIONS, existing_user_error, mechanism_errors, missing_password_error, set_defaults};
+use self::checks::{
+    KAFKA_ITERATION_RANGE, existing_user_error, mechanism_errors, missing_password_error, set_defaults,
+};
 use self::model::{UserModel, object_name, refreshed_state, schema};
 use self::passwords::check_update;
 use super::{
@@ -44,9 +46,9 @@ use crate::ownership::{ObjectNames, kept_objects, store_kept_objects};
 use crate::password::password_from_file_warning;
 use crate::session::{ChangeKind, Session};
 
-/// A key in the private state. When the password is set, it gets the time of the cluster's last restore from a backup.
+/// When the password is set, the private state gets the time of the cluster's last restore from a backup.
 /// If the cluster later reports another time, a restore may have brought back an older password.
-const RESTORED_MS: &str = "restored_ms";
+const LAST_RESTORE_MS_KEY: &str = "restored_ms";
 
 pub(crate) struct UserResource {
     session: Session,
@@ -78,10 +80,10 @@ impl Resource for UserResource {
         }
 
         if let Some(number) = config.iterations.known()
-            && number.as_i64().is_none_or(|count| !ITERATIONS.contains(&count))
+            && number.as_i64().is_none_or(|count| !KAFKA_ITERATION_RANGE.contains(&count))
         {
-            let least = ITERATIONS.start();
-            let most = ITERATIONS.end();
+            let least = KAFKA_ITERATION_RANGE.start();
+            let most = KAFKA_ITERATION_RANGE.end();
             let detail = format!("iterations must be a whole number from {least} to {most}.");
             diagnostics.push(invalid_attribute("iterations", detail));
         }
@@ -188,9 +190,9 @@ impl Resource for UserResource {
 
     async fn create(&self, planned: UserModel, config: UserModel) -> ResourceOutcome<UserModel> {
         let username = planned.username.text();
-        let what = format!("create user {username:?}");
+        let action = format!("create user {username:?}");
         let connection =
-            match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &PrivateState::default())
+            match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &action, &PrivateState::default())
                 .await
             {
                 Ok(connection) => connection,
@@ -216,8 +218,8 @@ impl Resource for UserResource {
                 let private = private_state(&connection, PrivateState::default());
                 ResourceOutcome::new(Some(planned), with_last_restore(&*connection.admin, private).await)
             }
-            Ok(Creation::OtherPassword) => ResourceOutcome::not_created(existing_user_error(username)),
-            Err(error) => ResourceOutcome::not_created(request_error(&what, &error)),
+            Ok(Creation::ExistsWithOtherPassword) => ResourceOutcome::not_created(existing_user_error(username)),
+            Err(error) => ResourceOutcome::not_created(request_error(&action, &error)),
         }
     }
 
@@ -229,7 +231,7 @@ impl Resource for UserResource {
         mut private: PrivateState,
     ) -> ResourceOutcome<UserModel> {
         let username = planned.username.text();
-        let what = format!("update user {username:?}");
+        let action = format!("update user {username:?}");
 
         let _guard = self.session.ownership().lock_object(lock_name(username)).await;
         // The plan's list of credentials to keep is only for a removal, so an update clears it.
@@ -241,7 +243,8 @@ impl Resource for UserResource {
             return ResourceOutcome::new(Some(planned), private);
         }
 
-        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &what, &private).await {
+        let connection = match connection_for_change(&self.session, ChangeKind::CreateOrUpdate, &action, &private).await
+        {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
@@ -256,14 +259,14 @@ impl Resource for UserResource {
                 ResourceOutcome::new(Some(planned), with_last_restore(&*connection.admin, private).await)
             }
             Ok(()) => ResourceOutcome::new(Some(planned), private),
-            Err(error) => ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
+            Err(error) => ResourceOutcome::new(Some(prior), private).with(request_error(&action, &error)),
         }
     }
 
     async fn delete(&self, prior: UserModel, private: PrivateState) -> ResourceOutcome<UserModel> {
         let username = prior.username.text().to_owned();
-        let what = format!("delete user {username:?}");
-        let connection = match connection_for_change(&self.session, ChangeKind::Delete, &what, &private).await {
+        let action = format!("delete user {username:?}");
+        let connection = match connection_for_change(&self.session, ChangeKind::Delete, &action, &private).await {
             Ok(connection) => connection,
             Err(error) => return ResourceOutcome::new(Some(prior), private).with(error),
         };
@@ -278,7 +281,7 @@ impl Resource for UserResource {
         // The credentials are read first, because deleting one that does not exist fails the whole request.
         let cluster_credentials = match connection.admin.credentials(&username).await {
             Ok(credentials) => credentials,
-            Err(error) => return ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
+            Err(error) => return ResourceOutcome::new(Some(prior), private).with(request_error(&action, &error)),
         };
 
         let own_credentials = prior.object_names();
@@ -297,7 +300,7 @@ impl Resource for UserResource {
         match connection.admin.alter_credentials(&username, &[], &mechanisms_to_delete).await {
             Ok(()) => ResourceOutcome::deleted(),
             Err(error) if error.is_not_found() => ResourceOutcome::deleted(),
-            Err(error) => ResourceOutcome::new(Some(prior), private).with(request_error(&what, &error)),
+            Err(error) => ResourceOutcome::new(Some(prior), private).with(request_error(&action, &error)),
         }
     }
 

@@ -32,7 +32,7 @@ pub(super) fn schema() -> Schema {
                 Type::String,
                 "Name of the user, not empty. In ACLs the principal is `User:` and this name.",
             )
-            .replaces(),
+            .replaces_on_change(),
             Attribute::optional(
                 "mechanisms",
                 Type::string_set(),
@@ -40,7 +40,7 @@ pub(super) fn schema() -> Schema {
                  `SCRAM-SHA-512`. Adding one needs the password.",
             )
             .or_computed()
-            .keeps_prior(),
+            .keeps_prior_on_update(),
             Attribute::optional(
                 "iterations",
                 Type::Number,
@@ -48,7 +48,7 @@ pub(super) fn schema() -> Schema {
                  password.",
             )
             .or_computed()
-            .keeps_prior(),
+            .keeps_prior_on_update(),
             Attribute::optional(
                 "password_wo",
                 Type::String,

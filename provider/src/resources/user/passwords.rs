@@ -25,7 +25,7 @@ pub(super) async fn password_age(
 ) -> Option<PasswordAge> {
     // A comparison uses the iterations of the stored credential, so these have no effect.
     let credential = NewCredential { mechanism, iterations: DEFAULT_ITERATIONS, password: password.clone() };
-    if let Some(requests) = admin.passwords() {
+    if let Some(requests) = admin.password_requests() {
         match requests.compare(username, &[credential]).await {
             Ok(ages) => return ages.first().copied().flatten(),
             Err(Error::Unsupported { .. }) => {}
@@ -161,7 +161,7 @@ async fn sessions_warning(admin: &dyn ClusterAdmin, username: &str, ended: &Ende
         return None;
     }
 
-    let clients = admin.passwords()?.clients().await;
+    let clients = admin.password_requests()?.clients().await;
     let detail = clients.ended_sessions_warning(username, |credential, age| {
         ended.iter().any(|(ended_credential, ended_age)| *ended_credential == credential && *ended_age == age)
     })?;

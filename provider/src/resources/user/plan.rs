@@ -7,7 +7,7 @@ use lockgate_tfplugin::{AttributePath, Diagnostic, PrivateState, ResourcePlan};
 use super::checks::{removed_elsewhere_error, restored_password_warning};
 use super::model::{UserModel, object_name};
 use super::passwords::{deletion_warning, is_current_password};
-use super::{RESTORED_MS, UserResource};
+use super::{LAST_RESTORE_MS_KEY, UserResource};
 use crate::cluster::ClusterAdmin;
 use crate::ownership::ObjectNames;
 use crate::session::PlanConnection;
@@ -66,8 +66,8 @@ impl UserResource {
         let password = plan.state.password(&plan.config)?;
 
         let PlanConnection::Ready(connection) = self.session.plan_connection().await else { return None };
-        let restored_ms = connection.admin.restored_ms().await?.to_string();
-        let was_set_after_restore = private.get(RESTORED_MS) == Some(&restored_ms);
+        let last_restore_ms = connection.admin.last_restore_ms().await?.to_string();
+        let was_set_after_restore = private.get(LAST_RESTORE_MS_KEY) == Some(&last_restore_ms);
         if plan.state.changes_hash(prior) || was_set_after_restore {
             return None;
         }

@@ -56,8 +56,7 @@ pub struct RecordLoss {
     /// Whether the cluster deletes nothing at present, because it was restored.
     is_retention_paused: bool,
     enables_compaction: bool,
-    /// The limits that the change lowers.
-    lowered: Limits,
+    lowered_limits: Limits,
 }
 
 /// A loss of records that the tools refuse for a topic with deletion protection, until the user confirms its values.
@@ -83,7 +82,7 @@ impl RecordLoss {
             counts: None,
             is_retention_paused: false,
             enables_compaction: compacts(&lowered_limits) && !compacts(&old_limits),
-            lowered: lowered_limits,
+            lowered_limits,
         }
     }
 
@@ -97,7 +96,7 @@ impl RecordLoss {
 
     fn causing_values(&self) -> BTreeMap<String, String> {
         let mut values = BTreeMap::new();
-        for (name, limit) in &self.lowered {
+        for (name, limit) in &self.lowered_limits {
             let is_compaction_limit = COMPACTION_CONFIGS.iter().any(|config| config.name == *name);
             if self.enables_compaction && is_compaction_limit {
                 values.insert(CLEANUP_POLICY.name.to_owned(), "compact".to_owned());
@@ -116,7 +115,7 @@ impl RecordLoss {
     fn lowered_text(&self, configs: &[TopicConfig]) -> Option<String> {
         let mut settings = Vec::new();
         for TopicConfig { name, .. } in configs {
-            if let Some(limit) = self.lowered.get(name) {
+            if let Some(limit) = self.lowered_limits.get(name) {
                 settings.push(format!("{name}={limit}"));
             }
         }
@@ -143,7 +142,7 @@ impl fmt::Display for RecordLoss {
         }
 
         // The count cannot allow for this, because Kafka's protocol does not tell where segments begin.
-        if self.expired() > 0 && self.lowered.contains_key(RETENTION_BYTES.name) {
+        if self.expired() > 0 && self.lowered_limits.contains_key(RETENTION_BYTES.name) {
             sentences.push("Fewer may go, or none, because retention.bytes deletes only whole segments.".to_owned());
         }
 

@@ -148,10 +148,10 @@ impl Admin {
                 // The response omits the topic, so none of its limits is known.
                 None => continue,
             };
-            if !loss.lowered.is_empty() {
-                let max_age_ms = loss.lowered.get(RETENTION_MS.name).copied();
-                let max_bytes = loss.lowered.get(RETENTION_BYTES.name).copied();
-                retentions.push(Retention { topic, max_age_ms, max_bytes });
+            if !loss.lowered_limits.is_empty() {
+                let max_age_ms = loss.lowered_limits.get(RETENTION_MS.name).copied();
+                let max_bytes_per_partition = loss.lowered_limits.get(RETENTION_BYTES.name).copied();
+                retentions.push(Retention { topic, max_age_ms, max_bytes_per_partition });
                 losses.push(loss);
             }
         }
@@ -207,7 +207,7 @@ impl Admin {
         let topics = self.describe_topics(&compacted_names).await.unwrap_or_default();
         let mut retentions = Vec::new();
         for topic in topics.values().flatten() {
-            retentions.push(Retention { topic, max_age_ms: None, max_bytes: None });
+            retentions.push(Retention { topic, max_age_ms: None, max_bytes_per_partition: None });
         }
         let all_counts = self.count_records(&retentions).await;
 

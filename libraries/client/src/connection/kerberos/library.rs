@@ -14,18 +14,16 @@ const LIBRARY_NAMES: [&CStr; 3] =
     [c"libgssapi_krb5.so.2", c"libgssapi.so.3", c"/System/Library/Frameworks/GSS.framework/GSS"];
 
 /// The OID of the Kerberos mechanism, 1.2.840.113554.1.2.2.
-const KERBEROS: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
+const KERBEROS_MECHANISM_OID: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02";
 /// The OID of names like `user@REALM`, 1.2.840.113554.1.2.2.1.
-const PRINCIPAL_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
+const PRINCIPAL_NAME_OID: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01";
 /// The OID of names like `service@host`, 1.2.840.113554.1.2.1.4.
-const SERVICE_NAME: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
+const SERVICE_NAME_OID: &[u8] = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04";
 
-// Major statuses.
-const COMPLETE: u32 = 0;
-const CONTINUE_NEEDED: u32 = 1;
+const MAJOR_COMPLETE: u32 = 0;
+const MAJOR_CONTINUE_NEEDED: u32 = 1;
 
-/// The usage of a client's credential: it initiates security contexts.
-const INITIATE: c_int = 1;
+const USAGE_INITIATE: c_int = 1;
 
 // The kinds of status that `gss_display_status` explains.
 const MAJOR_STATUS: c_int = 1;
@@ -34,8 +32,8 @@ const MINOR_STATUS: c_int = 2;
 const MUTUAL_FLAG: u32 = 2;
 const SEQUENCE_FLAG: u32 = 8;
 const INTEGRITY_FLAG: u32 = 32;
-/// The flags that RFC 4752 asks for. Credentials are not delegated.
-const FLAGS: u32 = MUTUAL_FLAG | SEQUENCE_FLAG | INTEGRITY_FLAG;
+/// Credentials are not delegated.
+const RFC_4752_FLAGS: u32 = MUTUAL_FLAG | SEQUENCE_FLAG | INTEGRITY_FLAG;
 
 const DEFAULT_LIFETIME: u32 = 0;
 const NO_ENCRYPTION: c_int = 0;
@@ -243,7 +241,7 @@ impl Library {
     /// Turns the statuses of a call into a result. It has to run in the thread that made the call, because the library keeps
     /// the details of the minor status per thread.
     fn check(&self, major: u32, minor: u32) -> Result<(), GssError> {
-        if major == COMPLETE {
+        if major == MAJOR_COMPLETE {
             return Ok(());
         }
 
@@ -295,9 +293,9 @@ impl Context {
             is_established: false,
         };
 
-        this.service = this.import_name(service, SERVICE_NAME)?;
+        this.service = this.import_name(service, SERVICE_NAME_OID)?;
         if let Some(client) = client {
-            this.client = this.import_name(client, PRINCIPAL_NAME)?;
+            this.client = this.import_name(client, PRINCIPAL_NAME_OID)?;
         }
         this.acquire_credential(keytab)?;
         Ok(this)
@@ -315,7 +313,7 @@ impl Context {
 
     /// Sets `self.credential`, from the keytab or else from the user's ticket cache.
     fn acquire_credential(&mut self, keytab: Option<&Keytab>) -> Result<(), GssError> {
-        let mechanism = Oid::of(KERBEROS);
+        let mechanism = Oid::of(KERBEROS_MECHANISM_OID);
         let mechanisms = OidSet { count: 1, elements: &mechanism };
         match keytab {
             Some(keytab) => self.acquire_from_keytab(keytab, &mechanisms),
@@ -332,7 +330,7 @@ impl Context {
                 self.client,
                 DEFAULT_LIFETIME,
                 mechanisms,
-                INITIATE,
+                USAGE_INITIATE,
                 &mut self.credential,
                 null_mut(),
                 null_mut(),
@@ -357,7 +355,7 @@ impl Context {
                 self.client,
                 DEFAULT_LIFETIME,
                 mechanisms,
-                INITIATE,
+                USAGE_INITIATE,
                 &store,
                 &mut self.credential,
                 null_mut(),
@@ -384,8 +382,8 @@ impl Context {
                 self.credential,
                 &mut self.context,
                 self.service,
-                &Oid::of(KERBEROS),
-                FLAGS,
+                &Oid::of(KERBEROS_MECHANISM_OID),
+                RFC_4752_FLAGS,
                 DEFAULT_LIFETIME,
                 no_channel_bindings,
                 &Buffer::of(token),
@@ -396,10 +394,10 @@ impl Context {
             )
         };
 
-        self.is_established = major == COMPLETE;
+        self.is_established = major == MAJOR_COMPLETE;
         // Take the output first, so that its buffer is released even after an error.
         let output = self.library.take(output);
-        let expects_another_token = major == CONTINUE_NEEDED;
+        let expects_another_token = major == MAJOR_CONTINUE_NEEDED;
         if expects_another_token {
             return Ok(output);
         }

@@ -17,8 +17,8 @@ use tokio::sync::Mutex;
 use self::library::{Context, Keytab};
 use crate::error::{Error, Result};
 
-/// The bit that offers or chooses "no security layer". Kafka uses no SASL security layer.
-const NO_LAYER: u8 = 1;
+/// Kafka uses no SASL security layer.
+const NO_SECURITY_LAYER_BIT: u8 = 1;
 
 #[derive(Debug)]
 pub struct KerberosLogin {
@@ -26,7 +26,7 @@ pub struct KerberosLogin {
     principal: Option<String>,
     keytab: Option<PathBuf>,
     /// Held while the library may wait for the KDC, so that one thread at most waits.
-    kdc: Arc<Mutex<()>>,
+    kdc_lock: Arc<Mutex<()>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +65,7 @@ impl KerberosLogin {
     pub const MECHANISM: &'static str = "GSSAPI";
 
     pub(crate) fn new(service_name: &str, principal: Option<String>, keytab: Option<PathBuf>) -> Self {
-        Self { service_name: service_name.to_owned(), principal, keytab, kdc: Arc::default() }
+        Self { service_name: service_name.to_owned(), principal, keytab, kdc_lock: Arc::default() }
     }
 
     pub(super) fn principal(&self) -> Option<&str> {
@@ -78,7 +78,7 @@ impl KerberosLogin {
         let principal = self.principal.clone();
         let keytab_path = self.keytab.clone();
 
-        let kdc_guard = self.kdc.clone().lock_owned().await;
+        let kdc_guard = self.kdc_lock.clone().lock_owned().await;
         let task = tokio::task::spawn_blocking(move || {
             // The thread owns the guard, so the lock stays held even if this future is cancelled.
             let _kdc_guard = kdc_guard;
@@ -136,10 +136,10 @@ impl KerberosExchange {
         // GSS-API's `unwrap` verifies such a message, and `wrap` signs one.
         let offer = self.context.unwrap(challenge.to_vec())?;
         let [offered_layers, _, _, _] = offer[..] else { return Err(GssError::SecurityLayer) };
-        if offered_layers & NO_LAYER == 0 {
+        if offered_layers & NO_SECURITY_LAYER_BIT == 0 {
             return Err(GssError::SecurityLayer);
         }
-        self.context.wrap(&[NO_LAYER, 0, 0, 0]).map(KerberosStep::Last)
+        self.context.wrap(&[NO_SECURITY_LAYER_BIT, 0, 0, 0]).map(KerberosStep::Last)
     }
 }
 
