@@ -45,6 +45,19 @@ pub(crate) struct PlannedCreation {
     pub(crate) password: Option<Secret>,
 }
 
+/// Another resource has planned to remove the object.
+pub(crate) struct RemovedElsewhere;
+
+/// The plan of another resource needs the object.
+pub(crate) struct NeededElsewhere;
+
+/// A run is a plan and its apply. Only a reused process has more than one.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum RefreshedIn {
+    SameRun,
+    NewRun,
+}
+
 /// Which resources need which objects. Shared by all resources of one provider configuration.
 #[derive(Clone, Default)]
 pub(crate) struct Ownership {
@@ -121,20 +134,20 @@ impl Ownership {
         self.lock_state().is_reused = true;
     }
 
-    /// Notes that a resource is refreshed.
-    ///
-    /// In a reused process, the first refresh after an apply shows that a new run (a plan and its apply) has started. In
-    /// that case this forgets which objects the previous apply released, and returns `true`.
-    pub(crate) fn set_refreshed(&self) -> bool {
+    /// In a reused process, the first refresh after an apply shows that a new run has started. This then forgets which objects
+    /// the previous apply released.
+    pub(crate) fn register_refresh(&self) -> RefreshedIn {
         let mut state = self.lock_state();
         state.has_refreshed = true;
 
         let starts_new_run = state.is_reused && state.has_applied;
-        if starts_new_run {
-            state.has_applied = false;
-            state.released.clear();
+        if !starts_new_run {
+            return RefreshedIn::SameRun;
         }
-        starts_new_run
+
+        state.has_applied = false;
+        state.released.clear();
+        RefreshedIn::NewRun
     }
 
     /// Whether this process is known to make a plan, because it has refreshed a resource. A plan with `-refresh=false`
@@ -210,21 +223,19 @@ impl Ownership {
         objects.iter().any(|object| state.planned_removals.contains(object))
     }
 
-    /// Registers that a resource's plan needs an object which cannot be created again once it is deleted. Returns `true` on
-    /// a conflict: another resource has planned to remove the object, with [`Self::plan_removal`].
-    pub(crate) fn plan_need(&self, object: &str) -> bool {
+    /// Registers that a resource's plan needs an object which cannot be created again once it is deleted.
+    pub(crate) fn plan_need(&self, object: &str) -> Result<(), RemovedElsewhere> {
         let mut state = self.lock_state();
         // `plan_removal` only asks whether there is a holder, so the holders need not be counted.
         state.holder_counts.insert(object.to_owned(), 1);
-        state.planned_removals.contains(object)
+        if state.planned_removals.contains(object) { Err(RemovedElsewhere) } else { Ok(()) }
     }
 
-    /// Registers that a resource's plan removes an object which cannot be created again. Returns `true` on a conflict:
-    /// another resource needs the object, as registered with [`Self::plan_need`].
-    pub(crate) fn plan_removal(&self, object: &str) -> bool {
+    /// Registers that a resource's plan removes an object which cannot be created again.
+    pub(crate) fn plan_removal(&self, object: &str) -> Result<(), NeededElsewhere> {
         let mut state = self.lock_state();
         if state.is_reused {
-            return false;
+            return Ok(());
         }
 
         state.planned_removals.insert(object.to_owned());
@@ -232,9 +243,9 @@ impl Ownership {
         // With `create_before_destroy`, Terraform plans the removal again during the apply. The holder is then the
         // resource's own replacement, and it is too late to report a conflict.
         if state.has_applied {
-            return false;
+            return Ok(());
         }
-        state.holder_counts.contains_key(object)
+        if state.holder_counts.contains_key(object) { Err(NeededElsewhere) } else { Ok(()) }
     }
 
     /// Waits until no other resource changes the object, and keeps the others out until the guard is dropped.
@@ -323,7 +334,9 @@ mod tests {
 
         ownership.set_reused();
         ownership.register_needed(&object, &object);
-        assert!(ownership.set_refreshed() && !ownership.plan_need("read") && !ownership.plan_removal("read"));
+        assert_eq!(ownership.register_refresh(), RefreshedIn::NewRun);
+        assert!(ownership.plan_need("read").is_ok());
+        assert!(ownership.plan_removal("read").is_ok());
         assert_eq!(ownership.release(&object, &none), object);
         assert_eq!(ownership.release(&object, &none), none);
     }
@@ -366,8 +379,8 @@ mod tests {
     fn need_and_removal_of_an_irreplaceable_object_conflict_in_both_orders() {
         for is_removal_first in [true, false] {
             let ownership = Ownership::default();
-            let removal = || ownership.plan_removal("orders");
-            let need = || ownership.plan_need("orders");
+            let removal = || ownership.plan_removal("orders").is_err();
+            let need = || ownership.plan_need("orders").is_err();
             let conflicts = if is_removal_first { [removal(), need()] } else { [need(), removal()] };
             assert_eq!(conflicts, [false, true]);
         }

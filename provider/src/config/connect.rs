@@ -50,25 +50,47 @@ pub(super) fn attribute() -> Attribute {
     )
 }
 
-/// The Kafka Connect client, or the reason why there is none. It is `Ok(None)` while its settings are unknown.
-pub(crate) type ConnectSetup = Result<Option<ConnectClient>, String>;
+#[derive(Clone, Debug, Default)]
+pub(crate) enum ConnectSetup {
+    #[default]
+    SettingsUnknown,
+    Invalid {
+        problem: String,
+    },
+    Ready(Box<ConnectClient>),
+}
+
+impl ConnectSetup {
+    pub(crate) fn into_client(self) -> Result<ConnectClient, String> {
+        match self {
+            Self::SettingsUnknown => Err("The provider's configuration is not known.".to_owned()),
+            Self::Invalid { problem } => Err(problem),
+            Self::Ready(client) => Ok(*client),
+        }
+    }
+}
 
 /// Creates the client from the provider block. Settings that the block leaves out are taken from the environment.
 pub(crate) fn connect_setup(config: &ProviderConfig, env: impl Fn(&str) -> Option<String>) -> ConnectSetup {
     let settings_are_known =
         config.connect.is_wholly_known() && config.ssh.is_wholly_known() && config.cluster.is_wholly_known();
     if !settings_are_known {
-        return Ok(None);
+        return ConnectSetup::SettingsUnknown;
     }
+    match connect_client(config, env) {
+        Ok(client) => ConnectSetup::Ready(Box::new(client)),
+        Err(problem) => ConnectSetup::Invalid { problem },
+    }
+}
 
+fn connect_client(config: &ProviderConfig, env: impl Fn(&str) -> Option<String>) -> Result<ConnectClient, String> {
     let block = config.connect.known().cloned().unwrap_or_default();
     let settings = connect_settings(&block, &env)?;
 
     // The cluster's settings include the SSH tunnel, through which Kafka Connect is reached too.
     let env_settings = Settings::from_env(&env).map_err(|error| error.to_string())?;
     let cluster_settings = block_settings(config).or(env_settings).map_err(|error| error.to_string())?;
-    let client = ConnectClient::new(settings, &cluster_settings).map_err(|error| error.to_string())?;
-    Ok(Some(client))
+    ConnectClient::new(settings, &cluster_settings).map_err(|error| error.to_string())
 }
 
 /// Combines the attribute `connect` with the `LOCKGATE_CONNECT_` environment variables.

@@ -39,7 +39,7 @@ use lockgate_tfplugin::{
 };
 
 use crate::cluster::ReadError;
-use crate::ownership::{ObjectNames, store_kept_objects};
+use crate::ownership::{ObjectNames, RefreshedIn, store_kept_objects};
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
 const CLUSTER_ID_KEY: &str = "cluster_id";
@@ -112,14 +112,12 @@ fn private_state(connection: &ClusterConnection, mut private: PrivateState) -> P
 /// This may turn an update into a replacement. For example, a resource goes from the ACLs Read and Write to Read alone,
 /// and another resource also lists Write. The apply must keep Write, but Terraform passes the plan's private state only to
 /// a deletion. So the resource is replaced, and its deletion is told to keep both ACLs.
-///
-/// `changes` lists the attributes that can add or remove objects in place, each with whether this plan changes it.
 fn plan_objects<M: PartialEq>(
     session: &Session,
     plan: &mut ResourcePlan<M>,
     private: &mut PrivateState,
     object_names: fn(&M) -> ObjectNames,
-    changes: &[(&str, bool)],
+    changed_attributes: &[&str],
 ) {
     let prior_objects = plan.prior.as_ref().map(object_names).unwrap_or_default();
     let planned_objects = object_names(&plan.state);
@@ -133,7 +131,7 @@ fn plan_objects<M: PartialEq>(
 
     // `is_planning` is false when Terraform repeats the plan during the apply, and with `-refresh=false`.
     if !released_but_held_elsewhere.is_empty() && ownership.is_planning() {
-        require_replacement(plan, changes);
+        require_replacement(plan, changed_attributes);
     }
 
     // A replacement must also keep the objects that the resource has both before and after it.
@@ -143,16 +141,14 @@ fn plan_objects<M: PartialEq>(
 }
 
 /// Turns an update in place into a replacement, by naming its changed attributes as the reason.
-fn require_replacement<M>(plan: &mut ResourcePlan<M>, changes: &[(&str, bool)]) {
+fn require_replacement<M>(plan: &mut ResourcePlan<M>, changed_attributes: &[&str]) {
     let is_replacement_already = !plan.requires_replace.is_empty();
     if is_replacement_already {
         return;
     }
 
-    for &(attribute, is_changed) in changes {
-        if is_changed {
-            plan.requires_replace.push(AttributePath::root(attribute));
-        }
+    for attribute in changed_attributes {
+        plan.requires_replace.push(AttributePath::root(attribute));
     }
 }
 
@@ -165,8 +161,7 @@ async fn connection_for_read<M: Clone>(
     state: &M,
     private: &PrivateState,
 ) -> Result<ClusterConnection, Box<ResourceOutcome<M>>> {
-    let starts_new_run = session.ownership().set_refreshed();
-    if starts_new_run {
+    if session.ownership().register_refresh() == RefreshedIn::NewRun {
         // `terraform test` uses one process for several plans. Forget which config changes the earlier one has registered.
         session.record_guard.reset();
     }

@@ -349,7 +349,7 @@ impl NamespaceResource {
     /// Notes that this plan changes or removes the namespace. If the brokers refuse a topic that is planned later because of
     /// the present rules, that is then only a warning.
     fn register_changed_rules(&self, prior: &NamespaceModel) {
-        self.session.refusals.plan_change(Cause::Namespace(prior.prefix.text()));
+        self.session.refusals.plan_change(Cause::NamespaceRules { prefix: prior.prefix.text() });
     }
 
     /// Sends the dry run of a change, and reports its warnings or its error.

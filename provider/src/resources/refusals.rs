@@ -26,16 +26,20 @@ pub(crate) fn collision_phrase(existing_topic: &str) -> String {
 
 /// An object that this run changes, and that may be the reason why a broker refuses another change.
 pub(super) enum Cause<'a> {
-    /// The rules of the namespace with this prefix.
-    Namespace(&'a str),
-    /// The cluster's default configs.
-    Defaults,
-    /// The configs of the group with this id.
-    GroupConfig(&'a str),
-    /// The configs of the topic with this name.
-    TopicConfig(&'a str),
+    NamespaceRules {
+        prefix: &'a str,
+    },
+    ClusterDefaults,
+    GroupConfig {
+        group: &'a str,
+    },
+    TopicConfig {
+        name: &'a str,
+    },
     /// A topic that this run deletes. Until then, the name of a new topic may collide with its name.
-    DeletedTopic(&'a str),
+    DeletedTopic {
+        name: &'a str,
+    },
 }
 
 #[derive(Default)]
@@ -47,11 +51,11 @@ impl Refusals {
     /// Registers that this run changes an object, so that later errors which name the object become warnings.
     pub(super) fn plan_change(&self, cause: Cause<'_>) {
         let phrases = match cause {
-            Cause::Namespace(prefix) => vec![format!("{NAMESPACE_RULE_PHRASE} '{prefix}'")],
-            Cause::Defaults => DEFAULTS_PHRASES.map(String::from).into(),
-            Cause::GroupConfig(group) => vec![format!("in group '{group}'")],
-            Cause::TopicConfig(name) => vec![format!("topic '{name}': ")],
-            Cause::DeletedTopic(name) => vec![collision_phrase(name)],
+            Cause::NamespaceRules { prefix } => vec![format!("{NAMESPACE_RULE_PHRASE} '{prefix}'")],
+            Cause::ClusterDefaults => DEFAULTS_PHRASES.map(String::from).into(),
+            Cause::GroupConfig { group } => vec![format!("in group '{group}'")],
+            Cause::TopicConfig { name } => vec![format!("topic '{name}': ")],
+            Cause::DeletedTopic { name } => vec![collision_phrase(name)],
         };
         self.phrases.lock().expect("the lock is not poisoned").extend(phrases);
     }

@@ -118,8 +118,7 @@ pub struct Session {
     ownership: Ownership,
     pub(crate) record_guard: Arc<RecordGuard>,
     pub(crate) refusals: Arc<Refusals>,
-    /// `None` until the provider is configured.
-    kafka_connect: Arc<SyncMutex<Option<ConnectSetup>>>,
+    kafka_connect: Arc<SyncMutex<ConnectSetup>>,
 }
 
 #[derive(Default)]
@@ -176,12 +175,12 @@ impl Session {
     }
 
     pub(crate) fn configure_connect(&self, setup: ConnectSetup) {
-        *self.kafka_connect.lock().expect("the lock is not poisoned") = Some(setup);
+        *self.kafka_connect.lock().expect("the lock is not poisoned") = setup;
     }
 
-    /// The client for Kafka Connect, or `Ok(None)` before the provider is configured. This opens no connection.
-    pub(crate) fn connect_client(&self) -> ConnectSetup {
-        self.kafka_connect.lock().expect("the lock is not poisoned").clone().unwrap_or(Ok(None))
+    /// This opens no connection.
+    pub(crate) fn connect_setup(&self) -> ConnectSetup {
+        self.kafka_connect.lock().expect("the lock is not poisoned").clone()
     }
 
     /// The setting `timeouts.ready`: how long an apply waits for a service that the same apply creates.

@@ -29,6 +29,8 @@ pub enum ConfigResource {
 }
 
 impl ConfigResource {
+    pub const ALL_BROKERS: Self = Self::Broker(None);
+
     /// An empty broker name means all brokers.
     fn type_code_and_name(&self) -> (i8, String) {
         match self {

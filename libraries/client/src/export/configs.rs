@@ -15,8 +15,7 @@ pub async fn export_configs(admin: &Admin) -> Result<ExportFile> {
 
     let mut group_labels = labels(&groups).into_iter();
     let mut resources: Vec<_> = groups.into_iter().map(ConfigResource::Group).collect();
-    let all_brokers = ConfigResource::Broker(None);
-    resources.push(all_brokers);
+    resources.push(ConfigResource::ALL_BROKERS);
 
     for batch in resources.chunks(DESCRIBE_BATCH_SIZE) {
         let mut configs = admin.describe_config_values(batch).await?;

@@ -131,8 +131,8 @@ impl Resource for AclResource {
     async fn plan(&self, plan: &mut ResourcePlan<AclModel>, private: &mut PrivateState) -> Diagnostics {
         keep_prior_spelling(plan);
 
-        let changed_attributes = [("operations", plan.changes(|acl| &acl.operations))];
-        plan_objects(&self.session, plan, private, AclModel::object_names, &changed_attributes);
+        let changed_attributes: &[&str] = if plan.changes(|acl| &acl.operations) { &["operations"] } else { &[] };
+        plan_objects(&self.session, plan, private, AclModel::object_names, changed_attributes);
 
         let mut diagnostics = unreachable_warning(&self.session, plan).await;
         if let Some(problem) = self.planned_deny_problem(&plan.state).await {

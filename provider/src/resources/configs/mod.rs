@@ -76,7 +76,8 @@ impl<M: ConfigModel> Resource for ConfigsResource<M> {
 
     async fn plan(&self, plan: &mut ResourcePlan<M>, private: &mut PrivateState) -> Diagnostics {
         let is_changed = plan.prior.as_ref().is_none_or(|prior| prior.config() != plan.state.config());
-        plan_objects(&self.session, plan, private, object_names, &[("config", is_changed)]);
+        let changed_attributes: &[&str] = if is_changed { &["config"] } else { &[] };
+        plan_objects(&self.session, plan, private, object_names, changed_attributes);
         if !plan.has_changes() {
             return Diagnostics::new();
         }
@@ -186,8 +187,8 @@ impl<M: ConfigModel> ConfigsResource<M> {
     /// present configs, that is then only a warning.
     fn soften_later_refusals(&self, target: &ConfigResource) {
         let cause = match target {
-            ConfigResource::Group(group) => Cause::GroupConfig(group),
-            _ => Cause::Defaults,
+            ConfigResource::Group(group) => Cause::GroupConfig { group },
+            _ => Cause::ClusterDefaults,
         };
         self.session.refusals.plan_change(cause);
     }

@@ -78,8 +78,7 @@ impl ConfigModel for ClusterConfigModel {
     }
 
     fn target(&self) -> Option<ConfigResource> {
-        // A resource without a broker id stands for all brokers.
-        Some(ConfigResource::Broker(None))
+        Some(ConfigResource::ALL_BROKERS)
     }
 
     fn config(&self) -> &ConfigField {

@@ -16,6 +16,7 @@ use tonic::async_trait;
 use self::requests::{Connector, Refresh};
 use super::config_field::ConfigField;
 use super::invalid_attribute;
+use crate::config::ConnectSetup;
 use crate::session::Session;
 
 const CLASS: &str = "connector.class";
@@ -135,32 +136,34 @@ impl Resource for ConnectorResource {
         }
 
         let is_validated = needs_validation(plan);
-        match self.session.connect_client() {
-            Ok(Some(client)) if is_validated => {
-                Connector::new(client, &plan.config, PLAN_RETRY_TIMEOUT)
+        match self.session.connect_setup() {
+            ConnectSetup::Ready(client) if is_validated => {
+                Connector::new(*client, &plan.config, PLAN_RETRY_TIMEOUT)
                     .validate(plan.prior.as_ref(), &plan.config)
                     .await
             }
-            Ok(Some(client)) => {
+            ConnectSetup::Ready(client) => {
                 // The workers may not exist yet, so the plan does not wait for them. The apply asks again.
-                let connector = Connector::new(client, &plan.config, Duration::ZERO);
+                let connector = Connector::new(*client, &plan.config, Duration::ZERO);
                 let password_keys = connector.password_keys(&plan.state).await.unwrap_or_default();
                 let password_keys: Vec<_> = password_keys.iter().map(String::as_str).collect();
                 plain_secrets::error(&plan.state.config, &password_keys).into()
             }
-            Err(_) if !is_validated => Diagnostics::new(),
-            // The provider's settings for Connect are not known yet.
-            Ok(None) => Diagnostics::new(),
-            Err(problem) => Diagnostic::error("Invalid provider configuration", problem).into(),
+            ConnectSetup::Invalid { .. } if !is_validated => Diagnostics::new(),
+            ConnectSetup::SettingsUnknown => Diagnostics::new(),
+            ConnectSetup::Invalid { problem } => Diagnostic::error("Invalid provider configuration", problem).into(),
         }
     }
 
     async fn read(&self, state: ConnectorModel, private: PrivateState) -> ResourceOutcome<ConnectorModel> {
-        let result = match self.session.connect_client() {
-            Ok(Some(client)) => Connector::new(client, &state, PLAN_RETRY_TIMEOUT).refresh(state.clone()).await,
-            // The provider's settings for Connect are not known yet.
-            Ok(None) => Ok(Refresh { state: Some(state.clone()), warning: self.session.unknown_config_warning_once() }),
-            Err(problem) => Err(problem),
+        let result = match self.session.connect_setup() {
+            ConnectSetup::Ready(client) => {
+                Connector::new(*client, &state, PLAN_RETRY_TIMEOUT).refresh(state.clone()).await
+            }
+            ConnectSetup::SettingsUnknown => {
+                Ok(Refresh { state: Some(state.clone()), warning: self.session.unknown_config_warning_once() })
+            }
+            ConnectSetup::Invalid { problem } => Err(problem),
         };
         match result {
             Ok(Refresh { state, warning }) => ResourceOutcome::new(state, private).with(warning),
@@ -255,7 +258,7 @@ impl ConnectorResource {
 
     /// Prepares the requests of an apply, which are retried for as long as the provider's `timeouts.ready` allows.
     async fn connector_for_apply(&self, config: &ConnectorModel) -> Result<Connector, String> {
-        let client = self.session.connect_client()?.ok_or("The provider's configuration is not known.")?;
+        let client = self.session.connect_setup().into_client()?;
         Ok(Connector::new(client, config, self.session.ready_timeout().await))
     }
 
@@ -296,7 +299,7 @@ fn needs_validation(plan: &ResourcePlan<ConnectorModel>) -> bool {
 }
 
 pub(crate) async fn connector_names(session: &Session) -> Result<Vec<String>, String> {
-    let client = session.connect_client()?.ok_or("The provider's configuration is not known.")?;
+    let client = session.connect_setup().into_client()?;
     let response =
         client.call("GET", "/connectors", None, PLAN_RETRY_TIMEOUT).await.map_err(|error| error.to_string())?;
     let mut names: Vec<String> = serde_json::from_value(response.unwrap_or_default())

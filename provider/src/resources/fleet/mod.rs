@@ -82,7 +82,7 @@ impl Resource for FleetResource {
     /// Hosts that do not answer stay in the state as they are.
     async fn read(&self, state: FleetModel, mut private: PrivateState) -> ResourceOutcome<FleetModel> {
         // `plan_hosts` tells a plan from an apply by whether a resource has been refreshed.
-        self.session.ownership().set_refreshed();
+        self.session.ownership().register_refresh();
 
         if import::is_imported(&state) {
             return match self.read_imported(state).await {

@@ -91,13 +91,14 @@ impl Resource for QuotaResource {
 
     async fn plan(&self, plan: &mut ResourcePlan<QuotaModel>, private: &mut PrivateState) -> Diagnostics {
         let prior = plan.prior.clone().unwrap_or_default();
-        let mut attribute_changes = Vec::new();
+        let mut changed_attributes = Vec::new();
         for RatePair { name, before, after } in compare_rates(&prior, &plan.state) {
-            let is_changed = before != after;
-            attribute_changes.push((name, is_changed));
+            if before != after {
+                changed_attributes.push(name);
+            }
         }
 
-        plan_objects(&self.session, plan, private, QuotaModel::object_names, &attribute_changes);
+        plan_objects(&self.session, plan, private, QuotaModel::object_names, &changed_attributes);
         unreachable_warning(&self.session, plan).await
     }
 

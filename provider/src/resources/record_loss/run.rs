@@ -82,8 +82,7 @@ impl Run {
     /// Whether this run has already changed the defaults or the topic. A loss that the cluster now reports for the topic
     /// includes the effect of that change, so it counts as a combined loss, of which the plan has warned.
     pub(super) fn was_combined(&self, topic: &str) -> bool {
-        let cluster_defaults = ConfigResource::Broker(None);
-        self.applied_resources.contains(&cluster_defaults)
+        self.applied_resources.contains(&ConfigResource::ALL_BROKERS)
             || self.applied_resources.contains(&ConfigResource::Topic(topic.to_owned()))
     }
 

@@ -51,38 +51,48 @@ pub(super) struct CachedSubject {
     pub(super) own_level: Option<CompatibilityLevel>,
 }
 
+pub(super) enum Lookup {
+    Cached(CachedSubject),
+    AskRegistry,
+}
+
 impl Subjects {
-    /// Returns `None` if the registry has to be asked.
-    pub(super) async fn cached(&self, subject: &str) -> Option<CachedSubject> {
-        let summaries = self.summaries.get_or_init(|| async { self.registry.summaries().await.ok() }).await.as_ref()?;
+    pub(super) async fn look_up(&self, subject: &str) -> Lookup {
+        let summaries = self.summaries.get_or_init(|| async { self.registry.summaries().await.ok() }).await;
+        let Some(summaries) = summaries else { return Lookup::AskRegistry };
         if self.subjects_with_outdated_summaries.lock().expect("the lock is not poisoned").contains(subject) {
-            return None;
+            return Lookup::AskRegistry;
         }
 
         let Some(summary) = summaries.subjects.get(subject) else {
             // A name with a context can have several spellings, of which the summaries have only one.
             let has_context = subject.starts_with(':');
             let is_readable = summaries.readable_prefixes.iter().any(|prefix| subject.starts_with(prefix.as_str()));
-            return (is_readable && !has_context).then_some(CachedSubject { latest: None, own_level: None });
+            if has_context || !is_readable {
+                return Lookup::AskRegistry;
+            }
+            return Lookup::Cached(CachedSubject { latest: None, own_level: None });
         };
         if summary.is_alias {
-            return None;
+            return Lookup::AskRegistry;
         }
 
-        let own_level = summary.compatibility.as_deref().map(str::parse).transpose().ok()?;
-        Some(CachedSubject { latest: summary.latest, own_level })
+        match summary.compatibility.as_deref().map(str::parse).transpose() {
+            Ok(own_level) => Lookup::Cached(CachedSubject { latest: summary.latest, own_level }),
+            Err(_unknown_level) => Lookup::AskRegistry,
+        }
     }
 
     pub(super) async fn own_level(&self, subject: &str) -> Result<Option<CompatibilityLevel>> {
-        match self.cached(subject).await {
-            Some(cached) => Ok(cached.own_level),
-            None => self.registry.compatibility(subject).await,
+        match self.look_up(subject).await {
+            Lookup::Cached(cached) => Ok(cached.own_level),
+            Lookup::AskRegistry => self.registry.compatibility(subject).await,
         }
     }
 
     /// Whether the subject does not exist, and the schema is valid as its first version. `false` if only the registry can tell.
     pub(super) async fn accepts_as_first_version(&self, subject: &str, definition: &SchemaDefinition) -> bool {
-        let is_new_subject = self.cached(subject).await.is_some_and(|cached| cached.latest.is_none());
+        let is_new_subject = matches!(self.look_up(subject).await, Lookup::Cached(CachedSubject { latest: None, .. }));
         if !is_new_subject || !definition.references.is_empty() {
             return false;
         }

@@ -23,14 +23,14 @@ use lockgate_tfplugin::{
 };
 use tonic::async_trait;
 
-use self::cache::{Subjects, SubjectsCache};
+use self::cache::{Lookup, Subjects, SubjectsCache};
 use self::model::{SchemaModel, schema, version_number};
 use self::plan::{EarlierVersions, keep_version, object_name};
 use super::{
     check_cluster, connection_for_change, connection_for_read, enum_error, invalid_attribute, private_state,
     request_error, unreachable_warning,
 };
-use crate::ownership::ObjectNames;
+use crate::ownership::{NeededElsewhere, ObjectNames, RemovedElsewhere};
 use crate::session::{ChangeKind, ClusterConnection, PlanConnection, Session};
 
 /// Is set if the resource does not set `compatibility`, and took over a subject that had a level.
@@ -174,13 +174,14 @@ impl SchemaResource {
             return Ok(());
         }
 
-        let is_deleted_elsewhere = self.session.ownership().plan_need(&object_name(planned));
-        if is_deleted_elsewhere { Err(two_resources_error(planned)) } else { Ok(()) }
+        self.session
+            .ownership()
+            .plan_need(&object_name(planned))
+            .map_err(|RemovedElsewhere| two_resources_error(planned))
     }
 
     fn register_planned_deletion(&self, prior: &SchemaModel) -> Result<(), Diagnostic> {
-        let is_needed_elsewhere = self.session.ownership().plan_removal(&object_name(prior));
-        if is_needed_elsewhere { Err(two_resources_error(prior)) } else { Ok(()) }
+        self.session.ownership().plan_removal(&object_name(prior)).map_err(|NeededElsewhere| two_resources_error(prior))
     }
 
     /// Plans to keep the prior version, and warns if the subject has a later one.
@@ -412,7 +413,8 @@ async fn refresh(
 
 async fn refresh_version(subjects: &Subjects, state: &SchemaModel) -> Result<Option<SchemaModel>, Error> {
     let subject = state.subject.text();
-    if let Some(latest) = subjects.cached(subject).await.and_then(|cached| cached.latest)
+    if let Lookup::Cached(cached) = subjects.look_up(subject).await
+        && let Some(latest) = cached.latest
         && state.version == latest.version.into()
         && state.schema_id == latest.id.into()
     {

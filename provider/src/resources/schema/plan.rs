@@ -19,7 +19,7 @@ use lockgate_client::registry::{RegisteredSchema, Registry, RegistryError, Schem
 use lockgate_schema_formats::{Budget, CompatibilityLevel, Schema, SchemaError, is_same_json};
 use lockgate_tfplugin::{AttributePath, Diagnostic, Diagnostics, ResourcePlan};
 
-use super::cache::Subjects;
+use super::cache::{Lookup, Subjects};
 use super::model::{SchemaModel, version_number};
 use crate::resources::invalid_attribute;
 use crate::resources::run_kind::RunKind;
@@ -90,9 +90,9 @@ fn unless_destroyed(plan: &ResourcePlan<SchemaModel>, error: Diagnostic) -> Opti
 pub(super) async fn check_unchanged(subjects: &Subjects, state: &SchemaModel) -> Option<Diagnostic> {
     let subject = state.subject.text();
     let version = version_number(&state.version)?;
-    let detail = match subjects.cached(subject).await {
-        Some(cached) => older_version_text(subject, version, cached.latest?.version)?,
-        None => subjects.registry.older_version_warning(subject, version).await.ok()??,
+    let detail = match subjects.look_up(subject).await {
+        Lookup::Cached(cached) => older_version_text(subject, version, cached.latest?.version)?,
+        Lookup::AskRegistry => subjects.registry.older_version_warning(subject, version).await.ok()??,
     };
     Some(older_version_warning(state, detail))
 }

@@ -66,7 +66,7 @@ impl TopicResource {
             let deleted_topic = connection.admin.deleted_topic(name).await;
             warnings.extend(deleted_topic.as_ref().map(restorable_warning));
         } else if plan.changes(|topic| &topic.config) {
-            self.session.refusals.plan_change(Cause::TopicConfig(name));
+            self.session.refusals.plan_change(Cause::TopicConfig { name });
         }
         warnings
     }
@@ -209,14 +209,14 @@ impl TopicResource {
 
     fn register_planned_topic(&self, planned: &TopicModel) -> Option<Diagnostic> {
         let name = planned.name.as_str()?;
-        let is_deleted_elsewhere = self.session.ownership().plan_need(&object_name(name));
+        let is_deleted_elsewhere = self.session.ownership().plan_need(&object_name(name)).is_err();
         if is_deleted_elsewhere { Some(two_resources_error(name)) } else { None }
     }
 
     pub(super) fn register_planned_deletion(&self, prior: &TopicModel) -> Option<Diagnostic> {
         let name = prior.name.as_str()?;
-        self.session.refusals.plan_change(Cause::DeletedTopic(name));
-        let is_needed_elsewhere = self.session.ownership().plan_removal(&object_name(name));
+        self.session.refusals.plan_change(Cause::DeletedTopic { name });
+        let is_needed_elsewhere = self.session.ownership().plan_removal(&object_name(name)).is_err();
         if is_needed_elsewhere { Some(two_resources_error(name)) } else { None }
     }
 

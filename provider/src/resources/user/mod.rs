@@ -124,8 +124,8 @@ impl Resource for UserResource {
             diagnostics.extend(self.check_restored_password(plan, private).await);
         }
 
-        let changes = [("mechanisms", plan.changes(|user| &user.mechanisms))];
-        plan_objects(&self.session, plan, private, UserModel::object_names, &changes);
+        let changed_attributes: &[&str] = if plan.changes(|user| &user.mechanisms) { &["mechanisms"] } else { &[] };
+        plan_objects(&self.session, plan, private, UserModel::object_names, changed_attributes);
         if plan.is_create() {
             diagnostics.extend(self.plan_creation(plan).await);
         } else {
