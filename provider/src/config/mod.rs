@@ -1,27 +1,25 @@
 //! The provider block: its schema, and how it is combined with environment variables into connection settings.
 
 mod aws;
+mod cluster_connector;
 mod connect;
 mod sasl;
 
 use std::time::Duration;
 
-use lockgate_client::rollout::{StartFailure, StartFailureReader};
 use lockgate_client::{
-    AdminUser, HostKeyPolicy, Secret, Settings, SshAddress, SshSettings, SshTunnel, TlsSettings, discovery,
-    names_sasl_plaintext,
+    AdminUser, HostKeyPolicy, Secret, Settings, SshAddress, SshSettings, SshTunnel, TlsSettings, names_sasl_plaintext,
 };
 use lockgate_common::duration;
 use lockgate_tfplugin::{Attribute, AttributePath, Diagnostic, Diagnostics, Field, Schema, Type, TypedValue, model};
-use tonic::async_trait;
 
 use self::aws::AwsConfig;
+pub(crate) use self::cluster_connector::SettingsConnector;
 use self::connect::ConnectConfig;
 pub(crate) use self::connect::{ConnectSetup, connect_setup};
 use self::sasl::SaslConfig;
-use crate::cluster::BrokerAdmin;
 use crate::password::password_from_file_warning;
-use crate::session::{ClusterConnection, ClusterConnector, ConnectionTimeouts};
+use crate::session::ConnectionTimeouts;
 
 /// It holds even if `timeouts.connect` allows more for the whole cluster.
 const MAX_CONNECT_TIME_PER_SERVER: Duration = Duration::from_secs(10);
@@ -412,67 +410,6 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
         Ok(duration) if duration.is_zero() => Err(format!("{text:?} leaves no time to wait; write at least 1ms.")),
         Ok(duration) => Ok(duration),
         Err(error) => Err(format!("{text:?} is not a valid duration: {error}.")),
-    }
-}
-
-/// Connects with the settings of the provider block.
-pub(crate) struct SettingsConnector {
-    settings: Settings,
-    failure_reader: StartFailureReader,
-}
-
-impl SettingsConnector {
-    pub(crate) fn new(settings: Settings) -> Self {
-        Self { failure_reader: StartFailureReader::new(&settings), settings }
-    }
-}
-
-#[async_trait]
-impl ClusterConnector for SettingsConnector {
-    async fn connect(&self) -> lockgate_client::Result<ClusterConnection> {
-        let admin = lockgate_client::Admin::open(self.settings.clone()).await?;
-        let profile = admin.profile().clone();
-        let cluster = admin.describe_cluster().await?;
-
-        if let Some(expected) = profile.cluster_id()
-            && expected != cluster.cluster_id
-        {
-            return Err(lockgate_client::Error::Settings(format!(
-                "{} is the cluster {expected}, but the servers {} are the cluster {}. Check bootstrap_servers and the \
-                 cluster's URL.",
-                self.cluster_name(),
-                profile.servers().join(", "),
-                cluster.cluster_id
-            )));
-        }
-
-        Ok(ClusterConnection {
-            bootstrap_servers: profile.application_servers().to_vec(),
-            ca_pem: profile.ca_pem().map(str::to_owned),
-            admin: std::sync::Arc::new(BrokerAdmin::new(admin).await?),
-            cluster,
-        })
-    }
-
-    fn cluster_name(&self) -> String {
-        match &self.settings.cluster {
-            Some(url) => url.clone(),
-            None => self.settings.bootstrap_servers.clone().unwrap_or_default().join(", "),
-        }
-    }
-
-    async fn start_failures(&self) -> Vec<StartFailure> {
-        self.failure_reader.read().await
-    }
-
-    async fn lacks_published_host_key(&self) -> bool {
-        let Some(tunnel) = &self.settings.ssh else { return false };
-        if tunnel.settings.host_key != HostKeyPolicy::KnownHosts {
-            return false;
-        }
-
-        let Some(Ok(url)) = self.settings.cluster.as_deref().map(str::parse) else { return false };
-        discovery::jump_host_key(&url).await.is_none()
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! The private state tells the next plan what a refresh or a failed update has found.
 
+mod checks;
 mod definition;
 mod engine;
 #[cfg(test)]
@@ -68,7 +69,7 @@ impl Resource for FleetResource {
     }
 
     fn validate(&self, config: &FleetModel) -> Diagnostics {
-        plan::configuration_errors(config, &*self.engine)
+        checks::configuration_errors(config, &*self.engine)
     }
 
     async fn plan(&self, plan: &mut ResourcePlan<FleetModel>, private: &mut PrivateState) -> Diagnostics {
