@@ -188,19 +188,24 @@ mod tests {
         };
         let version = Change::Version { from: Some("0.1.0".to_owned()), to: "0.2.0".to_owned() };
         let file = Change::File { path: "/etc/lockgate/environment".to_owned() };
-        let plan = |state, changes: Vec<Change>, restart| HostPlan { state, changes, restart };
-        for (plan, text) in [
-            (plan(HostState::Running, vec![version.clone()], true), "version 0.1.0 -> 0.2.0, restart"),
-            (plan(HostState::Running, vec![setting(Some("4"), Some("5"))], true), "limits.connections 4 -> 5, restart"),
-            (plan(HostState::Running, vec![setting(None, Some("5"))], false), "limits.connections (not set) -> 5"),
-            (
-                plan(HostState::Stopped, vec![file, Change::Start], false),
-                "new content of /etc/lockgate/environment, start",
-            ),
-            (plan(HostState::New, vec![setting(None, Some("5")), version], false), "new broker, version 0.2.0"),
-        ] {
-            assert_eq!(host_changes(&plan), text);
-        }
+
+        let upgraded = HostPlan { state: HostState::Running, changes: vec![version.clone()], restart: true };
+        assert_eq!(host_changes(&upgraded), "version 0.1.0 -> 0.2.0, restart");
+
+        let changed_setting =
+            HostPlan { state: HostState::Running, changes: vec![setting(Some("4"), Some("5"))], restart: true };
+        assert_eq!(host_changes(&changed_setting), "limits.connections 4 -> 5, restart");
+
+        let added_setting =
+            HostPlan { state: HostState::Running, changes: vec![setting(None, Some("5"))], restart: false };
+        assert_eq!(host_changes(&added_setting), "limits.connections (not set) -> 5");
+
+        let started = HostPlan { state: HostState::Stopped, changes: vec![file, Change::Start], restart: false };
+        assert_eq!(host_changes(&started), "new content of /etc/lockgate/environment, start");
+
+        let installed =
+            HostPlan { state: HostState::New, changes: vec![setting(None, Some("5")), version], restart: false };
+        assert_eq!(host_changes(&installed), "new broker, version 0.2.0");
     }
 
     #[test]
@@ -213,9 +218,10 @@ mod tests {
     fn unreachable_hosts_are_counted_and_listed() {
         let problem =
             |host: &str| HostProblem { host: host.to_owned(), message: "timed out".to_owned(), log: Vec::new() };
-        assert_eq!(unreachable_warning(&[], 3, ""), None);
-        let one = unreachable_warning(&[problem("b1")], 3, "").expect("one").summary;
-        let two = unreachable_warning(&[problem("b1"), problem("b2")], 3, "They stay.").expect("two");
+        let host_count = 3;
+        assert_eq!(unreachable_warning(&[], host_count, ""), None);
+        let one = unreachable_warning(&[problem("b1")], host_count, "").expect("one").summary;
+        let two = unreachable_warning(&[problem("b1"), problem("b2")], host_count, "They stay.").expect("two");
         assert_eq!(one, "Host b1 is unreachable");
         assert_eq!(two.summary, "2 of 3 hosts are unreachable");
         assert_eq!(two.detail, "b1: timed out\nb2: timed out\nThey stay.");
