@@ -14,7 +14,7 @@ use tonic::async_trait;
 
 use self::IdentityAttribute::{Optional, Required};
 use crate::data_sources::connection_for_query;
-use crate::resources::{acl, connector_names, quota};
+use crate::resources::{connector_names, quota};
 use crate::session::Session;
 
 /// The name of an attribute of an identity, and whether an import has to set it.
@@ -190,19 +190,39 @@ impl ExportList {
 }
 
 fn acl_scope(identity: &Value) -> Result<AclScope, String> {
-    // An import id must name operations, which an identity does not have, so `All` is a placeholder for them.
-    let part = |name, default| acl::import_id::encode(identity.attr(name).as_str().unwrap_or(default));
-    let parts = [
-        part("principal", ""),
-        part("host", "*"),
-        "All".to_owned(),
-        part("permission", "Allow"),
-        part("resource_type", ""),
-        part("resource_name", ""),
-        part("pattern_type", "Literal"),
-    ];
-    let import_id = parts.join("|");
+    let part = |name, default| identity.attr(name).as_str().unwrap_or(default);
+    Ok(AclScope {
+        principal: part("principal", "").to_owned(),
+        host: part("host", "*").to_owned(),
+        permission: part("permission", "Allow").parse()?,
+        resource_type: part("resource_type", "").parse()?,
+        resource_name: part("resource_name", "").to_owned(),
+        pattern_type: part("pattern_type", "Literal").parse()?,
+    })
+}
 
-    let (scope, _placeholder_operations) = acl::import_id::parse(&import_id)?;
-    Ok(scope)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity_with_type(resource_type: &str) -> Value {
+        Value::object([
+            ("principal", "User:a|b%".into()),
+            ("resource_type", resource_type.into()),
+            ("resource_name", "orders".into()),
+        ])
+    }
+
+    #[test]
+    fn identity_of_an_acl_gets_the_defaults_of_the_resource() {
+        let scope = acl_scope(&identity_with_type("TOPIC")).expect("a valid identity");
+        let id = scope.import_id(&BTreeSet::from([lockgate_client::admin::AclOperation::Read]));
+        assert_eq!(id, "User:a%7Cb%25|*|Read|Allow|Topic|orders|Literal");
+    }
+
+    #[test]
+    fn error_names_the_invalid_part_of_an_identity() {
+        let error = acl_scope(&identity_with_type("Queue")).expect_err("an unknown type");
+        assert!(error.starts_with("\"Queue\" is not a resource type"), "{error}");
+    }
 }
