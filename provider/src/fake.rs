@@ -240,12 +240,10 @@ impl ClusterAdmin for FakeCluster {
     async fn describe_configs(&self, topic: &str) -> Result<Vec<ConfigEntry>> {
         let contents = self.contents_for("describe_configs")?;
         let topic = contents.topics.get(topic).ok_or_else(|| broker_error(ErrorCode::UnknownTopicOrPartition))?;
-        let own = topic.config.iter().map(|(name, value)| (name.clone(), value.clone(), true));
+        let own = topic.config.iter().map(|(name, value)| (name.clone(), value.clone(), ConfigSource::Topic));
         let inherited = DEFAULTS.iter().filter(|(name, _)| !topic.config.contains_key(*name));
-        let inherited = inherited.map(|(name, value)| ((*name).to_owned(), (*value).to_owned(), false));
-        let entry = |(name, value, on_topic)| {
-            config_entry(name, value, if on_topic { ConfigSource::Topic } else { ConfigSource::Default })
-        };
+        let inherited = inherited.map(|(name, value)| ((*name).to_owned(), (*value).to_owned(), ConfigSource::Default));
+        let entry = |(name, value, source)| config_entry(name, value, source);
         Ok(own.chain(inherited).map(entry).collect())
     }
 

@@ -363,11 +363,14 @@ mod tests {
         ];
         for (index, value, sentence) in bad {
             let error = with(index, value);
-            assert_eq!(error.argument, Some(index), "{}", error.text);
+            assert_eq!(error.argument_index, Some(index), "{}", error.text);
             assert!(error.text.contains(sentence), "{}", error.text);
         }
-        assert_eq!(ProducerAcls.call(&["alice".into(), "t".into()]).expect_err("bad").argument, Some(0));
-        assert_eq!(ProducerAcls.call(&["User:a".into(), "".into()]).expect_err("bad").argument, Some(1));
-        assert_eq!(ConsumerAcls.call(&["User:a".into(), "t".into(), "".into()]).expect_err("bad").argument, Some(2));
+        assert_eq!(ProducerAcls.call(&["alice".into(), "t".into()]).expect_err("bad").argument_index, Some(0));
+        assert_eq!(ProducerAcls.call(&["User:a".into(), "".into()]).expect_err("bad").argument_index, Some(1));
+        assert_eq!(
+            ConsumerAcls.call(&["User:a".into(), "t".into(), "".into()]).expect_err("bad").argument_index,
+            Some(2)
+        );
     }
 }

@@ -92,15 +92,18 @@ mod tests {
 
     #[test]
     fn lines_reach_pipes_sockets_and_files_without_overwriting() -> io::Result<()> {
+        const MAY_BE_DENIED: bool = true;
+        const ALWAYS_ALLOWED: bool = false;
+
         let (pipe, pipe_end) = io::pipe()?;
         let (socket, socket_end) = UnixStream::pair()?;
         let appended = tempfile::NamedTempFile::new()?;
         let truncated = tempfile::NamedTempFile::new()?;
         let outputs: [(Box<dyn Read>, OwnedFd, bool); 4] = [
-            (Box::new(pipe), pipe_end.into(), false),
-            (Box::new(appended.reopen()?), File::options().append(true).open(&appended)?.into(), false),
-            (Box::new(socket), OwnedFd::from(socket_end), true),
-            (Box::new(truncated.reopen()?), File::create(&truncated)?.into(), true),
+            (Box::new(pipe), pipe_end.into(), ALWAYS_ALLOWED),
+            (Box::new(appended.reopen()?), File::options().append(true).open(&appended)?.into(), ALWAYS_ALLOWED),
+            (Box::new(socket), OwnedFd::from(socket_end), MAY_BE_DENIED),
+            (Box::new(truncated.reopen()?), File::create(&truncated)?.into(), MAY_BE_DENIED),
         ];
         for (reader, output, may_be_denied) in outputs {
             let expected = match write_before_process(output) {

@@ -246,15 +246,18 @@ mod tests {
 
     use super::*;
 
+    const ALLOW_PLAIN_HTTP: bool = true;
+    const REFUSE_PLAIN_HTTP: bool = false;
+
     #[test]
     fn plain_http_needs_loopback_or_an_opt_in() {
         for url in ["https://connect.example", "http://localhost:8083", "http://127.0.0.2", "http://[::1]:8083/a"] {
-            assert!(parse_url(url, false).is_ok(), "{url}");
+            assert!(parse_url(url, REFUSE_PLAIN_HTTP).is_ok(), "{url}");
         }
         for url in ["http://connect.example", "http://localhost.example", "http://192.0.2.1"] {
-            assert!(parse_url(url, false).is_err() && parse_url(url, true).is_ok(), "{url}");
+            assert!(parse_url(url, REFUSE_PLAIN_HTTP).is_err() && parse_url(url, ALLOW_PLAIN_HTTP).is_ok(), "{url}");
         }
-        let refusal = parse_url("https://me:hunter2@connect.example", true).expect_err("it has a password");
+        let refusal = parse_url("https://me:hunter2@connect.example", ALLOW_PLAIN_HTTP).expect_err("it has a password");
         assert!(!refusal.to_string().contains("hunter2"));
     }
 

@@ -19,9 +19,9 @@ use super::TopicInfo;
 use super::cache::ClusterCache;
 use crate::request_batcher::{BatchItem, BatchResults, RequestBatcher};
 
-/// A cluster handles that many in about a second.
+/// A cluster looks up or deletes that many in about a second.
 const MAX_NAMES_PER_REQUEST: usize = 500;
-/// The response has some hundred kilobytes.
+/// A response for that many has some hundred kilobytes.
 const MAX_TOPICS_PER_CONFIG_REQUEST: usize = 100;
 /// A broker must create all their files before the request times out.
 const MAX_NEW_PARTITIONS_PER_REQUEST: usize = 2_000;

@@ -18,7 +18,7 @@ fn connect_urls_of_the_environment_keep_their_scheme() {
     let urls = "https://one.example:8083, https://two.example:8083";
     let setup =
         connect_setup(&ProviderConfig::default(), |name| (name == "LOCKGATE_CONNECT_URLS").then(|| urls.to_owned()));
-    assert_eq!(setup.map(|client| client.is_some()), Ok(true));
+    assert!(matches!(setup, ConnectSetup::Ready(_)), "{setup:?}");
 }
 
 #[test]

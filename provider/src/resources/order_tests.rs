@@ -79,11 +79,14 @@ async fn plan(
         let mut creation = plan_write(resource, None, config);
         diagnostics.extend(resource.plan(&mut creation, private).await);
     }
-    match (diagnostics.has_errors(), is_replaced, plan.has_changes()) {
-        (true, ..) => Err(diagnostics),
-        (_, true, _) => Ok(PlannedAction::Replace(private.clone())),
-        (_, _, true) => Ok(PlannedAction::Write),
-        _ => Ok(PlannedAction::None),
+    if diagnostics.has_errors() {
+        Err(diagnostics)
+    } else if is_replaced {
+        Ok(PlannedAction::Replace(private.clone()))
+    } else if plan.has_changes() {
+        Ok(PlannedAction::Write)
+    } else {
+        Ok(PlannedAction::None)
     }
 }
 

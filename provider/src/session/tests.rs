@@ -48,9 +48,9 @@ async fn session_failing(failures: usize, error: Error) -> (Session, Arc<AtomicU
 #[tokio::test]
 async fn plans_share_one_attempt_and_report_its_failure_once() {
     let (session, attempts) = session_failing(ALWAYS, unreachable()).await;
-    for report in [true, false, false] {
+    for is_reported in [true, false, false] {
         let PlanConnection::Failed(error) = session.plan_connection().await else { panic!("there is no cluster") };
-        assert_eq!(session.connection_error_once(&error).is_some(), report);
+        assert_eq!(session.connection_error_once(&error).is_some(), is_reported);
     }
     assert_eq!(attempts.load(Ordering::SeqCst), 1);
 }

@@ -204,7 +204,9 @@ async fn drain_sends_a_tagged_field_and_shows_the_refusal() {
     })
     .await;
     let admin = Admin::connect(broker.profile().await).await.expect("connected");
-    let error = admin.drain_broker(3, true).await.expect_err("refused").to_string();
+    let broker_id = 3;
+    let drain = true;
+    let error = admin.drain_broker(broker_id, drain).await.expect_err("refused").to_string();
     assert!(error.contains("There is no broker 3."), "{error}");
 }
 

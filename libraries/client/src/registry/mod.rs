@@ -316,7 +316,8 @@ impl Registry {
     }
 
     async fn live_versions(&self, subject: &str) -> Result<Vec<i32>> {
-        self.versions(subject, false).await
+        let with_deleted = false;
+        self.versions(subject, with_deleted).await
     }
 
     /// A warning if a version is not the latest one of its subject.

@@ -121,6 +121,9 @@ async fn a_creation_without_a_program_is_refused_in_the_plan() {
 
 #[tokio::test]
 async fn a_plan_warns_only_if_it_uploads_a_development_build() {
+    const WARNS: bool = true;
+    const IS_SILENT: bool = false;
+
     let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     let resource = machines.resource();
     let stored = create(&resource, &two_hosts()).await;
@@ -130,13 +133,13 @@ async fn a_plan_warns_only_if_it_uploads_a_development_build() {
     let with_package = |config| FleetModel { package: "lockgate.deb".into(), ..config };
     let unknown = HostModel { address: Field::Unknown, ..HostModel::default() };
     let cases = [
-        ("new fleet", None, two_hosts(), true),
-        ("new fleet from a package", None, with_package(two_hosts()), false),
-        ("no change", Some(&stored), two_hosts(), false),
-        ("changed setting", Some(&stored), FleetModel { port: 9095.into(), ..two_hosts() }, false),
-        ("new host", Some(&stored), with_third(host("10.0.0.3")), true),
-        ("new host with an unknown address", Some(&stored), with_third(unknown), true),
-        ("new host from a package", Some(&stored), with_package(with_third(host("10.0.0.3"))), false),
+        ("new fleet", None, two_hosts(), WARNS),
+        ("new fleet from a package", None, with_package(two_hosts()), IS_SILENT),
+        ("no change", Some(&stored), two_hosts(), IS_SILENT),
+        ("changed setting", Some(&stored), FleetModel { port: 9095.into(), ..two_hosts() }, IS_SILENT),
+        ("new host", Some(&stored), with_third(host("10.0.0.3")), WARNS),
+        ("new host with an unknown address", Some(&stored), with_third(unknown), WARNS),
+        ("new host from a package", Some(&stored), with_package(with_third(host("10.0.0.3"))), IS_SILENT),
     ];
     for (case, prior, config, warns) in cases {
         let (_, diagnostics) = plan(&resource, prior, &config).await;
@@ -297,22 +300,30 @@ fn single_broker_on(name: &str, address: Field<String>, machine_id: Field<String
 
 #[tokio::test]
 async fn the_machine_of_a_single_broker_is_replaced_only_without_protection() {
+    const REFUSED: bool = true;
+    const ALLOWED: bool = false;
+
     let old = || Field::from("10.0.0.1");
     let new = || Field::from("10.0.0.9");
     let id = |id: &str| Field::<String>::from(id);
     let cases = [
-        ("another address and id", id("1"), single_broker_on("b1", new(), id("2")), true),
-        ("another id", id("1"), single_broker_on("b1", old(), id("2")), true),
-        ("another id and name", id("1"), single_broker_on("kafka", old(), id("2")), true),
-        ("a server that is replaced", id("1"), single_broker_on("b1", old(), Field::Unknown), true),
-        ("the same without ids", Field::Null, single_broker_on("b1", Field::Unknown, Field::Null), true),
-        ("an empty machine", Field::Null, single_broker_on("b1", new(), Field::Null), true),
-        ("a machine that does not answer", Field::Null, single_broker_on("b1", "10.0.0.7".into(), Field::Null), true),
-        ("another broker", Field::Null, single_broker_on("b1", "10.0.0.8".into(), Field::Null), true),
-        ("its second address", Field::Null, single_broker_on("b1", "192.168.0.1".into(), Field::Null), false),
-        ("another address with the same id", id("1"), single_broker_on("b1", Field::Unknown, id("1")), false),
-        ("its first id", Field::Null, single_broker_on("b1", old(), id("1")), false),
-        ("another name", id("1"), single_broker_on("kafka", old(), id("1")), false),
+        ("another address and id", id("1"), single_broker_on("b1", new(), id("2")), REFUSED),
+        ("another id", id("1"), single_broker_on("b1", old(), id("2")), REFUSED),
+        ("another id and name", id("1"), single_broker_on("kafka", old(), id("2")), REFUSED),
+        ("a server that is replaced", id("1"), single_broker_on("b1", old(), Field::Unknown), REFUSED),
+        ("the same without ids", Field::Null, single_broker_on("b1", Field::Unknown, Field::Null), REFUSED),
+        ("an empty machine", Field::Null, single_broker_on("b1", new(), Field::Null), REFUSED),
+        (
+            "a machine that does not answer",
+            Field::Null,
+            single_broker_on("b1", "10.0.0.7".into(), Field::Null),
+            REFUSED,
+        ),
+        ("another broker", Field::Null, single_broker_on("b1", "10.0.0.8".into(), Field::Null), REFUSED),
+        ("its second address", Field::Null, single_broker_on("b1", "192.168.0.1".into(), Field::Null), ALLOWED),
+        ("another address with the same id", id("1"), single_broker_on("b1", Field::Unknown, id("1")), ALLOWED),
+        ("its first id", Field::Null, single_broker_on("b1", old(), id("1")), ALLOWED),
+        ("another name", id("1"), single_broker_on("kafka", old(), id("1")), ALLOWED),
     ];
     for (case, machine_id, config, is_refused) in cases {
         let machines = FakeFleet::with_machines(&["10.0.0.1", "10.0.0.8", "10.0.0.9"]);

@@ -161,22 +161,25 @@ mod tests {
 
     #[test]
     fn removal_stops_only_if_it_keeps_fewer_records_or_lowers_durability() {
+        const REFUSED: bool = true;
+        const ALLOWED: bool = false;
+
         for (key, value, default, stops) in [
-            ("retention.ms", "-1", "1000", true),
-            ("retention.ms", "2000", "1000", true),
-            ("retention.ms", "60", "1000", false),
-            ("retention.bytes", "5", "-1", false),
-            ("cleanup.policy", "compact", "delete", true),
-            ("cleanup.policy", "compact,delete", "delete", false),
-            ("acknowledge", "bucket", "auto", true),
-            ("acknowledge", "journal", "auto", false),
-            ("acknowledge", "journal", "bucket", false),
-            ("min.insync.replicas", "3", "2", true),
-            ("min.insync.replicas", "1", "2", false),
-            ("unclean.leader.election.enable", "false", "true", true),
-            ("unclean.leader.election.enable", "true", "false", false),
-            ("flush.messages", "1", "1000", true),
-            ("max.message.bytes", "5", "1", false),
+            ("retention.ms", "-1", "1000", REFUSED),
+            ("retention.ms", "2000", "1000", REFUSED),
+            ("retention.ms", "60", "1000", ALLOWED),
+            ("retention.bytes", "5", "-1", ALLOWED),
+            ("cleanup.policy", "compact", "delete", REFUSED),
+            ("cleanup.policy", "compact,delete", "delete", ALLOWED),
+            ("acknowledge", "bucket", "auto", REFUSED),
+            ("acknowledge", "journal", "auto", ALLOWED),
+            ("acknowledge", "journal", "bucket", ALLOWED),
+            ("min.insync.replicas", "3", "2", REFUSED),
+            ("min.insync.replicas", "1", "2", ALLOWED),
+            ("unclean.leader.election.enable", "false", "true", REFUSED),
+            ("unclean.leader.election.enable", "true", "false", ALLOWED),
+            ("flush.messages", "1", "1000", REFUSED),
+            ("max.message.bytes", "5", "1", ALLOWED),
         ] {
             let mut entries = vec![entry("cleanup.policy", "delete", "delete"), entry("retention.ms", "1000", "1000")];
             entries.retain(|entry| entry.name != key);
