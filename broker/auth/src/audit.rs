@@ -25,27 +25,25 @@ use parking_lot::Mutex;
 use super::token_bucket::{BucketRate, TokenBucket};
 use super::{Proof, Session};
 
-/// The limit for the refusals of one source: 20 at once, then one per second.
-const SOURCE_RATE: BucketRate = BucketRate { per_second: 1.0, burst_seconds: 20.0 };
-/// The limit for the routine entries of one source: 5 at once, then one in 50 s.
-const ROUTINE_RATE: BucketRate = BucketRate { per_second: 0.02, burst_seconds: 250.0 };
+/// 20 at once, then one per second.
+const REFUSAL_RATE_PER_SOURCE: BucketRate = BucketRate { per_second: 1.0, burst_seconds: 20.0 };
+/// 5 at once, then one in 50 s.
+const ROUTINE_RATE_PER_SOURCE: BucketRate = BucketRate { per_second: 0.02, burst_seconds: 250.0 };
 /// The limit for the entries of all sources together: 500 at once, then 50 per second.
 /// Without it, a client could fill the disk by claiming a new name for each attempt.
 const TOTAL_RATE: BucketRate = BucketRate { per_second: 50.0, burst_seconds: 10.0 };
 /// Maximum number of sources that have a bucket of their own (32 bytes each).
 const MAX_SOURCES: usize = 10_000;
-/// Minimum time between two searches for idle sources, which look at all of them.
-const SWEEP_MS: i64 = 1000;
-/// Maximum number of characters of a name in an entry; clients choose the user name that they claim.
-const NAME_CHARACTERS: usize = 256;
-/// Maximum number of characters of a reason, or of a changed resource. The reason for refusing a certificate is long: it may
-/// hold two names, and the command that creates a valid certificate.
-const REASON_CHARACTERS: usize = 1000;
+/// A sweep looks at all sources.
+const MIN_SWEEP_INTERVAL_MS: i64 = 1000;
+/// Clients choose the user name that they claim.
+const MAX_NAME_CHARACTERS: usize = 256;
+/// It also applies to a changed resource. The reason for refusing a certificate is long: it may hold two names, and the
+/// command that creates a valid certificate.
+const MAX_REASON_CHARACTERS: usize = 1000;
 
-/// The result of a change that was stored.
-const OK: &str = "ok";
-/// The result of a change that may or may not have been stored.
-const UNKNOWN: &str = "unknown";
+const RESULT_STORED: &str = "ok";
+const RESULT_UNKNOWN: &str = "unknown";
 
 /// Writes an entry that begins with the fields of a session.
 macro_rules! session_entry {
@@ -53,7 +51,7 @@ macro_rules! session_entry {
         tracing::$level!(
             target: "lockgate::audit",
             parent: None,
-            principal = %printable($session.principal.as_str(), NAME_CHARACTERS),
+            principal = %printable($session.principal.as_str(), MAX_NAME_CHARACTERS),
             host = %$session.host,
             listener = %$session.listener,
             $($fields)+
@@ -67,8 +65,7 @@ struct AuditLimits {
     total: TokenBucket,
     /// The bucket of each source, by a keyed hash of the source. Sources with the same hash share a bucket.
     sources: HashMap<u64, TokenBucket>,
-    /// The number of entries that were suppressed since the last written one.
-    suppressed: u64,
+    suppressed_since_last_entry: u64,
     swept_ms: i64,
 }
 
@@ -96,8 +93,8 @@ impl AuditLog {
         Self {
             clock,
             hasher: RandomState::new(),
-            refusals: Mutex::new(AuditLimits::new(SOURCE_RATE, now_ms)),
-            routine: Mutex::new(AuditLimits::new(ROUTINE_RATE, now_ms)),
+            refusals: Mutex::new(AuditLimits::new(REFUSAL_RATE_PER_SOURCE, now_ms)),
+            routine: Mutex::new(AuditLimits::new(ROUTINE_RATE_PER_SOURCE, now_ms)),
             denied_operations: AtomicU64::new(0),
             authentication_failures: AtomicU64::new(0),
         }
@@ -119,7 +116,7 @@ impl AuditLog {
             warn,
             session,
             operation = ?operation,
-            resource = %printable(&format!("{resource:?}:{name}"), NAME_CHARACTERS),
+            resource = %printable(&format!("{resource:?}:{name}"), MAX_NAME_CHARACTERS),
             reason = "no ACL allows it, or one denies it",
             suppressed,
             "denied"
@@ -134,10 +131,10 @@ impl AuditLog {
         tracing::warn!(
             target: "lockgate::audit",
             parent: None,
-            principal = %printable(claimed_name, NAME_CHARACTERS),
+            principal = %printable(claimed_name, MAX_NAME_CHARACTERS),
             host = %host,
             listener = %listener,
-            reason = %printable(reason, REASON_CHARACTERS),
+            reason = %printable(reason, MAX_REASON_CHARACTERS),
             suppressed,
             "authentication failed"
         );
@@ -153,7 +150,7 @@ impl AuditLog {
 
     /// Logs a change that was made. These entries are never suppressed.
     pub fn log_change(&self, session: &Session, operation: &str, resource: &str) {
-        self.log_made(session, operation, resource, OK);
+        self.log_made(session, operation, resource, RESULT_STORED);
     }
 
     /// Logs a change that was made or has failed.
@@ -163,7 +160,7 @@ impl AuditLog {
             // The client is only told to try again, which is not a failure.
             Some(error) if is_redirect(error) => {}
             // The change may have been stored after the request gave up.
-            Some(ResponseError::RequestTimedOut) => self.log_made(session, operation, resource, UNKNOWN),
+            Some(ResponseError::RequestTimedOut) => self.log_made(session, operation, resource, RESULT_UNKNOWN),
             Some(error) => self.log_failed_change(session, operation, resource, error),
         }
     }
@@ -176,7 +173,7 @@ impl AuditLog {
             warn,
             session,
             operation,
-            resource = %printable(resource, REASON_CHARACTERS),
+            resource = %printable(resource, MAX_REASON_CHARACTERS),
             result = %format_args!("{error:?}"),
             suppressed,
             "change failed"
@@ -202,7 +199,7 @@ impl AuditLog {
             info,
             session,
             operation,
-            resource = %printable(resource, REASON_CHARACTERS),
+            resource = %printable(resource, MAX_REASON_CHARACTERS),
             result,
             "changed"
         );
@@ -226,7 +223,7 @@ impl AuditLog {
             from_broker = finished.from_broker,
             to_broker = finished.to_broker,
             cause = moved.cause.as_str(),
-            reason = %printable(&moved.reason, REASON_CHARACTERS),
+            reason = %printable(&moved.reason, MAX_REASON_CHARACTERS),
             "partition moved"
         );
     }
@@ -243,7 +240,7 @@ impl AuditLog {
 impl AuditLimits {
     fn new(source_rate: BucketRate, now_ms: i64) -> Self {
         let total = TokenBucket::full(TOTAL_RATE, now_ms);
-        Self { source_rate, total, sources: HashMap::new(), suppressed: 0, swept_ms: now_ms }
+        Self { source_rate, total, sources: HashMap::new(), suppressed_since_last_entry: 0, swept_ms: now_ms }
     }
 
     /// Admits an entry and returns the number of those that were suppressed before it, or suppresses it and returns `None`.
@@ -252,9 +249,9 @@ impl AuditLimits {
 
         // The source's token comes first, so that a source beyond its own limit does not use up the total.
         if self.take_source_token(source, now_ms) && self.take_total_token(now_ms) {
-            Some(std::mem::take(&mut self.suppressed))
+            Some(std::mem::take(&mut self.suppressed_since_last_entry))
         } else {
-            self.suppressed += 1;
+            self.suppressed_since_last_entry += 1;
             None
         }
     }
@@ -265,7 +262,7 @@ impl AuditLimits {
 
     /// Makes room if all buckets are in use. A bucket that has refilled belongs to an idle source, and is removed.
     fn sweep_idle_sources(&mut self, now_ms: i64) {
-        if self.sources.len() >= MAX_SOURCES && now_ms.abs_diff(self.swept_ms) >= SWEEP_MS as u64 {
+        if self.sources.len() >= MAX_SOURCES && now_ms.abs_diff(self.swept_ms) >= MIN_SWEEP_INTERVAL_MS as u64 {
             self.swept_ms = now_ms;
             self.sources.retain(|_, bucket| !bucket.is_full(now_ms));
         }
@@ -304,7 +301,7 @@ impl PendingChange<'_> {
 impl Drop for PendingChange<'_> {
     fn drop(&mut self) {
         if let Some(resource) = &self.resource {
-            self.log.log_made(self.session, self.operation, resource, UNKNOWN);
+            self.log.log_made(self.session, self.operation, resource, RESULT_UNKNOWN);
         }
     }
 }
@@ -373,8 +370,8 @@ mod tests {
 
     #[test]
     fn printable_replaces_control_characters_and_cuts_long_names() {
-        let name = printable(&format!("a\nb\u{1b}[2J{}", "x".repeat(10_000)), NAME_CHARACTERS);
+        let name = printable(&format!("a\nb\u{1b}[2J{}", "x".repeat(10_000)), MAX_NAME_CHARACTERS);
         assert!(name.starts_with("a\u{fffd}b\u{fffd}[2J"));
-        assert_eq!(name.chars().count(), NAME_CHARACTERS);
+        assert_eq!(name.chars().count(), MAX_NAME_CHARACTERS);
     }
 }

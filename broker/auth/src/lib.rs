@@ -75,9 +75,9 @@ pub struct Denial {
 
 impl Session {
     /// A session for changes that the broker makes by itself. The audit log shows `name`, such as `Mirror:name`, as the user,
-    /// and `part`, the part of the broker that acts, as the listener.
-    pub fn internal(name: &str, part: &str) -> Self {
-        Self { principal: Principal::parse(name), host: Ipv4Addr::UNSPECIFIED.into(), listener: part.into() }
+    /// and `broker_part` as the listener.
+    pub fn internal(name: &str, broker_part: &str) -> Self {
+        Self { principal: Principal::parse(name), host: Ipv4Addr::UNSPECIFIED.into(), listener: broker_part.into() }
     }
 }
 

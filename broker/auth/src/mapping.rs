@@ -10,9 +10,8 @@ use regex::Regex;
 use regex_automata::hybrid::dfa::DFA;
 use thiserror::Error;
 
-/// Longest pattern (characters) and largest compiled pattern (bytes).
-const MAX_PATTERN: usize = 1024;
-const MAX_COMPILED: usize = 1 << 20;
+const MAX_PATTERN_CHARACTERS: usize = 1024;
+const MAX_COMPILED_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum InvalidMappingRule {
@@ -94,7 +93,7 @@ impl MappingRule {
         let parts = split_unescaped(body);
         let [pattern, replacement, case] = parts.as_slice() else { return Err(form_error()) };
         let case = CaseConversion::parse(case).ok_or_else(form_error)?;
-        if pattern.is_empty() || pattern.chars().count() > MAX_PATTERN {
+        if pattern.is_empty() || pattern.chars().count() > MAX_PATTERN_CHARACTERS {
             return Err(form_error());
         }
 
@@ -171,12 +170,12 @@ fn starts_next_rule(list: &str, at: usize) -> bool {
 
 /// Compiles a pattern in Java's syntax that may match any part of a text.
 pub(crate) fn compile(java: &str) -> Result<Regex, regex::Error> {
-    regex::RegexBuilder::new(&convert_pattern(java)).size_limit(MAX_COMPILED).build()
+    regex::RegexBuilder::new(&convert_pattern(java)).size_limit(MAX_COMPILED_BYTES).build()
 }
 
 /// Compiles a pattern in Java's syntax so that it has to match a whole text.
 pub fn compile_whole(java: &str) -> Result<Regex, regex::Error> {
-    regex::RegexBuilder::new(&format!("^(?:{})$", convert_pattern(java))).size_limit(MAX_COMPILED).build()
+    regex::RegexBuilder::new(&format!("^(?:{})$", convert_pattern(java))).size_limit(MAX_COMPILED_BYTES).build()
 }
 
 /// Whether a pattern from [`compile_whole`] is known to match no text that begins with the prefix. The answer is also

@@ -9,8 +9,8 @@ use lockgate_common::names::FIRST_USERS;
 
 use super::Proof;
 
-/// Longest name from an external source (bytes), the same as for SASL user names.
-const MAX_NAME: usize = 1024;
+/// The same as for SASL user names.
+const MAX_EXTERNAL_NAME_BYTES: usize = 1024;
 
 /// The prefix of a group's name in ACLs.
 pub const GROUP_TYPE: &str = "Group:";
@@ -33,7 +33,7 @@ impl Principal {
     /// Creates a user from a name that an external system chose, such as a token's issuer.
     /// Refuses names with a special meaning in ACLs, and names that cannot be printed in logs.
     pub fn from_external(name: &str) -> Result<Self, &'static str> {
-        if name.is_empty() || name.len() > MAX_NAME {
+        if name.is_empty() || name.len() > MAX_EXTERNAL_NAME_BYTES {
             return Err("the principal's name is empty or too long");
         }
         if name.chars().any(char::is_control) {
@@ -76,7 +76,9 @@ impl Principal {
         let sorted: BTreeSet<Box<str>> = groups
             .into_iter()
             .filter(|group| {
-                group.starts_with(GROUP_TYPE) && group.len() <= MAX_NAME && !group.contains(char::is_control)
+                group.starts_with(GROUP_TYPE)
+                    && group.len() <= MAX_EXTERNAL_NAME_BYTES
+                    && !group.contains(char::is_control)
             })
             .map(Into::into)
             .collect();

@@ -29,25 +29,23 @@ impl BucketRate {
 pub(super) struct TokenBucket {
     /// Negative while the bucket is in debt.
     tokens: f64,
-    /// The time up to which `tokens` includes the refill.
-    refilled_ms: i64,
-    /// From this time on the bucket is full, and can be dropped.
-    full_ms: i64,
+    refilled_until_ms: i64,
+    full_from_ms: i64,
 }
 
 impl TokenBucket {
     pub(super) fn full(rate: BucketRate, now_ms: i64) -> Self {
-        Self { tokens: rate.capacity(), refilled_ms: now_ms, full_ms: now_ms }
+        Self { tokens: rate.capacity(), refilled_until_ms: now_ms, full_from_ms: now_ms }
     }
 
     pub(super) fn is_full(&self, now_ms: i64) -> bool {
-        self.full_ms <= now_ms
+        self.full_from_ms <= now_ms
     }
 
     fn refill(&mut self, rate: BucketRate, now_ms: i64) {
-        let passed_seconds = now_ms.saturating_sub(self.refilled_ms).max(0) as f64 / 1000.0;
+        let passed_seconds = now_ms.saturating_sub(self.refilled_until_ms).max(0) as f64 / 1000.0;
         self.tokens = (self.tokens + passed_seconds * rate.per_second).min(rate.capacity());
-        self.refilled_ms = now_ms;
+        self.refilled_until_ms = now_ms;
     }
 
     /// Takes `amount` tokens; a negative amount puts tokens back. Returns the time until the debt is paid (ms).
@@ -57,7 +55,7 @@ impl TokenBucket {
         self.tokens = (self.tokens - amount).clamp(-max_debt, rate.capacity());
 
         let until_full_ms = rate.refill_time_ms(rate.capacity() - self.tokens);
-        self.full_ms = now_ms.saturating_add(until_full_ms.ceil() as i64);
+        self.full_from_ms = now_ms.saturating_add(until_full_ms.ceil() as i64);
 
         // While tokens are left, the debt is negative, and there is no wait.
         let debt = -self.tokens;

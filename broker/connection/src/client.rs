@@ -8,22 +8,22 @@ use lockgate_services::clients::registry::Removal;
 
 use super::Connection;
 
-/// Names are cut at this length, because a client id can have 32 KiB.
-const NAME_CHARACTERS: usize = 128;
+/// A client id can have 32 KiB.
+const MAX_NAME_CHARACTERS: usize = 128;
 
 impl<T> Connection<T> {
     /// Takes the client id from the first request, and the name of the client's software from the first request that
     /// has one. Both are part of the registry's key, so the connection is registered again.
     pub(super) fn identify(&mut self, request: &EncodedRequest) {
         let software = if self.client.software.is_empty() { client_software(request) } else { None };
-        if self.is_identified && software.is_none() {
+        if self.has_client_id && software.is_none() {
             return;
         }
 
-        self.is_identified = true;
+        self.has_client_id = true;
         self.unregister(Removal::Renamed);
-        self.client.client_id = printable(request.client_id.as_deref().unwrap_or_default(), NAME_CHARACTERS);
-        self.client.software = printable(&software.unwrap_or_default(), NAME_CHARACTERS);
+        self.client.client_id = printable(request.client_id.as_deref().unwrap_or_default(), MAX_NAME_CHARACTERS);
+        self.client.software = printable(&software.unwrap_or_default(), MAX_NAME_CHARACTERS);
         self.register();
     }
 

@@ -42,7 +42,7 @@ impl<T: Transport> Connection<T> {
         }
 
         let mut until = stop_deadline - LAST_REQUESTS_TIME;
-        if self.pending.is_empty() && self.frame_started.is_none() {
+        if self.pending.is_empty() && self.partial_frame_since.is_none() {
             until = until.min(self.last_activity + KAFKAJS_PAUSE);
         }
         (Instant::now() < until).then_some(until)
@@ -87,7 +87,7 @@ impl<T: Transport> Connection<T> {
         if self.muted_until.is_some() {
             return None;
         }
-        if let Some(started_at) = self.frame_started {
+        if let Some(started_at) = self.partial_frame_since {
             return Some(Deadline { at: started_at + self.frame_timeout(), reason: "timed out reading a request" });
         }
 
@@ -124,8 +124,8 @@ impl<T: Transport> Connection<T> {
     fn unmute(&mut self, now: Instant) {
         self.muted_until = None;
         self.last_activity = now;
-        if self.frame_started.is_some() {
-            self.frame_started = Some(now);
+        if self.partial_frame_since.is_some() {
+            self.partial_frame_since = Some(now);
         }
     }
 }

@@ -75,10 +75,8 @@ pub(super) struct FrameReader {
     /// Whether the reader waits for the memory budget, and not for the client.
     waits_for_memory: bool,
     read_size: ReadSize,
-    /// Bytes of an oversized frame that were discarded.
-    discarded: usize,
-    /// Bytes of that frame that still have to be discarded.
-    to_discard: usize,
+    discarded_bytes: usize,
+    bytes_to_discard: usize,
 }
 
 impl FrameReader {
@@ -89,8 +87,8 @@ impl FrameReader {
             budget,
             waits_for_memory: false,
             read_size: ReadSize::Small,
-            discarded: 0,
-            to_discard: 0,
+            discarded_bytes: 0,
+            bytes_to_discard: 0,
         }
     }
 
@@ -101,20 +99,20 @@ impl FrameReader {
 
     /// Discards the frame of `size` bytes that is being received.
     pub(super) fn discard_frame(&mut self, size: usize) {
-        self.discarded = 0;
-        self.to_discard = LENGTH_BYTES + size;
+        self.discarded_bytes = 0;
+        self.bytes_to_discard = LENGTH_BYTES + size;
         self.discard_received();
     }
 
     pub(super) fn is_discarding(&self) -> bool {
-        self.to_discard > 0
+        self.bytes_to_discard > 0
     }
 
     fn discard_received(&mut self) {
-        let count = self.to_discard.min(self.buffer.len());
+        let count = self.bytes_to_discard.min(self.buffer.len());
         self.buffer.advance(count);
-        self.discarded += count;
-        self.to_discard -= count;
+        self.discarded_bytes += count;
+        self.bytes_to_discard -= count;
     }
 
     /// Takes the next frame (without its length) if it has arrived completely.
@@ -141,7 +139,7 @@ impl FrameReader {
     }
 
     pub(super) fn received_bytes(&self) -> usize {
-        if self.is_discarding() { self.discarded } else { self.buffer.len() }
+        if self.is_discarding() { self.discarded_bytes } else { self.buffer.len() }
     }
 
     pub(super) fn waits_for_memory(&self) -> bool {

@@ -57,8 +57,7 @@ pub use transport::{ClientStream, SendError, Transport, UnsentParts};
 
 /// How long requests in progress may take when the broker stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timer's interval without a deadline.
-const IDLE_TIMER_INTERVAL: Duration = Duration::from_secs(3600);
+const TIMER_INTERVAL_WITHOUT_DEADLINE: Duration = Duration::from_secs(3600);
 
 pub struct ConnectionInfo {
     pub host: IpAddr,
@@ -194,8 +193,7 @@ struct Connection<T> {
     id: ConnectionId,
     /// Who the client is. The principal is empty before the authentication, and for the console's connections.
     client: ClientName,
-    /// Whether `client` has the client id from a request.
-    is_identified: bool,
+    has_client_id: bool,
     /// Whether KafkaJS has produced on this connection, which then closes [in a pause](Self::awaited_pause).
     is_kafkajs_producer: bool,
     activity: Arc<ClientActivity>,
@@ -209,8 +207,7 @@ struct Connection<T> {
     authentication: Authentication,
     /// The responses to the running requests, in the order of the requests.
     pending: VecDeque<PendingResponse>,
-    /// The class of the last request that was started. It decides which requests may run beside it.
-    pipelining: Pipelining,
+    last_started_class: Pipelining,
     /// Keeps changes of groups in the order of their requests.
     group_order: Arc<Mutex<()>>,
     /// A request that has arrived, but may start only when all pending responses are sent.
@@ -218,8 +215,8 @@ struct Connection<T> {
     /// A produce request that waits for its append. No requests are read or started meanwhile, so that batches keep
     /// their order and back pressure reaches the client.
     appending: Option<Appending>,
-    /// The response to a produce request that is too large, until its frame is discarded.
-    oversized: Option<ThrottledResponse>,
+    /// It waits until its frame is discarded.
+    oversized_response: Option<ThrottledResponse>,
     /// The end of the throttling by a quota. No requests are read or started until then.
     muted_until: Option<Instant>,
     /// The deadline for requests in progress, which is set when the broker stops.
@@ -227,8 +224,7 @@ struct Connection<T> {
     traffic: ListenerTraffic,
     /// When the last request came or the last response was ready.
     last_activity: Instant,
-    /// When the first bytes of an incomplete frame came.
-    frame_started: Option<Instant>,
+    partial_frame_since: Option<Instant>,
     /// Detects a transaction that has not committed its offsets since a broker left. Its client is made to reconnect.
     stalled_transaction: StalledTransaction,
 }
@@ -246,7 +242,7 @@ impl<T: Transport> Connection<T> {
         Self {
             id: ConnectionId::unique(),
             client: ClientName::default(),
-            is_identified: false,
+            has_client_id: false,
             is_kafkajs_producer: false,
             activity: Arc::default(),
             stop,
@@ -257,16 +253,16 @@ impl<T: Transport> Connection<T> {
             services,
             authentication,
             pending: VecDeque::new(),
-            pipelining: Pipelining::Sequential,
+            last_started_class: Pipelining::Sequential,
             group_order: Arc::default(),
             held: None,
             appending: None,
-            oversized: None,
+            oversized_response: None,
             muted_until: None,
             stop_deadline: None,
             traffic,
             last_activity: Instant::now(),
-            frame_started: None,
+            partial_frame_since: None,
             stalled_transaction: StalledTransaction::default(),
         }
     }
@@ -279,7 +275,7 @@ impl<T: Transport> Connection<T> {
         let mut stop_signal = pin!(stop.cancelled());
         // Resetting a timer costs more than a read, and every request postpones a deadline. So the timer is reset only
         // when a deadline moves earlier. If it then fires before the current deadline, it is simply set again.
-        let mut timer = pin!(sleep_until(Instant::now() + IDLE_TIMER_INTERVAL));
+        let mut timer = pin!(sleep_until(Instant::now() + TIMER_INTERVAL_WITHOUT_DEADLINE));
 
         loop {
             self.start_requests().await?;
@@ -322,7 +318,7 @@ impl<T: Transport> Connection<T> {
                 () = &mut timer => {
                     let now = Instant::now();
                     self.check_deadlines(now)?;
-                    timer.as_mut().reset(self.next_timer().unwrap_or(now + IDLE_TIMER_INTERVAL));
+                    timer.as_mut().reset(self.next_timer().unwrap_or(now + TIMER_INTERVAL_WITHOUT_DEADLINE));
                 }
             }
         }

@@ -23,10 +23,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::sending::UnsentMemory;
 
-/// The bytes in one *unit*, which is one permit of the pool, of an address or of the spare memory.
-const UNIT: usize = 1 << 10;
-/// Addresses without connections are not removed while there are fewer addresses than this.
-const MIN_PRUNE_AT: usize = 64;
+/// A *unit* is one permit of the pool, of an address or of the spare memory.
+const UNIT_BYTES: usize = 1 << 10;
+const MIN_ADDRESSES_TO_PRUNE: usize = 64;
 
 pub struct MemoryBudget {
     pool: Arc<Semaphore>,
@@ -45,16 +44,15 @@ pub struct MemoryBudget {
 struct AddressShares {
     /// For each address, the semaphore that limits its part of the pool. The address's connections keep it alive.
     shares: HashMap<IpAddr, Weak<Semaphore>>,
-    /// Number of addresses at which those without connections are removed.
-    prune_at: usize,
+    addresses_to_prune_at: usize,
 }
 
 impl AddressShares {
     /// Removes the addresses without connections, each time that the number of addresses has doubled.
     fn prune_if_due(&mut self) {
-        if self.shares.len() >= self.prune_at {
+        if self.shares.len() >= self.addresses_to_prune_at {
             self.shares.retain(|_, semaphore| semaphore.strong_count() > 0);
-            self.prune_at = (self.shares.len() * 2).max(MIN_PRUNE_AT);
+            self.addresses_to_prune_at = (self.shares.len() * 2).max(MIN_ADDRESSES_TO_PRUNE);
         }
     }
 
@@ -73,11 +71,11 @@ impl MemoryBudget {
     /// Creates a budget of `bytes`, which include the reserve for the largest request.
     pub fn new(bytes: usize, max_request_bytes: usize) -> Arc<Self> {
         let pool_bytes = bytes.saturating_sub(max_request_bytes);
-        let pool_units = (pool_bytes / UNIT).clamp(1, Semaphore::MAX_PERMITS);
+        let pool_units = (pool_bytes / UNIT_BYTES).clamp(1, Semaphore::MAX_PERMITS);
 
         // The spare memory is the amount that `SharedLimit` calls its reserve. It is not the reserve of this module.
         let shared_limit = SharedLimit(bytes as u64);
-        let spare_units = shared_limit.reserve() as usize / UNIT;
+        let spare_units = shared_limit.reserve() as usize / UNIT_BYTES;
 
         Arc::new(Self {
             spare: Arc::new(Semaphore::new(spare_units)),
@@ -138,7 +136,7 @@ enum Grant {
 impl AddressBudget {
     /// Increases a share to this many bytes, when they are available. Cancel safe.
     pub(super) async fn increase(&self, share: &mut MemoryShare, bytes: usize) {
-        let missing_units = bytes.div_ceil(UNIT).saturating_sub(share.units);
+        let missing_units = bytes.div_ceil(UNIT_BYTES).saturating_sub(share.units);
         // A request that has the reserve never needs more.
         if missing_units == 0 || share.reserve.is_some() {
             return;
@@ -184,7 +182,7 @@ impl AddressBudget {
     /// Takes spare memory, if enough of it is free, and the principal is known and holds little memory even with it.
     fn try_take_spare(&self, missing_units: usize) -> Option<OwnedSemaphorePermit> {
         let principal_bytes = self.principal.as_ref()?.held()?;
-        let missing_bytes = (missing_units * UNIT) as u64;
+        let missing_bytes = (missing_units * UNIT_BYTES) as u64;
         if principal_bytes + missing_bytes > self.budget.max_principal_bytes {
             return None;
         }

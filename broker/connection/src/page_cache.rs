@@ -8,15 +8,15 @@ use rustix::io::Errno;
 use lockgate_log::linux::read_cached;
 use lockgate_log::store::FileRange;
 
-/// Distance between the bytes that are checked for being cached. The kernel reads ahead at least this much.
-const PROBE_STEP: u64 = 128 << 10;
+/// The kernel reads ahead at least this much.
+const PROBE_STEP_BYTES: u64 = 128 << 10;
 
 /// Reads the range into the page cache, unless samples of it show that it is there already.
 pub(super) async fn load_into_page_cache(range: &FileRange) -> io::Result<()> {
     let end = range.position + range.len as u64;
     // One byte of each step is checked, and the last byte of the range.
     let last_position = end.checked_sub(1);
-    let mut probes = (range.position..end).step_by(PROBE_STEP as usize).chain(last_position);
+    let mut probes = (range.position..end).step_by(PROBE_STEP_BYTES as usize).chain(last_position);
     if probes.all(|position| is_cached(range, position)) {
         return Ok(());
     }
@@ -27,7 +27,7 @@ pub(super) async fn load_into_page_cache(range: &FileRange) -> io::Result<()> {
 
 /// Reads a range only so that the kernel caches it.
 fn read_and_discard(range: &FileRange) -> io::Result<()> {
-    let mut scratch = vec![0; range.len.min(PROBE_STEP as usize)];
+    let mut scratch = vec![0; range.len.min(PROBE_STEP_BYTES as usize)];
     let mut read_len = 0;
     while read_len < range.len {
         let chunk_len = (range.len - read_len).min(scratch.len());

@@ -58,8 +58,7 @@ pub(super) struct PendingResponse {
     /// The result of `future`, until all earlier responses are sent.
     ready: Option<Result<ThrottledResponse, ProtocolError>>,
     api: ApiKey,
-    /// Whether the request has a share of the memory budget.
-    is_large: bool,
+    has_memory_share: bool,
     /// Whether the request's class is [`Pipelining::Read`]. Its `future` is polled only when all earlier responses are
     /// ready, and the large ones among them are sent.
     is_read: bool,
@@ -68,7 +67,7 @@ pub(super) struct PendingResponse {
 
 impl PendingResponse {
     fn new(api: ApiKey, future: ResponseFuture) -> Self {
-        Self { future, ready: None, api, is_large: false, is_read: false, started: Instant::now() }
+        Self { future, ready: None, api, has_memory_share: false, is_read: false, started: Instant::now() }
     }
 
     fn is_ready_and_small(&self) -> bool {
@@ -123,7 +122,7 @@ impl<T: Transport> Connection<T> {
             return Ok(StartProgress::Blocked);
         };
 
-        self.frame_started = None;
+        self.partial_frame_since = None;
         self.last_activity = Instant::now();
         if self.authentication.is_in_progress() {
             self.authenticate(frame).await?
@@ -145,25 +144,25 @@ impl<T: Transport> Connection<T> {
 
     /// Whether a produce request was too large, and all its bytes are discarded, so that it can be answered.
     fn is_oversized_response_due(&self) -> bool {
-        self.oversized.is_some() && !self.frames.is_discarding()
+        self.oversized_response.is_some() && !self.frames.is_discarding()
     }
 
     fn push_oversized_response(&mut self) {
-        let Some(response) = self.oversized.take() else { return };
+        let Some(response) = self.oversized_response.take() else { return };
         self.push_ready(ApiKey::Produce, Ok(response));
     }
 
     fn update_frame_start(&mut self) {
         if !self.frames.has_partial_frame() {
-            self.frame_started = None;
-        } else if self.frame_started.is_none() {
-            self.frame_started = Some(Instant::now());
+            self.partial_frame_since = None;
+        } else if self.partial_frame_since.is_none() {
+            self.partial_frame_since = Some(Instant::now());
         }
     }
 
     /// Adds the response to a request that needs no processing. Later requests are held until it is sent.
     fn push_ready(&mut self, api: ApiKey, response: Result<ThrottledResponse, ProtocolError>) {
-        self.pipelining = Pipelining::Sequential;
+        self.last_started_class = Pipelining::Sequential;
         self.pending.push_back(PendingResponse::new(api, Box::pin(ready(response))));
     }
 
@@ -213,8 +212,8 @@ impl<T: Transport> Connection<T> {
 
         self.identify(&request);
         self.activity.count_request(request.api.key, size);
-        let is_large = frame.memory.is_some();
-        if self.may_start(&request, is_large) {
+        let has_memory_share = frame.memory.is_some();
+        if self.may_start(&request, has_memory_share) {
             self.start_request(request, frame.memory).await
         } else {
             self.held = Some(HeldRequest { request, memory: frame.memory });
@@ -223,16 +222,16 @@ impl<T: Transport> Connection<T> {
     }
 
     /// Whether a request may start now, beside those that are still pending.
-    fn may_start(&self, request: &EncodedRequest, is_large: bool) -> bool {
+    fn may_start(&self, request: &EncodedRequest, has_memory_share: bool) -> bool {
         if self.pending.is_empty() {
             return true;
         }
 
         let pipelining = request.api.pipelining;
-        let last_started_class = self.pipelining;
-        let may_run_together = pipelining.overlaps(last_started_class);
+
+        let may_run_together = pipelining.overlaps(self.last_started_class);
         // A connection runs only one large request at a time, so that pipelining does not use more memory.
-        let is_second_large = is_large && self.pending.iter().any(|pending| pending.is_large);
+        let is_second_large = has_memory_share && self.pending.iter().any(|pending| pending.has_memory_share);
         // A commit or heartbeat could change the answer to an earlier OffsetFetch.
         let overtakes_offset_fetch =
             pipelining == Pipelining::Member && self.pending.iter().any(|pending| pending.api == ApiKey::OffsetFetch);
@@ -279,7 +278,7 @@ impl<T: Transport> Connection<T> {
 
         // There is always a context here, because frames before the login go to `authenticate`.
         let Some(context) = self.request_context(&request) else { return Ok(()) };
-        self.pipelining = api.pipelining;
+        self.last_started_class = api.pipelining;
         self.check_server_name(api, &context);
         self.stalled_transaction.observe(&self.services, &request);
 
@@ -321,7 +320,7 @@ impl<T: Transport> Connection<T> {
         memory: Option<MemoryShare>,
     ) -> PendingResponse {
         let api = request.api;
-        let is_large = memory.is_some();
+        let has_memory_share = memory.is_some();
         let is_read = api.pipelining == Pipelining::Read;
 
         let changes_group = matches!(api.pipelining, Pipelining::Rebalance | Pipelining::Member);
@@ -331,7 +330,7 @@ impl<T: Transport> Connection<T> {
         } else {
             process_request(&self.services, context, request, memory)
         };
-        PendingResponse { is_large, is_read, ..PendingResponse::new(api.key, response) }
+        PendingResponse { has_memory_share, is_read, ..PendingResponse::new(api.key, response) }
     }
 
     /// Sends the first pending response, together with small ones behind it that are ready, too: one flush often

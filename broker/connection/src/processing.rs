@@ -150,17 +150,17 @@ impl ProduceTask {
 }
 
 /// Starts a produce request, and charges it to the client's quotas. Unless it has to wait, its records are appended
-/// before this returns, so that batches keep the order of their requests. `software` is the name that the client has given.
+/// before this returns, so that batches keep the order of their requests.
 pub(super) fn start_produce(
     services: &Arc<Services>,
     context: &RequestContext,
     request: EncodedRequest,
-    software: &str,
+    client_software: &str,
 ) -> ProduceTask {
     match Cost::of(&request) {
-        Cost::Inline => append_and_charge(services, context, request, software),
+        Cost::Inline => append_and_charge(services, context, request, client_software),
         Cost::Work { bytes } => {
-            start_produce_as_work(Arc::clone(services), context.clone(), request, software.to_owned(), bytes)
+            start_produce_as_work(Arc::clone(services), context.clone(), request, client_software.to_owned(), bytes)
         }
     }
 }
@@ -170,7 +170,7 @@ fn start_produce_as_work(
     services: Arc<Services>,
     context: RequestContext,
     request: EncodedRequest,
-    software: String,
+    client_software: String,
     bytes: usize,
 ) -> ProduceTask {
     let (append_sender, appended) = oneshot::channel();
@@ -179,7 +179,7 @@ fn start_produce_as_work(
         let reservation = work.reserve(&context.session.principal, bytes).await;
         let answer = async {
             let ProduceTask { response, throttle_ms, appended, .. } =
-                append_and_charge(&services, &context, request, &software);
+                append_and_charge(&services, &context, request, &client_software);
             let signal_append = async {
                 if let Some(appended) = appended {
                     _ = appended.await;
@@ -200,7 +200,7 @@ fn append_and_charge(
     services: &Arc<Services>,
     context: &RequestContext,
     request: EncodedRequest,
-    software: &str,
+    client_software: &str,
 ) -> ProduceTask {
     let version = request.version;
     let correlation_id = request.correlation_id;
@@ -214,7 +214,7 @@ fn append_and_charge(
     };
     drop(request);
 
-    let is_kafkajs = is_from_kafkajs(&produce_request, version, software);
+    let is_kafkajs = is_from_kafkajs(&produce_request, version, client_software);
     let progress = if is_kafkajs {
         produce_or_forward(services, context, produce_request)
     } else {

@@ -31,13 +31,12 @@ const MIN_FREED_BYTES: usize = 64 << 10;
 #[derive(Default)]
 pub(super) struct UnsentMemory(AtomicUsize);
 
-/// Sends all parts, beginning `now`. `is_store_short` tells whether loads wait for memory.
 pub(super) async fn send_response(
     transport: &mut impl Transport,
     mut parts: UnsentParts,
     now: Instant,
     memory: &UnsentMemory,
-    is_store_short: impl Fn() -> bool,
+    do_loads_wait_for_memory: impl Fn() -> bool,
 ) -> Result<(), CloseReason> {
     let sending = async {
         let mut share = UnsentShare { total: memory, bytes: 0 };
@@ -53,7 +52,7 @@ pub(super) async fn send_response(
             let paused_at = Instant::now();
             share.set(memory_bytes(&parts));
             let unread_bytes = parts.iter().map(ByteSource::len).sum::<usize>() + transport.queued_bytes();
-            if pace.is_stalled(unread_bytes, paused_at) && (share.is_too_much() || is_store_short()) {
+            if pace.is_stalled(unread_bytes, paused_at) && (share.is_too_much() || do_loads_wait_for_memory()) {
                 return Err(CloseReason::Timeout(STALLED));
             }
             pause_at = paused_at + CHECK_INTERVAL;

@@ -13,10 +13,10 @@ use tokio::net::TcpStream;
 
 /// The default low-water mark: the number of received bytes that wakes the reader.
 const WAKE_AT_ANY_BYTE: usize = 1;
-/// A smaller low-water mark is not worth a system call (bytes).
-const MIN_LOW_WATER: usize = 16 << 10;
-/// A larger low-water mark would stop the client from sending, because the receive buffer would be full (bytes).
-const MAX_LOW_WATER: usize = 64 << 10;
+/// A smaller low-water mark is not worth a system call.
+const MIN_LOW_WATER_BYTES: usize = 16 << 10;
+/// A larger low-water mark would stop the client from sending, because the receive buffer would be full.
+const MAX_LOW_WATER_BYTES: usize = 64 << 10;
 
 /// A byte stream that can wait for a number of bytes.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {
@@ -51,7 +51,7 @@ impl TcpSocket {
 
 impl Socket for TcpSocket {
     fn expect(&mut self, bytes: usize) {
-        let low_water = if bytes < MIN_LOW_WATER { WAKE_AT_ANY_BYTE } else { bytes.min(MAX_LOW_WATER) };
+        let low_water = if bytes < MIN_LOW_WATER_BYTES { WAKE_AT_ANY_BYTE } else { bytes.min(MAX_LOW_WATER_BYTES) };
         if low_water == self.low_water {
             return;
         }

@@ -17,8 +17,7 @@ use super::page_cache;
 use super::socket::{Socket, TcpSocket};
 use super::tls_socket::TlsSocket;
 
-/// Maximum number of response parts per system call.
-const MAX_SLICES: usize = 64;
+const MAX_PARTS_PER_SYSTEM_CALL: usize = 64;
 /// The most bytes of a file that are brought into the page cache at once. A paused send checks them again.
 const FILE_STEP_BYTES: usize = 4 << 20;
 
@@ -176,7 +175,7 @@ async fn write_until(pause_at: Instant, write: impl Future<Output = io::Result<u
 
 /// Writes from the parts before the first file range, with one system call.
 async fn write_memory(stream: &mut TcpSocket, parts: &UnsentParts) -> io::Result<usize> {
-    let mut slices = [IoSlice::new(&[]); MAX_SLICES];
+    let mut slices = [IoSlice::new(&[]); MAX_PARTS_PER_SYSTEM_CALL];
     let mut slice_count = 0;
     for (slice, part) in slices.iter_mut().zip(parts) {
         let ByteSource::Memory(bytes) = part else { break };

@@ -19,8 +19,7 @@ use crate::RequestContext;
 
 /// Allows one line per minute for each combination of message, topic and principal, and 100 lines in total.
 static RECORDS_LOG: LazyLock<LogLimiter<[String; 3]>> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60), 100));
-/// A client id in the log is cut at this length.
-const CLIENT_ID_CHARACTERS: usize = 128;
+const MAX_LOGGED_CLIENT_ID_CHARACTERS: usize = 128;
 pub(crate) const NO_TOPIC: &str = "";
 pub(crate) const NO_DETAIL: &str = "";
 
@@ -188,7 +187,7 @@ impl RequestContext {
     fn log_records(&self, message: &str, topic: &str, reason: &str) {
         let principal = self.session.principal.as_str();
         if let Some(suppressed) = RECORDS_LOG.admit([message, topic, principal].map(str::to_owned), Instant::now()) {
-            let client_id = printable(self.client_id.as_deref().unwrap_or_default(), CLIENT_ID_CHARACTERS);
+            let client_id = printable(self.client_id.as_deref().unwrap_or_default(), MAX_LOGGED_CLIENT_ID_CHARACTERS);
             tracing::warn!(topic, principal, client_id, host = %self.session.host, reason, suppressed, "{message}");
         }
     }

@@ -11,8 +11,7 @@ use crate::{Cause, Keytab, Malformed, Name, Refusal, SecurityContext};
 
 /// Checks tickets. A broker has only one acceptor, so that all logins share its replay cache.
 pub struct Acceptor {
-    /// The largest allowed difference between the broker's clock and that of a client or the KDC.
-    skew_ms: i64,
+    max_clock_skew_ms: i64,
     replays: ReplayCache,
 }
 
@@ -32,7 +31,7 @@ pub struct Accepted {
 impl Acceptor {
     pub fn new(clock_skew_seconds: u32) -> Self {
         let replays = ReplayCache::new(REPLAY_ENTRIES, REPLAY_ENTRIES_PER_CLIENT);
-        Self { skew_ms: i64::from(clock_skew_seconds) * 1000, replays }
+        Self { max_clock_skew_ms: i64::from(clock_skew_seconds) * 1000, replays }
     }
 
     pub fn accept(&mut self, keytab: &Keytab, token: &[u8], now_ms: i64) -> Result<Accepted, Refusal> {
@@ -64,13 +63,13 @@ impl Acceptor {
         if ticket.client.components == ["WELLKNOWN", "ANONYMOUS"] {
             return Err(Cause::Anonymous);
         }
-        if ticket.has_transited && ticket.flags & FLAG_TRANSITED_POLICY_CHECKED == 0 {
+        if ticket.has_intermediate_realms && ticket.flags & FLAG_TRANSITED_POLICY_CHECKED == 0 {
             return Err(Cause::UncheckedPath);
         }
         let ends_ms = self.check_times(ticket, authenticator.time_us / 1000, now_ms)?;
         let key = authenticator.subkey()?.unwrap_or_else(|| session_key.clone());
 
-        let oldest_valid_us = (now_ms - self.skew_ms) * 1000;
+        let oldest_valid_us = (now_ms - self.max_clock_skew_ms) * 1000;
         self.replays.insert(&ticket.client, authenticator.time_us, request.authenticator.cipher, oldest_valid_us)?;
 
         Ok(Accepted {
@@ -90,11 +89,11 @@ impl Acceptor {
         // The skew is added because clients use a ticket until it expires by their own clock. If the session ended at
         // that same time, they would reauthenticate with the same ticket at ever shorter intervals, and finally be
         // refused.
-        let ends_ms = ticket.ends_ms + self.skew_ms;
+        let ends_ms = ticket.ends_ms + self.max_clock_skew_ms;
 
-        if ahead_ms.abs() > self.skew_ms {
-            Err(Cause::ClockSkew { ahead_seconds: ahead_ms / 1000, allowed_seconds: self.skew_ms / 1000 })
-        } else if ticket.starts_ms - now_ms > self.skew_ms {
+        if ahead_ms.abs() > self.max_clock_skew_ms {
+            Err(Cause::ClockSkew { ahead_seconds: ahead_ms / 1000, allowed_seconds: self.max_clock_skew_ms / 1000 })
+        } else if ticket.starts_ms - now_ms > self.max_clock_skew_ms {
             Err(Cause::NotYetValid { seconds: (ticket.starts_ms - now_ms) / 1000 })
         } else if ticket.flags & FLAG_INVALID != 0 {
             Err(Cause::NotValidated)

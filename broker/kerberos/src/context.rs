@@ -9,7 +9,7 @@ use subtle::ConstantTimeEq;
 use crate::Malformed;
 use crate::crypto::{Key, Usage};
 
-const HEADER: usize = 16;
+const HEADER_BYTES: usize = 16;
 const TOKEN_ID: [u8; 2] = [5, 4];
 const FILLER: u8 = 0xff;
 
@@ -19,10 +19,8 @@ const FLAGS_AT: usize = 2;
 const FILLER_AT: usize = 3;
 /// The length of the checksum in a signed token, and of the padding in an encrypted one.
 const EXTRA_COUNT_AT: Range<usize> = 4..6;
-/// By how many bytes the body is rotated to the right.
-const ROTATION_AT: Range<usize> = 6..8;
-/// The lower half of the sequence number.
-const SEQUENCE_AT: Range<usize> = 12..16;
+const RIGHT_ROTATION_AT: Range<usize> = 6..8;
+const SEQUENCE_LOW_AT: Range<usize> = 12..16;
 
 // The flags. The acceptor is the broker, and the initiator is the client.
 pub(crate) const SENT_BY_INITIATOR: u8 = 0;
@@ -52,11 +50,11 @@ impl SecurityContext {
     }
 
     pub(crate) fn sign(&self, flags: u8, usage: Usage, message: &[u8]) -> Vec<u8> {
-        let mut header = [0; HEADER];
+        let mut header = [0; HEADER_BYTES];
         header[TOKEN_ID_AT].copy_from_slice(&TOKEN_ID);
         header[FLAGS_AT] = flags;
         header[FILLER_AT] = FILLER;
-        header[SEQUENCE_AT].copy_from_slice(&self.sequence.to_be_bytes());
+        header[SEQUENCE_LOW_AT].copy_from_slice(&self.sequence.to_be_bytes());
 
         // The checksum covers the header while its extra count is still zero.
         let checksum = self.key.checksum(usage, &[message, &header]);
@@ -66,7 +64,7 @@ impl SecurityContext {
 
     /// The message in a token. `None` if the token is malformed, not authentic, or not from `sender`.
     pub(crate) fn open(&self, sender: u8, usage: Usage, token: &[u8]) -> Option<Vec<u8>> {
-        let (header, body) = token.split_first_chunk::<HEADER>()?;
+        let (header, body) = token.split_first_chunk::<HEADER_BYTES>()?;
         let mut header = *header;
         let mut body = body.to_vec();
         let token_sender = header[FLAGS_AT] & SENT_BY_ACCEPTOR;
@@ -76,9 +74,9 @@ impl SecurityContext {
 
         // Windows rotates the body, so that the checksum comes first. Undo that, in the header too: the sender has
         // protected the header with a rotation of zero.
-        let rotation = count_at(&header, ROTATION_AT) % body.len();
+        let rotation = count_at(&header, RIGHT_ROTATION_AT) % body.len();
         body.rotate_left(rotation);
-        header[ROTATION_AT].fill(0);
+        header[RIGHT_ROTATION_AT].fill(0);
 
         if header[FLAGS_AT] & SEALED != 0 {
             self.decrypt_body(usage, header, &body)
@@ -88,7 +86,7 @@ impl SecurityContext {
     }
 
     /// The message in an encrypted body, which holds the message, the padding, and a copy of the header.
-    fn decrypt_body(&self, usage: Usage, header: [u8; HEADER], body: &[u8]) -> Option<Vec<u8>> {
+    fn decrypt_body(&self, usage: Usage, header: [u8; HEADER_BYTES], body: &[u8]) -> Option<Vec<u8>> {
         let plaintext = self.key.decrypt(usage, body)?;
         let padded_message = plaintext.strip_suffix(&header)?;
         let message_length = padded_message.len().checked_sub(count_at(&header, EXTRA_COUNT_AT))?;
@@ -96,7 +94,7 @@ impl SecurityContext {
     }
 
     /// The message in a signed body, which holds the message and the checksum.
-    fn verify_body(&self, usage: Usage, mut header: [u8; HEADER], mut body: Vec<u8>) -> Option<Vec<u8>> {
+    fn verify_body(&self, usage: Usage, mut header: [u8; HEADER_BYTES], mut body: Vec<u8>) -> Option<Vec<u8>> {
         let message_length = body.len().checked_sub(self.key.kind().checksum_bytes())?;
         let checksum = body.split_off(message_length);
 
@@ -107,6 +105,6 @@ impl SecurityContext {
     }
 }
 
-fn count_at(header: &[u8; HEADER], field: Range<usize>) -> usize {
+fn count_at(header: &[u8; HEADER_BYTES], field: Range<usize>) -> usize {
     u16::from_be_bytes([header[field.start], header[field.start + 1]]).into()
 }

@@ -16,8 +16,7 @@ pub(crate) const GENERAL_STRING: u8 = 0x1b;
 pub(crate) const SEQUENCE: u8 = 0x30;
 /// The tag of an `APPLICATION` type is this plus the number of the type.
 pub(crate) const APPLICATION: u8 = 0x60;
-/// The tag of a field is this plus the number of the field.
-const CONTEXT: u8 = 0xa0;
+const FIELD_TAG_BASE: u8 = 0xa0;
 
 const TRUNCATED: Malformed = Malformed("an ASN.1 value is truncated");
 
@@ -64,7 +63,7 @@ impl<'a> Fields<'a> {
         let mut rest = self.0;
         while !rest.is_empty() {
             let (tag, value) = take_any(&mut rest)?;
-            if tag == CONTEXT + number {
+            if tag == FIELD_TAG_BASE + number {
                 return Ok(Some(value));
             }
         }
@@ -179,7 +178,7 @@ pub(crate) fn encode_integer(value: u32) -> Vec<u8> {
 
 /// A sequence of encoded values with their field numbers.
 pub(crate) fn encode_fields(fields: &[(u8, Vec<u8>)]) -> Vec<u8> {
-    let content: Vec<u8> = fields.iter().flat_map(|(number, value)| encode(CONTEXT + number, value)).collect();
+    let content: Vec<u8> = fields.iter().flat_map(|(number, value)| encode(FIELD_TAG_BASE + number, value)).collect();
     encode(SEQUENCE, &content)
 }
 

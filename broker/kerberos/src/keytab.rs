@@ -32,8 +32,7 @@ pub enum InvalidKeytab {
 struct Entry {
     name: Name,
     version: u32,
-    /// The number of the encryption type.
-    type_number: i32,
+    encryption_type: i32,
     /// `None` for a type that is not supported.
     key: Option<Key>,
 }
@@ -52,7 +51,7 @@ impl Keytab {
             return Err(InvalidKeytab::NoService { service: service.to_owned(), known: list_names(&other_entries) });
         };
         if service_entries.iter().all(|entry| entry.key.is_none()) {
-            return Err(InvalidKeytab::NoAes(type_name(first.type_number)));
+            return Err(InvalidKeytab::NoAes(type_name(first.encryption_type)));
         }
         Ok(Self(service_entries))
     }
@@ -85,14 +84,14 @@ impl Keytab {
         if entries.is_empty() {
             return Err(Cause::UnknownService { service: service.clone(), known: self.names() });
         }
-        if EncryptionType::from_number(ticket.type_number).is_none() {
-            return Err(Cause::UnsupportedType { what: "the ticket", number: ticket.type_number });
+        if EncryptionType::from_number(ticket.encryption_type).is_none() {
+            return Err(Cause::UnsupportedType { what: "the ticket", number: ticket.encryption_type });
         }
 
         // Keys with the ticket's version are sorted first. The others are tried too, because keytabs for Active
         // Directory are often written with a guessed version.
         entries.sort_by_key(|entry| !matches_version(entry, ticket));
-        for entry in entries.iter().copied().filter(|entry| entry.type_number == ticket.type_number) {
+        for entry in entries.iter().copied().filter(|entry| entry.encryption_type == ticket.encryption_type) {
             if let Some(key) = &entry.key
                 && let Some(plain) = key.decrypt(Usage::Ticket, ticket.cipher)
             {
@@ -106,21 +105,21 @@ impl Keytab {
 
 /// Whether the entry has the key version that the ticket names. A ticket without a version matches every entry.
 fn matches_version(entry: &Entry, ticket: &Encrypted<'_>) -> bool {
-    ticket.version.is_none_or(|version| version == entry.version)
+    ticket.key_version.is_none_or(|version| version == entry.version)
 }
 
 /// The reason why none of the service's `entries` decrypts the ticket.
 fn decryption_failure(service: Name, entries: &[&Entry], ticket: &Encrypted<'_>) -> Cause {
     let known_versions = versions(entries.iter().copied());
-    if let Some(version) = ticket.version
+    if let Some(version) = ticket.key_version
         && !known_versions.contains(&version)
     {
         return Cause::KeyVersion { service, version, known: known_versions };
     }
-    if entries.iter().any(|entry| matches_version(entry, ticket) && entry.type_number == ticket.type_number) {
+    if entries.iter().any(|entry| matches_version(entry, ticket) && entry.encryption_type == ticket.encryption_type) {
         return Cause::WrongKey { service };
     }
-    Cause::MissingType { service, number: ticket.type_number }
+    Cause::MissingType { service, number: ticket.encryption_type }
 }
 
 fn versions<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<u32> {
@@ -168,9 +167,9 @@ fn parse_entry(mut record: &[u8]) -> Option<Entry> {
 
     let _name_type_and_timestamp: [u8; 8] = take(input)?;
     let [short_version] = take(input)?;
-    let type_number = i32::from(i16::from_be_bytes(take(input)?));
+    let encryption_type = i32::from(i16::from_be_bytes(take(input)?));
     let bytes = take_counted(input)?;
-    let key = match EncryptionType::from_number(type_number) {
+    let key = match EncryptionType::from_number(encryption_type) {
         Some(kind) => Some(Key::new(kind, bytes)?),
         None => None,
     };
@@ -180,7 +179,7 @@ fn parse_entry(mut record: &[u8]) -> Option<Entry> {
         None | Some(0) => short_version.into(),
         Some(version) => version,
     };
-    Some(Entry { name: Name { components, realm }, version, type_number, key })
+    Some(Entry { name: Name { components, realm }, version, encryption_type, key })
 }
 
 fn take<const N: usize>(input: &mut &[u8]) -> Option<[u8; N]> {

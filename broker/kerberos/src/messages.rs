@@ -37,18 +37,16 @@ pub fn is_initial_token(bytes: &[u8]) -> bool {
 
 /// The RFC's type `EncryptedData`.
 pub(crate) struct Encrypted<'a> {
-    /// The number of the encryption type.
-    pub(crate) type_number: i32,
-    /// The version of the key.
-    pub(crate) version: Option<u32>,
+    pub(crate) encryption_type: i32,
+    pub(crate) key_version: Option<u32>,
     pub(crate) cipher: &'a [u8],
 }
 
 impl<'a> Encrypted<'a> {
     fn parse(fields: Fields<'a>) -> Result<Self, Malformed> {
         Ok(Self {
-            type_number: fields.integer(encrypted::TYPE)?.cast_signed(),
-            version: fields.optional(encrypted::KEY_VERSION, Fields::integer)?,
+            encryption_type: fields.integer(encrypted::TYPE)?.cast_signed(),
+            key_version: fields.optional(encrypted::KEY_VERSION, Fields::integer)?,
             cipher: fields.content(encrypted::CIPHER, OCTET_STRING)?,
         })
     }
@@ -94,8 +92,7 @@ pub(crate) struct Ticket<'a> {
     pub(crate) flags: u32,
     key: Fields<'a>,
     pub(crate) client: Name,
-    /// Whether there are realms between the client's and the service's.
-    pub(crate) has_transited: bool,
+    pub(crate) has_intermediate_realms: bool,
     pub(crate) starts_ms: i64,
     pub(crate) ends_ms: i64,
 }
@@ -107,7 +104,10 @@ impl<'a> Ticket<'a> {
             flags: fields.flags(ticket_part::FLAGS)?,
             key: fields.sequence(ticket_part::SESSION_KEY)?,
             client: name(fields, ticket_part::CLIENT_REALM, ticket_part::CLIENT_NAME)?,
-            has_transited: !fields.sequence(ticket_part::TRANSITED)?.content(typed::VALUE, OCTET_STRING)?.is_empty(),
+            has_intermediate_realms: !fields
+                .sequence(ticket_part::TRANSITED)?
+                .content(typed::VALUE, OCTET_STRING)?
+                .is_empty(),
             // Without a start time, the ticket is valid from the time of the authentication.
             starts_ms: fields
                 .optional(ticket_part::START_TIME, Fields::time)?
@@ -196,10 +196,10 @@ fn name(fields: Fields<'_>, realm_field: u8, name_field: u8) -> Result<Name, Mal
     Ok(Name { realm: fields.string(realm_field)?, components: fields.sequence(name_field)?.strings(typed::VALUE)? })
 }
 
-/// Reads the RFC's type `EncryptionKey`. `what` describes the key in an error.
-fn key(fields: Fields<'_>, what: &'static str) -> Result<Key, Cause> {
+/// Reads the RFC's type `EncryptionKey`.
+fn key(fields: Fields<'_>, key_description: &'static str) -> Result<Key, Cause> {
     let number = fields.integer(typed::TYPE)?.cast_signed();
-    let kind = EncryptionType::from_number(number).ok_or(Cause::UnsupportedType { what, number })?;
+    let kind = EncryptionType::from_number(number).ok_or(Cause::UnsupportedType { what: key_description, number })?;
     let bytes = fields.content(typed::VALUE, OCTET_STRING)?;
     Ok(Key::new(kind, bytes).ok_or(Malformed("a key has the wrong length"))?)
 }

@@ -4,12 +4,11 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 
 use super::EncodedRequest;
 
-/// First version with the name and version of the client's library.
-const WITH_SOFTWARE: i16 = 3;
+const FIRST_VERSION_WITH_SOFTWARE: i16 = 3;
 
 /// The name and version of the client's library (KIP-511), if the request has them. Each is cut to 64 characters.
 pub fn client_software(request: &EncodedRequest) -> Option<String> {
-    if request.api.key != ApiKey::ApiVersions || request.version < WITH_SOFTWARE {
+    if request.api.key != ApiKey::ApiVersions || request.version < FIRST_VERSION_WITH_SOFTWARE {
         return None;
     }
 

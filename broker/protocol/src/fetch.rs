@@ -11,18 +11,12 @@ use super::EncodedResponse;
 use super::frame_encoder::FrameEncoder;
 use super::response::start_frame;
 
-/// First version with the log start offset.
-const LOG_START: i16 = 5;
-/// First version with fetch sessions.
-const SESSIONS: i16 = 7;
-/// First version with a preferred read replica.
-const READ_REPLICA: i16 = 11;
-/// First version with compact lengths and tagged fields.
-const FLEXIBLE: i16 = 12;
-/// First version with topic ids instead of names.
-const TOPIC_IDS: i16 = 13;
-/// First version with addresses of current leaders.
-const NODE_ENDPOINTS: i16 = 16;
+const FIRST_VERSION_WITH_LOG_START: i16 = 5;
+const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
+const FIRST_VERSION_WITH_READ_REPLICA: i16 = 11;
+const FIRST_FLEXIBLE_VERSION: i16 = 12;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
+const FIRST_VERSION_WITH_NODE_ENDPOINTS: i16 = 16;
 
 /// The tagged fields of a partition.
 const DIVERGING_EPOCH_TAG: u32 = 0;
@@ -97,7 +91,7 @@ impl FetchResponse {
         let records_len = self.records_len();
         let header_version = kafka_protocol::messages::FetchResponse::header_version(version);
         let frame = start_frame(header_version, correlation_id, self.size_hint());
-        let is_flexible = version >= FLEXIBLE;
+        let is_flexible = version >= FIRST_FLEXIBLE_VERSION;
 
         let mut encoder = FrameEncoder::new(version, is_flexible, frame);
         encoder.put_response(self);
@@ -123,7 +117,7 @@ impl FetchResponse {
 impl FrameEncoder {
     fn put_response(&mut self, response: FetchResponse) {
         self.frame.put_i32(response.throttle_time_ms);
-        if self.version >= SESSIONS {
+        if self.version >= FIRST_VERSION_WITH_SESSIONS {
             self.frame.put_i16(response.error_code);
             self.frame.put_i32(response.session_id);
         }
@@ -138,7 +132,7 @@ impl FrameEncoder {
     }
 
     fn put_topic(&mut self, topic: FetchedTopic) {
-        if self.version >= TOPIC_IDS {
+        if self.version >= FIRST_VERSION_WITH_TOPIC_IDS {
             self.frame.put_slice(topic.id.as_bytes());
         } else {
             self.put_string(&topic.name);
@@ -156,12 +150,12 @@ impl FrameEncoder {
         self.frame.put_i16(partition.error_code);
         self.frame.put_i64(partition.high_watermark);
         self.frame.put_i64(partition.last_stable);
-        if self.version >= LOG_START {
+        if self.version >= FIRST_VERSION_WITH_LOG_START {
             self.frame.put_i64(partition.log_start);
         }
 
         self.put_aborted_transactions(partition.aborted.as_deref());
-        if self.version >= READ_REPLICA {
+        if self.version >= FIRST_VERSION_WITH_READ_REPLICA {
             self.frame.put_i32(NO_PREFERRED_READ_REPLICA);
         }
 
@@ -220,7 +214,7 @@ impl FrameEncoder {
 
     /// Writes the response's tagged fields. The only one has the addresses of the leaders.
     fn put_leaders(&mut self, leaders: &[NodeEndpoint]) {
-        if self.version < NODE_ENDPOINTS || leaders.is_empty() {
+        if self.version < FIRST_VERSION_WITH_NODE_ENDPOINTS || leaders.is_empty() {
             return self.put_no_tags();
         }
 

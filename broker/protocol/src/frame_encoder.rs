@@ -16,17 +16,16 @@ pub(super) struct FrameEncoder {
     pub(super) flexible: bool,
     pub(super) frame: BytesMut,
     parts: Vec<ByteSource>,
-    /// Bytes that were moved from `frame` to `parts`.
-    fields_len: usize,
+    field_bytes_in_parts: usize,
 }
 
 impl FrameEncoder {
     pub(super) fn new(version: i16, flexible: bool, frame: BytesMut) -> Self {
-        Self { version, flexible, frame, parts: Vec::new(), fields_len: 0 }
+        Self { version, flexible, frame, parts: Vec::new(), field_bytes_in_parts: 0 }
     }
 
     pub(super) fn for_flexible_version(version: i16, frame: BytesMut) -> Self {
-        Self { version, flexible: true, frame, parts: Vec::new(), fields_len: 0 }
+        Self { version, flexible: true, frame, parts: Vec::new(), field_bytes_in_parts: 0 }
     }
 
     /// Writes the addresses of brokers. Only flexible versions have them.
@@ -91,7 +90,7 @@ impl FrameEncoder {
     /// Moves the content of `frame` into a new part.
     fn push_fields(&mut self) {
         let bytes = self.frame.split().freeze();
-        self.fields_len += bytes.len();
+        self.field_bytes_in_parts += bytes.len();
         self.parts.push(ByteSource::Memory(bytes));
     }
 
@@ -104,7 +103,7 @@ impl FrameEncoder {
         self.push_fields();
 
         // The first part begins with the placeholder for the length. It is immutable by now, so a copy replaces it.
-        let length = (self.fields_len - LENGTH_BYTES + records_len) as u32;
+        let length = (self.field_bytes_in_parts - LENGTH_BYTES + records_len) as u32;
         if let Some(ByteSource::Memory(first_part)) = self.parts.first_mut() {
             let mut patched_part = BytesMut::from(&first_part[..]);
             patched_part[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());

@@ -15,10 +15,9 @@ use tokio::time::Instant;
 use super::observer::ServerObserver;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval between log messages about the same listener.
-const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
-/// A certificate file that expires within this time is a problem, since an operator has to replace it (ms).
-const FILE_WARNING_MS: i64 = 7 * 86_400_000;
+const LOG_INTERVAL_PER_LISTENER: Duration = Duration::from_secs(3_600);
+/// It leaves an operator time to replace a certificate file.
+const WARNING_BEFORE_EXPIRY_MS: i64 = 7 * 86_400_000;
 
 impl ServerObserver {
     /// Returns a problem for each listener whose certificate file expires soon, or has expired.
@@ -28,7 +27,7 @@ impl ServerObserver {
         for listener in self.services.config.listeners.iter().chain(&registry) {
             if let Some(path) = &listener.certificate_file
                 && let Some(expires_at_ms) = self.certificate_expiry_ms(listener)
-                && expires_at_ms < self.services.clock.now_ms() + FILE_WARNING_MS
+                && expires_at_ms < self.services.clock.now_ms() + WARNING_BEFORE_EXPIRY_MS
             {
                 let end = date(expires_at_ms / 1_000);
                 let message =
@@ -42,7 +41,7 @@ impl ServerObserver {
     /// Returns a problem for each certificate, file of client CAs or revocation list that could not be reloaded.
     pub(super) fn failed_tls_reloads(&self) -> Vec<BrokerProblem> {
         let mut problems = Vec::new();
-        for (listener, tls) in &self.tls {
+        for (listener, tls) in &self.tls_by_listener {
             for failure in tls.reload_failures() {
                 let message = format!("reload of listener `{listener}` failed: {failure}");
                 problems.push(BrokerProblem::new("certificate", message));
@@ -52,7 +51,7 @@ impl ServerObserver {
     }
 
     fn certificate_expiry_ms(&self, listener: &ListenerSettings) -> Option<i64> {
-        let (_, tls) = self.tls.iter().find(|(name, _)| **name == *listener.name)?;
+        let (_, tls) = self.tls_by_listener.iter().find(|(name, _)| **name == *listener.name)?;
         Some(tls.expires_at_ms())
     }
 
@@ -122,7 +121,7 @@ impl ServerObserver {
         loop {
             match self.first_refused_listener() {
                 Some((listener, reason)) => {
-                    if logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
+                    if logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL_PER_LISTENER) {
                         tracing::error!(listener = listener.name, reason, "listener certificate invalid");
                         logged_at = Some(Instant::now());
                     }

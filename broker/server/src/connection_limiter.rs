@@ -15,8 +15,7 @@ use lockgate_common::holdings::SharedLimit;
 use lockgate_log::descriptors::{ConnectionDescriptor, DescriptorPurpose, Descriptors};
 use lockgate_monitoring::metrics::LogLimiter;
 
-/// Interval between log messages with the same reason.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL_PER_REASON: Duration = Duration::from_secs(60);
 const MAX_LOGGED_REASONS: usize = usize::MAX;
 
 /// Why a connection is refused.
@@ -77,7 +76,7 @@ pub(super) struct ConnectionLimiter {
 
 impl ConnectionLimiter {
     pub(super) fn new(max_total: usize, max_per_address: usize) -> Self {
-        let refusal_log = Arc::new(LogLimiter::new(LOG_INTERVAL, MAX_LOGGED_REASONS));
+        let refusal_log = Arc::new(LogLimiter::new(LOG_INTERVAL_PER_REASON, MAX_LOGGED_REASONS));
         Self { counts: Arc::default(), refusal_log, max_total, max_per_address }
     }
 
@@ -86,7 +85,7 @@ impl ConnectionLimiter {
         self.admit_with(host, &Descriptors::now()).inspect_err(|reason| self.log_refusal(host, *reason))
     }
 
-    /// Logs a refusal, at most once per reason and [`LOG_INTERVAL`].
+    /// Logs a refusal, at most once per reason and [`LOG_INTERVAL_PER_REASON`].
     fn log_refusal(&self, host: IpAddr, reason: ConnectionLimit) {
         let Some(omitted) = self.refusal_log.admit(reason, Instant::now()) else { return };
         tracing::warn!(%host, %reason, refused = omitted + 1, "connections refused");

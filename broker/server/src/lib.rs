@@ -92,8 +92,8 @@ pub struct Server {
     tasks: TaskTracker,
     /// `None` for a single broker.
     cluster: Option<ClusterRuntime>,
-    /// The time limit for each step of the stop, except for closing the storage.
-    grace: Duration,
+    /// Closing the storage has no time limit.
+    timeout_per_stop_step: Duration,
 }
 
 const READY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -149,7 +149,7 @@ impl Server {
         let purge_task =
             lockgate_services::deleted_topics::purge_deleted_topics(services.clone(), record_clock.clone());
         let log_retention = storage.log_retention(&config.log);
-        let bucket = storage.bucket.clone();
+        let bucket = storage.log_files_bucket.clone();
         let mut server = Self::new(services, schemas, console, storage, &listeners, http_tls.clone(), leave_cluster);
         server.spawn_background_tasks(tokens, record_clock);
         server.spawn("mirrors", mirrors.start(server.services.clone(), server.stop_tasks.clone()));
@@ -196,11 +196,14 @@ impl Server {
             bucket_requests,
             lag_round: Default::default(),
             pause_detector: Default::default(),
-            tls: tls_by_listener_name(listeners, http_tls),
+            tls_by_listener: tls_by_listener_name(listeners, http_tls),
             stage: watch::Sender::new(StartStage::Starting),
             cluster: cluster.as_ref().map(|cluster| cluster.observer.clone()),
             trust: trust.clone(),
-            host: listeners.first().map(|listener| listener.bound.host().to_owned()).unwrap_or_default(),
+            first_advertised_host: listeners
+                .first()
+                .map(|listener| listener.bound.host().to_owned())
+                .unwrap_or_default(),
         };
 
         Self {
@@ -215,7 +218,7 @@ impl Server {
             stop_tasks: CancellationToken::new(),
             tasks: TaskTracker::new(),
             cluster,
-            grace: Duration::from_secs(services.config.limits.stop_seconds),
+            timeout_per_stop_step: Duration::from_secs(services.config.limits.stop_seconds),
             services,
         }
     }
@@ -243,7 +246,7 @@ impl Server {
         let catalog = services.cluster.catalog.clone();
         let is_paused = Box::new(move || catalog.image().retention_resumes_ms(record_clock.expiry_now_ms()).is_some());
         self.spawn("maintenance", self.logs.clone().run_maintenance(interval, is_paused, self.stop_tasks.clone()));
-        for (name, tls) in &self.observer.tls {
+        for (name, tls) in &self.observer.tls_by_listener {
             let follower = published::follow_trust(name.clone(), tls.watch_trust(), self.trust.clone());
             self.spawn_until_stopped("listener CA", follower);
             self.spawn("certificates", tls.clone().watch(self.stop_tasks.clone()));
@@ -369,7 +372,7 @@ impl Server {
 
     /// Reloads certificates. If a file is invalid, its last valid content stays in use.
     pub fn reload(&self) {
-        for (listener, tls) in &self.observer.tls {
+        for (listener, tls) in &self.observer.tls_by_listener {
             match tls.reload() {
                 Ok(()) => tracing::info!(%listener, "certificates reloaded"),
                 Err(error) => {
@@ -434,29 +437,29 @@ impl Server {
     /// Stops the broker: hands shards over, completes requests, and closes the storage. Each step is interrupted after the
     /// grace period.
     pub async fn stop(self) -> anyhow::Result<()> {
-        self.hand_over(self.grace).await;
+        self.hand_over(self.timeout_per_stop_step).await;
 
         // A `TaskTracker` has to be closed before a wait for it can end.
         self.accepting.cancel();
         self.connections.close();
-        if tokio::time::timeout(self.grace, self.connections.wait()).await.is_err() {
+        if tokio::time::timeout(self.timeout_per_stop_step, self.connections.wait()).await.is_err() {
             tracing::warn!(left = self.connections.len(), "connections still open after the grace period");
         }
 
         let changes = &self.services.admin.running_changes;
         changes.close();
-        if tokio::time::timeout(self.grace, changes.wait()).await.is_err() {
+        if tokio::time::timeout(self.timeout_per_stop_step, changes.wait()).await.is_err() {
             tracing::warn!(left = changes.len(), "catalog changes still running after the grace period");
         }
 
         self.stop_tasks.cancel();
         self.tasks.close();
-        if tokio::time::timeout(self.grace, self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(self.timeout_per_stop_step, self.tasks.wait()).await.is_err() {
             tracing::warn!(left = self.tasks.len(), "background tasks still running after the grace period");
         }
 
         let departure = match self.cluster {
-            Some(cluster) => cluster.leave(self.grace).await,
+            Some(cluster) => cluster.leave(self.timeout_per_stop_step).await,
             None => Ok(()),
         };
         self.logs.close().await.context("closing the store")?;

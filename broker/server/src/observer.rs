@@ -46,14 +46,12 @@ pub(super) struct ServerObserver {
     pub(super) schemas: Arc<Replica>,
     pub(super) store: Arc<dyn Store>,
     pub(super) bucket_requests: Option<Arc<RequestStats>>,
-    /// The TLS of each listener that has it, with the listener's name.
-    pub(super) tls: Vec<(Arc<str>, Arc<ListenerTls>)>,
+    pub(super) tls_by_listener: Vec<(Arc<str>, Arc<ListenerTls>)>,
     pub(super) stage: watch::Sender<StartStage>,
     /// `None` for a single broker.
     pub(super) cluster: Option<ClusterObserver>,
     pub(super) trust: Arc<ClusterTrust>,
-    /// The host that the first listener advertises.
-    pub(super) host: String,
+    pub(super) first_advertised_host: String,
     pub(super) lag_round: ArcSwap<LagRound>,
     pub(super) pause_detector: PauseDetector,
 }
@@ -127,7 +125,7 @@ impl ServerObserver {
 
     pub(super) fn targets(&self) -> String {
         let http = &self.services.config.http;
-        targets(&self.services.cluster.membership, http, metrics_address(http, &self.host))
+        targets(&self.services.cluster.membership, http, metrics_address(http, &self.first_advertised_host))
     }
 
     /// The individual groups with their lags, and the number of metric series that were omitted to stay within the limit.
@@ -218,7 +216,7 @@ impl ServerObserver {
     /// The name and the expiry (seconds since 1970) of each certificate for clients and for other brokers.
     fn certificates(&self) -> Vec<(String, i64)> {
         let mut expiries: Vec<_> =
-            self.tls.iter().map(|(name, tls)| (name.to_string(), tls.expires_at_ms() / 1000)).collect();
+            self.tls_by_listener.iter().map(|(name, tls)| (name.to_string(), tls.expires_at_ms() / 1000)).collect();
         if let Some(cluster) = &self.cluster {
             expiries.push(("cluster".to_owned(), cluster.certificate_expires_at_ms() / 1000));
         }

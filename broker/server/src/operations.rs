@@ -64,12 +64,12 @@ pub(super) async fn serve_health_during<T>(
 }
 
 impl Server {
-    /// Starts to serve health, metrics and the console. `hosts` are the names of this broker.
+    /// Starts to serve health, metrics and the console.
     pub(super) async fn serve_operations(
         &mut self,
         http: OperationsListener,
         tls: Option<Arc<ListenerTls>>,
-        hosts: Vec<String>,
+        broker_names: Vec<String>,
     ) -> anyhow::Result<()> {
         let settings = &self.services.config.http;
         let address = http.address()?;
@@ -93,7 +93,7 @@ impl Server {
         };
 
         let console =
-            if self.services.config.serves_console() { Some(self.console_route(address, hosts)) } else { None };
+            if self.services.config.serves_console() { Some(self.console_route(address, broker_names)) } else { None };
         let metrics_observer = self.observer.clone();
         let targets_observer = self.observer.clone();
         let readiness_observer = self.observer.clone();
@@ -119,16 +119,16 @@ impl Server {
         Ok(())
     }
 
-    fn console_route(&self, bound_address: SocketAddr, hosts: Vec<String>) -> ConsoleRoute {
+    fn console_route(&self, bound_address: SocketAddr, broker_names: Vec<String>) -> ConsoleRoute {
         let address = if bound_address.ip().is_unspecified() {
-            format!("{}:{}", self.observer.host, bound_address.port())
+            format!("{}:{}", self.observer.first_advertised_host, bound_address.port())
         } else {
             bound_address.to_string()
         };
 
         let console = self.console.clone();
         let services = self.services.clone();
-        let listener = Arc::new(ConsoleListener::new(&services, &address, hosts));
+        let listener = Arc::new(ConsoleListener::new(&services, &address, broker_names));
         console.listener.get_or_init(|| listener.clone());
 
         let is_behind_proxy = services.config.console.public_url.is_some();

@@ -18,19 +18,15 @@ const BUCKET_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Only brokers in a cluster have urgent problems, so a single broker checks less often.
 const SINGLE_BROKER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between two log messages with the same problem.
-const LOG_INTERVAL: Duration = Duration::from_secs(3_600);
-/// The number of different problems that are logged in that interval.
-const LOGGED_PROBLEMS: usize = 32;
+const LOG_INTERVAL_PER_PROBLEM: Duration = Duration::from_secs(3_600);
+const MAX_PROBLEMS_PER_LOG_INTERVAL: usize = 32;
 /// Interval between two summaries of failed requests to the bucket. Each summary also probes the bucket. The interval has to be
 /// below 10 s, because the request statistics count a failure after a longer gap as the start of a new outage.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
-/// The client id of Lockgate's own client, with its length in front as in a request.
-const OWN_CLIENT_ID: &[u8] = b"\0\x08lockgate";
+const OWN_CLIENT_ID_WITH_LENGTH: &[u8] = b"\0\x08lockgate";
 /// In a request, the client id follows the API's key and version and the correlation id.
 const CLIENT_ID_POSITION: usize = 8;
-/// The first request of Lockgate's own client is shorter than this (bytes).
-const MAX_FIRST_REQUEST: u32 = 256;
+const MAX_OWN_FIRST_REQUEST_BYTES: u32 = 256;
 
 /// Notices pauses of the process, as during the migration of its machine, so that they do not count as outages of the bucket.
 #[derive(Default)]
@@ -45,13 +41,12 @@ struct AwakePeriod {
 }
 
 impl PauseDetector {
-    /// A gap of this length between two checks is a pause.
-    const PAUSE: Duration = Duration::from_secs(5);
+    const MIN_PAUSE: Duration = Duration::from_secs(5);
 
     /// The time since the last pause. Before the first check no pause is known, so it is `Duration::MAX`.
     fn awake_for(&self, now: Instant) -> Duration {
         match &*self.period.lock() {
-            Some(period) if now - period.last_check >= Self::PAUSE => Duration::ZERO,
+            Some(period) if now - period.last_check >= Self::MIN_PAUSE => Duration::ZERO,
             Some(period) => now - period.start,
             None => Duration::MAX,
         }
@@ -60,7 +55,7 @@ impl PauseDetector {
     fn check(&self, now: Instant) {
         let mut current_period = self.period.lock();
         match &mut *current_period {
-            Some(period) if now - period.last_check < Self::PAUSE => period.last_check = now,
+            Some(period) if now - period.last_check < Self::MIN_PAUSE => period.last_check = now,
             _ => *current_period = Some(AwakePeriod { start: now, last_check: now }),
         }
     }
@@ -125,7 +120,7 @@ impl ServerObserver {
 
     /// Keeps the list of problems up to date, and logs them. Never returns.
     pub(super) async fn watch_problems(&self) {
-        let limiter = LogLimiter::new(LOG_INTERVAL, LOGGED_PROBLEMS);
+        let limiter = LogLimiter::new(LOG_INTERVAL_PER_PROBLEM, MAX_PROBLEMS_PER_LOG_INTERVAL);
         let interval = if self.cluster.is_some() { CHECK_INTERVAL } else { SINGLE_BROKER_CHECK_INTERVAL };
 
         loop {
@@ -167,11 +162,12 @@ impl ServerObserver {
 
 /// Tells Lockgate's own client why its new connection is refused. Other clients get nothing, since Kafka has no response for it.
 pub(super) async fn explain_refusal(mut stream: impl AsyncRead + AsyncWrite + Unpin, problem: &str) -> io::Result<()> {
-    let request_bytes = stream.read_u32().await?.min(MAX_FIRST_REQUEST);
+    let request_bytes = stream.read_u32().await?.min(MAX_OWN_FIRST_REQUEST_BYTES);
     let mut request = vec![0; request_bytes as usize];
     stream.read_exact(&mut request).await?;
 
-    let is_own_client = request.get(CLIENT_ID_POSITION..).is_some_and(|rest| rest.starts_with(OWN_CLIENT_ID));
+    let is_own_client =
+        request.get(CLIENT_ID_POSITION..).is_some_and(|rest| rest.starts_with(OWN_CLIENT_ID_WITH_LENGTH));
     if !is_own_client {
         return Ok(());
     }

@@ -136,7 +136,7 @@ pub(super) fn build(
             health: Default::default(),
             backlog_cache: Default::default(),
             running_changes: TaskTracker::new(),
-            stored_logs: storage.bucket.clone().map(|bucket| LogReader::new(bucket, config.log.bucket)),
+            stored_logs: storage.log_files_bucket.clone().map(|bucket| LogReader::new(bucket, config.log.bucket)),
         },
     })
 }

@@ -43,9 +43,9 @@ pub(super) struct BrokerStorage {
     pub(super) membership: Arc<Membership>,
     /// The cluster that this broker has joined; `None` for a single broker.
     pub(super) joined: Option<JoinedCluster>,
-    /// The bucket for the brokers' own log files in `logs/`. Its requests are left out of the request statistics, so their
+    /// Its requests are left out of the request statistics, so their
     /// failures do not affect readiness.
-    pub(super) bucket: Option<Bucket>,
+    pub(super) log_files_bucket: Option<Bucket>,
 }
 
 /// Opens the data folder, or joins the cluster in `cluster.url`. Cancelling `leave` ends the broker's part in the cluster.
@@ -81,7 +81,7 @@ impl BrokerStorage {
         if !settings.bucket {
             return None;
         }
-        let bucket = self.bucket.as_ref()?;
+        let bucket = self.log_files_bucket.as_ref()?;
         let cluster = self.joined.as_ref()?;
 
         let catalog = self.catalog.clone();
@@ -138,7 +138,7 @@ impl BrokerStorage {
         store.make_room_for_small_files();
 
         let membership = Membership::single_broker(config.node_id);
-        Ok(Self { trust, store, catalog, logs, membership, joined: None, bucket: None })
+        Ok(Self { trust, store, catalog, logs, membership, joined: None, log_files_bucket: None })
     }
 
     /// Joins the cluster in the bucket. The catalog and partitions become available after this broker is registered.
@@ -163,7 +163,7 @@ impl BrokerStorage {
             logs: cluster.logs.clone(),
             membership: cluster.membership.clone(),
             joined: Some(cluster),
-            bucket: Some(bucket),
+            log_files_bucket: Some(bucket),
         }
     }
 }

@@ -8,9 +8,8 @@ use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use super::PlanRequest;
 use crate::{Access, AuthorizationError, AuthorizeRequest};
 
-/// Kafka's codes of config resources that have ACLs by name.
-const TOPIC: i8 = 2;
-const GROUP: i8 = 32;
+const TOPIC_RESOURCE_TYPE: i8 = 2;
+const GROUP_RESOURCE_TYPE: i8 = 32;
 
 /// A resource whose configs the session may not read or change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,8 +25,8 @@ pub struct DeniedConfigs {
 /// Topics and groups have ACLs of their own. All other configs need the operation on the cluster.
 fn denied(access: &Access, operation: Operation, resource_type: i8, name: &StrBytes) -> Option<DeniedConfigs> {
     let (resource, acl_name, error) = match resource_type {
-        TOPIC => (ResourceType::Topic, name.as_str(), ResponseError::TopicAuthorizationFailed),
-        GROUP => (ResourceType::Group, name.as_str(), ResponseError::GroupAuthorizationFailed),
+        TOPIC_RESOURCE_TYPE => (ResourceType::Topic, name.as_str(), ResponseError::TopicAuthorizationFailed),
+        GROUP_RESOURCE_TYPE => (ResourceType::Group, name.as_str(), ResponseError::GroupAuthorizationFailed),
         _ => (ResourceType::Cluster, CLUSTER_NAME, ResponseError::ClusterAuthorizationFailed),
     };
     if access.allows(operation, resource, acl_name) {

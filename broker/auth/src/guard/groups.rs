@@ -18,10 +18,9 @@ use uuid::Uuid;
 
 use crate::{Access, AuthorizationError, AuthorizeRequest};
 
-// The key types of FindCoordinator.
-const GROUP_KEY: i8 = 0;
-const TRANSACTION_KEY: i8 = 1;
-const SHARE_KEY: i8 = 2;
+const GROUP_KEY_TYPE: i8 = 0;
+const TRANSACTION_KEY_TYPE: i8 = 1;
+const SHARE_KEY_TYPE: i8 = 2;
 
 pub(super) fn require_on_group(access: &Access, operation: Operation, group: &str) -> Result<(), AuthorizationError> {
     let is_allowed = access.allows(operation, ResourceType::Group, group);
@@ -34,10 +33,10 @@ impl AuthorizeRequest for FindCoordinatorRequest {
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         let (resource, error) = match self.key_type {
-            GROUP_KEY => (ResourceType::Group, ResponseError::GroupAuthorizationFailed),
-            TRANSACTION_KEY => (ResourceType::TransactionalId, ResponseError::TransactionalIdAuthorizationFailed),
+            GROUP_KEY_TYPE => (ResourceType::Group, ResponseError::GroupAuthorizationFailed),
+            TRANSACTION_KEY_TYPE => (ResourceType::TransactionalId, ResponseError::TransactionalIdAuthorizationFailed),
             // Only Kafka's brokers look for the coordinator of a share partition.
-            SHARE_KEY => {
+            SHARE_KEY_TYPE => {
                 super::require_on_cluster(access, Operation::ClusterAction)?;
                 return Ok(Vec::new());
             }

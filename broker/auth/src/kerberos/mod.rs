@@ -63,8 +63,8 @@ struct VerifierState {
     acceptor: Acceptor,
     /// The last usable content of the file.
     keytab: Keytab,
-    /// The last logged error in reading the file, so that it is not logged for each login. `None` while the file is usable.
-    problem: Option<String>,
+    /// It is kept so that it is not logged for each login.
+    last_read_error: Option<String>,
 }
 
 impl KerberosVerifier {
@@ -85,7 +85,7 @@ impl KerberosVerifier {
             clock,
             acceptor: Acceptor::new(settings.clock_skew_seconds),
             keytab,
-            problem: None,
+            last_read_error: None,
         };
         Ok(Self(Arc::new(Mutex::new(state))))
     }
@@ -121,18 +121,18 @@ impl VerifierState {
     fn reload(&mut self) {
         match read_keytab(&self.keytab_path, &self.settings.service_name) {
             Ok(keytab) => {
-                let had_problem = self.problem.is_some();
-                self.problem = None;
+                let had_problem = self.last_read_error.is_some();
+                self.last_read_error = None;
                 if had_problem || keytab != self.keytab {
                     tracing::info!(names = %keytab.names(), versions = ?keytab.versions(), "keytab reloaded");
                     self.keytab = keytab;
                 }
             }
             Err(error) => {
-                let problem = Some(error.to_string());
-                if problem != self.problem {
+                let last_read_error = Some(error.to_string());
+                if last_read_error != self.last_read_error {
                     tracing::warn!(%error, "keytab not reloaded; the previous keys stay in use");
-                    self.problem = problem;
+                    self.last_read_error = last_read_error;
                 }
             }
         }

@@ -48,10 +48,8 @@ struct CustomRule {
 /// The part `[n:format]` of a rule.
 #[derive(Debug)]
 struct Format {
-    /// The rule applies only to names with this number of components.
-    components: usize,
-    /// The text before the first parameter.
-    prefix: String,
+    component_count: usize,
+    text_before_parameters: String,
     parameters: Vec<FormatParameter>,
 }
 
@@ -147,11 +145,11 @@ impl CustomRule {
 impl Format {
     /// The formatted name, or `None` if the client's name has another number of components.
     fn apply(&self, client: &Name) -> Option<String> {
-        if client.components.len() != self.components {
+        if client.components.len() != self.component_count {
             return None;
         }
 
-        let mut name = self.prefix.clone();
+        let mut name = self.text_before_parameters.clone();
         for parameter in &self.parameters {
             match parameter.part {
                 NamePart::Realm => name.push_str(&client.realm),
@@ -186,20 +184,20 @@ impl RuleParser<'_> {
         let after_bracket = self.rest.strip_prefix("RULE:[").ok_or_else(|| self.form_error())?;
         let (in_brackets, rest) = after_bracket.split_once(']').ok_or_else(|| self.form_error())?;
         let (count_text, format) = in_brackets.split_once(':').ok_or_else(|| self.form_error())?;
-        let components: usize = count_text.parse().map_err(|_| self.form_error())?;
+        let component_count: usize = count_text.parse().map_err(|_| self.form_error())?;
 
         let mut pieces = format.split('$');
-        let prefix = pieces.next().unwrap_or_default().to_owned();
+        let text_before_parameters = pieces.next().unwrap_or_default().to_owned();
         let mut parameters = Vec::new();
         for piece in pieces {
-            let Some(parameter) = parse_parameter(piece, components) else {
+            let Some(parameter) = parse_parameter(piece, component_count) else {
                 return Err(InvalidNameRule::Parameter(self.rule.to_owned()));
             };
             parameters.push(parameter);
         }
 
         self.rest = rest;
-        Ok(Format { components, prefix, parameters })
+        Ok(Format { component_count, text_before_parameters, parameters })
     }
 
     /// Reads `(pattern)`, if the rule has a filter.
@@ -257,12 +255,12 @@ fn filter_end(text: &str) -> Option<usize> {
     })
 }
 
-/// Parses the piece of a format that follows a `$`. `None` unless it begins with a number from 0 to `components`.
-fn parse_parameter(piece: &str, components: usize) -> Option<FormatParameter> {
+/// Parses the piece of a format that follows a `$`. `None` unless it begins with a number from 0 to `component_count`.
+fn parse_parameter(piece: &str, component_count: usize) -> Option<FormatParameter> {
     let digit_count = piece.bytes().take_while(u8::is_ascii_digit).count();
     let (digits, text_after) = piece.split_at(digit_count);
     let number: usize = digits.parse().ok()?;
-    if number > components {
+    if number > component_count {
         return None;
     }
     let part = match number {

@@ -7,8 +7,7 @@ use lockgate_common::limits;
 use super::divider::QuotaId;
 use crate::token_bucket::TokenBucket;
 
-/// Minimum time between two sweeps, which remove the buckets of idle clients (milliseconds).
-const SWEEP_MS: i64 = 10_000;
+const MIN_SWEEP_INTERVAL_MS: i64 = 10_000;
 /// The id of the bucket that all new clients share when the map has no room. Real ids are digests, so none is zero in practice.
 const SHARED_BUCKET: QuotaId = 0;
 
@@ -32,7 +31,7 @@ impl QuotaBuckets {
 
     /// Removes the buckets that have refilled completely. Nothing is lost, because a new bucket starts full.
     fn sweep_if_due(&mut self, now_ms: i64) {
-        if now_ms.abs_diff(self.swept_ms) >= SWEEP_MS as u64 {
+        if now_ms.abs_diff(self.swept_ms) >= MIN_SWEEP_INTERVAL_MS as u64 {
             self.swept_ms = now_ms;
             self.by_quota.retain(|_, bucket| !bucket.is_full(now_ms));
         }

@@ -16,12 +16,12 @@ pub struct ConnectionRateLimiter {
 }
 
 impl ConnectionRateLimiter {
-    /// `rate` is in connections per second. Returns `None` for 0, which means no limit.
-    pub fn new(rate: u32, clock: Arc<dyn Clock>) -> Option<Arc<Self>> {
-        if rate == 0 {
+    /// Returns `None` for 0, which means no limit.
+    pub fn new(connections_per_second: u32, clock: Arc<dyn Clock>) -> Option<Arc<Self>> {
+        if connections_per_second == 0 {
             return None;
         }
-        let rate = BucketRate { per_second: f64::from(rate), burst_seconds: 1.0 };
+        let rate = BucketRate { per_second: f64::from(connections_per_second), burst_seconds: 1.0 };
         let bucket = Mutex::new(TokenBucket::full(rate, clock.now_ms()));
         Some(Arc::new(Self { clock, rate, bucket }))
     }

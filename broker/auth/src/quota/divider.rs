@@ -14,8 +14,7 @@ use uuid::Uuid;
 /// A digest of the kind of a quota and of the user, client id or address that it limits. It is the same on every broker.
 pub(super) type QuotaId = u64;
 
-/// Age at which a broker's report no longer counts (ms).
-const REPORT_MS: i64 = 3_000;
+const REPORT_LIFETIME_MS: i64 = 3_000;
 /// A broker's weight is its use of the rate times one of these factors: the larger one if clients had to wait.
 const SATISFIED_FACTOR: f32 = 1.25;
 const THROTTLED_FACTOR: f32 = 1.5;
@@ -63,7 +62,7 @@ struct UsageReport {
 
 impl UsageReport {
     fn is_recent(&self, now_ms: i64) -> bool {
-        now_ms.saturating_sub(self.received_ms) < REPORT_MS
+        now_ms.saturating_sub(self.received_ms) < REPORT_LIFETIME_MS
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! * A *key* is a kind of quota, such as the producer byte rate. If it is not set for any client, checking it costs one
 //!   relaxed atomic load.
-//! * A quota's *owner* is the user, client id or address whose requests share one token bucket.
+//! * The requests of one `QuotaOwner` share a token bucket.
 //! * A broker's *share* is its fraction of a rate. The controller assigns it from the usage that brokers report.
 //!
 //! A bucket holds one second of the rate (eleven for changes of topics, as in Kafka), and may go into debt. A client is
@@ -78,33 +78,31 @@ struct ThrottleCounters {
 /// All client quotas, as this broker enforces them. A broker has one.
 pub struct ClientQuotas {
     clock: Arc<dyn Clock>,
-    /// One bit for each key that is set for any client.
-    keys: AtomicU8,
+    set_key_bits: AtomicU8,
     rules: ArcSwap<QuotaRules>,
     buckets: Mutex<QuotaBuckets>,
     shares: LocalShares,
-    /// The counters for metrics, indexed by key.
-    totals: [ThrottleCounters; QuotaKey::ALL.len()],
+    throttles_by_key: [ThrottleCounters; QuotaKey::ALL.len()],
 }
 
 impl ClientQuotas {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
-            keys: AtomicU8::new(0),
+            set_key_bits: AtomicU8::new(0),
             rules: ArcSwap::default(),
             buckets: Mutex::default(),
             shares: LocalShares::default(),
-            totals: Default::default(),
+            throttles_by_key: Default::default(),
         }
     }
 
     /// Uses the quotas of this image from the next request on, also for open connections.
     pub fn apply(&self, image: &CatalogImage) {
         let rules = QuotaRules::new(&image.quotas);
-        let keys = rules.keys();
+        let keys = rules.set_key_bits();
         self.rules.store(Arc::new(rules));
-        self.keys.store(keys, Ordering::Relaxed);
+        self.set_key_bits.store(keys, Ordering::Relaxed);
         let has_no_quotas = keys == 0;
         if has_no_quotas {
             self.buckets.lock().clear();
@@ -135,7 +133,7 @@ impl ClientQuotas {
 
     /// Whether the key is set for any client.
     pub fn is_set(&self, key: QuotaKey) -> bool {
-        self.keys.load(Ordering::Relaxed) & key_bit(key) != 0
+        self.set_key_bits.load(Ordering::Relaxed) & key_bit(key) != 0
     }
 
     /// This broker's share of the client's rate (per second). `None` if the client has no such quota.
@@ -201,7 +199,7 @@ impl ClientQuotas {
     fn count_throttle(&self, key: QuotaKey, wait_ms: f64) -> i32 {
         let wait_ms = capped_wait_ms(key, wait_ms);
         if wait_ms > 0 {
-            let total = &self.totals[key as usize];
+            let total = &self.throttles_by_key[key as usize];
             total.requests.fetch_add(1, Ordering::Relaxed);
             total.milliseconds.fetch_add(wait_ms as u64, Ordering::Relaxed);
         }
@@ -240,16 +238,15 @@ impl ClientQuotas {
         }
     }
 
-    /// The quota for changes of topics. If `strict`, changes beyond it are refused; otherwise the client waits
-    /// afterwards.
-    pub fn topic_mutations<'a>(&'a self, client: QuotaClient<'a>, strict: bool) -> TopicMutationQuota<'a> {
-        TopicMutationQuota { quotas: self, client, strict, throttle_ms: 0 }
+    /// The quota for changes of topics.
+    pub fn topic_mutations<'a>(&'a self, client: QuotaClient<'a>, refuses_in_debt: bool) -> TopicMutationQuota<'a> {
+        TopicMutationQuota { quotas: self, client, refuses_in_debt, throttle_ms: 0 }
     }
 
     /// How often and how long clients were throttled since the start, for each key.
     pub fn throttle_totals(&self) -> impl Iterator<Item = (QuotaKey, ThrottleTotal)> {
         QuotaKey::ALL.into_iter().map(|key| {
-            let total = &self.totals[key as usize];
+            let total = &self.throttles_by_key[key as usize];
             let requests = total.requests.load(Ordering::Relaxed);
             (key, ThrottleTotal { requests, milliseconds: total.milliseconds.load(Ordering::Relaxed) })
         })
@@ -294,8 +291,8 @@ fn bucket_rate(key: QuotaKey, configured_rate: f64) -> BucketRate {
 pub struct TopicMutationQuota<'a> {
     quotas: &'a ClientQuotas,
     client: QuotaClient<'a>,
-    /// Whether changes are refused while the client is in debt. Otherwise they are made, and the client waits afterwards.
-    strict: bool,
+    /// If not, changes are made, and the client waits afterwards.
+    refuses_in_debt: bool,
     /// The wait that the response reports to the client.
     throttle_ms: i32,
 }
@@ -310,7 +307,7 @@ impl TopicMutationQuota<'_> {
         }
 
         let amount = f64::from(partitions);
-        if self.strict {
+        if self.refuses_in_debt {
             return self.take_unless_in_debt(amount);
         }
         self.throttle_ms = self.quotas.charge(Self::KEY, self.client, amount);

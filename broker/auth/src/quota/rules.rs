@@ -1,7 +1,7 @@
 //! Finds the quota that applies to a client.
 //!
 //! Kafka sets quotas on *entities*: a user, a client id or both, each either by name or as the default for all names. That gives
-//! eight *levels*. For each *key*, such as the producer byte rate, the most specific level that sets it applies. Connection rates
+//! eight *levels*. For each key, such as the producer byte rate, the most specific level that sets it applies. Connection rates
 //! are set on addresses instead.
 
 use std::collections::{BTreeMap, HashMap};
@@ -65,16 +65,12 @@ const DEFAULT_ENTITY: &Option<String> = &None;
 /// The catalog's quotas, indexed for look-ups. They never change.
 #[derive(Debug, Default)]
 pub(super) struct QuotaRules {
-    /// By user, and then by client id.
-    user_client: ValuesByName<ValuesByName<QuotaValues>>,
+    by_user_and_client: ValuesByName<ValuesByName<QuotaValues>>,
     user: ValuesByName<QuotaValues>,
     client: ValuesByName<QuotaValues>,
-    /// The connection rates of single addresses.
-    address: HashMap<IpAddr, f64>,
-    /// The connection rate of each other address.
-    any_address: Option<f64>,
-    /// One bit for each key that is set for any client.
-    keys: u8,
+    connection_rates: HashMap<IpAddr, f64>,
+    default_connection_rate: Option<f64>,
+    set_key_bits: u8,
 }
 
 impl QuotaRules {
@@ -82,14 +78,14 @@ impl QuotaRules {
         let mut rules = Self::default();
         for (QuotaEntity(entity), values) in quotas {
             for key in values.keys() {
-                rules.keys |= key_bit(*key);
+                rules.set_key_bits |= key_bit(*key);
             }
 
             let user = entity.get(&EntityType::User);
             let client = entity.get(&EntityType::ClientId);
             match (user, client) {
                 (Some(user), Some(client)) => {
-                    rules.user_client.entry(user.clone()).or_default().insert(client.clone(), values.clone());
+                    rules.by_user_and_client.entry(user.clone()).or_default().insert(client.clone(), values.clone());
                 }
                 (Some(user), None) => {
                     rules.user.insert(user.clone(), values.clone());
@@ -110,19 +106,19 @@ impl QuotaRules {
     fn add_connection_rate(&mut self, address: Option<&str>, values: &QuotaValues) {
         let rate = values.get(&QuotaKey::ConnectionCreationRate).map(|rate| rate.0);
         let Some(address) = address else {
-            self.any_address = rate;
+            self.default_connection_rate = rate;
             return;
         };
 
         if let Ok(address) = address.parse::<IpAddr>()
             && let Some(rate) = rate
         {
-            self.address.insert(address.to_canonical(), rate);
+            self.connection_rates.insert(address.to_canonical(), rate);
         }
     }
 
-    pub(super) fn keys(&self) -> u8 {
-        self.keys
+    pub(super) fn set_key_bits(&self) -> u8 {
+        self.set_key_bits
     }
 
     /// The rate and its owner, from the most specific level that sets the key.
@@ -133,7 +129,7 @@ impl QuotaRules {
         // Levels 1 to 3 are this user with this client id, with the default client id, and alone.
         // Levels 4 to 6 are the same for the default user.
         for user_entity in [&named_user, DEFAULT_ENTITY] {
-            if let Some(by_client) = self.user_client.get(user_entity)
+            if let Some(by_client) = self.by_user_and_client.get(user_entity)
                 && let Some(rate) = own_or_default_rate(by_client, &named_client, key)
             {
                 return Some((QuotaOwner::UserClient(user, client), rate));
@@ -149,7 +145,7 @@ impl QuotaRules {
     }
 
     pub(super) fn connection_rate(&self, address: IpAddr) -> Option<f64> {
-        self.address.get(&address).copied().or(self.any_address)
+        self.connection_rates.get(&address).copied().or(self.default_connection_rate)
     }
 }
 
@@ -162,7 +158,7 @@ fn own_or_default_rate(quotas: &ValuesByName<QuotaValues>, entity: &Option<Strin
     own_rate(quotas, entity, key).or_else(|| own_rate(quotas, DEFAULT_ENTITY, key))
 }
 
-/// The key's bit in the set that [`QuotaRules::keys`] returns.
+/// The key's bit in the set that [`QuotaRules::set_key_bits`] returns.
 pub(super) fn key_bit(key: QuotaKey) -> u8 {
     1 << key as u8
 }

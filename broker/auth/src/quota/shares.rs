@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use super::divider::{QuotaId, QuotaShare, QuotaUsage};
 
-/// How long an assigned share is valid (ms): a few reports may be lost.
-const SHARE_MS: i64 = 5_000;
+/// A few reports may be lost.
+const SHARE_LIFETIME_MS: i64 = 5_000;
 /// Usage below this fraction of a rate is not reported, unless clients had to wait.
 const MIN_REPORTED_USAGE: f64 = 0.01;
 /// How much of the previous usage still counts when the current one is lower: traffic comes in bursts.
@@ -38,10 +38,9 @@ pub(super) struct Charge {
 /// This broker's usage and share of one quota.
 #[derive(Default)]
 struct LocalUsage {
-    /// The amount used since the last report, as the sum of [`Charge::used_seconds`].
-    used: f64,
-    /// The smoothed usage as a fraction of the whole rate. It follows a rise at once, and falls by [`USAGE_DECAY`] per report.
-    average: f64,
+    seconds_since_report: f64,
+    /// It follows a rise at once, and falls by [`USAGE_DECAY`] per report.
+    smoothed_fraction: f64,
     /// When the waits that were imposed on clients end.
     throttled_until_ms: i64,
     /// The fraction of the rate that the controller assigned. It is valid until `share_until_ms`.
@@ -57,9 +56,9 @@ impl LocalUsage {
 
     /// Updates the average with the usage of the period that has ended, and starts a new period.
     fn finish_period(&mut self, period_seconds: f64) {
-        let current_fraction = self.used / period_seconds;
-        self.average = current_fraction.max(self.average * USAGE_DECAY);
-        self.used = 0.0;
+        let current_fraction = self.seconds_since_report / period_seconds;
+        self.smoothed_fraction = current_fraction.max(self.smoothed_fraction * USAGE_DECAY);
+        self.seconds_since_report = 0.0;
     }
 
     fn was_throttled_after(&self, since_ms: i64) -> bool {
@@ -67,7 +66,7 @@ impl LocalUsage {
     }
 
     fn is_worth_reporting(&self, since_ms: i64) -> bool {
-        self.was_throttled_after(since_ms) || self.average >= MIN_REPORTED_USAGE
+        self.was_throttled_after(since_ms) || self.smoothed_fraction >= MIN_REPORTED_USAGE
     }
 }
 
@@ -93,7 +92,7 @@ impl LocalUsages {
             usage.finish_period(period_seconds);
             if usage.is_worth_reporting(since_ms) {
                 let throttled = usage.was_throttled_after(since_ms);
-                report.push(QuotaUsage { quota: *quota, used: usage.average as f32, throttled });
+                report.push(QuotaUsage { quota: *quota, used: usage.smoothed_fraction as f32, throttled });
             }
         }
         report
@@ -150,7 +149,7 @@ impl LocalShares {
         }
 
         let usage = usages.by_quota.entry(quota).or_default();
-        usage.used += charge.used_seconds;
+        usage.seconds_since_report += charge.used_seconds;
         if charge.wait_ms > 0.0 {
             usage.throttled_until_ms = usage.throttled_until_ms.max(now_ms.saturating_add(charge.wait_ms as i64));
         }
@@ -173,7 +172,7 @@ impl LocalShares {
         for share in shares {
             if let Some(usage) = usages.by_quota.get_mut(&share.quota) {
                 usage.share = f64::from(share.fraction).clamp(MIN_SHARE, 1.0);
-                usage.share_until_ms = now_ms.saturating_add(SHARE_MS);
+                usage.share_until_ms = now_ms.saturating_add(SHARE_LIFETIME_MS);
             }
         }
     }

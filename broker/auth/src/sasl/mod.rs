@@ -40,10 +40,10 @@ pub const DEFAULT_ITERATIONS: u32 = 4096;
 /// Failures are answered late, so that guessing passwords takes time (Kafka's
 /// `connection.failed.authentication.delay.ms`).
 pub const FAILURE_DELAY: Duration = Duration::from_millis(100);
-/// Largest message of an exchange (bytes). Messages with names and nonces of usual lengths are far smaller.
-const MAX_MESSAGE: usize = 16 * 1024;
-/// Largest message of a GSSAPI exchange (bytes). Active Directory's tickets list the user's groups, and reach 48,000 bytes.
-const MAX_GSSAPI_MESSAGE: usize = FRAME_BEFORE_AUTHENTICATION;
+/// Messages with names and nonces of usual lengths are far smaller.
+const MAX_MESSAGE_BYTES: usize = 16 * 1024;
+/// Active Directory's tickets list the user's groups, and reach 48,000 bytes.
+const MAX_GSSAPI_MESSAGE_BYTES: usize = FRAME_BEFORE_AUTHENTICATION;
 
 /// A mechanism that a listener may offer, with its name in the config file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,8 +76,8 @@ pub struct SaslAuthenticator {
     plain: PlainVerifier,
     tokens: Option<Arc<TokenVerifier>>,
     kerberos: Option<KerberosVerifier>,
-    /// Salts of unknown users are derived from it: they stay the same while the broker runs, like those of real users.
-    secret: [u8; 32],
+    /// The salts of unknown users stay the same while the broker runs, like those of real users.
+    fake_salt_key: [u8; 32],
 }
 
 /// The result of one message of an exchange.
@@ -216,8 +216,7 @@ pub struct SaslSession {
     /// The mechanisms that the listener offers.
     mechanisms: Arc<[SaslMechanism]>,
     state: SaslState,
-    /// The mechanism that the client selected; `None` before the handshake.
-    selected: Option<SaslMechanism>,
+    selected_mechanism: Option<SaslMechanism>,
 }
 
 impl SaslAuthenticator {
@@ -226,7 +225,7 @@ impl SaslAuthenticator {
         tokens: Option<Arc<TokenVerifier>>,
         kerberos: Option<KerberosVerifier>,
     ) -> Arc<Self> {
-        Arc::new(Self { catalog, plain: PlainVerifier::new(), tokens, kerberos, secret: rand::random() })
+        Arc::new(Self { catalog, plain: PlainVerifier::new(), tokens, kerberos, fake_salt_key: rand::random() })
     }
 
     pub fn tokens(&self) -> Option<&Arc<TokenVerifier>> {
@@ -235,7 +234,7 @@ impl SaslAuthenticator {
 
     /// Starts an authentication with the listener's mechanisms, see [`offered_mechanisms`].
     pub fn session(self: &Arc<Self>, mechanisms: Arc<[SaslMechanism]>) -> SaslSession {
-        SaslSession { authenticator: self.clone(), mechanisms, state: SaslState::Start, selected: None }
+        SaslSession { authenticator: self.clone(), mechanisms, state: SaslState::Start, selected_mechanism: None }
     }
 
     async fn check_password(&self, message: &[u8]) -> Transition {
@@ -245,7 +244,7 @@ impl SaslAuthenticator {
 
     fn advance_scram(&self, exchange: ScramExchange, message: &[u8]) -> Transition {
         let users = self.catalog.image().users.clone();
-        let (step, next_exchange) = exchange.advance(&users, &self.secret, message);
+        let (step, next_exchange) = exchange.advance(&users, &self.fake_salt_key, message);
         match next_exchange {
             Some(exchange) => Transition { step, next_state: SaslState::Scram(Box::new(exchange)) },
             None => Transition::finish(step),
@@ -291,7 +290,7 @@ impl SaslSession {
     }
 
     pub fn mechanism(&self) -> Option<SaslMechanism> {
-        self.selected
+        self.selected_mechanism
     }
 
     /// Selects the mechanism. Fails with `UnsupportedSaslMechanism`, or `IllegalSaslState` within an exchange.
@@ -299,11 +298,11 @@ impl SaslSession {
         if !matches!(self.state, SaslState::Start) {
             return Err(ResponseError::IllegalSaslState);
         }
-        let selected = self.mechanisms.iter().copied().find(|offered| mechanism_name(*offered) == mechanism);
-        let selected = selected.ok_or(ResponseError::UnsupportedSaslMechanism)?;
+        let selected_mechanism = self.mechanisms.iter().copied().find(|offered| mechanism_name(*offered) == mechanism);
+        let selected_mechanism = selected_mechanism.ok_or(ResponseError::UnsupportedSaslMechanism)?;
 
-        self.selected = Some(selected);
-        self.state = match selected {
+        self.selected_mechanism = Some(selected_mechanism);
+        self.state = match selected_mechanism {
             SaslMechanism::Plain => SaslState::Plain,
             SaslMechanism::ScramSha256 => SaslState::scram(ScramMechanism::Sha256),
             SaslMechanism::ScramSha512 => SaslState::scram(ScramMechanism::Sha512),
@@ -346,10 +345,10 @@ impl SaslSession {
     }
 
     fn max_message_bytes(&self) -> usize {
-        match self.selected {
-            Some(SaslMechanism::Gssapi) => MAX_GSSAPI_MESSAGE,
+        match self.selected_mechanism {
+            Some(SaslMechanism::Gssapi) => MAX_GSSAPI_MESSAGE_BYTES,
             Some(SaslMechanism::OauthBearer) => TOKEN_BYTES,
-            _ => MAX_MESSAGE,
+            _ => MAX_MESSAGE_BYTES,
         }
     }
 }

@@ -18,12 +18,11 @@ use super::SaslMechanism;
 use super::{SaslFailure, SaslStep};
 use crate::{Principal, Proof};
 
-/// Passwords with a cached hash (about 200 bytes each).
-const MAX_CACHED: usize = 10_000;
-/// Concurrent derivations. More would let wrong passwords occupy all processors.
-const MAX_DERIVATIONS: usize = 2;
-/// Longest user name and password (bytes).
-const MAX_PART: usize = 1024;
+/// Each takes about 200 bytes.
+const MAX_CACHED_PASSWORDS: usize = 10_000;
+/// More would let wrong passwords occupy all processors.
+const MAX_CONCURRENT_DERIVATIONS: usize = 2;
+const MAX_NAME_OR_PASSWORD_BYTES: usize = 1024;
 
 pub(super) struct PlainVerifier {
     /// The key of the hashes in the cache, and of fake credentials.
@@ -48,7 +47,7 @@ pub fn parse(message: &[u8]) -> Result<(&str, &str), &'static str> {
     if user.is_empty() || password.is_empty() {
         return Err("user name or password is empty");
     }
-    if user.len() > MAX_PART || password.len() > MAX_PART {
+    if user.len() > MAX_NAME_OR_PASSWORD_BYTES || password.len() > MAX_NAME_OR_PASSWORD_BYTES {
         return Err("user name or password is too long");
     }
     if !authzid.is_empty() && authzid != user {
@@ -64,7 +63,11 @@ pub fn strongest_credential(user: &UserCredentials) -> Option<(ScramMechanism, &
 
 impl PlainVerifier {
     pub(super) fn new() -> Self {
-        Self { secret: rand::random(), cache: Mutex::default(), derivations: Arc::new(Semaphore::new(MAX_DERIVATIONS)) }
+        Self {
+            secret: rand::random(),
+            cache: Mutex::default(),
+            derivations: Arc::new(Semaphore::new(MAX_CONCURRENT_DERIVATIONS)),
+        }
     }
 
     pub(super) async fn authenticate(
@@ -152,7 +155,7 @@ impl PlainVerifier {
     fn add_to_cache(&self, user: &str, age: PasswordAge, tag: Vec<u8>) {
         let key = (user.to_owned(), age);
         let mut cache = self.cache.lock();
-        if cache.len() >= MAX_CACHED && !cache.contains_key(&key) {
+        if cache.len() >= MAX_CACHED_PASSWORDS && !cache.contains_key(&key) {
             cache.clear();
         }
         cache.insert(key, tag);

@@ -25,11 +25,9 @@ use subtle::ConstantTimeEq;
 use super::{DEFAULT_ITERATIONS, SaslFailure, SaslMechanism, SaslStep};
 use crate::{Principal, Proof};
 
-/// Longest user name and nonce (octets).
-const MAX_NAME: usize = 1024;
-const MAX_NONCE: usize = 1024;
-/// Characters of the server's part of the nonce.
-const SERVER_NONCE: usize = 24;
+const MAX_NAME_BYTES: usize = 1024;
+const MAX_NONCE_BYTES: usize = 1024;
+const SERVER_NONCE_CHARACTERS: usize = 24;
 
 /// A client-first-message, without the parts that are not used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +100,7 @@ pub fn parse_client_final(message: &[u8]) -> Result<ClientFinalMessage<'_>, &'st
 }
 
 fn check_nonce(nonce: &str) -> Result<(), &'static str> {
-    if nonce.is_empty() || nonce.len() > MAX_NONCE {
+    if nonce.is_empty() || nonce.len() > MAX_NONCE_BYTES {
         return Err("the nonce is empty or too long");
     }
     if !nonce.bytes().all(|octet| octet.is_ascii_graphic()) {
@@ -113,7 +111,7 @@ fn check_nonce(nonce: &str) -> Result<(), &'static str> {
 
 /// Decodes a saslname: `=2C` is a comma, `=3D` an equals sign. Other equals signs are errors.
 pub(super) fn unescape(name: &str) -> Result<String, &'static str> {
-    if name.is_empty() || name.len() > MAX_NAME {
+    if name.is_empty() || name.len() > MAX_NAME_BYTES {
         return Err("the user name is empty or too long");
     }
 
@@ -141,8 +139,8 @@ impl From<ScramMechanism> for SaslMechanism {
 }
 
 /// The credential of an unknown user: the same for every attempt with this name, and no password matches it.
-pub(super) fn fake_credential(mechanism: ScramMechanism, user: &str, secret: &[u8; 32]) -> ScramCredential {
-    let mut salt = mechanism.hmac(secret, user.as_bytes());
+pub(super) fn fake_credential(mechanism: ScramMechanism, user: &str, fake_salt_key: &[u8; 32]) -> ScramCredential {
+    let mut salt = mechanism.hmac(fake_salt_key, user.as_bytes());
     salt.truncate(SALT_OCTETS);
     let server_key = vec![0; mechanism.octets()];
     // No hash is empty, so no password matches the empty stored key.
@@ -227,16 +225,15 @@ pub(super) struct ScramExchange {
 
 impl ScramExchange {
     pub(super) fn new(mechanism: ScramMechanism) -> Self {
-        let nonce = rand::rng().sample_iter(Alphanumeric).take(SERVER_NONCE).map(char::from).collect();
+        let nonce = rand::rng().sample_iter(Alphanumeric).take(SERVER_NONCE_CHARACTERS).map(char::from).collect();
         Self { mechanism, server_nonce: nonce, challenge: None }
     }
 
     /// Processes a message. Returns the exchange if the client has to send another one.
-    /// `secret` is the broker's key for the [`fake_credential`] of an unknown user.
     pub(super) fn advance(
         self,
         users: &BTreeMap<String, Arc<UserCredentials>>,
-        secret: &[u8; 32],
+        fake_salt_key: &[u8; 32],
         message: &[u8],
     ) -> (SaslStep, Option<Self>) {
         if let Some(sent_challenge) = &self.challenge {
@@ -245,7 +242,7 @@ impl ScramExchange {
             return (last_step, None);
         }
 
-        match self.challenge(users, secret, message) {
+        match self.challenge(users, fake_salt_key, message) {
             Ok((next_exchange, reply)) => (SaslStep::Continue(reply), Some(next_exchange)),
             Err(error) => (self.failed_step(error), None),
         }
@@ -263,12 +260,12 @@ impl ScramExchange {
     fn challenge(
         &self,
         users: &BTreeMap<String, Arc<UserCredentials>>,
-        secret: &[u8; 32],
+        fake_salt_key: &[u8; 32],
         message: &[u8],
     ) -> Result<(Self, Bytes), ScramError> {
         let client_first = parse_client_first(message).map_err(ScramError::Malformed)?;
         // The fake credential is computed for real users too, so that the response time is the same.
-        let fake = fake_credential(self.mechanism, &client_first.user, secret);
+        let fake = fake_credential(self.mechanism, &client_first.user, fake_salt_key);
         let credentials = users.get(&client_first.user).cloned().unwrap_or_default();
         let credential = credentials.get(&self.mechanism).cloned().unwrap_or(fake);
 
@@ -382,8 +379,8 @@ mod tests {
         for message in bad {
             assert!(parse_client_first(message).is_err(), "{}", String::from_utf8_lossy(message));
         }
-        assert!(parse_client_first(format!("n,,n={},r=z", "u".repeat(MAX_NAME + 1)).as_bytes()).is_err());
-        assert!(parse_client_first(format!("n,,n=u,r={}", "z".repeat(MAX_NONCE + 1)).as_bytes()).is_err());
+        assert!(parse_client_first(format!("n,,n={},r=z", "u".repeat(MAX_NAME_BYTES + 1)).as_bytes()).is_err());
+        assert!(parse_client_first(format!("n,,n=u,r={}", "z".repeat(MAX_NONCE_BYTES + 1)).as_bytes()).is_err());
     }
 
     #[test]

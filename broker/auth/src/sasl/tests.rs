@@ -298,7 +298,7 @@ async fn malformed_messages_fail_without_panic() {
         let _ = plain::parse(&message);
         let _ = oauthbearer::parse(&message);
     }
-    let huge = vec![b'a'; MAX_MESSAGE + 1];
+    let huge = vec![b'a'; MAX_MESSAGE_BYTES + 1];
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         failure(&mut start_session(&shared, mechanism), &huge).await;
         failure(&mut start_session(&shared, mechanism), b"").await;

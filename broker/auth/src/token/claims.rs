@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-/// The only entry of `required_claims` if all tokens of the issuer are accepted.
-const ANY: &str = "any";
+const ACCEPT_ALL_TOKENS: &str = "any";
 
 /// A claim by its name. A name that begins with `/` is a JSON pointer (RFC 6901), for claims within others.
 pub(super) fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
@@ -38,10 +37,12 @@ pub(super) fn strings(value: Option<&Value>) -> impl Iterator<Item = &str> {
 pub enum InvalidRequiredClaims {
     #[error(
         "is missing; issuers such as Google and GitHub give tokens to everyone. List claims as \"name=value\", or \
-         write [\"{ANY}\"] to accept all tokens for the audience"
+         write [\"{ACCEPT_ALL_TOKENS}\"] to accept all tokens for the audience"
     )]
     Missing,
-    #[error("contains {0:?}, which does not have the form name=value; \"{ANY}\" has to be the only entry")]
+    #[error(
+        "contains {0:?}, which does not have the form name=value; \"{ACCEPT_ALL_TOKENS}\" has to be the only entry"
+    )]
     Form(String),
 }
 
@@ -54,7 +55,7 @@ impl RequiredClaims {
         let mut patterns = BTreeMap::<_, Vec<_>>::new();
         match entries {
             [] => return Err(InvalidRequiredClaims::Missing),
-            [only] if only.as_ref() == ANY => return Ok(Self(patterns)),
+            [only] if only.as_ref() == ACCEPT_ALL_TOKENS => return Ok(Self(patterns)),
             _ => {}
         }
 

@@ -10,14 +10,13 @@ use serde::Deserialize;
 use serde_json::Value;
 use thiserror::Error;
 
-/// Bytes of an RSA modulus: ring supports 2048 to 8192 bits.
-const RSA_MODULUS: std::ops::RangeInclusive<usize> = 256..=1024;
+/// ring supports 2048 to 8192 bits.
+const RSA_MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 /// The first byte of an uncompressed point in SEC 1 format.
 const UNCOMPRESSED_POINT: u8 = 4;
-/// Bytes of one coordinate of a point, for each curve.
-const P256_BYTES: usize = 32;
-const P384_BYTES: usize = 48;
-const ED25519_BYTES: usize = 32;
+const P256_COORDINATE_BYTES: usize = 32;
+const P384_COORDINATE_BYTES: usize = 48;
+const ED25519_KEY_BYTES: usize = 32;
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum JwksError {
@@ -217,14 +216,18 @@ impl Jwk {
             ("RSA", _) => {
                 let n = number(self.n.as_deref()?)?;
                 let e = number(self.e.as_deref()?)?;
-                if !RSA_MODULUS.contains(&n.len()) {
+                if !RSA_MODULUS_BYTES.contains(&n.len()) {
                     return None;
                 }
                 PublicKey::Rsa { n, e }
             }
-            ("EC", Some("P-256")) => PublicKey::P256(point(self.x.as_deref()?, self.y.as_deref()?, P256_BYTES)?),
-            ("EC", Some("P-384")) => PublicKey::P384(point(self.x.as_deref()?, self.y.as_deref()?, P384_BYTES)?),
-            ("OKP", Some("Ed25519")) => PublicKey::Ed25519(octets(self.x.as_deref()?, ED25519_BYTES)?),
+            ("EC", Some("P-256")) => {
+                PublicKey::P256(point(self.x.as_deref()?, self.y.as_deref()?, P256_COORDINATE_BYTES)?)
+            }
+            ("EC", Some("P-384")) => {
+                PublicKey::P384(point(self.x.as_deref()?, self.y.as_deref()?, P384_COORDINATE_BYTES)?)
+            }
+            ("OKP", Some("Ed25519")) => PublicKey::Ed25519(octets(self.x.as_deref()?, ED25519_KEY_BYTES)?),
             _ => return None,
         };
         Some(VerificationKey { id: self.kid, only_algorithm, public })

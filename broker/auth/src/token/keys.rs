@@ -31,16 +31,14 @@ struct CachedKeySet {
 
 pub struct IssuerKeys {
     source: KeySetSource,
-    /// The file with the bearer token for the issuer's endpoint, if it needs one.
-    token_file: Option<PathBuf>,
+    bearer_token_file: Option<PathBuf>,
     has_read_failed: AtomicBool,
     clock: Arc<dyn Clock>,
     refresh_interval: Duration,
-    /// For how long after a successful read the cached keys are valid.
-    keep_ms: i64,
+    cache_lifetime_ms: i64,
     cached: ArcSwapOption<CachedKeySet>,
-    /// Time of the last attempt. Locked during a read, so that concurrent requests share one read.
-    attempt_ms: Mutex<Option<i64>>,
+    /// Locked during a read, so that concurrent requests share one read.
+    last_attempt_ms: Mutex<Option<i64>>,
 }
 
 impl IssuerKeys {
@@ -48,21 +46,21 @@ impl IssuerKeys {
     /// because it may become available later.
     pub async fn open(
         source: KeySetSource,
-        token_file: Option<PathBuf>,
+        bearer_token_file: Option<PathBuf>,
         refresh_interval: Duration,
         keep_for: Duration,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, KeySetError> {
-        let keep_ms = i64::try_from(keep_for.as_millis()).unwrap_or(i64::MAX);
+        let cache_lifetime_ms = i64::try_from(keep_for.as_millis()).unwrap_or(i64::MAX);
         let keys = Self {
             source,
-            token_file,
+            bearer_token_file,
             has_read_failed: AtomicBool::new(false),
             clock,
             refresh_interval,
-            keep_ms,
+            cache_lifetime_ms,
             cached: ArcSwapOption::empty(),
-            attempt_ms: Mutex::default(),
+            last_attempt_ms: Mutex::default(),
         };
 
         if keys.source.is_file() {
@@ -95,13 +93,13 @@ impl IssuerKeys {
         }
 
         let Some(read_ms) = self.read_ms() else { return Some(0) };
-        let expires_ms = read_ms.saturating_add(self.keep_ms);
+        let expires_ms = read_ms.saturating_add(self.cache_lifetime_ms);
         Some(expires_ms.saturating_sub(self.clock.now_ms()).max(0))
     }
 
     fn cached_candidates(&self, id: Option<&str>, algorithm: SignatureAlgorithm) -> Vec<VerificationKey> {
         match self.cached.load().as_ref() {
-            Some(cached) if self.clock.now_ms().saturating_sub(cached.read_ms) <= self.keep_ms => {
+            Some(cached) if self.clock.now_ms().saturating_sub(cached.read_ms) <= self.cache_lifetime_ms => {
                 cached.keys.candidates(id, algorithm).cloned().collect()
             }
             _ => Vec::new(),
@@ -111,9 +109,9 @@ impl IssuerKeys {
     /// Reads the keys again if none fits. Clients can send tokens with invented keys, so there is a pause between
     /// reads.
     async fn refresh_for_unknown_key(&self, id: Option<&str>, algorithm: SignatureAlgorithm) {
-        let mut attempt_ms = self.attempt_ms.lock().await;
+        let mut last_attempt_ms = self.last_attempt_ms.lock().await;
         let now_ms = self.clock.now_ms();
-        let was_tried_recently = attempt_ms.is_some_and(|at| now_ms.abs_diff(at) < limits::JWKS_PAUSE_MS);
+        let was_tried_recently = last_attempt_ms.is_some_and(|at| now_ms.abs_diff(at) < limits::JWKS_PAUSE_MS);
         if was_tried_recently {
             return;
         }
@@ -122,21 +120,21 @@ impl IssuerKeys {
             return;
         }
 
-        *attempt_ms = Some(now_ms);
+        *last_attempt_ms = Some(now_ms);
         // `read` logs its own failure.
         let _ = self.read().await;
     }
 
     /// Reads the keys, however recent the last attempt was.
     async fn refresh(&self) -> Result<(), KeySetError> {
-        let mut attempt_ms = self.attempt_ms.lock().await;
-        *attempt_ms = Some(self.clock.now_ms());
+        let mut last_attempt_ms = self.last_attempt_ms.lock().await;
+        *last_attempt_ms = Some(self.clock.now_ms());
         self.read().await
     }
 
-    /// Reads the key set into the cache, or logs why it cannot. The caller holds the lock of `attempt_ms`.
+    /// Reads the key set into the cache, or logs why it cannot. The caller holds the lock of `last_attempt_ms`.
     async fn read(&self) -> Result<(), KeySetError> {
-        let result = self.source.read(self.token_file.as_deref()).await;
+        let result = self.source.read(self.bearer_token_file.as_deref()).await;
         self.has_read_failed.store(result.is_err(), Ordering::Relaxed);
 
         match result {
@@ -145,7 +143,7 @@ impl IssuerKeys {
                 Ok(())
             }
             Err(error) => {
-                let kept_seconds = self.keep_ms / 1000;
+                let kept_seconds = self.cache_lifetime_ms / 1000;
                 tracing::warn!(
                     source = %self.source, %error, kept_seconds,
                     "token keys cannot be read: the cached ones stay valid for the configured time"

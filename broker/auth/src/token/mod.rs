@@ -62,13 +62,12 @@ impl<R: Into<Cow<'static, str>>> From<R> for TokenError {
     }
 }
 
-/// Characters of a claim's value in the audit log.
-const CLAIM_CHARACTERS: usize = 200;
+const MAX_AUDITED_CLAIM_CHARACTERS: usize = 200;
 
 /// A reason with the received and the expected value of a claim.
 fn mismatch(reason: &str, claim: &str, received: Option<&Value>, expected: &dyn fmt::Debug) -> Cow<'static, str> {
     let received_text = match received {
-        Some(value) => value.to_string().chars().take(CLAIM_CHARACTERS).collect(),
+        Some(value) => value.to_string().chars().take(MAX_AUDITED_CLAIM_CHARACTERS).collect(),
         None => "missing".to_owned(),
     };
     format!("{reason}: {claim} is {received_text}, expected {expected:?}").into()

@@ -14,16 +14,13 @@ use crate::Principal;
 #[derive(Debug)]
 pub(super) struct TokenRules {
     pub(super) issuer: String,
-    /// The token needs one of these audiences.
-    audiences: Vec<String>,
+    accepted_audiences: Vec<String>,
     audience_claim: String,
-    /// The token needs all of these scopes.
-    scopes: Vec<String>,
+    required_scopes: Vec<String>,
     principal_claim: String,
     allowed_super_users: Vec<String>,
     scope_claim: String,
-    /// Allowed difference between the clocks of issuer and broker (milliseconds).
-    skew_ms: i64,
+    max_clock_skew_ms: i64,
     /// `None` for `[oauthbearer]`, which is trusted with all names but those of the first users.
     pub(super) policy: Option<IssuerPolicy>,
 }
@@ -32,13 +29,13 @@ impl TokenRules {
     pub(super) fn new(settings: &OauthBearerSettings, policy: Option<IssuerPolicy>) -> Self {
         Self {
             issuer: settings.issuer.clone().unwrap_or_default(),
-            audiences: settings.audiences.clone(),
+            accepted_audiences: settings.audiences.clone(),
             audience_claim: settings.audience_claim.clone(),
-            scopes: settings.scopes.clone(),
+            required_scopes: settings.scopes.clone(),
             principal_claim: settings.principal_claim.clone(),
             allowed_super_users: settings.allowed_super_users.clone(),
             scope_claim: settings.scope_claim.clone(),
-            skew_ms: settings.clock_skew_seconds.saturating_mul(1000).min(i64::MAX as u64) as i64,
+            max_clock_skew_ms: settings.clock_skew_seconds.saturating_mul(1000).min(i64::MAX as u64) as i64,
             policy,
         }
     }
@@ -49,7 +46,7 @@ impl TokenRules {
 
     pub(super) fn has_audience(&self, claims: &Map<String, Value>) -> bool {
         let mut token_audiences = strings(self.claim(claims, &self.audience_claim));
-        token_audiences.any(|audience| self.audiences.iter().any(|accepted| accepted == audience))
+        token_audiences.any(|audience| self.accepted_audiences.iter().any(|accepted| accepted == audience))
     }
 
     fn has_scope(&self, claims: &Map<String, Value>, scope: &str) -> bool {
@@ -79,7 +76,7 @@ impl TokenRules {
         }
         if !self.has_audience(claims) {
             let reason = "the token is for another audience";
-            return Err(self.wrong_claim(claims, reason, &self.audience_claim, &self.audiences));
+            return Err(self.wrong_claim(claims, reason, &self.audience_claim, &self.accepted_audiences));
         }
         Ok(())
     }
@@ -104,10 +101,10 @@ impl TokenRules {
     }
 
     fn check_scopes(&self, claims: &Map<String, Value>) -> Result<(), TokenError> {
-        if !self.scopes.iter().all(|scope| self.has_scope(claims, scope)) {
+        if !self.required_scopes.iter().all(|scope| self.has_scope(claims, scope)) {
             let reason = "the token does not have the scopes that are needed";
-            let refusal = self.wrong_claim(claims, reason, &self.scope_claim, &self.scopes);
-            return Err(TokenError { needed_scopes: Some(self.scopes.join(" ")), ..refusal });
+            let refusal = self.wrong_claim(claims, reason, &self.scope_claim, &self.required_scopes);
+            return Err(TokenError { needed_scopes: Some(self.required_scopes.join(" ")), ..refusal });
         }
         Ok(())
     }
@@ -141,13 +138,13 @@ impl TokenRules {
         };
 
         let expiry_ms = date_ms(claims, "exp")?.ok_or("the token has no expiry")?;
-        let expiry_with_skew_ms = expiry_ms.saturating_add(self.skew_ms);
+        let expiry_with_skew_ms = expiry_ms.saturating_add(self.max_clock_skew_ms);
         if now_ms >= expiry_with_skew_ms {
             return Err(time_error("the token has expired", "exp", "after"));
         }
 
         // The issuer's clock may be ahead of the broker's by the allowed skew.
-        let latest_issuer_time_ms = now_ms.saturating_add(self.skew_ms);
+        let latest_issuer_time_ms = now_ms.saturating_add(self.max_clock_skew_ms);
         if date_ms(claims, "nbf")?.is_some_and(|not_before_ms| not_before_ms > latest_issuer_time_ms) {
             return Err(time_error("the token is not valid yet", "nbf", "before"));
         }

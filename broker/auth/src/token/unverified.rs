@@ -14,8 +14,7 @@ pub struct UnverifiedToken<'a> {
     pub key_id: Option<String>,
     /// The text `header.claims`, which the signature covers.
     signed_text: &'a str,
-    /// The claims, still in base64url.
-    claims: &'a str,
+    base64_claims: &'a str,
     signature: Vec<u8>,
 }
 
@@ -45,7 +44,7 @@ impl<'a> UnverifiedToken<'a> {
             SignatureAlgorithm::parse(&header.alg).ok_or("the token's algorithm is not one that is accepted")?;
         let signature =
             BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token's signature is not base64url")?;
-        Ok(Self { algorithm, key_id: header.kid, signed_text, claims, signature })
+        Ok(Self { algorithm, key_id: header.kid, signed_text, base64_claims: claims, signature })
     }
 
     /// The claims, if the signature is by one of the keys.
@@ -57,7 +56,8 @@ impl<'a> UnverifiedToken<'a> {
     }
 
     pub(super) fn unverified_claims(&self) -> Result<Map<String, Value>, &'static str> {
-        let claims = BASE64_URL_SAFE_NO_PAD.decode(self.claims).map_err(|_| "the token's claims are not base64url")?;
+        let claims =
+            BASE64_URL_SAFE_NO_PAD.decode(self.base64_claims).map_err(|_| "the token's claims are not base64url")?;
         serde_json::from_slice(&claims).map_err(|_| "the token's claims cannot be read")
     }
 }

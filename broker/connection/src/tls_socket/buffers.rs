@@ -8,10 +8,10 @@ use rustls::unbuffered::{EncodeError, EncryptError, InsufficientSizeError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Buffers are small until a read fills them, because thousands of connections may be idle.
-const BUFFER_SMALL: usize = 4 << 10;
-const BUFFER_LARGE: usize = 256 << 10;
-/// Limit for unauthenticated clients: the same as that of rustls's own buffers.
-const BUFFER_HANDSHAKE: usize = 64 << 10;
+const SMALL_BUFFER_BYTES: usize = 4 << 10;
+const LARGE_BUFFER_BYTES: usize = 256 << 10;
+/// The same as that of rustls's own buffers.
+const MAX_HANDSHAKE_BUFFER_BYTES: usize = 64 << 10;
 
 /// Received bytes: `buffer[start..end]` is not processed yet.
 pub(super) struct ReceiveBuffer {
@@ -25,12 +25,12 @@ pub(super) struct ReceiveBuffer {
 impl ReceiveBuffer {
     pub(super) fn for_handshake(mut received: Vec<u8>) -> Self {
         let end = received.len();
-        received.resize(end.max(BUFFER_SMALL), 0);
-        Self { buffer: received, start: 0, end, max_size: BUFFER_HANDSHAKE }
+        received.resize(end.max(SMALL_BUFFER_BYTES), 0);
+        Self { buffer: received, start: 0, end, max_size: MAX_HANDSHAKE_BUFFER_BYTES }
     }
 
     pub(super) fn end_handshake(&mut self) {
-        self.max_size = BUFFER_LARGE;
+        self.max_size = LARGE_BUFFER_BYTES;
     }
 
     /// The bytes that rustls has yet to process. It decrypts them in place.
@@ -98,7 +98,7 @@ impl SendBuffer {
 
     /// An idle connection needs no large buffer. All bytes must have been sent.
     pub(super) fn release_if_large(&mut self) {
-        if self.buffer.len() > BUFFER_SMALL {
+        if self.buffer.len() > SMALL_BUFFER_BYTES {
             self.buffer = Vec::new();
         }
     }

@@ -32,8 +32,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use self::buffers::{ReceiveBuffer, SendBuffer};
 use super::socket::{Socket, TcpSocket};
 
-/// Maximum plaintext that is encrypted at once.
-const MAX_WRITE: usize = 64 << 10;
+const MAX_BYTES_ENCRYPTED_AT_ONCE: usize = 64 << 10;
 
 /// The server side of a TLS connection.
 pub struct TlsSocket<S> {
@@ -43,8 +42,8 @@ pub struct TlsSocket<S> {
     /// Decrypted bytes that did not fit into the reader's buffer.
     decrypted: Vec<u8>,
     send_buffer: SendBuffer,
-    /// The number of plaintext bytes that the reader still needs. The socket need not wake it for fewer.
-    expected: usize,
+    /// The socket need not wake the reader for fewer.
+    needed_plaintext_bytes: usize,
 }
 
 /// The data to encrypt when the connection is ready for it.
@@ -97,7 +96,7 @@ impl<S: Socket> TlsSocket<S> {
             receive_buffer,
             decrypted: Vec::new(),
             send_buffer: SendBuffer::default(),
-            expected: 0,
+            needed_plaintext_bytes: 0,
         };
 
         match tls_socket.handshake().await {
@@ -220,7 +219,7 @@ impl<S: Socket> TlsSocket<S> {
         // Ciphertext is at least as long as its plaintext, so the socket can expect as many bytes as the reader does,
         // minus those that are in the buffer already.
         let buffered_bytes = self.receive_buffer.unprocessed().len();
-        let bytes_before_wakeup = self.expected.saturating_sub(buffered_bytes);
+        let bytes_before_wakeup = self.needed_plaintext_bytes.saturating_sub(buffered_bytes);
         self.socket.expect(bytes_before_wakeup);
         self.receive_buffer.poll_fill(&mut self.socket, context)
     }
@@ -301,7 +300,7 @@ fn deliver_plaintext(plaintext: &[u8], out: Option<&mut ReadBuf<'_>>, overflow: 
 
 impl<S: Socket> Socket for TlsSocket<S> {
     fn expect(&mut self, bytes: usize) {
-        self.expected = bytes;
+        self.needed_plaintext_bytes = bytes;
     }
 }
 
@@ -341,7 +340,7 @@ impl<S: Socket> AsyncWrite for TlsSocket<S> {
         // Earlier bytes are sent first, so that the send buffer does not grow while the socket is full.
         ready!(this.send_buffer.poll_send(&mut this.socket, context))?;
 
-        let piece = &bytes[..bytes.len().min(MAX_WRITE)];
+        let piece = &bytes[..bytes.len().min(MAX_BYTES_ENCRYPTED_AT_ONCE)];
         this.queue_data(piece)?;
 
         // The piece counts as written even if the socket is full. The next write or flush sends the rest.

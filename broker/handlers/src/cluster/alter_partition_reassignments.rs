@@ -24,8 +24,7 @@ use lockgate_services::{Services, topics};
 use crate::conversions::shown_topic;
 use crate::{RequestContext, RequestHandler};
 
-/// The catalog stores who requested a move. The principal's name is cut at this length.
-const PRINCIPAL_CHARACTERS: usize = 256;
+const MAX_STORED_PRINCIPAL_CHARACTERS: usize = 256;
 
 #[derive(Clone)]
 struct Refusal {
@@ -163,7 +162,7 @@ async fn reassign(
     // A target broker may have no shard yet, so this may wait a limited time for new shards.
     let view = services.cluster.provide_shards(&target_brokers).await?;
 
-    let principal: String = context.session.principal.as_str().chars().take(PRINCIPAL_CHARACTERS).collect();
+    let principal: String = context.session.principal.as_str().chars().take(MAX_STORED_PRINCIPAL_CHARACTERS).collect();
     let reason = format!("requested by {principal}");
 
     // Look for damage now, because the closure below cannot wait.

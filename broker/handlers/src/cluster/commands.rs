@@ -66,19 +66,18 @@ pub(crate) async fn respond(
 
 /// An estimate of the memory for a command's answer, if that grows with the catalog. The other answers have limits of their own.
 pub(super) fn answer_bytes(image: &CatalogImage, tag: i32, field: &[u8]) -> usize {
-    /// A topic, partition, user or warning in an answer.
-    const ITEM_BYTES: usize = 512;
+    const BYTES_PER_LISTED_ITEM: usize = 512;
     /// An answer is in memory as values, and as JSON.
     const COPIES: usize = 2;
 
     let bytes = match tag {
         MIRROR_TAG => {
             let items: usize = image.topics_with_origin().map(|(topic, _)| 1 + topic.partitions as usize).sum();
-            items * ITEM_BYTES
+            items * BYTES_PER_LISTED_ITEM
         }
-        DELETED_TOPICS_TAG => image.retained.len() * ITEM_BYTES,
-        CREDENTIALS_TAG => image.users.len() * ITEM_BYTES,
-        DEAD_LETTER_CHECK_TAG => image.group_configs.len() * ITEM_BYTES,
+        DELETED_TOPICS_TAG => image.retained.len() * BYTES_PER_LISTED_ITEM,
+        CREDENTIALS_TAG => image.users.len() * BYTES_PER_LISTED_ITEM,
+        DEAD_LETTER_CHECK_TAG => image.group_configs.len() * BYTES_PER_LISTED_ITEM,
         NAMESPACE_TAG => parse(field).map_or(0, |request| namespaces::status_bytes(image, &request)),
         _ => 0,
     };

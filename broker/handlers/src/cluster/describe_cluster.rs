@@ -13,17 +13,17 @@ use super::control_fields::with_result;
 use super::relay::{relay, relay_field};
 use crate::{RequestContext, RequestHandler};
 
-/// Types of endpoints (KIP-919). Version 0 has no type and means brokers.
-const BROKERS: i8 = 1;
-const CONTROLLERS: i8 = 2;
+/// Version 0 has no type and means brokers (KIP-919).
+const BROKER_ENDPOINT_TYPE: i8 = 1;
+const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 /// Kafka's value for authorized operations that the client has not asked for.
 const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// The error for clients that ask for controllers: this is a broker.
 fn endpoint_type_error(endpoint_type: i8) -> Option<(ResponseError, String)> {
     match endpoint_type {
-        BROKERS => None,
-        CONTROLLERS => Some((
+        BROKER_ENDPOINT_TYPE => None,
+        CONTROLLER_ENDPOINT_TYPE => Some((
             ResponseError::MismatchedEndpointType,
             "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER"
                 .to_owned(),
@@ -41,7 +41,7 @@ impl RequestHandler for DescribeClusterRequest {
         let AuthorizedRequest { request, access, .. } = request;
         let response = DescribeClusterResponse::default()
             .with_cluster_id(StrBytes::from_string(services.cluster.id.to_string()))
-            .with_endpoint_type(BROKERS);
+            .with_endpoint_type(BROKER_ENDPOINT_TYPE);
 
         // Lockgate's own requests travel in tagged fields. They get their result instead of the description.
         if let Some(field) = relay_field(&request) {

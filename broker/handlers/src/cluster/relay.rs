@@ -91,7 +91,7 @@ impl RelayedRequests {
 
     async fn append_forwarded(&self, request: RelayedRequest) -> Result<Bytes, String> {
         let RelayedRequest { session, body, .. } = request;
-        let version = forward::VERSION;
+        let version = forward::KAFKAJS_PRODUCE_VERSION;
         let api = APIS.iter().find(|api| api.key == ApiKey::Produce).ok_or("Produce is not supported")?;
         let request = EncodedRequest { api, version, correlation_id: 0, client_id: None, body };
         let request = request.decode().map_err(|error| error.to_string())?;

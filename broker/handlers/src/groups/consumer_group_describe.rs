@@ -20,10 +20,9 @@ use crate::conversions::{wire_optional_str, wire_str, wire_topic};
 use crate::{RequestContext, RequestHandler};
 
 const FIRST_VERSION_WITH_MEMBER_TYPE: i16 = 1;
-/// The codes of member types.
-const UNKNOWN: i8 = -1;
-const CLASSIC: i8 = 0;
-const CONSUMER: i8 = 1;
+const UNKNOWN_MEMBER_TYPE: i8 = -1;
+const CLASSIC_MEMBER_TYPE: i8 = 0;
+const CONSUMER_MEMBER_TYPE: i8 = 1;
 
 impl RequestHandler for ConsumerGroupDescribeRequest {
     async fn handle(
@@ -113,7 +112,7 @@ pub(crate) fn check_described_topics<'a>(
 }
 
 fn member(description: ConsumerGroupMemberDescription, image: &CatalogImage, version: i16) -> Member {
-    let kind = if description.is_classic { CLASSIC } else { CONSUMER };
+    let kind = if description.is_classic { CLASSIC_MEMBER_TYPE } else { CONSUMER_MEMBER_TYPE };
     Member::default()
         .with_member_id(wire_str(&description.id))
         .with_instance_id(wire_optional_str(&description.instance))
@@ -125,7 +124,7 @@ fn member(description: ConsumerGroupMemberDescription, image: &CatalogImage, ver
         .with_subscribed_topic_regex(wire_optional_str(&description.regex))
         .with_assignment(assignment(description.assignment, image))
         .with_target_assignment(assignment(description.target, image))
-        .with_member_type(if version >= FIRST_VERSION_WITH_MEMBER_TYPE { kind } else { UNKNOWN })
+        .with_member_type(if version >= FIRST_VERSION_WITH_MEMBER_TYPE { kind } else { UNKNOWN_MEMBER_TYPE })
 }
 
 /// Converts an assignment for the response. Deleted topics are left out, because they have no name.

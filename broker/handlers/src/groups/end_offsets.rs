@@ -19,8 +19,7 @@ use crate::RequestContext;
 use crate::conversions::wire_topic;
 use crate::records::list_offsets::LATEST;
 
-/// The version of ListOffsets that other brokers are asked with.
-const VERSION: i16 = 6;
+const LIST_OFFSETS_VERSION: i16 = 6;
 /// The replica id with which clients, as opposed to Kafka's followers, send ListOffsets.
 const CONSUMER_REPLICA_ID: BrokerId = BrokerId(-1);
 
@@ -99,11 +98,12 @@ async fn list_offsets(
     }
 
     let mut body = BytesMut::new();
-    request.encode(&mut body, VERSION).ok()?;
+    request.encode(&mut body, LIST_OFFSETS_VERSION).ok()?;
     let api_key = ApiKey::ListOffsets as i16;
-    let relayed = RelayedRequest { session: session.clone(), api_key, version: VERSION, body: body.freeze() };
+    let relayed =
+        RelayedRequest { session: session.clone(), api_key, version: LIST_OFFSETS_VERSION, body: body.freeze() };
 
     let answer = cluster.peers.as_ref()?.answer(peer, relayed).await;
     let mut body = answer.inspect_err(|error| tracing::debug!(%error, "end offsets not received")).ok()?;
-    ListOffsetsResponse::decode(&mut body, VERSION).ok()
+    ListOffsetsResponse::decode(&mut body, LIST_OFFSETS_VERSION).ok()
 }

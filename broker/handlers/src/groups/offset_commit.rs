@@ -24,8 +24,7 @@ use crate::{RequestContext, RequestHandler};
 const FIRST_VERSION_WITH_MEMBER_EPOCHS: i16 = 9;
 /// First version with topic ids, so that a late commit cannot land on a recreated topic.
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
-/// An audit entry lists at most this many offsets.
-const AUDITED_OFFSETS: usize = 20;
+const MAX_OFFSETS_PER_AUDIT_ENTRY: usize = 20;
 
 /// A topic's name and a partition's index, with the offset to commit for them.
 type PartitionOffset = ((Arc<str>, i32), OffsetCommitValue);
@@ -148,7 +147,7 @@ fn begin_audit<'a>(
 fn audited_resource(group: &str, offsets: &[PartitionOffset]) -> String {
     let listed: String = offsets
         .iter()
-        .take(AUDITED_OFFSETS)
+        .take(MAX_OFFSETS_PER_AUDIT_ENTRY)
         .map(|((topic, index), value)| format!(" {topic}:{index}={}", value.offset))
         .collect();
     format!("Group:{group} partitions={}{listed}", offsets.len())

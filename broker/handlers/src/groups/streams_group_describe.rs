@@ -16,8 +16,8 @@ use super::answer_size::description_bytes;
 use super::consumer_group_describe::check_described_topics;
 use crate::{RequestContext, RequestHandler};
 
-/// The status of a topology's full description, which only a plugin of Kafka's broker stores.
-const NOT_STORED: i8 = 1;
+/// Only a plugin of Kafka's broker stores one.
+const TOPOLOGY_DESCRIPTION_NOT_STORED: i8 = 1;
 
 impl RequestHandler for StreamsGroupDescribeRequest {
     async fn handle(
@@ -70,7 +70,7 @@ fn describe(
         group.authorized_operations = access.authorized_operations(ResourceType::Group, id);
     }
     if request.include_topology_description {
-        group.topology_description_status = NOT_STORED;
+        group.topology_description_status = TOPOLOGY_DESCRIPTION_NOT_STORED;
     }
     Ok(group)
 }

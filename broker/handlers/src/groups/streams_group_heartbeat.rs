@@ -19,8 +19,7 @@ use lockgate_services::cluster::CoordinatorKey;
 use crate::conversions::{owned_str, requester};
 use crate::{RequestContext, RequestHandler};
 
-/// A status lists at most this many topics that could not be created.
-const NAMED_FAILURES: usize = 3;
+const MAX_FAILURES_PER_STATUS: usize = 3;
 
 impl RequestHandler for StreamsGroupHeartbeatRequest {
     async fn handle(
@@ -81,7 +80,7 @@ async fn heartbeat(
 }
 
 /// Creates topics as if the client had sent CreateTopics: its rights and its quota apply, and the audit log names it.
-/// Returns the text "topic (reason)" for each of the first [`NAMED_FAILURES`] topics that could not be created.
+/// Returns the text "topic (reason)" for each of the first [`MAX_FAILURES_PER_STATUS`] topics that could not be created.
 async fn create_topics(
     services: &Services,
     context: &RequestContext,
@@ -114,7 +113,7 @@ async fn create_topics(
         .iter()
         .filter(|topic| topic.error_code != 0 && topic.error_code != ResponseError::TopicAlreadyExists.code())
         .map(|topic| format!("{} ({})", topic.name.0, topic.error_message.as_deref().unwrap_or_default()))
-        .take(NAMED_FAILURES)
+        .take(MAX_FAILURES_PER_STATUS)
         .collect()
 }
 

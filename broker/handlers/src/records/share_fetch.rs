@@ -29,8 +29,7 @@ use super::share_response::fetch_response;
 use crate::RequestContext;
 
 const QUOTA_KEY: QuotaKey = QuotaKey::ConsumerByteRate;
-/// The code of [`AcquireMode::RecordLimit`] in a request.
-const RECORD_LIMIT: i8 = 1;
+const RECORD_LIMIT_MODE_CODE: i8 = 1;
 /// Unlike Fetch, ShareFetch does not name the client's rack.
 const NO_RACK: &str = "";
 
@@ -51,7 +50,7 @@ pub(crate) async fn share_fetch<F>(
     let started_fetch = start(&broker, context, &access, &request);
     drop((request, request_memory));
 
-    let StartedFetch { session, added: added_partitions, applied: applied_acks } = match started_fetch {
+    let StartedFetch { session, added_partitions, applied_acks } = match started_fetch {
         Ok(started_fetch) => started_fetch,
         Err(error) => {
             // Delay this refusal until the end of the client's wait, because clients would retry in a tight loop.
@@ -116,10 +115,9 @@ fn refusal(error: ShareError) -> ShareFetchResponse {
 
 struct StartedFetch {
     session: Arc<ShareSession>,
-    /// The partitions that are new in the session.
-    added: Vec<PartitionId>,
-    /// The acknowledgements, which are applied in memory but not known to be stored yet.
-    applied: Applied,
+    added_partitions: Vec<PartitionId>,
+    /// They are not known to be stored yet.
+    applied_acks: Applied,
 }
 
 /// Opens or continues the request's session, and applies its acknowledgements.
@@ -167,7 +165,7 @@ fn start(
     if request.share_session_epoch == FINAL_EPOCH {
         session.close(&**broker);
     }
-    Ok(StartedFetch { session, added, applied })
+    Ok(StartedFetch { session, added_partitions: added, applied_acks: applied })
 }
 
 /// The partitions that the request removes from its session.
@@ -193,7 +191,7 @@ fn limits(quotas: &ClientQuotas, context: &RequestContext, request: &ShareFetchR
 
     FetchLimits {
         mode: match request.share_acquire_mode {
-            RECORD_LIMIT => AcquireMode::RecordLimit,
+            RECORD_LIMIT_MODE_CODE => AcquireMode::RecordLimit,
             _ => AcquireMode::BatchOptimized,
         },
         batch_size: request.batch_size,

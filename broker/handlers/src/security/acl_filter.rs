@@ -3,10 +3,8 @@
 use kafka_protocol::protocol::StrBytes;
 use lockgate_catalog::acl::{AclBinding, Operation, PatternType, Permission, ResourceType};
 
-/// The code for any value, in all enums of a filter.
-const ANY: i8 = 1;
-/// The code for all patterns that cover the name.
-const MATCH: i8 = 2;
+const ANY_VALUE_CODE: i8 = 1;
+const MATCH_PATTERN_CODE: i8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PatternFilter {
@@ -45,10 +43,10 @@ pub(crate) struct WireFilter<'a> {
     pub(crate) knows_subjects: bool,
 }
 
-/// Parses the code of an enum. [`ANY`] becomes `None`.
+/// Parses the code of an enum. [`ANY_VALUE_CODE`] becomes `None`.
 fn parse_code<T>(code: i8, from_code: fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, String> {
     match code {
-        ANY => Ok(None),
+        ANY_VALUE_CODE => Ok(None),
         code => from_code(code).map(Some).ok_or_else(|| format!("Unknown {what} {code} in the ACL filter.")),
     }
 }
@@ -60,7 +58,7 @@ fn matches_text(filter: &Option<StrBytes>, text: &str) -> bool {
 impl AclFilter {
     pub(crate) fn parse(wire: WireFilter<'_>) -> Result<Self, String> {
         let pattern = match wire.pattern_type {
-            MATCH => PatternFilter::Match,
+            MATCH_PATTERN_CODE => PatternFilter::Match,
             code => parse_code(code, PatternType::from_code, "pattern type")?
                 .map_or(PatternFilter::Any, PatternFilter::Only),
         };
@@ -143,13 +141,13 @@ mod tests {
 
     const ANY_BINDING: WireFilter<'_> = WireFilter {
         knows_subjects: false,
-        resource_type: ANY,
-        pattern_type: ANY,
+        resource_type: ANY_VALUE_CODE,
+        pattern_type: ANY_VALUE_CODE,
         name: &None,
         principal: &None,
         host: &None,
-        operation: ANY,
-        permission: ANY,
+        operation: ANY_VALUE_CODE,
+        permission: ANY_VALUE_CODE,
     };
 
     fn matches(wire: WireFilter<'_>, binding: &AclBinding) -> bool {
@@ -161,17 +159,17 @@ mod tests {
     fn pattern_filters_match_like_kafka() {
         let cases = [
             // filter, name, binding's pattern, its name, fits
-            (ANY, None, PatternType::Literal, "orders", true),
-            (ANY, Some("orders"), PatternType::Literal, "orders", true),
-            (ANY, Some("orders"), PatternType::Prefixed, "orders", true),
-            (ANY, Some("orders"), PatternType::Literal, "*", false),
-            (ANY, Some("orders-eu"), PatternType::Prefixed, "orders", false),
-            (MATCH, Some("orders"), PatternType::Literal, "orders", true),
-            (MATCH, Some("orders"), PatternType::Literal, "*", true),
-            (MATCH, Some("orders-eu"), PatternType::Prefixed, "orders", true),
-            (MATCH, Some("order"), PatternType::Prefixed, "orders", false),
-            (MATCH, Some("orders-eu"), PatternType::Literal, "orders", false),
-            (MATCH, None, PatternType::Prefixed, "x", true),
+            (ANY_VALUE_CODE, None, PatternType::Literal, "orders", true),
+            (ANY_VALUE_CODE, Some("orders"), PatternType::Literal, "orders", true),
+            (ANY_VALUE_CODE, Some("orders"), PatternType::Prefixed, "orders", true),
+            (ANY_VALUE_CODE, Some("orders"), PatternType::Literal, "*", false),
+            (ANY_VALUE_CODE, Some("orders-eu"), PatternType::Prefixed, "orders", false),
+            (MATCH_PATTERN_CODE, Some("orders"), PatternType::Literal, "orders", true),
+            (MATCH_PATTERN_CODE, Some("orders"), PatternType::Literal, "*", true),
+            (MATCH_PATTERN_CODE, Some("orders-eu"), PatternType::Prefixed, "orders", true),
+            (MATCH_PATTERN_CODE, Some("order"), PatternType::Prefixed, "orders", false),
+            (MATCH_PATTERN_CODE, Some("orders-eu"), PatternType::Literal, "orders", false),
+            (MATCH_PATTERN_CODE, None, PatternType::Prefixed, "x", true),
             (3, Some("orders"), PatternType::Literal, "orders", true),
             (3, Some("orders"), PatternType::Prefixed, "orders", false),
             (3, Some("orders"), PatternType::Literal, "*", false),

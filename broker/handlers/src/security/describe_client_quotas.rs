@@ -1,7 +1,6 @@
 //! DescribeClientQuotas: the quotas of all entities that match a filter.
 //!
-//! An *entity* is the subject of a quota. It maps one or more *types* (user, client id, IP address) to a name, or to no name for
-//! the default of that type. A filter has one *component* for each type that an entity must have.
+//! A filter has one component for each [`EntityType`] that a [`QuotaEntity`] must have.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +15,9 @@ use lockgate_services::Services;
 
 use crate::{RequestContext, RequestHandler};
 
-/// Codes of match types.
-const EXACT: i8 = 0;
-const DEFAULT: i8 = 1;
-const SPECIFIED: i8 = 2;
+const MATCH_TYPE_EXACT: i8 = 0;
+const MATCH_TYPE_DEFAULT: i8 = 1;
+const MATCH_TYPE_SPECIFIED: i8 = 2;
 
 impl RequestHandler for DescribeClientQuotasRequest {
     async fn handle(
@@ -89,12 +87,14 @@ enum NameFilter {
 impl NameFilter {
     fn parse(component: &ComponentData) -> Result<Self, String> {
         match (component.match_type, component._match.as_deref()) {
-            (EXACT, Some(name)) => Ok(Self::Name(name.to_owned())),
-            (EXACT, None) => Err("Request specified MATCH_TYPE_EXACT, but set match string to null.".to_owned()),
-            (DEFAULT, None) => Ok(Self::Default),
-            (SPECIFIED, None) => Ok(Self::Any),
-            (code @ (DEFAULT | SPECIFIED), Some(_)) => {
-                let name = if code == DEFAULT { "DEFAULT" } else { "SPECIFIED" };
+            (MATCH_TYPE_EXACT, Some(name)) => Ok(Self::Name(name.to_owned())),
+            (MATCH_TYPE_EXACT, None) => {
+                Err("Request specified MATCH_TYPE_EXACT, but set match string to null.".to_owned())
+            }
+            (MATCH_TYPE_DEFAULT, None) => Ok(Self::Default),
+            (MATCH_TYPE_SPECIFIED, None) => Ok(Self::Any),
+            (code @ (MATCH_TYPE_DEFAULT | MATCH_TYPE_SPECIFIED), Some(_)) => {
+                let name = if code == MATCH_TYPE_DEFAULT { "DEFAULT" } else { "SPECIFIED" };
                 Err(format!("Request specified MATCH_TYPE_{name}, but also specified a match string."))
             }
             (code, _) => Err(format!("Unknown match type {code}")),
@@ -176,12 +176,17 @@ mod tests {
         let cases = [
             (vec![], false, true, true),
             (vec![], true, false, false),
-            (vec![component("user", EXACT, Some("alice"))], false, true, true),
-            (vec![component("user", EXACT, Some("alice"))], true, true, false),
-            (vec![component("user", EXACT, Some("bob"))], false, false, false),
-            (vec![component("user", DEFAULT, None)], false, false, false),
-            (vec![component("client-id", DEFAULT, None)], false, false, true),
-            (vec![component("user", SPECIFIED, None), component("client-id", SPECIFIED, None)], true, false, true),
+            (vec![component("user", MATCH_TYPE_EXACT, Some("alice"))], false, true, true),
+            (vec![component("user", MATCH_TYPE_EXACT, Some("alice"))], true, true, false),
+            (vec![component("user", MATCH_TYPE_EXACT, Some("bob"))], false, false, false),
+            (vec![component("user", MATCH_TYPE_DEFAULT, None)], false, false, false),
+            (vec![component("client-id", MATCH_TYPE_DEFAULT, None)], false, false, true),
+            (
+                vec![component("user", MATCH_TYPE_SPECIFIED, None), component("client-id", MATCH_TYPE_SPECIFIED, None)],
+                true,
+                false,
+                true,
+            ),
         ];
         for (components, strict, matches_alice, matches_pair) in cases {
             let filter = QuotaFilter::new(&components, strict).unwrap_or_else(|_| panic!("{components:?} is valid"));
@@ -196,19 +201,20 @@ mod tests {
     #[test]
     fn invalid_quota_filters_are_refused() {
         let invalid = [
-            vec![component("", EXACT, Some("a"))],
-            vec![component("user", EXACT, None)],
-            vec![component("user", DEFAULT, Some("a"))],
-            vec![component("user", SPECIFIED, Some("a"))],
+            vec![component("", MATCH_TYPE_EXACT, Some("a"))],
+            vec![component("user", MATCH_TYPE_EXACT, None)],
+            vec![component("user", MATCH_TYPE_DEFAULT, Some("a"))],
+            vec![component("user", MATCH_TYPE_SPECIFIED, Some("a"))],
             vec![component("user", 3, None)],
-            vec![component("user", DEFAULT, None), component("user", SPECIFIED, None)],
-            vec![component("ip", DEFAULT, None), component("user", SPECIFIED, None)],
+            vec![component("user", MATCH_TYPE_DEFAULT, None), component("user", MATCH_TYPE_SPECIFIED, None)],
+            vec![component("ip", MATCH_TYPE_DEFAULT, None), component("user", MATCH_TYPE_SPECIFIED, None)],
         ];
         for components in invalid {
             let error = QuotaFilter::new(&components, false).err().map(|error| error.0);
             assert_eq!(error, Some(ResponseError::InvalidRequest), "{components:?}");
         }
-        let unknown = QuotaFilter::new(&[component("group", DEFAULT, None)], false).err().map(|error| error.0);
+        let unknown =
+            QuotaFilter::new(&[component("group", MATCH_TYPE_DEFAULT, None)], false).err().map(|error| error.0);
         assert_eq!(unknown, Some(ResponseError::UnsupportedVersion));
     }
 }

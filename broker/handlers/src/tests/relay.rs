@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::partitions::{batch, name, with_topic};
 use super::test_broker::TestBroker;
-use crate::records::produce::forward::VERSION;
+use crate::records::produce::forward::KAFKAJS_PRODUCE_VERSION;
 use crate::{RelayedRequests, RequestContext, is_from_kafkajs, produce_or_forward};
 
 const NOT_LEADER: i16 = ResponseError::NotLeaderOrFollower.code();
@@ -53,7 +53,7 @@ fn write_of(records: &Bytes) -> ProduceRequest {
 }
 
 fn context_of(broker: &TestBroker, user: &str) -> RequestContext {
-    let context = broker.context(VERSION, "clients");
+    let context = broker.context(KAFKAJS_PRODUCE_VERSION, "clients");
     let session = Session { principal: Principal::user(user), ..Session::clone(&context.session) };
     RequestContext { session: Arc::new(session), ..context }
 }
@@ -69,11 +69,11 @@ fn error_codes(mut response: ProduceResponse) -> Vec<i16> {
 #[test]
 fn only_writes_that_look_like_those_of_kafkajs_are_passed_on() {
     for (version, software, leader_epoch, producer_epoch, expected) in [
-        (VERSION, "", 0, 0, true),
-        (VERSION + 1, "", 0, 0, false),
-        (VERSION, "librdkafka", 0, 0, false),
-        (VERSION, "", -1, 0, false),
-        (VERSION, "", 0, -1, false),
+        (KAFKAJS_PRODUCE_VERSION, "", 0, 0, true),
+        (KAFKAJS_PRODUCE_VERSION + 1, "", 0, 0, false),
+        (KAFKAJS_PRODUCE_VERSION, "librdkafka", 0, 0, false),
+        (KAFKAJS_PRODUCE_VERSION, "", -1, 0, false),
+        (KAFKAJS_PRODUCE_VERSION, "", 0, -1, false),
     ] {
         let header = BatchHeader { leader_epoch, producer_epoch, ..BatchHeader::parse(&batch()).expect("a header") };
         let request = write_of(&Bytes::copy_from_slice(&header.encode()));
@@ -105,7 +105,7 @@ async fn leader_checks_the_rights_of_a_forwarded_write_and_does_not_pass_it_on()
     let broker = with_topic(TestBroker::new().await).await;
     let leader = RelayedRequests::new(broker.services.clone());
     let mut write = BytesMut::new();
-    write_of(&batch()).encode(&mut write, VERSION).expect("encoded");
+    write_of(&batch()).encode(&mut write, KAFKAJS_PRODUCE_VERSION).expect("encoded");
 
     for (user, codes) in [("root", [0, NOT_LEADER]), ("guest", [DENIED; 2])] {
         let session = Session::clone(&context_of(&broker, user).session);
@@ -118,7 +118,10 @@ async fn leader_checks_the_rights_of_a_forwarded_write_and_does_not_pass_it_on()
         while outcome.is_empty() {
             outcome = ask(PeerApi::ForwardedOutcome, ticket.clone()).await.expect("answered");
         }
-        assert_eq!(error_codes(ProduceResponse::decode(&mut outcome, VERSION).expect("a response")), codes);
+        assert_eq!(
+            error_codes(ProduceResponse::decode(&mut outcome, KAFKAJS_PRODUCE_VERSION).expect("a response")),
+            codes
+        );
         assert!(ask(PeerApi::ForwardedOutcome, ticket).await.is_err(), "the ticket is used up");
     }
 }

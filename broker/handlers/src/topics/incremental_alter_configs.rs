@@ -12,11 +12,10 @@ use lockgate_services::configs::{ConfigAlteration, ConfigEdit, ConfigsError, alt
 use super::alter_configs::{error_fields, refused, required_value};
 use crate::{RequestContext, RequestHandler};
 
-/// Codes of the operations on a config.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
-const APPEND: i8 = 2;
-const SUBTRACT: i8 = 3;
+const SET_OPERATION: i8 = 0;
+const DELETE_OPERATION: i8 = 1;
+const APPEND_OPERATION: i8 = 2;
+const SUBTRACT_OPERATION: i8 = 3;
 
 impl RequestHandler for IncrementalAlterConfigsRequest {
     async fn handle(
@@ -60,10 +59,10 @@ fn alteration(resource: &AlterConfigsResource) -> ConfigAlteration {
 
 fn edit(config: &AlterableConfig) -> Result<(String, ConfigEdit), ConfigsError> {
     let edit = match config.config_operation {
-        SET => ConfigEdit::Set(required_value(&config.name, &config.value)?),
-        DELETE => ConfigEdit::Delete,
-        APPEND => ConfigEdit::Append(required_value(&config.name, &config.value)?),
-        SUBTRACT => ConfigEdit::Subtract(required_value(&config.name, &config.value)?),
+        SET_OPERATION => ConfigEdit::Set(required_value(&config.name, &config.value)?),
+        DELETE_OPERATION => ConfigEdit::Delete,
+        APPEND_OPERATION => ConfigEdit::Append(required_value(&config.name, &config.value)?),
+        SUBTRACT_OPERATION => ConfigEdit::Subtract(required_value(&config.name, &config.value)?),
         operation => {
             let message = format!("Unknown operation {operation} for config {}", &*config.name);
             return Err((ResponseError::InvalidRequest, message));

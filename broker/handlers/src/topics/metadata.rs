@@ -21,8 +21,7 @@ use uuid::Uuid;
 use crate::conversions::wire_topic;
 use crate::{RequestContext, RequestHandler};
 
-/// The value of authorized operations that were not requested.
-const NOT_REQUESTED: i32 = i32::MIN;
+const OPERATIONS_NOT_REQUESTED: i32 = i32::MIN;
 /// First version with `allow_auto_topic_creation`. Earlier ones always allow it.
 const FIRST_VERSION_WITH_OPTIONAL_CREATION: i16 = 4;
 /// The memory of a topic in the answer, with the longest name and without its partitions.
@@ -42,7 +41,7 @@ impl RequestHandler for MetadataRequest {
             services,
             context,
             access: &access,
-            operations: request.include_topic_authorized_operations,
+            includes_authorized_operations: request.include_topic_authorized_operations,
         };
 
         let mut responses: Vec<_> = denied.into_iter().map(|topic| describer.denied_topic(topic)).collect();
@@ -50,9 +49,9 @@ impl RequestHandler for MetadataRequest {
             responses.extend(describer.visible_topics());
         } else {
             let request_topics = request.topics.unwrap_or_default();
-            let expects_creation =
+            let wants_missing_topics_created =
                 context.version < FIRST_VERSION_WITH_OPTIONAL_CREATION || request.allow_auto_topic_creation;
-            responses.extend(describer.requested_topics(request_topics, expects_creation).await);
+            responses.extend(describer.requested_topics(request_topics, wants_missing_topics_created).await);
         }
 
         let brokers =
@@ -63,8 +62,11 @@ impl RequestHandler for MetadataRequest {
                     .with_port(node.port)
                     .with_rack(node.rack)
             });
-        let cluster_operations =
-            if request.include_cluster_authorized_operations { access.cluster_operations() } else { NOT_REQUESTED };
+        let cluster_operations = if request.include_cluster_authorized_operations {
+            access.cluster_operations()
+        } else {
+            OPERATIONS_NOT_REQUESTED
+        };
         MetadataResponse::default()
             .with_brokers(brokers.collect())
             .with_cluster_id(Some(StrBytes::from_string(services.cluster.id.to_string())))
@@ -112,8 +114,7 @@ struct TopicDescriber<'a> {
     services: &'a Services,
     context: &'a RequestContext,
     access: &'a Access,
-    /// Whether the client has asked for its authorized operations on each topic.
-    operations: bool,
+    includes_authorized_operations: bool,
 }
 
 impl TopicDescriber<'_> {
@@ -131,11 +132,11 @@ impl TopicDescriber<'_> {
         topics.map(|topic| self.describe_topic(topic)).collect()
     }
 
-    /// Describes each requested topic once. `expects_creation` says whether the client wants missing topics to be created.
+    /// Describes each requested topic once.
     async fn requested_topics(
         &self,
         request_topics: Vec<MetadataRequestTopic>,
-        expects_creation: bool,
+        wants_missing_topics_created: bool,
     ) -> Vec<MetadataResponseTopic> {
         let mut responses = Vec::with_capacity(request_topics.len());
         let mut missing_names = Vec::new();
@@ -157,7 +158,7 @@ impl TopicDescriber<'_> {
             }
         }
 
-        if !expects_creation {
+        if !wants_missing_topics_created {
             responses.extend(missing_names.into_iter().map(missing_name_error));
         } else if self.services.config.auto_create_topics {
             responses.extend(self.create_topics(missing_names).await);
@@ -207,10 +208,10 @@ impl TopicDescriber<'_> {
 
     fn describe_topic(&self, topic: &Topic) -> MetadataResponseTopic {
         let partitions = (0..topic.partitions).map(|index| self.describe_partition(topic, index));
-        let operations = if self.operations {
+        let operations = if self.includes_authorized_operations {
             self.access.authorized_operations(ResourceType::Topic, topic.name.as_str())
         } else {
-            NOT_REQUESTED
+            OPERATIONS_NOT_REQUESTED
         };
 
         MetadataResponseTopic::default()
@@ -270,5 +271,5 @@ fn topic_error(name: Option<WireName>, id: Uuid, error: ResponseError) -> Metada
         .with_error_code(error.code())
         .with_name(name)
         .with_topic_id(id)
-        .with_topic_authorized_operations(NOT_REQUESTED)
+        .with_topic_authorized_operations(OPERATIONS_NOT_REQUESTED)
 }

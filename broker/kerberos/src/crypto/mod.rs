@@ -11,7 +11,7 @@ use std::fmt;
 use ring::hmac;
 use subtle::ConstantTimeEq;
 
-use cts::{Aes, BLOCK};
+use cts::{Aes, BLOCK_BYTES};
 
 /// The supported encryption types, with their numbers in the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,7 +125,7 @@ impl Key {
         self.encrypt_with(usage, &rand::random(), plain)
     }
 
-    fn encrypt_with(&self, usage: Usage, confounder: &[u8; BLOCK], plain: &[u8]) -> Vec<u8> {
+    fn encrypt_with(&self, usage: Usage, confounder: &[u8; BLOCK_BYTES], plain: &[u8]) -> Vec<u8> {
         let plain = [&confounder[..], plain].concat();
         let cipher = Aes::new(&self.derive(usage, Purpose::Encryption)).encrypt(&plain);
         let tag = self.integrity_tag(usage, &plain, &cipher);
@@ -135,7 +135,7 @@ impl Key {
     /// Returns `None` if the message was encrypted with another key, or was changed.
     pub(crate) fn decrypt(&self, usage: Usage, message: &[u8]) -> Option<Vec<u8>> {
         let length = message.len().checked_sub(self.kind.checksum_bytes())?;
-        if length < BLOCK {
+        if length < BLOCK_BYTES {
             return None;
         }
 
@@ -143,7 +143,7 @@ impl Key {
         let mut plain = Aes::new(&self.derive(usage, Purpose::Encryption)).decrypt(cipher);
         let is_authentic = bool::from(self.integrity_tag(usage, &plain, cipher).ct_eq(tag));
         // The first block is the random confounder.
-        is_authentic.then(|| plain.split_off(BLOCK))
+        is_authentic.then(|| plain.split_off(BLOCK_BYTES))
     }
 
     pub(crate) fn checksum(&self, usage: Usage, parts: &[&[u8]]) -> Vec<u8> {
@@ -152,7 +152,7 @@ impl Key {
 
     fn integrity_tag(&self, usage: Usage, plain: &[u8], cipher: &[u8]) -> Vec<u8> {
         // With SHA-1 the tag covers the plain text. With SHA-2 it covers the zero IV and the ciphertext.
-        let parts: &[&[u8]] = if self.kind.has_sha1() { &[plain] } else { &[&[0; BLOCK], cipher] };
+        let parts: &[&[u8]] = if self.kind.has_sha1() { &[plain] } else { &[&[0; BLOCK_BYTES], cipher] };
         self.kind.hmac(&self.derive(usage, Purpose::Integrity), parts, self.kind.checksum_bytes())
     }
 
@@ -182,10 +182,10 @@ impl Key {
 }
 
 /// RFC 3961's n-fold to one block: copies of the input, each rotated by 13 more bits, are added up in ones' complement.
-fn fold(input: &[u8]) -> [u8; BLOCK] {
+fn fold(input: &[u8]) -> [u8; BLOCK_BYTES] {
     // The copies are cut into blocks. There are as many as it takes for a block to end exactly at the end of a copy.
     let mut block_count = 1_usize;
-    while !(block_count * BLOCK).is_multiple_of(input.len()) {
+    while !(block_count * BLOCK_BYTES).is_multiple_of(input.len()) {
         block_count += 1;
     }
 
@@ -200,7 +200,7 @@ fn fold(input: &[u8]) -> [u8; BLOCK] {
 
 /// The block at `index` in the sequence of [`bit_of_rotated_copies`], as a big-endian number.
 fn block_of_rotated_copies(input: &[u8], index: usize) -> u128 {
-    const BLOCK_BITS: usize = 8 * BLOCK;
+    const BLOCK_BITS: usize = 8 * BLOCK_BYTES;
 
     let mut block = 0_u128;
     for position in index * BLOCK_BITS..(index + 1) * BLOCK_BITS {

@@ -15,8 +15,7 @@ use super::schema_table::SCHEMAS;
 /// The last version of a field that has not been removed.
 pub(super) const LAST: i16 = i16::MAX;
 
-/// Bytes before the client id: key, version, correlation id.
-const FIXED_HEADER: usize = 8;
+const BYTES_BEFORE_CLIENT_ID: usize = 8;
 
 /// The size of a string's length in versions that are not flexible.
 const TEXT_LENGTH_BYTES: usize = 2;
@@ -175,7 +174,7 @@ pub const MAX_TRAILING_BYTES: usize = 4;
 /// Header version 1 adds the client id, and version 2 adds tagged fields.
 pub fn check_header(header_version: i16, frame: &[u8]) -> Result<usize, MalformedRequest> {
     let mut checker = SchemaChecker::new(frame, header_version, header_version >= 2);
-    checker.skip_bytes("RequestHeader", FIXED_HEADER)?;
+    checker.skip_bytes("RequestHeader", BYTES_BEFORE_CLIENT_ID)?;
 
     if header_version >= 1 {
         // The client id is never compact, so that brokers can read it in versions that they do not know.
@@ -351,17 +350,16 @@ impl<'a> SchemaChecker<'a> {
     }
 
     /// Reads the length of a string, of bytes or of an array. Returns `None` for null.
-    /// `width` is the number of bytes that the length takes in versions that are not flexible.
     fn read_length(
         &mut self,
         name: &'static str,
         nullability: Nullability,
-        width: usize,
+        non_flexible_length_bytes: usize,
     ) -> Result<Option<u32>, MalformedRequest> {
         let length = if self.flexible {
             // A compact length is stored plus one, so that 0 means null.
             i64::from(self.read_varint(name)?) - 1
-        } else if width == TEXT_LENGTH_BYTES {
+        } else if non_flexible_length_bytes == TEXT_LENGTH_BYTES {
             i64::from(i16::from_be_bytes(self.read_array(name)?))
         } else {
             i64::from(i32::from_be_bytes(self.read_array(name)?))

@@ -14,12 +14,12 @@ use ring::hmac;
 use super::invalid;
 use crate::limits::FORWARD_HEADER_AGE;
 
-/// A header of version 2 can have extra fields (TLVs: type, length, value). This is the type of the field with a broker's
-/// signature, from the range for applications. The clouds use 0xE0, 0xEA and 0xEE.
-const SIGNATURE_TYPE: u8 = 0xE7;
+/// A header of version 2 can have extra fields (TLVs: type, length, value). This type is from the range for applications.
+/// The clouds use 0xE0, 0xEA and 0xEE.
+const SIGNATURE_TLV_TYPE: u8 = 0xE7;
 
-/// The type of the field with the id of the broker that a connection is forwarded to. The signature covers that id.
-const TARGET_TYPE: u8 = 0xE8;
+/// The signature covers this field.
+const TARGET_BROKER_TLV_TYPE: u8 = 0xE8;
 
 const MAC_BYTES: usize = 32;
 
@@ -61,10 +61,10 @@ pub(crate) struct Client {
     pub(crate) signature: Option<Signature>,
 }
 
-/// Finds the client of a connection. `is_trusted` says whether `peer` is a load balancer, which must send a header.
-pub(crate) fn client_of(header: Option<&[u8]>, peer: IpAddr, is_trusted: bool) -> io::Result<Client> {
+/// Finds the client of a connection. A load balancer must send a header.
+pub(crate) fn client_of(header: Option<&[u8]>, peer: IpAddr, is_load_balancer: bool) -> io::Result<Client> {
     let Some(header) = header else {
-        if is_trusted {
+        if is_load_balancer {
             return Err(invalid("the PROXY header is missing"));
         }
         return Ok(Client { address: peer, signature: None });
@@ -72,9 +72,9 @@ pub(crate) fn client_of(header: Option<&[u8]>, peer: IpAddr, is_trusted: bool) -
 
     match v1::Header::try_from(header) {
         // Version 1 is a line of text, which cannot have a signature.
-        Ok(line) if is_trusted => Ok(Client { address: client_in_version_1(&line, peer), signature: None }),
+        Ok(line) if is_load_balancer => Ok(Client { address: client_in_version_1(&line, peer), signature: None }),
         Ok(_) => Err(untrusted_header()),
-        Err(_not_version_1) => client_in_version_2(header, peer, is_trusted),
+        Err(_not_version_1) => client_in_version_2(header, peer, is_load_balancer),
     }
 }
 
@@ -90,12 +90,12 @@ fn client_in_version_1(line: &v1::Header<'_>, peer: IpAddr) -> IpAddr {
     }
 }
 
-fn client_in_version_2(header: &[u8], peer: IpAddr, is_trusted: bool) -> io::Result<Client> {
+fn client_in_version_2(header: &[u8], peer: IpAddr, is_load_balancer: bool) -> io::Result<Client> {
     let header = Header::try_from(header).map_err(|_| invalid("the PROXY header is not valid"))?;
     let field = |kind: u8| header.tlvs().map_while(Result::ok).find(|tlv| tlv.kind == kind);
-    let target = field(TARGET_TYPE).and_then(|tlv| decode_target(&tlv.value));
-    let signature = field(SIGNATURE_TYPE).and_then(|tlv| Signature::decode(&tlv.value, target?));
-    if signature.is_none() && !is_trusted {
+    let target = field(TARGET_BROKER_TLV_TYPE).and_then(|tlv| decode_target(&tlv.value));
+    let signature = field(SIGNATURE_TLV_TYPE).and_then(|tlv| Signature::decode(&tlv.value, target?));
+    if signature.is_none() && !is_load_balancer {
         return Err(untrusted_header());
     }
 
@@ -143,7 +143,10 @@ impl SigningKey {
         // The format needs a source and a destination with ports, but the target broker reads only the source's IP address.
         let address = SocketAddr::new(claim.client, 0);
         let builder = Builder::with_addresses(Version::Two | Command::Proxy, Protocol::Stream, (address, address));
-        builder.write_tlv(SIGNATURE_TYPE, &signature)?.write_tlv(TARGET_TYPE, &claim.target.to_be_bytes())?.build()
+        builder
+            .write_tlv(SIGNATURE_TLV_TYPE, &signature)?
+            .write_tlv(TARGET_BROKER_TLV_TYPE, &claim.target.to_be_bytes())?
+            .build()
     }
 
     pub(super) fn verify(&self, claim: &Claim<'_>, signature: &Signature, now_ms: i64) -> io::Result<()> {
@@ -218,8 +221,9 @@ mod tests {
             |command| Builder::with_addresses(Version::Two | command, Protocol::Stream, (address, address)).build();
         let proxy = header(Command::Proxy).unwrap();
         let local = header(Command::Local).unwrap();
-        let client =
-            |header: Option<&[u8]>, is_trusted| client_of(header, PEER, is_trusted).ok().map(|found| found.address);
+        let client = |header: Option<&[u8]>, is_load_balancer| {
+            client_of(header, PEER, is_load_balancer).ok().map(|found| found.address)
+        };
         assert_eq!(
             [client(Some(&proxy), true), client(Some(&local), true), client(None, true)],
             [Some(address.ip()), Some(PEER), None]

@@ -60,8 +60,8 @@ pub(super) struct Forwarder {
     services: Arc<Services>,
     pipes: Pipes,
     forwarded_bytes: Counter,
-    /// The IP addresses at which the other brokers were last reached. Their registrations may have only host names.
-    peers: Mutex<HashMap<BrokerId, IpAddr>>,
+    /// The registrations of other brokers may have only host names.
+    last_reached_addresses: Mutex<HashMap<BrokerId, IpAddr>>,
 }
 
 /// Says which broker serves a connection. The default is this broker, with no bytes read in advance.
@@ -88,7 +88,7 @@ impl Forwarder {
             services,
             pipes: Pipes::default(),
             forwarded_bytes,
-            peers: Mutex::default(),
+            last_reached_addresses: Mutex::default(),
         }
     }
 
@@ -196,10 +196,10 @@ impl Forwarder {
 
     /// Whether a probe has reached another broker at this address.
     pub(super) fn is_broker(&self, address: IpAddr) -> bool {
-        self.peers.lock().values().any(|peer| *peer == address)
+        self.last_reached_addresses.lock().values().any(|peer| *peer == address)
     }
 
-    /// Keeps probing the other brokers, which updates `peers`, and reports those to which this one cannot forward.
+    /// Keeps probing the other brokers, which updates `last_reached_addresses`, and reports those to which this one cannot forward.
     pub(super) async fn monitor(&self) {
         let membership = &self.services.cluster.membership;
         loop {
@@ -218,7 +218,7 @@ impl Forwarder {
 
     async fn probe(&self, id: BrokerId) -> io::Result<()> {
         let broker = self.connect(id).await?;
-        self.peers.lock().insert(id, broker.peer_addr()?.ip());
+        self.last_reached_addresses.lock().insert(id, broker.peer_addr()?.ip());
         Ok(())
     }
 }

@@ -15,8 +15,8 @@ use tokio::time::timeout;
 
 use crate::limits::IDLE_PIPES;
 
-/// The size of a pipe. Larger pieces need fewer system calls.
-const PIECE_BYTES: usize = 256 << 10;
+/// Larger pipes need fewer system calls.
+const PIPE_BYTES: usize = 256 << 10;
 
 struct Pipe {
     reader: OwnedFd,
@@ -63,7 +63,7 @@ impl Pipes {
     /// at the end of the stream.
     fn fill(&self, from: &TcpStream) -> io::Result<(Pipe, usize)> {
         let pipe = self.take()?;
-        match splice(from, None, &pipe.writer, None, PIECE_BYTES, SpliceFlags::NONBLOCK) {
+        match splice(from, None, &pipe.writer, None, PIPE_BYTES, SpliceFlags::NONBLOCK) {
             Ok(count) => Ok((pipe, count)),
             Err(error) => {
                 self.put_back(pipe);
@@ -79,7 +79,7 @@ impl Pipes {
 
         let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
         // If the user's limit for pipes is reached, this fails and the pipe stays smaller.
-        _ = fcntl_setpipe_size(&writer, PIECE_BYTES);
+        _ = fcntl_setpipe_size(&writer, PIPE_BYTES);
         Ok(Pipe { reader, writer, _descriptors: [ConnectionDescriptor::acquire(), ConnectionDescriptor::acquire()] })
     }
 

@@ -13,17 +13,16 @@ use super::ROUND_INTERVAL;
 pub(super) struct Absences(HashMap<String, Duration>);
 
 impl Absences {
-    /// `present` are the groups with members or offsets. `is_coordinated` says whether this broker coordinates a group.
     pub(super) fn after_round(
         &self,
         image: &CatalogImage,
-        present: &HashSet<&str>,
-        is_coordinated: impl Fn(&str) -> bool,
+        groups_with_members_or_offsets: &HashSet<&str>,
+        is_coordinated_here: impl Fn(&str) -> bool,
     ) -> Self {
         let mut absences = HashMap::new();
         for group in image.group_configs.keys() {
             let has_max_lag = group_config::max_lag(group, image).is_some();
-            if has_max_lag && !present.contains(group.as_str()) && is_coordinated(group) {
+            if has_max_lag && !groups_with_members_or_offsets.contains(group.as_str()) && is_coordinated_here(group) {
                 let absence = self.0.get(group).map_or(Duration::ZERO, |absence| *absence + ROUND_INTERVAL);
                 absences.insert(group.clone(), absence);
             }
@@ -57,8 +56,10 @@ mod tests {
             let configs = BTreeMap::from([("alert.max.lag.ms".to_owned(), ROUND_INTERVAL.as_millis().to_string())]);
             Arc::make_mut(&mut image.group_configs).insert(group.to_owned(), configs);
         }
-        let round = |last: &Absences, present: &[&str]| {
-            last.after_round(&image, &present.iter().copied().collect(), |group| group != "elsewhere")
+        let round = |last: &Absences, groups_with_members_or_offsets: &[&str]| {
+            last.after_round(&image, &groups_with_members_or_offsets.iter().copied().collect(), |group| {
+                group != "elsewhere"
+            })
         };
 
         let mut absences = Absences::default();

@@ -18,9 +18,9 @@ impl TimeWithMembers {
         if members > 0 { Self(self.0 + ROUND_INTERVAL) } else { self }
     }
 
-    /// Whether the group was used only briefly, and has been left. `is_short_lived` says that all its commits were in one hour.
-    pub(super) fn is_abandoned(self, members: usize, is_short_lived: bool) -> bool {
-        members == 0 && is_short_lived && self.0 < SERVICE_AFTER
+    /// Whether the group was used only briefly, and has been left.
+    pub(super) fn is_abandoned(self, members: usize, are_all_commits_in_one_hour: bool) -> bool {
+        members == 0 && are_all_commits_in_one_hour && self.0 < SERVICE_AFTER
     }
 }
 

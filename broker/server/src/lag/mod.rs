@@ -35,8 +35,7 @@ use super::observer::ServerObserver;
 
 /// About the usual interval between two scrapes.
 const ROUND_INTERVAL: Duration = Duration::from_secs(10);
-/// The length at which a client id in a label is cut.
-const CLIENT_ID_CHARACTERS: usize = 128;
+const MAX_LABEL_CLIENT_ID_CHARACTERS: usize = 128;
 
 /// The results of one round.
 #[derive(Default)]
@@ -44,8 +43,7 @@ pub(super) struct LagRound {
     /// The progress by group and partition. Each group has its own table: a single table would need an allocation of
     /// megabytes in each round, and a second one while it grows.
     groups: HashMap<Arc<str>, HashMap<PartitionId, Progress>>,
-    /// Lost records by group and topic.
-    lost: HashMap<(Arc<str>, Arc<str>), i64>,
+    lost_by_group_and_topic: HashMap<(Arc<str>, Arc<str>), i64>,
     times_with_members: HashMap<Arc<str>, TimeWithMembers>,
     absences: Absences,
 }
@@ -61,8 +59,7 @@ impl LagRound {
     }
 }
 
-/// A committed offset for whose backlog the partition's leader has to be asked.
-struct Question<'a> {
+struct BacklogQuestion<'a> {
     group: &'a Arc<str>,
     committed: &'a CommittedOffset,
     retention: Retention,
@@ -73,7 +70,7 @@ struct NewRound<'a> {
     previous: &'a LagRound,
     result: LagRound,
     /// The first step collects these, and the second step sends them to the leaders.
-    questions: Vec<Question<'a>>,
+    questions: Vec<BacklogQuestion<'a>>,
     /// The retention by topic name. It is cached because many groups read the same topics.
     retentions: HashMap<&'a str, Retention>,
 }
@@ -81,9 +78,9 @@ struct NewRound<'a> {
 impl NewRound<'_> {
     fn count_loss(&mut self, group: &Arc<str>, topic: &Arc<str>, loss: Option<Loss>, has_alerts: bool) {
         let key = (group.clone(), topic.clone());
-        let previous_total = self.previous.lost.get(&key).copied();
+        let previous_total = self.previous.lost_by_group_and_topic.get(&key).copied();
         // A topic comes here twice in a round if only some of its partitions have commits.
-        let total = self.result.lost.entry(key).or_insert(previous_total.unwrap_or(0));
+        let total = self.result.lost_by_group_and_topic.entry(key).or_insert(previous_total.unwrap_or(0));
 
         let Some(Loss { first_partition, records }) = loss else { return };
         *total += records;
@@ -111,7 +108,11 @@ fn owner<'a>(series: &'a GroupSeries, committed: &CommittedOffset) -> Option<&'a
 }
 
 fn member_name(owner: &PartitionOwner) -> String {
-    format!("{} at {}", printable(&owner.client_id, CLIENT_ID_CHARACTERS), owner.client_host.trim_start_matches('/'))
+    format!(
+        "{} at {}",
+        printable(&owner.client_id, MAX_LABEL_CLIENT_ID_CHARACTERS),
+        owner.client_host.trim_start_matches('/')
+    )
 }
 
 fn partition_id(committed: &CommittedOffset) -> PartitionId {
@@ -197,9 +198,9 @@ impl ServerObserver {
         round.result
     }
 
-    async fn ask_leaders(&self, questions: &[Question<'_>], result: &mut LagRound) {
+    async fn ask_leaders(&self, questions: &[BacklogQuestion<'_>], result: &mut LagRound) {
         let mut positions = Vec::new();
-        for Question { committed, .. } in questions {
+        for BacklogQuestion { committed, .. } in questions {
             let topic = committed.topic.to_string();
             positions.push(ReadPosition { topic, partition: committed.partition, offset: committed.offset });
         }
@@ -259,7 +260,7 @@ impl ServerObserver {
                 loss.records += step.lost_records;
             }
             if step.must_ask_leader {
-                round.questions.push(Question { group: &series.group, committed, retention });
+                round.questions.push(BacklogQuestion { group: &series.group, committed, retention });
             }
             partitions.insert(id, step.progress);
         }
@@ -358,7 +359,7 @@ impl ServerObserver {
             is_uncommitted: false,
             seconds: if lag == 0 { Some(0) } else { progress.and_then(Progress::seconds) },
             retention_used: progress.map_or(0.0, Progress::retention_used),
-            lost: round.lost.get(&(series.group.clone(), committed.topic.clone())).copied(),
+            lost: round.lost_by_group_and_topic.get(&(series.group.clone(), committed.topic.clone())).copied(),
             has_member: owner.is_some() || is_read_by_share_group,
             is_catching_up: progress.is_some_and(Progress::is_catching_up),
             stall: stall(owner, progress, committed.offset),

@@ -29,16 +29,14 @@ use lockgate_log::store::Offset;
 use lockgate_monitoring::metrics::PartitionLag;
 use tokio::time::Instant;
 
-/// While a group's offset keeps moving, the leader is asked only this often. It has to read the record at each new offset,
-/// which may be a request to the bucket.
-const READ_INTERVAL: Duration = Duration::from_secs(60);
+/// The leader has to read the record at each new offset, which may be a request to the bucket.
+const QUERY_INTERVAL_WHILE_MOVING: Duration = Duration::from_secs(60);
 /// Clients commit every 5 s by default, and Kafka Streams every 30 s. A group whose offset stays for longer makes no progress.
 const LONGEST_COMMIT_INTERVAL: Duration = Duration::from_secs(50);
-/// Below this age (seconds), the leader may report a new record as younger than its timestamp says.
-const SETTLED_AGE: u64 = 30;
-/// While a partition grows, its leader is asked this often about a group without members, because the group's next record
-/// may have been aborted.
-const STOPPED_INTERVAL: Duration = Duration::from_secs(300);
+/// Below it, the leader may report a new record as younger than its timestamp says.
+const MIN_RELIABLE_AGE_SECONDS: u64 = 30;
+/// It applies while the partition grows, because the group's next record may have been aborted.
+const QUERY_INTERVAL_WITHOUT_MEMBERS: Duration = Duration::from_secs(300);
 
 /// The age and the partition size at which a topic's records are deleted. `None` means no limit.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -96,8 +94,7 @@ struct Measurement {
     at: Instant,
     /// The used retention at that time.
     retention_used: f64,
-    /// Whether the used retention is higher than in the previous measurement.
-    has_lost_ground: bool,
+    has_used_retention_risen: bool,
     /// The next offset that may have a record to deliver: from `offset` up to it, there are only markers and aborted records.
     /// `None` if it is unknown.
     next_offset: Option<Offset>,
@@ -117,7 +114,7 @@ impl ReportedLag {
     /// Whether records that were appended in the time since this answer make it necessary to ask again.
     fn is_outdated_by_growth(&self, elapsed: Duration) -> bool {
         // With a retention by size, new records raise the used retention, and only the leader knows by how much.
-        self.retention.bytes.is_some() || elapsed >= STOPPED_INTERVAL
+        self.retention.bytes.is_some() || elapsed >= QUERY_INTERVAL_WITHOUT_MEMBERS
     }
 }
 
@@ -185,7 +182,7 @@ impl Progress {
     pub(super) fn is_catching_up(&self) -> bool {
         let Some(delay) = &self.delay else { return false };
         let has_moved_recently = delay.moved_at.is_some_and(|moved_at| moved_at.elapsed() < LONGEST_COMMIT_INTERVAL);
-        has_moved_recently && delay.measured.is_some_and(|measurement| !measurement.has_lost_ground)
+        has_moved_recently && delay.measured.is_some_and(|measurement| !measurement.has_used_retention_risen)
     }
 
     /// For how long members have made no progress at this offset, if that is longer than usual.
@@ -339,7 +336,7 @@ impl Delay {
         }
 
         let has_grown = answer.readable.end != readable.end;
-        if answer.seconds < SETTLED_AGE {
+        if answer.seconds < MIN_RELIABLE_AGE_SECONDS {
             // The reported age may be too low, so no time is added to it. The answer stays valid only if the partition had
             // nothing but markers and aborted records left to read, and has not grown since.
             let has_nothing_to_read = self.has_only_markers_before(readable.end) && !has_grown;
@@ -375,8 +372,9 @@ impl Delay {
             return;
         }
 
-        let has_lost_ground = self.measured.is_some_and(|previous| retention_used > previous.retention_used);
-        self.measured = Some(Measurement { offset, at: Instant::now(), retention_used, has_lost_ground, next_offset });
+        let has_used_retention_risen = self.measured.is_some_and(|previous| retention_used > previous.retention_used);
+        self.measured =
+            Some(Measurement { offset, at: Instant::now(), retention_used, has_used_retention_risen, next_offset });
     }
 
     fn clear_lag(&mut self, now: Instant) {
@@ -405,10 +403,10 @@ impl Delay {
     }
 
     /// Whether to ask the leader in this round. Asking about the same offset again is cheap, because the leader has cached the
-    /// record's timestamp. A new offset costs a read, so it waits for [`READ_INTERVAL`].
+    /// record's timestamp. A new offset costs a read, so it waits for [`QUERY_INTERVAL_WHILE_MOVING`].
     fn is_measurement_due(&self) -> bool {
         let Some(measurement) = self.measured else { return true };
-        measurement.offset == self.committed.offset || measurement.at.elapsed() >= READ_INTERVAL
+        measurement.offset == self.committed.offset || measurement.at.elapsed() >= QUERY_INTERVAL_WHILE_MOVING
     }
 }
 
@@ -511,7 +509,7 @@ mod tests {
         for (offset, retention_used, is_catching_up) in
             [(20, 0.9, true), (30, 0.91, false), (40, 0.85, true), (40, 0.85, false)]
         {
-            sleep(READ_INTERVAL).await;
+            sleep(QUERY_INTERVAL_WHILE_MOVING).await;
             assert!(progress.advance(&at(offset), 0..100, true));
             progress.measure(backlog(offset, retention_used), Retention::default());
             assert_eq!(progress.is_catching_up(), is_catching_up, "{offset}");
@@ -528,7 +526,7 @@ mod tests {
         progress.measure(backlog(160, 0.0), Retention::default());
         assert!(progress.advance(&at(160), 0..400, true), "the leader has this timestamp in its cache");
         assert!(!progress.advance(&at(170), 0..500, true));
-        sleep(READ_INTERVAL).await;
+        sleep(QUERY_INTERVAL_WHILE_MOVING).await;
         assert!(progress.advance(&at(180), 0..600, true));
     }
 }

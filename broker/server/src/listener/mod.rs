@@ -22,8 +22,7 @@ use tokio::net::TcpListener;
 
 pub(super) use self::admission::{ListenerApi, ListenerTask, set_socket_options};
 
-/// Size of the kernel's queue of connections that are not accepted yet.
-const BACKLOG: i32 = 1024;
+const ACCEPT_QUEUE_LENGTH: i32 = 1024;
 
 pub(super) struct BoundListener {
     pub(super) name: Arc<str>,
@@ -47,7 +46,7 @@ fn bind(listener: &ListenerSettings) -> anyhow::Result<BoundListener> {
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&listener.bind.into())?;
-    socket.listen(BACKLOG)?;
+    socket.listen(ACCEPT_QUEUE_LENGTH)?;
 
     let socket = TcpListener::from_std(socket.into())?;
     let address = socket.local_addr()?;

@@ -12,8 +12,7 @@ use lockgate_catalog::acl::{AclBinding, CLUSTER_NAME, Operation, PatternType, Pe
 
 use super::group_acls;
 
-/// Maximum length of resource and principal names (bytes).
-const MAX_NAME: usize = 1024;
+const MAX_NAME_BYTES: usize = 1024;
 /// Maximum number of bindings in the cluster: all are in memory, with an index.
 pub const MAX_BINDINGS: usize = 200_000;
 
@@ -72,8 +71,8 @@ fn check_resource(binding: &AclBinding) -> Result<(), String> {
     if name.is_empty() {
         return Err("Resource name should not be empty.".to_owned());
     }
-    if name.len() > MAX_NAME {
-        return Err(format!("The resource name is longer than {MAX_NAME} bytes."));
+    if name.len() > MAX_NAME_BYTES {
+        return Err(format!("The resource name is longer than {MAX_NAME_BYTES} bytes."));
     }
 
     let is_wildcard = binding.pattern_type == PatternType::Literal && name == WILDCARD;
@@ -94,8 +93,8 @@ fn check_principal(principal: &str) -> Result<(), String> {
             "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
              principal name)."
         )),
-        Some(("User" | "Group", name)) if !name.is_empty() && principal.len() <= MAX_NAME => Ok(()),
-        Some(("User" | "Group", _)) => Err(format!("The principal name must be 1 to {MAX_NAME} bytes long.")),
+        Some(("User" | "Group", name)) if !name.is_empty() && principal.len() <= MAX_NAME_BYTES => Ok(()),
+        Some(("User" | "Group", _)) => Err(format!("The principal name must be 1 to {MAX_NAME_BYTES} bytes long.")),
         Some((kind, _)) => Err(format!("The principal type `{kind}` is not supported; it must be `User` or `Group`.")),
     }
 }
@@ -138,7 +137,7 @@ mod tests {
             (creation().with_operation(1), "operation 1"),
             (creation().with_permission_type(1), "permission type 1"),
             (creation().with_resource_name("".into()), "should not be empty"),
-            (creation().with_resource_name("x".repeat(MAX_NAME + 1).into()), "longer than"),
+            (creation().with_resource_name("x".repeat(MAX_NAME_BYTES + 1).into()), "longer than"),
             (creation().with_principal("alice".into()), "no colon"),
             (creation().with_principal("User:".into()), "1 to"),
             (creation().with_principal("Role:ops".into()), "`Role`"),

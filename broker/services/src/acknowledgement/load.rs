@@ -29,10 +29,10 @@ use crate::limits::{MEASURED_CONNECTIONS, MEASURED_TOPICS};
 pub(super) const ONE_IN_FLIGHT: Range<f64> = 0.8..1.1;
 /// The same for an idempotent Java producer, whose limit is five.
 pub(super) const FIVE_IN_FLIGHT: Range<f64> = 4.0..5.5;
-/// The size of full batches with about Java's default `batch.size` (bytes). Smaller batches are not full, and can still grow.
-pub(super) const SMALL_FULL_BATCH: Range<u64> = 8 * 1024..64 * 1024;
-/// The time over which requests are measured. It is long enough that a short burst gives no advice.
-pub(super) const INTERVAL: Duration = Duration::from_secs(60);
+/// About Java's default `batch.size`. Smaller batches are not full, and can still grow.
+pub(super) const SMALL_FULL_BATCH_BYTES: Range<u64> = 8 * 1024..64 * 1024;
+/// It is long enough that a short burst gives no advice.
+pub(super) const MEASURING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The requests with batches of one topic in one interval.
 #[derive(Default)]
@@ -71,8 +71,7 @@ impl ConnectionLoad {
         self.waited += wait_time;
     }
 
-    /// The average size of a batch.
-    pub(super) fn batch_bytes(&self) -> u64 {
+    pub(super) fn average_batch_bytes(&self) -> u64 {
         self.bytes / self.batches
     }
 }
@@ -101,12 +100,12 @@ impl Intervals {
     fn advance(&mut self, now: Instant) {
         let started = *self.started.get_or_insert(now);
         let age = now.saturating_duration_since(started);
-        if age >= 2 * INTERVAL {
+        if age >= 2 * MEASURING_INTERVAL {
             // A whole interval has passed without requests, so the last complete interval is empty.
             *self = Self { started: Some(now), ..Self::default() };
-        } else if age >= INTERVAL {
+        } else if age >= MEASURING_INTERVAL {
             self.last = Arc::new(std::mem::take(&mut self.current));
-            self.started = Some(started + INTERVAL);
+            self.started = Some(started + MEASURING_INTERVAL);
         }
     }
 }

@@ -13,8 +13,8 @@ use lockgate_extensions::{CLIENT_COUNTS, ClientEvent};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The texts of an error are cut at this length, which is longer than the name of any topic.
-const ERROR_CHARACTERS: usize = 256;
+/// It is longer than the name of any topic.
+const MAX_ERROR_CHARACTERS: usize = 256;
 /// API keys are used as array indexes, so this has to exceed the highest one.
 const API_KEY_SLOTS: usize = 100;
 
@@ -34,8 +34,7 @@ pub enum Count {
 pub struct ClientActivity {
     /// Indexed by [`Count`].
     pub(super) counts: [AtomicU64; CLIENT_COUNTS.len()],
-    /// Requests by their API key.
-    requests: [AtomicU64; API_KEY_SLOTS],
+    requests_by_api_key: [AtomicU64; API_KEY_SLOTS],
     latest_error: Mutex<Option<LatestError>>,
 }
 
@@ -52,7 +51,7 @@ impl Default for ClientActivity {
     fn default() -> Self {
         Self {
             counts: Default::default(),
-            requests: std::array::from_fn(|_| AtomicU64::new(0)),
+            requests_by_api_key: std::array::from_fn(|_| AtomicU64::new(0)),
             latest_error: Mutex::default(),
         }
     }
@@ -64,7 +63,7 @@ impl ClientActivity {
     }
 
     pub fn count_request(&self, api: ApiKey, bytes: usize) {
-        self.requests[api as usize].fetch_add(1, Relaxed);
+        self.requests_by_api_key[api as usize].fetch_add(1, Relaxed);
         self.add(Count::Requests, 1);
         self.add(Count::Received, bytes);
     }
@@ -78,8 +77,8 @@ impl ClientActivity {
     /// Like [`Self::count_error`], for any kind of resource.
     pub fn count_error_on(&self, summary: String, resource: ResourceType, name: &str, detail: &str) {
         self.add(Count::Errors, 1);
-        let name = printable(name, ERROR_CHARACTERS);
-        let detail = printable(detail, ERROR_CHARACTERS);
+        let name = printable(name, MAX_ERROR_CHARACTERS);
+        let detail = printable(detail, MAX_ERROR_CHARACTERS);
         *self.latest_error.lock() = Some(LatestError { at: Instant::now(), summary, resource, name, detail });
     }
 
@@ -90,7 +89,7 @@ impl ClientActivity {
             counts.insert(name.to_string(), count.load(Relaxed));
         }
         for api in ApiKey::iter() {
-            let count = self.requests[api as usize].load(Relaxed);
+            let count = self.requests_by_api_key[api as usize].load(Relaxed);
             if count > 0 {
                 counts.insert(format!("{api:?}"), count);
             }

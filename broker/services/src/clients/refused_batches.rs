@@ -10,7 +10,7 @@
 //! For example, a producer has batches with the sequences 10, 20 and 30 in flight, and 10 is refused. A batch that has to wait
 //! is refused too. The last two columns show the producer's [`Refusals`] after each step.
 //!
-//! | Arriving batch | Outcome                                   | `lowest_sequence` | `last_sequence` |
+//! | Arriving batch | Outcome                                   | `lowest_awaited_sequence` | `last_refused_sequence` |
 //! |----------------|-------------------------------------------|-------------------|-----------------|
 //! | 10             | Is refused.                               | 10                | 10              |
 //! | 20             | Waits: it follows a refused batch.        | 10                | 20              |
@@ -36,8 +36,8 @@ use uuid::Uuid;
 /// For this long after a batch was refused, even retries of later batches wait for it. Some clients retry each request on its
 /// own, so their retries can arrive out of order.
 const REORDER_WINDOW: Duration = Duration::from_secs(10);
-/// The most entries in each of the two [`Generations`], one for each producer and partition. Together they take 7 MiB at most.
-const MAX_ENTRIES: usize = 50_000;
+/// There is an entry for each producer and partition. Both generations together take 7 MiB at most.
+const MAX_ENTRIES_PER_GENERATION: usize = 50_000;
 /// The topic name of a batch whose request has an unknown topic id.
 const UNKNOWN_TOPIC: &str = "";
 
@@ -67,23 +67,26 @@ struct BatchKey {
 struct Refusals {
     /// Nil if the topic did not exist when the batch was refused.
     topic_id: Uuid,
-    /// The sequence of the batch that was refused most recently.
-    last_sequence: i32,
-    /// The sequence of the earliest batch whose retry is expected.
-    lowest_sequence: i32,
-    /// When the batch with `lowest_sequence` was last refused.
+    last_refused_sequence: i32,
+    lowest_awaited_sequence: i32,
+    /// When the batch with `lowest_awaited_sequence` was last refused.
     lowest_refused_at: Instant,
 }
 
 impl Refusals {
     /// The state after the refusal of a batch that waits for no earlier one.
     fn starting_at(sequence: i32, topic_id: Uuid) -> Self {
-        Self { topic_id, last_sequence: sequence, lowest_sequence: sequence, lowest_refused_at: Instant::now() }
+        Self {
+            topic_id,
+            last_refused_sequence: sequence,
+            lowest_awaited_sequence: sequence,
+            lowest_refused_at: Instant::now(),
+        }
     }
 
     /// Whether an arriving batch has to wait for the retry of an earlier one.
     fn holds_back(&self, sequence: i32, topic_id: Uuid) -> bool {
-        let follows_refused_batch = is_before(self.last_sequence, sequence);
+        let follows_refused_batch = is_before(self.last_refused_sequence, sequence);
         if follows_refused_batch {
             return true;
         }
@@ -96,7 +99,7 @@ impl Refusals {
     /// not count, because another broker may have written it to that topic.
     fn awaits_lower_than(&self, sequence: i32, topic_id: Uuid) -> bool {
         let may_be_same_topic = self.topic_id.is_nil() || self.topic_id == topic_id;
-        is_before(self.lowest_sequence, sequence)
+        is_before(self.lowest_awaited_sequence, sequence)
             && self.lowest_refused_at.elapsed() < REORDER_WINDOW
             && may_be_same_topic
     }
@@ -124,7 +127,7 @@ impl Generations {
     }
 
     fn rotate_if_due(&mut self) {
-        let is_full = self.current.len() >= MAX_ENTRIES;
+        let is_full = self.current.len() >= MAX_ENTRIES_PER_GENERATION;
         if is_full || self.rotated_at.is_none_or(|rotated_at| rotated_at.elapsed() >= RETRY_WINDOW) {
             self.previous = std::mem::take(&mut self.current);
             self.rotated_at = Some(Instant::now());
@@ -169,7 +172,7 @@ impl RefusedBatches {
             let refusals = match entries.get(entry_id) {
                 // The retry of an earlier batch is still expected, so that batch stays the lowest.
                 Some(earlier_refusals) if earlier_refusals.awaits_lower_than(sequence, batch.topic_id) => {
-                    Refusals { last_sequence: sequence, ..earlier_refusals }
+                    Refusals { last_refused_sequence: sequence, ..earlier_refusals }
                 }
                 _ => Refusals::starting_at(sequence, batch.topic_id),
             };
@@ -265,7 +268,7 @@ mod tests {
     fn full_table_forgets_its_oldest_entries() {
         let refused = RefusedBatches::default();
         let first = batch(0);
-        let last = 2 * MAX_ENTRIES as i32;
+        let last = 2 * MAX_ENTRIES_PER_GENERATION as i32;
         for partition in 0..=last {
             refused.note_refused(SentBatch { partition, ..first });
         }

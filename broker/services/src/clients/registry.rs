@@ -25,8 +25,7 @@ use super::activity::{ClientActivity, Count};
 use crate::cluster::ClusterServices;
 use crate::usage::peers::{PeerAnswers, Query, ask_peers};
 
-/// How long a client is listed after its last connection.
-const DEPARTED_TIME: Duration = Duration::from_secs(3_600);
+const DEPARTED_CLIENT_LIFETIME: Duration = Duration::from_secs(3_600);
 /// Departed clients are also pruned after this many new clients, or clients with random ids would fill the memory. Pruning
 /// forgets the clients that had departed before the previous pruning.
 const PRUNE_AFTER_CLIENTS: usize = 2_000;
@@ -221,7 +220,7 @@ impl ClientRegistry {
     /// Forgets the clients that departed long ago, and copies the rest. With a copy, a listing does not block new connections.
     fn snapshot(&self) -> BTreeMap<ClientName, Client> {
         let mut clients = self.0.lock();
-        clients.forget_departed(Instant::now().checked_sub(DEPARTED_TIME));
+        clients.forget_departed(Instant::now().checked_sub(DEPARTED_CLIENT_LIFETIME));
         clients.by_name.clone()
     }
 }

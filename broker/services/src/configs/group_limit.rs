@@ -3,7 +3,7 @@
 //! There are two limits. [`check`] runs before the catalog change and enforces the soft limit, from which existing groups are
 //! exempt. [`admit`] runs inside the change and enforces the hard limit.
 //!
-//! A group's *holder* is the principal that gave it its first config. The group counts against that principal's share of the limit.
+//! A group counts against the share of the principal that gave it its first config.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
@@ -17,17 +17,17 @@ use lockgate_common::holdings::SharedLimit;
 use super::{ConfigAlteration, ConfigEdit, ConfigsError, GROUP};
 use crate::usage::EntryCounts;
 
-/// The soft limit: once this many groups have configs, a group has to exist to get its first config.
-const GROUPS_WITH_CONFIGS: usize = 20_000;
-/// The hard limit. The soft one is not enough, because a client could create a group, give it configs, delete it, and repeat.
-const MAX_GROUPS_WITH_CONFIGS: usize = 250_000;
+/// From here on, a group has to exist to get its first config.
+const SOFT_MAX_GROUPS_WITH_CONFIGS: usize = 20_000;
+/// The soft limit is not enough, because a client could create a group, give it configs, delete it, and repeat.
+const HARD_MAX_GROUPS_WITH_CONFIGS: usize = 250_000;
 /// The hidden config that stores a group's holder. No request shows or changes it.
 const HOLDER_CONFIG: &str = "lockgate.holder";
 
 type Configs = BTreeMap<String, String>;
 
 pub(crate) fn limit() -> SharedLimit {
-    SharedLimit::fixed(GROUPS_WITH_CONFIGS)
+    SharedLimit::fixed(SOFT_MAX_GROUPS_WITH_CONFIGS)
 }
 
 pub(crate) fn holder_of(configs: &Configs) -> Option<&str> {
@@ -90,7 +90,7 @@ fn sets_first_configs(image: &CatalogImage, alteration: &ConfigAlteration) -> bo
         && edits.iter().any(|(_, edit)| *edit != ConfigEdit::Delete)
 }
 
-/// Enforces [`MAX_GROUPS_WITH_CONFIGS`], and writes the holder into `after`, the group's configs after the change.
+/// Enforces [`HARD_MAX_GROUPS_WITH_CONFIGS`], and writes the holder into `after`, the group's configs after the change.
 pub(crate) fn admit(
     image: &CatalogImage,
     access: &Access,
@@ -113,7 +113,7 @@ pub(crate) fn admit(
 /// Checks the hard limit for a group that gets its first configs. Returns the holder to store for it, if any.
 fn admit_new_group<'a>(image: &CatalogImage, access: &'a Access) -> Result<Option<&'a str>, ConfigsError> {
     let group_count = image.group_configs.len() as u64;
-    let SharedLimit(max_groups) = SharedLimit::fixed(MAX_GROUPS_WITH_CONFIGS);
+    let SharedLimit(max_groups) = SharedLimit::fixed(HARD_MAX_GROUPS_WITH_CONFIGS);
     if group_count >= max_groups {
         return Err(refusal(max_groups, "further groups"));
     }

@@ -1,6 +1,6 @@
 //! Which topics may take dead letters, and who may send a share group's dead letters there.
 //!
-//! A *dead letter* is a record that the broker writes to report a record that a share group has given up on. *Copies* are dead
+//! *Copies* are dead
 //! letters that contain the original record. Their *author* is the user who switched them on in the group's configs.
 //!
 //! The broker writes dead letters with its own rights, so it checks the rights of the user who sets the configs instead. The

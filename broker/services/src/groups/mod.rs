@@ -8,10 +8,9 @@ use std::time::Duration;
 pub use self::share_requests::ShareRequests;
 use crate::cluster::{ClusterServices, CoordinatorKey};
 
-/// How long a client may still use the address of an old coordinator: librdkafka's 15 minutes, plus a margin.
-const REMEMBERED_COORDINATOR: Duration = Duration::from_secs(20 * 60);
-/// A transaction counts as stalled after this many checks in a row.
-const STALL_CHECKS: u32 = 3;
+/// librdkafka's 15 minutes, plus a margin.
+const CLIENT_COORDINATOR_CACHE_TIME: Duration = Duration::from_secs(20 * 60);
+const CHECKS_IN_A_ROW_FOR_STALL: u32 = 3;
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until a client that has sent AddOffsetsToTxn looks stuck, which may be never. The caller can then close its connection.
@@ -20,10 +19,10 @@ const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// So a client looks stuck if, for several checks in a row, a broker has left lately and the group has a coordinator again.
 pub async fn wait_for_stalled_offset_commit(cluster: &ClusterServices, group: &str) {
     let mut checks_in_a_row = 0;
-    while checks_in_a_row < STALL_CHECKS {
+    while checks_in_a_row < CHECKS_IN_A_ROW_FOR_STALL {
         tokio::time::sleep(STALL_CHECK_INTERVAL).await;
         let has_coordinator = cluster.coordinator_of(CoordinatorKey::Group(group)).is_some();
-        let has_broker_left = cluster.membership.had_departure_within(REMEMBERED_COORDINATOR);
+        let has_broker_left = cluster.membership.had_departure_within(CLIENT_COORDINATOR_CACHE_TIME);
         if has_coordinator && has_broker_left {
             checks_in_a_row += 1;
         } else {

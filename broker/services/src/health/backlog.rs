@@ -29,7 +29,7 @@ const READ_TIME: Duration = Duration::from_secs(2);
 const PEER_TIMEOUT: Duration = READ_TIME.saturating_mul(2);
 const CONCURRENT_READS: usize = 16;
 /// The cache is emptied at this size, which is about 7 MiB.
-const MAX_CACHED: usize = 100_000;
+const MAX_CACHED_RECORDS: usize = 100_000;
 
 /// What a leader remembers between queries for backlogs.
 #[derive(Default)]
@@ -285,7 +285,7 @@ impl<'a> Backlogs<'a> {
 
     fn cache_next_record(&self, key: (PartitionId, Offset), next: NextRecord) {
         let mut cache = self.cache.next_records.lock();
-        if cache.len() >= MAX_CACHED {
+        if cache.len() >= MAX_CACHED_RECORDS {
             cache.clear();
         }
         cache.insert(key, next);

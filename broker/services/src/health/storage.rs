@@ -11,9 +11,8 @@ use lockgate_log::store::{MissingOffsets, PartitionId};
 use crate::cluster::ClusterServices;
 use crate::control::{ControlError, invalid};
 
-/// A batch is refused if it would use the reserve, so a full volume stays above the reserve by up to one batch. This is
-/// the default limit of a batch (bytes).
-const BATCH_BYTES: u64 = 1 << 20;
+/// A batch is refused if it would use the reserve, so a full volume stays above the reserve by up to one batch.
+const DEFAULT_MAX_BATCH_BYTES: u64 = 1 << 20;
 /// The gaps that are named one by one. The partitions of further ones are only counted.
 const MAX_NAMED_GAPS: usize = 20;
 
@@ -44,7 +43,7 @@ impl<'a> LocalStorage<'a> {
         let space = self.cluster.logs.space();
         let reserve = self.config.reserve_bytes;
         let is_known = space.total > 0;
-        if !is_known || space.free >= reserve.saturating_add(BATCH_BYTES) {
+        if !is_known || space.free >= reserve.saturating_add(DEFAULT_MAX_BATCH_BYTES) {
             return None;
         }
 

@@ -2,9 +2,6 @@
 //!
 //! The services call mirrors through [`MirrorService`], and mirrors create and change their topics with the functions here.
 //! The `check_*` functions at the end keep clients from changing a topic while a mirror fills it.
-//!
-//! A topic's *origin* (`TopicMirror`) names its mirror and its state. A *promotion* (planned) or a *failover* (unplanned) ends the
-//! copying, and makes the topic writable.
 
 pub mod access;
 mod offsets;

@@ -26,14 +26,13 @@ use crate::control::ControlError;
 use crate::schemas::{NamespaceSubjects, SchemaService};
 use crate::usage::EntryCounts;
 
-/// A list in a response has at most this many lines. The others are only counted.
-const LISTED_LINES: usize = 1_000;
-/// The most violations in a list of all namespaces, each of which gets an equal share.
-const LISTED_VIOLATIONS: usize = 50_000;
-/// Longer lines are cut. They may quote a long pattern or config.
-const LINE_BYTES: usize = 1_000;
-/// One line of a message has at most this many names.
-pub(crate) const NAMES_IN_LINE: usize = 10;
+/// The others are only counted.
+const MAX_LINES_PER_LIST: usize = 1_000;
+/// Each namespace gets an equal share.
+const MAX_VIOLATIONS_OF_ALL_NAMESPACES: usize = 50_000;
+/// A line may quote a long pattern or config.
+const MAX_LINE_BYTES: usize = 1_000;
+pub(crate) const MAX_NAMES_PER_LINE: usize = 10;
 
 enum Change {
     Create(Namespace),
@@ -144,7 +143,7 @@ impl<'a> NamespaceCommands<'a> {
     /// The status with the namespace's violations, and with warnings about its rules and its unknown owners.
     fn status_with_warnings(&self, image: &CatalogImage, namespace: &StoredNamespace) -> NamespaceStatus {
         let mut status =
-            NamespaceStatus { violations: self.violations(image, namespace, LISTED_LINES), ..status(namespace) };
+            NamespaceStatus { violations: self.violations(image, namespace, MAX_LINES_PER_LIST), ..status(namespace) };
         status.warnings = Rules::new(namespace).warnings(&image.config_defaults(&self.config.topic_defaults));
         for owner in &namespace.spec.owners {
             if !validate::is_known_owner(self.config, image, owner) {
@@ -180,7 +179,7 @@ impl<'a> NamespaceCommands<'a> {
         let image = access.image();
         let sees_all = access.allows_on_cluster(Operation::Describe);
         let listed_namespaces = if prefix.is_some() { 1 } else { image.namespaces.iter().len().max(1) };
-        let max_lines = LISTED_LINES.min(LISTED_VIOLATIONS / listed_namespaces);
+        let max_lines = MAX_LINES_PER_LIST.min(MAX_VIOLATIONS_OF_ALL_NAMESPACES / listed_namespaces);
 
         let mut statuses = Vec::new();
         for namespace in image.namespaces.iter() {
@@ -262,9 +261,9 @@ pub fn status_bytes(image: &CatalogImage, request: &NamespaceRequest) -> usize {
     match request {
         NamespaceRequest::List { prefix: None, with_violations: false } => spec_bytes,
         NamespaceRequest::List { prefix: None, with_violations: true } => {
-            spec_bytes + LISTED_VIOLATIONS.min(namespace_count * LISTED_LINES) * LINE_BYTES
+            spec_bytes + MAX_VIOLATIONS_OF_ALL_NAMESPACES.min(namespace_count * MAX_LINES_PER_LIST) * MAX_LINE_BYTES
         }
-        _ => validate::MAX_NAMESPACE_BYTES + LISTED_LINES * LINE_BYTES,
+        _ => validate::MAX_NAMESPACE_BYTES + MAX_LINES_PER_LIST * MAX_LINE_BYTES,
     }
 }
 
@@ -327,8 +326,8 @@ fn set_of_one(namespace: &StoredNamespace) -> Namespaces {
 fn truncate_lines(mut lines: impl Iterator<Item = String>, max_lines: usize) -> Vec<String> {
     let mut first_lines = Vec::new();
     for line in lines.by_ref().take(max_lines) {
-        if line.len() > LINE_BYTES {
-            first_lines.push(format!("{}...", &line[..line.floor_char_boundary(LINE_BYTES)]));
+        if line.len() > MAX_LINE_BYTES {
+            first_lines.push(format!("{}...", &line[..line.floor_char_boundary(MAX_LINE_BYTES)]));
         } else {
             first_lines.push(line);
         }
@@ -344,13 +343,13 @@ fn truncate_lines(mut lines: impl Iterator<Item = String>, max_lines: usize) -> 
 fn acls_inside(image: &CatalogImage, namespace: &StoredNamespace) -> Vec<String> {
     let namespaces = set_of_one(namespace);
     let acls = image.acls.iter().filter(|acl| namespaces.of_acl(acl).is_some());
-    truncate_lines(acls.map(|acl| AclBinding::to_string(acl)), LISTED_LINES)
+    truncate_lines(acls.map(|acl| AclBinding::to_string(acl)), MAX_LINES_PER_LIST)
 }
 
-/// Returns a line such as `topics (2): a, b`, with at most [`NAMES_IN_LINE`] names.
+/// Returns a line such as `topics (2): a, b`, with at most [`MAX_NAMES_PER_LINE`] names.
 fn names_line(kind: &str, names: &[String]) -> String {
-    let first_names = names[..names.len().min(NAMES_IN_LINE)].join(", ");
-    let ellipsis = if names.len() > NAMES_IN_LINE { ", …" } else { "" };
+    let first_names = names[..names.len().min(MAX_NAMES_PER_LINE)].join(", ");
+    let ellipsis = if names.len() > MAX_NAMES_PER_LINE { ", …" } else { "" };
     format!("{kind} ({}): {first_names}{ellipsis}", names.len())
 }
 

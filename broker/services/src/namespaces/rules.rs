@@ -1,6 +1,6 @@
 //! The rules for the names and configs of the topics in a namespace.
 //!
-//! A *violation* is a sentence that describes a broken rule, and [`enforce`] turns violations into an error. A new topic has to
+//! Each broken rule is described in a sentence, and [`enforce`] turns these violations into an error. A new topic has to
 //! meet all rules. An existing topic may be older than the rules, so it may keep a wrong value or bring it closer to its rule.
 //!
 //! For example, a rule allows a `retention.ms` of at most 1000, and an older topic has 5000. That topic may keep 5000 or change to
@@ -67,8 +67,7 @@ struct Deviation {
 
 pub(crate) struct Rules<'a> {
     namespace: &'a StoredNamespace,
-    /// The pattern that topic names have to match.
-    name: Option<Regex>,
+    name_pattern: Option<Regex>,
     /// No rule applies to a topic whose name matches one of these patterns.
     exempt: Vec<Regex>,
 }
@@ -77,9 +76,9 @@ impl<'a> Rules<'a> {
     /// Compiles the namespace's patterns to match whole names. They were checked before they were stored, so errors are ignored.
     pub(crate) fn new(namespace: &'a StoredNamespace) -> Self {
         let topics = &namespace.spec.topics;
-        let name = topics.name_pattern.as_ref().and_then(|pattern| patterns::compile(pattern).ok());
+        let name_pattern = topics.name_pattern.as_ref().and_then(|pattern| patterns::compile(pattern).ok());
         let exempt = topics.exempt.iter().filter_map(|pattern| patterns::compile(pattern).ok()).collect();
-        Self { namespace, name, exempt }
+        Self { namespace, name_pattern, exempt }
     }
 
     /// Returns all violations of a topic.
@@ -91,7 +90,7 @@ impl<'a> Rules<'a> {
         let name_to_check = self.name_to_check(name);
         let mut violations = Vec::new();
         if let Some(pattern) = &self.namespace.spec.topics.name_pattern
-            && self.name.as_ref().is_some_and(|regex| !regex.is_match(name_to_check))
+            && self.name_pattern.as_ref().is_some_and(|regex| !regex.is_match(name_to_check))
         {
             violations.push(format!("topic '{name}': the name does not match {pattern}"));
         }
@@ -104,7 +103,7 @@ impl<'a> Rules<'a> {
         let prefix = &self.namespace.spec.prefix;
         let only_defaults = Effective { own: &Configs::new(), defaults };
         let mut warnings = self.of_configs(&format!("{prefix}*"), Before::NoTopic, only_defaults);
-        if let Some(pattern) = &self.name
+        if let Some(pattern) = &self.name_pattern
             && excludes_prefix(pattern, prefix)
         {
             warnings.push(format!("the name pattern matches no name that begins with '{prefix}'; include the prefix"));

@@ -2,7 +2,7 @@
 //!
 //! Deleted topics count until they are purged.
 //!
-//! A topic's *holder* is the principal that created it. Beyond the cluster's limit there is a small *reserve* for holders with few
+//! A topic counts for the principal that created it. Beyond the cluster's limit there is a small reserve for holders with few
 //! partitions, so that one principal cannot lock out all others.
 //!
 //! `admit_topic` and `admit_partitions` check both the cluster and the namespace. `admit_renamed` and `admit_to_namespace` check
@@ -21,7 +21,7 @@ use lockgate_config::Config;
 
 use super::TopicError;
 use crate::cluster::ClusterServices;
-use crate::namespaces::{CheckStage, NAMES_IN_LINE, Rules, enforce};
+use crate::namespaces::{CheckStage, MAX_NAMES_PER_LINE, Rules, enforce};
 
 /// The limit of partitions in the cluster: as many as the remaining brokers can serve when one broker fails.
 pub(crate) fn partition_limit(brokers: usize) -> SharedLimit {
@@ -197,6 +197,6 @@ impl<'a> TopicAdmission<'a> {
 fn purge_hints(namespace: &StoredNamespace, image: &CatalogImage) -> impl Iterator<Item = String> {
     let mut deleted_topics = Vec::from_iter(namespace.deleted_topics(image));
     deleted_topics.sort_by_key(|topic| Reverse(topic.partitions));
-    let largest_topics = deleted_topics.into_iter().take(NAMES_IN_LINE);
+    let largest_topics = deleted_topics.into_iter().take(MAX_NAMES_PER_LINE);
     largest_topics.map(|topic| format!("deleted topic '{}' holds {} until it is purged", topic.name, topic.partitions))
 }

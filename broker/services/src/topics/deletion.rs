@@ -1,4 +1,4 @@
-//! Deletes topics, at once or with a *grace period*, during which the catalog retains a topic so that it can be restored.
+//! Deletes topics, at once or with a [grace period](crate::deleted_topics).
 
 use std::collections::HashMap;
 use std::convert::Infallible;

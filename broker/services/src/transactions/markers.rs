@@ -1,9 +1,7 @@
 //! Writes the markers that end transactions: to partitions of this broker, or through the peers that lead the others.
 //!
-//! A *marker* is the commit or abort record that a coordinator sends to each partition of a transaction.
-//!
 //! Transactions store topic names. A topic can be deleted and recreated while the deleted one can still be restored, so markers
-//! also go to these *former topics* of a name. They are addressed by an *alias*, which is the topic's id in place of a name.
+//! also go to the former topics of a name, each addressed by its id.
 //!
 //! A marker starts at [`ClusterMarkerWriter::write_to_leader`], and takes one of two ways to [`LocalMarkerWriter::try_write`]:
 //!
@@ -155,14 +153,13 @@ fn find_topic<'a>(image: &'a CatalogImage, name: &str, partition: i32) -> Option
 /// Writes markers to the leaders of their partitions, wherever they are.
 pub struct ClusterMarkerWriter {
     local: LocalMarkerWriter,
-    /// The number of markers that were sent to peers. Each marker carries this count as its `attempt`, so that the peer can refuse a
-    /// delayed copy of an earlier attempt.
-    sent: AtomicU64,
+    /// Each marker carries this count as its `attempt`, so that the peer can refuse a delayed copy of an earlier attempt.
+    markers_sent_to_peers: AtomicU64,
 }
 
 impl ClusterMarkerWriter {
     pub fn new(local: LocalMarkerWriter) -> Self {
-        Self { local, sent: AtomicU64::new(0) }
+        Self { local, markers_sent_to_peers: AtomicU64::new(0) }
     }
 
     async fn write_to_leader(&self, topic: &str, partition: i32, marker: EndMarker) -> MarkerOutcome {
@@ -172,7 +169,7 @@ impl ClusterMarkerWriter {
 
         match self.local.leader_location(topic, partition) {
             LeaderLocation::Peer(address) => {
-                let attempt = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
+                let attempt = self.markers_sent_to_peers.fetch_add(1, Ordering::Relaxed) + 1;
                 let marker = EndMarker { attempt, ..marker };
                 let marker_request = MarkerRequest { topic: topic.into(), partition, marker };
                 tokio::select! {

@@ -19,8 +19,8 @@ use tokio::sync::Mutex;
 const BLOCK_SIZE: i64 = 1000;
 /// The time at which ids derived from the clock begin at 0: 2026-01-01, in ms since 1970.
 const CLOCK_START_MS: i64 = 1_767_225_600_000;
-/// How fast those ids grow: by a little more than one block per millisecond.
-const IDS_PER_MS: i64 = 1024;
+/// A little more than one block.
+const CLOCK_IDS_PER_MS: i64 = 1024;
 /// Ids stay below this, so that they are exact in JSON.
 const MAX_ID: i64 = 1 << 53;
 /// The clock may use half of the ids, which lasts for 139 years.
@@ -79,7 +79,7 @@ impl ProducerIdGenerator for ProducerIdAllocator {
 /// The clock cannot be used while the catalog's counter is ahead of it. Then the random `skip` makes it unlikely that the block
 /// has ids that were handed out before a restore.
 fn block_start(next_unused: i64, now_ms: i64, skip: i64) -> i64 {
-    let id_by_clock = now_ms.saturating_sub(CLOCK_START_MS).saturating_mul(IDS_PER_MS);
+    let id_by_clock = now_ms.saturating_sub(CLOCK_START_MS).saturating_mul(CLOCK_IDS_PER_MS);
     if (next_unused..MAX_ID_BY_CLOCK).contains(&id_by_clock) {
         id_by_clock
     } else if next_unused < MAX_ID_WITH_SKIP {

@@ -24,12 +24,11 @@ use crate::cluster::{ClusterServices, CoordinatorKey};
 use crate::configs::group_limit;
 use crate::control::ControlError;
 
-/// A broker deletes at most this many groups, and as many transactional ids, for one request. A dry run lists as many groups.
-const FREED_PER_REQUEST: usize = 10_000;
-/// The number of deletions that run concurrently.
-const FREED_AT_ONCE: usize = 500;
-/// Groups whose configs are deleted for one request. They have to fit into one catalog change.
-const CONFIGS_PER_REQUEST: usize = 1_000;
+/// It applies to groups and to transactional ids separately, on each broker. A dry run lists as many groups.
+const MAX_FREED_PER_REQUEST: usize = 10_000;
+const CONCURRENT_DELETIONS: usize = 500;
+/// They have to fit into one catalog change.
+const MAX_GROUP_CONFIGS_PER_REQUEST: usize = 1_000;
 
 /// The ids that this broker deletes for one request.
 struct Selection<'a> {
@@ -92,15 +91,15 @@ impl<'a> UnusedEntries<'a> {
 
         if request.dry_run {
             report.groups = groups.len() as u64;
-            report.group_names = groups.iter().take(FREED_PER_REQUEST).map(|id| id.to_string()).collect();
+            report.group_names = groups.iter().take(MAX_FREED_PER_REQUEST).map(|id| id.to_string()).collect();
             report.transactional_ids = transactional_ids.len() as u64;
             report.group_configs = missing_groups.len() as u64;
             return report;
         }
 
-        groups.truncate(FREED_PER_REQUEST);
-        transactional_ids.truncate(FREED_PER_REQUEST);
-        missing_groups.truncate(CONFIGS_PER_REQUEST);
+        groups.truncate(MAX_FREED_PER_REQUEST);
+        transactional_ids.truncate(MAX_FREED_PER_REQUEST);
+        missing_groups.truncate(MAX_GROUP_CONFIGS_PER_REQUEST);
         let selection =
             Selection { groups: &groups, transactional_ids: &transactional_ids, missing_groups: &missing_groups };
         self.delete_selection(access, leases, request, selection, &mut report).await;
@@ -223,7 +222,7 @@ async fn delete_all<F: Future<Output = Result<bool, ResponseError>>>(
     delete: impl Fn(Arc<str>) -> F,
 ) -> Deletions {
     let deletions: Vec<_> = ids.iter().cloned().map(delete).collect();
-    let results: Vec<_> = stream::iter(deletions).buffered(FREED_AT_ONCE).collect().await;
+    let results: Vec<_> = stream::iter(deletions).buffered(CONCURRENT_DELETIONS).collect().await;
 
     let first_error = results.iter().find_map(|result| result.err());
     let deleted_ids =

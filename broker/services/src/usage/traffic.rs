@@ -11,12 +11,11 @@ use lockgate_extensions::PrincipalUsage;
 use parking_lot::RwLock;
 use uuid::Uuid;
 
-/// At most this many principals get their own counters, and so their own time series.
-const COUNTED_PRINCIPALS: usize = 1_000;
+/// Each gets its own time series.
+const MAX_COUNTED_PRINCIPALS: usize = 1_000;
 /// Every namespace gets its own counters, because the catalog already limits their number.
 const COUNTED_NAMESPACES: usize = usize::MAX;
-/// Stands for all further principals.
-const OTHERS: &str = "others";
+const FURTHER_PRINCIPALS: &str = "others";
 
 #[derive(Clone, Copy)]
 pub enum Direction {
@@ -57,10 +56,10 @@ pub struct Traffic {
     principals: Counters,
 }
 
-/// Counts bytes for a name. Once there are `max_names`, new names are counted as [`OTHERS`].
+/// Counts bytes for a name. Once there are `max_names`, new names are counted as [`FURTHER_PRINCIPALS`].
 fn add(counters: &Counters, name: &str, max_names: usize, direction: Direction, bytes: u64) {
     let read_guard = counters.read();
-    let name = if read_guard.len() < max_names || read_guard.contains_key(name) { name } else { OTHERS };
+    let name = if read_guard.len() < max_names || read_guard.contains_key(name) { name } else { FURTHER_PRINCIPALS };
     if let Some(counts) = read_guard.get(name) {
         counts.add(direction, bytes);
         return;
@@ -119,7 +118,7 @@ impl TrafficMeter<'_> {
             return;
         }
 
-        add(&traffic.principals, session.principal.as_str(), COUNTED_PRINCIPALS, direction, bytes);
+        add(&traffic.principals, session.principal.as_str(), MAX_COUNTED_PRINCIPALS, direction, bytes);
         let image = self.catalog.image();
         let name = image.topic_names.get(&topic);
         if let Some(namespace) = name.and_then(|name| image.namespaces.of(ResourceType::Topic, name.as_str())) {

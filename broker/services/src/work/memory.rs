@@ -7,8 +7,7 @@ use lockgate_auth::Principal;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The bytes for which one permit of a semaphore stands.
-const UNIT: usize = 1 << 10;
+const BYTES_PER_PERMIT: usize = 1 << 10;
 
 /// Gives out memory in the order of the requests for it. A user has or waits for at most half of it, its *share*, so that many
 /// requests of one user leave room for others. A single request may be larger than that, and then takes the whole share.
@@ -27,12 +26,12 @@ pub struct MemoryPermit {
 
 impl SharedMemory {
     pub(super) fn new(bytes: usize) -> Self {
-        let units = u32::try_from(bytes / UNIT).unwrap_or(u32::MAX);
+        let units = u32::try_from(bytes / BYTES_PER_PERMIT).unwrap_or(u32::MAX);
         Self { units, total: Arc::new(Semaphore::new(units as usize)), shares: Mutex::default() }
     }
 
     pub(super) fn capacity(&self) -> usize {
-        self.units as usize * UNIT
+        self.units as usize * BYTES_PER_PERMIT
     }
 
     /// Waits for this much memory, or for all of it if that is less.
@@ -53,7 +52,7 @@ impl SharedMemory {
     }
 
     fn units_of(&self, bytes: usize) -> u32 {
-        bytes.min(self.capacity()).div_ceil(UNIT) as u32
+        bytes.min(self.capacity()).div_ceil(BYTES_PER_PERMIT) as u32
     }
 
     fn share_units(&self) -> u32 {
@@ -82,21 +81,23 @@ mod tests {
 
     #[tokio::test]
     async fn one_user_leaves_half_of_the_memory_to_others() {
-        let memory = SharedMemory::new(100 * UNIT);
+        let memory = SharedMemory::new(100 * BYTES_PER_PERMIT);
         let [greedy, other, third] = ["greedy", "other", "third"].map(Principal::user);
-        let first = memory.acquire(&greedy, 40 * UNIT).await;
-        let mut second = memory.acquire(&greedy, 40 * UNIT).boxed();
+        let first = memory.acquire(&greedy, 40 * BYTES_PER_PERMIT).await;
+        let mut second = memory.acquire(&greedy, 40 * BYTES_PER_PERMIT).boxed();
         assert!((&mut second).now_or_never().is_none());
 
-        let _other = memory.try_acquire(&other, 50 * UNIT).expect("a request that waits for its share takes nothing");
-        assert!(memory.try_acquire(&third, 11 * UNIT).is_none());
+        let _other = memory
+            .try_acquire(&other, 50 * BYTES_PER_PERMIT)
+            .expect("a request that waits for its share takes nothing");
+        assert!(memory.try_acquire(&third, 11 * BYTES_PER_PERMIT).is_none());
         drop(first);
         assert!(second.now_or_never().is_some());
     }
 
     #[tokio::test]
     async fn one_request_can_have_all_memory() {
-        let memory = SharedMemory::new(100 * UNIT);
+        let memory = SharedMemory::new(100 * BYTES_PER_PERMIT);
         let [user, other] = ["app", "other"].map(Principal::user);
         let all = memory.acquire(&user, usize::MAX).await;
         assert!(memory.try_acquire(&other, 1).is_none());

@@ -21,8 +21,7 @@ pub(super) struct GssapiExchange {
     principal: Principal,
     /// The accepted ticket, with the security context that protects the offer and the selection.
     accepted: Accepted,
-    /// Whether the offer has been sent, so that the client's next message is its selection.
-    has_offered: bool,
+    awaits_selection: bool,
 }
 
 pub(super) enum GssapiProgress {
@@ -40,7 +39,7 @@ impl GssapiExchange {
         };
 
         let reply = accepted.reply.take();
-        let exchange = Self { principal, accepted, has_offered: false };
+        let exchange = Self { principal, accepted, awaits_selection: false };
         match reply {
             Some(reply) => GssapiProgress::Continue { reply: reply.into(), exchange: Box::new(exchange) },
             None => exchange.offer(),
@@ -48,7 +47,7 @@ impl GssapiExchange {
     }
 
     pub(super) fn advance(self, message: &[u8]) -> GssapiProgress {
-        if self.has_offered { self.handle_selection(message) } else { self.handle_acknowledgement(message) }
+        if self.awaits_selection { self.handle_selection(message) } else { self.handle_acknowledgement(message) }
     }
 
     fn handle_acknowledgement(self, message: &[u8]) -> GssapiProgress {
@@ -60,7 +59,7 @@ impl GssapiExchange {
 
     fn offer(self) -> GssapiProgress {
         let offer = self.accepted.context.wrap(&OFFER);
-        GssapiProgress::Continue { reply: offer.into(), exchange: Box::new(Self { has_offered: true, ..self }) }
+        GssapiProgress::Continue { reply: offer.into(), exchange: Box::new(Self { awaits_selection: true, ..self }) }
     }
 
     fn handle_selection(self, message: &[u8]) -> GssapiProgress {

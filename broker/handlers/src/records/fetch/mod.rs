@@ -57,10 +57,9 @@ const FIRST_VERSION_WITH_EMPTY_BATCHES: i16 = 12;
 /// A response that has only gaps is sent this long after the client's maximum wait, which the client has rounded down.
 /// If segmentio/kafka-go gets such a response before its wait is over, it goes back to offset 1.
 const GAP_DELAY: Duration = Duration::from_millis(5);
-/// How often a fetch that waits for `min_bytes` in a cluster checks the records that it has, because they use memory.
-const HELD_RECORDS_INTERVAL: Duration = Duration::from_secs(1);
-/// The code of [`IsolationLevel::ReadCommitted`] in a request.
-const READ_COMMITTED: i8 = 1;
+/// A fetch that waits for `min_bytes` in a cluster checks the records that it has, because they use memory.
+const HELD_RECORDS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const READ_COMMITTED_CODE: i8 = 1;
 
 /// Answers a fetch request. `request_memory` keeps the request's bytes reserved, and is dropped before the fetch waits.
 pub async fn fetch<F>(
@@ -108,8 +107,7 @@ fn throttled_response(
 /// the partitions that have not changed.
 struct FetchTargets<'a> {
     keys: &'a indexmap::map::Slice<FetchKey, FetchPosition>,
-    /// Whether the request names its topics by id.
-    by_id: bool,
+    names_topics_by_id: bool,
     /// Filled by `authorize`: for each key its topic, or the error if the topic is unknown or the client may not read it.
     topics: Vec<Result<Arc<Topic>, ResponseError>>,
 }
@@ -117,12 +115,12 @@ struct FetchTargets<'a> {
 impl FetchTargets<'_> {
     fn readable_topic(&self, access: &Access, key: &FetchKey) -> Result<Arc<Topic>, ResponseError> {
         let image = access.image();
-        let topic = if self.by_id { image.topic_by_id(key.id) } else { image.topic(&key.name) };
+        let topic = if self.names_topics_by_id { image.topic_by_id(key.id) } else { image.topic(&key.name) };
         let readable = |name: &str| access.allows(Operation::Read, ResourceType::Topic, name);
         match topic {
             Some(topic) if readable(topic.name.as_str()) => Ok(topic.clone()),
             Some(_) => Err(ResponseError::TopicAuthorizationFailed),
-            None if self.by_id => Err(ResponseError::UnknownTopicId),
+            None if self.names_topics_by_id => Err(ResponseError::UnknownTopicId),
             None if readable(&key.name) => Err(ResponseError::UnknownTopicOrPartition),
             // A client without the right to read must not learn whether the topic exists.
             None => Err(ResponseError::TopicAuthorizationFailed),
@@ -180,10 +178,10 @@ struct ReadResult {
     bytes: usize,
     /// Bytes of the partitions that have only an empty batch, before version [`FIRST_VERSION_WITH_EMPTY_BATCHES`]. They are not in `bytes`.
     gap_bytes: usize,
-    /// Whether a partition has an error, or a notice that the client's log diverges. Both are sent without waiting.
-    has_errors: bool,
-    /// The position of the last partition that returned records. The next fetch of the session starts after it.
-    last_served: Option<usize>,
+    /// Both are sent without waiting.
+    has_error_or_divergence: bool,
+    /// The next fetch of the session starts after it.
+    last_served_position: Option<usize>,
     /// The partitions whose next records are in the bucket.
     cold: Vec<ColdPartition>,
 }
@@ -221,7 +219,7 @@ impl<'a> FetchReader<'a> {
             plan,
             topics: Vec::new(),
             partitions: Vec::new(),
-            isolation: if request.isolation_level == READ_COMMITTED {
+            isolation: if request.isolation_level == READ_COMMITTED_CODE {
                 IsolationLevel::ReadCommitted
             } else {
                 IsolationLevel::ReadUncommitted
@@ -249,7 +247,7 @@ impl<'a> FetchReader<'a> {
 
         // While many partitions are loading, hold a small response back briefly, so that the next fetch finds more records.
         let delay = linger(&result.cold, result.bytes, self.max_bytes);
-        if !delay.is_zero() && !result.has_errors {
+        if !delay.is_zero() && !result.has_error_or_divergence {
             sleep_until(self.deadline.min(Instant::now() + delay)).await;
         }
 
@@ -264,7 +262,7 @@ impl<'a> FetchReader<'a> {
         let no_previous_pass = ReadResult::default();
         let mut result = self.read_partitions(no_previous_pass).await;
 
-        let mut check_held_records_at = Instant::now() + HELD_RECORDS_INTERVAL;
+        let mut check_held_records_at = Instant::now() + HELD_RECORDS_CHECK_INTERVAL;
         while !self.is_complete(&result) {
             self.subscribe(&result, subscriptions);
 
@@ -272,7 +270,7 @@ impl<'a> FetchReader<'a> {
             match self.wait_for_change(&result, check_held_records_at, subscriptions).await {
                 WakeUp::Changed(key) => changed_keys.push(key),
                 WakeUp::Loaded => {}
-                WakeUp::HeldRecords => check_held_records_at = Instant::now() + HELD_RECORDS_INTERVAL,
+                WakeUp::HeldRecords => check_held_records_at = Instant::now() + HELD_RECORDS_CHECK_INTERVAL,
                 WakeUp::End => {
                     self.recheck_leases(&mut result);
                     break;
@@ -328,8 +326,11 @@ impl<'a> FetchReader<'a> {
     fn find_partitions(&mut self) {
         let first_added = self.partitions.len();
         let keys = &self.plan.partitions[first_added..];
-        let targets =
-            FetchTargets { keys, by_id: self.context.version >= FIRST_VERSION_WITH_TOPIC_IDS, topics: Vec::new() };
+        let targets = FetchTargets {
+            keys,
+            names_topics_by_id: self.context.version >= FIRST_VERSION_WITH_TOPIC_IDS,
+            topics: Vec::new(),
+        };
         let topics = match authorize(targets, self.services.access(&self.context.session)) {
             Ok(authorized) => authorized.request.topics,
             Err((refusal, _)) => vec![Err(refusal.0); keys.len()],
@@ -346,7 +347,7 @@ impl<'a> FetchReader<'a> {
 
     /// Whether the response can be sent without further waiting.
     fn is_complete(&self, result: &ReadResult) -> bool {
-        result.has_errors || self.has_enough_bytes(result) || Instant::now() >= self.deadline(result)
+        result.has_error_or_divergence || self.has_enough_bytes(result) || Instant::now() >= self.deadline(result)
     }
 
     fn has_enough_bytes(&self, result: &ReadResult) -> bool {

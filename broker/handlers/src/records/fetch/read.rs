@@ -1,10 +1,10 @@
 //! One pass of a fetch over its partitions: reads the available records, and starts to load those that are only in the bucket.
 //!
-//! A response has limited room, so the partitions of a fetch session take turns: the next fetch starts after `last_served`, the
+//! A response has limited room, so the partitions of a fetch session take turns: the next fetch starts after `last_served_position`, the
 //! last partition that has returned records.
 //!
 //! Loads are limited too. Suppose that partitions 0 and 3 have returned records, and that 1 and 2 are cold, but only 1 got a
-//! load. The next fetch would start at 4, and 2 would be passed over. So `last_served` is moved back from 3 to 1.
+//! load. The next fetch would start at 4, and 2 would be passed over. So `last_served_position` is moved back from 3 to 1.
 
 use kafka_protocol::ResponseError;
 use lockgate_log::read_ahead::{ColdPartition, start_loads};
@@ -49,14 +49,14 @@ impl ReadResult {
     /// Makes the session's next fetch start at position `at`, unless it would start earlier anyway.
     fn start_next_fetch_no_later_than(&mut self, at: usize) {
         if at == 0 {
-            self.last_served = None;
+            self.last_served_position = None;
         } else if self.next_fetch_start() > at {
-            self.last_served = Some(at - 1);
+            self.last_served_position = Some(at - 1);
         }
     }
 
     fn next_fetch_start(&self) -> usize {
-        match self.last_served {
+        match self.last_served_position {
             Some(at) => at + 1,
             None => 0,
         }
@@ -82,13 +82,13 @@ impl ReadResult {
 
         let has_records = !fetched.records.is_empty();
         if has_records {
-            self.last_served = Some(at);
+            self.last_served_position = Some(at);
         }
         if let Some(read) = cold {
             self.cold.push(ColdPartition { at, next_offset: fetched.records.next_offset, has_records, read });
         }
 
-        self.has_errors |= fetched.error_code != NO_ERROR || fetched.diverging.is_some();
+        self.has_error_or_divergence |= fetched.error_code != NO_ERROR || fetched.diverging.is_some();
         self.partitions.push(fetched);
     }
 }

@@ -105,7 +105,7 @@ impl FetchReader<'_> {
     /// wraps around, so that no partition starves.
     fn unfinished_partitions(&self, result: &ReadResult) -> impl Iterator<Item = FetchKey> {
         let count = result.partitions.len();
-        let first = result.last_served.map_or(0, |at| at + 1);
+        let first = result.last_served_position.map_or(0, |at| at + 1);
         (first..count)
             .chain(0..first)
             .filter(|at| !self.is_at_end(*at, &result.partitions[*at]))

@@ -49,13 +49,13 @@ pub(super) fn append(
         context,
         // A request with invalid acks appends nothing, and gets a response with the error.
         acks: requested_acks.unwrap_or(Acks::All),
-        invalid_acks: requested_acks.err(),
+        invalid_acks_error: requested_acks.err(),
         has_transactional_id,
         checks,
         undurable: Vec::new(),
-        leader_hints: Vec::new(),
+        hinted_leader_ids: Vec::new(),
         record_errors_left: lockgate_log::limits::RECORD_ERRORS,
-        seen: HashSet::new(),
+        named_partitions: HashSet::new(),
         appended_bytes: 0,
         started: Instant::now(),
         sample: ProduceSample::start(services, &context.session),
@@ -64,9 +64,9 @@ pub(super) fn append(
     let responses = appender.append_topics(request);
     appender.report_errors(&responses);
 
-    let BatchAppender { acks, undurable, leader_hints, appended_bytes, sample, .. } = appender;
+    let BatchAppender { acks, undurable, hinted_leader_ids, appended_bytes, sample, .. } = appender;
     zones::count_produced(services, &context.session, appended_bytes);
-    let endpoints = leader_endpoints(&services.cluster.membership, context, leader_hints);
+    let endpoints = leader_endpoints(&services.cluster.membership, context, hinted_leader_ids);
     let response = ProduceResponse::default().with_responses(responses).with_node_endpoints(endpoints);
     PendingProduce { response, undurable, parts: Vec::new(), acks, deadline, _sample: sample }
 }
@@ -89,17 +89,15 @@ struct BatchAppender<'a> {
     services: &'a Services,
     context: &'a RequestContext,
     acks: Acks,
-    /// Set if the request's `acks` has an invalid value. Every partition then gets this error.
-    invalid_acks: Option<ResponseError>,
+    /// Every partition gets it.
+    invalid_acks_error: Option<ResponseError>,
     has_transactional_id: bool,
     checks: &'a Checks,
     undurable: Vec<UndurableAppend>,
-    /// The ids of the brokers that the response names as the current leaders of partitions.
-    leader_hints: Vec<i32>,
+    hinted_leader_ids: Vec<i32>,
     /// How many more refused records fit into the response.
     record_errors_left: usize,
-    /// The topic id and index of each partition that the request has named so far, to detect duplicates.
-    seen: HashSet<(Uuid, i32)>,
+    named_partitions: HashSet<(Uuid, i32)>,
     appended_bytes: u64,
     started: Instant,
     /// Statistics of this request, for topics with `acknowledge = "auto"`. `None` on a single broker.
@@ -142,7 +140,7 @@ impl BatchAppender<'_> {
         data: &TopicProduceData,
         topic_position: usize,
     ) -> Vec<PartitionProduceResponse> {
-        let topic = match self.invalid_acks {
+        let topic = match self.invalid_acks_error {
             Some(error) => Err(error),
             None => topic_of(image, data, self.context.version),
         };
@@ -175,7 +173,7 @@ impl BatchAppender<'_> {
     /// decompress to much. So the time that its earlier batches have taken counts too.
     fn may_take_long(&self, data: &PartitionProduceData) -> bool {
         let is_large = data.records.as_ref().is_some_and(|records| records.len() > INLINE_BATCH_BYTES);
-        let is_first = self.seen.is_empty();
+        let is_first = self.named_partitions.is_empty();
         is_large || (!is_first && self.started.elapsed() > INLINE_APPEND_TIME)
     }
 
@@ -223,13 +221,13 @@ impl BatchAppender<'_> {
         {
             response.current_leader =
                 LeaderIdAndEpoch::default().with_leader_id(BrokerId(leader.id)).with_leader_epoch(leader.epoch);
-            self.leader_hints.push(leader.id);
+            self.hinted_leader_ids.push(leader.id);
         }
         response
     }
 
     fn try_append(&mut self, topic: &Topic, data: &PartitionProduceData) -> Result<LogAppendInfo, AppendError> {
-        let is_first_mention = self.seen.insert((topic.id, data.index));
+        let is_first_mention = self.named_partitions.insert((topic.id, data.index));
         if !is_first_mention {
             let message = "duplicate partition in the request";
             return Err(refused(ResponseError::InvalidRequest, message).into());

@@ -2,8 +2,7 @@
 //! the partition belongs to it, because nothing else would end the transaction there. For clients of transaction version 2, the
 //! broker also adds the partition.
 //!
-//! The transaction may end between the coordinator's answer and the append. So each partition hands out a *guard* before the
-//! coordinator is asked, and refuses an append with that guard if a transaction marker has arrived since.
+//! [`lockgate_services::transactions`] explains the guards.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -44,8 +43,8 @@ impl VerifiedPartitions {
 pub(crate) struct TransactionVerification {
     transactional_id: String,
     producer: ProducerIdAndEpoch,
-    /// The value is the name of the topic, by which the coordinator knows it.
-    partitions: HashMap<PartitionId, Arc<str>>,
+    /// The coordinator knows topics by their names.
+    topic_names: HashMap<PartitionId, Arc<str>>,
     version: i16,
 }
 
@@ -86,7 +85,12 @@ impl TransactionVerification {
         if partitions.is_empty() {
             return None;
         }
-        Some(Self { transactional_id: transactional_id.to_string(), producer: producer?, partitions, version })
+        Some(Self {
+            transactional_id: transactional_id.to_string(),
+            producer: producer?,
+            topic_names: partitions,
+            version,
+        })
     }
 
     /// Asks the coordinator whether the partitions belong to the transaction, or to add them to it.
@@ -106,7 +110,7 @@ impl TransactionVerification {
             _ => ResponseError::InvalidTxnState,
         };
         let mut answers = HashMap::new();
-        for (id, topic_name) in &self.partitions {
+        for (id, topic_name) in &self.topic_names {
             let is_missing = missing_partitions.get(topic_name).is_some_and(|indexes| indexes.contains(&id.index));
             if is_missing {
                 answers.insert(*id, Err(not_in_transaction));
@@ -118,14 +122,14 @@ impl TransactionVerification {
     }
 
     fn refuse_all(&self, error: ResponseError) -> VerifiedPartitions {
-        VerifiedPartitions { answers: self.partitions.keys().map(|id| (*id, Err(error))).collect() }
+        VerifiedPartitions { answers: self.topic_names.keys().map(|id| (*id, Err(error))).collect() }
     }
 
     /// Gets the current guard of each partition. Leaves out the partitions that no longer need one, or are not available.
     fn begin_verifications(&self, logs: &LogManager) -> HashMap<PartitionId, VerificationGuard> {
         let (producer_id, producer_epoch) = self.producer;
-        let mut guards = HashMap::with_capacity(self.partitions.len());
-        for &id in self.partitions.keys() {
+        let mut guards = HashMap::with_capacity(self.topic_names.len());
+        for &id in self.topic_names.keys() {
             if let Ok(partition) = logs.get(id)
                 && let Ok(Some(guard)) = partition.begin_verification(producer_id, producer_epoch)
             {
@@ -137,7 +141,7 @@ impl TransactionVerification {
 
     fn verify_request(&self) -> VerifyPartitionsRequest {
         let mut partitions = TransactionPartitions::new();
-        for (id, topic_name) in &self.partitions {
+        for (id, topic_name) in &self.topic_names {
             partitions.entry(Arc::clone(topic_name)).or_default().insert(id.index);
         }
         let id = Arc::from(self.transactional_id.as_str());

@@ -27,8 +27,7 @@ use crate::{RequestContext, RequestHandler};
 
 /// The memory of a built-in default value, which is a number or a word.
 pub(super) const DEFAULT_VALUE_BYTES: usize = 16;
-/// More than the number of a broker's configs.
-const BROKER_CONFIGS: usize = 200;
+const MAX_BROKER_CONFIGS: usize = 200;
 
 impl RequestHandler for DescribeConfigsRequest {
     async fn handle(
@@ -91,7 +90,7 @@ impl RequestHandler for DescribeConfigsRequest {
                     Ok(Resource::Group(group)) => {
                         (GROUP_CONFIGS.len(), image.group_configs.get(&group).map_or(0, set_bytes))
                     }
-                    Ok(Resource::Broker | Resource::BrokerDefaults) => (BROKER_CONFIGS, 0),
+                    Ok(Resource::Broker | Resource::BrokerDefaults) => (MAX_BROKER_CONFIGS, 0),
                     Err(_) => continue,
                 };
             if !seen.insert((resource.resource_type, &resource.resource_name)) {

@@ -79,13 +79,13 @@ impl ListenerTask {
         let mechanisms = self.bound.mechanisms();
         let Self { api, bound, rate_limiters, tls, forwarder, services, limiter, budget, stop, connections } = self;
         let BoundListener { name, advertised, socket, settings, .. } = bound;
-        let proxies = settings.proxy_protocol_from;
+        let trusted_proxies = settings.proxy_protocol_from;
         let allowed_super_users = settings.allowed_super_users;
         let admission = Admission {
             api,
             listener_name: name,
             advertised,
-            proxies,
+            trusted_proxies,
             mechanisms,
             allowed_super_users,
             tls,
@@ -113,8 +113,7 @@ struct Admission {
     api: ListenerApi,
     listener_name: Arc<str>,
     advertised: (StrBytes, i32),
-    /// The load balancers whose PROXY headers are trusted.
-    proxies: Vec<Subnet>,
+    trusted_proxies: Vec<Subnet>,
     /// `None` on a listener without SASL.
     mechanisms: Option<Arc<[SaslMechanism]>>,
     /// The first users that a client certificate may log in as.
@@ -132,8 +131,7 @@ struct Admission {
 #[derive(Clone, Copy)]
 struct Peer {
     address: IpAddr,
-    /// Whether it is a load balancer whose PROXY headers are trusted.
-    is_proxy: bool,
+    is_trusted_proxy: bool,
 }
 
 /// A connection whose client and target broker are known.
@@ -178,7 +176,8 @@ impl Admission {
         // This fails only if the client has gone already.
         let _ = stream.set_zero_linger();
 
-        let peer = Peer { address, is_proxy: self.proxies.iter().any(|subnet| subnet.contains(address)) };
+        let peer =
+            Peer { address, is_trusted_proxy: self.trusted_proxies.iter().any(|subnet| subnet.contains(address)) };
         let permit = match self.first_permit(peer) {
             Ok(permit) => permit,
             Err(limit) => {
@@ -199,7 +198,7 @@ impl Admission {
     /// Step 1: gets a permit before any byte is read.
     fn first_permit(&self, peer: Peer) -> Result<ConnectionPermit, ConnectionLimit> {
         let is_broker = self.forwarder.as_ref().is_some_and(|forwarder| forwarder.is_broker(peer.address));
-        if peer.is_proxy || is_broker {
+        if peer.is_trusted_proxy || is_broker {
             // The host is not known yet, so the limit per address is left to step 2.
             self.limiter.admit_unknown()
         } else {
@@ -217,7 +216,7 @@ impl Admission {
         set_socket_options(&stream)?;
 
         // Step 2: find the client and the broker that it wants.
-        let may_have_header = self.forwarder.is_some() || !self.proxies.is_empty();
+        let may_have_header = self.forwarder.is_some() || !self.trusted_proxies.is_empty();
         let OpenedConnection { host, route, permit } = if may_have_header {
             let Some(connection) = self.open_in_time(&mut stream, peer, permit).await? else { return Ok(()) };
             connection
@@ -343,7 +342,7 @@ impl Admission {
     ) -> io::Result<Option<OpenedConnection>> {
         let proxy_header = read_proxy_header(stream).await?;
         let header::Client { address: host, signature } =
-            header::client_of(proxy_header.as_deref(), peer.address, peer.is_proxy)?;
+            header::client_of(proxy_header.as_deref(), peer.address, peer.is_trusted_proxy)?;
         // Free the header's memory before waiting for more bytes.
         drop(proxy_header);
 

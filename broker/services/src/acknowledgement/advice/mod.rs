@@ -11,8 +11,10 @@ use lockgate_cluster_state::View;
 use lockgate_config::Config;
 use serde::{Deserialize, Serialize};
 
-use super::disk::MAX_JOURNALED_RATE;
-use super::load::{ConnectionLoad, FIVE_IN_FLIGHT, INTERVAL, ONE_IN_FLIGHT, SMALL_FULL_BATCH, TopicLoad, TopicLoads};
+use super::disk::MAX_JOURNALED_BYTES_PER_SECOND;
+use super::load::{
+    ConnectionLoad, FIVE_IN_FLIGHT, MEASURING_INTERVAL, ONE_IN_FLIGHT, SMALL_FULL_BATCH_BYTES, TopicLoad, TopicLoads,
+};
 use super::prices::{MonthlyCosts, Prices, is_cheaper};
 use super::{allows_journals, is_auto, is_journaled};
 use crate::Services;
@@ -61,7 +63,7 @@ fn advise_on(loads: &TopicLoads, config: &Config, image: &CatalogImage, view: &V
         // A journal needs other brokers as its members, so the only broker of a cluster has nothing to compare.
         let has_choice = view.brokers.len() > 1 && allows_journals(config);
         let bytes = load.shards.values().map(|shard_load| shard_load.bytes).sum();
-        let would_overload_disks = !has_journal && per_second(bytes) > MAX_JOURNALED_RATE;
+        let would_overload_disks = !has_journal && per_second(bytes) > MAX_JOURNALED_BYTES_PER_SECOND;
         if has_choice
             && !would_overload_disks
             && let Some(switch) = cheaper_alternative(&costs, has_journal)
@@ -120,11 +122,11 @@ fn monthly_costs(
 /// Whether the producer always has as many requests in flight as it may, and its batches are small but cannot grow.
 fn is_limited(connection: &ConnectionLoad) -> bool {
     // The total wait divided by the elapsed time is the average number of requests in flight.
-    let in_flight = connection.waited.div_duration_f64(INTERVAL);
+    let in_flight = connection.waited.div_duration_f64(MEASURING_INTERVAL);
     let is_pipeline_full = ONE_IN_FLIGHT.contains(&in_flight) || FIVE_IN_FLIGHT.contains(&in_flight);
-    is_pipeline_full && SMALL_FULL_BATCH.contains(&connection.batch_bytes())
+    is_pipeline_full && SMALL_FULL_BATCH_BYTES.contains(&connection.average_batch_bytes())
 }
 
 fn per_second(count: u64) -> f64 {
-    count as f64 / INTERVAL.as_secs_f64()
+    count as f64 / MEASURING_INTERVAL.as_secs_f64()
 }

@@ -35,7 +35,7 @@ fn request(load: &Arc<ProduceLoad>, connection: usize, topic: &Topic, bytes: u64
 async fn advice(url: &str, acknowledge: &str, in_flight: usize, bytes: u64) -> Vec<Advice> {
     let load = Arc::<ProduceLoad>::default();
     let topic = topic(1, acknowledge);
-    for _ in 0..=INTERVAL.as_millis() / ROUND_TRIP.as_millis() {
+    for _ in 0..=MEASURING_INTERVAL.as_millis() / ROUND_TRIP.as_millis() {
         let _requests: Vec<_> = (0..in_flight).map(|_| request(&load, 1, &topic, bytes)).collect();
         tokio::time::advance(ROUND_TRIP).await;
     }
@@ -94,9 +94,9 @@ async fn measurements_are_bounded_and_end_with_the_load() {
         request(&load, 1, &topic(id, "bucket"), 1);
     }
     assert!(load.last().is_empty(), "the interval is not complete");
-    tokio::time::advance(INTERVAL).await;
+    tokio::time::advance(MEASURING_INTERVAL).await;
     let last = load.last();
     assert_eq!((last.len(), last[&Uuid::nil()].connections.len()), (MEASURED_TOPICS, MEASURED_CONNECTIONS));
-    tokio::time::advance(INTERVAL).await;
+    tokio::time::advance(MEASURING_INTERVAL).await;
     assert!(load.last().is_empty());
 }

@@ -41,8 +41,7 @@ pub(super) struct AutoChoices {
     averaging_period: Duration,
     window_start: Option<Instant>,
     shards: BTreeMap<u32, ShardChoices>,
-    /// The producers of the current window, by connection id.
-    connections: HashMap<usize, Producer>,
+    producers_by_connection: HashMap<usize, Producer>,
     always_journaled: FixedTraffic,
 }
 
@@ -50,8 +49,7 @@ pub(super) struct AutoChoices {
 #[derive(Default)]
 struct FixedTraffic {
     bytes_in_window: u64,
-    /// The moving average (bytes per second).
-    average: f64,
+    average_bytes_per_second: f64,
 }
 
 /// One topic in one shard, at the end of a window.
@@ -94,7 +92,7 @@ impl AutoChoices {
         }
 
         let round = Round { now, elapsed, averaging_period: self.averaging_period, prices: &prices() };
-        let producers = std::mem::take(&mut self.connections);
+        let producers = std::mem::take(&mut self.producers_by_connection);
         for producer in producers.values() {
             for (shard, topic) in &producer.targets {
                 if let Some(choice) = self.choice(*shard, *topic) {
@@ -118,7 +116,7 @@ impl AutoChoices {
 
     /// Chooses journal or bucket for each topic of each shard.
     fn decide(&mut self, round: &Round<'_>) {
-        let mut fixed_rate = self.always_journaled.average;
+        let mut fixed_rate = self.always_journaled.average_bytes_per_second;
         let mut candidates = Vec::new();
         for (&shard, choices) in &mut self.shards {
             let shared_traffic = choices.shared_traffic(round);
@@ -185,8 +183,10 @@ impl AutoChoices {
             }
         }
 
-        if self.connections.len() < AUTO_CONNECTIONS || self.connections.contains_key(&connection) {
-            self.connections.entry(connection).or_default().add_request(batches, wait_time);
+        if self.producers_by_connection.len() < AUTO_CONNECTIONS
+            || self.producers_by_connection.contains_key(&connection)
+        {
+            self.producers_by_connection.entry(connection).or_default().add_request(batches, wait_time);
         }
     }
 
@@ -221,6 +221,6 @@ impl FixedTraffic {
     fn update_average(&mut self, round: &Round<'_>) {
         let current = std::mem::take(&mut self.bytes_in_window) as f64 / round.elapsed.as_secs_f64();
         let weight = round.elapsed.div_duration_f64(round.averaging_period).min(1.0);
-        self.average += (current - self.average) * weight;
+        self.average_bytes_per_second += (current - self.average_bytes_per_second) * weight;
     }
 }

@@ -9,14 +9,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::acknowledgement::load::{ConnectionLoad, FIVE_IN_FLIGHT, ONE_IN_FLIGHT, SMALL_FULL_BATCH, SampledBatch};
+use crate::acknowledgement::load::{
+    ConnectionLoad, FIVE_IN_FLIGHT, ONE_IN_FLIGHT, SMALL_FULL_BATCH_BYTES, SampledBatch,
+};
 
-/// Requests cannot grow much beyond this with the clients' default limit of 1 MB (bytes).
-const FULL_REQUEST: u64 = 768 << 10;
-/// Java's default `batch.size` (bytes).
-pub(super) const JAVA_BATCH: u64 = 16 << 10;
+/// Requests cannot grow much beyond this with the clients' default limit of 1 MB.
+const FULL_REQUEST_BYTES: u64 = 768 << 10;
+pub(super) const JAVA_DEFAULT_BATCH_BYTES: u64 = 16 << 10;
 /// A producer's batches count as full if their average size is at least this share of the largest one.
-const FULL_SHARE: f64 = 0.9;
+const MIN_FULL_BATCH_SHARE: f64 = 0.9;
 /// The strain of a window in which the bucket has not limited a producer.
 pub(super) const NO_STRAIN: u32 = 0;
 /// The strain of a window in which the bucket may have limited a producer, but the evidence is weak.
@@ -35,8 +36,7 @@ pub(super) struct Producer {
     pub(super) load: ConnectionLoad,
     /// The shards and topics that it has written to.
     pub(super) targets: BTreeSet<(u32, Uuid)>,
-    /// Time with at least one request in flight.
-    busy: Duration,
+    time_with_requests_in_flight: Duration,
     last_response: Option<Instant>,
 }
 
@@ -56,7 +56,7 @@ impl Producer {
         self.targets.extend(batches.iter().map(|batch| (batch.shard, batch.topic)));
 
         // Requests overlap, so only the part of the wait after the previous response counts.
-        self.busy += match self.last_response {
+        self.time_with_requests_in_flight += match self.last_response {
             Some(last_response) => wait_time.min(now - last_response),
             None => wait_time,
         };
@@ -72,8 +72,8 @@ impl Producer {
         }
 
         // A burst of parallel requests in a part of the window also averages one in flight. These two tests rule that out.
-        let is_always_busy = self.busy.div_duration_f64(elapsed) >= ONE_IN_FLIGHT.start;
-        let sends_one_at_a_time = self.load.waited <= self.busy.mul_f64(MAX_OVERLAP);
+        let is_always_busy = self.time_with_requests_in_flight.div_duration_f64(elapsed) >= ONE_IN_FLIGHT.start;
+        let sends_one_at_a_time = self.load.waited <= self.time_with_requests_in_flight.mul_f64(MAX_OVERLAP);
         if ONE_IN_FLIGHT.contains(&in_flight) && is_always_busy && sends_one_at_a_time {
             Pipeline::FullWithOne
         } else {
@@ -82,13 +82,13 @@ impl Producer {
     }
 
     /// Scores how much the bucket has limited this producer in a window of length `elapsed`. The score is zero unless the producer
-    /// always had its maximum of requests in flight. `is_slowed` says whether the topic's traffic has fallen.
-    pub(super) fn strain(&self, elapsed: Duration, is_slowed: bool) -> u32 {
+    /// always had its maximum of requests in flight.
+    pub(super) fn strain(&self, elapsed: Duration, has_traffic_fallen: bool) -> u32 {
         let load = &self.load;
         let cannot_enlarge_batches = match self.pipeline(elapsed) {
             Pipeline::NotFull => return NO_STRAIN,
             // One small request at a time suggests a program that waits for each record.
-            Pipeline::FullWithOne => load.batch_bytes() < SMALL_FULL_BATCH.end,
+            Pipeline::FullWithOne => load.average_batch_bytes() < SMALL_FULL_BATCH_BYTES.end,
             Pipeline::FullWithFive => has_small_full_batches(load),
         };
         if cannot_enlarge_batches {
@@ -96,7 +96,7 @@ impl Producer {
         }
 
         // Weak evidence: the traffic has fallen, or the average request can hardly grow.
-        if is_slowed || load.bytes / load.requests >= FULL_REQUEST { WEAK_STRAIN } else { NO_STRAIN }
+        if has_traffic_fallen || load.bytes / load.requests >= FULL_REQUEST_BYTES { WEAK_STRAIN } else { NO_STRAIN }
     }
 }
 
@@ -112,7 +112,7 @@ pub(super) fn would_be_limited(load: &ConnectionLoad, wait_in_windows: f64) -> b
 fn has_small_full_batches(load: &ConnectionLoad) -> bool {
     // Capped batches stay within Java's default, or all have about the same size. If the sizes vary, `linger.ms` ends the
     // batches, and they could still grow.
-    let has_ceiling =
-        load.largest_batch <= JAVA_BATCH || load.batch_bytes() as f64 >= load.largest_batch as f64 * FULL_SHARE;
-    has_ceiling && SMALL_FULL_BATCH.contains(&load.batch_bytes())
+    let has_ceiling = load.largest_batch <= JAVA_DEFAULT_BATCH_BYTES
+        || load.average_batch_bytes() as f64 >= load.largest_batch as f64 * MIN_FULL_BATCH_SHARE;
+    has_ceiling && SMALL_FULL_BATCH_BYTES.contains(&load.average_batch_bytes())
 }

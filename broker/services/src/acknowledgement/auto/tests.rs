@@ -2,7 +2,7 @@ use super::producer::STRAINED_WINDOWS;
 use super::topic::STAY_RESET;
 use super::*;
 
-const PRICES: Prices = Prices { flush_interval: Duration::from_millis(100), copies: 2 };
+const PRICES: Prices = Prices { flush_interval: Duration::from_millis(100), charged_copies: 2 };
 
 /// Requests in a second, and KiB in each.
 type Load = (u32, u64);
@@ -33,7 +33,7 @@ async fn in_one_shard(choices: &mut AutoChoices, loads: &[Load]) -> Vec<bool> {
 }
 
 /// The prices on Azure and in one zone.
-const FREE_COPIES: Prices = Prices { copies: 0, ..PRICES };
+const FREE_COPIES: Prices = Prices { charged_copies: 0, ..PRICES };
 
 /// Gives each load a topic in a shard of its own, beside `fixed_mib` a second with `journal`. Returns which of them use the
 /// bucket after two minutes, and fails if one has switched more than once.

@@ -13,26 +13,24 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::producer::{JAVA_BATCH, NO_STRAIN, Producer, STRAINED_WINDOWS, would_be_limited};
+use super::producer::{JAVA_DEFAULT_BATCH_BYTES, NO_STRAIN, Producer, STRAINED_WINDOWS, would_be_limited};
 use super::traffic::{Rates, Totals};
 use super::{Round, WINDOW};
 use crate::acknowledgement::disk::DiskBudget;
 use crate::acknowledgement::load::SampledBatch;
-use crate::acknowledgement::prices::{MIN_SAVING, MonthlyCosts, is_cheaper};
+use crate::acknowledgement::prices::{MIN_MONTHLY_DOLLARS_SAVED, MonthlyCosts, is_cheaper};
 
 /// The longest time for which a topic has to stay in the journal.
 const MAX_STAY: Duration = Duration::from_secs(6 * 3_600);
 /// If a stay ended this long ago, the doubling starts again from the length of the first stay.
 pub(super) const STAY_RESET: Duration = Duration::from_secs(5 * 60);
-/// Typical time of a write to the bucket, in addition to the flush interval.
-const WRITE_TIME: Duration = Duration::from_millis(50);
-/// A topic counts as slowed down in a window with less than this share of its average requests and bytes.
-const SLOWED: f64 = 0.75;
-/// A topic counts as idle below this average traffic (bytes per second).
-const MIN_ACTIVE_RATE: f64 = 1.0;
+/// It comes on top of the flush interval.
+const TYPICAL_BUCKET_WRITE_TIME: Duration = Duration::from_millis(50);
+const SLOWED_SHARE_OF_AVERAGE: f64 = 0.75;
+const MIN_ACTIVE_BYTES_PER_SECOND: f64 = 1.0;
 /// A topic leaves the bucket if the journal would cost less than this in a month ($). It is half of the saving that a switch to the
 /// bucket needs.
-const NEGLIGIBLE_COST: f64 = MIN_SAVING / 2.0;
+const NEGLIGIBLE_COST: f64 = MIN_MONTHLY_DOLLARS_SAVED / 2.0;
 
 /// What has happened to a topic since the last decision.
 #[derive(Default)]
@@ -50,8 +48,8 @@ pub(super) struct TopicChoice {
     window: Window,
     /// The moving average of the traffic.
     pub(super) average: Rates,
-    /// The period that `average` covers. It grows until it reaches the averaging period.
-    measured: Duration,
+    /// It grows until it reaches the averaging period.
+    averaged_period: Duration,
     /// The sum of the windows' strain since the last switch to the bucket. Each window without strain lowers it by one.
     strain: u32,
     /// The length of the current or latest stay.
@@ -68,7 +66,7 @@ impl TopicChoice {
             uses_bucket: false,
             window: Window::default(),
             average: Rates::default(),
-            measured: Duration::ZERO,
+            averaged_period: Duration::ZERO,
             strain: 0,
             stay: first_stay,
             stay_ends: Instant::now() + first_stay,
@@ -82,7 +80,7 @@ impl TopicChoice {
 
     /// Whether the topic still has traffic, or its last stay is recent enough to affect the length of the next one.
     pub(super) fn is_worth_tracking(&self, now: Instant) -> bool {
-        self.average.bytes >= MIN_ACTIVE_RATE || now < self.stay_ends + STAY_RESET
+        self.average.bytes >= MIN_ACTIVE_BYTES_PER_SECOND || now < self.stay_ends + STAY_RESET
     }
 
     /// Records in the window whether the bucket limits this producer or, while the topic uses the journal, would limit it.
@@ -90,11 +88,12 @@ impl TopicChoice {
         if self.uses_bucket {
             // Both rates have to fall: a producer that merely has less to send makes as many requests as before.
             let current = self.window.traffic.per_second(round.elapsed);
-            let is_slowed =
-                current.requests < self.average.requests * SLOWED && current.bytes < self.average.bytes * SLOWED;
+            let is_slowed = current.requests < self.average.requests * SLOWED_SHARE_OF_AVERAGE
+                && current.bytes < self.average.bytes * SLOWED_SHARE_OF_AVERAGE;
             self.window.strain = self.window.strain.max(producer.strain(round.elapsed, is_slowed));
         } else {
-            let wait_in_windows = (round.prices.flush_interval + WRITE_TIME).div_duration_f64(round.elapsed);
+            let wait_in_windows =
+                (round.prices.flush_interval + TYPICAL_BUCKET_WRITE_TIME).div_duration_f64(round.elapsed);
             self.window.would_be_limited |= would_be_limited(&producer.load, wait_in_windows);
         }
     }
@@ -104,8 +103,8 @@ impl TopicChoice {
         let current = self.window.traffic.per_second(round.elapsed);
 
         // The window counts in proportion to its share of the averaged period, which is never shorter than the window.
-        self.measured = (self.measured + round.elapsed).min(round.averaging_period).max(round.elapsed);
-        let weight = round.elapsed.div_duration_f64(self.measured);
+        self.averaged_period = (self.averaged_period + round.elapsed).min(round.averaging_period).max(round.elapsed);
+        let weight = round.elapsed.div_duration_f64(self.averaged_period);
         self.average.move_towards(current, weight);
     }
 
@@ -124,7 +123,7 @@ impl TopicChoice {
     /// Whether the topic may split the price of the shard's flushes with other topics: its stay is over, and its batches are large.
     /// Other topics are charged the whole price, or every small topic would follow a large one into the slower bucket.
     pub(super) fn shares_flushes(&self, round: &Round<'_>) -> bool {
-        let has_large_batches = self.average.bytes > self.average.batches * JAVA_BATCH as f64;
+        let has_large_batches = self.average.bytes > self.average.batches * JAVA_DEFAULT_BATCH_BYTES as f64;
         round.now >= self.stay_ends && has_large_batches
     }
 
@@ -200,7 +199,7 @@ impl TopicChoice {
     }
 }
 
-/// Whether the bucket would save enough money. [`is_cheaper`] demands a margin of at least [`MIN_SAVING`].
+/// Whether the bucket would save enough money. [`is_cheaper`] demands a margin of at least [`MIN_MONTHLY_DOLLARS_SAVED`].
 fn is_bucket_worth_trying(costs: &MonthlyCosts, ended_window: &Window, round: &Round<'_>) -> bool {
     let is_cheaper_on_average = is_cheaper(costs.bucket, costs.journal);
     // The average stays high for a while after the load has fallen, so the last window has to justify the switch too.

@@ -41,20 +41,19 @@ use super::append::refuse;
 use super::{PendingProduce, ProduceProgress, produce};
 use crate::RequestContext;
 
-/// The last version of Produce that KafkaJS knows.
-pub(crate) const VERSION: i16 = 7;
+pub(crate) const KAFKAJS_PRODUCE_VERSION: i16 = 7;
 /// How long a batch waits for a leader: longer than a failover, and shorter than the 30 s after which KafkaJS gives up a request.
 const LEADER_WAIT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
-/// The most bytes of batches in one request to a leader. The rest of a peer's message is for the client's session.
-const FORWARDED_BYTES: usize = limits::PEER_REQUEST_BYTES / 2;
+/// The rest of a peer's message is for the client's session.
+const MAX_FORWARDED_BYTES: usize = limits::PEER_REQUEST_BYTES / 2;
 /// A ticket is a UUID.
 const TICKET_BYTES: usize = 16;
 
 /// Whether a request looks like one of KafkaJS, which does not name its software. Other clients of this version write -1 for a
 /// batch's leader epoch, or for the epoch of a producer that is not idempotent.
 pub fn is_from_kafkajs(request: &ProduceRequest, version: i16, software: &str) -> bool {
-    if version != VERSION || !software.is_empty() {
+    if version != KAFKAJS_PRODUCE_VERSION || !software.is_empty() {
         return false;
     }
     first_header(request).is_some_and(|header| header.leader_epoch == 0 && header.producer_epoch >= 0)
@@ -113,8 +112,7 @@ impl Batch {
     }
 }
 
-/// The batches of one request to a leader.
-struct Shipment {
+struct LeaderRequest {
     leader: Address,
     batches: Vec<Batch>,
     bytes: usize,
@@ -124,21 +122,21 @@ struct Shipment {
 #[derive(Default)]
 struct Routes {
     here: Vec<Batch>,
-    shipments: Vec<Shipment>,
+    leader_requests: Vec<LeaderRequest>,
     without_leader: Vec<Batch>,
 }
 
 impl Routes {
     fn ship(&mut self, leader: Address, batch: Batch) {
         let bytes = batch.size();
-        for shipment in &mut self.shipments {
-            if shipment.leader == leader && shipment.bytes + bytes <= FORWARDED_BYTES {
-                shipment.bytes += bytes;
-                shipment.batches.push(batch);
+        for leader_request in &mut self.leader_requests {
+            if leader_request.leader == leader && leader_request.bytes + bytes <= MAX_FORWARDED_BYTES {
+                leader_request.bytes += bytes;
+                leader_request.batches.push(batch);
                 return;
             }
         }
-        self.shipments.push(Shipment { leader, batches: vec![batch], bytes });
+        self.leader_requests.push(LeaderRequest { leader, batches: vec![batch], bytes });
     }
 }
 
@@ -196,9 +194,9 @@ impl Forwarder {
         let mut parts = Vec::new();
 
         loop {
-            let Routes { here, shipments, without_leader } = self.route(batches);
+            let Routes { here, leader_requests, without_leader } = self.route(batches);
             batches = without_leader;
-            let shipping = join_all(shipments.into_iter().map(|shipment| self.ship(shipment)));
+            let shipping = join_all(leader_requests.into_iter().map(|leader_request| self.ship(leader_request)));
             let (own_attempt, attempts) = tokio::join!(self.append_here(here), shipping);
             for Attempt { retried, part } in attempts.into_iter().chain([own_attempt]) {
                 batches.extend(retried);
@@ -261,7 +259,7 @@ impl Forwarder {
         let Some(topic) = access.image().topic(&batch.topic) else { return LeaderLocation::ThisBroker };
         let is_elsewhere = matches!(cluster.partition(topic, batch.data.index), Err(LogError::NotLeader));
         if !is_elsewhere
-            || is_stuck(batch)
+            || must_be_appended_here(batch)
             || !access.allows_unaudited(Operation::Write, ResourceType::Topic, topic.name.as_str())
         {
             return LeaderLocation::ThisBroker;
@@ -283,7 +281,7 @@ impl Forwarder {
         let Some(pending) = progress.appended().await else { return Attempt::failed(batches) };
         let mut appended = pending.response.clone();
         // Waiting does not help a batch that cannot be passed on, so its error is final.
-        for batch in batches.iter().filter(|batch| is_stuck(batch)) {
+        for batch in batches.iter().filter(|batch| must_be_appended_here(batch)) {
             for topic in appended.responses.iter_mut().filter(|topic| topic.name == batch.topic) {
                 topic.partition_responses.retain(|partition| partition.index != batch.data.index);
             }
@@ -291,8 +289,8 @@ impl Forwarder {
         Attempt::new(batches, &appended, pending.into_part())
     }
 
-    async fn ship(&self, shipment: Shipment) -> Attempt {
-        let Shipment { leader, mut batches, .. } = shipment;
+    async fn ship(&self, leader_request: LeaderRequest) -> Attempt {
+        let LeaderRequest { leader, mut batches, .. } = leader_request;
         let request = self.request_with(&batches);
         let (ticket, appended) = match self.append_at(&leader, &request).await {
             Ok(answer) => answer,
@@ -337,15 +335,14 @@ impl Forwarder {
             cluster.send_to_peer(leader.clone(), &self.context.session, PeerApi::ForwardedWrite, body).await?;
 
         let ticket = answer.split_to(TICKET_BYTES.min(answer.len()));
-        let appended =
-            ProduceResponse::decode(&mut answer, VERSION).map_err(|error| PeerFailure::Refused(error.to_string()))?;
+        let appended = ProduceResponse::decode(&mut answer, KAFKAJS_PRODUCE_VERSION)
+            .map_err(|error| PeerFailure::Refused(error.to_string()))?;
         Ok((ticket, appended))
     }
 }
 
-/// Whether a batch can only be appended by this broker.
-fn is_stuck(batch: &Batch) -> bool {
-    batch.is_unforwardable || batch.size() > FORWARDED_BYTES
+fn must_be_appended_here(batch: &Batch) -> bool {
+    batch.is_unforwardable || batch.size() > MAX_FORWARDED_BYTES
 }
 
 /// The leader's final response; `None` if the leader is lost.
@@ -360,7 +357,7 @@ async fn await_durable(
         let mut answer = query.await.ok()?;
         // An empty answer asks to wait longer.
         if !answer.is_empty() {
-            return ProduceResponse::decode(&mut answer, VERSION).ok();
+            return ProduceResponse::decode(&mut answer, KAFKAJS_PRODUCE_VERSION).ok();
         }
     }
 }
@@ -381,6 +378,6 @@ fn send_client_away(response: &mut ProduceResponse) {
 
 fn encode(message: &impl Encodable) -> Result<Bytes, String> {
     let mut bytes = BytesMut::new();
-    message.encode(&mut bytes, VERSION).map_err(|error| error.to_string())?;
+    message.encode(&mut bytes, KAFKAJS_PRODUCE_VERSION).map_err(|error| error.to_string())?;
     Ok(bytes.freeze())
 }
