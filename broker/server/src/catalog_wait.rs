@@ -58,15 +58,27 @@ impl CatalogWait {
 mod tests {
     use super::*;
 
-    /// Connects at `arrival` to a broker that has no lease during `outage`.
-    /// Returns whether the connection is served, and when that is decided. All times are seconds.
-    async fn connect(outage: std::ops::Range<u64>, arrival: u64) -> (bool, u64) {
+    #[derive(Debug, PartialEq)]
+    enum Outcome {
+        Served { at_second: u64 },
+        Refused { at_second: u64 },
+    }
+
+    struct Scenario {
+        seconds_without_lease: std::ops::Range<u64>,
+        arrival_second: u64,
+    }
+
+    async fn connect(Scenario { seconds_without_lease, arrival_second }: Scenario) -> Outcome {
         let began = Instant::now();
-        let catalog =
-            CatalogWait::new(Membership::in_cluster(Arc::new(move |_| !outage.contains(&began.elapsed().as_secs()))));
+        let catalog = CatalogWait::new(Membership::in_cluster(Arc::new(move |_| {
+            !seconds_without_lease.contains(&began.elapsed().as_secs())
+        })));
         let connection = async {
-            sleep(Duration::from_secs(arrival)).await;
-            (catalog.wait().await, began.elapsed().as_secs())
+            sleep(Duration::from_secs(arrival_second)).await;
+            let is_served = catalog.wait().await;
+            let at_second = began.elapsed().as_secs();
+            if is_served { Outcome::Served { at_second } } else { Outcome::Refused { at_second } }
         };
         tokio::select! {
             () = catalog.monitor() => unreachable!("it never returns"),
@@ -76,11 +88,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn connection_waits_for_a_lease_only_at_the_start_of_an_outage() {
-        assert_eq!(connect(10..99, 5).await, (true, 5));
-        assert_eq!(connect(10..15, 11).await, (true, 15));
-        assert_eq!(connect(10..99, 11).await, (false, 17));
-        assert_eq!(connect(10..99, 19).await, (false, 21));
-        assert_eq!(connect(10..99, 30).await, (false, 30));
-        assert_eq!(connect(0..99, 1).await, (false, 1), "it never had a lease");
+        let long_outage = |arrival_second| Scenario { seconds_without_lease: 10..99, arrival_second };
+        assert_eq!(connect(long_outage(5)).await, Outcome::Served { at_second: 5 });
+        assert_eq!(connect(long_outage(11)).await, Outcome::Refused { at_second: 17 });
+        assert_eq!(connect(long_outage(19)).await, Outcome::Refused { at_second: 21 });
+        assert_eq!(connect(long_outage(30)).await, Outcome::Refused { at_second: 30 });
+
+        let short_outage = Scenario { seconds_without_lease: 10..15, arrival_second: 11 };
+        assert_eq!(connect(short_outage).await, Outcome::Served { at_second: 15 });
+
+        let never_leased = Scenario { seconds_without_lease: 0..99, arrival_second: 1 };
+        assert_eq!(connect(never_leased).await, Outcome::Refused { at_second: 1 });
     }
 }

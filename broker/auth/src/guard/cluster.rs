@@ -114,13 +114,17 @@ mod tests {
             ("alice", Some(Operation::Create), false, false),
             ("bob", Some(Operation::All), false, false),
         ];
-        for (user, operation, alter, describe) in cases.into_iter().chain(granted) {
+        for (user, operation, may_alter, may_describe) in cases.into_iter().chain(granted) {
             let access = access(user, operation);
-            assert_eq!(is_allowed::<CreateAclsRequest>(&access), alter, "{user} {operation:?}");
-            assert_eq!(is_allowed::<DeleteAclsRequest>(&access), alter, "{user} {operation:?}");
-            assert_eq!(is_allowed::<AlterUserScramCredentialsRequest>(&access), alter, "{user} {operation:?}");
-            assert_eq!(is_allowed::<DescribeAclsRequest>(&access), describe, "{user} {operation:?}");
-            assert_eq!(is_allowed::<DescribeUserScramCredentialsRequest>(&access), describe, "{user} {operation:?}");
+            assert_eq!(is_allowed::<CreateAclsRequest>(&access), may_alter, "{user} {operation:?}");
+            assert_eq!(is_allowed::<DeleteAclsRequest>(&access), may_alter, "{user} {operation:?}");
+            assert_eq!(is_allowed::<AlterUserScramCredentialsRequest>(&access), may_alter, "{user} {operation:?}");
+            assert_eq!(is_allowed::<DescribeAclsRequest>(&access), may_describe, "{user} {operation:?}");
+            assert_eq!(
+                is_allowed::<DescribeUserScramCredentialsRequest>(&access),
+                may_describe,
+                "{user} {operation:?}"
+            );
         }
     }
 }

@@ -8,7 +8,7 @@ use lockgate_catalog::acl::{CLUSTER_NAME, Operation, ResourceType};
 use super::PlanRequest;
 use crate::{Access, AuthorizationError, AuthorizeRequest};
 
-const TOPIC_RESOURCE_TYPE: i8 = 2;
+pub(super) const TOPIC_RESOURCE_TYPE: i8 = 2;
 const GROUP_RESOURCE_TYPE: i8 = 32;
 
 /// A resource whose configs the session may not read or change.

@@ -49,6 +49,7 @@ mod tests {
     use lockgate_catalog::{CatalogImage, CatalogRecord};
 
     use super::*;
+    use crate::guard::configs::TOPIC_RESOURCE_TYPE;
     use crate::{Access, AuthorizeRequest, Session};
 
     fn reader_of_orders() -> Access {
@@ -83,7 +84,9 @@ mod tests {
                 .with_validate_only(validate_only);
             let mut alteration = IncrementalAlterConfigsRequest::default()
                 .with_resources(vec![
-                    AlterConfigsResource::default().with_resource_type(2).with_resource_name(name().0),
+                    AlterConfigsResource::default()
+                        .with_resource_type(TOPIC_RESOURCE_TYPE)
+                        .with_resource_name(name().0),
                 ])
                 .with_validate_only(validate_only);
             if has_tag {

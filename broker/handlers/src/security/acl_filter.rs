@@ -170,12 +170,12 @@ mod tests {
             (MATCH_PATTERN_CODE, Some("order"), PatternType::Prefixed, "orders", false),
             (MATCH_PATTERN_CODE, Some("orders-eu"), PatternType::Literal, "orders", false),
             (MATCH_PATTERN_CODE, None, PatternType::Prefixed, "x", true),
-            (3, Some("orders"), PatternType::Literal, "orders", true),
-            (3, Some("orders"), PatternType::Prefixed, "orders", false),
-            (3, Some("orders"), PatternType::Literal, "*", false),
-            (3, None, PatternType::Prefixed, "orders", false),
-            (4, Some("orders"), PatternType::Prefixed, "orders", true),
-            (4, Some("orders-eu"), PatternType::Prefixed, "orders", false),
+            (PatternType::Literal.code(), Some("orders"), PatternType::Literal, "orders", true),
+            (PatternType::Literal.code(), Some("orders"), PatternType::Prefixed, "orders", false),
+            (PatternType::Literal.code(), Some("orders"), PatternType::Literal, "*", false),
+            (PatternType::Literal.code(), None, PatternType::Prefixed, "orders", false),
+            (PatternType::Prefixed.code(), Some("orders"), PatternType::Prefixed, "orders", true),
+            (PatternType::Prefixed.code(), Some("orders-eu"), PatternType::Prefixed, "orders", false),
         ];
         for (pattern_type, name, pattern, found, expected) in cases {
             let wanted = name.map(StrBytes::from_static_str);

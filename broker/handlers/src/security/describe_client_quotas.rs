@@ -168,22 +168,25 @@ mod tests {
         QuotaEntity(parts.iter().map(|(kind, name)| (*kind, name.map(str::to_owned))).collect())
     }
 
+    const STRICT: bool = true;
+    const LENIENT: bool = false;
+
     #[test]
     fn quota_filters_match_like_kafka() {
         use EntityType::*;
         let alice = entity(&[(User, Some("alice"))]);
         let pair = entity(&[(User, Some("alice")), (ClientId, None)]);
         let cases = [
-            (vec![], false, true, true),
-            (vec![], true, false, false),
-            (vec![component("user", MATCH_TYPE_EXACT, Some("alice"))], false, true, true),
-            (vec![component("user", MATCH_TYPE_EXACT, Some("alice"))], true, true, false),
-            (vec![component("user", MATCH_TYPE_EXACT, Some("bob"))], false, false, false),
-            (vec![component("user", MATCH_TYPE_DEFAULT, None)], false, false, false),
-            (vec![component("client-id", MATCH_TYPE_DEFAULT, None)], false, false, true),
+            (vec![], LENIENT, true, true),
+            (vec![], STRICT, false, false),
+            (vec![component("user", MATCH_TYPE_EXACT, Some("alice"))], LENIENT, true, true),
+            (vec![component("user", MATCH_TYPE_EXACT, Some("alice"))], STRICT, true, false),
+            (vec![component("user", MATCH_TYPE_EXACT, Some("bob"))], LENIENT, false, false),
+            (vec![component("user", MATCH_TYPE_DEFAULT, None)], LENIENT, false, false),
+            (vec![component("client-id", MATCH_TYPE_DEFAULT, None)], LENIENT, false, true),
             (
                 vec![component("user", MATCH_TYPE_SPECIFIED, None), component("client-id", MATCH_TYPE_SPECIFIED, None)],
-                true,
+                STRICT,
                 false,
                 true,
             ),
@@ -210,11 +213,11 @@ mod tests {
             vec![component("ip", MATCH_TYPE_DEFAULT, None), component("user", MATCH_TYPE_SPECIFIED, None)],
         ];
         for components in invalid {
-            let error = QuotaFilter::new(&components, false).err().map(|error| error.0);
+            let error = QuotaFilter::new(&components, LENIENT).err().map(|error| error.0);
             assert_eq!(error, Some(ResponseError::InvalidRequest), "{components:?}");
         }
         let unknown =
-            QuotaFilter::new(&[component("group", MATCH_TYPE_DEFAULT, None)], false).err().map(|error| error.0);
+            QuotaFilter::new(&[component("group", MATCH_TYPE_DEFAULT, None)], LENIENT).err().map(|error| error.0);
         assert_eq!(unknown, Some(ResponseError::UnsupportedVersion));
     }
 }

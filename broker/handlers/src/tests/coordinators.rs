@@ -31,7 +31,8 @@ pub(super) async fn broker_with_state_topics() -> TestBroker {
     let broker = TestBroker::new().await;
     let services = &broker.services;
     for topic in CoordinatorKind::ALL.iter().map(|kind| kind.topic()) {
-        let ensure = || topic.ensure(&services.cluster.catalog, &services.cluster.logs, true, PARTITIONS);
+        let in_cluster = true;
+        let ensure = || topic.ensure(&services.cluster.catalog, &services.cluster.logs, in_cluster, PARTITIONS);
         let (created, found) = tokio::join!(ensure(), ensure());
         assert_eq!(created.expect("a topic").id, found.expect("the same topic").id);
     }

@@ -51,7 +51,11 @@ async fn only_the_mirror_changes_its_topic_until_that_has_ended() {
     assert!(create().await[0].is_err(), "the mirror does not exist");
     store(mirror.clone().into_record()).await.expect("a mirror");
     create().await.remove(0).expect("a topic");
-    add_mirrored_partitions(services, "old", "orders", 2, false).await.expect("a second partition");
+    let partition_count = 2;
+    let validate_only = false;
+    add_mirrored_partitions(services, "old", "orders", partition_count, validate_only)
+        .await
+        .expect("a second partition");
     assert_eq!(refusals(&broker).await, [true; 3]);
     let delete = || broker.request(5, DeleteTopicsRequest::default().with_topic_names(vec![orders()]));
     let refused = delete().await.responses.remove(0);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{DescribeClusterRequest, ProduceRequest, ProduceResponse};
+use kafka_protocol::messages::{ApiKey, DescribeClusterRequest, ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use lockgate_auth::{Principal, Session};
 use lockgate_extensions::RELAY_TAG;
@@ -23,19 +23,25 @@ const NOT_LEADER: i16 = ResponseError::NotLeaderOrFollower.code();
 const DENIED: i16 = ResponseError::TopicAuthorizationFailed.code();
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
+fn relay_to_missing_broker(api_key: i16, body: &[u8]) -> DescribeClusterRequest {
+    const MISSING_BROKER_ID: i32 = 9;
+    const API_VERSION: i16 = 0;
+
+    let field =
+        [&MISSING_BROKER_ID.to_be_bytes()[..], &api_key.to_be_bytes(), &API_VERSION.to_be_bytes(), body].concat();
+    DescribeClusterRequest::default().with_unknown_tagged_field(RELAY_TAG, field.into())
+}
+
 #[tokio::test]
 async fn request_for_a_broker_that_has_left_gets_a_retriable_error() {
-    // Broker 9, ListGroups, version 0.
-    let field = Bytes::from_static(&[0, 0, 0, 9, 0, 16, 0, 0]);
-    let request = DescribeClusterRequest::default().with_unknown_tagged_field(RELAY_TAG, field);
+    let request = relay_to_missing_broker(ApiKey::ListGroups as i16, b"");
     let response = TestBroker::new().await.request(0, request).await;
     assert_eq!(response.error_code, ResponseError::BrokerNotAvailable.code());
 }
 
 #[tokio::test]
 async fn client_cannot_relay_a_query_about_mirrors() {
-    let field = [&9i32.to_be_bytes()[..], &(PeerApi::Mirrors as i16).to_be_bytes(), &[0, 0], b"{}"].concat();
-    let request = DescribeClusterRequest::default().with_unknown_tagged_field(RELAY_TAG, field.into());
+    let request = relay_to_missing_broker(PeerApi::Mirrors as i16, b"{}");
     let response = TestBroker::new().await.request(0, request).await;
     assert_eq!(response.error_code, ResponseError::InvalidRequest.code());
     assert!(response.error_message.is_some_and(|message| message.contains("only for requests between brokers")));

@@ -8,21 +8,27 @@ use rand::rngs::StdRng;
 
 use super::*;
 
+#[derive(Clone, Copy, PartialEq)]
+enum Content {
+    /// Empty arrays, nulls and no tagged fields.
+    Minimal,
+    Random,
+}
+
 /// Generates request bodies from their schemas.
 struct RequestGenerator {
     out: Vec<u8>,
     version: i16,
     flexible: bool,
     rng: StdRng,
-    /// Generates empty arrays, nulls and no tagged fields.
-    minimal: bool,
+    content: Content,
 }
 
 impl RequestGenerator {
-    fn request(key: i16, version: i16, seed: u64, minimal: bool) -> Vec<u8> {
+    fn request(key: i16, version: i16, seed: u64, content: Content) -> Vec<u8> {
         let schema = request_schema(key).expect("a key with a schema");
         let rng = lockgate_seed::rng(seed ^ ((key as u64) << 32) ^ ((version as u64) << 48));
-        let mut generator = Self { out: Vec::new(), version, flexible: version >= schema.flexible, rng, minimal };
+        let mut generator = Self { out: Vec::new(), version, flexible: version >= schema.flexible, rng, content };
         generator.fields(schema.fields);
         generator.out
     }
@@ -41,14 +47,14 @@ impl RequestGenerator {
         let mut tags = Vec::new();
         let version = self.version;
         for field in fields.iter().filter(|field| field.tag.is_some() && field.in_version(version)) {
-            if !self.minimal && self.rng.random_bool(0.7) {
+            if self.content == Content::Random && self.rng.random_bool(0.7) {
                 let outer = std::mem::take(&mut self.out);
                 self.value(field.kind, field.may_be_null(self.version));
                 tags.push((field.tag.expect("filtered"), std::mem::replace(&mut self.out, outer)));
             }
         }
         tags.sort();
-        if !self.minimal && self.rng.random_bool(0.2) {
+        if self.content == Content::Random && self.rng.random_bool(0.2) {
             tags.push((9_999, vec![7; self.rng.random_range(0..9)]));
         }
         self.varint(tags.len() as u32);
@@ -60,8 +66,8 @@ impl RequestGenerator {
     }
 
     fn value(&mut self, kind: FieldType, nullable: bool) {
-        let null = nullable && (self.minimal || self.rng.random_bool(0.2));
-        let length = if self.minimal { 0 } else { self.rng.random_range(0..4) };
+        let null = nullable && (self.content == Content::Minimal || self.rng.random_bool(0.2));
+        let length = if self.content == Content::Minimal { 0 } else { self.rng.random_range(0..4) };
         match kind {
             FieldType::Fixed(size) => {
                 for _ in 0..size {
@@ -167,7 +173,8 @@ fn schemas_have_the_versions_of_the_decoder() {
 fn generated_requests_pass_and_decode_completely() {
     for (key, version) in every_version() {
         for seed in 0..40 {
-            let body = RequestGenerator::request(key, version, seed, seed == 0);
+            let content = if seed == 0 { Content::Minimal } else { Content::Random };
+            let body = RequestGenerator::request(key, version, seed, content);
             assert_eq!(check(key, version, &body), Ok(()), "key {key} version {version} seed {seed}");
             assert_eq!(codec(key).1(&body, version), Ok(0), "key {key} version {version} seed {seed}");
         }
@@ -177,7 +184,7 @@ fn generated_requests_pass_and_decode_completely() {
 #[test]
 fn truncated_and_extended_bodies_are_refused() {
     for (key, version) in every_version() {
-        let mut body = RequestGenerator::request(key, version, 1, false);
+        let mut body = RequestGenerator::request(key, version, 1, Content::Random);
         for end in 0..body.len() {
             assert!(check(key, version, &body[..end]).is_err(), "key {key} version {version} cut at {end}");
         }
@@ -201,7 +208,7 @@ fn mutated_requests_that_pass_decode_within_their_size() {
     let mut passed = 0;
     for (key, version) in every_version() {
         for seed in 0..60 {
-            let mut body = RequestGenerator::request(key, version, seed, false);
+            let mut body = RequestGenerator::request(key, version, seed, Content::Random);
             for _ in 0..rng.random_range(1..4) {
                 mutate(&mut body, &mut rng);
             }

@@ -221,13 +221,15 @@ mod tests {
             |command| Builder::with_addresses(Version::Two | command, Protocol::Stream, (address, address)).build();
         let proxy = header(Command::Proxy).unwrap();
         let local = header(Command::Local).unwrap();
-        let client = |header: Option<&[u8]>, is_load_balancer| {
-            client_of(header, PEER, is_load_balancer).ok().map(|found| found.address)
-        };
-        assert_eq!(
-            [client(Some(&proxy), true), client(Some(&local), true), client(None, true)],
-            [Some(address.ip()), Some(PEER), None]
-        );
-        assert_eq!([client(Some(&proxy), false), client(None, false)], [None, Some(PEER)]);
+
+        let behind_load_balancer =
+            |header: Option<&[u8]>| client_of(header, PEER, true).ok().map(|client| client.address);
+        assert_eq!(behind_load_balancer(Some(&proxy)), Some(address.ip()));
+        assert_eq!(behind_load_balancer(Some(&local)), Some(PEER));
+        assert_eq!(behind_load_balancer(None), None);
+
+        let from_other_peer = |header: Option<&[u8]>| client_of(header, PEER, false).ok().map(|client| client.address);
+        assert_eq!(from_other_peer(Some(&proxy)), None);
+        assert_eq!(from_other_peer(None), Some(PEER));
     }
 }

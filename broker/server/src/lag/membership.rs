@@ -28,17 +28,22 @@ impl TimeWithMembers {
 mod tests {
     use super::*;
 
+    const NO_MEMBERS: usize = 0;
+    const SOME_MEMBERS: usize = 2;
+    const COMMITS_WITHIN_ONE_HOUR: bool = true;
+    const COMMITS_OVER_HOURS: bool = false;
+
     #[test]
     fn group_that_has_had_members_for_an_hour_is_not_abandoned() {
         let mut membership = TimeWithMembers::default();
-        assert!(!membership.is_abandoned(0, false), "its commits span an hour");
-        assert!(!membership.is_abandoned(1, true), "it has a member");
+        assert!(!membership.is_abandoned(NO_MEMBERS, COMMITS_OVER_HOURS));
+        assert!(!membership.is_abandoned(SOME_MEMBERS, COMMITS_WITHIN_ONE_HOUR));
 
         for _ in 0..SERVICE_AFTER.as_secs() / ROUND_INTERVAL.as_secs() {
-            membership = membership.after_round(0);
-            assert!(membership.is_abandoned(0, true));
-            membership = membership.after_round(2);
+            membership = membership.after_round(NO_MEMBERS);
+            assert!(membership.is_abandoned(NO_MEMBERS, COMMITS_WITHIN_ONE_HOUR));
+            membership = membership.after_round(SOME_MEMBERS);
         }
-        assert!(!membership.after_round(0).is_abandoned(0, true));
+        assert!(!membership.after_round(NO_MEMBERS).is_abandoned(NO_MEMBERS, COMMITS_WITHIN_ONE_HOUR));
     }
 }

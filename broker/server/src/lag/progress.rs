@@ -416,6 +416,9 @@ mod tests {
 
     use super::*;
 
+    const WITH_MEMBER: bool = true;
+    const WITHOUT_MEMBER: bool = false;
+
     fn at(offset: Offset) -> CommittedOffset {
         CommittedOffset { topic: "t".into(), topic_id: uuid::Uuid::nil(), partition: 0, offset, snapshot: None }
     }
@@ -426,8 +429,8 @@ mod tests {
 
     /// A group at the offset 10 of 100, about which the leader has told this.
     fn behind(backlog: Option<Backlog>) -> Progress {
-        let mut progress = Progress::new(&at(10), &(0..100), false);
-        assert!(progress.advance(&at(10), 0..100, true));
+        let mut progress = Progress::new(&at(10), &(0..100), WITHOUT_MEMBER);
+        assert!(progress.advance(&at(10), 0..100, WITH_MEMBER));
         progress.measure(backlog, Retention::default());
         progress
     }
@@ -449,7 +452,7 @@ mod tests {
             progress.measure(backlog(10, 0.1).map(|backlog| Backlog { seconds: Some(100), ..backlog }), before);
 
             sleep(Duration::from_secs(150)).await;
-            progress.advance(&at(offset), readable, false);
+            progress.advance(&at(offset), readable, WITHOUT_MEMBER);
             assert_eq!(progress.extrapolate(after), is_known);
             if is_known {
                 assert_eq!((progress.seconds(), progress.retention_used()), (Some(250), 0.25));
@@ -463,7 +466,7 @@ mod tests {
         assert_eq!(progress.newly_lost(&at(50), 50), 0, "the consumer has deleted what it had committed");
         assert_eq!(progress.newly_lost(&at(-1), 50), 0, "nothing is committed");
         assert_eq!(progress.newly_lost(&at(10), 50), 40);
-        progress.advance(&at(10), 50..100, true);
+        progress.advance(&at(10), 50..100, WITH_MEMBER);
         assert_eq!(progress.newly_lost(&at(10), 50), 0);
         progress.measure(backlog(50, 0.99), Retention::default());
         assert_eq!(progress.newly_lost(&at(100), 70), 20, "the consumer has reset its offset");
@@ -473,9 +476,9 @@ mod tests {
     fn markers_and_aborted_records_are_not_lost() {
         assert_eq!(behind(backlog(100, 0.0)).newly_lost(&at(10), 100), 0);
         assert_eq!(behind(backlog(90, 0.0)).newly_lost(&at(10), 100), 10);
-        assert_eq!(Progress::new(&at(99), &(100..100), false).newly_lost(&at(99), 100), 0, "after a restart");
-        assert_eq!(Progress::new(&at(90), &(100..100), false).newly_lost(&at(90), 100), 10);
-        assert_eq!(Progress::new(&at(90), &(100..100), true).newly_lost(&at(90), 100), 0);
+        assert_eq!(Progress::new(&at(99), &(100..100), WITHOUT_MEMBER).newly_lost(&at(99), 100), 0, "after a restart");
+        assert_eq!(Progress::new(&at(90), &(100..100), WITHOUT_MEMBER).newly_lost(&at(90), 100), 10);
+        assert_eq!(Progress::new(&at(90), &(100..100), WITH_MEMBER).newly_lost(&at(90), 100), 0);
 
         let just_deleted = backlog(100, 0.0).map(|backlog| Backlog { log_start: 100, ..backlog });
         assert_eq!(behind(just_deleted).newly_lost(&at(10), 100), 90);
@@ -492,7 +495,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stall_needs_a_member_and_a_record_and_ends_with_progress() {
-        for (next_offset, has_member, is_stalled) in [(10, true, true), (10, false, false), (100, true, false)] {
+        for (next_offset, has_member, is_stalled) in
+            [(10, WITH_MEMBER, true), (10, WITHOUT_MEMBER, false), (100, WITH_MEMBER, false)]
+        {
             let mut progress = behind(backlog(next_offset, 0.0));
             sleep(LONGEST_COMMIT_INTERVAL).await;
             progress.advance(&at(10), 0..100, has_member);
@@ -510,7 +515,7 @@ mod tests {
             [(20, 0.9, true), (30, 0.91, false), (40, 0.85, true), (40, 0.85, false)]
         {
             sleep(QUERY_INTERVAL_WHILE_MOVING).await;
-            assert!(progress.advance(&at(offset), 0..100, true));
+            assert!(progress.advance(&at(offset), 0..100, WITH_MEMBER));
             progress.measure(backlog(offset, retention_used), Retention::default());
             assert_eq!(progress.is_catching_up(), is_catching_up, "{offset}");
         }
@@ -519,14 +524,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn records_are_read_only_for_groups_that_are_behind_and_once_a_minute() {
         let mut progress = Progress::default();
-        assert!(!progress.advance(&at(100), 0..100, true));
-        assert!(!progress.advance(&at(150), 0..200, true));
+        assert!(!progress.advance(&at(100), 0..100, WITH_MEMBER));
+        assert!(!progress.advance(&at(150), 0..200, WITH_MEMBER));
         assert!(progress.delay.is_none(), "a group that keeps up needs no more memory");
-        assert!(progress.advance(&at(160), 0..300, true));
+        assert!(progress.advance(&at(160), 0..300, WITH_MEMBER));
         progress.measure(backlog(160, 0.0), Retention::default());
-        assert!(progress.advance(&at(160), 0..400, true), "the leader has this timestamp in its cache");
-        assert!(!progress.advance(&at(170), 0..500, true));
+        assert!(progress.advance(&at(160), 0..400, WITH_MEMBER), "the leader has this timestamp in its cache");
+        assert!(!progress.advance(&at(170), 0..500, WITH_MEMBER));
         sleep(QUERY_INTERVAL_WHILE_MOVING).await;
-        assert!(progress.advance(&at(180), 0..600, true));
+        assert!(progress.advance(&at(180), 0..600, WITH_MEMBER));
     }
 }

@@ -202,12 +202,17 @@ mod tests {
 
     use super::*;
 
+    const OVERDUE: bool = true;
+    const JUST_JOINED: bool = false;
+
     #[test]
     fn enough_shards_are_added_for_a_broker_and_no_more() {
         let mut view = View::clone(&view());
-        assert_eq!((shards_to_add(&view, 3, true), shards_to_add(&view, 3, false)), (1, 0));
+        assert_eq!(shards_to_add(&view, 3, OVERDUE), 1);
+        assert_eq!(shards_to_add(&view, 3, JUST_JOINED), 0);
+
         view.shards.remove(&2);
-        assert_eq!(shards_to_add(&view, 2, false), 2, "for broker 3, and then for the controller");
-        assert_eq!(shards_to_add(&view, 9, true), 0, "it has left");
+        assert_eq!(shards_to_add(&view, 2, JUST_JOINED), 2, "for broker 3, and then for the controller");
+        assert_eq!(shards_to_add(&view, 9, OVERDUE), 0, "it has left");
     }
 }
