@@ -9,6 +9,7 @@ mod authorizer;
 mod connection_id;
 pub mod credentials;
 mod guard;
+pub mod java_regex;
 pub mod kerberos;
 pub mod limits;
 pub mod mapping;
@@ -29,7 +30,7 @@ use kafka_protocol::ResponseError;
 
 pub use authorizer::Authorizer;
 pub use connection_id::ConnectionId;
-pub use guard::{DeniedConfigs, DeniedShareOffsets, PlanRequest, requests_cluster_status};
+pub use guard::{DeniedConfigs, DeniedShareOffsets, PlanRequest, TopicVisibility, requests_cluster_status};
 pub use operations::supported_operations;
 pub use principal::{GROUP_TYPE, Principal};
 pub use proof::{Proof, RevocationCheck};

@@ -27,8 +27,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::ConnectionInfo;
+use super::api_versions::api_versions_response;
 use super::password_watch::PasswordWatch;
-use super::processing::api_versions_response;
 
 /// The session of a connection, and the SASL exchange that is in progress.
 ///

@@ -4,6 +4,7 @@
 //! then waits for a response, more bytes or a deadline. Several requests run at once if their [`Pipelining`] classes
 //! allow it.
 
+mod api_versions;
 mod authentication;
 mod client;
 mod deadlines;
@@ -16,6 +17,7 @@ mod page_cache;
 mod password_watch;
 mod pipeline;
 mod processing;
+mod produce;
 mod sending;
 mod server_name;
 mod socket;
@@ -32,12 +34,11 @@ use std::time::Duration;
 use authentication::Authentication;
 use frames::{FrameError, FrameLimit, FrameReader};
 use futures_util::future::BoxFuture;
-use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{ConnectionId, Principal, RevocationCheck};
 use lockgate_common::holdings::Holding;
 use lockgate_common::limits::{FRAME_BEFORE_AUTHENTICATION, FRAME_WITH_TOKEN, PIPELINED_REQUESTS};
 use lockgate_extensions::ClientName;
-use lockgate_handlers::ThrottledResponse;
+use lockgate_handlers::{AdvertisedAddress, ThrottledResponse};
 use lockgate_monitoring::metrics::ListenerTraffic;
 use lockgate_protocol::ProtocolError;
 use lockgate_protocol::api::Pipelining;
@@ -62,8 +63,7 @@ const TIMER_INTERVAL_WITHOUT_DEADLINE: Duration = Duration::from_secs(3600);
 pub struct ConnectionInfo {
     pub host: IpAddr,
     pub listener: Arc<str>,
-    /// Host and port that this listener advertises.
-    pub advertised: (StrBytes, i32),
+    pub advertised: AdvertisedAddress,
     /// The SASL mechanisms that are offered. None on listeners without SASL.
     pub sasl: Option<Arc<[lockgate_config::SaslMechanism]>>,
     /// The principal of the client's certificate, or the anonymous one. It is not used with SASL.

@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn oversized_produce_gets_partition_error_in_every_version() {
         for version in 3..=13 {
-            let oversized_response =
+            let oversized =
                 OversizedProduce::parse(request_start(version, -1, 1)).unwrap_or_else(|| panic!("version {version}"));
             let response = oversized.response(3000, 2000).expect("encodable");
             let mut body = response.into_body(ApiKey::Produce.response_header_version(version)).expect("in memory");

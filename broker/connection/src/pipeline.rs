@@ -28,7 +28,8 @@ use super::authentication::{AuthenticationResponse, respond_after_authentication
 use super::deadlines::AUTHENTICATION_TIMEOUT;
 use super::frames::RequestFrame;
 use super::memory_budget::MemoryShare;
-use super::processing::{ProduceTask, ResponseFuture, process_in_order, process_request, start_produce};
+use super::processing::{ResponseFuture, process_in_order, process_request};
+use super::produce::{ProduceTask, start_produce};
 use super::sending::send_response;
 use super::{CloseReason, Connection, Transport};
 

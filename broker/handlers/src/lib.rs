@@ -34,6 +34,13 @@ pub use self::records::fetch::fetch;
 pub use self::records::produce::forward::{is_from_kafkajs, produce_or_forward};
 pub use self::records::produce::{PendingProduce, ProduceProgress, produce};
 
+/// Where clients are told to reach a listener.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AdvertisedAddress {
+    pub host: StrBytes,
+    pub port: i32,
+}
+
 /// The version, client and listener of a request.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
@@ -43,8 +50,7 @@ pub struct RequestContext {
     pub connection: ConnectionId,
     pub activity: Arc<ClientActivity>,
     pub listener: Arc<str>,
-    /// Host and port that this listener advertises.
-    pub advertised: (StrBytes, i32),
+    pub advertised: AdvertisedAddress,
     /// The proof that this broker still owned its shards when the request arrived. [`dispatch()`] or its caller fills it in.
     pub leases: ConfirmedLeases,
 }
@@ -64,7 +70,15 @@ impl RequestContext {
     fn nodes(&self, membership: &Membership, mut ids: Vec<i32>) -> Vec<Node> {
         ids.sort_unstable();
         ids.dedup();
-        ids.into_iter().filter_map(|id| membership.node(id, &self.listener, &self.advertised)).collect()
+        ids.into_iter().filter_map(|id| self.node(membership, id)).collect()
+    }
+
+    fn node(&self, membership: &Membership, id: i32) -> Option<Node> {
+        membership.node(id, &self.listener, &(self.advertised.host.clone(), self.advertised.port))
+    }
+
+    fn all_nodes(&self, membership: &Membership) -> Vec<Node> {
+        membership.nodes(&self.listener, &(self.advertised.host.clone(), self.advertised.port))
     }
 }
 

@@ -22,10 +22,34 @@ const EXTRA_COUNT_AT: Range<usize> = 4..6;
 const RIGHT_ROTATION_AT: Range<usize> = 6..8;
 const SEQUENCE_LOW_AT: Range<usize> = 12..16;
 
-// The flags. The acceptor is the broker, and the initiator is the client.
-pub(crate) const SENT_BY_INITIATOR: u8 = 0;
-pub(crate) const SENT_BY_ACCEPTOR: u8 = 1;
-const SEALED: u8 = 2;
+const FLAG_SENT_BY_ACCEPTOR: u8 = 1;
+const FLAG_SEALED: u8 = 2;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sender {
+    Client,
+    Broker,
+}
+
+impl Sender {
+    fn from_flags(flags: u8) -> Self {
+        if flags & FLAG_SENT_BY_ACCEPTOR == 0 { Self::Client } else { Self::Broker }
+    }
+
+    fn flags(self) -> u8 {
+        match self {
+            Self::Client => 0,
+            Self::Broker => FLAG_SENT_BY_ACCEPTOR,
+        }
+    }
+
+    fn key_usage(self) -> Usage {
+        match self {
+            Self::Client => Usage::InitiatorWrap,
+            Self::Broker => Usage::AcceptorWrap,
+        }
+    }
+}
 
 /// The key and the sequence number that client and broker share after a ticket is accepted.
 ///
@@ -40,34 +64,33 @@ pub struct SecurityContext {
 impl SecurityContext {
     /// Signs a message for the client.
     pub fn wrap(&self, message: &[u8]) -> Vec<u8> {
-        self.sign(SENT_BY_ACCEPTOR, Usage::AcceptorWrap, message)
+        self.sign(Sender::Broker, message)
     }
 
     /// The message in a client's token, which may be signed or encrypted.
     pub fn unwrap(&self, token: &[u8]) -> Result<Vec<u8>, Malformed> {
-        self.open(SENT_BY_INITIATOR, Usage::InitiatorWrap, token)
-            .ok_or(Malformed("the client's wrap token is not of this login"))
+        self.open(Sender::Client, token).ok_or(Malformed("the client's wrap token is not of this login"))
     }
 
-    pub(crate) fn sign(&self, flags: u8, usage: Usage, message: &[u8]) -> Vec<u8> {
+    pub(crate) fn sign(&self, sender: Sender, message: &[u8]) -> Vec<u8> {
         let mut header = [0; HEADER_BYTES];
         header[TOKEN_ID_AT].copy_from_slice(&TOKEN_ID);
-        header[FLAGS_AT] = flags;
+        header[FLAGS_AT] = sender.flags();
         header[FILLER_AT] = FILLER;
         header[SEQUENCE_LOW_AT].copy_from_slice(&self.sequence.to_be_bytes());
 
         // The checksum covers the header while its extra count is still zero.
-        let checksum = self.key.checksum(usage, &[message, &header]);
+        let checksum = self.key.checksum(sender.key_usage(), &[message, &header]);
         header[EXTRA_COUNT_AT].copy_from_slice(&(checksum.len() as u16).to_be_bytes());
         [&header[..], message, &checksum[..]].concat()
     }
 
     /// The message in a token. `None` if the token is malformed, not authentic, or not from `sender`.
-    pub(crate) fn open(&self, sender: u8, usage: Usage, token: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn open(&self, sender: Sender, token: &[u8]) -> Option<Vec<u8>> {
         let (header, body) = token.split_first_chunk::<HEADER_BYTES>()?;
         let mut header = *header;
         let mut body = body.to_vec();
-        let token_sender = header[FLAGS_AT] & SENT_BY_ACCEPTOR;
+        let token_sender = Sender::from_flags(header[FLAGS_AT]);
         if header[TOKEN_ID_AT] != TOKEN_ID || token_sender != sender || body.is_empty() {
             return None;
         }
@@ -78,10 +101,10 @@ impl SecurityContext {
         body.rotate_left(rotation);
         header[RIGHT_ROTATION_AT].fill(0);
 
-        if header[FLAGS_AT] & SEALED != 0 {
-            self.decrypt_body(usage, header, &body)
+        if header[FLAGS_AT] & FLAG_SEALED != 0 {
+            self.decrypt_body(sender.key_usage(), header, &body)
         } else {
-            self.verify_body(usage, header, body)
+            self.verify_body(sender.key_usage(), header, body)
         }
     }
 

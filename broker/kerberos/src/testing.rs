@@ -2,7 +2,7 @@
 
 use time::OffsetDateTime;
 
-use crate::context::{SENT_BY_ACCEPTOR, SENT_BY_INITIATOR};
+use crate::context::Sender;
 use crate::crypto::{Key, Usage};
 use crate::der::{self, BIT_STRING, GENERAL_STRING, GENERALIZED_TIME, OCTET_STRING, SEQUENCE};
 use crate::der::{encode, encode_fields, encode_integer};
@@ -168,12 +168,12 @@ impl Login {
 
     /// Signs a message for the broker.
     pub fn wrap(&self, message: &[u8]) -> Vec<u8> {
-        self.context().sign(SENT_BY_INITIATOR, Usage::InitiatorWrap, message)
+        self.context().sign(Sender::Client, message)
     }
 
     /// The message in a token of the broker.
     pub fn unwrap(&self, token: &[u8]) -> Option<Vec<u8>> {
-        self.context().open(SENT_BY_ACCEPTOR, Usage::AcceptorWrap, token)
+        self.context().open(Sender::Broker, token)
     }
 
     fn context(&self) -> SecurityContext {

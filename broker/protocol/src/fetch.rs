@@ -4,6 +4,7 @@
 
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::protocol::{HeaderVersion, StrBytes};
+use lockgate_log::EpochEnd;
 use lockgate_log::store::{BatchSlice, Offset};
 use uuid::Uuid;
 
@@ -61,13 +62,25 @@ pub struct FetchedPartition {
     pub high_watermark: Offset,
     pub last_stable: Offset,
     pub log_start: Offset,
-    /// (producer id, first offset) of aborted transactions; only for read_committed.
-    pub aborted: Option<Vec<(i64, Offset)>>,
-    /// (epoch, end offset) from which the client's log diverges (KIP-320).
-    pub diverging: Option<(i32, Offset)>,
-    /// (node id, epoch) of the leader, along with NOT_LEADER_OR_FOLLOWER.
-    pub current_leader: Option<(i32, i32)>,
+    /// Only for read_committed.
+    pub aborted: Option<Vec<AbortedTransaction>>,
+    /// Where the client's log diverges (KIP-320).
+    pub diverging: Option<EpochEnd>,
+    pub current_leader: Option<CurrentLeader>,
     pub records: BatchSlice,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AbortedTransaction {
+    pub producer_id: i64,
+    pub first_offset: Offset,
+}
+
+/// It is sent along with NOT_LEADER_OR_FOLLOWER.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CurrentLeader {
+    pub node_id: i32,
+    pub epoch: i32,
 }
 
 impl FetchedPartition {
@@ -165,7 +178,7 @@ impl FrameEncoder {
         }
     }
 
-    fn put_aborted_transactions(&mut self, aborted: Option<&[(i64, Offset)]>) {
+    fn put_aborted_transactions(&mut self, aborted: Option<&[AbortedTransaction]>) {
         let Some(aborted) = aborted else {
             // A null array has the compact length 0, or the length -1.
             if self.flexible {
@@ -177,7 +190,7 @@ impl FrameEncoder {
         };
 
         self.put_array_len(aborted.len());
-        for (producer_id, first_offset) in aborted {
+        for AbortedTransaction { producer_id, first_offset } in aborted {
             self.frame.put_i64(*producer_id);
             self.frame.put_i64(*first_offset);
             self.put_no_tags();
@@ -189,7 +202,7 @@ impl FrameEncoder {
         self.put_varint(value_bytes as u32);
     }
 
-    fn put_partition_tags(&mut self, diverging: Option<(i32, Offset)>, leader: Option<(i32, i32)>) {
+    fn put_partition_tags(&mut self, diverging: Option<EpochEnd>, leader: Option<CurrentLeader>) {
         let field_count = match (diverging, leader) {
             (Some(_), Some(_)) => 2,
             (Some(_), None) | (None, Some(_)) => 1,
@@ -197,14 +210,14 @@ impl FrameEncoder {
         };
         self.put_varint(field_count);
 
-        if let Some((epoch, end_offset)) = diverging {
+        if let Some(EpochEnd { leader_epoch, end_offset }) = diverging {
             self.put_tag_and_size(DIVERGING_EPOCH_TAG, DIVERGING_EPOCH_BYTES);
-            self.frame.put_i32(epoch);
+            self.frame.put_i32(leader_epoch);
             self.frame.put_i64(end_offset);
             self.put_no_tags();
         }
 
-        if let Some((node_id, epoch)) = leader {
+        if let Some(CurrentLeader { node_id, epoch }) = leader {
             self.put_tag_and_size(CURRENT_LEADER_TAG, CURRENT_LEADER_BYTES);
             self.frame.put_i32(node_id);
             self.frame.put_i32(epoch);

@@ -9,7 +9,7 @@ use lockgate_log::store::{BatchSlice, Offset};
 use uuid::Uuid;
 
 use super::EncodedResponse;
-use super::fetch::NodeEndpoint;
+use super::fetch::{CurrentLeader, NodeEndpoint};
 use super::frame_encoder::FrameEncoder;
 use super::response::start_frame;
 
@@ -37,8 +37,7 @@ pub struct SharedPartition {
     pub error_message: Option<StrBytes>,
     pub acknowledge_error_code: i16,
     pub acknowledge_error_message: Option<StrBytes>,
-    /// (node id, epoch) of the leader, along with NOT_LEADER_OR_FOLLOWER.
-    pub current_leader: Option<(i32, i32)>,
+    pub current_leader: Option<CurrentLeader>,
     /// Whole batches, which may have more records than `acquired`.
     pub records: BatchSlice,
     pub acquired: Vec<AcquiredRecords>,
@@ -110,7 +109,7 @@ fn put_partition(encoder: &mut FrameEncoder, partition: SharedPartition) {
 
     // Without a leader to report, both fields are 0, as in Kafka.
     // Clients read them only after an error about the leader.
-    let (node_id, epoch) = partition.current_leader.unwrap_or_default();
+    let CurrentLeader { node_id, epoch } = partition.current_leader.unwrap_or_default();
     encoder.frame.put_i32(node_id);
     encoder.frame.put_i32(epoch);
     encoder.put_no_tags();
@@ -153,7 +152,7 @@ mod tests {
             error_code: 6,
             error_message: Some("moved".into()),
             acknowledge_error_code: 121,
-            current_leader: Some((2, 8)),
+            current_leader: Some(CurrentLeader { node_id: 2, epoch: 8 }),
             ..Default::default()
         };
         let partitions = vec![SharedPartition { records, acquired, ..Default::default() }, moved];

@@ -48,10 +48,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::acknowledgement::ProduceLoad;
+use self::clients::commands::ClusterClients;
 use self::clients::fetch_sessions::FetchSessions;
 use self::clients::missing_topics::MissingTopicLog;
 use self::clients::refused_batches::RefusedBatches;
-use self::clients::registry::ClusterClients;
 use self::cluster::ClusterServices;
 use self::control::ClusterControl;
 use self::dead_letters::DeadLetters;

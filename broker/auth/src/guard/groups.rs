@@ -1,6 +1,4 @@
 //! Requests about groups, their members and offsets.
-//!
-//! Heartbeats that name topics lose none of them: their `Denied` only says whether any topic is denied.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -71,21 +69,30 @@ macro_rules! member_requests {
 
 member_requests!(JoinGroupRequest, SyncGroupRequest, HeartbeatRequest, LeaveGroupRequest);
 
-/// Whether the session may not describe one of the topics.
-fn has_hidden_topic<'a>(access: &Access, mut names: impl Iterator<Item = &'a str>) -> bool {
-    names.any(|name| !access.allows(Operation::Describe, ResourceType::Topic, name))
+/// Whether the session may describe the topics that a heartbeat names. The heartbeat loses none of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicVisibility {
+    AllVisible,
+    SomeHidden,
+}
+
+fn visibility<'a>(access: &Access, mut names: impl Iterator<Item = &'a str>) -> TopicVisibility {
+    if names.all(|name| access.allows(Operation::Describe, ResourceType::Topic, name)) {
+        TopicVisibility::AllVisible
+    } else {
+        TopicVisibility::SomeHidden
+    }
 }
 
 /// Heartbeats that subscribe to topics need Read on the group, and Describe on each topic.
 macro_rules! subscribing_heartbeats {
     ($($request:ty),+) => {
         $(impl AuthorizeRequest for $request {
-            /// Whether the request names a topic that the session may not describe.
-            type Denied = bool;
+            type Denied = TopicVisibility;
 
             fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
                 require_on_group(access, Operation::Read, &self.group_id)?;
-                Ok(has_hidden_topic(access, self.subscribed_topic_names.iter().flatten().map(|name| name.as_str())))
+                Ok(visibility(access, self.subscribed_topic_names.iter().flatten().map(|name| name.as_str())))
             }
         })+
     };
@@ -94,14 +101,13 @@ macro_rules! subscribing_heartbeats {
 subscribing_heartbeats!(ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest);
 
 impl AuthorizeRequest for StreamsGroupHeartbeatRequest {
-    /// Whether the topology has a topic that the session may not describe.
-    type Denied = bool;
+    type Denied = TopicVisibility;
 
     fn authorize(&mut self, access: &Access) -> Result<Self::Denied, AuthorizationError> {
         require_on_group(access, Operation::Read, &self.group_id)?;
-        let Some(topology) = &self.topology else { return Ok(false) };
+        let Some(topology) = &self.topology else { return Ok(TopicVisibility::AllVisible) };
         let topics = topology.subtopologies.iter().flat_map(|subtopology| subtopology.topics());
-        Ok(has_hidden_topic(access, topics.map(|name| name.as_str())))
+        Ok(visibility(access, topics.map(|name| name.as_str())))
     }
 }
 

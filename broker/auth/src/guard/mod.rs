@@ -35,6 +35,7 @@ mod transactions;
 
 pub use cluster::requests_cluster_status;
 pub use configs::DeniedConfigs;
+pub use groups::TopicVisibility;
 pub use plans::PlanRequest;
 pub use share_groups::DeniedShareOffsets;
 

@@ -126,7 +126,8 @@ mod tests {
             );
         }
         let heartbeat = ShareGroupHeartbeatRequest::default().with_group_id(mine.clone());
-        assert_eq!(heartbeat.with_subscribed_topic_names(Some(names.to_vec())).authorize(&access), Ok(true));
+        let visibility = heartbeat.with_subscribed_topic_names(Some(names.to_vec())).authorize(&access);
+        assert_eq!(visibility, Ok(crate::TopicVisibility::SomeHidden));
         let mut delete = DeleteShareGroupOffsetsRequest::default().with_group_id(mine.clone());
         assert_eq!(delete.authorize(&access), Err(refused));
 

@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 
 pub use lockgate_kerberos::Keytab;
 pub use lockgate_kerberos::limits::CLOCK_SKEW_SECONDS;
-pub use rules::{InvalidNameRule, NameRules};
+pub use rules::{InvalidNameRule, NameRules, UnmappedName};
 pub use settings::KerberosSettings;
 
 use crate::{Principal, Proof};
@@ -141,7 +141,7 @@ impl VerifierState {
     /// The principal for the ticket's client, or the reason why its name is refused.
     fn principal(&self, ticket: &Accepted) -> Result<Principal, String> {
         let default_realm = self.settings.default_realm.as_ref().unwrap_or(&ticket.service_realm);
-        let name = self.rules.apply(&ticket.client, default_realm)?;
+        let name = self.rules.apply(&ticket.client, default_realm).map_err(|error| error.to_string())?;
         let principal = Principal::from_external(&name)?;
         if self.refused_super_users.contains(&principal) {
             return Err(format!("{principal} is in super_users, but not in kerberos.allowed_super_users"));

@@ -8,13 +8,14 @@
 //! 3. The *substitution* `s/@.*//` edits it: `kafka`.
 //! 4. `L` converts it to lower case.
 //!
-//! Patterns and replacements have Java's syntax. The helpers from [`crate::mapping`] convert it to that of the regex crate.
+//! Patterns and replacements have [Java's syntax](crate::java_regex).
 
 use lockgate_kerberos::Name;
 use regex::Regex;
 use thiserror::Error;
 
-use crate::mapping::{CaseConversion, compile, compile_whole, convert_replacement, parse_rules};
+use crate::java_regex::{compile, compile_whole, convert_replacement};
+use crate::mapping::{CaseConversion, parse_rules};
 
 /// Separators of Kerberos names, which Kafka allows neither in their parts nor in the result.
 const SEPARATORS: [char; 2] = ['/', '@'];
@@ -27,6 +28,19 @@ pub enum InvalidNameRule {
     Parameter(String),
     #[error("a pattern of the rule `{rule}` is not a valid regular expression: {reason}")]
     Pattern { rule: String, reason: String },
+}
+
+/// Why the rules give a client no name.
+#[derive(Debug, Error, PartialEq, Eq)]
+pub enum UnmappedName {
+    #[error("the client's name is neither user@REALM nor service/host@REALM")]
+    NeitherUserNorService,
+    #[error("kerberos.principal_to_local_rules give {0}, but a result must have neither / nor @")]
+    SeparatorInResult(String),
+    #[error(
+        "no rule in kerberos.principal_to_local_rules matches {client}; DEFAULT is only for the realm {default_realm}"
+    )]
+    NoMatchingRule { client: Name, default_realm: String },
 }
 
 #[derive(Debug)]
@@ -85,22 +99,19 @@ impl NameRules {
         parse_rules(rules, Rule::parse).map(Self)
     }
 
-    /// The principal's name, or why there is none.
-    pub fn apply(&self, client: &Name, default_realm: &str) -> Result<String, String> {
+    pub fn apply(&self, client: &Name, default_realm: &str) -> Result<String, UnmappedName> {
         let is_user_or_service = matches!(client.components.len(), 1 | 2);
         let has_separator = client.components.iter().chain([&client.realm]).any(|part| part.contains(SEPARATORS));
         if !is_user_or_service || has_separator {
-            return Err("the client's name is neither user@REALM nor service/host@REALM".to_owned());
+            return Err(UnmappedName::NeitherUserNorService);
         }
 
         match self.0.iter().find_map(|rule| rule.apply(client, default_realm)) {
-            Some(name) if name.contains(SEPARATORS) => {
-                Err(format!("kerberos.principal_to_local_rules give {name}, but a result must have neither / nor @"))
-            }
+            Some(name) if name.contains(SEPARATORS) => Err(UnmappedName::SeparatorInResult(name)),
             Some(name) => Ok(name),
-            None => Err(format!(
-                "no rule in kerberos.principal_to_local_rules matches {client}; DEFAULT is only for the realm {default_realm}"
-            )),
+            None => {
+                Err(UnmappedName::NoMatchingRule { client: client.clone(), default_realm: default_realm.to_owned() })
+            }
         }
     }
 }
@@ -331,8 +342,12 @@ mod tests {
         let rows: Vec<Vec<_>> = rows.map(|row| row.split('`').skip(1).step_by(2).collect()).collect();
         assert!(!rows.is_empty());
         for row in rows {
-            let found = NameRules::parse(&row[..1]).expect("valid").apply(&name(row[1]), "EXAMPLE.COM");
-            assert_eq!(found.ok().map(|name| format!("User:{name}")).as_deref(), row.get(2).copied(), "{row:?}");
+            let [rule, client, further_cells @ ..] = row.as_slice() else { panic!("no client in {row:?}") };
+            let expected_principal = further_cells.first().copied();
+
+            let mapped_name = NameRules::parse(&[rule]).expect("valid").apply(&name(client), "EXAMPLE.COM");
+            let principal = mapped_name.ok().map(|name| format!("User:{name}"));
+            assert_eq!(principal.as_deref(), expected_principal, "{row:?}");
         }
     }
 

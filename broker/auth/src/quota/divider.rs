@@ -1,7 +1,7 @@
 //! Divides the rate of a quota among the brokers that use it, in proportion to their use.
 //!
-//! Each broker regularly *reports* to the controller how much of each rate it uses. The divider turns a report into a *weight*,
-//! and answers with the broker's *share*: its weight divided by the sum of all brokers' weights.
+//! Each broker regularly reports to the controller how much of each rate it uses. The divider turns a report into a *weight*,
+//! and answers with the broker's [`QuotaShare`]: its weight divided by the sum of all brokers' weights.
 //!
 //! Reports count only for a few seconds, so they are kept in memory, and a new controller starts without them.
 
@@ -105,22 +105,21 @@ impl QuotaDivider {
 mod tests {
     use super::*;
 
-    fn usage(used: f32, throttled: bool) -> QuotaUsage {
-        QuotaUsage { quota: 7, used, throttled }
-    }
+    const QUOTA: QuotaId = 7;
 
     #[test]
     fn broker_without_reports_loses_its_share() {
         let divider = QuotaDivider::default();
         let brokers = [1, 2].map(Uuid::from_u128);
         let share = |broker: usize, now_ms| {
-            let shares = divider.divide(brokers[broker], &[usage(0.5, true)], now_ms);
+            let shares =
+                divider.divide(brokers[broker], &[QuotaUsage { quota: QUOTA, used: 0.5, throttled: true }], now_ms);
             shares.first().map(|share| (share.quota, share.fraction))
         };
-        assert_eq!(share(0, 0), Some((7, 1.0)));
-        assert_eq!(share(1, 500), Some((7, 0.5)));
-        assert_eq!(share(0, 1_000), Some((7, 0.5)));
-        assert_eq!(share(0, 4_000), Some((7, 1.0)));
+        assert_eq!(share(0, 0), Some((QUOTA, 1.0)));
+        assert_eq!(share(1, 500), Some((QUOTA, 0.5)));
+        assert_eq!(share(0, 1_000), Some((QUOTA, 0.5)));
+        assert_eq!(share(0, 4_000), Some((QUOTA, 1.0)));
     }
 
     #[test]

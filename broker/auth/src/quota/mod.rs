@@ -3,7 +3,7 @@
 //! * A *key* is a kind of quota, such as the producer byte rate. If it is not set for any client, checking it costs one
 //!   relaxed atomic load.
 //! * The requests of one `QuotaOwner` share a token bucket.
-//! * A broker's *share* is its fraction of a rate. The controller assigns it from the usage that brokers report.
+//! * The controller assigns each broker a [`QuotaShare`], from the usage that brokers report.
 //!
 //! A bucket holds one second of the rate (eleven for changes of topics, as in Kafka), and may go into debt. A client is
 //! throttled until its bucket is out of debt.
@@ -238,9 +238,8 @@ impl ClientQuotas {
         }
     }
 
-    /// The quota for changes of topics.
-    pub fn topic_mutations<'a>(&'a self, client: QuotaClient<'a>, refuses_in_debt: bool) -> TopicMutationQuota<'a> {
-        TopicMutationQuota { quotas: self, client, refuses_in_debt, throttle_ms: 0 }
+    pub fn topic_mutations<'a>(&'a self, client: QuotaClient<'a>, when_in_debt: WhenInDebt) -> TopicMutationQuota<'a> {
+        TopicMutationQuota { quotas: self, client, when_in_debt, throttle_ms: 0 }
     }
 
     /// How often and how long clients were throttled since the start, for each key.
@@ -287,12 +286,17 @@ fn bucket_rate(key: QuotaKey, configured_rate: f64) -> BucketRate {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WhenInDebt {
+    Refuse,
+    ThrottleAfterwards,
+}
+
 /// The quota for one request's changes of topics, counted in partitions.
 pub struct TopicMutationQuota<'a> {
     quotas: &'a ClientQuotas,
     client: QuotaClient<'a>,
-    /// If not, changes are made, and the client waits afterwards.
-    refuses_in_debt: bool,
+    when_in_debt: WhenInDebt,
     /// The wait that the response reports to the client.
     throttle_ms: i32,
 }
@@ -307,7 +311,7 @@ impl TopicMutationQuota<'_> {
         }
 
         let amount = f64::from(partitions);
-        if self.refuses_in_debt {
+        if self.when_in_debt == WhenInDebt::Refuse {
             return self.take_unless_in_debt(amount);
         }
         self.throttle_ms = self.quotas.charge(Self::KEY, self.client, amount);
@@ -402,16 +406,16 @@ mod tests {
     fn topic_mutations_in_debt_are_refused_if_strict_and_wait_otherwise() {
         let key = QuotaKey::ControllerMutationRate;
         let (quotas, clock) = quotas(EntityType::User, "alice", key, 1.0);
-        let mut strict = quotas.topic_mutations(ALICE, true);
+        let mut strict = quotas.topic_mutations(ALICE, WhenInDebt::Refuse);
         assert!(strict.take(11) && strict.throttle_ms() == 0);
         assert!(strict.take(5), "the last one may go beyond");
         assert!(!strict.take(1) && strict.throttle_ms() == 5000);
         strict.refund(5);
         assert!(strict.take(1));
-        let mut lenient = quotas.topic_mutations(ALICE, false);
+        let mut lenient = quotas.topic_mutations(ALICE, WhenInDebt::ThrottleAfterwards);
         assert!(lenient.take(1) && lenient.throttle_ms() == 2000);
         clock.advance(2000);
-        assert!(quotas.topic_mutations(ALICE, true).take(1));
+        assert!(quotas.topic_mutations(ALICE, WhenInDebt::Refuse).take(1));
     }
 
     #[test]

@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(rules.find(QuotaKey::ConsumerByteRate, "alice", "app").map(|found| found.1), Some(5.0));
         assert_eq!(rules.find(QuotaKey::ConsumerByteRate, "bob", "app"), None);
         assert_eq!(rules.find(QuotaKey::ConsumerByteRate, "alice", "other"), None);
-        assert_eq!(rules.keys(), key_bit(KEY) | key_bit(QuotaKey::ConsumerByteRate));
+        assert_eq!(rules.set_key_bits(), key_bit(KEY) | key_bit(QuotaKey::ConsumerByteRate));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! A quota's rate holds for the whole cluster. A broker may use the share that the controller assigned to it. Once that
 //! share expires, the broker uses the rate divided by the number of brokers. A single broker has the whole rate.
 //!
-//! Requests add to the usage (`record_usage`). About once a second the broker *reports* it to the controller (`take_usages`),
+//! Requests add to the usage (`record_usage`). About once a second the broker reports it to the controller (`take_usages`),
 //! which answers with new shares (`apply`).
 
 use std::collections::HashMap;

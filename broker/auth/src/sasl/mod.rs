@@ -232,7 +232,7 @@ impl SaslAuthenticator {
         self.tokens.as_ref()
     }
 
-    /// Starts an authentication with the listener's mechanisms, see [`offered_mechanisms`].
+    /// Starts an authentication with the listener's mechanisms.
     pub fn session(self: &Arc<Self>, mechanisms: Arc<[SaslMechanism]>) -> SaslSession {
         SaslSession { authenticator: self.clone(), mechanisms, state: SaslState::Start, selected_mechanism: None }
     }
@@ -274,13 +274,6 @@ impl SaslAuthenticator {
         let progress = Box::pin(GssapiExchange::start(kerberos, message)).await;
         Transition::from_gssapi(progress)
     }
-}
-
-/// The mechanisms of a listener. PLAIN sends the password as it is, so without TLS it is available only if the config
-/// lists it (`is_listed`).
-pub fn offered_mechanisms(mechanisms: &[SaslMechanism], tls: bool, is_listed: bool) -> Arc<[SaslMechanism]> {
-    let offers_plain = tls || is_listed;
-    mechanisms.iter().copied().filter(|mechanism| offers_plain || *mechanism != SaslMechanism::Plain).collect()
 }
 
 impl SaslSession {

@@ -2,10 +2,10 @@
 //!
 //! 1. The client's first message has its user name and a nonce.
 //! 2. The server's *challenge* extends the nonce, and adds the salt and the iterations of the user's credential.
-//! 3. The client's final message has a *proof* that it knows the password.
+//! 3. The client's final message proves that it knows the password.
 //! 4. The server checks the proof, and answers with its own signature.
 //!
-//! The server does not have the password. A *credential* has two keys that were derived from it: the *stored key* checks the
+//! The server does not have the password. A [`ScramCredential`] has two keys that were derived from it: the *stored key* checks the
 //! client's proof, and the *server key* makes the server's signature. It may also have the keys of the previous password.
 
 use std::collections::BTreeMap;

@@ -306,16 +306,6 @@ async fn malformed_messages_fail_without_panic() {
     }
 }
 
-#[test]
-fn plain_is_offered_with_tls_or_if_listed() {
-    let names = |tls, is_listed| {
-        offered_mechanisms(&all_mechanisms(), tls, is_listed).iter().copied().map(mechanism_name).collect::<Vec<_>>()
-    };
-    assert_eq!(names(true, false), ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"]);
-    assert_eq!(names(false, true), ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"]);
-    assert_eq!(names(false, false), ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
-}
-
 /// An authenticator that accepts tokens, and their signer.
 async fn with_tokens() -> (Arc<SaslAuthenticator>, Signer) {
     let (signer, fixture) = es256().await;

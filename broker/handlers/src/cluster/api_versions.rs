@@ -14,13 +14,11 @@ const FEATURES_EPOCH: i64 = 0;
 /// The node id of a client that expects no particular broker.
 const NO_NODE_ID: i32 = -1;
 
-/// `version` is that of the response: 0 if the version of the request is not supported.
-pub fn api_versions(version: i16, is_supported: bool) -> ApiVersionsResponse {
+pub fn api_versions(version: i16) -> ApiVersionsResponse {
     let apis = APIS.iter().map(|api| {
         ApiVersion::default().with_api_key(api.key as i16).with_min_version(api.min).with_max_version(api.max)
     });
-    let error_code = if is_supported { 0 } else { ResponseError::UnsupportedVersion.code() };
-    let response = ApiVersionsResponse::default().with_error_code(error_code).with_api_keys(apis.collect());
+    let response = ApiVersionsResponse::default().with_api_keys(apis.collect());
     if version < FIRST_VERSION_WITH_FEATURES {
         return response;
     }
@@ -67,7 +65,7 @@ mod tests {
     #[test]
     fn metadata_version_is_that_of_kafka_4() {
         for version in [3, 4, 5] {
-            let response = api_versions(version, true);
+            let response = api_versions(version);
             let finalized = response.finalized_features.iter().find(|feature| &*feature.name == "metadata.version");
             assert_eq!(finalized.map(|feature| feature.max_version_level), Some(25));
             let supported = response.supported_features.iter().find(|feature| &*feature.name == "metadata.version");
@@ -80,7 +78,7 @@ mod tests {
     fn api_versions_response_fits_every_version() {
         let versions = ApiVersionsRequest::VERSIONS;
         for version in versions.min..=versions.max {
-            let response = api_versions(version, true);
+            let response = api_versions(version);
             response.encode(&mut BytesMut::new(), version).expect("an answer");
             assert_eq!(response.finalized_features.is_empty(), version < FIRST_VERSION_WITH_FEATURES);
             assert!(

@@ -65,14 +65,13 @@ impl RequestHandler for DescribeClusterRequest {
             return response.with_error_code(error.code()).with_error_message(Some(message.into()));
         }
 
-        let brokers =
-            services.cluster.membership.nodes(&context.listener, &context.advertised).into_iter().map(|node| {
-                DescribeClusterBroker::default()
-                    .with_broker_id(BrokerId(node.id))
-                    .with_host(node.host)
-                    .with_port(node.port)
-                    .with_rack(node.rack)
-            });
+        let brokers = context.all_nodes(&services.cluster.membership).into_iter().map(|node| {
+            DescribeClusterBroker::default()
+                .with_broker_id(BrokerId(node.id))
+                .with_host(node.host)
+                .with_port(node.port)
+                .with_rack(node.rack)
+        });
         let operations = if request.include_cluster_authorized_operations {
             access.cluster_operations()
         } else {

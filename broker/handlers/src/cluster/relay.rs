@@ -10,7 +10,6 @@ use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeClusterRequest;
-use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{ConnectionId, Session};
 use lockgate_cluster_state::view::ConfirmedLeases;
 use lockgate_common::limits;
@@ -130,7 +129,7 @@ fn relayed_context(session: Session, version: i16) -> RequestContext {
         connection: ConnectionId::unique(),
         activity: Arc::default(),
         // Responses to these requests have no addresses of brokers.
-        advertised: (StrBytes::default(), 0),
+        advertised: Default::default(),
         leases: ConfirmedLeases::NONE,
     }
 }

@@ -3,7 +3,7 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest, TopicVisibility};
 use lockgate_coordinator::group::{ConsumerHeartbeatRequest, ConsumerHeartbeatResponse, GroupError, duration_to_ms};
 use lockgate_services::Services;
 use lockgate_services::cluster::CoordinatorKey;
@@ -19,9 +19,9 @@ impl RequestHandler for ConsumerGroupHeartbeatRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ConsumerGroupHeartbeatResponse {
-        let AuthorizedRequest { request, denied: has_hidden_topics, access, .. } = request;
+        let AuthorizedRequest { request, denied: topic_visibility, access, .. } = request;
         let requester = requester(&access);
-        if has_hidden_topics {
+        if topic_visibility == TopicVisibility::SomeHidden {
             return error_response(ResponseError::TopicAuthorizationFailed.into());
         }
 

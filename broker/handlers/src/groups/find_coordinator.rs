@@ -82,7 +82,7 @@ fn coordinator_node(
     coordinator_key: CoordinatorKey<'_>,
 ) -> Option<Node> {
     let leader = cluster.coordinator_of(coordinator_key)?;
-    cluster.membership.node(leader.id, &context.listener, &context.advertised)
+    context.node(&cluster.membership, leader.id)
 }
 
 fn coordinator_error(key: StrBytes, error: ResponseError) -> Coordinator {

@@ -3,7 +3,7 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use lockgate_auth::{AuthorizationError, AuthorizedRequest};
+use lockgate_auth::{AuthorizationError, AuthorizedRequest, TopicVisibility};
 use lockgate_coordinator::group::{ConsumerHeartbeatResponse, GroupError, ShareHeartbeatRequest, duration_to_ms};
 use lockgate_coordinator::runtime::Requester;
 use lockgate_services::Services;
@@ -18,9 +18,9 @@ impl RequestHandler for ShareGroupHeartbeatRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> ShareGroupHeartbeatResponse {
-        let AuthorizedRequest { request, denied: has_hidden_topics, access, .. } = request;
+        let AuthorizedRequest { request, denied: topic_visibility, access, .. } = request;
         let requester = requester(&access);
-        if has_hidden_topics {
+        if topic_visibility == TopicVisibility::SomeHidden {
             return error_response(ResponseError::TopicAuthorizationFailed.into());
         }
 

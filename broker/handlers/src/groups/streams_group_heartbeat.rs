@@ -9,7 +9,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::streams_group_heartbeat_request::TopicInfo;
 use kafka_protocol::messages::{CreateTopicsRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use kafka_protocol::protocol::Message;
-use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest, authorize};
+use lockgate_auth::{Access, AuthorizationError, AuthorizedRequest, TopicVisibility, authorize};
 use lockgate_common::tasks::off_worker;
 use lockgate_coordinator::group::{GroupError, StreamsHeartbeat, StreamsHeartbeatResult, StreamsStatus};
 use lockgate_coordinator::runtime::Requester;
@@ -27,9 +27,9 @@ impl RequestHandler for StreamsGroupHeartbeatRequest {
         context: &RequestContext,
         request: AuthorizedRequest<Self>,
     ) -> StreamsGroupHeartbeatResponse {
-        let AuthorizedRequest { request, denied: has_hidden_topics, access, .. } = request;
+        let AuthorizedRequest { request, denied: topic_visibility, access, .. } = request;
         let requester = requester(&access);
-        if has_hidden_topics {
+        if topic_visibility == TopicVisibility::SomeHidden {
             return error_response(ResponseError::TopicAuthorizationFailed.into());
         }
 

@@ -9,7 +9,7 @@ use kafka_protocol::messages::share_acknowledge_response::{
 use kafka_protocol::protocol::StrBytes;
 use lockgate_cluster_state::view::{Leader, Node};
 use lockgate_log::store::PartitionId;
-use lockgate_protocol::fetch::NodeEndpoint;
+use lockgate_protocol::fetch::{CurrentLeader, NodeEndpoint};
 use lockgate_protocol::share_fetch::{AcquiredRecords, ShareFetchResponse, SharedPartition, SharedTopic};
 use lockgate_services::Services;
 use lockgate_services::cluster::ClusterServices;
@@ -60,7 +60,7 @@ fn fetched_partition(index: i32, outcome: Outcome, current_leader: LeaderHint) -
         error_message,
         acknowledge_error_code,
         acknowledge_error_message,
-        current_leader: current_leader.map(|leader| (leader.id, leader.epoch)),
+        current_leader: current_leader.map(|leader| CurrentLeader { node_id: leader.id, epoch: leader.epoch }),
         records: outcome.records,
         acquired: acquired.collect(),
     }

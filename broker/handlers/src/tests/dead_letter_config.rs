@@ -36,10 +36,15 @@ fn acl(operation: Operation, topic: &str) -> AclBinding {
 async fn set(broker: &TestBroker, user: &str, name: &str, value: &str) -> Result<(), ResponseError> {
     let session = Session { principal: Principal::user(user), host: [10, 0, 0, 1].into(), listener: "clients".into() };
     let edits = Ok(vec![(name.to_owned(), ConfigEdit::Set(value.to_owned()))]);
-    let alteration =
-        ConfigAlteration { resource_type: configs::GROUP, resource_name: "jobs".into(), edits, replace: false };
+    let alteration = ConfigAlteration {
+        resource_type: configs::GROUP,
+        resource_name: "jobs".into(),
+        edits,
+        unnamed_configs: configs::UnnamedConfigs::Keep,
+    };
     let access = broker.services.access(&Arc::new(session));
-    configs::alter(&broker.services, &access, &ConfirmedLeases::NONE, vec![alteration], false)
+    let validate_only = false;
+    configs::alter(&broker.services, &access, &ConfirmedLeases::NONE, vec![alteration], validate_only)
         .await
         .remove(0)
         .map_err(|(code, _)| code)

@@ -131,7 +131,8 @@ async fn fetch_names_leader_and_needs_lease() {
     let response = fetch_partitions(&broker, &[0, 1, 2, 3], 0).await;
     let partitions = &response.topics[0].partitions;
     let actual: Vec<_> = partitions.iter().map(|item| (item.error_code, item.current_leader)).collect();
-    assert_eq!(actual, [(0, None), (NOT_LEADER, Some((2, 7))), (NOT_LEADER, None), (UNKNOWN, None)]);
+    let peer = lockgate_protocol::fetch::CurrentLeader { node_id: 2, epoch: 7 };
+    assert_eq!(actual, [(0, None), (NOT_LEADER, Some(peer)), (NOT_LEADER, None), (UNKNOWN, None)]);
     assert!(!partitions[0].records.is_empty());
     let endpoints: Vec<_> =
         response.leaders.iter().map(|item| (item.node_id, item.port, item.rack.as_deref())).collect();

@@ -169,7 +169,7 @@ impl TestBroker {
             connection: lockgate_auth::ConnectionId::unique(),
             activity: Arc::default(),
             listener: listener.into(),
-            advertised: (StrBytes::from_static_str("own.example"), 1234),
+            advertised: crate::AdvertisedAddress { host: StrBytes::from_static_str("own.example"), port: 1234 },
             leases: ConfirmedLeases::NONE,
         }
     }

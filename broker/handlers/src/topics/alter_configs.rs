@@ -7,7 +7,7 @@ use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest};
 use lockgate_services::Services;
-use lockgate_services::configs::{ConfigAlteration, ConfigEdit, ConfigsError, alter};
+use lockgate_services::configs::{ConfigAlteration, ConfigEdit, ConfigsError, UnnamedConfigs, alter};
 
 use crate::{RequestContext, RequestHandler};
 
@@ -46,7 +46,7 @@ fn alteration(resource: &AlterConfigsResource) -> ConfigAlteration {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name.clone(),
         edits: resource.configs.iter().map(edit).collect(),
-        replace: true,
+        unnamed_configs: UnnamedConfigs::Reset,
     }
 }
 

@@ -14,7 +14,6 @@ use lockgate_services::{Services, topics};
 
 use crate::{RequestContext, RequestHandler};
 
-/// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 3;
 
 impl RequestHandler for CreatePartitionsRequest {
@@ -30,10 +29,7 @@ impl RequestHandler for CreatePartitionsRequest {
             results.push(topic_error(name, ResponseError::TopicAuthorizationFailed, message));
         }
 
-        let mut quota = services
-            .clients
-            .quotas
-            .topic_mutations(context.client(), context.version >= FIRST_VERSION_WITH_STRICT_QUOTA);
+        let mut quota = super::mutation_quota(services, context, FIRST_VERSION_WITH_STRICT_QUOTA);
 
         let (topics, duplicates) = split_duplicates(request.topics);
         for name in duplicates {

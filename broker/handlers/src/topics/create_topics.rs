@@ -23,7 +23,6 @@ use super::min_insync;
 use crate::conversions::shown_prefixes;
 use crate::{RequestContext, RequestHandler};
 
-/// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 6;
 /// The number of partitions or replicas that a request or response leaves open.
 const UNSPECIFIED_PARTITIONS: i32 = -1;
@@ -51,10 +50,7 @@ impl RequestHandler for CreateTopicsRequest {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let needed = request.needed_operation();
         let mut results: Vec<_> = denied.into_iter().map(|name| denied_topic(&access, needed, name)).collect();
-        let mut quota = services
-            .clients
-            .quotas
-            .topic_mutations(context.client(), context.version >= FIRST_VERSION_WITH_STRICT_QUOTA);
+        let mut quota = super::mutation_quota(services, context, FIRST_VERSION_WITH_STRICT_QUOTA);
         let brokers = services.cluster.membership.ids();
 
         let denied_names = results.iter().map(|result| result.name.clone()).collect();

@@ -19,7 +19,6 @@ use uuid::Uuid;
 use crate::conversions::wire_topic;
 use crate::{RequestContext, RequestHandler};
 
-/// First version that is refused when a quota is used up, instead of only being throttled (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,10 +49,7 @@ impl RequestHandler for DeleteTopicsRequest {
         let AuthorizedRequest { request, denied, access, .. } = request;
         let mut results: Vec<_> =
             denied.into_iter().map(|(topic, error)| denied_topic(&access, topic, error)).collect();
-        let mut quota = services
-            .clients
-            .quotas
-            .topic_mutations(context.client(), context.version >= FIRST_VERSION_WITH_STRICT_QUOTA);
+        let mut quota = super::mutation_quota(services, context, FIRST_VERSION_WITH_STRICT_QUOTA);
         let SplitTopics { valid_topics, error_results } = split_invalid(request.topics, access.image());
         results.extend(error_results);
 

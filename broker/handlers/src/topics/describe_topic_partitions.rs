@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions: topics sorted by name, in pages (KIP-966). A *cursor* is the topic and partition at which a page starts.
+//! DescribeTopicPartitions: topics sorted by name, in pages (KIP-966).
 
 use std::collections::BTreeSet;
 use std::ops::Range;

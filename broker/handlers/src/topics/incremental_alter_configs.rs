@@ -7,7 +7,7 @@ use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::{AuthorizationError, AuthorizedRequest, PlanRequest};
 use lockgate_services::Services;
-use lockgate_services::configs::{ConfigAlteration, ConfigEdit, ConfigsError, alter};
+use lockgate_services::configs::{ConfigAlteration, ConfigEdit, ConfigsError, UnnamedConfigs, alter};
 
 use super::alter_configs::{error_fields, refused, required_value};
 use crate::{RequestContext, RequestHandler};
@@ -53,7 +53,7 @@ fn alteration(resource: &AlterConfigsResource) -> ConfigAlteration {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name.clone(),
         edits: resource.configs.iter().map(edit).collect(),
-        replace: false,
+        unnamed_configs: UnnamedConfigs::Keep,
     }
 }
 

@@ -54,14 +54,13 @@ impl RequestHandler for MetadataRequest {
             responses.extend(describer.requested_topics(request_topics, wants_missing_topics_created).await);
         }
 
-        let brokers =
-            services.cluster.membership.nodes(&context.listener, &context.advertised).into_iter().map(|node| {
-                MetadataResponseBroker::default()
-                    .with_node_id(BrokerId(node.id))
-                    .with_host(node.host)
-                    .with_port(node.port)
-                    .with_rack(node.rack)
-            });
+        let brokers = context.all_nodes(&services.cluster.membership).into_iter().map(|node| {
+            MetadataResponseBroker::default()
+                .with_node_id(BrokerId(node.id))
+                .with_host(node.host)
+                .with_port(node.port)
+                .with_rack(node.rack)
+        });
         let cluster_operations = if request.include_cluster_authorized_operations {
             access.cluster_operations()
         } else {

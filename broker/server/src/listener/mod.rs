@@ -9,11 +9,11 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::quota::ConnectionRateLimiter;
-use lockgate_auth::sasl;
 use lockgate_cluster_state::ListenerAddress;
 use lockgate_common::clock::Clock;
 use lockgate_common::listeners::{ListenerTrust, PublishedListener};
-use lockgate_config::{ListenerSettings, SaslMechanism, SecurityProtocol};
+use lockgate_config::{ListenerSettings, SaslMechanism};
+use lockgate_handlers::AdvertisedAddress;
 use lockgate_trust::ClusterTrust;
 use lockgate_trust::listeners::describe_listener;
 use lockgate_trust::tls::{ListenerTls, ListenerTlsSettings};
@@ -27,8 +27,7 @@ const ACCEPT_QUEUE_LENGTH: i32 = 1024;
 pub(super) struct BoundListener {
     pub(super) name: Arc<str>,
     pub(super) address: SocketAddr,
-    /// The host and port that clients are told.
-    pub(super) advertised: (StrBytes, i32),
+    pub(super) advertised: AdvertisedAddress,
     socket: TcpListener,
     settings: ListenerSettings,
 }
@@ -59,13 +58,13 @@ fn bind(listener: &ListenerSettings) -> anyhow::Result<BoundListener> {
     })
 }
 
-/// Host and port for clients. By default the bound address, or this machine's name if the listener is bound to all
+/// By default the bound address, or this machine's name if the listener is bound to all
 /// addresses.
-fn advertised(listener: &ListenerSettings, bound_address: SocketAddr) -> (StrBytes, i32) {
+fn advertised(listener: &ListenerSettings, bound_address: SocketAddr) -> AdvertisedAddress {
     let Some((host, port_text)) = listener.advertised.as_deref().and_then(|text| text.rsplit_once(':')) else {
         let ip = bound_address.ip();
         let host = if ip.is_unspecified() { machine_name() } else { ip.to_string() };
-        return (StrBytes::from_string(host), i32::from(bound_address.port()));
+        return AdvertisedAddress { host: StrBytes::from_string(host), port: i32::from(bound_address.port()) };
     };
 
     let host = host.trim_matches(['[', ']']).to_owned();
@@ -73,7 +72,7 @@ fn advertised(listener: &ListenerSettings, bound_address: SocketAddr) -> (StrByt
         Ok(0) | Err(_) => bound_address.port(),
         Ok(port) => port,
     };
-    (StrBytes::from_string(host), i32::from(port))
+    AdvertisedAddress { host: StrBytes::from_string(host), port: i32::from(port) }
 }
 
 fn machine_name() -> String {
@@ -83,8 +82,7 @@ fn machine_name() -> String {
 impl BoundListener {
     /// The advertised host. For a wildcard `*.DOMAIN`, it is the domain.
     pub(super) fn host(&self) -> &str {
-        let (advertised_host, _) = &self.advertised;
-        self.domain().unwrap_or(advertised_host)
+        self.domain().unwrap_or(&self.advertised.host)
     }
 
     /// The listener's domain, if all brokers share one address on it.
@@ -98,7 +96,7 @@ impl BoundListener {
 
     /// The listener's address in the cluster's view.
     pub(super) fn listener_address(&self) -> ListenerAddress {
-        let (host, port) = &self.advertised;
+        let AdvertisedAddress { host, port } = &self.advertised;
         ListenerAddress {
             name: self.name.clone(),
             host: Arc::from(host.as_str()),
@@ -109,7 +107,7 @@ impl BoundListener {
     /// `host:port`, with brackets around IPv6 addresses.
     pub(super) fn advertised_text(&self) -> String {
         let host = self.host();
-        let (_, port) = &self.advertised;
+        let port = self.advertised.port;
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
@@ -144,12 +142,6 @@ impl BoundListener {
 
     /// SASL mechanisms of the listener; `None` without SASL.
     fn mechanisms(&self) -> Option<Arc<[SaslMechanism]>> {
-        let protocol = &self.settings.protocol;
-        if !protocol.sasl() {
-            return None;
-        }
-
-        let is_sasl_plaintext = *protocol == SecurityProtocol::SaslPlaintext;
-        Some(sasl::offered_mechanisms(&self.settings.mechanisms, protocol.tls(), is_sasl_plaintext))
+        if self.settings.protocol.sasl() { Some(self.settings.mechanisms.as_slice().into()) } else { None }
     }
 }

@@ -64,9 +64,8 @@ pub(crate) fn tls_by_listener_name(
 pub(crate) fn certificate_names(config: &Config, listeners: &[BoundListener]) -> Vec<String> {
     let mut names = Vec::new();
     for listener in listeners {
-        let (advertised_host, _) = &listener.advertised;
         names.push(listener.host().to_owned());
-        names.push(advertised_host.as_str().to_owned());
+        names.push(listener.advertised.host.as_str().to_owned());
     }
 
     let cluster = &config.cluster;

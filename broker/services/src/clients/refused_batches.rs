@@ -11,12 +11,12 @@
 //! is refused too. The last two columns show the producer's [`Refusals`] after each step.
 //!
 //! | Arriving batch | Outcome                                   | `lowest_awaited_sequence` | `last_refused_sequence` |
-//! |----------------|-------------------------------------------|-------------------|-----------------|
-//! | 10             | Is refused.                               | 10                | 10              |
-//! | 20             | Waits: it follows a refused batch.        | 10                | 20              |
-//! | 30             | Waits: it follows a refused batch.        | 10                | 30              |
-//! | 20 again       | Waits: it has overtaken the retry of 10.  | 10                | 20              |
-//! | 10 again       | Starts a round of retries; is appended.   | forgotten         | forgotten       |
+//! |----------------|-------------------------------------------|---------------------------|-------------------------|
+//! | 10             | Is refused.                               | 10                        | 10                      |
+//! | 20             | Waits: it follows a refused batch.        | 10                        | 20                      |
+//! | 30             | Waits: it follows a refused batch.        | 10                        | 30                      |
+//! | 20 again       | Waits: it has overtaken the retry of 10.  | 10                        | 20                      |
+//! | 10 again       | Starts a round of retries; is appended.   | forgotten                 | forgotten               |
 //!
 //! If the retry of 10 does not come within [`REORDER_WINDOW`], the retry of 20 starts the round instead.
 //!

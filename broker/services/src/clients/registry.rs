@@ -1,4 +1,4 @@
-//! Tracks the clients of this broker, and serves the commands that list or disconnect the clients of the whole cluster.
+//! Tracks the clients of this broker.
 //!
 //! A *client* is all connections with the same [`ClientName`]. It has *departed* when its last connection has ended, and is still
 //! listed for a while after that.
@@ -8,28 +8,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use lockgate_auth::audit::AuditLog;
 use lockgate_auth::sasl::mechanism_name;
 use lockgate_auth::{Access, ConnectionId, Principal, Proof, Session};
 use lockgate_catalog::UserCredentials;
-use lockgate_catalog::acl::{Operation, ResourceType};
 use lockgate_catalog::revocation::CheckedPassword;
-use lockgate_coordinator::group::GroupCoordinator;
-use lockgate_extensions::{ClientName, ClientStatus, ClientsRequest, ClientsResponse, UsedPassword};
+use lockgate_extensions::{ClientName, ClientStatus, UsedPassword};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::activity::{ClientActivity, Count};
-use crate::cluster::ClusterServices;
-use crate::usage::peers::{PeerAnswers, Query, ask_peers};
 
 const DEPARTED_CLIENT_LIFETIME: Duration = Duration::from_secs(3_600);
 /// Departed clients are also pruned after this many new clients, or clients with random ids would fill the memory. Pruning
 /// forgets the clients that had departed before the previous pruning.
 const PRUNE_AFTER_CLIENTS: usize = 2_000;
-const SHOWN_REBALANCES: usize = 10;
 
 /// Why a connection leaves its entry in the registry.
 #[derive(Clone, Copy)]
@@ -188,7 +181,7 @@ impl ClientRegistry {
     }
 
     /// Describes all clients, including those that have departed recently.
-    fn statuses(&self, access: &Access) -> Vec<ClientStatus> {
+    pub(super) fn statuses(&self, access: &Access) -> Vec<ClientStatus> {
         let mut statuses = Vec::new();
         for (name, client) in self.snapshot() {
             let credentials = access.image().users.get(Principal::parse(&name.principal).name());
@@ -206,7 +199,7 @@ impl ClientRegistry {
     }
 
     /// Closes the principal's connections, and returns their number.
-    fn disconnect(&self, principal: &str) -> usize {
+    pub(super) fn disconnect(&self, principal: &str) -> usize {
         let mut closed_count = 0;
         for (name, client) in self.snapshot() {
             if name.principal == Principal::parse(principal).as_str() {
@@ -222,68 +215,6 @@ impl ClientRegistry {
         let mut clients = self.0.lock();
         clients.forget_departed(Instant::now().checked_sub(DEPARTED_CLIENT_LIFETIME));
         clients.by_name.clone()
-    }
-}
-
-/// Lists or disconnects the clients of all brokers.
-#[derive(Clone, Copy)]
-pub struct ClusterClients<'a> {
-    pub(crate) cluster: &'a ClusterServices,
-    pub(crate) registry: &'a ClientRegistry,
-    pub(crate) groups: &'a GroupCoordinator,
-    pub(crate) audit: &'a AuditLog,
-}
-
-impl<'a> ClusterClients<'a> {
-    /// Carries out a request on all brokers, and merges their responses. The caller has to authorize the request first.
-    pub fn respond(self, access: &'a Access, request: ClientsRequest) -> BoxFuture<'a, ClientsResponse> {
-        Box::pin(async move {
-            if let ClientsRequest::Disconnect { principal } = &request {
-                self.audit.log_change(access.session(), "DisconnectClients", Principal::parse(principal).as_str());
-            }
-
-            let query = Query::Clients(request.clone());
-            let PeerAnswers { answers, missing_brokers } =
-                ask_peers::<ClientsResponse>(self.cluster, access.session(), &query).await;
-            // This broker comes last, because the caller may be closing its own connection.
-            let mut all = ClientsResponse { missing_brokers, ..self.respond_locally(access, &request) };
-            for response in answers {
-                all.clients.extend(response.clients);
-                all.disconnected += response.disconnected;
-                all.rebalances.extend(response.rebalances);
-                for (group, events) in response.more_rebalances {
-                    all.more_rebalances.entry(group).or_default().extend(events);
-                }
-            }
-
-            // A client may be connected to several brokers, and gets one entry for all of them.
-            ClientStatus::merge(&mut all.clients);
-            for events in all.more_rebalances.values_mut().chain([&mut all.rebalances]) {
-                events.sort_by_key(|event| event.seconds_ago);
-                events.truncate(SHOWN_REBALANCES);
-            }
-            all
-        })
-    }
-
-    /// Carries out a request on this broker only.
-    pub(crate) fn respond_locally(&self, access: &Access, request: &ClientsRequest) -> ClientsResponse {
-        let mut response = ClientsResponse::default();
-        match request {
-            ClientsRequest::List => response.clients = self.registry.statuses(access),
-            ClientsRequest::Disconnect { principal } => response.disconnected = self.registry.disconnect(principal),
-            ClientsRequest::Rebalances { group, more_groups } => {
-                let is_visible = |group: &str| access.allows_unaudited(Operation::Describe, ResourceType::Group, group);
-                if is_visible(group) {
-                    response.rebalances = self.groups.causes.of(group);
-                }
-                if !more_groups.is_empty() {
-                    response.more_rebalances = self.groups.causes.by_group();
-                    response.more_rebalances.retain(|name, _| more_groups.contains(name) && is_visible(name));
-                }
-            }
-        }
-        response
     }
 }
 

@@ -1,7 +1,7 @@
 //! Raises the cluster to the newest [`Format`] after an upgrade, which ends the way back.
 //!
 //! That happens by itself when all brokers support the format. With the setting `hold_features` the format is *held*: it waits until
-//! the operator finalizes the upgrade. Both are known from the *reports* that brokers store in the catalog.
+//! the operator finalizes the upgrade. Both are known from the reports that brokers store in the catalog.
 
 use lockgate_catalog::{CatalogError, CatalogImage};
 use lockgate_cluster_state::BrokerId;

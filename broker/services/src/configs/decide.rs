@@ -1,7 +1,7 @@
 //! Validates the edits of one resource's configs, and turns them into catalog records.
 //!
 //! Topics, groups and the brokers' defaults go through the same steps: apply the edits to a copy of the stored configs, validate
-//! the result as a whole, and return records for the differences. With `replace`, the edits start from an empty set of configs.
+//! the result as a whole, and return records for the differences.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -11,7 +11,7 @@ use lockgate_catalog::topic_config::{self, ConfigDefinition, ConfigType, TopicDe
 use lockgate_catalog::{CatalogImage, CatalogRecord, Topic, group_config, share_config, streams_config};
 use lockgate_config::{Config, kafka_configs};
 
-use super::{ConfigAlteration, ConfigEdit, ConfigsError, Resource, TOPIC, find_resource, group_limit};
+use super::{ConfigAlteration, ConfigEdit, ConfigsError, Resource, TOPIC, UnnamedConfigs, find_resource, group_limit};
 use crate::{acknowledgement, dead_letters, mirrors, namespaces, schemas, topics};
 
 /// Deleting these configs has to succeed although they cannot be set: `kafka-reassign-partitions` deletes them after every run.
@@ -60,10 +60,10 @@ pub(super) fn decide_change(
 
     match find_resource(image, node_id, alteration.resource_type, &alteration.resource_name)? {
         Resource::Topic(topic) if topics::is_internal(topic.name.as_str()) => change_internal_topic(&topic, alteration),
-        Resource::Topic(topic) => change_topic(image, config, &topic, edits, alteration.replace),
+        Resource::Topic(topic) => change_topic(image, config, &topic, edits, alteration.unnamed_configs),
         Resource::Broker => change_one_broker(alteration, edits),
-        Resource::BrokerDefaults => change_broker_defaults(image, config, edits, alteration.replace),
-        Resource::Group(group) => change_group(image, config, access, &group, edits, alteration.replace),
+        Resource::BrokerDefaults => change_broker_defaults(image, config, edits, alteration.unnamed_configs),
+        Resource::Group(group) => change_group(image, config, access, &group, edits, alteration.unnamed_configs),
     }
 }
 
@@ -99,10 +99,10 @@ fn change_topic(
     config: &Config,
     topic: &Topic,
     edits: &[(String, ConfigEdit)],
-    replace: bool,
+    unnamed_configs: UnnamedConfigs,
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let defaults = image.config_defaults(&config.topic_defaults);
-    let base_configs = if replace { &BTreeMap::new() } else { &topic.configs };
+    let base_configs = if unnamed_configs == UnnamedConfigs::Reset { &BTreeMap::new() } else { &topic.configs };
     let old_values = EffectiveValues { own_configs: &topic.configs, defaults: &defaults };
     let configs = apply_edits(base_configs, edits, known_topic_config, &old_values, ResponseError::InvalidConfig)?;
 
@@ -124,11 +124,11 @@ fn change_broker_defaults(
     image: &CatalogImage,
     config: &Config,
     edits: &[(String, ConfigEdit)],
-    replace: bool,
+    unnamed_configs: UnnamedConfigs,
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let defaults = image.config_defaults(&config.topic_defaults);
     let mut base_configs = BTreeMap::clone(&image.broker_configs);
-    if replace {
+    if unnamed_configs == UnnamedConfigs::Reset {
         // Clear only the configs that clients can set. The map also has values that brokers store for themselves.
         base_configs.retain(|name, _| find_dynamic(name).is_none());
     }
@@ -150,12 +150,12 @@ fn change_group(
     access: &Access,
     group: &str,
     edits: &[(String, ConfigEdit)],
-    replace: bool,
+    unnamed_configs: UnnamedConfigs,
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let defaults = image.config_defaults(&config.topic_defaults);
     let no_configs = BTreeMap::new();
     let old_configs = image.group_configs.get(group).unwrap_or(&no_configs);
-    let base_configs = if replace { &no_configs } else { old_configs };
+    let base_configs = if unnamed_configs == UnnamedConfigs::Reset { &no_configs } else { old_configs };
     let old_values = EffectiveValues { own_configs: base_configs, defaults: &defaults };
     let mut configs = apply_edits(base_configs, edits, known_group_config, &old_values, ResponseError::InvalidConfig)?;
 
@@ -179,7 +179,7 @@ fn change_group(
 /// Whether the alteration deletes some of these configs, and does nothing else.
 fn only_deletes(alteration: &ConfigAlteration, names: &[&str]) -> bool {
     let Ok(edits) = &alteration.edits else { return false };
-    !alteration.replace
+    alteration.unnamed_configs == UnnamedConfigs::Keep
         && !edits.is_empty()
         && edits.iter().all(|(name, edit)| *edit == ConfigEdit::Delete && names.contains(&name.as_str()))
 }

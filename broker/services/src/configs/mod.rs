@@ -84,14 +84,20 @@ pub enum ConfigEdit {
     Subtract(String),
 }
 
+/// What an alteration does to the configs that it does not name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnnamedConfigs {
+    Keep,
+    Reset,
+}
+
 /// The changes of one resource.
 pub struct ConfigAlteration {
     pub resource_type: i8,
     pub resource_name: StrBytes,
     /// The edits by config name. A check that refuses the alteration replaces them with its error.
     pub edits: Result<Vec<(String, ConfigEdit)>, ConfigsError>,
-    /// Whether the configs that are not named return to their defaults.
-    pub replace: bool,
+    pub unnamed_configs: UnnamedConfigs,
 }
 
 /// Makes all alterations in one catalog change. An error of one resource does not affect the others. Results are in the order of the
@@ -222,7 +228,7 @@ fn audit_text(alteration: &ConfigAlteration, has_succeeded: bool) -> String {
             text += config;
         }
     }
-    if alteration.replace {
+    if alteration.unnamed_configs == UnnamedConfigs::Reset {
         text += " (replaces all)";
     }
     text

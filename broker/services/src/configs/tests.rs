@@ -36,12 +36,17 @@ fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
 }
 
-fn alteration(resource_type: i8, name: &'static str, edits: &[(&str, ConfigEdit)], replace: bool) -> ConfigAlteration {
+fn alteration(
+    resource_type: i8,
+    name: &'static str,
+    edits: &[(&str, ConfigEdit)],
+    unnamed_configs: UnnamedConfigs,
+) -> ConfigAlteration {
     ConfigAlteration {
         resource_type,
         resource_name: StrBytes::from_static_str(name),
         edits: Ok(edits.iter().map(|(name, edit)| (name.to_string(), edit.clone())).collect()),
-        replace,
+        unnamed_configs,
     }
 }
 
@@ -53,11 +58,11 @@ fn set(value: &str) -> ConfigEdit {
 fn alter_topic(
     configs: &[(&str, &str)],
     edits: &[(&str, ConfigEdit)],
-    replace: bool,
+    unnamed_configs: UnnamedConfigs,
 ) -> Result<Vec<CatalogRecord>, ConfigsError> {
     let mut image = CatalogImage::default();
     image.apply(&CatalogRecord::Topic(topic(configs)));
-    decide_as_admin(&image, &Config::default(), 1, &alteration(TOPIC, "orders", edits, replace))
+    decide_as_admin(&image, &Config::default(), 1, &alteration(TOPIC, "orders", edits, unnamed_configs))
 }
 
 #[test]
@@ -65,23 +70,33 @@ fn edits_keep_other_configs_and_replacement_resets_them() {
     let before = [("retention.ms", "1"), ("segment.ms", "2")];
     let edits = [("retention.ms", set("5"))];
     let after = CatalogRecord::Topic(topic(&[("retention.ms", "5"), ("segment.ms", "2")]));
-    assert_eq!(alter_topic(&before, &edits, false), Ok(vec![after]));
-    assert_eq!(alter_topic(&before, &edits, true), Ok(vec![CatalogRecord::Topic(topic(&[("retention.ms", "5")]))]));
+    assert_eq!(alter_topic(&before, &edits, UnnamedConfigs::Keep), Ok(vec![after]));
+    assert_eq!(
+        alter_topic(&before, &edits, UnnamedConfigs::Reset),
+        Ok(vec![CatalogRecord::Topic(topic(&[("retention.ms", "5")]))])
+    );
     let deleted = CatalogRecord::Topic(topic(&[("segment.ms", "2")]));
-    assert_eq!(alter_topic(&before, &[("retention.ms", ConfigEdit::Delete)], false), Ok(vec![deleted]));
-    assert_eq!(alter_topic(&before, &[("retention.ms", set("1"))], false), Ok(vec![]), "nothing changes");
+    assert_eq!(alter_topic(&before, &[("retention.ms", ConfigEdit::Delete)], UnnamedConfigs::Keep), Ok(vec![deleted]));
+    assert_eq!(
+        alter_topic(&before, &[("retention.ms", set("1"))], UnnamedConfigs::Keep),
+        Ok(vec![]),
+        "nothing changes"
+    );
 }
 
 #[test]
 fn list_edits_start_from_value_in_effect() {
     let append = [("cleanup.policy", ConfigEdit::Append("compact,delete".to_owned()))];
     let both = CatalogRecord::Topic(topic(&[("cleanup.policy", "delete,compact")]));
-    assert_eq!(alter_topic(&[], &append, false), Ok(vec![both]));
+    assert_eq!(alter_topic(&[], &append, UnnamedConfigs::Keep), Ok(vec![both]));
     let subtract = [("cleanup.policy", ConfigEdit::Subtract("delete".to_owned()))];
     let compact = CatalogRecord::Topic(topic(&[("cleanup.policy", "compact")]));
-    assert_eq!(alter_topic(&[("cleanup.policy", "delete,compact")], &subtract, false), Ok(vec![compact]));
+    assert_eq!(
+        alter_topic(&[("cleanup.policy", "delete,compact")], &subtract, UnnamedConfigs::Keep),
+        Ok(vec![compact])
+    );
     let nothing = CatalogRecord::Topic(topic(&[("cleanup.policy", "")]));
-    assert_eq!(alter_topic(&[], &subtract, false), Ok(vec![nothing]), "records are kept forever");
+    assert_eq!(alter_topic(&[], &subtract, UnnamedConfigs::Keep), Ok(vec![nothing]), "records are kept forever");
 }
 
 #[test]
@@ -105,7 +120,7 @@ fn invalid_edits_are_refused_with_reason() {
             "conflict",
         ),
     ] {
-        let refused = alter_topic(&[], &edits, false).expect_err("the edit was accepted");
+        let refused = alter_topic(&[], &edits, UnnamedConfigs::Keep).expect_err("the edit was accepted");
         assert_eq!(refused.0, error, "{}", refused.1);
         assert!(refused.1.contains(message), "{}", refused.1);
     }
@@ -119,23 +134,29 @@ fn broker_defaults_change_and_fixed_configs_do_not() {
         value: value.map(str::to_owned),
     };
     image.apply(&record("log.roll.ms", Some("7")));
-    let decide = |name: &'static str, edits: &[(&str, ConfigEdit)], replace| {
-        decide_as_admin(&image, &Config::default(), 1, &alteration(BROKER, name, edits, replace))
+    let decide = |name: &'static str, edits: &[(&str, ConfigEdit)], unnamed_configs| {
+        decide_as_admin(&image, &Config::default(), 1, &alteration(BROKER, name, edits, unnamed_configs))
     };
     let edits = [("log.retention.ms", set("5"))];
-    assert_eq!(decide("", &edits, false), Ok(vec![record("log.retention.ms", Some("5"))]));
+    assert_eq!(decide("", &edits, UnnamedConfigs::Keep), Ok(vec![record("log.retention.ms", Some("5"))]));
     let replaced = vec![record("log.roll.ms", None), record("log.retention.ms", Some("5"))];
-    assert_eq!(decide("", &edits, true), Ok(replaced));
-    assert_eq!(decide("1", &edits, false).expect_err("defaults are cluster-wide").0, ResponseError::InvalidRequest);
-    let refused = |name| decide("", &[(name, set("5"))], false).expect_err("the config is read-only").0;
+    assert_eq!(decide("", &edits, UnnamedConfigs::Reset), Ok(replaced));
+    assert_eq!(
+        decide("1", &edits, UnnamedConfigs::Keep).expect_err("defaults are cluster-wide").0,
+        ResponseError::InvalidRequest
+    );
+    let refused = |name| decide("", &[(name, set("5"))], UnnamedConfigs::Keep).expect_err("the config is read-only").0;
     assert_eq!(refused("node.id"), ResponseError::InvalidRequest);
     assert_eq!(refused("no.such"), ResponseError::InvalidConfig);
 }
 
 #[test]
 fn duplicate_resources_are_refused() {
-    let mut alterations =
-        [alteration(TOPIC, "a", &[], false), alteration(TOPIC, "b", &[], false), alteration(TOPIC, "a", &[], false)];
+    let mut alterations = [
+        alteration(TOPIC, "a", &[], UnnamedConfigs::Keep),
+        alteration(TOPIC, "b", &[], UnnamedConfigs::Keep),
+        alteration(TOPIC, "a", &[], UnnamedConfigs::Keep),
+    ];
     refuse_duplicates(&mut alterations);
     let refused: Vec<_> = alterations.iter().map(|alteration| alteration.edits.is_err()).collect();
     assert_eq!(refused, [true, false, true]);
@@ -143,8 +164,8 @@ fn duplicate_resources_are_refused() {
 
 #[test]
 fn group_configs_need_no_members() {
-    let alter_group = |image: &CatalogImage, edits: &[(&str, ConfigEdit)], replace| {
-        decide_as_admin(image, &Config::default(), 1, &alteration(GROUP, "payments", edits, replace))
+    let alter_group = |image: &CatalogImage, edits: &[(&str, ConfigEdit)], unnamed_configs| {
+        decide_as_admin(image, &Config::default(), 1, &alteration(GROUP, "payments", edits, unnamed_configs))
     };
     let record = |name: &str, value: Option<&str>| CatalogRecord::GroupConfig {
         group: "payments".to_owned(),
@@ -154,18 +175,20 @@ fn group_configs_need_no_members() {
     const SESSION: &str = "consumer.session.timeout.ms";
     const INTERVAL: &str = "consumer.heartbeat.interval.ms";
     let mut image = CatalogImage::default();
-    let records = alter_group(&image, &[(SESSION, set("60000"))], false).expect("a valid change");
+    let records = alter_group(&image, &[(SESSION, set("60000"))], UnnamedConfigs::Keep).expect("a valid change");
     assert_eq!(records, [record(SESSION, Some("60000"))]);
     for record in &records {
         image.apply(record);
     }
     let edits = [(INTERVAL, set("50000"))];
-    assert_eq!(alter_group(&image, &edits, false), Ok(vec![record(INTERVAL, Some("50000"))]));
-    let error = alter_group(&image, &edits, true).expect_err("the replacement resets the session timeout");
+    assert_eq!(alter_group(&image, &edits, UnnamedConfigs::Keep), Ok(vec![record(INTERVAL, Some("50000"))]));
+    let error =
+        alter_group(&image, &edits, UnnamedConfigs::Reset).expect_err("the replacement resets the session timeout");
     assert!(error.0 == ResponseError::InvalidConfig && error.1.contains("must be greater than"), "{error:?}");
-    let removed = alter_group(&image, &[(SESSION, ConfigEdit::Delete)], false);
+    let removed = alter_group(&image, &[(SESSION, ConfigEdit::Delete)], UnnamedConfigs::Keep);
     assert_eq!(removed, Ok(vec![record(SESSION, None)]));
-    let unknown = alter_group(&image, &[("share.session.timeout.ms", set("1"))], false).expect_err("unknown config");
+    let unknown = alter_group(&image, &[("share.session.timeout.ms", set("1"))], UnnamedConfigs::Keep)
+        .expect_err("unknown config");
     assert_eq!(unknown.0, ResponseError::InvalidConfig);
 }
 
@@ -175,7 +198,7 @@ fn replacement_of_broker_defaults_keeps_what_the_broker_stores_for_itself() {
     for name in ["lockgate.mask.min.insync.replicas", "log.retention.ms"] {
         image.apply(&CatalogRecord::BrokerConfig { name: name.to_owned(), value: Some("1".to_owned()) });
     }
-    let records = decide_as_admin(&image, &Config::default(), 1, &alteration(BROKER, "", &[], true));
+    let records = decide_as_admin(&image, &Config::default(), 1, &alteration(BROKER, "", &[], UnnamedConfigs::Reset));
     assert_eq!(records, Ok(vec![CatalogRecord::BrokerConfig { name: "log.retention.ms".to_owned(), value: None }]));
 }
 
@@ -186,8 +209,9 @@ fn throttles_of_a_reassignment_can_be_deleted_where_nothing_can_be_set() {
     image.apply(&CatalogRecord::Topic(Topic { name, ..topic(&[]) }));
     for (kind, name, config) in [(BROKER, "1", BROKER_THROTTLES[0]), (TOPIC, "__consumer_offsets", TOPIC_THROTTLES[0])]
     {
-        let decide =
-            |edits: &[_]| decide_as_admin(&image, &Config::default(), 1, &alteration(kind, name, edits, false));
+        let decide = |edits: &[_]| {
+            decide_as_admin(&image, &Config::default(), 1, &alteration(kind, name, edits, UnnamedConfigs::Keep))
+        };
         assert_eq!(decide(&[(config, ConfigEdit::Delete)]), Ok(vec![]));
         assert!(decide(&[(config, set("1"))]).is_err());
         assert!(decide(&[(config, ConfigEdit::Delete), ("retention.ms", ConfigEdit::Delete)]).is_err());

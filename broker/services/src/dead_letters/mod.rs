@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::cluster::ClusterServices;
-use crate::configs::{ConfigAlteration, ConfigEdit, ConfigsError};
+use crate::configs::{ConfigAlteration, ConfigEdit, ConfigsError, UnnamedConfigs};
 use crate::schemas::SCHEMAS_TOPIC;
 
 /// The group config that has the [`CopyAuthor`] as JSON. No request shows or changes it.
@@ -164,7 +164,7 @@ pub(crate) fn chooses_copies(image: &CatalogImage, alteration: &ConfigAlteration
     let Ok(edits) = &alteration.edits else { return false };
 
     let base_configs = match image.group_configs.get(alteration.resource_name.as_str()) {
-        Some(stored_configs) if !alteration.replace => stored_configs.clone(),
+        Some(stored_configs) if alteration.unnamed_configs == UnnamedConfigs::Keep => stored_configs.clone(),
         _ => BTreeMap::new(),
     };
     dead_letters_after(base_configs, edits).is_some_and(|config| config.copies_records && is_chosen(edits, &config))

@@ -1,6 +1,6 @@
 //! Lists, restores and purges deleted topics in their grace period. Clients send these commands in a tagged field of DescribeCluster.
 //!
-//! During that period a topic is *retained* with its records. A *restore* brings it back, and a *purge* removes it for good.
+//! During that period a topic is retained with its records. A *restore* brings it back, and a *purge* removes it for good.
 //! Both need Alter on the cluster, except that owners of a namespace have limited rights on its topics: see [`authorize`].
 
 mod expiry;

@@ -1,8 +1,7 @@
 //! Finds out how far consumers are behind, in time.
 //!
-//! A *position* is a consumer's offset in a partition. Its *backlog* says how long the next record there has waited, and how
-//! close retention is to deleting it. Positions are sent to their partitions' leaders, which read each record once and cache
-//! its timestamp.
+//! Each [`ReadPosition`] is sent to its partition's leader, which answers with a [`Backlog`]. The leader reads each record once,
+//! and caches its timestamp.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -1,26 +1,25 @@
-//! Lists, creates, changes and deletes namespaces, and tells callers who they are.
+//! Lists, creates, changes and deletes [namespaces](lockgate_catalog::namespaces).
 //!
-//! A *namespace* is a name prefix with owners, limits, and rules for topics. The resources whose names have the prefix are *inside*
-//! it, and its owners manage them. A *violation* is an exceeded limit, or an existing topic that breaks a rule.
-//!
-//! A namespace's *spec* is its settings.
+//! A *violation* is an exceeded limit, or an existing topic that breaks a rule.
 
 mod audit;
 mod dry_run;
+mod identity;
 mod patterns;
 mod rules;
 mod validate;
 
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
+use lockgate_auth::Access;
 use lockgate_auth::audit::AuditLog;
-use lockgate_auth::{Access, Proof};
 use lockgate_catalog::acl::{AclBinding, Operation};
 use lockgate_catalog::namespaces::{Namespaces, StoredNamespace};
 use lockgate_catalog::{Catalog, CatalogImage, CatalogRecord};
 use lockgate_config::Config;
-use lockgate_extensions::{Identity, Namespace, NamespaceRequest, NamespaceStatus};
+use lockgate_extensions::{Namespace, NamespaceRequest, NamespaceStatus};
 
+pub use self::identity::identity;
 pub(crate) use self::rules::{CheckStage, Rules, check_new_defaults, enforce};
 use crate::control::ControlError;
 use crate::schemas::{NamespaceSubjects, SchemaService};
@@ -351,27 +350,4 @@ fn names_line(kind: &str, names: &[String]) -> String {
     let first_names = names[..names.len().min(MAX_NAMES_PER_LINE)].join(", ");
     let ellipsis = if names.len() > MAX_NAMES_PER_LINE { ", …" } else { "" };
     format!("{kind} ({}): {first_names}{ellipsis}", names.len())
-}
-
-pub fn identity(access: &Access) -> Identity {
-    let mut super_users = Vec::new();
-    // A user who may read the ACLs also needs the super users, to whom they do not apply.
-    if access.allows_on_cluster(Operation::Describe) {
-        super_users.extend(access.super_users().iter().map(ToString::to_string));
-    }
-
-    let session = access.session();
-    Identity {
-        principal: session.principal.to_string(),
-        groups: session.principal.groups().iter().map(|group| group.to_string()).collect(),
-        is_super_user: access.is_super_user(),
-        super_users,
-        namespaces: access.own_prefixes(),
-        // The proof is the credential with which the client has logged in. Only tokens and certificates expire.
-        expires_ms: session.principal.proof().and_then(Proof::ends_ms),
-        host: session.host.to_string(),
-        listener: session.listener.to_string(),
-        cluster_has_namespaces: !access.image().namespaces.is_empty(),
-        cluster_restored_ms: access.image().restored.as_ref().map(|restored| restored.at_ms),
-    }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use lockgate_auth::mapping::{compile_whole, convert_pattern};
+use lockgate_auth::java_regex::{compile_whole, convert_pattern};
 use lockgate_coordinator::pattern::cost::translation_steps_of_text;
 use lockgate_coordinator::pattern::limits::MAX_REGEX_STEPS;
 use parking_lot::Mutex;

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lockgate_auth::mapping::excludes_prefix;
+use lockgate_auth::java_regex::excludes_prefix;
 use lockgate_catalog::acl::ResourceType;
 use lockgate_catalog::namespaces::StoredNamespace;
 use lockgate_catalog::topic_config::{self, ConfigDefinition, TopicDefaults};

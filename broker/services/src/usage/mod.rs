@@ -1,7 +1,6 @@
 //! Reports how much of each limit is in use, and the storage and traffic of namespaces and principals.
 //!
-//! A limit applies to the whole cluster, to one broker, or to one namespace. Its *holders* are the principals or namespaces
-//! that use it, and a report lists the largest of them.
+//! A limit applies to the whole cluster, to one broker, or to one namespace. A report lists its largest holders.
 
 mod counts;
 mod free;

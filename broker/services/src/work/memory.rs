@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const BYTES_PER_PERMIT: usize = 1 << 10;
 
-/// Gives out memory in the order of the requests for it. A user has or waits for at most half of it, its *share*, so that many
+/// Gives out memory in the order of the requests for it. A user has or waits for at most half of it, so that many
 /// requests of one user leave room for others. A single request may be larger than that, and then takes the whole share.
 pub(super) struct SharedMemory {
     units: u32,

@@ -1,16 +1,15 @@
 //! Fetch: reads whole batches from many partitions, and waits for new records as long as the client allows.
 //!
-//! 1. The client's fetch session supplies the *plan*: the partitions to read, with their offsets.
-//! 2. A *pass* reads these partitions (`read.rs`). It never waits for the bucket. For a *cold* partition, whose next records are
-//!    only in the bucket, it starts a *load*, which runs in the background and may outlive the fetch.
-//! 3. If there are not enough records, the fetch waits for a load or a *subscription*, a future that completes when its partition
-//!    changes. Then it makes another pass.
+//! 1. The client's fetch session supplies the [`FetchPlan`].
+//! 2. A *pass* reads these partitions (`read.rs`). It never waits for the bucket. For a cold partition, it
+//!    starts a load, which may outlive the fetch.
+//! 3. If there are not enough records, the fetch waits for a load or one of its [`Subscriptions`].
+//!    Then it makes another pass.
 //! 4. The last pass becomes the response (`response.rs`).
 //!
-//! Within a session, the plan may begin with only some of the session's partitions. It grows when others change, and is *full*
-//! once it has them all.
+//! Within a session, the plan may begin with only some of the session's partitions. It grows when others change.
 //!
-//! A *gap* is a read that returns nothing but an empty batch, which moves the client past offsets that have no records.
+//! A read in a gap returns nothing but an empty batch, which moves the client past it.
 //! Gaps get special treatment only for old clients: see [`FIRST_VERSION_WITH_EMPTY_BATCHES`] and [`GAP_DELAY`].
 //!
 //! A fetch has three deadlines, which differ only if the client asks for no wait or a very long one:
@@ -40,7 +39,7 @@ use lockgate_log::limits::STORED_RECORDS_WAIT;
 use lockgate_log::read_ahead::{ColdPartition, linger};
 use lockgate_log::{IsolationLevel, LogError, Partition};
 use lockgate_monitoring::metrics::ClientZone;
-use lockgate_protocol::fetch::{FetchResponse, FetchedPartition};
+use lockgate_protocol::fetch::{CurrentLeader, FetchResponse, FetchedPartition};
 use lockgate_services::clients::fetch_sessions::{FetchKey, FetchPlan, FetchPosition, Subscriptions};
 use lockgate_services::clients::zones;
 use lockgate_services::{ClientServices, Services};
@@ -422,8 +421,11 @@ impl<'a> FetchReader<'a> {
         if let Some(topic) = &self.topics[at]
             && error.code() == ResponseError::NotLeaderOrFollower
         {
-            fetched.current_leader =
-                self.services.cluster.leader_hint(topic, index).map(|leader| (leader.id, leader.epoch));
+            fetched.current_leader = self
+                .services
+                .cluster
+                .leader_hint(topic, index)
+                .map(|leader| CurrentLeader { node_id: leader.id, epoch: leader.epoch });
         }
         fetched
     }

@@ -10,7 +10,7 @@ use kafka_protocol::ResponseError;
 use lockgate_log::read_ahead::{ColdPartition, start_loads};
 use lockgate_log::store::ColdRead;
 use lockgate_log::{EpochEnd, FilteredFetch, IsolationLevel, LogBounds, LogError, Partition};
-use lockgate_protocol::fetch::FetchedPartition;
+use lockgate_protocol::fetch::{AbortedTransaction, FetchedPartition};
 use lockgate_services::clients::fetch_sessions::{FetchKey, FetchPosition};
 
 use super::{FIRST_VERSION_WITH_EMPTY_BATCHES, FetchReader, ReadResult};
@@ -197,13 +197,17 @@ impl FetchReader<'_> {
             FilteredFetch { fetched, cold, is_gap: false }
         };
 
+        let aborted = log_read
+            .aborted
+            .into_iter()
+            .map(|(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset });
         let fetched = FetchedPartition {
             index: key.index,
             error_code: NO_ERROR,
             high_watermark: log_read.bounds.high_watermark,
             last_stable: log_read.bounds.last_stable,
             log_start: log_read.bounds.log_start,
-            aborted: (self.isolation == IsolationLevel::ReadCommitted).then_some(log_read.aborted),
+            aborted: (self.isolation == IsolationLevel::ReadCommitted).then(|| aborted.collect()),
             diverging: None,
             current_leader: None,
             records: log_read.slice,
@@ -248,7 +252,7 @@ fn diverging_response(index: i32, bounds: LogBounds, epoch_end: EpochEnd) -> Fet
         high_watermark: bounds.high_watermark,
         last_stable: bounds.last_stable,
         log_start: bounds.log_start,
-        diverging: Some((epoch_end.leader_epoch, epoch_end.end_offset)),
+        diverging: Some(epoch_end),
         ..FetchedPartition::error(index, NO_ERROR)
     }
 }

@@ -4,7 +4,7 @@
 //! partitions, and subscriptions tell it which of the others have changed.
 
 use lockgate_protocol::fetch::{FetchResponse, FetchedPartition, FetchedTopic, NodeEndpoint};
-use lockgate_services::clients::fetch_sessions::{FetchKey, Subscriptions};
+use lockgate_services::clients::fetch_sessions::{FetchKey, SentOffsets, Subscriptions};
 use lockgate_services::usage::Direction;
 
 use super::{FetchReader, QUOTA_KEY, ReadResult, is_empty};
@@ -74,7 +74,8 @@ impl FetchReader<'_> {
         let mut leader_ids = Vec::new();
         let mut record_bytes = 0;
         for (at, fetched) in partitions.into_iter().enumerate() {
-            let offsets = (fetched.error_code == 0).then_some((fetched.high_watermark, fetched.log_start));
+            let offsets = (fetched.error_code == 0)
+                .then_some(SentOffsets { high_watermark: fetched.high_watermark, log_start: fetched.log_start });
             let position = &mut self.plan.partitions[at];
             let client_knows_offsets = position.last_sent == offsets;
             position.last_sent = offsets;
@@ -84,8 +85,8 @@ impl FetchReader<'_> {
                 continue;
             }
 
-            if let Some((leader_id, _)) = fetched.current_leader {
-                leader_ids.push(leader_id);
+            if let Some(leader) = fetched.current_leader {
+                leader_ids.push(leader.node_id);
             }
             if !fetched.records.is_empty() {
                 self.count_sent(at, fetched.records.len());

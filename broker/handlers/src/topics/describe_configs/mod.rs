@@ -1,7 +1,7 @@
 //! DescribeConfigs: the value of each config, its source, and the values that it overrides.
 //!
-//! Kafka calls the values of one config in its different sources *synonyms*. A broker has two kinds of configs: *dynamic* ones are
-//! the defaults of topics and streams groups, and *fixed* ones show settings of the config file under Kafka's names.
+//! Kafka calls the values of one config in its different sources *synonyms*. A broker's configs are the
+//! defaults of topics and streams groups, and the [fixed ones](kafka_configs).
 
 mod description;
 

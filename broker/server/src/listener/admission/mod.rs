@@ -14,6 +14,7 @@
 //!
 //! The permit counts a connection for its address, and its [`ConnectionSlot`] for its principal.
 
+mod refusal;
 mod tls;
 
 use std::io;
@@ -21,7 +22,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::protocol::StrBytes;
 use lockgate_auth::Principal;
 use lockgate_auth::Session;
 use lockgate_auth::quota::ConnectionRateLimiter;
@@ -29,6 +29,7 @@ use lockgate_common::limits;
 use lockgate_config::{SaslMechanism, Subnet};
 use lockgate_connection as connection;
 use lockgate_connection::{ClientStream, ConnectionInfo, ConnectionSlot, MemoryBudget, TcpSocket, TlsSocket};
+use lockgate_handlers::AdvertisedAddress;
 use lockgate_monitoring::http::read_proxy_header;
 use lockgate_schema_registry::SchemaRegistry;
 use lockgate_schema_registry::http::HttpStream;
@@ -40,11 +41,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::refusal::explain_refusal;
 use super::BoundListener;
 use crate::catalog_wait::CatalogWait;
 use crate::connection_limiter::{ConnectionLimit, ConnectionLimiter, ConnectionPermit};
 use crate::forwarding::{Forwarder, Route, header};
-use crate::problems::explain_refusal;
 
 /// Pause after a failed accept, for example without free file descriptors.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -112,7 +113,7 @@ impl ListenerTask {
 struct Admission {
     api: ListenerApi,
     listener_name: Arc<str>,
-    advertised: (StrBytes, i32),
+    advertised: AdvertisedAddress,
     trusted_proxies: Vec<Subnet>,
     /// `None` on a listener without SASL.
     mechanisms: Option<Arc<[SaslMechanism]>>,

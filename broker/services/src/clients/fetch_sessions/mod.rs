@@ -69,10 +69,15 @@ pub struct FetchPosition {
     pub max_bytes: i32,
     pub current_epoch: i32,
     pub last_fetched_epoch: i32,
-    /// High watermark and log start offset in the last response.
-    pub last_sent: Option<(Offset, Offset)>,
+    pub last_sent: Option<SentOffsets>,
     /// Whether the partition has a subscription that has not completed yet.
     pub is_subscribed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SentOffsets {
+    pub high_watermark: Offset,
+    pub log_start: Offset,
 }
 
 /// Each future completes with the key of its partition when that partition has changed.

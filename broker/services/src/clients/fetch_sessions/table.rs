@@ -70,8 +70,7 @@ impl SessionTable {
         session.update(request);
         self.bytes += session.bytes;
 
-        // The session's growth is already counted, so no further bytes are needed.
-        if !self.has_memory(principal, /* further_bytes */ 0) {
+        if !self.is_within_memory_limit(principal) {
             // On this error, the client continues without a session or starts a new one.
             self.remove(id);
             return Err(ResponseError::FetchSessionIdNotFound);
@@ -83,11 +82,14 @@ impl SessionTable {
     fn has_room(&self, principal: &Principal, session_bytes: usize) -> bool {
         let session_count = self.by_id.len() as u64;
         let count_own_sessions = || Some(self.sessions_of(principal).count() as u64);
-        COUNT_LIMIT.admits(session_count, 1, count_own_sessions) && self.has_memory(principal, session_bytes)
+        COUNT_LIMIT.admits(session_count, 1, count_own_sessions) && self.has_memory_for(principal, session_bytes)
     }
 
-    /// Whether the sessions are within the memory limit if the principal gets `further_bytes`.
-    fn has_memory(&self, principal: &Principal, further_bytes: usize) -> bool {
+    fn is_within_memory_limit(&self, principal: &Principal) -> bool {
+        self.has_memory_for(principal, 0)
+    }
+
+    fn has_memory_for(&self, principal: &Principal, further_bytes: usize) -> bool {
         // The total may be beyond the limit already, but `admits` accepts any increase of 0. So a new total of 1,000 bytes is
         // checked as an increase from 999 by 1.
         let total_before_last_byte = (self.bytes + further_bytes).saturating_sub(1) as u64;
