@@ -308,7 +308,7 @@ impl CatalogImage {
     fn remember_deleted(&mut self, id: Uuid) {
         let deleted_ids = Arc::make_mut(&mut self.deleted_topics);
         deleted_ids.push_back(id);
-        if deleted_ids.len() > limits::DELETED_TOPICS {
+        if deleted_ids.len() > limits::MAX_REMEMBERED_DELETED_TOPICS {
             deleted_ids.pop_front();
         }
     }

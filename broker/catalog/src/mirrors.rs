@@ -15,7 +15,7 @@ use lockgate_log::{LogConfig, WriteMode};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::limits::MIRROR_FINDINGS;
+use crate::limits::MAX_MIRROR_FINDINGS_PER_PART;
 use crate::topic_config::{TopicDefaults, log_config};
 use crate::{CatalogImage, CatalogRecord, Topic};
 
@@ -58,10 +58,10 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Adds up to [`MIRROR_FINDINGS`] problems of `other`, and as many warnings.
+    /// Adds up to [`MAX_MIRROR_FINDINGS_PER_PART`] problems of `other`, and as many warnings.
     pub fn extend(&mut self, other: Self) {
-        self.problems.extend(other.problems.into_iter().take(MIRROR_FINDINGS));
-        self.warnings.extend(other.warnings.into_iter().take(MIRROR_FINDINGS));
+        self.problems.extend(other.problems.into_iter().take(MAX_MIRROR_FINDINGS_PER_PART));
+        self.warnings.extend(other.warnings.into_iter().take(MAX_MIRROR_FINDINGS_PER_PART));
     }
 }
 

@@ -13,7 +13,7 @@ use lockgate_extensions::Namespace;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::{AclBinding, PatternType, ResourceType};
-use crate::limits::NAMESPACE_ACLS;
+use crate::limits::DEFAULT_MAX_NAMESPACE_ACLS;
 use crate::{CatalogImage, Topic, TopicName};
 
 const SUBJECT_SUFFIXES: [&str; 2] = ["-key", "-value"];
@@ -139,7 +139,7 @@ impl StoredNamespace {
     }
 
     pub fn acl_limit(&self) -> u64 {
-        self.spec.limits.acls.unwrap_or(NAMESPACE_ACLS)
+        self.spec.limits.acls.unwrap_or(DEFAULT_MAX_NAMESPACE_ACLS)
     }
 
     pub fn topics<'a>(&'a self, image: &'a CatalogImage) -> impl Iterator<Item = &'a Arc<Topic>> {

@@ -129,7 +129,7 @@ impl ServerObserver {
     }
 
     /// The individual groups with their lags, and the number of metric series that were omitted to stay within the limit.
-    fn single_groups(&self, image: &CatalogImage) -> (Vec<ObservedGroup>, usize) {
+    fn groups_with_own_series(&self, image: &CatalogImage) -> (Vec<ObservedGroup>, usize) {
         let (series, omitted_series) = self.services.groups.series(image, MAX_GROUP_SERIES);
         let groups = series.into_iter().map(|group| self.observe_group(group, image)).collect();
         (groups, omitted_series)
@@ -141,7 +141,7 @@ impl ServerObserver {
         let topic_bytes = bytes_by_topic_name(&image, &partition_sizes);
 
         let group_counts = self.services.groups.counts();
-        let (single_groups, group_series_omitted) = self.single_groups(&image);
+        let (groups_with_own_series, group_series_omitted) = self.groups_with_own_series(&image);
         let space = self.store.space();
         let quotas = &self.services.clients.quotas;
         let transaction_counts = self.services.transactions.counts();
@@ -162,12 +162,12 @@ impl ServerObserver {
             damaged_segments: self.store.scrub_status().damaged_segments,
             groups: group_counts.by_state.iter().map(|(state, count)| (state.name().to_owned(), *count)).collect(),
             group_members: group_counts.members,
-            single_groups,
+            groups_with_own_series,
             overdue_groups: self.lag_round.load().overdue_groups(&image),
             group_series_omitted: group_series_omitted + self.services.metrics.omitted_share_series(),
-            group_memory: self.services.groups.memory_bytes(),
+            group_memory_bytes: self.services.groups.memory_bytes(),
             volume: (space.free, space.total),
-            volume_reserve: if self.cluster.is_some() { 0 } else { self.services.config.reserve_bytes },
+            volume_reserve_bytes: if self.cluster.is_some() { 0 } else { self.services.config.reserve_bytes },
             certificates: self.certificates(),
             throttled: self.throttle_totals(),
             quota_clients: quotas.bucket_count(),
@@ -176,7 +176,9 @@ impl ServerObserver {
                 .into(),
             timed_out_transactions: self.services.transactions.timed_out_count(),
             // When the keys that verify tokens were read (seconds since 1970).
-            token_keys: tokens.and_then(|tokens| tokens.keys_read_ms()).map(|read_at_ms| read_at_ms / 1000),
+            token_keys_read_unix_seconds: tokens
+                .and_then(|tokens| tokens.keys_read_ms())
+                .map(|read_at_ms| read_at_ms / 1000),
             expiring_token_keys: tokens.map(|tokens| Vec::from_iter(tokens.expiring_keys())).unwrap_or_default(),
             usage: self.services.usage_reports().of_this_broker(Holders::Omitted),
             authentication_failures,
@@ -241,7 +243,7 @@ impl ConsoleSource for ServerObserver {
     }
 
     fn groups(&self) -> Vec<ObservedGroup> {
-        let (groups, _omitted) = self.single_groups(&self.services.cluster.catalog.image());
+        let (groups, _omitted) = self.groups_with_own_series(&self.services.cluster.catalog.image());
         groups
     }
 }

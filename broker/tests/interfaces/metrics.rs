@@ -62,7 +62,7 @@ fn observed() -> ObservedState {
         topic_bytes: vec![("orders".to_owned(), Some(1))],
         groups: vec![("Stable".to_owned(), 1)],
         overdue_groups: vec!["export".to_owned()],
-        single_groups: vec![ObservedGroup {
+        groups_with_own_series: vec![ObservedGroup {
             group: "billing".into(),
             state: "Stable",
             members: 1,

@@ -106,7 +106,7 @@ impl MovePlan {
         if !(1..=self.image.data_shards).contains(&to) {
             return Err(MoveRefusal::UnknownShard(to));
         }
-        let has_used_up_epochs = placement.epoch_offset > limits::EPOCH_OFFSET;
+        let has_used_up_epochs = placement.epoch_offset > limits::MAX_EPOCH_OFFSET;
         if has_used_up_epochs {
             return Err(MoveRefusal::TooManyMoves);
         }

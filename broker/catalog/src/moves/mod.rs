@@ -182,7 +182,7 @@ impl Moves {
 
         let history = Arc::make_mut(&mut self.history);
         history.push_back(finished.clone());
-        if history.len() > limits::MOVE_HISTORY {
+        if history.len() > limits::MAX_MOVE_HISTORY_ENTRIES {
             history.pop_front();
         }
     }

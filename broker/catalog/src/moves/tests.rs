@@ -98,7 +98,7 @@ fn leader_epoch_rises_with_every_move_and_the_history_is_bounded() {
     let mut image = image();
     let mut shown = 0;
     let epochs = [0, 5_000, 3, 70];
-    let moves = limits::MOVE_HISTORY as u32 + 5;
+    let moves = limits::MAX_MOVE_HISTORY_ENTRIES as u32 + 5;
     for step in 1..=moves {
         let from = image.shard_of(ID).expect("a shard");
         let to = step % 3 + 1;
@@ -124,7 +124,7 @@ fn invalid_requests_are_refused() {
     assert_eq!(image, self::image());
     assert_eq!(start(&mut image, ToShard(2), Balancer, NowMs(0)), Ok(()));
     assert_eq!(start(&mut image, ToShard(3), Rebalance, NowMs(0)), Err(MoveRefusal::InProgress));
-    finish(&mut image, SourceEpoch(limits::EPOCH_OFFSET), TargetEpoch(1), NowMs(0));
+    finish(&mut image, SourceEpoch(limits::MAX_EPOCH_OFFSET), TargetEpoch(1), NowMs(0));
     assert_eq!(start(&mut image, ToShard(3), Reassignment, NowMs(0)), Err(MoveRefusal::TooManyMoves));
 }
 

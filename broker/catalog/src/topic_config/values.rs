@@ -96,8 +96,11 @@ pub fn normalize(kind: ConfigType, value: &str) -> String {
 
 /// Checks only the length of a value. The error does not quote it.
 pub fn check_length(name: &str, value: &str) -> Result<(), String> {
-    if value.len() > limits::CONFIG_VALUE {
-        return Err(format!("Invalid value for configuration {name}: longer than {} bytes", limits::CONFIG_VALUE));
+    if value.len() > limits::MAX_STORED_CONFIG_VALUE_BYTES {
+        return Err(format!(
+            "Invalid value for configuration {name}: longer than {} bytes",
+            limits::MAX_STORED_CONFIG_VALUE_BYTES
+        ));
     }
     Ok(())
 }

@@ -67,7 +67,7 @@ fn is_restore_point_old(state: &ObservedState) -> bool {
 /// Whether less than 5 % of the volume is free, not counting its reserve.
 fn is_disk_full(state: &ObservedState) -> bool {
     let (free_bytes, volume_bytes) = state.volume;
-    free_bytes.saturating_sub(state.volume_reserve) < volume_bytes / 20
+    free_bytes.saturating_sub(state.volume_reserve_bytes) < volume_bytes / 20
 }
 
 /// Lists each alert with whether it fires. The thresholds are those of `lockgate.rules.yml`.
@@ -125,7 +125,7 @@ pub(super) fn firing(state: &ObservedState, history: &History, is_visible: impl 
     }
 
     // These are the groups that have metrics of their own. The broker's settings can exempt a group from alerts.
-    for group in &state.single_groups {
+    for group in &state.groups_with_own_series {
         if !is_visible(&group.group) || group.is_exempt {
             continue;
         }
@@ -251,7 +251,7 @@ mod tests {
         let groups = ["growing", "steady", "hidden"]
             .map(|name| ObservedGroup { group: name.into(), ..ObservedGroup::default() });
         let state = ObservedState {
-            single_groups: groups.into(),
+            groups_with_own_series: groups.into(),
             authority_validity: (0, i64::MAX),
             ..ObservedState::default()
         };

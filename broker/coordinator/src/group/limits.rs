@@ -105,7 +105,7 @@ pub const MAX_CREATED_TOPICS: usize = 1_000;
 pub const MAX_ASSIGNOR_NAME_CHARS: usize = 100;
 
 /// The delay before the next attempt to remove (fence) expired members, after an append has failed.
-pub const FENCE_RETRY: Duration = Duration::from_secs(1);
+pub const FENCE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Members of one group: `group.max.size`, which Kafka does not limit by default.
 pub const DEFAULT_MAX_SIZE: usize = 10_000;

@@ -219,7 +219,8 @@ mod tests {
         });
         let group =
             ObservedGroup { group: "g".into(), lags: lags.into(), has_only_sums: true, ..ObservedGroup::default() };
-        let text = Metrics::new(0).text(&ObservedState { single_groups: vec![group], ..ObservedState::default() });
+        let text =
+            Metrics::new(0).text(&ObservedState { groups_with_own_series: vec![group], ..ObservedState::default() });
 
         let series = text
             .lines()

@@ -436,7 +436,7 @@ mod tests {
         ObservedState {
             topic_bytes: topics.iter().map(|topic| (topic.to_string(), Some(4096))).collect(),
             groups: vec![("Stable".to_owned(), 2)],
-            single_groups: vec![ObservedGroup {
+            groups_with_own_series: vec![ObservedGroup {
                 group: "a\"b".into(),
                 state: "Stable",
                 members: 3,
@@ -536,7 +536,7 @@ mod tests {
             assert!(text.lines().any(|found| found == line), "{line} is missing in\n{text}");
         }
         assert!(text.contains("process_resident_memory_bytes "));
-        let without = metrics.text(&ObservedState { single_groups: Vec::new(), ..observed(&["orders"]) });
+        let without = metrics.text(&ObservedState { groups_with_own_series: Vec::new(), ..observed(&["orders"]) });
         assert!(!without.contains("lockgate_group_lag{"), "a deleted group has no series");
         let single = metrics.text(&ObservedState::default());
         assert!(single.contains("lockgate_cluster_controller 1") && !single.contains("lockgate_shard_lease_seconds{"));

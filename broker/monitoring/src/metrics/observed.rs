@@ -41,17 +41,17 @@ pub struct ObservedState {
     /// Number of groups by state.
     pub groups: Vec<(String, usize)>,
     pub group_members: usize,
-    pub single_groups: Vec<ObservedGroup>,
+    pub groups_with_own_series: Vec<ObservedGroup>,
     /// The groups that have had neither members nor offsets for longer than their `alert.max.lag.ms`.
     pub overdue_groups: Vec<String>,
     /// Series of groups that are omitted because there are too many.
     pub group_series_omitted: usize,
     /// The memory of the members and offsets of all groups.
-    pub group_memory: usize,
+    pub group_memory_bytes: usize,
     /// Free and total bytes of the data volume.
     pub volume: (u64, u64),
     /// Records from clients are refused when less space is free.
-    pub volume_reserve: u64,
+    pub volume_reserve_bytes: u64,
     /// Expiry of each listener's certificate, seconds since 1970.
     pub certificates: Vec<(String, i64)>,
     pub throttled: Vec<ObservedThrottle>,
@@ -65,7 +65,7 @@ pub struct ObservedState {
     pub problems: Vec<BrokerProblem>,
     /// While the bucket cannot be used: its error, and for how many seconds that has been so.
     pub bucket_outage: Option<(String, u64)>,
-    pub token_keys: Option<i64>,
+    pub token_keys_read_unix_seconds: Option<i64>,
     /// Issuers whose keys cannot be read, with the time for which the cached ones stay valid (seconds).
     pub expiring_token_keys: Vec<(String, i64)>,
     pub usage: Usage,
@@ -114,7 +114,7 @@ impl ObservedState {
         self.write_storage(scrape);
         self.write_security(scrape);
         self.write_groups(scrape);
-        lags::write(scrape, &self.single_groups);
+        lags::write(scrape, &self.groups_with_own_series);
         self.write_transactions(scrape);
         self.write_process(scrape);
         self.cluster.write(scrape);
@@ -150,7 +150,7 @@ impl ObservedState {
         scrape.single(
             "lockgate_volume_reserve_bytes",
             "Free space of the data volume below which client records are refused",
-            self.volume_reserve,
+            self.volume_reserve_bytes,
         );
         scrape.single("lockgate_volume_size_bytes", "Size of the data volume", gauge(volume_bytes));
     }
@@ -195,7 +195,7 @@ impl ObservedState {
         scrape.single(
             "lockgate_token_keys_read_timestamp_seconds",
             "When the token issuer's keys were last read, seconds since 1970; 0 when never",
-            self.token_keys.unwrap_or(0),
+            self.token_keys_read_unix_seconds.unwrap_or(0),
         );
         let validities =
             self.expiring_token_keys.iter().map(|(issuer, seconds_left)| (issuer, seconds_left.unsigned_abs()));
@@ -216,7 +216,7 @@ impl ObservedState {
         scrape.single(
             "lockgate_group_memory_bytes",
             "Approximate memory of the members and committed offsets of all groups",
-            self.group_memory,
+            self.group_memory_bytes,
         );
         scrape.single(
             "lockgate_group_series_omitted",
@@ -228,13 +228,13 @@ impl ObservedState {
         let help = "1 for a group that has had neither members nor offsets for longer than its alert.max.lag.ms";
         scrape.by_label("lockgate_group_overdue", help, "group", overdue);
 
-        let members = self.single_groups.iter().map(|it| (&it.group, it.members));
+        let members = self.groups_with_own_series.iter().map(|it| (&it.group, it.members));
         scrape.by_label("lockgate_group_members", "Members, by group", "group", members);
-        let rebalances = self.single_groups.iter().map(|it| (&it.group, it.rebalances));
+        let rebalances = self.groups_with_own_series.iter().map(|it| (&it.group, it.rebalances));
         scrape.by_label("lockgate_group_rebalances_total", "Rebalances, by group", "group", rebalances);
 
         scrape.family("lockgate_group_state", "1 for the state that a group is in");
-        for ObservedGroup { group, state, .. } in &self.single_groups {
+        for ObservedGroup { group, state, .. } in &self.groups_with_own_series {
             scrape.sample(&[("group", group), ("state", state)], 1);
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use lockgate_catalog::CatalogImage;
-use lockgate_catalog::limits::MOVE_HISTORY;
+use lockgate_catalog::limits::MAX_MOVE_HISTORY_ENTRIES;
 use lockgate_catalog::moves::{MoveCause, PartitionMove};
 use lockgate_cluster_state::balancer::{LoadReports, Plan, Reason, Unsettled, Wait};
 use lockgate_cluster_state::{SLOW_BUCKET_MS, View};
@@ -178,7 +178,7 @@ fn recent_moves(image: &CatalogImage, view: &View, now_ms: i64) -> Vec<MoveStatu
             ..move_status(entry.topic.to_string(), &entry.moved, view)
         }
     });
-    running_moves.chain(finished_moves).take(MOVE_HISTORY).collect()
+    running_moves.chain(finished_moves).take(MAX_MOVE_HISTORY_ENTRIES).collect()
 }
 
 /// Describes a move as running, between the current owners of its two shards.

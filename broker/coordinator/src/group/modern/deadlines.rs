@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::member::{MemberDeadlines, RevocationDeadline};
 use super::{MemberState, Metadata, ModernGroup, Protocol};
-use crate::group::limits::FENCE_RETRY;
+use crate::group::limits::FENCE_RETRY_DELAY;
 use crate::group::state::{CurrentTime, DeadlineScope};
 
 impl<P: Protocol> ModernGroup<P> {
@@ -51,7 +51,7 @@ impl<P: Protocol> ModernGroup<P> {
             deadlines.revocation = None;
             deadlines.join = None;
             deadlines.sync = None;
-            deadlines.session = Some(now.at + FENCE_RETRY);
+            deadlines.session = Some(now.at + FENCE_RETRY_DELAY);
         }
     }
 

@@ -13,7 +13,7 @@ use super::records::ShareRecord;
 use super::{ShareGroup, ShareGrowth};
 use crate::group::consumer::partitions_by_topic;
 use crate::group::coordinator::{GroupCoordinator, GroupEntry, NO_REQUESTER};
-use crate::group::limits::{FENCE_RETRY, MAX_OFFSETS_PER_GROUP, MAX_QUICK_ITEMS};
+use crate::group::limits::{FENCE_RETRY_DELAY, MAX_OFFSETS_PER_GROUP, MAX_QUICK_ITEMS};
 use crate::group::modern::{JOIN_GROUP_EPOCH, LEAVE_GROUP_EPOCH, unknown_member};
 use crate::group::state::{CurrentTime, DurabilityWait, Group, GroupKind};
 use crate::group::{ConsumerHeartbeatResponse, GroupError};
@@ -240,7 +240,7 @@ impl GroupCoordinator {
 
         // If the append fails, these deadlines cause another attempt.
         for id in &expired {
-            share.set_deadline(id, now.at + FENCE_RETRY);
+            share.set_deadline(id, now.at + FENCE_RETRY_DELAY);
         }
 
         let image = self.catalog.image();
